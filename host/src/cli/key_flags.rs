@@ -12,6 +12,7 @@ use super::args::OutputFormat;
 use super::moment::Moment;
 
 const CSV: &str = "csv";
+const RDB: &str = "rdb";
 
 /// The values of the flags.
 #[derive(Debug, Clone, Default)]
@@ -34,6 +35,8 @@ pub(super) struct KeyFlags {
     pub count: bool,
     /// `export --format csv`.
     pub csv: bool,
+    /// `export --format rdb`.
+    pub rdb: bool,
 }
 
 impl KeyFlags {
@@ -56,7 +59,9 @@ impl KeyFlags {
                 ..none
             },
             Some(("export", export)) => {
-                Self { csv: export.get_raw("format").into_iter().flatten().any(|name| name == CSV), ..none }
+                let is =
+                    |format: &str| export.get_raw("format").into_iter().flatten().any(|name| name == format);
+                Self { csv: is(CSV), rdb: is(RDB), ..none }
             }
             _ => none,
         }
@@ -96,10 +101,13 @@ pub(super) fn of_scan() -> [Arg; 4] {
     ]
 }
 
-/// Adds `csv` to the values of `export --format`. It parses as TSV; [`KeyFlags::csv`] tells the two apart.
+/// Adds `csv` and `rdb` to the values of `export --format`. They parse as TSV; [`KeyFlags`] tells them apart.
 pub(super) fn with_csv(format: Arg) -> Arg {
     let csv = PossibleValue::new(CSV).help("The columns key and value, for spreadsheets; not an exact copy");
     let names = OutputFormat::value_variants().iter().filter_map(ValueEnum::to_possible_value).chain([csv]);
+    let rdb =
+        PossibleValue::new(RDB).help("A Redis RDB file: all databases, types, expiry times and functions");
+    let names = names.chain(cfg!(feature = "redis").then_some(rdb));
     let parse = |name: String| OutputFormat::from_str(&name, false).unwrap_or(OutputFormat::Tsv);
     format.value_parser(PossibleValuesParser::new(names).map(parse))
 }

@@ -140,6 +140,10 @@ impl<B: Backend> Session<'_, B> {
     }
 
     pub(super) fn export(&mut self, dir: &Path, args: &args::Export) -> Result<()> {
+        if self.key_flags.rdb {
+            #[cfg(feature = "redis")]
+            return self.export_rdb(dir);
+        }
         let store = self.open_records(dir, Access::Read)?;
         if let Some(note) = store.export_note()? {
             self.note(&note)?;

@@ -1,18 +1,22 @@
-//! `nokv import --format rdb`: loads a Redis RDB file in the layout that `nokv redis` uses.
+//! `nokv import --format rdb`: loads a Redis RDB file in the layout that `nokv redis` uses. `nokv export --format rdb`
+//! writes one.
 //!
 //! A regular file is validated in a first pass, so nothing is stored from a corrupt file. Standard input can be read
 //! only once, so the keys before a corruption are stored.
 
 use std::cell::Cell;
-use std::io::{BufRead, Read};
+use std::io::{BufRead, BufWriter, Read};
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use super::progress::{Progress, Unit};
 use super::records::source::Source;
 use super::store::{Access, Backend, Failure, Result, Store};
 use super::{Session, args, output};
+use crate::redis::fail::Fail;
+use crate::redis::rdb::dump;
 use crate::redis::rdb::file::{Trouble, check};
 use crate::redis::rdb::load::{Expired, Loaded, load};
 use crate::redis::rdb::start::note_started;
@@ -77,7 +81,8 @@ impl<B: Backend> Session<'_, B> {
         let server = self.serve(&store, &args.service)?;
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();
-        let result = store_keys(&store, Watched::new(source, &progress), &mut loaded);
+        let file = source.bytes_total.map(|_| args.file.as_path());
+        let result = store_keys(&store, (Watched::new(source, &progress), file), &mut loaded);
         drop(progress);
         drop(server);
         if let Err(trouble) = result {
@@ -88,6 +93,37 @@ impl<B: Backend> Session<'_, B> {
         }
         store.close()?;
         self.report_keys(&loaded, started.elapsed().as_secs_f64())
+    }
+
+    /// Writes all keys as of one moment to standard output.
+    pub(super) fn export_rdb(&mut self, dir: &Path) -> Result<()> {
+        if self.key_flags.at.is_some() {
+            let next = "restore a backup with nokv cluster restore --at, and export that cluster";
+            return Err(Failure::new("an RDB file cannot be of a past time", "--at", next));
+        }
+        if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+            return Err(Failure::new(
+                "an RDB file is binary",
+                "--format rdb",
+                "redirect the output to a file",
+            ));
+        }
+        let store = self.open_records(dir, Access::Read)?;
+        let mut keys = Keyspace::transient(store.redis()?, std::array::from_fn(|space| space as u8), 0..0);
+        let now = keys.txn().backend().snapshot_ms().unwrap_or_else(now_ms);
+        let written = dump::Source::new(&mut keys, now).and_then(|source| {
+            let source = source.ok_or(Fail::of("ERR this store has no snapshots"))?;
+            dump::write(&source, &mut BufWriter::new(&mut *self.out), &AtomicBool::new(false))
+        });
+        drop(keys);
+        store.close()?;
+        let name = dir.display().to_string();
+        let written =
+            written.map_err(|fail| failed(&fail.into(), &name, "the output is incomplete: discard it"))?;
+        if written.left_out > 0 {
+            self.note(&format!("keys that an RDB file cannot hold were left out: {}", written.left_out))?;
+        }
+        Ok(())
     }
 
     fn report_keys(&mut self, loaded: &Loaded, seconds: f64) -> Result<()> {
@@ -122,11 +158,23 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Stores the keys and makes them durable.
-fn store_keys(store: &impl Store, input: impl Read, loaded: &mut Loaded) -> std::result::Result<(), Trouble> {
-    let refused = |failure: Failure| Trouble::Taker(crate::redis::fail::Fail::text(failure.to_string()));
+/// Stores the keys and makes them durable. `file` is the input, if it can be read again.
+fn store_keys(
+    store: &impl Store,
+    (input, file): (impl Read, Option<&Path>),
+    loaded: &mut Loaded,
+) -> std::result::Result<(), Trouble> {
+    let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));
     let backend = store.redis().map_err(refused)?;
     let now = now_ms();
+    if let Some(cluster) = backend.clone().cluster() {
+        let reopen = || {
+            let source =
+                file.map(Source::open).transpose().map_err(|failure| Fail::text(failure.to_string()))?;
+            Ok(source.map(|source| source.reader))
+        };
+        return crate::redis::cluster::import(&cluster, (input, reopen), now, loaded);
+    }
     let mut keys = Keyspace::open(backend, now)?;
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
     // Mark the database as initialized, so that a server does not load its own RDB file. If this write fails, so did

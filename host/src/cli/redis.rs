@@ -198,11 +198,12 @@ pub(super) fn bind_with(config: Config) -> Result<Bound> {
     Bound::bind(config).map_err(|error| Failure::new(error.to_string(), wanted, listen_hint(&error)))
 }
 
-/// Binds a gateway with default settings to `addr`.
+/// Binds a gateway with default settings to `addr`. Its dumps go to `dir`.
 #[cfg(feature = "cluster")]
-pub(super) fn bind(addr: &str, budget: Budget) -> Result<Bound> {
+pub(super) fn bind(addr: &str, dir: &Path, budget: Budget) -> Result<Bound> {
     let mut config = memory::redis_defaults();
     set_address(&mut config, addr)?;
+    config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     let request_bytes = Parts::default().redis(&config).divide(budget)?.size_redis(&mut config);
     let mut bound = bind_with(config)?;
     bound.limit_requests(request_bytes);
@@ -314,7 +315,12 @@ impl<B: Backend> Session<'_, B> {
         let mut config = self.redis_config.take().unwrap_or_else(memory::redis_defaults);
         args.apply(&mut config)?;
         let is_by_settings = database_of(&config).is_some_and(|by_settings| by_settings == dir);
-        let home = if is_by_settings { config.dir.clone() } else { dir.to_owned() };
+        // A gateway's `dir` holds only its dumps. As in Redis, it is the current directory by default.
+        let home = match self.is_gateway {
+            true => Path::new(".").join(&config.dir),
+            false if is_by_settings => config.dir.clone(),
+            false => dir.to_owned(),
+        };
         config.dir = std::path::absolute(&home).unwrap_or(home);
         if process::should_daemonize(config.daemonize) {
             let said = process::start_background()?;

@@ -51,6 +51,8 @@ impl<N: BlockingNet> Gateway<N> {
         unchanged: &Conditions,
     ) -> std::result::Result<u64, CommitError> {
         let at = self.at().map_err(store_error)?;
+        let fenced = self.fenced(unchanged).map_err(store_error)?;
+        let unchanged = fenced.as_ref().unwrap_or(unchanged);
         let (mutations, left) = self.mutations(changes, at).map_err(store_error)?;
         let own: HashSet<Bytes> =
             mutations.iter().filter(|_| !left.is_empty()).map(|mutation| mutation.key.clone()).collect();
@@ -136,12 +138,26 @@ impl<N: BlockingNet> Gateway<N> {
                 let keys = keys.filter(|key| !own.contains(key) && !ahead.iter().any(|a| key.starts_with(a)));
                 let deletes: Vec<Mutation> = keys.map(nokv_client::delete).collect();
                 if !deletes.is_empty() {
-                    self.reader.wait(self.shared.cluster().write(deletes))?;
+                    self.delete_flushed(deletes)?;
                 }
                 rest = page.rest;
             }
         }
         Ok(())
+    }
+
+    /// One step of a flush. A loader that has lost its fence must not delete what its successor has written.
+    fn delete_flushed(&self, deletes: Vec<Mutation>) -> Result<()> {
+        if self.fence.is_some() {
+            self.catch_up();
+        }
+        let Some(fence) = self.fenced(&Conditions::NONE)? else {
+            return Ok(self.reader.wait(self.shared.cluster().write(deletes)).map(drop)?);
+        };
+        self.commit_after(deletes, &fence).map(drop).map_err(|error| match error {
+            CommitError::Conflict => Error::Conflict,
+            CommitError::Store(error) => error,
+        })
     }
 
     /// Returns the mutations of a commit, and the ranges that a flush defers until after it. Ranges of Redis keys come

@@ -19,6 +19,7 @@ use nokv_client::{Bytes, Cluster, ClusterError, Net};
 use nokv_proto::attached;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
 use nokv_redis::cluster::{Card, Heard, Later, News};
+use nokv_redis_data::loader::Releases;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
@@ -40,6 +41,8 @@ const ANSWERS_MAX: usize = 16;
 const GATHER_MS: u64 = 3000;
 /// The term of the first possible bus. A region starts in term 1 without a leader, so no bus precedes this one.
 const FIRST_BUS_TERM: u64 = 2;
+/// The cluster version from which a change of the shared state holds at all gateways at once.
+const SHARED_STATE_LEVEL: u32 = 5;
 /// How long the last sequence number of a silent sender is remembered.
 const SENDER_MS: u64 = 600_000;
 /// The backoff after a failed request, and the minimum interval between two warnings.
@@ -97,6 +100,7 @@ struct Shared<N: Net> {
     outbox: Mutex<Outbox>,
     member_info: Mutex<Bytes>,
     member_info_changed: Notify,
+    releases: Mutex<Releases>,
     /// Passes bus responses to the Redis server. The background tasks exit when this channel closes.
     answers: mpsc::Sender<Heard>,
 }
@@ -110,9 +114,17 @@ pub(crate) struct EventBus<N: Net> {
 impl<N: Net> EventBus<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
         let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
-        let (outbox, member_info, member_info_changed) = Default::default();
-        let shared =
-            Arc::new(Shared { cluster, id, layout, outbox, member_info, member_info_changed, answers });
+        let (outbox, member_info, member_info_changed, releases) = Default::default();
+        let shared = Arc::new(Shared {
+            cluster,
+            id,
+            layout,
+            outbox,
+            member_info,
+            member_info_changed,
+            releases,
+            answers,
+        });
         Self { shared, answers: Arc::new(receiver.into()) }
     }
 
@@ -150,6 +162,10 @@ impl<N: Net> EventBus<N> {
         outbox.number += 1;
         outbox.waiting.push_back(Notice { sender: self.shared.id, number: outbox.number, body });
         self.shared.start_posting(outbox);
+    }
+
+    pub(crate) fn releases(&self) -> Releases {
+        *self.shared.releases.lock()
     }
 
     pub(crate) fn receive(&self) -> Later<Heard> {
@@ -217,6 +233,7 @@ impl<N: Net> Shared<N> {
                 continue;
             };
             let Ok(heard) = answer else {
+                *self.releases.lock() = Releases::Unknown;
                 let _ = self.answers.send(Heard::default()).await;
                 self.cluster.net().sleep(PAUSE_MS).await;
                 continue;
@@ -227,6 +244,7 @@ impl<N: Net> Shared<N> {
                 outbox.follow(heard.board, now_ms);
                 self.start_posting(outbox);
             }
+            let has_older = heard.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
             let (level, heard) = (heard.level, inbox.take(heard, now_ms));
             let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
@@ -239,6 +257,12 @@ impl<N: Net> Shared<N> {
                 };
             }
             self.layout.set_colocates(is_known && is_allowed);
+            *self.releases.lock() = match () {
+                () if has_older => Releases::OlderGateway,
+                () if !inbox.has_gathered(now_ms) => Releases::Unknown,
+                () if level < SHARED_STATE_LEVEL => Releases::OlderNodes,
+                () => Releases::Current,
+            };
             if let Some(heard) = heard {
                 let _ = self.answers.send(heard).await;
             }

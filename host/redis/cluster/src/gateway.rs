@@ -15,9 +15,10 @@ use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result};
 use nokv_redis::cluster::Cluster;
 use nokv_redis::store::backend::{
-    Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged,
+    Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged, View,
 };
 use nokv_redis::store::changes::Changes;
+use nokv_redis_data::loader::Fence;
 use parking_lot::Mutex;
 
 use crate::batcher::Batcher;
@@ -27,6 +28,7 @@ use crate::expiry_index::ExpiryIndex;
 use crate::layout::{self, Layout, key_of};
 use crate::reader::Reader;
 use crate::snapshots::{Begun, Snapshots};
+use crate::view::DumpView;
 
 /// The number of pairs in the first page of a scan. It is small because most scans end early.
 const FIRST_PAGE: u32 = 32;
@@ -139,6 +141,9 @@ pub struct Gateway<N: Net = Wire> {
     pub(crate) layout: Arc<Layout>,
     pub(crate) reader: Arc<Reader<N>>,
     pub(crate) snapshot: Mutex<Snapshot<N>>,
+    /// See [`crate::loader`].
+    pub(crate) is_loader: bool,
+    pub(crate) fence: Option<Fence>,
 }
 
 impl<N: BlockingNet> Gateway<N> {
@@ -170,7 +175,16 @@ impl<N: BlockingNet> Gateway<N> {
         let layout = Arc::<Layout>::default();
         layout.set_colocates(shared.layout.colocates());
         let reader = Reader::new(shared.client.clone(), version, role == Role::Standalone);
-        Self { shared, role, layout, reader, snapshot: Mutex::new(snapshot) }
+        Self { shared, role, layout, reader, snapshot: Mutex::new(snapshot), is_loader: false, fence: None }
+    }
+
+    /// Another blocking backend. It has no snapshot before [`Backend::begin`].
+    pub(crate) fn standalone(&self) -> Self {
+        Self::with(self.shared.clone(), Role::Standalone, None, Snapshot::none(Error::WouldBlock))
+    }
+
+    pub(crate) fn into_loader(self, fence: Option<Fence>) -> Self {
+        Self { is_loader: true, fence, ..self }
     }
 
     /// The backend of a transaction that has just begun.
@@ -183,12 +197,9 @@ impl<N: BlockingNet> Gateway<N> {
 
     /// A blocking backend at the same read timestamp that depends on no version of the shared state.
     pub(crate) fn unversioned(&self) -> Self {
-        Self::with(
-            self.shared.clone(),
-            Role::Standalone,
-            None,
-            Snapshot { at: self.at(), ..Snapshot::none(Error::WouldBlock) },
-        )
+        let gateway = Self { fence: self.fence.clone(), ..self.standalone() };
+        gateway.snapshot.lock().at = self.at();
+        gateway
     }
 
     /// The metrics of the Redis server that uses this gateway, or `None` before the server has started.
@@ -229,6 +240,9 @@ impl<N: BlockingNet> Gateway<N> {
     /// Reads `keys`, including expired values. The commit must precede the expiry of each live one.
     pub(crate) fn read(&self, keys: &[Bytes]) -> Result<Vec<Option<Value>>> {
         let values = self.reader.live(self.at()?, keys)?;
+        if self.is_loader {
+            return Ok(values);
+        }
         let snapshot = &mut *self.snapshot.lock();
         for alive in values.iter().flatten().filter(|value| value.expires_at > snapshot.unix_ms) {
             snapshot.deadline_ms = snapshot.deadline_ms.min(alive.expires_at);
@@ -254,7 +268,13 @@ impl<N: BlockingNet> Gateway<N> {
         }
     }
 
-    fn cursor(&self, table: Table, span: Span, skip: usize) -> Result<Box<dyn Cursor>> {
+    fn cursor(
+        &self,
+        table: Table,
+        span: Span,
+        skip: usize,
+        mut whole: Option<Span>,
+    ) -> Result<Box<dyn Cursor>> {
         let (reader, expiry_index, at) = (self.reader.clone(), self.shared.expiry_index.clone(), self.at()?);
         let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
         // A cursor may outlive the transaction of a standalone gateway.
@@ -262,7 +282,10 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
             let _pin = &pin;
             let Some(span) = &rest else { return Ok(None) };
-            let mut page = reader.scan(at, span, limit)?;
+            let mut page = match whole.take() {
+                Some(whole) => reader.scan_within(at, span, &whole)?,
+                None => reader.scan(at, span, limit)?,
+            };
             match table {
                 Table::Keys(_) => reader.note_scanned(at, span, page.rest.as_ref()),
                 Table::Expiries if !span.keys_only => {
@@ -329,15 +352,17 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         if !numbers.is_empty() {
             return Ok(Some(numbers));
         }
-        if !self.reader.is_blocking() {
+        // A loader has a thread of its own.
+        if !self.reader.is_blocking() && !self.is_loader {
             return Err(Error::WouldBlock);
         }
-        let first = self.reader.wait(self.shared.cluster().timestamps(NUMBERS))?;
+        let first = self.shared.client.wait(self.shared.cluster().timestamps(NUMBERS))?;
         Ok(Some(first..first + u64::from(NUMBERS)))
     }
 
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
-        let keys: Vec<Bytes> = keys.iter().filter_map(|key| self.layout.key(table, key).ok()).collect();
+        let stored = keys.iter().filter(|key| !self.is_unborn(table, key));
+        let keys: Vec<Bytes> = stored.filter_map(|key| self.layout.key(table, key).ok()).collect();
         // The read that needs a row reports its error.
         let _ = self.at().and_then(|at| self.reader.stored(at, &keys));
     }
@@ -376,7 +401,11 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn snapshot_ms(&self) -> Option<u64> {
-        if self.role == Role::Idle { self.unix_ms() } else { Some(self.snapshot.lock().unix_ms) }
+        match self.role {
+            _ if self.is_loader => None,
+            Role::Idle => self.unix_ms(),
+            _ => Some(self.snapshot.lock().unix_ms),
+        }
     }
 
     fn clock_offset_ms(&self) -> i64 {
@@ -389,7 +418,18 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        if self.is_unborn(table, key) {
+            return Ok(None);
+        }
         self.layout.get(table, key, &mut |keys| self.read(keys))
+    }
+
+    fn lacks(&self, table: Table, key: &[u8]) -> bool {
+        self.is_unborn(table, key)
+    }
+
+    fn view(&self) -> Result<Option<Box<dyn View>>> {
+        Ok(Some(Box::new(DumpView::new(self.standalone()))))
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
@@ -408,12 +448,16 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.layout.span(table, lower, upper)?;
-        self.cursor(table, Span { reverse, ..span }, skip)
+        let whole = self.whole_collection(table, lower, upper)?;
+        if whole.is_some() && self.is_unborn(table, lower) {
+            return Ok(PageCursor::over(self.layout.clone(), table, skip, || Ok(None)));
+        }
+        self.cursor(table, Span { reverse, ..span }, skip, whole)
     }
 
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.layout.span(table, lower, upper)?;
-        self.cursor(table, Span { keys_only: true, ..span }, skip)
+        self.cursor(table, Span { keys_only: true, ..span }, skip, None)
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {

@@ -85,6 +85,8 @@ pub(crate) struct Layout {
     colocates: AtomicBool,
     /// The home key of each co-located collection that this transaction has accessed, by collection number.
     homes: Mutex<BTreeMap<u64, Vec<u8>>>,
+    /// Whether a scan of Redis keys caches the home of its current key.
+    follows_scans: AtomicBool,
 }
 
 impl Layout {
@@ -94,6 +96,11 @@ impl Layout {
 
     pub(crate) fn set_colocates(&self, colocates: bool) {
         self.colocates.store(colocates, Ordering::Relaxed);
+    }
+
+    /// For a caller that reads the rows of each scanned key before it moves on.
+    pub(crate) fn follow_scans(&self) {
+        self.follows_scans.store(true, Ordering::Relaxed);
     }
 
     /// Clears the cached home keys at the start of a transaction.
@@ -165,6 +172,8 @@ impl Layout {
             |(number, home, plain)| {
                 if learns {
                     home.clone_into(self.homes.lock().entry(number).or_default());
+                } else if self.follows_scans.load(Ordering::Relaxed) {
+                    *self.homes.lock() = BTreeMap::from([(number, home.to_vec())]);
                 }
                 plain
             },

@@ -10,6 +10,8 @@
 //!   commit       its commit, and flushes
 //!   router       the non-blocking interface that the server's dispatch chain uses
 //!   batcher      queues units per region, and sends them to the leaders
+//!   loader       moves data in: fenced commits, and fewer reads
+//!   view         one snapshot for a dump
 //! evaluator      runs them there; `region` is its backend
 //! units          the wire format of units and their reports
 //! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
@@ -25,6 +27,7 @@ mod events;
 mod expiry_index;
 mod gateway;
 mod layout;
+mod loader;
 mod messages;
 mod reader;
 mod region;
@@ -33,6 +36,7 @@ mod router;
 pub mod rows;
 mod snapshots;
 mod units;
+mod view;
 
 pub use evaluator::Commands;
 pub use gateway::Gateway;

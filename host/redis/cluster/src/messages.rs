@@ -6,6 +6,9 @@ use nokv_proto::{Bytes, Message};
 use nokv_redis::cluster::{Card, News};
 use nokv_redis::store::effects::{Class, Listeners};
 
+/// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
+pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
+
 /// Validates the number of a Redis database or space.
 pub(crate) fn space(number: u32) -> Option<u8> {
     u8::try_from(number).ok().filter(|number| usize::from(*number) < SPACES)
@@ -23,7 +26,9 @@ pub(crate) fn write_member_info(card: &Card) -> Bytes {
         knows_attached: true,
     }
     .encode_to_vec()
-    .into()
+    .into_iter()
+    .chain(KNOWS_ROLE.iter().copied())
+    .collect()
 }
 
 /// Decodes a gateway's member info. The flag says whether that gateway can read co-located rows.

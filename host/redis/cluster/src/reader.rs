@@ -12,11 +12,15 @@ use nokv_client::{BlockingNet, Bytes, Client, Cluster, ClusterError, Net, Page, 
 use nokv_db::{Error, Result};
 use parking_lot::Mutex;
 
+use crate::loader::part_of_page;
+
 type ClusterResult<T> = std::result::Result<T, ClusterError>;
 
 /// A blocking reader forgets its rows when they take this much memory.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 const ROW_BYTES: usize = 128;
+/// The rows of a page that later scans of its collection may share.
+const SHARED_PAGE_ROWS: u32 = 128;
 
 /// One page of a scan: timestamp, range and row limit.
 type PageId = (u64, Span, u32);
@@ -106,7 +110,7 @@ impl<N: BlockingNet> Reader<N> {
             fetched = self.wait(self.cluster.stored(at, &missing))?;
             let mut cache = self.cache.lock();
             if cache.bytes > CACHE_BYTES_MAX {
-                (cache.rows, cache.bytes) = (HashMap::new(), 0);
+                (cache.rows, cache.pages, cache.bytes) = (HashMap::new(), Vec::new(), 0);
             }
             drop(cache);
             self.remember(at, missing.into_iter().zip(fetched.iter().cloned().map(Ok)));
@@ -141,6 +145,29 @@ impl<N: BlockingNet> Reader<N> {
         }
         drop(cache);
         Ok(self.wait(self.cluster.scan(at, span, limit))?)
+    }
+
+    /// The first page of `span`, cut from a cached page that may reach as far as the collection `whole`.
+    pub(crate) fn scan_within(&self, at: u64, span: &Span, whole: &Span) -> Result<Page> {
+        let cached = self.cache.lock().pages.iter().rev().find_map(|((page_at, scanned, _), page)| {
+            part_of_page(scanned, page.as_ref().ok().filter(|_| *page_at == at)?, span)
+        });
+        if let Some(page) = cached {
+            return Ok(page);
+        }
+        let wide = match span.reverse {
+            true => Span { start: whole.start.clone(), ..span.clone() },
+            false => Span { end: whole.end.clone(), ..span.clone() },
+        };
+        let page = self.scan(at, &wide, SHARED_PAGE_ROWS)?;
+        let part = part_of_page(&wide, &page, span);
+        let mut cache = self.cache.lock();
+        if cache.bytes <= CACHE_BYTES_MAX {
+            cache.bytes += page.pairs.iter().map(nokv_proto::Message::encoded_len).sum::<usize>();
+            cache.pages.push(((at, wide, SHARED_PAGE_ROWS), Ok(page)));
+        }
+        drop(cache);
+        part.map_or_else(|| self.scan(at, span, SHARED_PAGE_ROWS), Ok)
     }
 
     /// Records that a page has shown which keys exist in `span`, up to `rest`.

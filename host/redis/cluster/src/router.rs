@@ -9,6 +9,7 @@ use nokv_client::{BlockingNet, Mutation, Net, Span};
 use nokv_db::Result;
 use nokv_redis::cluster::{Batch, Card, Cluster, Heard, KeyRoute, Later, News, Report};
 use nokv_redis::store::backend::{Backend, Table};
+use nokv_redis_data::loader::{Fence, Loader, Releases};
 use nokv_redis_data::router::{Lease, Router, SpaceKey, Target, Transaction, UnitBatch, UnitReport};
 use nokv_redis_data::unit::Unit;
 
@@ -150,6 +151,14 @@ impl<N: Net> Drop for Release<N> {
 impl<N: BlockingNet> Cluster for Gateway<N> {
     fn router(self: Arc<Self>) -> Option<Arc<dyn Router>> {
         Some(self)
+    }
+
+    fn loader(&self, fence: Option<Fence>) -> Option<Arc<dyn Loader>> {
+        Some(Arc::new(self.standalone().into_loader(fence)))
+    }
+
+    fn releases(&self) -> Releases {
+        self.shared.event_bus.releases()
     }
 
     fn steady_ms(&self) -> u64 {

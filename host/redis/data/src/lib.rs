@@ -29,6 +29,8 @@ pub mod fail;
 #[doc(hidden)]
 pub mod glob;
 #[doc(hidden)]
+pub mod loader;
+#[doc(hidden)]
 pub mod long_double;
 #[doc(hidden)]
 pub mod rdb;

@@ -7,6 +7,7 @@
 //! leader       runs units at the leader
 //! shared       the state that all gateways share
 //! others       messages, events and wake-ups between gateways
+//! inbound      REPLICAOF and import into a cluster
 //! census       numbers of keys
 //! topology     what clients in Redis Cluster mode are told
 //! ```
@@ -14,6 +15,7 @@
 
 pub(crate) mod census;
 mod forward;
+pub(crate) mod inbound;
 pub mod leader;
 pub(crate) mod others;
 mod refresh;
@@ -22,6 +24,7 @@ mod shared;
 pub(crate) mod topology;
 mod transaction;
 
+pub use inbound::import::import;
 #[allow(deprecated)]
 pub use nokv_redis_data::cluster::Place;
 pub use nokv_redis_data::cluster::{Batch, Card, Cluster, Heard, KeyRoute, Later, News, Report};

@@ -36,6 +36,8 @@ pub(crate) struct Others {
     pub(crate) census: Census,
     pub(super) shared: SharedState,
     pub(super) detours: Detours,
+    /// The address of the gateway that follows the cluster's master.
+    pub(crate) follower: Option<String>,
     /// The first address that it listens at.
     bound: Option<IpAddr>,
     own: Card,
@@ -59,6 +61,11 @@ impl Others {
     /// What the others say about themselves.
     pub(super) fn cards(&self) -> &[Card] {
         self.cards.as_deref().unwrap_or_default()
+    }
+
+    /// Where clients reach this server. The host is empty if it does not know.
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", self.own.host, if self.own.port == 0 { self.own.tls_port } else { self.own.port })
     }
 
     pub(super) const fn has_bus(&self) -> bool {
@@ -87,6 +94,7 @@ pub(crate) async fn join(
     shared.server.borrow_mut().state.others = Some(Others {
         cluster: cluster.clone(),
         census: Census::default(),
+        follower: None,
         bound,
         own: Card::default(),
         cards: None,

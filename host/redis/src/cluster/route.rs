@@ -113,6 +113,9 @@ impl Task {
                 Box::pin(self.run_when_fresh(router, client, units.remove(0))).await;
                 continue;
             }
+            if units[0].needs_server && super::inbound::role::is_replicaof(units[0].entry.command) {
+                Box::pin(self.prepare_replicaof(router, &units[0])).await;
+            }
             let now_ms = router.now_ms();
             let deadline_ms = *client.borrow_mut().deadline_ms.get_or_insert(now_ms + router.timeout_ms());
             if grace.0 != units.len() {

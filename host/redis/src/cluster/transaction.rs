@@ -187,7 +187,10 @@ impl Task {
                 keys.txn().leave_traces(true);
                 keys.set_budget(state.budget(client, !needs_server));
                 let mut execution = state.execution(&keys, client, false);
-                let answers = delete_expired_watches(&mut keys, &units[0]).and_then(|()| {
+                // The master of a replica says when a key goes.
+                let expired =
+                    if state.is_replica() { Ok(()) } else { delete_expired_watches(&mut keys, &units[0]) };
+                let answers = expired.and_then(|()| {
                     state.execute(&mut keys, client, &mut execution, !needs_server, |executor| {
                         executor.execute_all(&units)
                     })

@@ -180,8 +180,11 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         if let Some(failure) = &of.link.failure {
             line(out, format_args!("nokv_master_link_error:{}", failure.replace(['\r', '\n'], " ")));
         }
+        if let Some(address) = state.others.as_ref().and_then(|others| others.follower.as_ref()) {
+            line(out, format_args!("nokv_following_gateway:{address}"));
+        }
         line(out, format_args!("slave_priority:100"));
-        line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only)));
+        line(out, format_args!("slave_read_only:{}", u8::from(settings.is_read_only || state.is_routed())));
         line(out, format_args!("replica_announced:1"));
     }
     let replicas = state.replicas_shown();

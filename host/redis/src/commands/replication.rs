@@ -4,6 +4,7 @@ use nokv_core::formats::redis::SYSTEM_MASTER;
 
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
+use crate::cluster::inbound::role;
 use crate::replication::replicas::Shown;
 use crate::replication::{LinkState, master};
 use crate::server::oom;
@@ -155,7 +156,11 @@ fn role(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     let (host, port) = (call.args[1], call.args[2]);
-    if is(host, "no") && is(port, "one") {
+    let is_no_one = is(host, "no") && is(port, "one");
+    if call.state.is_routed() && (is_no_one || (is(host, "abort") && is(port, "sync"))) {
+        return role::stop(call, !is_no_one);
+    }
+    if is_no_one {
         if call.state.config.replicated.master.take().is_some() {
             oom::follow_role(&call.state.config);
             call.state.replication.promoted();
@@ -169,22 +174,17 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let port = integer(port).ok().and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(Fail::of("ERR Invalid master port"))?;
-    if call.keys.txn().backend().is_shared() {
-        return Err(Fail::of("ERR REPLICAOF is not supported on a cluster"));
+    let master = (String::from_utf8_lossy(host).into_owned(), port);
+    if call.keys.is_remote() {
+        return role::follow(call, master);
     }
-    let master = Some((String::from_utf8_lossy(host).into_owned(), port));
+    let master = Some(master);
     if call.state.config.replicated.master == master {
         return Ok(Reply::Status("OK Already connected to specified master".into()));
     }
     call.state.config.replicated.master = master;
     oom::follow_role(&call.state.config);
     call.state.replication.changed.notify_one();
-    // They wait for writes, which only the master makes now.
-    let clients: Vec<_> = call.state.clients.values().cloned().collect();
-    for client in clients.iter().filter(|client| client.borrow().blocked.is_some()) {
-        let moved =
-            "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
-        call.state.stop_waiting(client, Some(Reply::Error(moved.into())));
-    }
+    call.state.unblock_for_master();
     Ok(Reply::Ok)
 }

@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_core::formats::redis::stream::State;
-use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION};
+use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES};
 
 use super::file::{MAGIC, MAGIC_VALKEY, OP_ABOUT, OP_DATABASE, OP_END, OP_EXPIRY_MS, OP_FUNCTION};
 use super::writer::{push_length, push_string, type_of};
@@ -29,8 +29,8 @@ pub struct Source {
     /// The server that has to load the file.
     pub target: Target,
     view: Box<dyn View>,
-    /// The space of each database.
-    spaces: [u8; SPACES],
+    /// Unix time minus the time of the store's clock.
+    clock_offset_ms: i64,
     now: u64,
 }
 
@@ -45,9 +45,23 @@ impl Source {
             stream_db: None,
             target: Target::default(),
             view,
-            spaces: keys.spaces(),
+            clock_offset_ms: keys.txn().backend().clock_offset_ms(),
             now: unix_ms,
         }))
+    }
+
+    /// The space of each database. On a cluster, only the view knows which mapping belongs to its keys.
+    fn spaces(&self) -> Answer<[u8; SPACES]> {
+        let mut row = self.view.scan(Table::System, SYSTEM_SPACES, Some(&[SYSTEM_SPACES, b"\0"].concat()))?;
+        match row.advance()? {
+            true => Ok(redis::decode_spaces(&row.entry()?.value)?),
+            false => Ok(std::array::from_fn(|space| space as u8)),
+        }
+    }
+
+    /// The Unix time of a stored expiry.
+    const fn wall_ms(&self, store_ms: u64) -> u64 {
+        store_ms.saturating_add_signed(self.clock_offset_ms)
     }
 }
 
@@ -94,6 +108,7 @@ pub fn not_written(error: &io::Error) -> Fail {
 /// # Errors
 /// What the store or `to` met; `stop` was set meanwhile.
 pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<Written> {
+    crate::cluster::inbound::check_complete(&*source.view)?;
     let mut out = Out { to, bytes: 0, crc: 0 };
     let header = match version(source, stop)? {
         VERSION_VALKEY => format!("{MAGIC_VALKEY}{VERSION_VALKEY:03}"),
@@ -119,7 +134,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
         out.string(&libraries.entry()?.value)?;
     }
     let (mut keys, mut left_out) = (0, 0_u64);
-    for (db, space) in source.spaces.iter().enumerate() {
+    for (db, space) in source.spaces()?.iter().enumerate() {
         let mut cursor = source.view.scan(Table::Keys(*space), &[], None)?;
         let mut is_first = true;
         while cursor.advance()? {
@@ -141,7 +156,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
             }
             if expires_at != 0 {
                 out.push(&[OP_EXPIRY_MS])?;
-                out.push(&expires_at.to_le_bytes())?;
+                out.push(&source.wall_ms(expires_at).to_le_bytes())?;
             }
             out.push(&[dialect::type_byte(of)])?;
             write_key(source, *space, cursor.key(), &stored, &mut out)?;
@@ -171,7 +186,7 @@ fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
     let mut libraries = source.view.scan(Table::System, SYSTEM_FUNCTION, None)?;
     let has_libraries = libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION);
     let mut version = if has_libraries { functions::VERSION } else { VERSION };
-    for space in source.spaces {
+    for space in source.spaces()? {
         let mut cursor = source.view.scan(Table::Keys(space), &[], None)?;
         while cursor.advance()? {
             if stop.load(Ordering::Relaxed) {

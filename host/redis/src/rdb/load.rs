@@ -51,7 +51,7 @@ pub enum Expired {
     Kept,
 }
 
-/// Stores the keys of `input`, which should be buffered, at the time `now`. `look` sees how far it is after each batch.
+/// Stores the keys of `input`, which should be buffered, at the time `now`. `look` sees how far it is before each batch.
 ///
 /// # Errors
 /// [`Trouble`]; `loaded` says what is stored all the same.
@@ -93,6 +93,7 @@ impl Loader<'_> {
     fn all(&mut self, input: impl Read, look: &mut dyn FnMut(&Loaded) -> Answer<()>) -> Outcome<()> {
         let mut reader = FileReader::new(input)?;
         self.keys.begin(self.now);
+        look(self.loaded)?;
         while let Some(record) = reader.next_record()? {
             match record {
                 Record::About(name, value) if name == ABOUT_STREAM_DB => {

@@ -92,9 +92,14 @@ impl Saver {
 /// # Errors
 /// What the store or the system says.
 pub fn write_file(source: &Source, path: &Path, stop: &AtomicBool) -> Answer<Written> {
+    write_via(source, path, ".tmp", stop)
+}
+
+/// As [`write_file`]. The temporary file has the name of `path` with `suffix`.
+fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> Answer<Written> {
     let failed = |error: std::io::Error| not_written(&error);
     let mut name = path.as_os_str().to_owned();
-    name.push(".tmp");
+    name.push(suffix);
     let temporary = PathBuf::from(name);
     let written = File::create(&temporary).map_err(failed).and_then(|file| {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
@@ -129,7 +134,7 @@ pub fn sync_dir(dir: Option<&Path>) -> std::io::Result<()> {
 /// Starts the thread; false if there is nothing that it could do.
 fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let dir = &state.config.dir;
-    // Without a directory there is no place for a file: the database is in memory, or in a cluster.
+    // Without a directory there is no place for a file.
     if dir.as_os_str().is_empty() {
         return Ok(false);
     }
@@ -137,14 +142,19 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let now = keys.now();
     let Some(mut source) = Source::new(keys, now)? else { return Ok(false) };
     source.target = state.config.rdb_target();
-    note_started(keys)?;
+    // The directory of a database has one server, but gateways may share theirs.
+    let suffix = if keys.is_remote() { format!(".{}.tmp", state.run_id) } else { ".tmp".to_owned() };
+    if !keys.is_remote() {
+        note_started(keys)?;
+    }
     let backend: Arc<dyn Backend> = keys.txn().backend().clone();
     let (seq, stop) = (backend.seq(), Arc::new(AtomicBool::new(false)));
     let told = stop.clone();
     let (sender, result) = channel();
     let done = state.jobs.done.clone();
     let run = move || {
-        let written = backend.sync().map_err(Fail::from).and_then(|_| write_file(&source, &path, &told));
+        let written =
+            backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &told));
         // What the store gave goes before anybody hears of it.
         drop((source, backend));
         let _ = sender.send(written);

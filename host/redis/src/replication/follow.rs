@@ -41,8 +41,8 @@ const PAUSED_BYTES_MAX: usize = 64 << 20;
 pub const SYNC_FILE: &str = "replica.rdb";
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-const ACK_EVERY: Duration = Duration::from_secs(1);
-const READ_BYTES: usize = 64 << 10;
+pub(crate) const ACK_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const READ_BYTES: usize = 64 << 10;
 /// Bytes of the stream that are taken while a first copy is stored; the master keeps the rest.
 const AHEAD_BYTES: usize = 128 << 20;
 /// A buffer that was larger once is let go when it is empty.
@@ -59,7 +59,7 @@ const LOGIN_ERRORS: [&str; 2] = ["the master refuses masterauth: ", "the master 
 type Followed<T> = Result<T, String>;
 
 /// Why a connection to the master ended.
-enum Ended {
+pub(crate) enum Ended {
     /// The network, the handshake or a full sync failed.
     Link(String),
     /// A command of the stream could not be applied, after the stream had been up for so long.
@@ -137,14 +137,14 @@ pub(crate) async fn run(shared: Rc<Shared>) {
 }
 
 /// The connection.
-struct Wire {
-    stream: TcpStream,
-    input: Vec<u8>,
-    timeout: Duration,
+pub(crate) struct Wire {
+    pub(crate) stream: TcpStream,
+    pub(crate) input: Vec<u8>,
+    pub(crate) timeout: Duration,
 }
 
 impl Wire {
-    async fn send(&mut self, args: &[&[u8]]) -> Followed<()> {
+    pub(crate) async fn send(&mut self, args: &[&[u8]]) -> Followed<()> {
         let mut out = Vec::new();
         push_command(&mut out, args);
         self.stream.write_all(&out).await.map_err(|error| error.to_string())
@@ -184,7 +184,7 @@ impl Wire {
     }
 
     /// Takes bytes of the stream, and shows signs of life, until `work` is done.
-    async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
+    pub(crate) async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
         let mut work = std::pin::pin!(work);
         let mut life = tokio::time::interval(ACK_EVERY);
         loop {
@@ -206,12 +206,19 @@ impl Wire {
 }
 
 async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible, Ended> {
-    let mut wire = connect(shared, host, port).await?;
+    let (mut wire, full_sync) = handshake(shared, host, port).await?;
+    if let Some((id, offset)) = full_sync {
+        first_copy(shared, &mut wire, &id, offset).await?;
+    }
     take_stream(shared, &mut wire).await
 }
 
-/// Logs in and synchronises: the stream of commands comes next.
-async fn connect(shared: &Rc<Shared>, host: &str, port: u16) -> Followed<Wire> {
+/// Logs in and asks for the stream. If a dump comes first, also returns its history and offset.
+pub(crate) async fn handshake(
+    shared: &Rc<Shared>,
+    host: &str,
+    port: u16,
+) -> Followed<(Wire, Option<(String, u64)>)> {
     let (timeout, own_port, user, password) = {
         let state = &mut shared.server.borrow_mut().state;
         state.replication.link.state = LinkState::Connecting;
@@ -270,11 +277,11 @@ async fn connect(shared: &Rc<Shared>, host: &str, port: u16) -> Followed<Wire> {
         ["+FULLRESYNC", id, offset] if id.len() == MARK_BYTES => {
             let offset =
                 offset.parse().map_err(|_| format!("the master's offset makes no sense: {offset}"))?;
-            first_copy(shared, &mut wire, id, offset).await?;
+            return Ok((wire, Some((id.to_owned(), offset))));
         }
         _ => return Err(format!("the master refuses: {}", said.trim_start_matches('-'))),
     }
-    Ok(wire)
+    Ok((wire, None))
 }
 
 /// How much of the stream is durable here.
@@ -403,7 +410,7 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
     }
     tracing::info!(offset, "the master sends all its data");
     let arriving = dir.join(format!("{SYNC_FILE}.tmp"));
-    receive(shared, wire, &arriving).await?;
+    receive(shared, wire, &arriving, |path| File::create(path)).await?;
     let path = dir.join(SYNC_FILE);
     let checked = tokio::task::spawn_blocking(move || keep(&arriving, &path));
     wire.meanwhile(checked).await?.map_err(|error| error.to_string())??;
@@ -420,8 +427,13 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
     wire.meanwhile(filled).await?.map_err(|error| error.to_string())?
 }
 
-/// Writes what arrives to a file.
-async fn receive(shared: &Rc<Shared>, wire: &mut Wire, path: &Path) -> Followed<()> {
+/// Writes what arrives to the file that `create` makes at `path`.
+pub(crate) async fn receive(
+    shared: &Rc<Shared>,
+    wire: &mut Wire,
+    path: &Path,
+    create: fn(&Path) -> std::io::Result<File>,
+) -> Followed<File> {
     let failed = |error: std::io::Error| format!("{} cannot be written: {error}", path.display());
     let header = wire.line().await?;
     let wrong = || format!("the master sent no dump: {header}");
@@ -431,7 +443,7 @@ async fn receive(shared: &Rc<Shared>, wire: &mut Wire, path: &Path) -> Followed<
         return Err(wrong());
     }
     let mut left: u64 = if mark.is_some() { u64::MAX } else { length.parse().map_err(|_| wrong())? };
-    let mut file = File::create(path).map_err(failed)?;
+    let mut file = create(path).map_err(failed)?;
     let (mut bytes, mut tail) = (0, Vec::new());
     while left > 0 {
         if wire.input.is_empty() {
@@ -452,5 +464,5 @@ async fn receive(shared: &Rc<Shared>, wire: &mut Wire, path: &Path) -> Followed<
         }
         wire.input.drain(..piece);
     }
-    Ok(())
+    Ok(file)
 }

@@ -49,12 +49,10 @@ fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
     }
 }
 
-/// Reads a dump to its end, and gives it its name.
-pub(super) fn keep(arrived: &Path, path: &Path) -> Result<(), String> {
-    let file =
-        File::open(arrived).map_err(|error| format!("{} cannot be read: {error}", arrived.display()))?;
+/// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used.
+pub(crate) fn check_snapshot(input: impl std::io::Read) -> Result<(), String> {
     let mut libraries = Libraries::default();
-    let checked = check_with(BufReader::new(file), &mut |record| check_record(record, &mut libraries))
+    let checked = check_with(input, &mut |record| check_record(record, &mut libraries))
         .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))?;
     if checked.unknown > 0 {
         return Err(format!(
@@ -62,6 +60,14 @@ pub(super) fn keep(arrived: &Path, path: &Path) -> Result<(), String> {
             checked.unknown
         ));
     }
+    Ok(())
+}
+
+/// Checks a dump, and gives it its name.
+pub(super) fn keep(arrived: &Path, path: &Path) -> Result<(), String> {
+    let file =
+        File::open(arrived).map_err(|error| format!("{} cannot be read: {error}", arrived.display()))?;
+    check_snapshot(BufReader::new(file))?;
     let kept = File::open(arrived).and_then(|file| {
         file.sync_all()?;
         // ORDER: the bytes before the name.

@@ -32,6 +32,8 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// How often a replica that waits for its dump is told that this goes on.
 const PATIENCE: Duration = Duration::from_secs(1);
 
+const NO_REPLICAS: Fail = Fail::of("ERR this server has no replicas: its data is in a cluster");
+
 /// `REPLCONF option value ...`: what a replica says of itself.
 ///
 /// # Errors
@@ -71,7 +73,8 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             }
             "ip-address" => replica.address = Some(String::from_utf8_lossy(value).into_owned()),
             "capa" if is(value, "psync2") => replica.knows_names = true,
-            "capa" | "version" | "rdb-only" | "getack" => {}
+            "rdb-only" => replica.is_rdb_only = *value == b"1",
+            "capa" | "version" | "getack" => {}
             _ => {
                 return Err(Fail::text(format!("ERR Unrecognized REPLCONF option: {name}")));
             }
@@ -88,6 +91,10 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     let id = call.client.borrow().id;
     if call.state.replication.replicas.get(&id).is_some_and(Replica::is_one) {
         return Ok(Reply::None);
+    }
+    let wants_stream = !call.state.replication.replicas.get(&id).is_some_and(|replica| replica.is_rdb_only);
+    if wants_stream && call.keys.is_remote() {
+        return Err(NO_REPLICAS);
     }
     if call.state.is_replica() && call.state.replication.link.state != super::LinkState::Up {
         return Err(Fail::of("NOMASTERLINK Can't SYNC while not connected with my master"));
@@ -122,9 +129,8 @@ fn since(state: &State, name: &[u8], from: &[u8]) -> Option<Vec<u8>> {
 
 fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
     let now = call.keys.now();
-    let mut source = Source::new(call.keys, now)?
-        .ok_or(Fail::of("ERR this server has no replicas: its data is in a cluster"))?;
-    if call.state.replication.backlog.is_none() {
+    let mut source = Source::new(call.keys, now)?.ok_or(NO_REPLICAS)?;
+    if call.state.replication.backlog.is_none() && !call.keys.is_remote() {
         // What was written until now is in no stream: nobody can go on from an offset of before.
         let replication = &mut call.state.replication;
         (replication.id, replication.before) = (new_id(), None);
@@ -140,8 +146,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
         call.state.replication.is_anchored = true;
     }
     let dir = Some(call.state.config.dir.clone()).filter(|dir| !dir.as_os_str().is_empty());
-    let path =
-        dir.unwrap_or_else(std::env::temp_dir).join(format!("replica-{}-{id}.rdb.tmp", std::process::id()));
+    let path = dir.unwrap_or_else(std::env::temp_dir).join(format!("replica-{}.rdb.tmp", new_id()));
     let stop = Arc::new(AtomicBool::new(false));
     let told = stop.clone();
     let write_dump = move || {
@@ -227,7 +232,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
 impl Server {
     /// Sends dumps that are written, signs of life, and lets go who is not heard of.
     pub fn look_at_replicas(&mut self) {
-        if self.state.replication.backlog.is_none() {
+        if self.state.replication.backlog.is_none() && self.state.replication.replicas.is_empty() {
             return;
         }
         let state = &mut self.state;

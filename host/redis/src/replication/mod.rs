@@ -21,7 +21,7 @@ pub mod effects;
 pub mod follow;
 pub(crate) mod load;
 pub mod master;
-mod pause;
+pub(crate) mod pause;
 pub mod replicas;
 pub mod times;
 
@@ -34,8 +34,10 @@ use tokio::sync::Notify;
 use self::backlog::Backlog;
 use self::replicas::{Replica, Waiting};
 use crate::acl::user::hex;
+use crate::cluster::inbound::role::is_replicaof;
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
 use crate::server::client::{Client, ClientRef};
 use crate::server::exec::Server;
 use crate::server::state::State;
@@ -165,7 +167,7 @@ impl State {
     /// Why no client may write now.
     pub(crate) fn denies_writes(&self) -> Option<&'static str> {
         match self.is_replica() {
-            true if self.config.replicated.is_read_only => Some(READ_ONLY),
+            true if self.config.replicated.is_read_only || self.is_routed() => Some(READ_ONLY),
             false if !self.has_replicas() => Some(TOO_FEW),
             _ => None,
         }
@@ -186,7 +188,9 @@ impl State {
         let queued = queue.filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
         let flags: Vec<Flags> = queued.chain([own]).collect();
         // Commands that were queued before the load began count, too.
-        let needs_data = flags.iter().any(|flags| !flags.has(Flags::LOADING));
+        // A cluster whose master is gone for good would otherwise be loading for ever.
+        let ends_load = self.is_routed() && is_replicaof(command);
+        let needs_data = !ends_load && flags.iter().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.iter().any(|flags| flags.has(Flags::WRITE));
         let needs_master = flags.iter().any(|flags| !flags.has(Flags::STALE));
         let why = match self.denies_writes().filter(|_| writes) {
@@ -218,6 +222,16 @@ impl State {
         match self.denies_writes() {
             Some(why) if command.flags.has(Flags::WRITE) && !has_written => Err(Fail::of(why)),
             _ => Ok(()),
+        }
+    }
+
+    /// Releases the blocked clients of a server that has got a master. They wait for writes, which only that makes now.
+    pub(crate) fn unblock_for_master(&mut self) {
+        let moved =
+            "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
+        let clients: Vec<_> = self.clients.values().cloned().collect();
+        for client in clients.iter().filter(|client| client.borrow().blocked.is_some()) {
+            self.stop_waiting(client, Some(Reply::Error(moved.into())));
         }
     }
 

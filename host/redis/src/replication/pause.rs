@@ -31,7 +31,7 @@ impl Pause {
     }
 
     /// The one after a command that could not be applied, in a stream that had been up for so long.
-    pub(super) fn after_rejection(&mut self, up_for: Duration) -> Duration {
+    pub(crate) fn after_rejection(&mut self, up_for: Duration) -> Duration {
         if up_for > LONGEST {
             *self = Self::NONE;
         }

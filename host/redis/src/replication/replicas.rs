@@ -52,6 +52,8 @@ pub struct Replica {
     pub(super) address: Option<String>,
     /// It knows that a history may go on under another name.
     pub(super) knows_names: bool,
+    /// It wants a dump and no stream, as `redis-cli --rdb` does.
+    pub(super) is_rdb_only: bool,
     pub(super) stage: Stage,
     /// What it has of the stream, and what of that is durable there.
     pub(super) acked: u64,
@@ -65,6 +67,7 @@ impl Replica {
             port: 0,
             address: None,
             knows_names: false,
+            is_rdb_only: false,
             stage: Stage::Greeting,
             acked: 0,
             synced: 0,

@@ -25,6 +25,7 @@ use super::syncer::Syncer;
 use super::tls::Tls;
 use super::unix_socket::UnixSocket;
 use crate::acl::Acl;
+use crate::cluster::inbound::follower::Gateway;
 use crate::cluster::others;
 use crate::config::{Config, TlsClients};
 use crate::fail::Fail;
@@ -230,7 +231,10 @@ impl Bound {
         state.leave_files(descriptors::needed_by(&*backend).saturating_add(self.descriptors_kept));
         state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());
         backend.attach(state.shared.clone());
-        state.recall_master(&mut keys)?;
+        let configured_master = state.config.replicated.master.clone();
+        if !backend.is_shared() {
+            state.recall_master(&mut keys)?;
+        }
         state.scripts.libraries.restore(backend.as_ref())?;
         let clock = Clock::of(&*backend);
         let server = Server { keys, state, clock };
@@ -250,7 +254,15 @@ impl Bound {
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), name));
         }
-        let following = tokio::task::spawn_local(follow::run(shared.clone()));
+        let following = match Gateway::of(&shared) {
+            Some(gateway) => {
+                if let Some(master) = configured_master {
+                    gateway.apply_setting(master).await?;
+                }
+                tokio::task::spawn_local(gateway.run())
+            }
+            None => tokio::task::spawn_local(follow::run(shared.clone())),
+        };
         let mut accepting = Vec::new();
         shared.server.borrow_mut().state.listeners.add(self.listeners);
         serve_fresh(&shared)?;
@@ -287,7 +299,8 @@ impl Bound {
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        let load_runs = |state: &State| state.loading.is_some() && state.failure.is_none();
+        let load_runs =
+            |state: &State| state.loading.is_some() && state.failure.is_none() && !state.is_routed();
         let is_loading = load_runs(&shared.server.borrow().state);
         shared.server.borrow_mut().stop_threads();
         while load_runs(&shared.server.borrow().state) {

@@ -148,7 +148,7 @@ impl<B: Backend> Session<'_, B> {
         let program = std::env::current_exe().map_err(system)?;
         let budgets = Budget::new(args.budget.memory).among(node_count(dir, args.nodes).map_err(system)?)?;
         #[cfg(feature = "redis")]
-        let bound = crate::cli::redis::bind(&args.redis_addr, budgets.gateway)?;
+        let bound = crate::cli::redis::bind(&args.redis_addr, dir, budgets.gateway)?;
         let config = self.config_path.clone();
         let mut local =
             Local::start_within(dir, args.nodes, &program, config.as_deref(), page.is_some(), budgets.node)

@@ -5,6 +5,7 @@ use std::pin::Pin;
 use nokv_core::{Error, Result};
 
 use crate::fail::Fail;
+use crate::loader::{Fence, Loader, Releases};
 use crate::resp::reply::Protocol;
 use crate::store::effects::{Class, Listeners};
 
@@ -18,6 +19,16 @@ pub trait Cluster: Send + Sync {
     /// Its non-blocking interface. Without one, every unit runs on the connection thread and blocks it.
     fn router(self: std::sync::Arc<Self>) -> Option<std::sync::Arc<dyn crate::router::Router>> {
         None
+    }
+
+    /// A backend for moving data in, if it has one.
+    fn loader(&self, _fence: Option<Fence>) -> Option<std::sync::Arc<dyn Loader>> {
+        None
+    }
+
+    /// What this server last heard of the releases of the others. It listens from [`Cluster::introduce`] on.
+    fn releases(&self) -> Releases {
+        Releases::Unknown
     }
 
     /// Milliseconds since some moment. They never jump.

@@ -49,12 +49,13 @@ impl State {
         }
     }
 
-    /// Returns whether the cached rules of the client's user refuse a request.
+    /// Returns whether the cached rules of the client's user, or the cached role, refuse a request.
     pub(crate) fn lacks_permission(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
-        client.borrow().user.as_ref().is_some_and(|user| {
-            !user.is_unrestricted()
-                && self.table.resolve(args).is_ok_and(|entry| user.check(entry, args).is_err())
-        })
+        self.may_refuse_by_role(args)
+            || client.borrow().user.as_ref().is_some_and(|user| {
+                !user.is_unrestricted()
+                    && self.table.resolve(args).is_ok_and(|entry| user.check(entry, args).is_err())
+            })
     }
 
     /// Takes back an `AUTH` inside a transaction that has had no effect. `user` is the client's user before it.

@@ -49,7 +49,7 @@ mod clients;
 mod rows;
 mod scripts;
 
-const GUARD: &[u8] = b"shared";
+pub(super) const GUARD: &[u8] = b"shared";
 /// How often a gateway with requests reads the rows without having heard of a new version.
 const POLL_MS: u64 = 1000;
 /// How long a command that could do with the cached state waits for a change that is known to exist.
@@ -296,6 +296,7 @@ impl Server {
         }
         if let Some((libraries, rows)) = changed {
             self.state.scripts.libraries.replace_all(&libraries);
+            self.apply_role(&rows);
             self.state.apply_rows(rows);
         }
         let old = self.keys.spaces();

@@ -92,6 +92,9 @@ impl Task {
             Ok(snapshot) => snapshot,
             Err(fail) => return Some(Err(fail)),
         };
+        if is_remote && !self.server().may_expire() {
+            return Some(Ok(false));
+        }
         let met = self.scheduler.met.take();
         let (mut keys, is_active) = {
             let server = &mut *self.server();
@@ -138,6 +141,8 @@ impl Task {
         };
         let keys = self.scheduler.met.borrow().clone();
         let transaction = self.begin_transaction(&**router, keys, self.deadline(&**router)).await?;
+        // The cluster may have got a master, which then says when keys go.
+        self.load_newer_state(&**router).await?;
         transaction.allow_blocking();
         Ok(transaction)
     }

@@ -262,6 +262,8 @@ impl State {
             return;
         }
         pending.needs_server |= self.table.data(entry).is_none();
+        // Only the first unit of a batch is admitted again, so a write that a new role refuses must stand alone.
+        pending.needs_server |= self.is_replica() && self.is_routed() && command.flags.has(Flags::WRITE);
         pending.needs_transaction |= entry.at_leader.is_none();
         pending.needs_elements |= entry.at_leader == Some(Needs::Elements);
         match command.name {

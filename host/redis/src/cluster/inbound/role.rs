@@ -1,0 +1,173 @@
+//! `REPLICAOF` and the setting `replicaof` on a cluster, and what the recorded role means for every gateway.
+
+use std::collections::BTreeMap;
+
+use nokv_core::formats::redis::SPACES;
+use nokv_redis_data::loader::Releases;
+use nokv_redis_data::router::Router;
+
+use super::follower::Gateway;
+use super::rows::{self, Lease, ROLE, Role, Rows};
+use crate::commands::args::is;
+use crate::commands::{Call, Command, Flags};
+use crate::fail::{Answer, Fail};
+use crate::replication::Link;
+use crate::resp::reply::Reply;
+use crate::server::dispatch::{Pending, Task};
+use crate::server::exec::Server;
+use crate::server::state::State;
+use crate::store::backend::Table;
+
+/// How long a way in waits to learn the releases. A gateway that has stopped stays listed for a few seconds, too.
+pub(super) const RELEASES_WAIT_MS: u64 = 8000;
+pub(super) const RELEASES_POLL_MS: u64 = 50;
+
+pub(super) const OLDER_GATEWAY: Fail =
+    Fail::of("ERR a gateway of an earlier release is running on this cluster: upgrade or stop it first");
+
+/// Fails unless all nodes and gateways respect the role.
+pub(super) const fn check_releases(releases: Releases) -> Answer<()> {
+    Err(Fail::of(match releases {
+        Releases::Current => return Ok(()),
+        Releases::OlderGateway => return Err(OLDER_GATEWAY),
+        Releases::OlderNodes => "ERR following a master needs cluster version 5: upgrade all nodes first",
+        _ => {
+            "TRYAGAIN cannot list the cluster's gateways: the control region is unavailable, or the token may not \
+             write all keys"
+        }
+    }))
+}
+
+pub(crate) fn is_replicaof(command: &Command) -> bool {
+    matches!(command.name, "replicaof" | "slaveof")
+}
+
+/// `REPLICAOF host port`.
+pub(crate) fn follow(call: &mut Call<'_>, master: (String, u16)) -> Answer<Reply> {
+    let rows = Rows::read(call.keys.txn())?;
+    if rows.role.as_ref().is_some_and(|role| role.master == master) {
+        return Ok(Reply::Status("OK Already connected to specified master".into()));
+    }
+    check_releases(call.state.releases())?;
+    rows.start(call.keys.txn(), master, &call.state.new_lease());
+    Ok(Reply::Ok)
+}
+
+/// `REPLICAOF NO ONE`; with `is_forced`, `REPLICAOF ABORT SYNC`.
+pub(crate) fn stop(call: &mut Call<'_>, is_forced: bool) -> Answer<Reply> {
+    let rows = Rows::read(call.keys.txn())?;
+    if !is_forced && rows.role.as_ref().is_some_and(|role| role.is_partial) {
+        return Err(Fail::of(
+            "LOADING the cluster holds only a part of its master's data: wait for the full sync, or keep that part \
+             with REPLICAOF ABORT SYNC",
+        ));
+    }
+    rows.stop(call.keys.txn());
+    Ok(Reply::Ok)
+}
+
+impl Gateway {
+    /// Applies the setting `replicaof`, unless the cluster has done that before. Otherwise a restart after the cutover
+    /// would replace all data with that of the old master.
+    pub(crate) async fn apply_setting(&self, master: (String, u16)) -> Answer<()> {
+        let key = format!("replicaof/{} {}", master.0, master.1).into_bytes();
+        let known = key.clone();
+        let is_applied = self.blocking(None, move |loader| {
+            loader.begin();
+            Ok(loader.get(Table::System, &known)?.is_some())
+        });
+        if is_applied.await? {
+            tracing::info!("the setting replicaof was applied to this cluster before, and is ignored");
+            return Ok(());
+        }
+        self.task.wait_for_releases(&*self.router).await;
+        check_releases(self.cluster.releases())?;
+        let lease = self.task.server().state.new_lease();
+        let start = self.blocking(None, move |loader| {
+            let ((), version) = rows::transact(loader.clone(), |txn, rows| {
+                if txn.get(Table::System, &key)?.is_none() {
+                    txn.set(Table::System, &key, Vec::new());
+                    if rows.role.as_ref().is_none_or(|role| role.master != master) {
+                        rows.start(txn, master.clone(), &lease);
+                    }
+                }
+                Ok(())
+            })?;
+            Ok(loader.announce(version)?)
+        });
+        start.await?;
+        self.task.load_newer_state(&*self.router).await
+    }
+}
+
+impl Task {
+    async fn wait_for_releases(&self, router: &dyn Router) {
+        let end_ms = router.now_ms() + RELEASES_WAIT_MS;
+        while self.server().state.releases() != Releases::Current && router.now_ms() < end_ms {
+            router.sleep(RELEASES_POLL_MS).await;
+        }
+    }
+
+    /// Before `REPLICAOF host port`: gives a new cluster or gateway time to learn the releases.
+    pub(in crate::cluster) async fn prepare_replicaof(&self, router: &dyn Router, unit: &Pending) {
+        if !is(&unit.unit.args[1], "no") && !is(&unit.unit.args[1], "abort") {
+            self.wait_for_releases(router).await;
+        }
+    }
+
+    /// Loads the shared state if a timestamp has come with a newer version.
+    pub(crate) async fn load_newer_state(&self, router: &dyn Router) -> Answer<()> {
+        if self.server().state.shared_version() >= router.shared_version() {
+            return Ok(());
+        }
+        self.catch_up(router, self.deadline(router)).await
+    }
+}
+
+impl State {
+    fn releases(&self) -> Releases {
+        self.others.as_ref().map(|others| others.cluster.releases()).unwrap_or_default()
+    }
+
+    pub(super) fn new_lease(&self) -> Lease {
+        Lease::new(&self.run_id, &self.others.as_ref().map(|others| others.address()).unwrap_or_default())
+    }
+
+    /// Returns whether the cached role may refuse a request. Another gateway may have just ended it.
+    pub(in crate::cluster) fn may_refuse_by_role(&self, args: &[&[u8]]) -> bool {
+        self.is_replica()
+            && self.table.resolve(args).is_ok_and(|entry| {
+                let flags = self.flags_of(entry.command, args);
+                flags.has(Flags::WRITE)
+                    || (!flags.has(Flags::LOADING) && (self.loading.is_some() || self.is_stale()))
+            })
+    }
+}
+
+impl Server {
+    /// Takes the role from newly loaded rows of the shared state.
+    pub(in crate::cluster) fn apply_role(&mut self, rows: &BTreeMap<Vec<u8>, Vec<u8>>) {
+        // With a damaged row it is not known what the keys are worth.
+        let damaged = |_| Role { master: (String::new(), 0), is_partial: true };
+        let role = rows.get(ROLE).map(|row| Role::decode(row).unwrap_or_else(damaged));
+        let state = &mut self.state;
+        if role.as_ref().is_some_and(|role| role.is_partial) {
+            state.loading.get_or_insert_default();
+        } else {
+            state.loading = None;
+        }
+        let master = role.map(|role| role.master);
+        if master == state.config.replicated.master {
+            return;
+        }
+        state.config.replicated.master = master;
+        state.replication.link = Link::default();
+        state.replication.changed.notify_one();
+        if state.is_replica() {
+            state.unblock_for_master();
+        } else {
+            state.replication.begin_history();
+            (0..SPACES as u8).for_each(|space| self.keys.expect_expiry(space, 0));
+        }
+    }
+}
