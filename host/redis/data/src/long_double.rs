@@ -28,6 +28,30 @@ impl LongDouble {
     /// 0.
     pub const ZERO: Self = Self { is_negative: false, mantissa: 0, exponent: 0, is_infinite: false };
 
+    /// The largest finite number.
+    pub(crate) const MAX: Self = Self { mantissa: u64::MAX, exponent: EXPONENT_END - 64, ..Self::ZERO };
+
+    pub(crate) const fn negated(self) -> Self {
+        Self { is_negative: !self.is_negative, ..self }
+    }
+
+    pub(crate) const fn is_infinite(self) -> bool {
+        self.is_infinite
+    }
+
+    /// An integer that sorts as the number does.
+    pub(crate) fn rank(self) -> i128 {
+        let magnitude = match self.mantissa.leading_zeros() {
+            _ if self.is_infinite => i128::MAX,
+            64 => 0,
+            zeros => {
+                let top = self.exponent + 64 - i64::from(zeros) - EXPONENT_LOW;
+                i128::from(top) << 64 | i128::from(self.mantissa << zeros)
+            }
+        };
+        if self.is_negative { -magnitude } else { magnitude }
+    }
+
     /// Reads a decimal number, or `inf`.
     pub fn parse(text: &[u8]) -> Option<Self> {
         if text.len() > TEXT_BYTES_MAX {

@@ -10,7 +10,7 @@ use crate::server::client::{Close, ReplyMode};
 pub use nokv_redis_data::commands::connection::database;
 
 /// The version of Redis whose commands and texts these are.
-pub const REDIS_VERSION: &str = "7.2.4";
+pub const REDIS_VERSION: &str = "8.8.0";
 
 const ALWAYS: Flags =
     Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::NO_SCRIPT).and(Flags::KEYLESS);

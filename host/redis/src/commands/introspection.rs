@@ -113,8 +113,8 @@ fn words<'a>(words: impl IntoIterator<Item = impl Into<std::borrow::Cow<'static,
 
 fn info(table: &'static Table, entry: &'static Entry) -> Reply {
     let command = entry.command;
-    let (first, last, step) = match command.keys {
-        Keys::None => (0, 0, 0),
+    let (first, last, step) = match listed_keys(command) {
+        Keys::None | Keys::Range { last: 0, .. } => (0, 0, 0),
         Keys::Range { first, last, step } => (first, last, step),
         Keys::FirstAndStore | Keys::FirstAndStores(_) => (1, 1, 1),
         Keys::Migrated => (3, 3, 1),
@@ -125,43 +125,76 @@ fn info(table: &'static Table, entry: &'static Entry) -> Reply {
     if matches!(command.keys, Keys::Counted { .. }) {
         flags = flags.and(Flags::MOVABLE_KEYS);
     }
+    let flags =
+        flags.names().chain(matches!(command.keys, Keys::Stated { .. }).then_some("no_mandatory_keys"));
+    // A container only runs its subcommands, which have their own categories.
+    let is_container = command.arity == -2 && !command.subcommands.is_empty() && command.name != "debug";
+    let categories = entry.categories.names().filter(|name| !is_container || *name == "slow");
     let subs =
         table.entries().iter().filter(|sub| sub.parent.is_some_and(|parent| parent.name == entry.full));
     Reply::Array(vec![
         Reply::bulk(&entry.full),
         Reply::Int(i64::from(command.arity)),
-        Reply::Set(words(flags.names())),
+        Reply::Set(words(flags)),
         Reply::Int(i64::from(first)),
         Reply::Int(i64::from(last)),
         Reply::Int(i64::from(step)),
-        Reply::Set(words(entry.categories.names().map(|name| format!("@{name}")))),
+        Reply::Set(words(categories.map(|name| format!("@{name}")))),
         Reply::Array(words(tips::of(&entry.full).iter().copied())),
         Reply::Array(key_specs(entry)),
         Reply::Array(subs.map(|sub| info(table, sub)).collect()),
     ])
 }
 
+/// The keys of a command, or the shard channels, by which cluster clients route it as if they were keys.
+fn listed_keys(command: &Command) -> Keys {
+    match command.name {
+        "spublish" => Keys::ONE,
+        "ssubscribe" | "sunsubscribe" => Keys::ALL,
+        _ => command.keys,
+    }
+}
+
 fn key_specs(entry: &Entry) -> Vec<Reply> {
-    let (first, others) = key_access::of(&entry.full, entry.command.flags);
+    let (first, others): (Access, Access) = match entry.command.keys {
+        Keys::None => (&["not_key"], &["not_key"]),
+        _ => key_access::of(&entry.full, entry.command.flags),
+    };
     let number = |name: &'static str, value: i32| (Reply::Text(name), Reply::Int(i64::from(value)));
     let range = |access: Access, from: i32, last: i32, step: i32| {
         let last = if last < 0 { last } else { last - from };
         let find = vec![number("lastkey", last), number("keystep", step), number("limit", 0)];
         spec(entry.command, access, at(i64::from(from)), ("range", find))
     };
-    match entry.command.keys {
+    let after = |access: Access, (word, from): (&'static str, i32), last: i32, limit: i32| {
+        let begin = vec![(Reply::Text("keyword"), Reply::Text(word)), number("startfrom", from)];
+        let find = vec![number("lastkey", last), number("keystep", 1), number("limit", limit)];
+        spec(entry.command, access, ("keyword", begin), ("range", find))
+    };
+    let unknown =
+        |access: Access| spec(entry.command, access, ("unknown", Vec::new()), ("unknown", Vec::new()));
+    match listed_keys(entry.command) {
         Keys::None => Vec::new(),
+        Keys::Range { first: from, last: 0, step } => {
+            let find = vec![number("keynumidx", 0), number("firstkey", 1), number("keystep", step)];
+            vec![spec(entry.command, first, at(i64::from(from) - 1), ("keynum", find))]
+        }
+        // The patterns of BY and GET name further keys.
+        Keys::Range { .. } if entry.full == "sort_ro" => vec![range(first, 1, 1, 1), unknown(first)],
         Keys::Range { first: from, last, step } if first != others => {
             vec![range(first, from, from, 1), range(others, from + step, last, step)]
         }
         Keys::Range { first: from, last, step } => vec![range(first, from, last, step)],
-        Keys::FirstAndStore | Keys::FirstAndStores(_) => vec![range(first, 1, 1, 1)],
-        Keys::Migrated => vec![range(first, 3, 3, 1)],
+        Keys::FirstAndStore => vec![range(first, 1, 1, 1), unknown(first), unknown(others)],
+        Keys::FirstAndStores(from) => {
+            let store = |word| after(others, (word, from as i32), 0, 0);
+            vec![range(first, 1, 1, 1), store("STORE"), store("STOREDIST")]
+        }
+        Keys::Migrated => {
+            vec![range(first, 3, 3, 1), after(&["RW", "access", "delete", "incomplete"], ("KEYS", -2), -1, 0)]
+        }
         Keys::Streams => {
-            let from = if entry.command.name == "xreadgroup" { 4 } else { 1 };
-            let begin = vec![(Reply::Text("keyword"), Reply::Text("STREAMS")), number("startfrom", from)];
-            let find = vec![number("lastkey", -1), number("keystep", 1), number("limit", 2)];
-            vec![spec(entry.command, first, ("keyword", begin), ("range", find))]
+            vec![after(first, ("STREAMS", if entry.command.name == "xreadgroup" { 4 } else { 1 }), -1, 2)]
         }
         Keys::Stated { count } => {
             let find = vec![number("keynumidx", 0), number("firstkey", 1), number("keystep", 1)];
@@ -191,10 +224,9 @@ fn spec(command: &Command, access: Access, begin: Part, find: Part) -> Reply {
         Reply::Map(vec![(Reply::Text("type"), Reply::Text(kind)), (Reply::Text("spec"), Reply::Map(spec))])
     };
     // What it may do at most: the options of a call may ask for less.
-    let variable = key_access::is_variable(command);
-    let flags = if variable { &["RW", "access", "update", "variable_flags"] } else { access };
+    let flags = access.iter().copied().chain(key_access::is_variable(command).then_some("variable_flags"));
     Reply::Map(vec![
-        (Reply::Text("flags"), Reply::Set(words(flags.iter().copied()))),
+        (Reply::Text("flags"), Reply::Set(words(flags))),
         (Reply::Text("begin_search"), part(begin)),
         (Reply::Text("find_keys"), part(find)),
     ])

@@ -57,9 +57,13 @@ pub fn of(name: &str, flags: Flags) -> (Access, Access) {
         "mset" | "psetex" | "restore" | "restore-asking" | "setex" => both(REPLACES),
         "msetnx" | "setnx" => both(MAKES),
         "del" | "unlink" => both(DROPS),
-        "bitop" | "geosearchstore" | "sdiffstore" | "sunionstore" | "zdiffstore" | "zinterstore"
-        | "zrangestore" | "zunionstore" => (REPLACES, READS),
-        "sinterstore" => (CHANGES, READS),
+        "bitop" | "geosearchstore" | "sdiffstore" | "sinterstore" | "sunionstore" | "zdiffstore"
+        | "zinterstore" | "zrangestore" | "zunionstore" => (REPLACES, READS),
+        "msetex" => both(REPLACES),
+        "delifeq" => both(DROPS),
+        "delex" | "xdelex" => both(REMOVES),
+        "xackdel" => both(&["RW", "update", "delete"]),
+        "xcfgset" | "xidmprecord" | "xnack" => both(CHANGES),
         "copy" | "georadius" | "georadiusbymember" | "sort" => (READS, REPLACES),
         "eval" | "evalsha" | "fcall" => both(READS_AND_CHANGES),
         "pfcount" | "pfdebug" => both(&["RW", "access"]),
@@ -87,8 +91,16 @@ fn by_options(command: &Command, args: &[&[u8]]) -> Option<Access> {
     match command.name {
         "set" => {
             let gets = args.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"get"));
-            Some(if gets { READS_AND_CHANGES } else { REPLACES })
+            let compares = ["ifeq", "ifne", "ifdeq", "ifdne"].into_iter().any(has);
+            Some(if gets {
+                READS_AND_CHANGES
+            } else if compares {
+                CHANGES
+            } else {
+                REPLACES
+            })
         }
+        "delex" if args.len() == 2 => Some(DROPS),
         "bitfield" => Some(if has("set") || has("incrby") { READS_AND_CHANGES } else { READS }),
         _ => None,
     }
@@ -96,7 +108,7 @@ fn by_options(command: &Command, args: &[&[u8]]) -> Option<Access> {
 
 /// May it depend on the options?
 pub fn is_variable(command: &Command) -> bool {
-    !matches!(command.keys, Keys::None) && matches!(command.name, "set" | "bitfield")
+    !matches!(command.keys, Keys::None) && matches!(command.name, "set" | "bitfield" | "delex")
 }
 
 #[cfg(test)]

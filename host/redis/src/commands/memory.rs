@@ -3,7 +3,8 @@
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::store::backend::Table;
-use nokv_core::formats::redis::Kind;
+use nokv_core::formats::redis::{Kind, SPACES};
+use nokv_redis_data::commands::databases::counted;
 
 const SUB: Command = Command { group: "server", since: "4.0.0", ..Command::NEW };
 /// What the store adds to an entry, about: sequence number, lengths, the index.
@@ -75,19 +76,85 @@ pub const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
+/// The fields of `MEMORY STATS` that `INFO memory` has too, with their names there.
+const BYTES: &[(&str, &str)] = &[
+    ("peak.allocated", "used_memory_peak"),
+    ("total.allocated", "used_memory"),
+    ("startup.allocated", "used_memory_startup"),
+    ("clients.slaves", "mem_clients_slaves"),
+    ("clients.normal", "mem_clients_normal"),
+    ("clients.normal.unshared", "mem_clients_normal"),
+    ("cluster.links", "mem_cluster_links"),
+    ("aof.buffer", "mem_aof_buffer"),
+    ("lua.caches", "used_memory_scripts_eval"),
+    ("functions.caches", "used_memory_functions"),
+    ("script.VMs", "used_memory_vm_total"),
+    ("overhead.total", "used_memory_overhead"),
+    ("allocator.allocated", "used_memory"),
+    ("allocator.active", "used_memory"),
+    ("allocator.resident", "used_memory_rss"),
+    ("allocator-rss.bytes", "mem_fragmentation_bytes"),
+    ("fragmentation.bytes", "mem_fragmentation_bytes"),
+];
+const RATIOS: &[(&str, &str)] = &[
+    ("dataset.percentage", "used_memory_dataset_perc"),
+    ("peak.percentage", "used_memory_peak_perc"),
+    ("allocator-rss.ratio", "mem_fragmentation_ratio"),
+    ("fragmentation", "mem_fragmentation_ratio"),
+];
+/// These measure structures of Redis and its allocator that NoKV does not have.
+const ABSENT: &[&str] = &[
+    "replica.fullsync.buffer",
+    "clients.normal.shared",
+    "overhead.db.hashtable.lut",
+    "overhead.db.hashtable.rehashing",
+    "db.dict.rehashing.count",
+    "allocator.muzzy",
+    "allocator-fragmentation.bytes",
+    "rss-overhead.bytes",
+];
+
 fn stats(call: &mut Call<'_>) -> Answer<Reply> {
+    let mut info = String::new();
+    super::figures::memory(call, &mut info)?;
+    // A figure is missing where the system does not report it.
+    let figure = |name: &str| -> f64 {
+        let text = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+        text.and_then(|text| text.trim_end_matches('%').parse().ok()).unwrap_or(0.0)
+    };
+    let mut pairs: Vec<_> =
+        BYTES.iter().map(|(name, from)| (Reply::Text(name), Reply::Int(figure(from) as i64))).collect();
+    pairs.extend(RATIOS.iter().map(|(name, from)| (Reply::Text(name), Reply::Double(figure(from)))));
+    pairs.extend(ABSENT.iter().map(|name| (Reply::Text(name), Reply::Int(0))));
+    pairs.extend(
+        ["allocator-fragmentation.ratio", "rss-overhead.ratio"]
+            .map(|name| (Reply::Text(name), Reply::Double(1.0))),
+    );
+    let mut keys = 0;
+    for db in 0..SPACES as u8 {
+        let count = match &call.state.others {
+            Some(others) => others.census.counts[usize::from(call.keys.space(db))].keys,
+            None => counted(call.keys, db)?.unwrap_or(0),
+        };
+        if count > 0 {
+            let tables = ["overhead.hashtable.main", "overhead.hashtable.expires"];
+            let tables = tables.map(|name| (Reply::Text(name), Reply::Int(0)));
+            pairs.push((Reply::bulk(format!("db.{db}")), Reply::Map(tables.into())));
+        }
+        keys += count;
+    }
     let space = call.keys.txn().backend().space();
-    let mut pairs = Vec::new();
-    let mut total = call.state.clients_bytes as u64;
-    if let Some(memory) = space.memory {
-        total += memory;
-        pairs.push((Reply::Text("engine.bytes"), Reply::count(memory)));
-    }
-    pairs.push((Reply::Text("clients.normal"), Reply::count(call.state.clients_bytes)));
-    pairs.insert(0, (Reply::Text("total.allocated"), Reply::count(total)));
-    if let Some(disk) = space.disk {
-        pairs.push((Reply::Text("dataset.bytes"), Reply::count(disk)));
-    }
+    let dataset = space.disk.unwrap_or(0);
+    let backlog = call.state.replication.backlog.as_ref();
+    let backlog = backlog.map_or(0, |backlog| call.state.replication.offset.saturating_sub(backlog.start()));
+    let own = [
+        ("replication.backlog", backlog),
+        ("keys.count", keys),
+        ("keys.bytes-per-key", dataset.checked_div(keys).unwrap_or(0)),
+        ("dataset.bytes", dataset),
+        ("engine.bytes", space.memory.unwrap_or(0)),
+    ];
+    pairs.extend(own.map(|(name, value)| (Reply::Text(name), Reply::count(value))));
     Ok(Reply::Map(pairs))
 }
 

@@ -51,8 +51,8 @@ pub fn of(name: &str) -> &'static [&'static str] {
         | "hkeys" | "hvals" | "module|list" | "sdiff" | "sinter" | "smembers" | "sunion" => &[ORDER_CHANGES],
         "flushall" | "flushdb" | "function|delete" | "function|flush" | "function|load"
         | "function|restore" | "memory|purge" | "ping" => &[ALL_SHARDS, ALL_SUCCEEDED],
-        "config|resetstat" | "config|rewrite" | "config|set" | "latency|reset" | "script|flush"
-        | "script|load" | "slowlog|reset" => &[ALL_NODES, ALL_SUCCEEDED],
+        "config|resetstat" | "config|rewrite" | "config|set" | "script|flush" | "script|load"
+        | "slowlog|reset" => &[ALL_NODES, ALL_SUCCEEDED],
         "function|stats" | "info" | "memory|doctor" | "memory|malloc-stats" | "memory|stats" => {
             &[CHANGES, ALL_SHARDS, SPECIAL]
         }
@@ -65,13 +65,17 @@ pub fn of(name: &str) -> &'static [&'static str] {
         "keys" => &[ALL_SHARDS, ORDER_CHANGES],
         "dbsize" => &[ALL_SHARDS, SUM],
         "mget" => &[MULTI_SHARD],
-        "mset" => &[MULTI_SHARD, ALL_SUCCEEDED],
-        "msetnx" => &[MULTI_SHARD, MIN],
-        "randomkey" => &[ALL_SHARDS, CHANGES],
-        "scan" => &[CHANGES, "request_policy:special"],
+        "mset" | "msetex" => &[MULTI_SHARD, ALL_SUCCEEDED],
+        "acl|deluser" | "acl|save" | "acl|setuser" | "client|setinfo" | "client|setname" => {
+            &[ALL_NODES, ALL_SUCCEEDED]
+        }
+        "latency|reset" => &[ALL_NODES, SUM],
+        "cluster|myshardid" => &[CHANGES],
+        "randomkey" => &[ALL_SHARDS, SPECIAL, CHANGES],
+        "scan" => &[CHANGES, "request_policy:special", SPECIAL],
         "slowlog|get" => &[ALL_NODES, CHANGES],
         "slowlog|len" => &[ALL_NODES, SUM, CHANGES],
-        "wait" => &[ALL_SHARDS, MIN],
+        "wait" | "waitaof" => &[ALL_SHARDS, MIN],
         _ => &[],
     }
 }

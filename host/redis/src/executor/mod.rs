@@ -162,10 +162,16 @@ impl Executor<'_> {
     ) -> Answer<Reply> {
         self.atomically(|executor| {
             let (db, before) = (executor.db, executor.keys.effects().stream.writes);
-            let reply = run(executor)?;
+            let reply = run(executor);
+            let replacement = executor.keys.effects().stream.replacement.take();
+            let reply = reply?;
             let has_written = executor.keys.effects().stream.writes != before;
             if effects::is_replicated(entry.command, has_written) {
-                for args in effects::rewrite(executor.keys, entry, db, args, &reply)? {
+                let commands = match replacement {
+                    Some(commands) => commands,
+                    None => effects::rewrite(executor.keys, entry, db, args, &reply)?,
+                };
+                for args in commands {
                     executor.keys.effects().stream.say(db, args);
                 }
             }

@@ -9,7 +9,9 @@
 //! | `INCRBYFLOAT`, `HINCRBYFLOAT` | the result |
 //! | `BLPOP`, `BLMOVE`, `LMPOP`, `ZMPOP`, ... | the plain command on the key that it took from |
 //! | `GETDEL`, `GETSET` | `DEL`, `SET` |
-//! | `XADD`, `XTRIM`, `XREADGROUP`, `XCLAIM`, `XAUTOCLAIM` | see `effects/streams.rs` |
+//! | `XCLAIM`, `XAUTOCLAIM` | see `effects/streams.rs` |
+//! | commands and options that Redis 7.4 or Valkey lacks | the resulting value, see `effects/values.rs` |
+//! | other commands of streams | what their handlers leave in `Stream::replacement` |
 //!
 //! What is looked up here is as the command left it, within its transaction.
 
@@ -20,6 +22,7 @@ use crate::resp::reply::{Reply, push_integer};
 use crate::store::keyspace::Keyspace;
 
 mod streams;
+mod values;
 
 type Args = Vec<Vec<u8>>;
 
@@ -58,6 +61,7 @@ fn text(reply: &Reply) -> Vec<u8> {
         Reply::Bulk(bytes) => bytes.clone(),
         Reply::Value(value) => value.to_vec(),
         Reply::Text(text) => text.as_bytes().to_vec(),
+        Reply::Decimal(text) => text.as_bytes().to_vec(),
         Reply::Status(text) => text.as_bytes().to_vec(),
         Reply::Int(n) => {
             let mut out = Vec::new();
@@ -109,7 +113,18 @@ pub(crate) fn rewrite(
             Some(unix_ms) => vec![words(&[b"PEXPIREAT", key, &number(unix_ms)])],
             None => del(key),
         },
-        "getdel" => del(key),
+        "getdel" | "delex" | "delifeq" => del(key),
+        "msetex" => return values::pairs(call, &entry.command.keys),
+        "increx" => vec![values::string(call, key, &items(reply).first().map(text).unwrap_or_default())?],
+        "bitop" if !["and", "or", "xor", "not"].iter().any(|op| is(args[1], op)) => {
+            vec![values::stored_string(call, args[2])?]
+        }
+        "zinterstore" | "zunionstore" if args[3..].iter().any(|word| is(word, "count")) => {
+            return values::sorted_set(call, key);
+        }
+        "geosearchstore" if args[3..].iter().any(|word| is(word, "bypolygon")) => {
+            return values::sorted_set(call, key);
+        }
         "getset" => vec![words(&[b"SET", key, args[2]])],
         "incrbyfloat" => vec![words(&[b"SET", key, &text(reply), b"KEEPTTL"])],
         "hincrbyfloat" => vec![words(&[b"HSET", key, args[2], &text(reply)])],
@@ -144,27 +159,22 @@ pub(crate) fn rewrite(
         "blmpop" => vec![taken(side(args, 2, b"LPOP", b"RPOP"), reply, Some(1))],
         "zmpop" => vec![taken(side(args, 1, b"ZPOPMIN", b"ZPOPMAX"), reply, Some(1))],
         "bzmpop" => vec![taken(side(args, 2, b"ZPOPMIN", b"ZPOPMAX"), reply, Some(1))],
-        "xadd" | "xautoclaim" | "xclaim" | "xreadgroup" | "xtrim" => return streams::told(call, reply),
+        "xautoclaim" | "xclaim" => return streams::told(call, reply),
         _ => vec![words(args)],
     })
 }
 
-/// SET and its kin: what they say of time becomes the absolute time.
+/// SET and its kin: what they say of time becomes the absolute time, and a comparison is dropped.
 fn set(call: &mut Ran<'_>) -> Answer<Vec<Args>> {
     let (args, key) = (call.args, call.args[1]);
     let is_plain = call.name == "set";
     let options = if is_plain { &args[3..] } else { &[] };
-    let has_time =
-        !is_plain || options.iter().any(|word| ["ex", "px", "exat", "pxat"].iter().any(|w| is(word, w)));
-    if !has_time {
+    if is_plain && options.iter().all(|word| ["nx", "xx", "get", "keepttl"].iter().any(|w| is(word, w))) {
         let kept = |(at, word): &(usize, &&[u8])| *at < 3 || !is(word, "get");
         return Ok(vec![args.iter().enumerate().filter(kept).map(|(_, word)| word.to_vec()).collect()]);
     }
     let value = if is_plain { args[2] } else { args[3] };
-    Ok(vec![match call.keys.expiry_of(call.db, key)? {
-        Some(unix_ms) => words(&[b"SET", key, value, b"PXAT", &number(unix_ms)]),
-        None => words(&[b"DEL", key]),
-    }])
+    Ok(vec![values::string(call, key, value)?])
 }
 
 /// Which end a command takes from, behind its keys, whose number stands at `count`.

@@ -22,7 +22,8 @@ pub(crate) fn class_of(command: &Command, args: &[&[u8]]) -> Class {
     match command.group {
         "list" => Class::List,
         "sorted-set" => Class::SortedSet,
-        "stream" if command.flags.has(Flags::WRITE) => {
+        // A consumer that claims may find something where the one before it found nothing.
+        "stream" if command.flags.has(Flags::WRITE) && !args.iter().any(|arg| is(arg, "claim")) => {
             let group = args.windows(2).find(|pair| is(pair[0], "group"));
             group.map_or(Class::Each, |pair| Class::Group(pair[1].to_vec()))
         }

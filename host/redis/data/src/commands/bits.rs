@@ -37,7 +37,7 @@ pub const COMMANDS: &[Command] = &[
         handler: bitcount,
         since: "2.6.0",
         summary: "Counts the number of set bits (population counting) in a string.",
-        usage: "key [start end [BYTE | BIT]]",
+        usage: "key [start [end [BYTE | BIT]]]",
         ..BITS
     },
     Command {
@@ -58,7 +58,7 @@ pub const COMMANDS: &[Command] = &[
         handler: bitop,
         since: "2.6.0",
         summary: "Performs bitwise operations on multiple strings, and stores the result.",
-        usage: "AND | OR | XOR | NOT destkey key [key ...]",
+        usage: "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
         ..BITS
     },
 ];
@@ -163,6 +163,7 @@ fn bytes_of(value: &[u8], start: u64, end: u64, outside: u8) -> impl Iterator<It
 fn bitcount(call: &mut Call<'_>) -> Answer<Reply> {
     let (start, end, unit) = match call.args[2..] {
         [] => (0, -1, false),
+        [start] => (integer(start)?, -1, false),
         [start, end] => (integer(start)?, integer(end)?, false),
         [start, end, unit] => (integer(start)?, integer(end)?, in_bits(unit)?),
         _ => return Err(Fail::SYNTAX),
@@ -211,18 +212,27 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
-    let names = ["and", "or", "xor", "not"];
+    let names = ["and", "or", "xor", "not", "diff", "diff1", "andor", "one"];
     let op = *names.iter().find(|name| is(call.args[1], name)).ok_or(Fail::SYNTAX)?;
     let (to, from) = (call.args[2], &call.args[3..]);
     if op == "not" && from.len() != 1 {
         return Err(Fail::of("ERR BITOP NOT must be called with a single source key."));
     }
+    // These combine the first source with the OR of the others, so it comes last.
+    let is_first_apart = matches!(op, "diff" | "diff1" | "andor");
+    if is_first_apart && from.len() < 2 {
+        let op = op.to_ascii_uppercase();
+        return Err(Fail::text(format!("ERR BITOP {op} must be called with at least two source keys.")));
+    }
+    let (last, others) = from.split_at(usize::from(is_first_apart));
     check_name(to)?;
     // One source at a time: a command may name a large one many times.
     let mut result = Vec::new();
     // Behind so many bytes the result of AND is zero already.
     let mut live = 0;
-    for (at, key) in from.iter().enumerate() {
+    // For ONE: the bits that more than one source has.
+    let mut repeated = Vec::new();
+    for (at, key) in others.iter().chain(last).enumerate() {
         let source = call.read_string(key)?;
         let source: &[u8] = source.as_deref().unwrap_or_default();
         pad(&mut result, source.len());
@@ -237,6 +247,22 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
                 pairs.for_each(|(to, from)| *to &= from);
                 behind[..live.saturating_sub(source.len())].fill(0);
                 live = live.min(source.len());
+            }
+            "diff" if at == others.len() => {
+                pairs.for_each(|(to, from)| *to = from & !*to);
+                behind.fill(0);
+            }
+            "diff1" if at == others.len() => pairs.for_each(|(to, from)| *to &= !from),
+            "andor" if at == others.len() => {
+                pairs.for_each(|(to, from)| *to &= from);
+                behind.fill(0);
+            }
+            "one" => {
+                pad(&mut repeated, source.len());
+                for ((to, from), repeated) in pairs.zip(&mut repeated) {
+                    *repeated |= *to & from;
+                    *to = (*to | from) & !*repeated;
+                }
             }
             "xor" => pairs.for_each(|(to, from)| *to ^= from),
             _ => pairs.for_each(|(to, from)| *to |= from),

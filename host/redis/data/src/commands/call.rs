@@ -91,6 +91,14 @@ impl Call<'_> {
         self.keys.event(class, name, self.db, key);
     }
 
+    /// Replicas run `commands` in place of this command, after those of earlier calls.
+    pub(super) fn replicate_as(&mut self, commands: impl FnOnce() -> Vec<Vec<Vec<u8>>>) {
+        let stream = &mut self.keys.effects().stream;
+        if stream.is_on && !self.session.is_master {
+            stream.replacement.get_or_insert_default().extend(commands());
+        }
+    }
+
     /// Which of the keys that a command takes from it is to try: all, or the one that it was woken for.
     pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
         candidates(self.ready, keys)

@@ -86,12 +86,7 @@ pub(super) fn distance(of: f64) -> Reply {
 
 /// Longitude and latitude, with all digits that count.
 pub(super) fn coordinates(of: GeoPoint) -> Reply {
-    let digits = |degrees: f64| {
-        let text = format!("{degrees:.17}");
-        let text = text.trim_end_matches('0').trim_end_matches('.');
-        Reply::Decimal(if text == "-0" { "0" } else { text }.to_owned())
-    };
-    Reply::Array(vec![digits(of.longitude), digits(of.latitude)])
+    Reply::Array(vec![Reply::Double(of.longitude), Reply::Double(of.latitude)])
 }
 
 /// Where a member is.

@@ -7,7 +7,7 @@ use super::zsets::number;
 use super::zsets_ranges::store;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::keyspace::Collection;
-use crate::types::geo::{Area, GeoPoint, Shape};
+use crate::types::geo::{Area, GeoPoint, Polygon, Shape};
 use crate::types::zset::{Members, ScoreBound, Which};
 use nokv_core::formats::redis::Kind;
 
@@ -67,8 +67,9 @@ pub const COMMANDS: &[Command] = &[
         handler: geosearch,
         since: "6.2.0",
         summary: "Queries a geospatial index for members inside an area of a box or a circle.",
-        usage: "key <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT | MI> | BYBOX \
-                width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
+        usage: "key [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT | MI> | BYBOX \
+                width height <M | KM | FT | MI> | BYPOLYGON count longitude latitude [longitude latitude ...]> [ASC | \
+                DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] [WITHHASH]",
         ..GEO
     },
     Command {
@@ -80,8 +81,9 @@ pub const COMMANDS: &[Command] = &[
         since: "6.2.0",
         summary: "Queries a geospatial index for members inside an area of a box or a circle, optionally stores the \
                   result.",
-        usage: "destination source <FROMMEMBER member | FROMLONLAT longitude latitude> <BYRADIUS radius <M | KM | FT \
-                | MI> | BYBOX width height <M | KM | FT | MI>> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
+        usage: "destination source [FROMMEMBER member | FROMLONLAT longitude latitude] <BYRADIUS radius <M | KM | FT \
+                | MI> | BYBOX width height <M | KM | FT | MI> | BYPOLYGON count longitude latitude [longitude latitude \
+                ...]> [ASC | DESC] [COUNT count [ANY]] [STOREDIST]",
         ..GEO
     },
 ];
@@ -101,6 +103,8 @@ enum Form {
 struct Query<'c> {
     middle: Option<GeoPoint>,
     shape: Option<Shape>,
+    /// Takes the place of `middle` and `shape`.
+    polygon: Option<Polygon>,
     /// Meters of the unit of its distances.
     unit: f64,
     with_distance: bool,
@@ -128,6 +132,7 @@ impl<'c> Query<'c> {
         Self {
             middle: None,
             shape: None,
+            polygon: None,
             unit: 1.0,
             with_distance: false,
             with_hash: false,
@@ -159,6 +164,18 @@ impl<'c> Query<'c> {
         self.unit = unit(of)?;
         self.shape = Some(Shape::Box { width: width * self.unit, height: height * self.unit });
         Ok(())
+    }
+
+    /// Reads `count` vertices, and returns the arguments after them.
+    fn polygon<'a>(&mut self, count: &[u8], args: &'a [&'c [u8]]) -> Answer<&'a [&'c [u8]]> {
+        let count = integer(count).map_err(|_| Fail::of("ERR invalid number of vertices"))?;
+        let count = usize::try_from(count).ok().filter(|count| (3..=args.len() / 2).contains(count));
+        let count = count.ok_or(Fail::of("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
+        let (vertices, rest) = args.split_at(2 * count);
+        let vertices =
+            vertices.as_chunks::<2>().0.iter().map(|[longitude, latitude]| place(longitude, latitude));
+        self.polygon = Some(Polygon(vertices.collect::<Answer<_>>()?));
+        Ok(rest)
     }
 
     /// Reads the options.
@@ -234,8 +251,14 @@ impl<'c> Query<'c> {
                     self.rectangle(width, height, of)?;
                     after
                 }
+                [word, count, after @ ..] if searches && is(word, "bypolygon") => {
+                    self.polygon(count, after)?
+                }
                 _ => return Err(Fail::SYNTAX),
             };
+        }
+        if self.polygon.is_some() && (self.middle.is_some() || self.shape.is_some()) {
+            return Err(Fail::SYNTAX);
         }
         Ok(())
     }
@@ -260,12 +283,17 @@ impl<'c> Query<'c> {
             let name = String::from_utf8_lossy(call.args[0]);
             Fail::text(format!("ERR exactly one of {what} can be specified for {name}"))
         };
-        let middle = self.middle.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?;
-        let shape = self.shape.ok_or_else(|| missing("BYRADIUS and BYBOX"))?;
+        let area = match &self.polygon {
+            Some(polygon) => polygon.enclosing(),
+            None => Area {
+                middle: self.middle.ok_or_else(|| missing("FROMMEMBER or FROMLONLAT"))?,
+                shape: self.shape.ok_or_else(|| missing("BYRADIUS and BYBOX"))?,
+            },
+        };
         if self.is_any && self.count == 0 {
             return Err(Fail::of("ERR the ANY argument requires COUNT argument"));
         }
-        Ok(Area { middle, shape })
+        Ok(area)
     }
 }
 
@@ -331,7 +359,7 @@ fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, fo
     let area = query.area(call, form)?;
     let before = call.keys.budget().usage();
     let mut hits = match &of {
-        Some(of) => find(call, of, &area, if query.is_any { query.count } else { usize::MAX })?,
+        Some(of) => find(call, of, &area, query)?,
         None => Vec::new(),
     };
     // The first ones are the nearest ones.
@@ -376,8 +404,9 @@ fn shown(hit: Hit, query: &Query<'_>) -> Reply {
     Reply::Array(shown)
 }
 
-/// The members in an area, as they stand in its cells; no more than `limit`.
-fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, limit: usize) -> Answer<Vec<Hit>> {
+/// The members in an area, as they stand in its cells.
+fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, query: &Query<'_>) -> Answer<Vec<Hit>> {
+    let limit = if query.is_any { query.count } else { usize::MAX };
     let mut hits = Vec::new();
     for cell in area.cells() {
         let (first, behind) = cell.scores();
@@ -388,6 +417,12 @@ fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, limit: usize) -> 
             let (member, score) = walk.member()?;
             let place = GeoPoint::from_score(score);
             if let Some(distance) = area.distance(place) {
+                if let Some(polygon) = &query.polygon {
+                    call.keys.budget().spend(polygon.0.len())?;
+                    if !polygon.contains(place) {
+                        continue;
+                    }
+                }
                 call.keys.budget().work_item(member.len())?;
                 hits.push(Hit { member: member.to_vec(), score, place, distance });
             }

@@ -157,7 +157,7 @@ pub const COMMANDS: &[Command] = &[
         group: GROUP,
         since: "2.8.0",
         summary: "Iterates over fields and values of a hash.",
-        usage: "key cursor [MATCH pattern] [COUNT count]",
+        usage: "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
         ..Command::NEW
     },
     Command {

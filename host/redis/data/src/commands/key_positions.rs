@@ -5,7 +5,8 @@
 pub enum Keys {
     /// None.
     None,
-    /// From the first to the last (negative: from the end), every `step`th.
+    /// From the first to the last (negative: from the end), every `step`th. If `last` is 0, the argument before the
+    /// first says how many there are.
     Range {
         /// Position of the first; the command's name is 0.
         first: i32,
@@ -48,6 +49,12 @@ impl Keys {
     pub fn positions(&self, args: &[&[u8]]) -> Option<Vec<usize>> {
         match *self {
             Self::None => Some(Vec::new()),
+            Self::Range { first, last: 0, step } => {
+                let (first, step) = (usize::try_from(first).ok()?, step.max(1) as usize);
+                let keys: usize = std::str::from_utf8(args.get(first.checked_sub(1)?)?).ok()?.parse().ok()?;
+                let end = keys.checked_mul(step)?.checked_add(first)?;
+                (keys > 0 && end <= args.len()).then(|| (first..end).step_by(step).collect())
+            }
             Self::Range { first, last, step } => {
                 let len = i32::try_from(args.len()).ok()?;
                 let last = if last < 0 { len + last } else { last };
@@ -116,7 +123,7 @@ impl Keys {
                     at += match args.get(at)?.to_ascii_lowercase().as_slice() {
                         b"streams" => break,
                         b"group" => 3,
-                        b"block" | b"count" => 2,
+                        b"block" | b"claim" | b"count" => 2,
                         b"noack" => 1,
                         _ => return None,
                     };

@@ -358,7 +358,7 @@ fn linsert(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn lrem(call: &mut Call<'_>) -> Answer<Reply> {
-    let count = integer(call.args[2])?;
+    let count = super::collections::opposable(call.args[2])?;
     let Some(mut of) = call.keys.collection(call.db, call.args[1], Kind::List)? else {
         return Ok(Reply::Int(0));
     };

@@ -46,10 +46,15 @@ pub mod zsets_ranges;
 
 mod call;
 mod command;
+mod conditions;
 mod flags;
 mod help;
+mod increx;
 mod key_positions;
 mod session;
+mod stream_deletes;
+mod stream_effects;
+mod stream_producers;
 mod table;
 
 pub use call::{Call, candidates};

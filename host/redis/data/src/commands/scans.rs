@@ -24,7 +24,7 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     let Some(of) = super::collections::read(call, call.args[1], kind)? else {
         return Ok(reply(0, Vec::new()));
     };
-    let options = Options::read(&call.args[3..])?;
+    let options = Options::read(&call.args[3..], kind)?;
     let is_whole = is_compact(kind, &of.head);
     if is_whole && kind == Kind::SortedSet {
         return Ok(reply(0, whole_by_score(call, &of, &options)?));
@@ -47,11 +47,13 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
 struct Options<'c> {
     pattern: Option<&'c [u8]>,
     count: u64,
+    /// `NOVALUES` or `NOSCORES`.
+    only_names: bool,
 }
 
 impl<'c> Options<'c> {
-    fn read(mut rest: &[&'c [u8]]) -> Answer<Self> {
-        let mut options = Self { pattern: None, count: COUNT };
+    fn read(mut rest: &[&'c [u8]], kind: Kind) -> Answer<Self> {
+        let mut options = Self { pattern: None, count: COUNT, only_names: false };
         loop {
             match rest {
                 [] => return Ok(options),
@@ -62,6 +64,15 @@ impl<'c> Options<'c> {
                 }
                 [word, pattern, after @ ..] if is(word, "match") => {
                     options.pattern = Some(*pattern).filter(|pattern| *pattern != b"*");
+                    rest = after;
+                }
+                [word, ..] if is(word, "novalues") && kind != Kind::Hash => {
+                    return Err(Fail::of("ERR NOVALUES option can only be used in HSCAN"));
+                }
+                [word, after @ ..]
+                    if is(word, "novalues") || (is(word, "noscores") && kind == Kind::SortedSet) =>
+                {
+                    options.only_names = true;
                     rest = after;
                 }
                 _ => return Err(Fail::SYNTAX),
@@ -91,6 +102,7 @@ fn piece(
             let budget = call.keys.budget();
             found.push(budget.reply(Reply::bulk(part))?);
             match of.kind {
+                _ if options.only_names => {}
                 Kind::Hash => found.push(budget.reply(Reply::Value(cursor.entry()?.value))?),
                 Kind::SortedSet => {
                     found.push(budget.reply(Reply::bulk(double(zset::decode(&cursor.entry()?.value)?)))?)
@@ -109,7 +121,8 @@ fn whole_by_score(call: &mut Call<'_>, of: &Collection<'_>, options: &Options<'_
     while walk.advance()? {
         let (member, score) = walk.member()?;
         if options.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, member, false))? {
-            found.extend([Reply::bulk(member), Reply::bulk(double(score))]);
+            found.push(Reply::bulk(member));
+            found.extend((!options.only_names).then(|| Reply::bulk(double(score))));
         }
     }
     Ok(found)

@@ -125,11 +125,12 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
         }
         let deliveries = match &before {
             Some(before) if now.saturating_sub(before.delivered) < idle => continue,
-            Some(before) => before.deliveries,
-            None if options.forces => 1,
+            Some(before) if options.only_ids => before.deliveries,
+            Some(before) => before.next_delivery(),
+            None if options.forces => 1 + u64::from(!options.only_ids),
             None => continue,
         };
-        let deliveries = options.deliveries.unwrap_or(deliveries + u64::from(!options.only_ids));
+        let deliveries = options.deliveries.unwrap_or(deliveries);
         let delivered = options.delivered.unwrap_or(now);
         groups::give(
             call.keys,
@@ -204,7 +205,7 @@ fn xautoclaim(call: &mut Call<'_>) -> Answer<Reply> {
         if now.saturating_sub(before.delivered) < idle {
             continue;
         }
-        let given = (before.id, now, before.deliveries + u64::from(!only_ids));
+        let given = (before.id, now, if only_ids { before.deliveries } else { before.next_delivery() });
         groups::give(call.keys, &of, &mut group, (Some(&before), &mut consumer), given)?;
         consumer.row.active = Some(now);
         claimed.push(shown(call, &of, before.id, only_ids)?);

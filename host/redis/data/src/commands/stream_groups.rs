@@ -146,6 +146,7 @@ fn create(call: &mut Call<'_>) -> Answer<Reply> {
     if groups::find(call.keys, &of, name)?.is_some() {
         return Err(Fail::of("BUSYGROUP Consumer Group name already exists"));
     }
+    let read = read.map(|read| read.min(of.stream.added));
     let mut group = groups::create(&mut of, name, last, read)?;
     groups::save(call.keys, &of, &mut group)?;
     if of.exists {
@@ -174,7 +175,7 @@ fn set_id(call: &mut Call<'_>) -> Answer<Reply> {
         b"$" => of.stream.last,
         id => ids::id_or_end(id, 0)?,
     };
-    group.row.read = read;
+    group.row.read = read.map(|read| read.min(of.stream.added));
     groups::save(call.keys, &of, &mut group)?;
     call.keys.save_unseen(&of)?;
     call.event(Class::STREAM, "xgroup-setid", call.args[2]);
@@ -276,12 +277,14 @@ fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
     let mut found = Vec::new();
     let mut take = |budget: &mut Budget, pending: Pending| -> Answer<bool> {
         let idle = now.saturating_sub(pending.delivered);
-        if idle >= range.idle {
+        let is_released = pending.consumer == groups::RELEASED;
+        if idle >= range.idle || is_released {
+            let deliveries = pending.deliveries;
             found.push(budget.reply(Reply::Array(vec![
                 ids::shown(pending.id),
-                Reply::Bulk(pending.consumer),
-                Reply::count(idle),
-                Reply::count(pending.deliveries),
+                Reply::Bulk(pending.into_owner()),
+                if is_released { Reply::Int(-1) } else { Reply::count(idle) },
+                Reply::count(deliveries),
             ]))?);
         }
         Ok((found.len() as u64) < range.count)

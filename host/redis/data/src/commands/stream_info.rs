@@ -8,6 +8,7 @@ use super::streams::STREAM;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply, help_of, unknown_subcommand};
 use crate::store::keyspace::Collection;
 use crate::types::stream::groups::{self, Consumer, Group, Walk};
+use crate::types::stream::producers::Producers;
 use crate::types::stream::{Entries, Id};
 use nokv_core::formats::redis::Kind;
 
@@ -83,17 +84,20 @@ fn consumers(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn groups(call: &mut Call<'_>) -> Answer<Reply> {
     let of = found(call)?;
-    let all = groups::all(call.keys, &of)?.into_iter().map(|Group { name, row, .. }| {
-        Reply::Map(vec![
+    let mut all = Vec::new();
+    for group in groups::all(call.keys, &of)? {
+        let hidden = groups::consumer(call.keys, &of, &group, groups::RELEASED)?.is_some();
+        let Group { name, row, .. } = group;
+        all.push(Reply::Map(vec![
             (Reply::Text("name"), Reply::Bulk(name)),
-            (Reply::Text("consumers"), Reply::count(row.consumers)),
+            (Reply::Text("consumers"), Reply::count(row.consumers.saturating_sub(hidden.into()))),
             (Reply::Text("pending"), Reply::count(row.pending)),
             (Reply::Text("last-delivered-id"), ids::shown(row.last)),
             (Reply::Text("entries-read"), known(row.read)),
             (Reply::Text("lag"), groups::lag(&of, &row).map_or(Reply::Nil, Reply::Int)),
-        ])
-    });
-    Ok(Reply::Array(all.collect()))
+        ]));
+    }
+    Ok(Reply::Array(all))
 }
 
 fn stream(call: &mut Call<'_>) -> Answer<Reply> {
@@ -108,6 +112,8 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
     };
     // As Redis would pack them.
     let nodes = of.head.count.div_ceil(call.session.settings.stream_node_entries.max(1));
+    let producers = Producers::load(call.keys, &of)?;
+    let (tracked_producers, tracked_requests) = producers.count(call.keys, &of)?;
     let mut pairs = vec![
         (Reply::Text("length"), Reply::count(of.head.count)),
         (Reply::Text("radix-tree-keys"), Reply::count(nodes)),
@@ -116,6 +122,12 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
         (Reply::Text("max-deleted-entry-id"), ids::shown(of.stream.highest_deleted)),
         (Reply::Text("entries-added"), Reply::count(of.stream.added)),
         (Reply::Text("recorded-first-entry-id"), ids::shown(of.stream.first)),
+        (Reply::Text("idmp-duration"), Reply::count(producers.duration_s)),
+        (Reply::Text("idmp-maxsize"), Reply::count(producers.window)),
+        (Reply::Text("pids-tracked"), Reply::count(tracked_producers)),
+        (Reply::Text("iids-tracked"), Reply::count(tracked_requests)),
+        (Reply::Text("iids-added"), Reply::count(producers.recorded)),
+        (Reply::Text("iids-duplicates"), Reply::count(producers.duplicates)),
     ];
     let all = (Id::MIN, Id::MAX);
     if let Some(count) = full {
@@ -148,12 +160,12 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
     while !is_full(&pending)
         && let Some(entry) = walk.next()?
     {
-        let delivered = call.keys.wall_time(entry.delivered);
+        let (delivered, deliveries) = (call.keys.wall_time(entry.delivered), entry.deliveries);
         pending.push(call.keys.budget().reply(Reply::Array(vec![
             ids::shown(entry.id),
-            Reply::Bulk(entry.consumer),
+            Reply::Bulk(entry.into_owner()),
             Reply::count(delivered),
-            Reply::count(entry.deliveries),
+            Reply::count(deliveries),
         ]))?);
     }
     let mut consumers = Vec::new();
@@ -184,12 +196,14 @@ fn whole_group(call: &mut Call<'_>, of: &Collection<'_>, group: Group, count: u6
             (Reply::Text("pending"), Reply::Array(owned)),
         ]));
     }
+    let released = groups::consumer(call.keys, of, &group, groups::RELEASED)?;
     Ok(Reply::Map(vec![
         (Reply::Text("name"), Reply::Bulk(group.name)),
         (Reply::Text("last-delivered-id"), ids::shown(group.row.last)),
         (Reply::Text("entries-read"), known(group.row.read)),
         (Reply::Text("lag"), groups::lag(of, &group.row).map_or(Reply::Nil, Reply::Int)),
         (Reply::Text("pel-count"), Reply::count(group.row.pending)),
+        (Reply::Text("nacked-count"), Reply::count(released.map_or(0, |holder| holder.row.pending))),
         (Reply::Text("pending"), Reply::Array(pending)),
         (Reply::Text("consumers"), Reply::Array(consumers)),
     ]))

@@ -1,7 +1,10 @@
 //! XREAD and XREADGROUP: new entries of several streams, for one who reads alone or for a consumer of a group.
 
+use std::collections::BTreeSet;
+
 use super::args::{integer, is};
 use super::collections::{read, takes_pairs};
+use super::stream_effects::{self as effects, words};
 use super::stream_ids::{self as ids, no_group, option};
 use super::streams::STREAM;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
@@ -32,21 +35,30 @@ pub const COMMANDS: &[Command] = &[
         handler: xreadgroup,
         summary: "Returns new or historical messages from a stream for a consumer in a group. Blocks until a message \
                   is available otherwise.",
-        usage: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [NOACK] STREAMS key [key ...] id [id ...]",
+        usage: "GROUP group consumer [COUNT count] [BLOCK milliseconds] [CLAIM min-idle-time] [NOACK] STREAMS key \
+                [key ...] id [id ...]",
         ..STREAM
     },
 ];
 
-const UNBALANCED: Fail =
-    Fail::of("ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.");
-const NO_GROUPS: Fail =
-    Fail::of("ERR The GROUP option is only supported by XREADGROUP. You called XREAD instead.");
-const NO_NOACK: Fail =
-    Fail::of("ERR The NOACK option is only supported by XREADGROUP. You called XREAD instead.");
-const DOLLAR_IN_GROUP: Fail = Fail::of(
-    "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
-     specifying a proper ID, or use the > ID to get new messages. The $ ID would just return an empty result set.",
-);
+fn unbalanced(in_group: bool) -> Fail {
+    let (name, id) = if in_group { ("xreadgroup", "an ID or '>'") } else { ("xread", "an ID, '+', or '$'") };
+    Fail::text(format!(
+        "ERR Unbalanced '{name}' list of streams: for each stream key {id} must be specified."
+    ))
+}
+
+fn needs_group(option: &str) -> Fail {
+    Fail::text(format!("ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."))
+}
+
+fn meaningless_in_group(id: &str) -> Fail {
+    Fail::text(format!(
+        "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this consumer by \
+         specifying a proper ID, or use the > ID to get new messages. The {id} ID would just return an empty result set."
+    ))
+}
+
 const NEW_ALONE: Fail = Fail::of(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
 );
@@ -60,6 +72,8 @@ struct Request<'a, 'b> {
     group: Option<(&'a [u8], &'a [u8])>,
     /// What is given needs no acknowledgement.
     is_done: bool,
+    /// Pending entries that have been idle for so many milliseconds come before new ones.
+    claim: Option<u64>,
     streams: &'b [&'a [u8]],
     ids: &'b [&'a [u8]],
 }
@@ -78,28 +92,40 @@ fn wait(arg: &[u8]) -> Answer<f64> {
 
 impl<'a, 'b> Request<'a, 'b> {
     fn read(mut args: &'b [&'a [u8]], in_group: bool) -> Answer<Self> {
-        let mut of = Self { wait: None, count: 0, group: None, is_done: false, streams: &[], ids: &[] };
+        let mut of =
+            Self { wait: None, count: 0, group: None, is_done: false, claim: None, streams: &[], ids: &[] };
         loop {
             args = match args {
                 [word, rest @ ..] if is(word, "streams") && !rest.is_empty() => {
                     if rest.len() % 2 == 1 {
-                        return Err(UNBALANCED);
+                        return Err(unbalanced(in_group));
                     }
                     (of.streams, of.ids) = rest.split_at(rest.len() / 2);
                     break;
                 }
                 [word, group, consumer, rest @ ..] if is(word, "group") => {
                     if !in_group {
-                        return Err(NO_GROUPS);
+                        return Err(needs_group("GROUP"));
                     }
                     of.group = Some((group, consumer));
                     rest
                 }
                 [word, rest @ ..] if is(word, "noack") => {
                     if !in_group {
-                        return Err(NO_NOACK);
+                        return Err(needs_group("NOACK"));
                     }
                     of.is_done = true;
+                    rest
+                }
+                [word, idle, rest @ ..] if is(word, "claim") => {
+                    if !in_group {
+                        return Err(needs_group("CLAIM"));
+                    }
+                    let idle = integer(idle)
+                        .map_err(|_| Fail::of("ERR min-idle-time is not an integer or out of range"))?;
+                    let idle = u64::try_from(idle)
+                        .map_err(|_| Fail::of("ERR min-idle-time must be a positive integer"))?;
+                    of.claim = Some(idle);
                     rest
                 }
                 _ => {
@@ -148,6 +174,7 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
         let of = read(call, key, Kind::Stream)?;
         let after = match *id {
             b"$" => of.as_ref().map_or(Id::MIN, |of| of.stream.last),
+            b"+" => of.as_ref().map_or(Ok(Id::MIN), |of| before_last_entry(call, of))?,
             b">" => return Err(NEW_ALONE),
             id => ids::id(id)?,
         };
@@ -175,6 +202,12 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(call.wait_as(&again, request.streams, seconds, Reply::NilArray))
 }
 
+/// The ID after which only the last entry comes.
+fn before_last_entry(call: &mut Call<'_>, of: &Collection<'_>) -> Answer<Id> {
+    let last = Entries::of(call.keys, of, (Id::MIN, Id::MAX), true)?.next()?;
+    Ok(last.and_then(Id::previous).unwrap_or(of.stream.last))
+}
+
 fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     let request = Request::read(&call.args[1..], true)?;
     request.may_wait(call)?;
@@ -190,7 +223,8 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(no_group(key, group, " in XREADGROUP with GROUP option"));
         };
         let after = match *id {
-            b"$" => return Err(DOLLAR_IN_GROUP),
+            b"$" => return Err(meaningless_in_group("$")),
+            b"+" => return Err(meaningless_in_group("+")),
             b">" => None,
             // The last one stands for new entries, too.
             id => Some(ids::id(id)?).filter(|id| *id != Id::MAX),
@@ -199,7 +233,11 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     }
     super::args::check_name(consumer)?;
     let mut found = Vec::new();
-    let mut seen = std::collections::BTreeSet::new();
+    let mut seen = BTreeSet::new();
+    // Milliseconds until a pending entry can be claimed.
+    let mut claimable_in = None;
+    // A read of the history is not replicated, as in Redis.
+    call.replicate_as(Vec::new);
     for (of, group, after) in &mut streams {
         if !seen.insert(of.key) {
             // It was changed a moment ago.
@@ -208,10 +246,14 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
             (*of, *group) = again;
         }
 
+        let consumers = group.row.consumers;
         let entries = match after {
             Some(after) => Some(history(call, (of, group, consumer), *after, request.count)?),
-            None => news(call, (of, group, consumer), request.count, request.is_done)?,
+            None => news(call, (of, group, consumer), &request, &mut claimable_in)?,
         };
+        if group.row.consumers > consumers {
+            call.replicate_as(|| vec![words(&[b"XGROUP", b"CREATECONSUMER", of.key, &group.name, consumer])]);
+        }
         if let Some(entries) = entries {
             found.push((of.key, entries));
         }
@@ -219,10 +261,14 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     if !found.is_empty() {
         return Ok(reply(call, found));
     }
-    match request.wait {
-        Some(seconds) => Ok(call.wait_for(request.streams, seconds, Reply::NilArray)),
-        None => Ok(Reply::NilArray),
+    let Some(mut seconds) = request.wait else { return Ok(Reply::NilArray) };
+    // Only a write wakes a client, so the wait ends when the next call would claim something.
+    if let Some(sooner) =
+        claimable_in.map(|ms| ms as f64 / 1000.0).filter(|sooner| seconds == 0.0 || *sooner < seconds)
+    {
+        seconds = sooner;
     }
+    Ok(call.wait_for(request.streams, seconds, Reply::NilArray))
 }
 
 /// The consumer of a name, which asks for something now; a new one if there is none.
@@ -288,23 +334,72 @@ fn history(
     Ok(found)
 }
 
-/// Entries that the group has not given to anybody; `None` if there are none.
+/// Up to `count` pending entries (0: all) that have been idle for `idle` milliseconds, the longest idle first. Lowers
+/// `claimable_in` to the milliseconds until another one will have been.
+fn idle_entries(
+    call: &mut Call<'_>,
+    (of, group): (&Collection<'_>, &Group),
+    (idle, count): (u64, u64),
+    claimable_in: &mut Option<u64>,
+) -> Answer<Vec<Id>> {
+    let now = call.keys.now();
+    let mut oldest = BTreeSet::new();
+    let mut walk = Walk::all(call.keys, of, group, Id::MIN)?;
+    while let Some(pending) = walk.next()? {
+        let (place, is_full) = ((pending.delivered, pending.id), count != 0 && oldest.len() as u64 >= count);
+        let left = idle.saturating_sub(now.saturating_sub(pending.delivered));
+        if left > 0 {
+            *claimable_in = Some(claimable_in.map_or(left, |ms| ms.min(left)));
+        } else if (!is_full || oldest.last() > Some(&place)) && stream::has(call.keys, of, pending.id)? {
+            oldest.insert(place);
+            if is_full {
+                oldest.pop_last();
+            } else {
+                call.keys.budget().work_item(size_of_val(&place))?;
+            }
+        }
+    }
+    Ok(oldest.into_iter().map(|(_, id)| id).collect())
+}
+
+/// Idle entries if the request claims them, then entries that the group has not given to anybody; `None` if there are none.
 fn news(
     call: &mut Call<'_>,
     (of, group, name): (&Collection<'_>, &mut Group, &[u8]),
-    count: u64,
-    is_done: bool,
+    request: &Request<'_, '_>,
+    claimable_in: &mut Option<u64>,
 ) -> Answer<Option<Vec<Reply>>> {
-    let now = call.keys.now();
+    let (now, count) = (call.keys.now(), request.count);
+    let shown = |id, fields, idle: u64, deliveries: u64| match request.claim {
+        Some(_) => Reply::Array(vec![
+            ids::shown(id),
+            Reply::Bulks(fields),
+            Reply::count(idle),
+            Reply::count(deliveries),
+        ]),
+        None => ids::entry(id, fields),
+    };
     let mut found = Vec::new();
+    // What becomes pending, with its delivery count.
     let mut given = Vec::new();
-    if let Some(first) = group.row.last.next() {
+    if let Some(idle) = request.claim {
+        for id in idle_entries(call, (of, group), (idle, count), claimable_in)? {
+            let pending = groups::pending(call.keys, of, group, id)?;
+            let Some((pending, fields)) = pending.zip(stream::get(call.keys, of, id)?) else { continue };
+            let idle = now.saturating_sub(pending.delivered);
+            found.push(call.keys.budget().reply(shown(id, fields, idle, pending.deliveries))?);
+            given.push((id, pending.next_delivery()));
+        }
+    }
+    let last = group.row.last;
+    if let Some(first) = last.next() {
         let mut walk = Entries::of(call.keys, of, (first, Id::MAX), false)?;
         while (count == 0 || (found.len() as u64) < count)
             && let Some(id) = walk.next()?
         {
-            found.push(call.keys.budget().reply(ids::entry(id, walk.fields()?))?);
-            given.push(id);
+            found.push(call.keys.budget().reply(shown(id, walk.fields()?, 0, 0))?);
+            groups::note_read(of, &mut group.row, id);
+            given.extend((!request.is_done).then_some((id, 1)));
         }
     }
     // Who waits and is asked again asks for nothing new.
@@ -312,17 +407,17 @@ fn news(
         return Ok(None);
     }
     let mut consumer = consumer_of(call, of, group, name)?;
-    for id in given {
-        groups::note_read(of, &mut group.row, id);
-        if is_done {
-            continue;
-        }
-        // The group may have been set back: then it may belong to somebody.
+    for (id, deliveries) in given {
+        // A new entry may belong to somebody too, if the group was set back.
         let before = groups::pending(call.keys, of, group, id)?;
-        groups::give(call.keys, of, group, (before.as_ref(), &mut consumer), (id, now, 1))?;
+        groups::give(call.keys, of, group, (before.as_ref(), &mut consumer), (id, now, deliveries))?;
+        call.replicate_as(|| vec![effects::given(of.key, group, name, (id, now, deliveries))]);
         consumer.row.active = Some(now);
         // Each pending entry repeats the name of its consumer.
         call.keys.charge_pending()?;
+    }
+    if group.row.last != last {
+        call.replicate_as(|| vec![effects::position(of.key, group)]);
     }
     save(call, of, group, &consumer)?;
     Ok((!found.is_empty()).then_some(found))

@@ -2,9 +2,14 @@
 
 use super::args::{integer, is};
 use super::collections::read;
+use super::stream_effects::{self as effects, Words, words};
 use super::stream_ids::{self as ids, NewId, option};
+use super::stream_producers::Idempotency;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
+use crate::store::keyspace::Collection;
+use crate::types::stream::producers::Producers;
+use crate::types::stream::references::{Policy, Removal};
 use crate::types::stream::{self, Entries, Id, Leave, Trim};
 use nokv_core::formats::redis::Kind;
 
@@ -20,8 +25,8 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
         handler: xadd,
         summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
-        usage: "key [NOMKSTREAM] [<MAXLEN | MINID> [= | ~] threshold [LIMIT count]] <* | id> field value [field value \
-                ...]",
+        usage: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] \
+                threshold [LIMIT count]] <* | id> field value [field value ...]",
         ..STREAM
     },
     Command {
@@ -75,7 +80,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::WRITE,
         handler: xtrim,
         summary: "Deletes messages from the beginning of a stream.",
-        usage: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count]",
+        usage: "key <MAXLEN | MINID> [= | ~] threshold [LIMIT count] [KEEPREF | DELREF | ACKED]",
         ..STREAM
     },
 ];
@@ -101,6 +106,8 @@ struct Options {
     leave: Option<Leave>,
     is_approximate: bool,
     limit: Option<u64>,
+    policy: Option<Policy>,
+    idempotency: Option<Idempotency>,
 }
 
 impl Options {
@@ -136,6 +143,16 @@ impl Options {
             {
                 of.must_exist = true;
                 rest
+            } else if let [word, rest @ ..] = args
+                && let (None, Some(policy)) = (of.policy, Policy::named(word))
+            {
+                of.policy = Some(policy);
+                rest
+            } else if adds && let Some(idempotency) = Idempotency::read(&mut args)? {
+                if of.idempotency.replace(idempotency).is_some() {
+                    return Err(Fail::of("ERR syntax error, IDMP/IDMPAUTO specified multiple times"));
+                }
+                args
             } else {
                 break;
             };
@@ -191,6 +208,9 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
     let (options, rest) = Options::read(&call.args[2..], true)?;
     let [id, fields @ ..] = rest else { return Err(Fail::arity("xadd")) };
     let asked = ids::new_id(id)?;
+    if options.idempotency.is_some() && asked != NewId::Auto && !call.session.is_master {
+        return Err(Fail::of("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs"));
+    }
     let trim = options.trim(call, true)?;
     if fields.is_empty() || fields.len() % 2 == 1 {
         return Err(Fail::arity("xadd"));
@@ -203,10 +223,32 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
         None if options.must_exist => return Ok(Reply::Nil),
         None => call.keys.new_collection(call.db, key, Kind::Stream),
     };
+    let mut request = None;
+    if let Some(idempotency) = options.idempotency {
+        let (mut producers, names) = (Producers::load(call.keys, &of)?, idempotency.names(fields));
+        // A master sends the ID of a new entry, and `*` for a duplicate. What a replica remembers may differ.
+        let original = match call.session.is_master {
+            true => (asked == NewId::Auto).then_some(of.stream.last),
+            false => producers.find(call.keys, &of, names)?,
+        };
+        if let Some(original) = original {
+            producers.duplicates = producers.duplicates.saturating_add(1);
+            producers.save(call.keys, &of);
+            call.keys.save_unseen(&of)?;
+            call.replicate_as(Vec::new);
+            return Ok(ids::shown(original));
+        }
+        request = Some((producers, names));
+    }
     let id = next_id(asked, of.stream.last, call.keys.wall_time(call.keys.now()))?;
     stream::add(call.keys, &mut of, id, fields);
+    if let Some((mut producers, names)) = request {
+        producers.record(call.keys, &of, names, id)?;
+        producers.save(call.keys, &of);
+    }
+    call.replicate_as(|| vec![[words(&[b"XADD", key, &effects::text(id)]), words(fields)].concat()]);
     let trimmed = match trim {
-        Some(trim) => stream::trim(call.keys, &mut of, trim)?,
+        Some(trim) => apply_trim(call, &mut of, trim, options.policy.unwrap_or_default())?,
         None => 0,
     };
     call.keys.save(&of)?;
@@ -217,6 +259,33 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(ids::shown(id))
 }
 
+/// Trims a stream, and returns the number of deleted entries. Replicas get the exact result.
+fn apply_trim(call: &mut Call<'_>, of: &mut Collection<'_>, trim: Trim, policy: Policy) -> Answer<u64> {
+    let before = of.head.count;
+    let mut removal = None;
+    if policy == Policy::KeepReferences {
+        stream::trim(call.keys, of, trim)?;
+    } else {
+        let removal = removal.insert(Removal::new(call.keys, of, policy)?);
+        removal.trim(call.keys, of, trim)?;
+        removal.save(call.keys, of)?;
+    }
+    if of.head.count < before {
+        call.replicate_as(|| trimmed(of, removal.as_ref()));
+    }
+    Ok(before - of.head.count)
+}
+
+/// The commands that remove what was before the first entry, and what `removal` took from between the others.
+fn trimmed(of: &Collection<'_>, removal: Option<&Removal>) -> Vec<Words> {
+    let (first, front) = match of.head.count {
+        0 => (Id::MAX, words(&[b"XTRIM", of.key, b"MAXLEN", b"0"])),
+        _ => (of.stream.first, words(&[b"XTRIM", of.key, b"MINID", &effects::text(of.stream.first)])),
+    };
+    let rest = removal.map(|removal| effects::removed(of.key, removal, first)).unwrap_or_default();
+    std::iter::once(front).chain(rest).collect()
+}
+
 fn xtrim(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let (options, rest) = Options::read(&call.args[2..], false)?;
@@ -225,7 +294,7 @@ fn xtrim(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let trim = options.trim(call, false)?.ok_or(NO_STRATEGY)?;
     let Some(mut of) = call.keys.collection(call.db, key, Kind::Stream)? else { return Ok(Reply::Int(0)) };
-    let trimmed = stream::trim(call.keys, &mut of, trim)?;
+    let trimmed = apply_trim(call, &mut of, trim, options.policy.unwrap_or_default())?;
     if trimmed > 0 {
         call.keys.save_unseen(&of)?;
         call.event(Class::STREAM, "xtrim", key);
@@ -297,6 +366,10 @@ fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {
         };
     }
     let mut of = call.keys.collection(call.db, key, Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
+    // A master before Redis 7.2 allows it.
+    if id < of.stream.highest_deleted && !call.session.is_master {
+        return Err(Fail::of("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"));
+    }
     if of.head.count > 0 {
         let top = Entries::of(call.keys, &of, (Id::MIN, Id::MAX), true)?.next()?;
         if top.is_some_and(|top| id < top) {

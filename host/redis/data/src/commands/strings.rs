@@ -1,6 +1,8 @@
 //! Commands of strings: whole values and parts of them.
 
 use super::args::{check_name, integer, is};
+use super::collections::at_least;
+use super::conditions::Comparison;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
 use crate::store::keyspace::Slot;
@@ -32,8 +34,8 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS.and(Flags::CHEAP),
         handler: set,
         summary: "Sets the string value of a key, ignoring its type. The key is created if it doesn't exist.",
-        usage: "key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT \
-                unix-time-milliseconds | KEEPTTL]",
+        usage: "key value [NX | XX | IFEQ value | IFNE value | IFDEQ digest | IFDNE digest] [GET] [EX seconds | PX \
+                milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | KEEPTTL]",
         ..STRING
     },
     Command {
@@ -117,6 +119,18 @@ pub const COMMANDS: &[Command] = &[
         ..STRING
     },
     Command {
+        name: "msetex",
+        arity: -4,
+        flags: GROWS.and(Flags::MOVABLE_KEYS),
+        keys: Keys::Range { first: 2, last: 0, step: 2 },
+        handler: msetex,
+        since: "8.4.0",
+        summary: "Atomically sets the string values of one or more keys, with a shared expiration time.",
+        usage: "numkeys key value [key value ...] [NX | XX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
+                PXAT unix-time-milliseconds | KEEPTTL]",
+        ..STRING
+    },
+    Command {
         name: "msetnx",
         arity: -3,
         flags: GROWS.and(Flags::CHEAP),
@@ -194,13 +208,37 @@ pub fn expiry(arg: &[u8], unit_ms: i64, is_relative: bool, now: u64, command: &s
     at.and_then(|at| u64::try_from(at).ok()).ok_or_else(wrong)
 }
 
-/// The time of an option of SET or GETEX, by the store's clock.
-fn deadline(call: &Call<'_>, (time, unit_ms, is_relative): (&[u8], i64, bool), command: &str) -> Answer<u64> {
-    let at = expiry(time, unit_ms, is_relative, call.keys.now(), command)?;
-    Ok(if is_relative { at } else { call.keys.store_time(at) })
+/// `EX`, `PX`, `EXAT` or `PXAT` with its argument.
+#[derive(Clone, Copy)]
+pub(super) struct Expiry<'a> {
+    time: &'a [u8],
+    unit_ms: i64,
+    is_relative: bool,
 }
 
-/// Options of SET and GETEX.
+impl<'a> Expiry<'a> {
+    pub(super) fn named(word: &[u8], time: &'a [u8]) -> Option<Self> {
+        let units = [("ex", 1000, true), ("px", 1, true), ("exat", 1000, false), ("pxat", 1, false)];
+        let (_, unit_ms, is_relative) = units.into_iter().find(|(name, ..)| is(word, name))?;
+        Some(Self { time, unit_ms, is_relative })
+    }
+
+    /// The time by the store's clock.
+    pub(super) fn deadline(self, call: &Call<'_>) -> Answer<u64> {
+        let at = expiry(self.time, self.unit_ms, self.is_relative, call.keys.now(), call.command.name)?;
+        Ok(if self.is_relative { at } else { call.keys.store_time(at) })
+    }
+}
+
+/// The commands that take [`Options`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Form {
+    Set,
+    Msetex,
+    Getex,
+}
+
+/// Options of SET, MSETEX and GETEX.
 #[derive(Default)]
 struct Options<'a> {
     nx: bool,
@@ -208,55 +246,67 @@ struct Options<'a> {
     get: bool,
     keep: bool,
     persist: bool,
-    /// Time, milliseconds of its unit, whether it counts from now on.
-    expiry: Option<(&'a [u8], i64, bool)>,
+    expiry: Option<Expiry<'a>>,
+    condition: Option<(Comparison, &'a [u8])>,
 }
 
 impl<'a> Options<'a> {
-    fn parse(mut rest: &[&'a [u8]], is_set: bool) -> Answer<Self> {
-        let mut of = Self::default();
+    /// An option may be repeated; the last one counts.
+    fn parse(mut rest: &[&'a [u8]], form: Form) -> Answer<Self> {
+        let (mut of, sets) = (Self::default(), form != Form::Getex);
         while let [word, after @ ..] = rest {
             rest = after;
-            let units = [("ex", 1000, true), ("px", 1, true), ("exat", 1000, false), ("pxat", 1, false)];
-            if let Some((_, unit, is_relative)) = units.iter().find(|(name, ..)| is(word, name)) {
-                let [time, after @ ..] = rest else { return Err(Fail::SYNTAX) };
-                if of.expiry.is_some() {
-                    return Err(Fail::SYNTAX);
-                }
-                of.expiry = Some((time, *unit, *is_relative));
-                rest = after;
-            } else if is_set && is(word, "nx") {
+            if sets && is(word, "nx") {
                 of.nx = true;
-            } else if is_set && is(word, "xx") {
+            } else if sets && is(word, "xx") {
                 of.xx = true;
-            } else if is_set && is(word, "get") {
+            } else if form == Form::Set && is(word, "get") {
                 of.get = true;
-            } else if is_set && is(word, "keepttl") {
+            } else if sets && is(word, "keepttl") {
                 of.keep = true;
-            } else if !is_set && is(word, "persist") {
+            } else if !sets && is(word, "persist") {
                 of.persist = true;
             } else {
-                return Err(Fail::SYNTAX);
+                let [value, after @ ..] = rest else { return Err(Fail::SYNTAX) };
+                rest = after;
+                let conflicts = if let Some(new) = Expiry::named(word, value) {
+                    let old = of.expiry.replace(new);
+                    old.is_some_and(|old| (old.unit_ms, old.is_relative) != (new.unit_ms, new.is_relative))
+                } else {
+                    let new = Comparison::named(word).filter(|_| form == Form::Set).ok_or(Fail::SYNTAX)?;
+                    of.condition.replace((new, value)).is_some_and(|(old, _)| old != new) || of.nx || of.xx
+                };
+                if conflicts {
+                    return Err(Fail::SYNTAX);
+                }
             }
         }
-        if (of.nx && of.xx) || ((of.keep || of.persist) && of.expiry.is_some()) {
+        if (of.nx && (of.xx || of.condition.is_some())) || ((of.keep || of.persist) && of.expiry.is_some()) {
             return Err(Fail::SYNTAX);
         }
         Ok(of)
+    }
+
+    /// Do the conditions allow the key to be set?
+    fn allow(&self, slot: &Slot<'_>) -> Answer<bool> {
+        let is_excluded = if slot.found.is_some() { self.nx } else { self.xx };
+        let holds =
+            self.condition.map_or(Ok(true), |(comparison, operand)| comparison.holds(slot, operand))?;
+        Ok(holds && !is_excluded)
     }
 }
 
 fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let (key, value) = (call.args[1], call.args[2]);
-    let options = Options::parse(&call.args[3..], true)?;
-    let at = options.expiry.map(|option| deadline(call, option, "set")).transpose()?;
+    let options = Options::parse(&call.args[3..], Form::Set)?;
+    let at = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
     let slot = call.keys.slot(call.db, key)?;
     let mut old = Reply::Nil;
     if options.get {
         call.note_read(key, slot.found.is_some());
         old = string_reply(&slot)?;
     }
-    if (options.nx && slot.found.is_some()) || (options.xx && slot.found.is_none()) {
+    if !options.allow(&slot)? {
         return Ok(old);
     }
     let kept = if options.keep { slot.expires_at() } else { 0 };
@@ -333,7 +383,7 @@ fn getdel(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn getex(call: &mut Call<'_>) -> Answer<Reply> {
-    let options = Options::parse(&call.args[2..], false)?;
+    let options = Options::parse(&call.args[2..], Form::Getex)?;
     let slot = call.keys.slot(call.db, call.args[1])?;
     let key = slot.key;
     call.note_read(key, slot.found.is_some());
@@ -344,7 +394,7 @@ fn getex(call: &mut Call<'_>) -> Answer<Reply> {
     let now = call.keys.now();
     match options.expiry {
         Some(option) => {
-            let at = deadline(call, option, "getex")?;
+            let at = option.deadline(call)?;
             if at <= now {
                 call.keys.remove(&slot)?;
                 call.event(Class::GENERIC, "del", key);
@@ -387,6 +437,28 @@ fn mset(call: &mut Call<'_>) -> Answer<Reply> {
         store(call, slot, value, 0, false)?;
     }
     Ok(Reply::Ok)
+}
+
+fn msetex(call: &mut Call<'_>) -> Answer<Reply> {
+    const INVALID: &str = "ERR invalid numkeys value";
+    let args = call.args;
+    let count = i32::try_from(at_least(args[1], 1, INVALID)?).map_err(|_| Fail::of(INVALID))?;
+    let (pairs, options) = args[2..]
+        .split_at_checked(2 * count as usize)
+        .ok_or(Fail::of("ERR wrong number of key-value pairs"))?;
+    let (pairs, options) = (pairs.as_chunks::<2>().0, Options::parse(options, Form::Msetex)?);
+    let at = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
+    for [key, _] in pairs {
+        if !options.allow(&call.keys.slot(call.db, key)?)? {
+            return Ok(Reply::Int(0));
+        }
+    }
+    for [key, value] in pairs {
+        let slot = call.keys.slot(call.db, key)?;
+        let kept = if options.keep { slot.expires_at() } else { 0 };
+        store(call, slot, value, at.unwrap_or(kept), at.is_some())?;
+    }
+    Ok(Reply::Int(1))
 }
 
 fn msetnx(call: &mut Call<'_>) -> Answer<Reply> {

@@ -100,7 +100,7 @@ pub const COMMANDS: &[Command] = &[
         handler: zscan,
         since: "2.8.0",
         summary: "Iterates over members and scores of a sorted set.",
-        usage: "key cursor [MATCH pattern] [COUNT count]",
+        usage: "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
         ..ZSET
     },
 ];

@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
         handler: zunion,
         since: "6.2.0",
         summary: "Returns the union of multiple sorted sets.",
-        usage: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]",
+        usage: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
         ..ZSET
     },
     Command {
@@ -33,7 +33,7 @@ pub const COMMANDS: &[Command] = &[
         handler: zinter,
         since: "6.2.0",
         summary: "Returns the intersect of multiple sorted sets.",
-        usage: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX] [WITHSCORES]",
+        usage: "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>] [WITHSCORES]",
         ..ZSET
     },
     Command {
@@ -66,7 +66,7 @@ pub const COMMANDS: &[Command] = &[
         handler: zunionstore,
         since: "2.0.0",
         summary: "Stores the union of multiple sorted sets in a key.",
-        usage: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]",
+        usage: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
         ..ZSET
     },
     Command {
@@ -77,7 +77,7 @@ pub const COMMANDS: &[Command] = &[
         handler: zinterstore,
         since: "2.0.0",
         summary: "Stores the intersect of multiple sorted sets in a key.",
-        usage: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM | MIN | MAX]",
+        usage: "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE <SUM | MIN | MAX | COUNT>]",
         ..ZSET
     },
     Command {
@@ -137,6 +137,7 @@ impl<'c> Query<'c> {
 
     fn options(&mut self, mut rest: &[&[u8]], how: Combine, purpose: Use) -> Answer<()> {
         let has_scores = how != Combine::Diff && purpose != Use::Count;
+        let mut counts = false;
         while let [word, after @ ..] = rest {
             rest = after;
             if has_scores && is(word, "weights") && rest.len() >= self.sources.len() {
@@ -147,8 +148,9 @@ impl<'c> Query<'c> {
                 }
             } else if has_scores && is(word, "aggregate") {
                 let [word, after @ ..] = rest else { return Err(Fail::SYNTAX) };
+                counts = is(word, "count");
                 self.aggregate = match *word {
-                    word if is(word, "sum") => Aggregate::Sum,
+                    word if counts || is(word, "sum") => Aggregate::Sum,
                     word if is(word, "min") => Aggregate::Min,
                     word if is(word, "max") => Aggregate::Max,
                     _ => return Err(Fail::SYNTAX),
@@ -164,6 +166,13 @@ impl<'c> Query<'c> {
             } else {
                 return Err(Fail::SYNTAX);
             }
+        }
+        if counts {
+            // COUNT is the sum over plain sets, whose members have the score 1. Both types store members alike.
+            self.sources
+                .iter_mut()
+                .filter_map(|source| source.set.as_mut())
+                .for_each(|set| set.kind = Kind::Set);
         }
         Ok(())
     }

@@ -144,6 +144,9 @@ pub struct Stream {
     depth: u32,
     /// The last command has not ended: what it does next belongs to what it has done.
     pub is_paused: bool,
+    /// What replicas run in place of the current command, if its handler has said so.
+    #[doc(hidden)]
+    pub replacement: Option<Vec<Vec<Vec<u8>>>>,
 }
 
 impl Stream {

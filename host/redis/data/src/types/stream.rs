@@ -16,6 +16,8 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 pub use nokv_core::formats::redis::stream::{Id, State};
 
 pub mod groups;
+pub(crate) mod producers;
+pub(crate) mod references;
 
 /// Entries that are removed one by one; more are a range.
 const SINGLE_DELETES_MAX: u64 = 32;

@@ -1,7 +1,6 @@
 use crate::testing::Bench;
 
-/// Of each command with keys, and of some without: what `COMMAND GETKEYS` of redis-server 7.0.15 gives. (It asks for an argument of
-/// the command, too, as 7.2 does not.)
+/// Of each command with keys, and of some without: what `COMMAND GETKEYS` gives in Redis.
 const KEYS: &str = r##"
     append k v => [k]
     bitcount k 0 1 => [k]
@@ -22,6 +21,9 @@ const KEYS: &str = r##"
     decr k => [k]
     decrby k 1 => [k]
     del a b c => [a b c]
+    delex k ifeq v => [k]
+    delifeq k v => [k]
+    digest k => [k]
     dump k => [k]
     exists a b => [a b]
     expire k 1 => [k]
@@ -99,6 +101,7 @@ const KEYS: &str = r##"
     incr k => [k]
     incrby k 1 => [k]
     incrbyfloat k 1 => [k]
+    increx k => [k]
     keys * => -ERR The command has no key arguments
     lcs a b len => [a b]
     lindex k 0 => [k]
@@ -121,6 +124,8 @@ const KEYS: &str = r##"
     migrate h 1 "" 0 10 COPY AUTH p KEYS a b => [a b]
     move k 1 => [k]
     mset a 1 b 2 => [a b]
+    msetex 2 a 1 b 2 ex 5 => [a b]
+    msetex 2 a 1 b => -ERR Invalid arguments specified for command
     msetnx a 1 b 2 => [a b]
     object encoding k => [k]
     object freq k => [k]
@@ -188,6 +193,12 @@ const KEYS: &str = r##"
     unlink a b => [a b]
     watch a b => [a b]
     xack k g 1 => [k]
+    xackdel k g ids 1 1 => [k]
+    xcfgset k => [k]
+    xdelex k ids 1 1 => [k]
+    xidmprecord k p i 1 => [k]
+    xnack k g fail ids 1 1 => [k]
+    xreadgroup group g c claim 5 streams a > => [a]
     xadd k * f v => [k]
     xautoclaim k g c 0 0 => [k]
     xclaim k g c 0 1 => [k]

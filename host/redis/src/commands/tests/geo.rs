@@ -11,7 +11,7 @@ fn places_are_scores_as_redis_has_them() {
         > ZRANGE s 0 -1 WITHSCORES
         [Palermo 3479099956230698 Catania 3479447370796909]
         > GEOPOS s Palermo none
-        [[13.36138933897018433 38.11555639549629859] nil]
+        [[13.361389338970184 38.1155563954963] nil]
         > GEOHASH s Palermo none
         [sqc8b49rny0 nil]
         > GEODIST s Palermo Catania
@@ -29,13 +29,13 @@ fn places_are_scores_as_redis_has_them() {
         > ZSCORE e ne
         13510798882111488
         > GEOPOS e ne sw
-        [[180 85.0511287799999991] [-179.99999731779098511 -85.05112751263942528]]
+        [[180 85.05112878] [-179.99999731779099 -85.05112751263943]]
         > GEOHASH e ne sw
         [bp05b5048p0 00bh0hbj200]
         "#,
     );
     bench.speak(Protocol::V3);
-    assert_eq!(bench.run("GEOPOS s Palermo"), "[[,13.36138933897018433 ,38.11555639549629859]]");
+    assert_eq!(bench.run("GEOPOS s Palermo"), "[[,13.361389338970184 ,38.1155563954963]]");
 }
 
 #[test]

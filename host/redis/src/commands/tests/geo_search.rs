@@ -30,7 +30,7 @@ fn members_are_found_around_a_place_or_a_member() {
         > GEORADIUSBYMEMBER nyc wtc 7 km
         [wtc union park 4545 lic]
         > GEORADIUSBYMEMBER_RO nyc wtc 7 km COUNT 1 WITHCOORD WITHHASH
-        [[wtc :1791873972053020 [-74.01316255331039429 40.71266718145121644]]]
+        [[wtc :1791873972053020 [-74.0131625533104 40.712667181451216]]]
         > GEOSEARCH nyc FROMLONLAT -73.9798091 40.7598464 BYBOX 6 6 km ASC WITHDIST
         [[park 0.7750] [4545 2.3651] [union 2.7697] [lic 3.1991]]
         > GEOSEARCH nyc FROMMEMBER wtc BYBOX 14 14 km

@@ -87,9 +87,9 @@ fn the_lag_is_known_while_nothing_is_missing() {
     bench.run("xdel s 5");
     assert_eq!(lag(&mut bench), ":3 lag nil");
     bench.run("xtrim s maxlen 0");
-    assert_eq!(lag(&mut bench), ":3 lag :2");
-    bench.run("xgroup setid s g 0 entriesread 1");
-    assert_eq!(lag(&mut bench), ":1 lag :4");
+    assert_eq!(lag(&mut bench), ":3 lag :0");
+    bench.run("xgroup setid s g 0 entriesread 9");
+    assert_eq!(lag(&mut bench), ":5 lag :0");
 }
 
 #[test]

@@ -24,10 +24,12 @@ fn several_streams_are_read_from_their_ids_on() {
         [[a [[2-0 [f 2]]]] [b [[1-0 [g 3]]]]]
         > xread count 1 streams a b 0 1
         [[a [[1-0 [f 1]]]]]
+        > xread count 5 streams a none b + + +
+        [[a [[2-0 [f 2]]]] [b [[1-0 [g 3]]]]]
         > xread streams a $
         nil
         > xread count 1 streams a
-        -ERR Unbalanced XREAD list of streams: for each stream key an ID or '$' must be specified.
+        -ERR Unbalanced 'xread' list of streams: for each stream key an ID, '+', or '$' must be specified.
         > xread streams a >
         -ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.
         > xread group g c streams a 0

@@ -76,17 +76,17 @@ fn a_stream_stays_when_its_entries_go() {
         > exists s
         :1
         > xinfo stream s
-        [length :0 radix-tree-keys :0 radix-tree-nodes :1 last-generated-id 2-0 max-deleted-entry-id 2-0 entries-added :2 recorded-first-entry-id 0-0 groups :0 first-entry nil last-entry nil]
+        [length :0 radix-tree-keys :0 radix-tree-nodes :1 last-generated-id 2-0 max-deleted-entry-id 2-0 entries-added :2 recorded-first-entry-id 0-0 idmp-duration :100 idmp-maxsize :100 pids-tracked :0 iids-tracked :0 iids-added :0 iids-duplicates :0 groups :0 first-entry nil last-entry nil]
         > xsetid s 1
-        +OK
-        > xadd s 1-1 a 1
-        1-1
-        > xsetid s 1
+        -ERR The ID specified in XSETID is smaller than current max_deleted_entry_id
+        > xadd s 2-1 a 1
+        2-1
+        > xsetid s 2
         -ERR The ID specified in XSETID is smaller than the target stream top item
         > xsetid s 9-9 entriesadded 7 maxdeletedid 3
         +OK
         > xinfo stream s
-        [length :1 radix-tree-keys :1 radix-tree-nodes :2 last-generated-id 9-9 max-deleted-entry-id 3-0 entries-added :7 recorded-first-entry-id 1-1 groups :0 first-entry [1-1 [a 1]] last-entry [1-1 [a 1]]]
+        [length :1 radix-tree-keys :1 radix-tree-nodes :2 last-generated-id 9-9 max-deleted-entry-id 3-0 entries-added :7 recorded-first-entry-id 2-1 idmp-duration :100 idmp-maxsize :100 pids-tracked :0 iids-tracked :0 iids-added :0 iids-duplicates :0 groups :0 first-entry [2-1 [a 1]] last-entry [2-1 [a 1]]]
         > del s
         :1
         > xsetid s 1

@@ -21,7 +21,8 @@ fn said(bench: &mut Bench) -> String {
     while !rest.is_empty() {
         shown.push(show(&mut rest));
     }
-    let is_time = |word: &&str| word.trim_end_matches(']').len() == 13 && word.starts_with("1");
+    let is_time =
+        |word: &&str| word.trim_end_matches(']').trim_end_matches("-0").len() == 13 && word.starts_with("1");
     let words: Vec<String> = shown
         .join(" ")
         .split(' ')
@@ -152,11 +153,12 @@ fn streams_say_which_ids_and_owners() {
         &[
             ("XADD s 5-1 f v", "[SELECT 0] [XADD s 5-1 f v]"),
             ("XADD s 5-* f v", "[XADD s 5-2 f v]"),
-            ("XADD s MAXLEN ~ 1 6-1 f v", "[XADD s MAXLEN = 3 6-1 f v]"),
+            ("XADD s MAXLEN ~ 1 6-1 f v", "[XADD s 6-1 f v]"),
             ("XGROUP CREATE s g 5-2", "[XGROUP CREATE s g 5-2]"),
             (
                 "XREADGROUP GROUP g c STREAMS s >",
-                "[XCLAIM s g c 0 6-1 TIME T RETRYCOUNT 1 FORCE JUSTID LASTID 6-1]",
+                "[MULTI] [XCLAIM s g c 0 6-1 TIME T RETRYCOUNT 1 FORCE JUSTID] [XGROUP SETID s g 6-1 ENTRIESREAD 3] \
+                 [XGROUP CREATECONSUMER s g c] [EXEC]",
             ),
             ("XCLAIM s g d 0 6-1 JUSTID", "[XCLAIM s g d 0 6-1 JUSTID TIME T]"),
             ("XAUTOCLAIM s g c 0 0 JUSTID", "[XCLAIM s g c 0 6-1 TIME T JUSTID]"),
@@ -165,11 +167,52 @@ fn streams_say_which_ids_and_owners() {
             ("XADD s 7-1 f v", "[XADD s 7-1 f v]"),
             (
                 "XREADGROUP COUNT 10 GROUP g noack STREAMS s >",
-                "[XCLAIM s g noack 0 7-1 TIME T RETRYCOUNT 1 FORCE JUSTID LASTID 7-1]",
+                "[MULTI] [XCLAIM s g noack 0 7-1 TIME T RETRYCOUNT 1 FORCE JUSTID] [XGROUP SETID s g 7-1 ENTRIESREAD 4] \
+                 [XGROUP CREATECONSUMER s g noack] [EXEC]",
             ),
             ("XDEL s 7-1", "[XDEL s 7-1]"),
             // What is gone from the stream is pending no more.
             ("XCLAIM s g d 0 7-1", "[MULTI] [XGROUP CREATECONSUMER s g d] [XACK s g 7-1] [EXEC]"),
+        ],
+    );
+}
+
+#[test]
+fn commands_that_older_replicas_lack_become_their_results() {
+    let mut bench = master();
+    check(
+        &mut bench,
+        &[
+            ("MSETEX 2 a ex b 2 EX 100", "[SELECT 0] [MULTI] [SET a ex PXAT T] [SET b 2 PXAT T] [EXEC]"),
+            ("SET a 3 IFEQ ex", "[SET a 3]"),
+            ("INCREX b BYFLOAT 0.5", "[SET b 2.5 PXAT T]"),
+            ("INCREX a UBOUND 3", ""),
+            ("BITOP ONE c a", "[SET c 3]"),
+            ("DELEX a IFNE 4", "[DEL a]"),
+            ("DELIFEQ c 3", "[DEL c]"),
+            ("ZADD z 7 m", "[ZADD z 7 m]"),
+            ("ZUNIONSTORE z 2 z z AGGREGATE COUNT", "[MULTI] [DEL z] [ZADD z 2 m] [EXEC]"),
+        ],
+    );
+    for id in 1..=5 {
+        bench.run(&format!("XADD s {id} f v"));
+    }
+    bench.run("XGROUP CREATE s g 0");
+    bench.run("XREADGROUP GROUP g c STREAMS s >");
+    bench.run("XACK s g 1 3");
+    said(&mut bench);
+    check(
+        &mut bench,
+        &[
+            ("XTRIM s MAXLEN 0 ACKED", "[MULTI] [XTRIM s MINID 2-0] [XDEL s 3-0] [EXEC]"),
+            ("XDELEX s DELREF IDS 1 2", "[MULTI] [XACK s g 2-0] [XDEL s 2-0] [EXEC]"),
+            (
+                "XNACK s g FAIL IDS 1 4",
+                "[XCLAIM s g __nokv_released__ 0 4-0 TIME 0 RETRYCOUNT 1 FORCE JUSTID]",
+            ),
+            ("XCFGSET s IDMP-MAXSIZE 5", ""),
+            ("XADD s IDMP p i * f v", "[XADD s T-0 f v]"),
+            ("XADD s IDMP p i * f v", ""),
         ],
     );
 }

@@ -4,9 +4,11 @@
 //! of Mercator do) into 2^26 columns and rows.
 
 mod cell;
+mod polygon;
 mod search;
 
 pub use cell::{Cell, hash_text};
+pub(crate) use polygon::Polygon;
 pub use search::{Area, Shape};
 
 /// The mean radius of the earth, in meters.

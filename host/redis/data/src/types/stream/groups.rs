@@ -3,6 +3,8 @@
 //! 1. A group's row counts its consumers and pending entries, a consumer's row its own; whoever changes one saves it.
 //! 2. `Group::lowest` is the id of the first pending entry: no walk begins before it, so what was acknowledged in front of it
 //!    costs nothing again. [`save`] finds the next one when it went.
+//! 3. An entry that `XNACK` has released has no owner in Redis. Here it belongs to the hidden consumer [`RELEASED`], so that
+//!    earlier releases, dumps and replicas need no new form.
 
 use nokv_core::formats::redis::stream::{
     Consumer as ConsumerRow, GROUPS_END, Group as GroupRow, Part, Pending as PendingRow, consumer_part,
@@ -14,6 +16,11 @@ use crate::commands::args::check_name;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Cursor, Table};
 use crate::store::keyspace::{Collection, Keyspace, part_of};
+
+/// The name of the consumer that holds released entries. They count as delivered at time 0.
+pub(crate) const RELEASED: &[u8] = b"__nokv_released__";
+/// Delivery counts stop here.
+pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
 /// Rows of a group that are removed one by one; more are a range.
 const SINGLE_DELETES_MAX: usize = 32;
@@ -53,6 +60,18 @@ pub struct Pending {
     pub deliveries: u64,
     /// To whom.
     pub consumer: Vec<u8>,
+}
+
+impl Pending {
+    /// The delivery count after one more delivery.
+    pub(crate) fn next_delivery(&self) -> u64 {
+        self.deliveries.saturating_add(1).min(DELIVERIES_MAX)
+    }
+
+    /// The consumer as clients see it: none for a released entry.
+    pub(crate) fn into_owner(self) -> Vec<u8> {
+        if self.consumer == RELEASED { Vec::new() } else { self.consumer }
+    }
 }
 
 /// The group of a name, if there is one.
@@ -126,14 +145,19 @@ pub fn destroy(keys: &mut Keyspace, of: &mut Collection<'_>, group: &Group) -> A
     of.stream.groups = of.stream.groups.saturating_sub(1);
     let lower = of.element(&of_group(group.row.number));
     let upper = of.element(&of_group(group.row.number + 1));
-    let mut cursor = keys.txn().scan(Table::Elements, &lower, Some(&upper), false)?;
+    delete_rows(keys, &lower, &upper)
+}
+
+/// Removes a range of a stream's rows.
+pub(super) fn delete_rows(keys: &mut Keyspace, lower: &[u8], upper: &[u8]) -> Answer<()> {
+    let mut cursor = keys.txn().scan(Table::Elements, lower, Some(upper), false)?;
     let mut rows = Vec::new();
     while rows.len() <= SINGLE_DELETES_MAX && cursor.advance()? {
         rows.push(cursor.key().to_vec());
     }
     drop(cursor);
     if rows.len() > SINGLE_DELETES_MAX {
-        keys.txn().delete_range(Table::Elements, &lower, Some(&upper));
+        keys.txn().delete_range(Table::Elements, lower, Some(upper));
     } else {
         rows.iter().for_each(|row| keys.txn().delete(Table::Elements, row));
     }
@@ -158,7 +182,7 @@ pub fn consumer(
     Ok(Some(Consumer { name: name.to_vec(), row: ConsumerRow::decode(&stored.value)? }))
 }
 
-/// All consumers of a group, by name.
+/// All consumers of a group, by name, without the holder of released entries.
 ///
 /// # Errors
 /// What the store met.
@@ -170,7 +194,10 @@ pub fn consumers(keys: &mut Keyspace, of: &Collection<'_>, group: &Group) -> Ans
     let mut consumers = Vec::new();
     while cursor.advance()? {
         let Part::Consumer(_, name) = Part::decode(part_of(cursor.key()))? else { return Err(WRONG_PART) };
-        consumers.push(Consumer { name: name.to_vec(), row: ConsumerRow::decode(&cursor.entry()?.value)? });
+        if name != RELEASED {
+            consumers
+                .push(Consumer { name: name.to_vec(), row: ConsumerRow::decode(&cursor.entry()?.value)? });
+        }
     }
     Ok(consumers)
 }
@@ -231,6 +258,7 @@ pub fn pending(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, id: Id) 
 
 fn decoded(id: Id, value: &[u8]) -> Answer<Pending> {
     let PendingRow { delivered, deliveries, consumer } = PendingRow::decode(value)?;
+    let delivered = if consumer == RELEASED { 0 } else { delivered };
     Ok(Pending { id, delivered, deliveries, consumer: consumer.to_vec() })
 }
 
@@ -264,7 +292,7 @@ pub fn give(
 
 /// A pending entry is given to its consumer once more.
 pub fn give_again(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, pending: &Pending, now: u64) {
-    let deliveries = pending.deliveries.saturating_add(1);
+    let deliveries = pending.next_delivery();
     let row = PendingRow { delivered: now, deliveries, consumer: &pending.consumer };
     keys.txn().set(Table::Elements, &of.element(&pending_part(group.row.number, pending.id)), row.to_bytes());
 }
@@ -402,13 +430,14 @@ impl Walk {
 /// Was an entry from `id` on deleted by itself?
 fn has_gaps_from(of: &Collection<'_>, id: Id) -> bool {
     let deleted = of.stream.highest_deleted;
-    of.head.count > 0 && deleted != Id::MIN && of.stream.first <= deleted && id <= deleted
+    of.head.count > 0 && deleted != Id::MIN && id <= deleted
 }
 
 /// Entries that a group has yet to read, if that is known.
 pub fn lag(of: &Collection<'_>, group: &GroupRow) -> Option<i64> {
-    if of.stream.added == 0 {
-        return Some(0);
+    // Everything up to the group's position is gone, and nothing after it.
+    if of.head.count == 0 || group.last.max(of.stream.highest_deleted) < of.stream.first {
+        return i64::try_from(of.head.count).ok();
     }
     let read = group
         .read
@@ -420,7 +449,7 @@ pub fn lag(of: &Collection<'_>, group: &GroupRow) -> Option<i64> {
 /// A group comes to an entry that is behind its last one.
 pub fn note_read(of: &Collection<'_>, group: &mut GroupRow, id: Id) {
     group.read = match group.read {
-        Some(read) if !has_gaps_from(of, id) => Some(read + 1),
+        Some(read) if group.last >= of.stream.first && !has_gaps_from(of, group.last) => Some(read + 1),
         _ => of.stream.read_up_to(of.head.count, id),
     };
     group.last = id;

@@ -1,0 +1,200 @@
+//! `XDELEX`, `XACKDEL` and `XNACK`: what consumers do with entries that they have processed, or could not.
+
+use nokv_core::formats::redis::Kind;
+
+use super::args::{integer, is};
+use super::collections::at_least;
+use super::stream_ids::{self as ids, no_group, option, with_group};
+use super::streams::STREAM;
+use super::{Answer, Call, Command, Fail, Flags, Reply, stream_effects};
+use crate::store::effects::Class;
+use crate::store::keyspace::Collection;
+use crate::types::stream::groups::{self, DELIVERIES_MAX, RELEASED};
+use crate::types::stream::references::{Policy, Removal};
+use crate::types::stream::{self, Id};
+
+const FAST: Command = Command { flags: Flags::WRITE.and(Flags::FAST), since: "8.2.0", ..STREAM };
+
+pub(super) const COMMANDS: &[Command] = &[
+    Command {
+        name: "xackdel",
+        arity: -6,
+        handler: xackdel,
+        summary: "Acknowledges entries of a stream in a consumer group, and deletes them.",
+        usage: "key group [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
+        ..FAST
+    },
+    Command {
+        name: "xdelex",
+        arity: -5,
+        handler: xdelex,
+        summary: "Deletes entries of a stream, with regard to its consumer groups.",
+        usage: "key [KEEPREF | DELREF | ACKED] IDS numids id [id ...]",
+        ..FAST
+    },
+    Command {
+        name: "xnack",
+        arity: -7,
+        handler: xnack,
+        since: "8.8.0",
+        summary: "Releases pending entries, so that another consumer can claim them at once.",
+        usage: "key group <SILENT | FAIL | FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
+        ..FAST
+    },
+];
+
+/// The reply for each ID.
+const NOT_FOUND: Reply = Reply::Int(-1);
+const DELETED: Reply = Reply::Int(1);
+const STILL_REFERENCED: Reply = Reply::Int(2);
+
+type Args<'a> = &'a [&'a [u8]];
+
+/// `[KEEPREF | DELREF | ACKED] IDS numids id ...`, in any order.
+fn policy_and_ids(mut args: Args<'_>) -> Answer<(Policy, Args<'_>)> {
+    let (mut policy, mut wanted) = (None, None);
+    while let [word, rest @ ..] = args {
+        args = if let (None, Some(named)) = (policy, Policy::named(word)) {
+            policy = Some(named);
+            rest
+        } else {
+            let (count, rest) = option(args, "ids").ok_or(Fail::SYNTAX)?;
+            let count = at_least(count, 1, "ERR Number of IDs must be a positive integer")?;
+            let (ids, rest) =
+                split(rest, count, "ERR The `numids` parameter must match the number of arguments")?;
+            wanted = Some(ids);
+            rest
+        };
+    }
+    Ok((policy.unwrap_or_default(), wanted.ok_or(Fail::of("ERR IDS option is required"))?))
+}
+
+fn split<'a>(args: Args<'a>, count: u64, otherwise: &'static str) -> Answer<(Args<'a>, Args<'a>)> {
+    usize::try_from(count).ok().and_then(|count| args.split_at_checked(count)).ok_or(Fail::of(otherwise))
+}
+
+fn xdelex(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let of = call.keys.collection(call.db, args[1], Kind::Stream)?;
+    let (policy, wanted) = policy_and_ids(&args[2..])?;
+    let Some(mut of) = of else { return Ok(Reply::Array(vec![NOT_FOUND; wanted.len()])) };
+    let mut removal = Removal::new(call.keys, &of, policy)?;
+    let mut replies = Vec::with_capacity(wanted.len());
+    for id in ids::ids(wanted)? {
+        replies.push(match removal.release(call.keys, &of, id)? {
+            false => STILL_REFERENCED,
+            true if removal.delete(call.keys, &mut of, id)? => DELETED,
+            true => NOT_FOUND,
+        });
+    }
+    finish(call, &of, removal).map(|()| Reply::Array(replies))
+}
+
+fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let of = call.keys.collection(call.db, args[1], Kind::Stream)?;
+    let (policy, wanted) = policy_and_ids(&args[3..])?;
+    let none_found = || Ok(Reply::Array(vec![NOT_FOUND; wanted.len()]));
+    let Some(mut of) = of else { return none_found() };
+    let mut removal = Removal::new(call.keys, &of, policy)?;
+    let Some(group) = removal.groups.iter().position(|(group, _)| group.name == args[2]) else {
+        return none_found();
+    };
+    let mut replies = Vec::with_capacity(wanted.len());
+    for id in ids::ids(wanted)? {
+        replies.push(if !removal.acknowledge(call.keys, &of, group, id)? {
+            NOT_FOUND
+        } else if removal.release(call.keys, &of, id)? {
+            removal.delete(call.keys, &mut of, id)?;
+            DELETED
+        } else {
+            STILL_REFERENCED
+        });
+    }
+    finish(call, &of, removal).map(|()| Reply::Array(replies))
+}
+
+fn finish(call: &mut Call<'_>, of: &Collection<'_>, mut removal: Removal) -> Answer<()> {
+    if removal.save(call.keys, of)? {
+        call.keys.save_unseen(of)?;
+        call.replicate_as(|| stream_effects::removed(of.key, &removal, Id::MIN));
+    }
+    if !removal.deleted.is_empty() {
+        call.event(Class::STREAM, "xdel", of.key);
+    }
+    Ok(())
+}
+
+/// The arguments of `XNACK` from its mode on.
+struct Release {
+    ids: Vec<Id>,
+    /// The new delivery count, from the old one.
+    by_mode: fn(u64) -> u64,
+    deliveries: Option<u64>,
+    /// Also entries that are not pending.
+    forces: bool,
+}
+
+impl Release {
+    fn read(mode: &[u8], mut args: Args<'_>) -> Answer<Self> {
+        let by_mode: fn(u64) -> u64 = match mode.to_ascii_lowercase().as_slice() {
+            b"silent" => |deliveries| deliveries.saturating_sub(1),
+            b"fail" => |deliveries| deliveries,
+            b"fatal" => |_| DELIVERIES_MAX,
+            _ => return Err(Fail::of("ERR mode must be SILENT, FAIL, or FATAL")),
+        };
+        let (mut wanted, mut deliveries, mut forces) = (None, None, false);
+        while let [word, rest @ ..] = args {
+            args = if is(word, "force") {
+                forces = true;
+                rest
+            } else if let Some((count, rest)) = option(args, "ids") {
+                let count = at_least(count, 1, "ERR numids must be a positive integer")?;
+                let (ids, rest) = split(rest, count, "ERR number of IDs doesn't match numids")?;
+                wanted = Some(ids);
+                rest
+            } else if let Some((count, rest)) = option(args, "retrycount") {
+                let count = u64::try_from(integer(count)?);
+                deliveries = Some(count.map_err(|_| Fail::of("ERR Invalid RETRYCOUNT value, must be >= 0"))?);
+                rest
+            } else {
+                let word = String::from_utf8_lossy(word);
+                return Err(Fail::text(format!("ERR Unrecognized XNACK option '{word}'")));
+            };
+        }
+        let ids = ids::ids(wanted.ok_or(Fail::of("ERR syntax error, expected IDS keyword"))?)?;
+        Ok(Self { ids, by_mode, deliveries, forces })
+    }
+}
+
+fn xnack(call: &mut Call<'_>) -> Answer<Reply> {
+    let args = call.args;
+    let (key, name) = (args[1], args[2]);
+    let (of, mut group) = with_group(call, key, name)?.ok_or_else(|| no_group(key, name, ""))?;
+    let release = Release::read(args[3], &args[4..])?;
+    let mut holder = match groups::consumer(call.keys, &of, &group, RELEASED)? {
+        Some(holder) => holder,
+        None => groups::create_consumer(&mut group, RELEASED, call.wall_ms())?,
+    };
+    let mut released = 0;
+    for &id in &release.ids {
+        let before = groups::pending(call.keys, &of, &group, id)?;
+        let exists = stream::has(call.keys, &of, id)?;
+        if before.is_none() && !(release.forces && exists) {
+            continue;
+        }
+        let deliveries = before.as_ref().map_or(0, |before| before.deliveries);
+        let delivery = (id, 0, release.deliveries.unwrap_or((release.by_mode)(deliveries)));
+        groups::give(call.keys, &of, &mut group, (before.as_ref(), &mut holder), delivery)?;
+        // If the entry was deleted, a replica drops it from the pending entries, as the next claim does here.
+        call.replicate_as(|| vec![stream_effects::given(key, &group, RELEASED, delivery)]);
+        released += 1;
+    }
+    if released > 0 {
+        groups::save_consumer(call.keys, &of, &group, &holder);
+        groups::save(call.keys, &of, &mut group)?;
+        // Wakes the consumers that wait with `CLAIM`.
+        call.keys.save(&of)?;
+    }
+    Ok(Reply::Int(released))
+}
