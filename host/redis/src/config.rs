@@ -11,6 +11,7 @@ use super::store::effects::Class;
 pub use nokv_redis_data::encodings::{Encodings, Small};
 
 pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
+pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
 pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
 
 /// When what was acknowledged is synced: `appendfsync`.
@@ -295,8 +296,8 @@ pub struct Config {
     pub debug: DebugAccess,
     /// Who may change what is protected.
     pub protected_settings: DebugAccess,
-    /// Settings without a field of their own that differ from their default: name and value. Except for `nokv-*`, they
-    /// change nothing here.
+    /// Settings without a field of their own that differ from their default: name and value. Except for `nokv-*` and
+    /// `maxmemory-policy`, they change nothing here.
     pub noted: BTreeMap<&'static str, String>,
     /// Keys expire actively: `DEBUG SET-ACTIVE-EXPIRE`.
     pub active_expire: bool,
@@ -371,7 +372,8 @@ impl Default for Config {
 impl Config {
     /// Says once which settings change nothing.
     pub(crate) fn tell_noted(&self) {
-        let names: Vec<&str> = self.noted.keys().copied().filter(|name| !name.starts_with("nokv-")).collect();
+        let is_noted = |name: &&str| crate::settings::find(name).is_some_and(|setting| setting.is_noted());
+        let names: Vec<&str> = self.noted.keys().copied().filter(is_noted).collect();
         if !names.is_empty() {
             tracing::info!(settings = names.join(" "), "these settings change nothing here");
         }
@@ -387,6 +389,17 @@ impl Config {
     /// `nokv-skip-unsupported`.
     pub(crate) fn skips_unsupported(&self) -> bool {
         self.noted.contains_key(SKIP_UNSUPPORTED)
+    }
+
+    /// `nokv-sentinel-master`.
+    pub(crate) fn sentinel_master_name(&self) -> &str {
+        self.noted.get(SENTINEL_MASTER).map_or("mymaster", String::as_str)
+    }
+
+    /// Returns whether `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm`. These are the LRU policies with a mark in
+    /// [`Config::noted`], because a new variant of the policy would break programs.
+    pub(crate) fn evicts_by_modification(&self) -> bool {
+        self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
     }
 
     /// What may wait for each class of clients. A replica may always have as much to read as the backlog holds: it would get

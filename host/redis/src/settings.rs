@@ -7,8 +7,8 @@
 use std::path::{Path, PathBuf};
 
 use super::config::{
-    Config, DebugAccess, LogLevel, OutputLimit, OutputLimits, RDB_TARGET, SKIP_UNSUPPORTED, Supervised,
-    SyncPolicy, TlsClients,
+    Config, DebugAccess, LogLevel, OutputLimit, OutputLimits, RDB_TARGET, SENTINEL_MASTER, SKIP_UNSUPPORTED,
+    Supervised, SyncPolicy, TlsClients,
 };
 use super::eviction::Policy;
 use super::notify;
@@ -408,7 +408,7 @@ pub const SETTINGS: &[Setting] = &[
             },
         )
     },
-    live(
+    shared(
         "lfu-decay-time",
         "Minutes after which the use counter of a key falls by one; 0: never",
         |c| c.eviction.decay_minutes.to_string(),
@@ -417,7 +417,7 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "lfu-log-factor",
         "How rarely the use counter of a key rises: the higher, the more uses it can tell apart",
         |c| c.eviction.log_factor.to_string(),
@@ -489,7 +489,7 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "maxmemory",
         "Bytes of data, which makes a [cache](#a-cache) of the database; 0: no limit",
         |c| c.eviction.bytes_max.to_string(),
@@ -536,17 +536,21 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
+    shared(
         "maxmemory-policy",
         "Which keys go when there is more data than `maxmemory`: `allkeys-lru`, `allkeys-lfu`, `allkeys-random`, \
-         `volatile-lru`, `volatile-lfu`, `volatile-random`, `volatile-ttl` or `noeviction`",
-        |c| c.eviction.policy.name().to_owned(),
+         `volatile-lru`, `volatile-lfu`, `volatile-random`, `volatile-ttl`, `allkeys-lrm`, `volatile-lrm` \
+         or `noeviction`",
+        |c| c.eviction.policy.name().replace("lru", if c.evicts_by_modification() { "lrm" } else { "lru" }),
         |c, v| {
-            c.eviction.policy = one_of(v, Policy::NAMES)?;
+            let by_modification =
+                [("volatile-lrm", Policy::VolatileLru), ("allkeys-lrm", Policy::AllKeysLru)];
+            c.eviction.policy = one_of(v, &[Policy::NAMES, &by_modification].concat())?;
+            keep_as_text(c, "maxmemory-policy", one_of(v, &by_modification).is_ok().then_some(v));
             Ok(())
         },
     ),
-    live(
+    shared(
         "maxmemory-samples",
         "Of how many keys one is evicted: more are slower, and nearer to the policy",
         |c| c.eviction.samples.to_string(),
@@ -595,6 +599,18 @@ pub const SETTINGS: &[Setting] = &[
         |c, v| {
             let target = one_of(v, &Target::NAMES)?;
             keep_as_text(c, RDB_TARGET, (target != Target::default()).then(|| target.name()));
+            Ok(())
+        },
+    ),
+    shared(
+        SENTINEL_MASTER,
+        "The name of the master that clients configured for Sentinel ask for; not a setting of Redis",
+        |c| c.sentinel_master_name().to_owned(),
+        |c, v| {
+            if v.is_empty() || !v.bytes().all(|byte| byte.is_ascii_graphic()) {
+                return Err("the name must be one word".to_owned());
+            }
+            keep_as_text(c, SENTINEL_MASTER, Some(v));
             Ok(())
         },
     ),

@@ -35,6 +35,8 @@ const NOTICE_BYTES: usize = 64;
 const POST_BYTES: usize = 1 << 20;
 /// The maximum size of one event. Larger events are dropped.
 const BODY_BYTES_MAX: usize = 8 << 20;
+/// The first byte of an event that is a signal of the Redis server. No protobuf message begins with it.
+const SIGNAL: u8 = 0;
 /// The maximum number of bus responses queued for the Redis server's thread.
 const ANSWERS_MAX: usize = 16;
 /// The time that gateways have to register with the new bus after a leader change.
@@ -103,6 +105,8 @@ struct Shared<N: Net> {
     releases: Mutex<Releases>,
     /// Passes bus responses to the Redis server. The background tasks exit when this channel closes.
     answers: mpsc::Sender<Heard>,
+    /// The signals of the responses in `answers`.
+    signals: Mutex<Vec<Vec<u8>>>,
 }
 
 /// A gateway's connection to the cluster's message bus.
@@ -114,7 +118,7 @@ pub(crate) struct EventBus<N: Net> {
 impl<N: Net> EventBus<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
         let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
-        let (outbox, member_info, member_info_changed, releases) = Default::default();
+        let (outbox, member_info, member_info_changed, releases, signals) = Default::default();
         let shared = Arc::new(Shared {
             cluster,
             id,
@@ -124,6 +128,7 @@ impl<N: Net> EventBus<N> {
             member_info_changed,
             releases,
             answers,
+            signals,
         });
         Self { shared, answers: Arc::new(receiver.into()) }
     }
@@ -139,7 +144,18 @@ impl<N: Net> EventBus<N> {
     }
 
     pub(crate) fn publish(&self, news: News) {
-        let body = messages::write_event(news);
+        self.enqueue(messages::write_event(news));
+    }
+
+    pub(crate) fn signal(&self, message: &[u8]) {
+        self.enqueue([&[SIGNAL], message].concat().into());
+    }
+
+    pub(crate) fn take_signals(&self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.shared.signals.lock())
+    }
+
+    fn enqueue(&self, body: Bytes) {
         let (bytes, outbox) = (NOTICE_BYTES + body.len(), &mut *self.shared.outbox.lock());
         while body.len() <= BODY_BYTES_MAX
             && outbox.bytes + bytes > OUTBOX_BYTES_MAX
@@ -264,6 +280,7 @@ impl<N: Net> Shared<N> {
                 () => Releases::Current,
             };
             if let Some(heard) = heard {
+                self.signals.lock().append(&mut inbox.signals);
                 let _ = self.answers.send(heard).await;
             }
         }
@@ -281,6 +298,7 @@ struct Inbox {
     /// The member info of each gateway, and whether that gateway can read co-located rows.
     members: BTreeMap<u64, (Card, bool)>,
     gathers_until_ms: u64,
+    signals: Vec<Vec<u8>>,
 }
 
 impl Inbox {
@@ -307,7 +325,11 @@ impl Inbox {
             let last = self.senders.entry(notice.sender).or_default();
             if notice.number > last.0 {
                 *last = (notice.number, now_ms);
-                news.extend(messages::read_event(notice.body).filter(|_| self.has_caught_up));
+                match notice.body.split_first() {
+                    _ if !self.has_caught_up => {}
+                    Some((&SIGNAL, signal)) => self.signals.push(signal.to_vec()),
+                    _ => news.extend(messages::read_event(notice.body)),
+                }
             }
         }
         self.has_caught_up |= !more;

@@ -49,7 +49,7 @@ pub(crate) struct Shared<N: Net> {
     /// Collections are not relocated before this monotonic time, because disks were full.
     pub(crate) full_until_ms: AtomicU64,
     /// The newest timestamp that was seen.
-    newest: AtomicU64,
+    pub(crate) newest: AtomicU64,
     /// Cluster time minus the monotonic time. The local wall clock is not used, because it may jump.
     ahead_ms: AtomicI64,
     metrics: Mutex<Option<Arc<dyn RedisMetrics>>>,

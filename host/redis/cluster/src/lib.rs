@@ -15,6 +15,7 @@
 //! evaluator      runs them there; `region` is its backend
 //! units          the wire format of units and their reports
 //! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
+//! feed           the changes of keys and the size of the data, for `CLIENT TRACKING` and `maxmemory`
 //! events         the message bus between gateways; `messages` is its wire format
 //! ```
 #![forbid(unsafe_code)]
@@ -25,6 +26,7 @@ mod cursor;
 mod evaluator;
 mod events;
 mod expiry_index;
+mod feed;
 mod gateway;
 mod layout;
 mod loader;

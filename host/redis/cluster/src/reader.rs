@@ -131,6 +131,14 @@ impl<N: BlockingNet> Reader<N> {
             .collect())
     }
 
+    /// The cached rows that have an expiry, each with that time.
+    pub(crate) fn expiring(&self) -> Vec<(Bytes, u64)> {
+        let cache = self.cache.lock();
+        let rows = cache.rows.iter().filter_map(|((_, key), row)| Some((key, row.as_ref().ok()?)));
+        let expiring = rows.filter(|(_, value)| value.expires_at != 0 && !value.deleted);
+        expiring.map(|(key, value)| (key.clone(), value.expires_at)).collect()
+    }
+
     /// One page of a scan at `at`.
     pub(crate) fn scan(&self, at: u64, span: &Span, limit: u32) -> Result<Page> {
         let (id, mut cache) = ((at, span.clone(), limit), self.cache.lock());

@@ -1,7 +1,9 @@
 //! What a gateway offers beside its tables: [`Cluster`], and the non-blocking [`Router`] and [`Transaction`].
 
 use std::borrow::Cow;
+use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use nokv_client::space::front::{self, NOTES};
 use nokv_client::space::user_key;
@@ -10,12 +12,14 @@ use nokv_db::Result;
 use nokv_redis::cluster::{Batch, Card, Cluster, Heard, KeyRoute, Later, News, Report};
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::loader::{Fence, Loader, Releases};
-use nokv_redis_data::router::{Lease, Router, SpaceKey, Target, Transaction, UnitBatch, UnitReport};
+use nokv_redis_data::router::{KeyFeed, Lease, Router, SpaceKey, Target, Transaction, UnitBatch, UnitReport};
 use nokv_redis_data::unit::Unit;
 
 use crate::batcher::Wake;
+use crate::feed::{self, RedisFeed};
 use crate::gateway::Gateway;
 use crate::layout::key_of;
+use crate::rows::name_of;
 
 /// How long a transaction that has scanned keys, and met a conflict, keeps other writers out of those ranges.
 const LEASE_MS: u64 = 1000;
@@ -100,6 +104,27 @@ impl<N: BlockingNet> Router for Gateway<N> {
         let (shared, begun) = (self.shared.clone(), self.shared.snapshots.begin(keys, version, deadline_ms));
         Box::pin(async move { Ok(Arc::new(Self::of(shared, begun.await?, version, deadline_ms)) as _) })
     }
+
+    fn newest_timestamp(&self) -> u64 {
+        self.shared.newest.load(Ordering::Relaxed)
+    }
+
+    fn changes(&self, after: u64, measures: bool) -> Later<Result<Box<dyn KeyFeed>>> {
+        let feed = RedisFeed::open(self.shared.cluster().clone(), after, measures);
+        Box::pin(async { Ok(Box::new(feed.await?) as _) })
+    }
+
+    fn measure(&self) -> Later<Result<(u64, u64)>> {
+        Box::pin(feed::measure(self.shared.cluster().clone()))
+    }
+
+    fn signal(&self, message: &[u8]) {
+        self.shared.event_bus.signal(message);
+    }
+
+    fn take_signals(&self) -> Vec<Vec<u8>> {
+        self.shared.event_bus.take_signals()
+    }
 }
 
 impl<N: BlockingNet> Transaction for Gateway<N> {
@@ -128,6 +153,17 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
             let _ = cluster.lease_ranges(&spans, id, LEASE_MS).await;
             previous.or_else(|| Some(Lease { id, guard: Box::new(Release { cluster, spans, id }) }))
         })
+    }
+
+    fn expiries_read(&self) -> HashMap<Vec<u8>, u64> {
+        let (now_ms, mut earliest) = (self.snapshot_ms().unwrap_or_default(), HashMap::new());
+        for (key, time) in self.reader.expiring().into_iter().filter(|(_, time)| *time > now_ms) {
+            if let Some((_, name)) = name_of(&key) {
+                let known = earliest.entry(name.to_vec()).or_insert(time);
+                *known = time.min(*known);
+            }
+        }
+        earliest
     }
 
     fn use_lease(&self, lease: &Lease) {

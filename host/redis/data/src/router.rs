@@ -1,6 +1,8 @@
 //! The non-blocking interface of a cluster. Every method returns at once; only the future that it returns waits.
 
 use std::borrow::{Borrow, Cow};
+use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::Arc;
 
 use nokv_core::{Error, Result};
@@ -53,6 +55,44 @@ pub trait Router: Send + Sync {
         version: Option<u64>,
         deadline_ms: u64,
     ) -> Later<Result<Arc<dyn Transaction>>>;
+
+    /// The newest timestamp that [`Router::synchronize`] or a transaction has obtained.
+    fn newest_timestamp(&self) -> u64;
+
+    /// Opens a feed of the keys that change after a timestamp. If it `measures`, it reports [`KeyChanges::growth`].
+    fn changes(&self, after: u64, measures: bool) -> Later<Result<Box<dyn KeyFeed>>>;
+
+    /// Scans all keys. Returns a timestamp, and the size of the data at it: see [`crate::store::sizes`].
+    fn measure(&self) -> Later<Result<(u64, u64)>>;
+
+    /// Sends a message to the other gateways, without a guarantee of delivery. Earlier releases ignore it.
+    fn signal(&self, message: &[u8]);
+
+    /// The messages of other gateways that have arrived. Call it after each [`crate::cluster::Cluster::hear`].
+    fn take_signals(&self) -> Vec<Vec<u8>>;
+}
+
+/// The changes of all keys of a cluster, in commit order.
+pub trait KeyFeed {
+    /// Returns the next changes without waiting for new ones. Fails with [`Error::Conflict`] if they were garbage-collected.
+    /// After any error, or if the future is dropped, the feed must not be used again.
+    fn next(&mut self) -> NextChanges<'_>;
+}
+
+/// The result of [`KeyFeed::next`].
+pub type NextChanges<'f> = Pin<Box<dyn Future<Output = Result<KeyChanges>> + 'f>>;
+
+/// The changes of whole transactions.
+#[derive(Debug)]
+pub struct KeyChanges {
+    /// The commit timestamp and the key of each.
+    pub keys: Vec<(u64, SpaceKey)>,
+    /// The feed is complete up to this timestamp.
+    pub until: u64,
+    /// The next call polls the cluster again.
+    pub is_caught_up: bool,
+    /// By how many bytes the changes have made the data grow.
+    pub growth: i64,
 }
 
 /// A backend that reads one snapshot of a cluster, and caches what it has read.
@@ -72,6 +112,9 @@ pub trait Transaction: Backend {
     /// After a conflict: if this transaction has scanned keys, keeps other writers out of those ranges for a moment, so
     /// that the next attempt does not starve. Pass the lease of the previous attempt, which keeps its age.
     fn lease_ranges(&self, previous: Option<Lease>) -> Later<Option<Lease>>;
+
+    /// The names of the keys with an expiry that it has read, each with that time.
+    fn expiries_read(&self) -> HashMap<Vec<u8>, u64>;
 
     /// Lets this transaction write into the ranges of a lease.
     fn use_lease(&self, lease: &Lease);

@@ -8,6 +8,9 @@
 //! shared       the state that all gateways share
 //! others       messages, events and wake-ups between gateways
 //! inbound      REPLICAOF and import into a cluster
+//! signals      messages between gateways for the next two
+//! memory       `maxmemory`
+//! tracking     `CLIENT TRACKING`
 //! census       numbers of keys
 //! topology     what clients in Redis Cluster mode are told
 //! ```
@@ -17,11 +20,14 @@ pub(crate) mod census;
 mod forward;
 pub(crate) mod inbound;
 pub mod leader;
+mod memory;
 pub(crate) mod others;
 mod refresh;
 mod route;
 mod shared;
+mod signals;
 pub(crate) mod topology;
+mod tracking;
 mod transaction;
 
 pub use inbound::import::import;

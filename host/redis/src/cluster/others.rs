@@ -11,10 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_core::formats::redis::SPACES;
+use nokv_redis_data::router::Router;
 
 use super::census::Census;
+use super::memory::Memory;
 use super::route::Detours;
 use super::shared::SharedState;
+use super::tracking::ChangeLog;
 use super::{Card, Cluster, Heard, News, topology};
 use crate::fail::Answer;
 use crate::server::connection::Shared;
@@ -38,6 +41,11 @@ pub(crate) struct Others {
     pub(super) detours: Detours,
     /// The address of the gateway that follows the cluster's master.
     pub(crate) follower: Option<String>,
+    pub(super) memory: Memory,
+    /// Set while clients track keys.
+    pub(super) change_log: Option<ChangeLog>,
+    /// When the cluster last answered.
+    pub(super) contact_ms: u64,
     /// The first address that it listens at.
     bound: Option<IpAddr>,
     own: Card,
@@ -100,6 +108,9 @@ pub(crate) async fn join(
         cards: None,
         shared: shared_state,
         detours: Detours::default(),
+        memory: Memory::default(),
+        change_log: None,
+        contact_ms: cluster.steady_ms(),
         waiting_asked: now,
         expiries_asked: now,
     });
@@ -166,6 +177,23 @@ impl State {
         self.scheduler.as_ref().is_some_and(|scheduler| scheduler.router.is_some())
     }
 
+    pub(super) fn router(&self) -> Option<&Arc<dyn Router>> {
+        self.scheduler.as_ref()?.router.as_ref()
+    }
+
+    /// For how long the cluster has not answered; 0 without one.
+    pub(crate) fn silence_ms(&self) -> u64 {
+        let others = self.others.as_ref().filter(|_| self.is_routed());
+        others.map_or(0, |others| others.cluster.steady_ms().saturating_sub(others.contact_ms))
+    }
+
+    /// The cluster has answered.
+    pub(super) fn note_contact(&mut self) {
+        if let Some(others) = &mut self.others {
+            others.contact_ms = others.cluster.steady_ms();
+        }
+    }
+
     /// The version of the shared state that this server has loaded.
     pub(crate) fn shared_version(&self) -> u64 {
         self.others.as_ref().map_or(0, |others| others.shared.version)
@@ -192,6 +220,11 @@ impl State {
 
 impl Server {
     fn hear(&mut self, heard: Heard) {
+        if let (Some(cards), Some(others)) = (&heard.cards, &self.state.others) {
+            self.state.announce_departures(&others.own.clone(), cards);
+            self.state.note_contact();
+        }
+        self.take_signals();
         for news in &heard.news {
             if let News::Message(to, channel, message) = news {
                 self.state.deliver(*to, channel, message);
@@ -234,6 +267,9 @@ impl Server {
     pub(crate) fn look_at_others(&mut self) {
         let is_busy = self.is_busy();
         self.state.poll_shared_state();
+        self.look_at_size();
+        self.state.leave_if_cut_off();
+        self.state.invalidate_expired(self.clock.unix_ms());
         let Some(others) = self.state.others.as_mut().filter(|_| !is_busy) else { return };
         others.cluster.rest();
         others

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use nokv_redis_data::router::Router;
 
+use crate::commands::info::{shows_keyspace, shows_memory};
 use crate::commands::{Entry, Flags};
 use crate::executor::borrowed;
 use crate::fail::Answer;
@@ -108,6 +109,7 @@ impl Task {
         let mut is_current = None;
         // The number of units left, and when the grace period of the first one ends.
         let mut grace = (0, 0);
+        let mut is_full = false;
         while !units.is_empty() && client.borrow().close.is_none() {
             if self.server().state.needs_no_transaction(&units[0]) {
                 Box::pin(self.run_when_fresh(router, client, units.remove(0))).await;
@@ -143,8 +145,21 @@ impl Task {
                 units.remove(0);
                 continue;
             }
-            let route = self.server().route(client, &units, next);
+            let mut admitted = Ok(units.len());
+            if self.server().state.limits_data(client) {
+                admitted = Box::pin(self.admit_growth(router, &mut units, &mut is_full)).await;
+            }
+            let route = match admitted {
+                Ok(admitted) => self.server().route(client, &units[..admitted], next),
+                Err(fail) => {
+                    let (server, unit) = (&mut *self.server(), units.remove(0));
+                    server.state.note_rejected(unit.entry);
+                    server.write_response(client, &unit, Response::Answer(Err(fail)));
+                    continue;
+                }
+            };
             let (Route::Leader { count, .. } | Route::Transaction { count }) = route;
+            self.server().state.note_admitted(&units[..count]);
             self.let_owners_finish(router, &units[..count], matches!(route, Route::Leader { .. })).await;
             let before = units.len();
             next = match route {
@@ -210,7 +225,13 @@ impl Task {
     /// Runs a keyless command that shows the cluster's state. If the cluster is slow, it shows what is known.
     async fn run_when_fresh(&self, router: &dyn Router, client: &ClientRef, unit: Pending) {
         if unit.entry.command.name == "info" {
-            self.update_census(router, FRESH_WAIT_MS).await;
+            let args = borrowed(&unit.unit.args);
+            if shows_memory(&args) {
+                self.update_size(router, FRESH_WAIT_MS).await;
+            }
+            if shows_keyspace(&args) {
+                self.update_census(router, FRESH_WAIT_MS).await;
+            }
         } else {
             self.update_shared_state(router, FRESH_WAIT_MS).await;
         }
@@ -241,10 +262,15 @@ impl State {
     /// Returns whether a keyless command shows state that lives in the cluster.
     pub(crate) fn reads_cluster_state(&self, entry: &Entry, args: &[&[u8]]) -> bool {
         match entry.parent.unwrap_or(entry.command).name {
-            "info" => crate::commands::info::shows_keyspace(args),
+            "info" => shows_keyspace(args) || (self.config.eviction.bytes_max != 0 && shows_memory(args)),
             "time" => true,
             _ => entry.command.flags.has(Flags::READS_SHARED),
         }
+    }
+
+    /// Returns whether `maxmemory` applies to a client. What a master has accepted, its replica accepts too.
+    fn limits_data(&self, client: &ClientRef) -> bool {
+        self.config.eviction.bytes_max != 0 && !client.borrow().is_master && !self.is_replica()
     }
 
     fn needs_no_transaction(&self, unit: &Pending) -> bool {
@@ -279,6 +305,12 @@ impl Server {
 
     /// The route of the first unit, and how many units take it together.
     fn route(&mut self, client: &ClientRef, units: &[Pending], next: Next) -> Route {
+        if client.borrow().tracks.is_some() {
+            // The invalidation for a write must not overtake the reply of an earlier read.
+            let alike = units.iter().take_while(|unit| unit.writes() == units[0].writes()).count();
+            let shared = if client.borrow().unshared == 0 { self.shareable(&units[..alike]) } else { 0 };
+            return Route::Transaction { count: shared.max(1) };
+        }
         let first = self.region_of(&units[0]).filter(|_| next == Next::Any);
         let detours = self.state.others.as_mut().map(|others| &mut others.detours);
         let first = first.filter(|region| detours.is_none_or(|detours| !detours.skips(&units[0], *region)));
@@ -309,6 +341,7 @@ impl Server {
         let is_custom = is_script && (!state.config.renamed.is_empty() || !state.takes_all());
         if unit.needs_server
             || unit.needs_transaction
+            || (unit.writes() && unit.keys.iter().any(|(_, key)| state.tracking.has(key)))
             || is_traced
             || is_custom
             || unit.size() > BATCH_BYTES_MAX

@@ -57,27 +57,41 @@ fn id_of(name: &str, slot: u16) -> String {
     hex(&Sha256::digest(format!("{name} {slot}"))[..20])
 }
 
-/// The shards, with the servers that this client can reach.
-fn shards(call: &Call<'_>, cards: &[Card]) -> [Shard; 2] {
+/// Where a client reaches a server.
+pub(crate) struct Address {
+    pub(crate) run_id: String,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+/// This server, and the other ones that this client can reach.
+pub(crate) fn servers(call: &Call<'_>, cards: &[Card]) -> (Address, Vec<Address>) {
     let (client, state) = (call.client.borrow(), &call.state);
     let came_to = client.local.parse().unwrap_or(SocketAddr::from(([127, 0, 0, 1], state.tcp_port)));
     let host = announced_host(&state.config).unwrap_or_else(|| came_to.ip().to_canonical().to_string());
-    let mut servers =
-        vec![(&state.run_id, &host, announced_port(&state.config, client.is_tls).unwrap_or(came_to.port()))];
+    let port = announced_port(&state.config, client.is_tls).unwrap_or(came_to.port());
+    let (own, mut others) = (Address { run_id: state.run_id.clone(), host, port }, Vec::<Address>::new());
     for card in cards {
         let port = if client.is_tls { card.tls_port } else { card.port };
         let is_hidden = !client.is_local() && card.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
         // After a restart the old card of an address stays for a moment.
-        let is_listed = servers.iter().any(|known| (known.1, known.2) == (&card.host, port));
+        let is_listed =
+            others.iter().chain([&own]).any(|known| (&known.host, known.port) == (&card.host, port));
         if port != 0 && !card.host.is_empty() && !is_hidden && !is_listed {
-            servers.push((&card.run_id, &card.host, port));
+            others.push(Address { run_id: card.run_id.clone(), host: card.host.clone(), port });
         }
     }
+    (own, others)
+}
+
+/// The shards, with the servers that this client can reach.
+fn shards(call: &Call<'_>, cards: &[Card]) -> [Shard; 2] {
+    let (own, others) = servers(call, cards);
     SHARDS.map(|slots| {
-        let nodes = servers.iter().map(|&(run, host, port)| Node {
-            id: id_of(run, slots.0),
-            host: host.clone(),
-            port,
+        let nodes = std::iter::once(&own).chain(&others).map(|server| Node {
+            id: id_of(&server.run_id, slots.0),
+            host: server.host.clone(),
+            port: server.port,
         });
         Shard { slots, nodes: nodes.collect() }
     })

@@ -97,7 +97,7 @@ impl Task {
                 self.server().state.restore_login(client, user.as_ref());
             }
             self.announce_changes(router, &mut ended.ran.keys, &mut ended.committed).await;
-            match self.server().finish_transaction(client, ended, started) {
+            match self.server().finish_transaction(client, &*transaction, ended, started) {
                 Some(again) => units = again,
                 None => return Some(Next::Any),
             }
@@ -181,6 +181,7 @@ impl Task {
             let (mut execution, mut answers) = {
                 let state = &mut self.server().state;
                 state.restore_login(client, user.as_ref());
+                state.scripts.lacks_room = units[0].lacks_room;
                 keys.begin(0);
                 state.prepare(&mut keys);
                 keys.effects().is_watched = true;
@@ -223,6 +224,7 @@ impl Task {
                     state.scripts.libraries.replace_all(&libraries);
                 }
                 state.unstage();
+                state.scripts.lacks_room = false;
                 std::mem::take(&mut state.rewatched)
             };
             if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {
@@ -303,6 +305,7 @@ impl Server {
     fn finish_transaction(
         &mut self,
         client: &ClientRef,
+        transaction: &dyn Transaction,
         ended: Ended,
         started: Instant,
     ) -> Option<Vec<Pending>> {
@@ -328,6 +331,9 @@ impl Server {
                 let spent = started.elapsed() / units.len() as u32;
                 for (unit, response) in units.iter().zip(responses) {
                     self.respond(client, unit, &mut execution, response, spent);
+                }
+                if client.borrow().tracks.is_some() {
+                    self.state.check_cached(client, &units, seq, &transaction.expiries_read());
                 }
                 self.delete_expired(keys.take_met());
                 return None;

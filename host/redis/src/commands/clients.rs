@@ -163,6 +163,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "tracking",
             arity: -3,
+            flags: USUAL.and(Flags::READS_SHARED),
             handler: tracking::tracking,
             since: "6.0.0",
             summary: "Controls server-assisted client-side caching for the connection.",

@@ -140,8 +140,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if is_shared && let Some(user) = &default {
         call.state.check_shared_user(user)?;
     }
-    room::check(call.keys.txn().backend().as_ref(), &config.eviction)?;
-    room::follow(call.keys, &config.eviction)?;
+    room::configure(call.keys, &config)?;
     let old = std::mem::replace(&mut call.state.config, config);
     if let Err((name, what)) = ask_system(call.state, &old) {
         call.state.config = old;

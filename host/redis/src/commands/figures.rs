@@ -86,7 +86,8 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let clients = call.state.clients_bytes as u64;
     let store = space.memory.unwrap_or(0);
     // Who watches a cache compares it with the limit.
-    let data = if call.state.config.eviction.bytes_max == 0 { None } else { call.keys.size() };
+    let is_limited = call.state.config.eviction.bytes_max != 0;
+    let data = if is_limited { call.state.cluster_size().or_else(|| call.keys.size()) } else { None };
     let used = data.unwrap_or(clients + store);
     call.state.memory.look(store, clients);
     let (scripts, texts, vm) = call.state.scripts.usage();

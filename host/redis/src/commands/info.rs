@@ -280,6 +280,15 @@ fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
 /// Returns whether a call of `INFO` shows the numbers of keys.
 pub(crate) fn shows_keyspace(args: &[&[u8]]) -> bool {
-    let names = ["keyspace", "default", "all", "everything"];
+    shows("keyspace", args)
+}
+
+/// Returns whether a call of `INFO` shows the size of the data.
+pub(crate) fn shows_memory(args: &[&[u8]]) -> bool {
+    shows("memory", args)
+}
+
+fn shows(section: &str, args: &[&[u8]]) -> bool {
+    let names = [section, "default", "all", "everything"];
     args.len() == 1 || args[1..].iter().any(|arg| names.iter().any(|name| super::args::is(arg, name)))
 }

@@ -32,6 +32,7 @@ pub mod usage;
 pub(crate) mod adapter;
 mod call;
 mod command;
+pub(crate) mod sentinel;
 mod table;
 
 pub use call::Call;

@@ -28,6 +28,7 @@ const GROUPS: &[&[Command]] = &[
     migrate::COMMANDS,
     replication::COMMANDS,
     scripts::COMMANDS,
+    sentinel::COMMANDS,
     server::COMMANDS,
     transactions::COMMANDS,
 ];

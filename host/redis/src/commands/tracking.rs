@@ -30,7 +30,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     if !is(mode, "on") {
         return Err(Fail::SYNTAX);
     }
-    if call.keys.txn().backend().is_shared() {
+    if call.keys.txn().backend().is_shared() && !call.state.is_routed() {
         return Err(Fail::of(
             "ERR other servers write to this store, so nobody can say when a cached key changes",
         ));
@@ -72,6 +72,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     let (redirect, no_loop) = (options.redirect.unwrap_or(0), options.no_loop);
     let tracks = Tracks { redirect, is_broken: false, mode, no_loop, is_asked: false };
     call.state.tracking.start(&mut client, tracks);
+    call.state.follow_changes();
     Ok(Reply::Ok)
 }
 

@@ -24,6 +24,11 @@ impl Server {
         self.state.pause.is_none() && !self.state.is_replica() && self.state.loading.is_none()
     }
 
+    /// Returns whether keys may be evicted. A replica's master decides that too.
+    pub(crate) fn may_evict(&self) -> bool {
+        self.may_expire()
+    }
+
     /// Takes up to `limit` keys out whose time has come; false if that may not have been all.
     ///
     /// # Errors

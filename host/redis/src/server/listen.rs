@@ -225,8 +225,7 @@ impl Bound {
         state.loading = to_load.is_some().then(Arc::default);
         state.config.tell_noted();
         super::oom::follow_role(&state.config);
-        room::check(&*backend, &state.config.eviction)?;
-        room::follow(&mut keys, &state.config.eviction)?;
+        room::configure(&mut keys, &state.config)?;
         state.sync = Some(syncer.handle());
         state.leave_files(descriptors::needed_by(&*backend).saturating_add(self.descriptors_kept));
         state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());

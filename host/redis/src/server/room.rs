@@ -7,6 +7,7 @@ use nokv_core::formats::redis::SYSTEM_SIZES;
 use super::client::ClientRef;
 use super::exec::{Server, now_ms};
 use crate::commands::{Command, Flags};
+use crate::config::Config;
 use crate::eviction::{Eviction, Policy};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Backend, CommitError, Table};
@@ -24,7 +25,7 @@ const SLACK_BYTES_MAX: u64 = 1 << 20;
 /// No room, and none to be had.
 pub(crate) const NO_ROOM: Fail = Fail::of("OOM command not allowed when used memory > 'maxmemory'.");
 /// The same for a transaction that would add data.
-const NO_ROOM_FOR_ALL: Fail = Fail::of(
+pub(crate) const NO_ROOM_FOR_ALL: Fail = Fail::of(
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
 );
 
@@ -50,7 +51,8 @@ impl Server {
             return Ok(());
         }
         self.state.scripts.lacks_room = false;
-        if self.state.config.eviction.bytes_max == 0 {
+        // A gateway admits data on its way to the cluster, where it can wait.
+        if self.state.config.eviction.bytes_max == 0 || self.state.is_routed() {
             return Ok(());
         }
         let is_exec = command.name == "exec";
@@ -96,6 +98,7 @@ impl Server {
     pub(super) fn make_more_room(&mut self) -> bool {
         // The master of a replica says what goes.
         let is_quiet = self.state.config.eviction.bytes_max == 0
+            || self.state.is_routed()
             || self.state.pause.is_some()
             || self.state.is_replica();
         is_quiet || self.make_room(Some(Duration::ZERO)) != Room::Later
@@ -167,10 +170,10 @@ fn failure(error: CommitError) -> Fail {
 /// May a server on this store have these settings?
 ///
 /// # Errors
-/// `maxmemory` on a store that other servers write to.
+/// `maxmemory` on a store that other servers write to. A gateway with a router has no such restriction.
 pub fn check(backend: &dyn Backend, eviction: &Eviction) -> Answer<()> {
     if eviction.bytes_max != 0 && backend.is_shared() {
-        return Err(Fail::of("ERR maxmemory is not available on a cluster: no server knows all of its data"));
+        return Err(Fail::of("ERR maxmemory is not available on this store: other servers write to it"));
     }
     Ok(())
 }
@@ -183,6 +186,24 @@ pub fn follow(keys: &mut Keyspace, eviction: &Eviction) -> Answer<()> {
     let now = keys.now();
     keys.uses().note(eviction.noted(), now);
     if eviction.bytes_max == 0 { Ok(()) } else { keys.need_size() }
+}
+
+/// Applies the eviction settings of `config` to the server's keys.
+pub(crate) fn configure(keys: &mut Keyspace, config: &Config) -> Answer<()> {
+    let backend = keys.txn().backend().clone();
+    // A gateway follows the settings once they are committed.
+    if backend.clone().cluster().and_then(|cluster| cluster.router()).is_some() {
+        return Ok(());
+    }
+    check(&*backend, &config.eviction)?;
+    keys.uses().ignore_reads(config.evicts_by_modification());
+    follow(keys, &config.eviction)
+}
+
+/// Makes a gateway record the uses of keys that its policy needs.
+pub(crate) fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
+    keys.uses().ignore_reads(config.evicts_by_modification());
+    keys.uses().note(config.eviction.noted(), now_ms);
 }
 
 /// A command begins: does it use the keys that it finds, or only ask about them?

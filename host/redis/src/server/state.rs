@@ -28,6 +28,7 @@ use crate::cluster::others::Others;
 use crate::commands::expiring::Expiring;
 use crate::commands::figures::Memory;
 use crate::commands::migrate::connections::Connections;
+use crate::commands::sentinel::Sentinel;
 use crate::commands::{Command, Entry, Flags, Table};
 use crate::config::Config;
 use crate::rdb::save::Saver;
@@ -67,6 +68,7 @@ pub struct State {
     pub(crate) others: Option<Others>,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
     pub(crate) scheduler: Option<Rc<Scheduler>>,
+    pub(crate) sentinel: Sentinel,
     /// When the log last said that expired keys cannot be deleted.
     pub(super) cleanup_warned: Option<Instant>,
     /// Who caches which keys.
@@ -289,6 +291,7 @@ impl State {
             pubsub: PubSub::default(),
             others: None,
             scheduler: None,
+            sentinel: Sentinel::default(),
             cleanup_warned: None,
             tracking: Tracking::default(),
             rewatched: Rewatched::new(),

@@ -4,6 +4,8 @@
 //! 2. Clients in broadcast mode have no keys there: they are told of all that begin with one of their prefixes.
 //! 3. The table is bounded. What has to go is told as if it had changed, so no client keeps what nobody watches.
 //! 4. While no client tracks, nothing is noted, neither here nor in a transaction.
+//!
+//! A gateway learns of other writers later than of its own commits: see `cluster/tracking.rs`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -68,12 +70,23 @@ impl Tracks {
     }
 }
 
+/// The clients that may cache a key.
+#[derive(Debug, Default)]
+struct Readers {
+    ids: Vec<u64>,
+    /// On a cluster: the oldest snapshot at which one of them read the key, and when they are told that it has expired.
+    snapshot: u64,
+    expires_at: Option<u64>,
+}
+
 /// Who may cache which key.
 #[derive(Debug, Default)]
 pub struct Tracking {
     /// Clients that track.
     pub clients: usize,
-    keys: BTreeMap<Vec<u8>, Vec<u64>>,
+    keys: BTreeMap<Vec<u8>, Readers>,
+    /// The keys that have [`Readers::expires_at`], by that time.
+    expiries: BTreeSet<(u64, Vec<u8>)>,
     /// Bytes of the keys and of their readers' numbers.
     bytes: usize,
     /// Readers of all keys.
@@ -94,21 +107,35 @@ impl Tracking {
         [self.keys.len(), self.items, self.prefixes.len()]
     }
 
-    fn note(&mut self, client: u64, key: Vec<u8>) {
+    /// Returns whether a client may cache a key that it has read.
+    pub(crate) fn has(&self, key: &[u8]) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    /// Returns whether a client may cache what a key held before a commit.
+    pub(crate) fn was_read_before(&self, key: &[u8], commit: u64) -> bool {
+        self.keys.get(key).is_some_and(|readers| readers.snapshot < commit)
+    }
+
+    fn note(&mut self, client: u64, key: Vec<u8>, snapshot: u64) {
         let len = key.len();
-        let readers = self.keys.entry(key).or_default();
-        if readers.is_empty() {
+        let readers = self.keys.entry(key).or_insert_with(|| Readers { snapshot, ..Readers::default() });
+        readers.snapshot = readers.snapshot.min(snapshot);
+        if readers.ids.is_empty() {
             self.bytes += len;
         }
-        if let Err(at) = readers.binary_search(&client) {
-            readers.insert(at, client);
+        if let Err(at) = readers.ids.binary_search(&client) {
+            readers.ids.insert(at, client);
             self.bytes += size_of::<u64>();
             self.items += 1;
         }
     }
 
     fn take(&mut self, key: &[u8]) -> Vec<u64> {
-        let Some(readers) = self.keys.remove(key) else { return Vec::new() };
+        let Some(Readers { ids: readers, expires_at, .. }) = self.keys.remove(key) else { return Vec::new() };
+        if let Some(time) = expires_at {
+            self.expiries.remove(&(time, key.to_vec()));
+        }
         self.items -= readers.len();
         self.bytes -= key.len() + readers.len() * size_of::<u64>();
         readers
@@ -116,6 +143,7 @@ impl Tracking {
 
     fn forget_keys(&mut self) {
         self.keys.clear();
+        self.expiries.clear();
         (self.bytes, self.items) = (0, 0);
     }
 
@@ -203,6 +231,12 @@ pub(crate) fn note_cached(effects: &mut Effects, command: &Command, args: &[&[u8
 impl State {
     /// Tells clients which keys they must not take from their caches any more.
     pub fn tell_trackers(&mut self, changed: Changed<'_>) {
+        self.tell_trackers_at(None, changed);
+    }
+
+    /// As [`State::tell_trackers`]. On a cluster, `timestamp` is that of the transaction.
+    pub(crate) fn tell_trackers_at(&mut self, timestamp: Option<u64>, changed: Changed<'_>) {
+        let snapshot = timestamp.unwrap_or_default();
         let Changed { by, written, overdue, read, are_all } = changed;
         if are_all {
             self.tracking.forget_keys();
@@ -215,16 +249,87 @@ impl State {
         let mut read = read.into_iter().peekable();
         for (at, (_, key)) in written.iter().enumerate() {
             while let Some((_, key)) = read.next_if(|(before, _)| *before <= at) {
-                by.inspect(|id| self.tracking.note(*id, key));
+                by.inspect(|id| self.tracking.note(*id, key, snapshot));
             }
-            let readers = self.tracking.take(key);
-            self.tell_readers(&readers, key, by.filter(|_| is_own(at)));
+            let read_at = timestamp.and_then(|_| self.tracking.keys.get(key)).map(|readers| readers.snapshot);
+            let (readers, writer) = (self.tracking.take(key), by.filter(|_| is_own(at)));
+            self.tell_readers(&readers, key, writer);
+            // A writer that was not told must still hear of an earlier write that this gateway has not seen yet.
+            if let (Some(read_at), Some(id)) = (read_at, writer)
+                && readers.contains(&id)
+                && self.has_tracks(id, |tracks| tracks.no_loop)
+            {
+                self.tracking.note(id, key.clone(), read_at);
+            }
         }
         for (_, key) in read {
-            by.inspect(|id| self.tracking.note(*id, key));
+            by.inspect(|id| self.tracking.note(*id, key, snapshot));
         }
         self.broadcast(written, by, is_own);
         self.shrink_tracking();
+    }
+
+    fn has_tracks(&self, id: u64, test: impl FnOnce(&Tracks) -> bool) -> bool {
+        self.clients.get(&id).is_some_and(|client| client.borrow().tracks.as_deref().is_some_and(test))
+    }
+
+    /// Returns whether a client is in broadcast mode, with a prefix of `key`.
+    fn has_prefix_of(&self, id: u64, key: &[u8]) -> bool {
+        self.has_tracks(id, |tracks| match &tracks.mode {
+            Mode::Broadcast(prefixes) => {
+                prefixes.overlapping(key).is_some_and(|prefix| key.starts_with(prefix))
+            }
+            _ => false,
+        })
+    }
+
+    fn is_reader(&self, id: u64, key: &[u8]) -> bool {
+        self.tracking.keys.get(key).is_some_and(|readers| readers.ids.binary_search(&id).is_ok())
+    }
+
+    /// Tells clients of keys that others have written. Each comes with whether its readers have an older value.
+    pub(crate) fn tell_of_others(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
+        for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
+            let readers = self.tracking.take(key);
+            self.tell_readers(&readers, key, None);
+        }
+        self.broadcast(&written.into_iter().map(|(_, key)| key).collect::<Vec<_>>(), None, |_| false);
+    }
+
+    /// Invalidates a key for one client, if that may cache it.
+    pub(crate) fn invalidate_for(&self, id: u64, key: &[u8]) {
+        if self.has_prefix_of(id, key) || (self.is_reader(id, key) && self.has_tracks(id, |_| true)) {
+            self.invalidate(id, &Reply::Array(vec![Reply::bulk(key)]));
+        }
+    }
+
+    /// Schedules the invalidation of a key that a client has read at `snapshot`, if that may cache it.
+    pub(crate) fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
+        /// Clients in broadcast mode are told of the deletion anyway, which normally comes within this time.
+        const DELETION_MS: u64 = 1000;
+        if self.has_prefix_of(id, key) {
+            self.tracking.note(id, key.to_vec(), snapshot);
+            time = time.saturating_add(DELETION_MS);
+        }
+        let Tracking { keys, expiries, .. } = &mut self.tracking;
+        if let Some(readers) =
+            keys.get_mut(key).filter(|readers| readers.expires_at.is_none_or(|old| time < old))
+        {
+            if let Some(old) = readers.expires_at.replace(time) {
+                expiries.remove(&(old, key.to_vec()));
+            }
+            expiries.insert((time, key.to_vec()));
+        }
+    }
+
+    /// Sends the scheduled invalidations that are due.
+    pub(crate) fn invalidate_expired(&mut self, now_ms: u64) {
+        while let Some((_, key)) = self.tracking.expiries.first().filter(|(time, _)| *time <= now_ms).cloned()
+        {
+            let readers = self.tracking.keys.get(&key).map(|readers| &readers.ids);
+            readers.into_iter().flatten().for_each(|id| self.invalidate_for(*id, &key));
+            self.tracking.take(&key);
+        }
     }
 
     /// Tells those who read `key`, but not in broadcast mode, which came later.

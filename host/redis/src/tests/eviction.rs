@@ -74,6 +74,21 @@ fn those_that_expire_next_go_first() {
     }
 }
 
+#[test]
+fn the_lrm_policies_count_only_writes_as_uses() {
+    let mut bench = Bench::new();
+    for (policy, kept) in [("allkeys-lrm", "written"), ("allkeys-lru", "read")] {
+        bench.run(&format!("CONFIG SET maxmemory 1gb maxmemory-policy {policy}"));
+        assert_eq!(bench.run("CONFIG GET maxmemory-policy"), format!("[maxmemory-policy {policy}]"));
+        for command in ["SET read 1", "SET written 1", "GET read"] {
+            bench.run(command);
+            bench.pass(10_000);
+        }
+        assert_eq!(evict(&mut bench, Policy::AllKeysLru, 1), 1);
+        assert_eq!(bench.run("KEYS *"), format!("[{kept}]"));
+    }
+}
+
 /// Keys of one name are often used alike, and stand side by side.
 #[test]
 fn a_row_of_warm_keys_stays() {

@@ -151,7 +151,7 @@ impl Keyspace {
     /// A forwarded command named a key. `used_at` is its time, if it counts as a use.
     #[doc(hidden)]
     pub fn used_elsewhere(&mut self, space: u8, key: &[u8], used_at: Option<u64>, writes: bool) {
-        if let Some(now) = used_at {
+        if let Some(now) = used_at.filter(|_| writes || !self.uses.ignores_reads) {
             self.uses.touch(space, key, now);
         }
         if writes {

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_COUNTS, SYSTEM_SIZES};
 
-use super::backend::{Backend, Cursor, Table};
+use super::backend::{Backend, Cursor, Stored, Table};
 use super::effects::CountChanges;
 use super::keyspace::weight_of_head;
 use super::txn::Txn;
@@ -30,6 +30,14 @@ const BEFORE_SERVING: Duration = Duration::from_millis(100);
 /// What the name of a key counts.
 pub const fn of_key(key: &[u8]) -> u64 {
     key.len() as u64 + ENTRY_BYTES
+}
+
+/// What a stored key counts with all that it holds.
+#[doc(hidden)]
+pub fn of_entry(key: &[u8], stored: &Stored) -> u64 {
+    let is_collection = Kind::from_byte(stored.kind).is_some_and(|kind| !kind.is_single());
+    let head = is_collection.then(|| Head::decode(&stored.value).ok()).flatten();
+    of_key(key) + head.map_or(stored.value.len() as u64, |head| weight_of_head(&head))
 }
 
 /// What the sums are worth.

@@ -60,6 +60,8 @@ pub struct Uses {
     hasher: RandomState,
     /// Chance, for the counters.
     chance: u64,
+    /// Only writes count as uses.
+    pub(super) ignores_reads: bool,
 }
 
 impl Uses {
@@ -80,6 +82,12 @@ impl Uses {
             self.started_ms = now_ms;
             self.chance = self.hasher.hash_one(now_ms) | 1;
         }
+    }
+
+    /// Chooses whether only writes count as uses, as the policies `*-lrm` want.
+    #[doc(hidden)]
+    pub const fn ignore_reads(&mut self, ignores_reads: bool) {
+        self.ignores_reads = ignores_reads;
     }
 
     /// A small table for a fork, with what is known of `keys`.

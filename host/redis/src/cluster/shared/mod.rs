@@ -170,6 +170,7 @@ impl Task {
             let Some(router) = task.scheduler.router.clone() else { return Ok(()) };
             let deadline_ms = task.deadline(&*router);
             router.synchronize(deadline_ms).await?;
+            task.server().state.note_contact();
             task.catch_up(&*router, deadline_ms).await?;
             task.with_shared_state(|shared| shared.unverified_from = None);
             Ok(())
@@ -299,7 +300,12 @@ impl Server {
             self.apply_role(&rows);
             self.state.apply_rows(rows);
         }
+        self.state.note_contact();
+        self.look_at_size();
         let old = self.keys.spaces();
+        if old != spaces {
+            self.state.flush_caches(guard);
+        }
         self.keys.set_spaces(spaces);
         if let Some(others) = self.state.others.as_mut().filter(|_| old != spaces) {
             others.census.invalidate();

@@ -141,7 +141,9 @@ impl Server {
             Some(_) => !is_of_multi(command) || command.name == "exec",
             None => !command.flags.has(Flags::KEYLESS) || command.name == "multi",
         };
-        is_deferred && client.reply_mode == ReplyMode::On
+        // CLIENT CACHING applies to the earlier unit alone.
+        let is_caching = client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked);
+        is_deferred && !is_caching && client.reply_mode == ReplyMode::On
     }
 
     /// Turns an error into a reply, and counts it.

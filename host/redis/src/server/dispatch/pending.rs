@@ -49,7 +49,7 @@ pub(crate) struct Pending {
     pub(crate) later_replies: Vec<u8>,
     pub(super) deferral: Deferral,
     /// `maxmemory` was exceeded at its admission.
-    pub(super) lacks_room: bool,
+    pub(crate) lacks_room: bool,
     /// The shared state has changed since its admission.
     is_renewed: bool,
     code: Vec<Code>,

@@ -179,14 +179,20 @@ impl State {
         self.counters.expired += std::mem::take(&mut effects.expired);
         self.counters.evicted += std::mem::take(&mut effects.evicted);
         self.counters.freed_lazily += std::mem::take(&mut effects.freed_lazily);
+        if self.others.is_some() {
+            self.note_own_commit(effects, seq);
+        }
         if self.tracking.is_on() {
-            self.tell_trackers(Changed {
-                by,
-                written: &effects.touched,
-                overdue: &effects.overdue,
-                read: std::mem::take(&mut effects.read),
-                are_all: effects.is_flushed || !effects.swapped.is_empty(),
-            });
+            self.tell_trackers_at(
+                self.others.is_some().then_some(seq),
+                Changed {
+                    by,
+                    written: &effects.touched,
+                    overdue: &effects.overdue,
+                    read: std::mem::take(&mut effects.read),
+                    are_all: effects.is_flushed || !effects.swapped.is_empty(),
+                },
+            );
         }
         if effects.notices.is_empty() && effects.touched.is_empty() && effects.swapped.is_empty() {
             return;

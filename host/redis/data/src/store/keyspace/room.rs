@@ -77,7 +77,7 @@ impl Keyspace {
 
     /// A key was found, or made.
     pub(super) fn used(&mut self, space: u8, key: &[u8]) {
-        if !self.spares_uses {
+        if !self.spares_uses && (self.takes_expired || !self.uses.ignores_reads) {
             self.uses.touch(space, key, self.now);
         }
     }
@@ -146,14 +146,38 @@ impl Keyspace {
         if is_warmer || policy.is_volatile() && found.expires_at == 0 {
             return Ok(false);
         }
-        let db = self.db_of(*space);
-        self.remove_found(db, key, &found)?;
+        self.evict_found(*space, key, &found).map(|()| true)
+    }
+
+    /// Evicts those of `keys` that the policy allows, in their order, until `bytes` are free. Returns the freed bytes.
+    ///
+    /// # Errors
+    /// The store's error.
+    #[doc(hidden)]
+    pub fn evict_keys(&mut self, keys: &[(u8, Vec<u8>)], policy: Policy, bytes: u64) -> Answer<u64> {
+        let mut freed = 0;
+        for (space, key) in keys {
+            if freed >= bytes {
+                break;
+            }
+            let found = self.found_unread(*space, key)?;
+            if let Some(found) = found.filter(|found| !policy.is_volatile() || found.expires_at != 0) {
+                self.evict_found(*space, key, &found)?;
+                freed += sizes::of_key(key) + found.weight;
+            }
+        }
+        Ok(freed)
+    }
+
+    fn evict_found(&mut self, space: u8, key: &[u8], found: &Found) -> Answer<()> {
+        let db = self.db_of(space);
+        self.remove_found(db, key, found)?;
         self.effects.evicted += 1;
         if self.effects.stream.is_on {
-            self.effects.stream.say(db, vec![b"DEL".to_vec(), key.clone()]);
+            self.effects.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);
         }
         self.effects.event(Class::EVICTED, "evicted", db, key);
-        Ok(true)
+        Ok(())
     }
 
     /// Looks at the next keys; false if there is none in all databases.
