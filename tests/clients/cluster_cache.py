@@ -206,6 +206,25 @@ def policies(one, two):
                 same((kind, alive(a, "a"), alive(a, "b")), (kind, 20, 20))
 
 
+def a_replica_evicts_nothing(world, one, two):
+    server = world.redis("--workdir", str(world.root / "master"))
+    master, a, b = server.client(), one.client(), two.client()
+    a.flushall()
+    a.config_set("maxmemory-policy", "allkeys-random")
+    fill(master, "copied", 300)
+    a.replicaof(*server.address)
+    until("the full sync", lambda: b.info("replication").get("master_link_status") == "up")
+    fill(master, "streamed", 100)
+    until("all keys count", lambda: used(b) > 400 * len(VALUE))
+    cache = tracker(two)
+    same(cache.ask("GET k"), None)
+    master.set("k", 1)
+    cache.expect("k")
+    same(b.dbsize(), 401)
+    a.replicaof("NO", "ONE")
+    until("the new master evicts", lambda: used(b) <= LIMIT)
+
+
 def eviction_outlives_gateways(world, one, two):
     a = one.client()
     a.flushall()
@@ -234,6 +253,7 @@ def main():
         tracking_failures(world, one)
         sizes_and_refusals(world, one, two)
         policies(one, two)
+        a_replica_evicts_nothing(world, one, two)
         eviction_outlives_gateways(world, one, two)
     print(f"maxmemory and CLIENT TRACKING on a cluster: {gateways.checks} checks")
 
