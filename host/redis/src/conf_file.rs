@@ -170,7 +170,13 @@ impl<'c> Reader<'c> {
             ("include", _) => return Err("include takes one value".to_owned()),
             ("rename-command", [old, new]) => return rename(self.config, old, new),
             ("rename-command", _) => return Err("rename-command takes a command and its new name".to_owned()),
-            ("loadmodule", _) => return Err("this server has no modules".to_owned()),
+            ("loadmodule", [file]) if is_built_in(file) => return Ok(()),
+            ("loadmodule", _) => {
+                return Err(
+                    "this server has no modules; JSON and Bloom filters are built in, without arguments"
+                        .to_owned(),
+                );
+            }
             _ => {}
         }
         let setting = settings::find(&name).ok_or_else(|| format!("there is no setting {name:?}"))?;
@@ -206,6 +212,13 @@ fn settle(config: &mut Config) {
     for file in files.into_iter().flatten().filter(|file| file.is_relative()) {
         *file = config.dir.join(&*file);
     }
+}
+
+/// Is this the file of a module whose type is built in?
+fn is_built_in(file: &str) -> bool {
+    let name = Path::new(file).file_stem().and_then(|name| name.to_str()).unwrap_or_default();
+    let name = name.strip_prefix("lib").unwrap_or(name);
+    ["rejson", "json", "redisbloom", "valkey_bloom"].contains(&name)
 }
 
 fn rename(config: &mut Config, old: &str, new: &str) -> Result<(), String> {

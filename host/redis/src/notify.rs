@@ -37,6 +37,8 @@ pub fn parse(text: &str) -> Option<Class> {
     for letter in text.chars() {
         bits |= match letter {
             'A' => ALL,
+            // Arrays: no key has that type here, so no event is missed.
+            'a' => 0,
             _ => CLASSES.iter().chain(&OTHERS).find(|(name, _)| *name == letter)?.1.0,
         };
     }

@@ -462,23 +462,29 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
-        "masterauth",
-        "Password for the master",
-        |c| c.replicated.password.clone().unwrap_or_default(),
-        |c, v| {
-            c.replicated.password = (!v.is_empty()).then(|| v.to_owned());
-            Ok(())
-        },
+    also(
+        "primaryauth",
+        live(
+            "masterauth",
+            "Password for the master",
+            |c| c.replicated.password.clone().unwrap_or_default(),
+            |c, v| {
+                c.replicated.password = (!v.is_empty()).then(|| v.to_owned());
+                Ok(())
+            },
+        ),
     ),
-    live(
-        "masteruser",
-        "User at the master, if not the default one",
-        |c| c.replicated.user.clone().unwrap_or_default(),
-        |c, v| {
-            c.replicated.user = (!v.is_empty()).then(|| v.to_owned());
-            Ok(())
-        },
+    also(
+        "primaryuser",
+        live(
+            "masteruser",
+            "User at the master, if not the default one",
+            |c| c.replicated.user.clone().unwrap_or_default(),
+            |c, v| {
+                c.replicated.user = (!v.is_empty()).then(|| v.to_owned());
+                Ok(())
+            },
+        ),
     ),
     live(
         "maxclients",
@@ -588,7 +594,7 @@ pub const SETTINGS: &[Setting] = &[
         "TOML file with options of the database; not a setting of Redis",
         |c| c.options_file.as_deref().map_or_else(String::new, |file| file.display().to_string()),
         |c, v| {
-            c.options_file = Some(path(v)?);
+            c.options_file = optional(v);
             Ok(())
         },
     ),
@@ -818,23 +824,29 @@ pub const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    live(
-        "slowlog-log-slower-than",
-        "SLOWLOG records commands that take at least this many microseconds; negative: none",
-        |c| c.slow_micros.to_string(),
-        |c, v| {
-            c.slow_micros = number(v, -1, i64::MAX)?;
-            Ok(())
-        },
+    also(
+        "commandlog-execution-slower-than",
+        live(
+            "slowlog-log-slower-than",
+            "SLOWLOG records commands that take at least this many microseconds; negative: none",
+            |c| c.slow_micros.to_string(),
+            |c, v| {
+                c.slow_micros = number(v, -1, i64::MAX)?;
+                Ok(())
+            },
+        ),
     ),
-    live(
-        "slowlog-max-len",
-        "Entries that SLOWLOG keeps",
-        |c| c.slow_kept.to_string(),
-        |c, v| {
-            c.slow_kept = number(v, 0, 1 << 20)? as usize;
-            Ok(())
-        },
+    also(
+        "commandlog-slow-execution-max-len",
+        live(
+            "slowlog-max-len",
+            "Entries that SLOWLOG keeps",
+            |c| c.slow_kept.to_string(),
+            |c, v| {
+                c.slow_kept = number(v, 0, 1 << 20)? as usize;
+                Ok(())
+            },
+        ),
     ),
     shared(
         "stream-node-max-entries",
@@ -915,7 +927,7 @@ pub const SETTINGS: &[Setting] = &[
         "Certificates of the authorities that sign client certificates, PEM",
         |c| shown(c.tls.ca_cert.as_deref()),
         |c, v| {
-            c.tls.ca_cert = Some(path(v)?);
+            c.tls.ca_cert = optional(v);
             Ok(())
         },
     ),
@@ -924,7 +936,7 @@ pub const SETTINGS: &[Setting] = &[
         "Certificate chain of the server, PEM",
         |c| shown(c.tls.cert.as_deref()),
         |c, v| {
-            c.tls.cert = Some(path(v)?);
+            c.tls.cert = optional(v);
             Ok(())
         },
     ),
@@ -933,7 +945,7 @@ pub const SETTINGS: &[Setting] = &[
         "Private key of the server, PEM",
         |c| shown(c.tls.key.as_deref()),
         |c, v| {
-            c.tls.key = Some(path(v)?);
+            c.tls.key = optional(v);
             Ok(())
         },
     ),
@@ -1156,9 +1168,6 @@ mod tests {
         let mut config = Config { dir: PathBuf::from("d"), ..Config::default() };
         for setting in SETTINGS {
             let value = setting.get(&config);
-            if value.is_empty() && (setting.name.starts_with("tls-") || setting.name == "nokv-options") {
-                continue;
-            }
             assert_eq!(setting.set(&mut config, &value), Ok(()), "{}", setting.name);
             assert_eq!(setting.get(&config), value, "{}", setting.name);
         }

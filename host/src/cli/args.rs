@@ -139,6 +139,7 @@ Examples:
   nokv import --workdir db --format jsonl --key id events.jsonl
   nokv import --workdir db --format rdb dump.rdb
   nokv export --workdir old --format jsonl | nokv import --workdir new --format jsonl -")]
+    #[command(args = key_flags::of_import())]
     Import(Import),
 
     /// Print all records in a format that `import` reads
@@ -148,6 +149,7 @@ Examples:
     /// times and databases other than 0. Use `nokv checkpoint` to copy everything.
     #[command(mut_arg("format", key_flags::with_csv))]
     #[command(arg = moment::read_flag())]
+    #[command(args = key_flags::of_export())]
     Export(Export),
 
     /// Serve the database to Redis clients

@@ -1,4 +1,4 @@
-//! Flags of `get`, `set`, `del`, `scan` and `export` that are not fields of their argument structs. Those structs are public
+//! Flags of `get`, `set`, `del`, `scan`, `import` and `export` that are not fields of their argument structs. Those structs are public
 //! and have only public fields, so a new field would break the programs that construct them.
 
 use std::ffi::OsString;
@@ -37,6 +37,12 @@ pub(super) struct KeyFlags {
     pub csv: bool,
     /// `export --format rdb`.
     pub rdb: bool,
+    /// `export --rdb-target`.
+    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only RDB files use it"))]
+    pub rdb_target: Option<String>,
+    /// `import --skip-unsupported`.
+    #[cfg_attr(not(feature = "redis"), expect(dead_code, reason = "only RDB files use it"))]
+    pub skip_unsupported: bool,
 }
 
 impl KeyFlags {
@@ -61,7 +67,10 @@ impl KeyFlags {
             Some(("export", export)) => {
                 let is =
                     |format: &str| export.get_raw("format").into_iter().flatten().any(|name| name == format);
-                Self { csv: is(CSV), rdb: is(RDB), ..none }
+                Self { csv: is(CSV), rdb: is(RDB), rdb_target: export.get_one("rdb-target").cloned(), ..none }
+            }
+            Some(("import", import)) => {
+                Self { skip_unsupported: import.get_flag("skip-unsupported"), ..none }
             }
             _ => none,
         }
@@ -99,6 +108,17 @@ pub(super) fn of_scan() -> [Arg; 4] {
         switch("keys-only", "Print the keys without values, including those of Redis collections"),
         switch("count", "Print only the number of keys, including those of Redis collections"),
     ]
+}
+
+pub(super) fn of_import() -> [Arg; 1] {
+    let help = "With rdb: skip and list keys of unsupported types, instead of rejecting the file";
+    [switch("skip-unsupported", help).hide(!cfg!(feature = "redis"))]
+}
+
+pub(super) fn of_export() -> [Arg; 1] {
+    let help = "With rdb: the server that must load hashes with field expiry [default: redis]";
+    let flag = Arg::new("rdb-target").long("rdb-target").value_name("SERVER").help(help);
+    [flag.value_parser(["redis", "valkey"]).hide(!cfg!(feature = "redis"))]
 }
 
 /// Adds `csv` and `rdb` to the values of `export --format`. They parse as TSV; [`KeyFlags`] tells them apart.

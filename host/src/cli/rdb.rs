@@ -1,11 +1,13 @@
 //! `nokv import --format rdb`: loads a Redis RDB file in the layout that `nokv redis` uses. `nokv export --format rdb`
 //! writes one.
 //!
-//! A regular file is validated in a first pass, so nothing is stored from a corrupt file. Standard input can be read
-//! only once, so the keys before a corruption are stored.
+//! The file is validated in a first pass, so nothing is stored from one that is corrupt or has an unsupported type. A pipe
+//! can be read only once, so it is copied to a temporary file first.
 
 use std::cell::Cell;
-use std::io::{BufRead, BufWriter, Read};
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{BufRead, BufReader, BufWriter, Read, Seek};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -16,10 +18,10 @@ use super::records::source::Source;
 use super::store::{Access, Backend, Failure, Result, Store};
 use super::{Session, args, output};
 use crate::redis::fail::Fail;
-use crate::redis::rdb::dump;
-use crate::redis::rdb::file::{Trouble, check};
+use crate::redis::rdb::file::{Record, Trouble, check_with};
 use crate::redis::rdb::load::{Expired, Loaded, load};
 use crate::redis::rdb::start::note_started;
+use crate::redis::rdb::{Target, dump};
 use crate::redis::store::keyspace::Keyspace;
 
 /// A reader that updates a progress bar.
@@ -67,15 +69,10 @@ fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
 }
 
 impl<B: Backend> Session<'_, B> {
-    pub(super) fn import_rdb(&mut self, dir: &Path, args: &args::Import, mut source: Source) -> Result<()> {
+    pub(super) fn import_rdb(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
         let started = Instant::now();
         let name = source.name.clone();
-        if source.bytes_total.is_some() {
-            let progress = Progress::on_stderr("check", Unit::Bytes);
-            check(Watched::new(source, &progress))
-                .map_err(|trouble| failed(&trouble, &name, "nothing of it was stored"))?;
-            source = Source::open(&args.file)?;
-        }
+        let source = self.check_rdb(args, source)?;
         args.service.start_log()?;
         let store = self.open_records(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
@@ -111,8 +108,11 @@ impl<B: Backend> Session<'_, B> {
         let store = self.open_records(dir, Access::Read)?;
         let mut keys = Keyspace::transient(store.redis()?, std::array::from_fn(|space| space as u8), 0..0);
         let now = keys.txn().backend().snapshot_ms().unwrap_or_else(now_ms);
+        let chosen = self.key_flags.rdb_target.as_deref();
+        let target = Target::NAMES.into_iter().find(|(name, _)| Some(*name) == chosen);
         let written = dump::Source::new(&mut keys, now).and_then(|source| {
-            let source = source.ok_or(Fail::of("ERR this store has no snapshots"))?;
+            let mut source = source.ok_or(Fail::of("ERR this store has no snapshots"))?;
+            source.target = target.map_or_else(Target::default, |(_, target)| target);
             dump::write(&source, &mut BufWriter::new(&mut *self.out), &AtomicBool::new(false))
         });
         drop(keys);
@@ -124,6 +124,42 @@ impl<B: Backend> Session<'_, B> {
             self.note(&format!("keys that an RDB file cannot hold were left out: {}", written.left_out))?;
         }
         Ok(())
+    }
+
+    /// Reads the input to its end, and refuses or lists the keys of unsupported types. Returns the input from its start.
+    fn check_rdb(&mut self, args: &args::Import, mut source: Source) -> Result<Source> {
+        let name = source.name.clone();
+        let not_copied = |error: std::io::Error| {
+            let what = format!("the input cannot be copied to a temporary file: {error}");
+            Failure::new(what, &name, "nothing was stored; import a file, or set TMPDIR")
+        };
+        let copy = source
+            .bytes_total
+            .is_none()
+            .then(|| spool(&mut source.reader))
+            .transpose()
+            .map_err(not_copied)?;
+        let skips = self.key_flags.skip_unsupported;
+        let mut accept = |record: &Record| {
+            let Record::Key(key) = record else { return Ok(()) };
+            match key.unsupported() {
+                None => Ok(()),
+                Some(what) if skips => {
+                    self.note(&format!("skipped: {what}")).map_err(|failure| Fail::text(failure.to_string()))
+                }
+                Some(what) => Err(Fail::text(format!("{what}; --skip-unsupported skips such keys"))),
+            }
+        };
+        let refused = |trouble| failed(&trouble, &name, "nothing of it was stored");
+        let Some(mut copy) = copy else {
+            let progress = Progress::on_stderr("check", Unit::Bytes);
+            check_with(Watched::new(source, &progress), &mut accept).map_err(refused)?;
+            return Source::open(&args.file);
+        };
+        check_with(BufReader::new(&copy), &mut accept).map_err(refused)?;
+        copy.rewind().map_err(not_copied)?;
+        source.reader = Box::new(BufReader::new(copy));
+        Ok(source)
     }
 
     fn report_keys(&mut self, loaded: &Loaded, seconds: f64) -> Result<()> {
@@ -156,6 +192,20 @@ impl<B: Backend> Session<'_, B> {
         }
         Ok(())
     }
+}
+
+/// Copies `input` to a temporary file that has no name, and rewinds it.
+fn spool(input: &mut dyn Read) -> std::io::Result<File> {
+    let path = std::env::temp_dir().join(format!("nokv-import-{:016x}.rdb", RandomState::new().hash_one(0)));
+    let mut options = File::options();
+    options.read(true).write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    let mut file = options.open(&path)?;
+    std::fs::remove_file(&path)?;
+    std::io::copy(input, &mut file)?;
+    file.rewind()?;
+    Ok(file)
 }
 
 /// Stores the keys and makes them durable. `file` is the input, if it can be read again.

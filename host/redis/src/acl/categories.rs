@@ -27,14 +27,18 @@ pub const NAMES: [&str; 21] = [
     "scripting",
 ];
 
-/// A set of categories: one bit for each of [`NAMES`].
+/// Categories of Redis 8 and its modules. Rules may name them; only the first two have commands here.
+const OF_MODULES: [&str; 9] =
+    ["json", "bloom", "array", "cms", "cuckoo", "search", "tdigest", "timeseries", "topk"];
+
+/// A set of categories: one bit for each of [`NAMES`], and for each category of a module.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Categories(u32);
 
 impl Categories {
     /// The category of a name.
     pub fn named(name: &str) -> Option<Self> {
-        let at = NAMES.iter().position(|known| known.eq_ignore_ascii_case(name))?;
+        let at = NAMES.iter().chain(&OF_MODULES).position(|known| known.eq_ignore_ascii_case(name))?;
         Some(Self(1 << at))
     }
 
@@ -85,6 +89,8 @@ impl Categories {
         ] {
             add(category, command.group == group);
         }
+        add("json", name.starts_with("json."));
+        add("bloom", name.starts_with("bf."));
         let is_sort = matches!(name, "sort" | "sort_ro");
         ["list", "set", "sortedset"].into_iter().for_each(|category| add(category, is_sort));
         all

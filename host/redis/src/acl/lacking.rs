@@ -5,19 +5,42 @@
 const COMMANDS: &str = " eval eval_ro evalsha evalsha_ro fcall fcall_ro geoadd geodist geohash geopos georadius \
     georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore migrate pfadd pfcount pfdebug pfmerge \
     pfselftest psync replconf restore-asking sync xack xadd xautoclaim xclaim xdel xlen xpending xrange xread xreadgroup \
-    xrevrange xsetid xtrim ";
+    xrevrange xsetid xtrim clusterscan trimslots ";
+
+/// Commands of arrays.
+const OF_ARRAYS: &str = " arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
+    armset arnext arop arring arscan arseek arset ";
+/// Commands of vector sets.
+const OF_VECTOR_SETS: &str =
+    " vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim ";
+/// What stands before the dot in the commands of the other modules that come with Redis 8, and their feature.
+const OF_MODULES: &[(&str, &str)] = &[
+    ("_ft", "search index"),
+    ("cf", "cuckoo filter"),
+    ("cms", "count-min sketch"),
+    ("ft", "search index"),
+    ("search", "search index"),
+    ("tdigest", "t-digest"),
+    ("timeseries", "time series"),
+    ("topk", "top-k"),
+    ("ts", "time series"),
+];
 
 /// Commands with subcommands, and those that may be missing here.
 const CONTAINERS: &[(&str, &str)] = &[
+    ("client", " capa import-source "),
     (
         "cluster",
         " addslotsrange bumpepoch count-failure-reports delslots delslotsrange failover flushslots replicate saveconfig \
-         set-config-epoch setslot slaves ",
+         set-config-epoch setslot slaves cancelslotmigrations flushslot getslotmigrations migrateslots migration \
+         slot-stats syncslots ",
     ),
+    ("commandlog", " get help len reset "),
     ("function", " delete dump flush help kill list load restore stats "),
+    ("hotkeys", " get help reset start stop "),
     ("latency", " graph "),
     ("module", " load loadex unload "),
-    ("script", " debug exists flush help kill load "),
+    ("script", " debug exists flush help kill load show "),
     ("xgroup", " create createconsumer delconsumer destroy help setid "),
     ("xinfo", " consumers groups help stream "),
 ];
@@ -28,7 +51,16 @@ fn has(list: &str, name: &str) -> bool {
 
 /// Is it a command of Redis that may be missing here?
 pub fn has_command(name: &str) -> bool {
-    has(COMMANDS, name) || is_container(name)
+    has(COMMANDS, name) || is_container(name) || unsupported_type(name).is_some()
+}
+
+/// The type that a command works on, if this server does not store that type. `name` is in lower case.
+pub(crate) fn unsupported_type(name: &str) -> Option<&'static str> {
+    match name.split_once('.') {
+        Some((module, _)) => OF_MODULES.iter().find(|(prefix, _)| *prefix == module).map(|(_, what)| *what),
+        None if has(OF_ARRAYS, name) => Some("array"),
+        None => has(OF_VECTOR_SETS, name).then_some("vectorset"),
+    }
 }
 
 /// Is it one that has subcommands?

@@ -46,6 +46,8 @@ pub struct Selector {
 }
 
 const SYNTAX: &str = "Syntax error";
+const NO_DATABASES: &str =
+    "This server cannot restrict a user to some databases: use alldbs, and restrict keys or SELECT instead";
 const UNKNOWN: &str = "Unknown command or category name in ACL";
 
 impl Selector {
@@ -82,6 +84,9 @@ impl Selector {
             (b"resetkeys", _) => (self.all_keys, self.keys) = (false, Vec::new()),
             (b"allchannels" | b"&*", _) => (self.all_channels, self.channels) = (true, Vec::new()),
             (b"resetchannels", _) => (self.all_channels, self.channels) = (false, Vec::new()),
+            // Valkey's rules on databases. Every user may use all of them here.
+            (b"alldbs", _) => {}
+            (b"resetdbs" | [b'd', b'b', b'=', ..], _) => return Err(NO_DATABASES.to_owned()),
             (b"allcommands", _) => self.commands = vec![(true, Which::All)],
             (b"nocommands", _) => self.commands.clear(),
             (_, [b'~', pattern @ ..]) => self.add_keys(pattern, true, true)?,

@@ -32,6 +32,7 @@ pub const COMMANDS: &[Command] = &[Command {
 }];
 
 const LINE_BYTES_MAX: u64 = 4096;
+const TARGET_HINT: &str = " (the target may need another RDB dialect: see CONFIG SET nokv-rdb-target)";
 
 /// What the options say.
 #[derive(Default)]
@@ -199,7 +200,9 @@ fn reply(from: &mut impl BufRead) -> Answer<()> {
     match line.trim_ascii() {
         [b'-', error @ ..] => {
             let error = String::from_utf8_lossy(error);
-            Err(Fail::text(format!("ERR Target instance replied with error: {error}")))
+            let is_format = error.contains("payload version") || error.contains("Bad data format");
+            let hint = if is_format { TARGET_HINT } else { "" };
+            Err(Fail::text(format!("ERR Target instance replied with error: {error}{hint}")))
         }
         [b'+', ..] => Ok(()),
         // Whatever answered has not stored the key.
@@ -258,6 +261,8 @@ mod tests {
         assert!(reply(&mut &b"+OK\r\n"[..]).is_ok());
         let fail = reply(&mut &b"HTTP/1.1 400 Bad Request\r\n"[..]).expect_err("no Redis server");
         assert!(fail.line().starts_with("IOERR"), "{}", fail.line());
+        let refused = reply(&mut &b"-ERR DUMP payload version or checksum are wrong\r\n"[..]);
+        assert!(refused.expect_err("a refusal").line().contains("nokv-rdb-target"));
     }
 
     #[test]

@@ -4,6 +4,29 @@ use super::*;
 use proptest::prelude::*;
 
 #[test]
+fn lines_of_newer_servers_are_accepted_unless_a_protection_would_be_lost() {
+    let mut config = Config::default();
+    let text = "array-slice-size 4096\nprimaryauth secret\ncommandlog-execution-slower-than 7\ntls-cert-file \"\"\n\
+                tls-protocols \"TLSv1.2 TLSv1.3\"\nserver-cpulist 0-3\nloadmodule /opt/rejson.so\n\
+                nokv-rdb-target valkey\nuser a on alldbs +@all -@array -@search -vadd -ts.add -client|capa (alldbs +@json)";
+    read(text, &mut config).expect("harmless lines");
+    assert_eq!((config.replicated.password.as_deref(), config.slow_micros), (Some("secret"), 7));
+    assert_eq!((config.rdb_target(), &config.tls.cert), (crate::rdb::Target::Valkey, &None));
+    for (line, why) in [
+        ("tls-replication yes", "unencrypted"),
+        ("tls-auth-clients-user CN", "default user"),
+        ("tls-protocols TLSv1.3", "TLSv1.2"),
+        ("import-mode yes", "expire"),
+        ("loadmodule /opt/redisearch.so", "no modules"),
+        ("user b on db=0,1 +@all", "some databases"),
+        ("user b on (resetdbs +get)", "some databases"),
+    ] {
+        let error = read(line, &mut Config::default()).expect_err(line);
+        assert!(error.what.contains(why), "{line}: {}", error.what);
+    }
+}
+
+#[test]
 fn a_file_reads_and_a_mistake_is_named_with_its_line() {
     let mut config = Config::default();
     let text = "save\n# mine\nport 7000\nbind 127.0.0.1 ::1\nrequirepass \"a b\"\nsave \"\"\nuser bob on >p ~* +@all\n\

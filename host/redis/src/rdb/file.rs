@@ -1,12 +1,14 @@
-//! Reads a whole snapshot file (`dump.rdb`) as a stream, of the versions that Redis 2.6 to 7.2 write.
+//! Reads a whole snapshot file (`dump.rdb`) as a stream, of the versions that Redis 2.6 to 8.8 and Valkey up to 9 write.
 //!
 //! ```text
-//! file    := "REDIS" version 4 digits, { record }, 0xff, crc u64 (from version 5 on; 0 = none)
+//! file    := ("REDIS" version 4 digits | "VALKEY" version 3 digits), { record }, 0xff, crc u64 (from version 5 on; 0 = none)
 //! record  := 0xfe length                     database                  | 0xfb length length   sizes of its tables
 //!          | 0xfd i32 | 0xfc i64             expiry of the next key, in seconds | milliseconds
 //!          | 0xf9 u8 | 0xf8 length           how often | how long ago the next key was used
 //!          | 0xfa string string              about the file            | 0xf5 string          functions, as Lua
 //!          | 0xf7 length, { module part }    what a module noted
+//!          | 0xf4 length length length       sizes of a cluster slot
+//!          | 0xf3 ...                        Redis: metadata of the next key; Valkey: a slot import
 //!          | type u8, string, value          a key
 //! ```
 //! Lengths, strings and values are those of [`super`].
@@ -22,18 +24,22 @@ use std::io::Read;
 use nokv_core::formats::redis::{Kind, SPACES};
 
 use super::reader::Reader;
+use super::unsupported::{OP_KEY_METADATA, TYPE_ARRAY, shown, type_name};
 use super::value::{Element, TOO_MANY, elements_max, exceeded_limit, kind_of, one};
 use super::*;
 use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
 
 mod pieces;
+mod skip;
 
 pub(super) const MAGIC: &str = "REDIS";
 pub(super) const MAGIC_VALKEY: &str = "VALKEY";
 /// The first version with a checksum at its end.
 const VERSION_WITH_CRC: u16 = 5;
 
+const OP_SLOT_IMPORT: u8 = 0xf3;
+const OP_SLOT_SIZES: u8 = 0xf4;
 pub(super) const OP_FUNCTION: u8 = 0xf5;
 const OP_FUNCTION_EARLY: u8 = 0xf6;
 const OP_MODULE: u8 = 0xf7;
@@ -46,10 +52,9 @@ const OP_EXPIRY: u8 = 0xfd;
 pub(super) const OP_DATABASE: u8 = 0xfe;
 pub(super) const OP_END: u8 = 0xff;
 
+const TYPE_MODULE_EARLY: u8 = 6;
 const TYPE_MODULE: u8 = 7;
 
-/// Bytes of a key's name that an error shows.
-const SHOWN_BYTES: usize = 64;
 /// Bytes that are read at once.
 const PIECE_BYTES: usize = 64 << 10;
 /// Capacity for the lengths that follow a string, so that they do not double a large buffer.
@@ -131,6 +136,24 @@ pub struct Key {
     /// Its type; `None` for those that this server does not have.
     pub kind: Option<Kind>,
     of: u8,
+    /// The id of the module, for a module's value.
+    module: u64,
+    /// A class of module metadata that the key may not be loaded without.
+    metadata: Option<String>,
+}
+
+impl Key {
+    /// Says which key this is and why it cannot be stored; `None` if it can.
+    pub fn unsupported(&self) -> Option<String> {
+        let what = match (self.kind, &self.metadata) {
+            (Some(_), _) => return None,
+            (None, Some(class)) => format!("module metadata {class}"),
+            (None, None) => {
+                format!("type {}", type_name(self.of, self.module).unwrap_or_else(|| self.of.to_string()))
+            }
+        };
+        Some(format!("key {} of database {} has the unsupported {what}", shown(&self.name), self.db))
+    }
 }
 
 /// Reads a file from its start.
@@ -314,7 +337,7 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// [`Trouble::File`].
     pub fn next_record(&mut self) -> Outcome<Option<Record>> {
-        let mut expires_at = 0;
+        let (mut expires_at, mut metadata) = (0, None);
         loop {
             let at = self.offset;
             let of = self.byte()?;
@@ -333,6 +356,13 @@ impl<R: Read> FileReader<R> {
                     self.length()?;
                     self.length()?;
                 }
+                OP_SLOT_SIZES => {
+                    for _ in 0..3 {
+                        self.length()?;
+                    }
+                }
+                OP_SLOT_IMPORT if self.dialect == Dialect::Valkey => self.skip_slot_import()?,
+                OP_KEY_METADATA => metadata = metadata.or(self.skip_key_metadata()?),
                 OP_EXPIRY => {
                     let seconds = i32::from_le_bytes(self.array()?);
                     expires_at = expiry(i64::from(seconds) * 1000);
@@ -362,9 +392,15 @@ impl<R: Read> FileReader<R> {
                         || Trouble::File { offset: at, what: format!("opcode {byte} is not known").into() };
                     let of = self.dialect.value_type(byte).ok_or_else(unknown)?;
                     let name = self.string(Limit::NAME)?;
-                    let key = Key { db: self.db, name, expires_at, kind: kind_of(of), of };
-                    if key.kind.is_none() && of != TYPE_MODULE {
-                        let what = format!("type {byte} of a key is not known").into();
+                    let module =
+                        if matches!(of, TYPE_MODULE_EARLY | TYPE_MODULE) { self.length()? } else { 0 };
+                    let kind = kind_of(of).filter(|_| metadata.is_none());
+                    let key = Key { db: self.db, name, expires_at, kind, of, module, metadata };
+                    if kind_of(of).is_none() && !matches!(of, TYPE_MODULE | TYPE_ARRAY) {
+                        let (name, of) =
+                            (shown(&key.name), type_name(of, module).unwrap_or_else(|| byte.to_string()));
+                        let what =
+                            format!("key {name} has the type {of}, which cannot be read or skipped").into();
                         return Err(Trouble::File { offset: at, what });
                     }
                     return Ok(Some(Record::Key(key)));
@@ -410,11 +446,9 @@ impl<R: Read> FileReader<R> {
     /// [`Trouble::File`]; what `take` says.
     pub fn value(&mut self, key: &Key, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Outcome<()> {
         match key.of {
-            TYPE_MODULE => {
-                self.length()?;
-                return self.skip_module();
-            }
-            TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 => return self.stream(key.of, take),
+            TYPE_MODULE => return self.skip_module(),
+            TYPE_ARRAY => return self.skip_array(),
+            of if kind_of(of) == Some(Kind::Stream) => return self.stream(of, take),
             _ => {}
         }
         let count = match key.of {
@@ -523,10 +557,10 @@ pub fn check(input: impl Read) -> Outcome<Checked> {
 }
 
 /// As [`check`]; `accept` sees each record, and may refuse it.
-pub(crate) fn check_with(
-    input: impl Read,
-    accept: &mut dyn FnMut(&Record) -> Answer<()>,
-) -> Outcome<Checked> {
+///
+/// # Errors
+/// As [`check`]; what `accept` says.
+pub fn check_with(input: impl Read, accept: &mut dyn FnMut(&Record) -> Answer<()>) -> Outcome<Checked> {
     let mut reader = FileReader::new(input)?;
     let mut checked = Checked::default();
     while let Some(record) = reader.next_record()? {
@@ -544,14 +578,33 @@ pub(crate) fn check_with(
     Ok(checked)
 }
 
+/// For [`check_with`]: refuses a key of an unsupported type, or logs it if `skips` (`nokv-skip-unsupported`).
+///
+/// # Errors
+/// Names the key and its type.
+pub fn check_supported(record: &Record, skips: bool) -> Answer<()> {
+    let Record::Key(key) = record else { return Ok(()) };
+    match key.unsupported() {
+        Some(what) if skips => tracing::warn!("skipped: {what}"),
+        Some(what) => return Err(refusal(&what)),
+        None => {}
+    }
+    Ok(())
+}
+
+/// The server's error for data of an unsupported type.
+pub(crate) fn refusal(what: &str) -> Fail {
+    Fail::text(format!("ERR {what}; set nokv-skip-unsupported to yes to skip such keys"))
+}
+
 /// Says which key cannot be stored.
 fn about(key: &Key, trouble: Trouble) -> Trouble {
     let Trouble::Taker(fail) = trouble else { return trouble };
-    let start = &key.name[..key.name.len().min(SHOWN_BYTES)];
-    let more = if start.len() < key.name.len() { "..." } else { "" };
-    let (line, name) = (fail.line(), start.escape_ascii());
-    Trouble::Taker(Fail::text(format!("{line} (key {name}{more} of database {})", key.db)))
+    let (line, name) = (fail.line(), shown(&key.name));
+    Trouble::Taker(Fail::text(format!("{line} (key {name} of database {})", key.db)))
 }
 
+#[cfg(test)]
+mod newer_tests;
 #[cfg(test)]
 mod tests;

@@ -2,7 +2,7 @@
 //!
 //! 1. Keys are stored in their order, some at a time, each whole or not at all. What a key held before is replaced.
 //! 2. Where the file is damaged, the keys before that place are stored.
-//! 3. Values of modules are left out, and counted.
+//! 3. Keys of unsupported types are left out, and counted. Callers refuse or list them first, with [`super::file::check_with`].
 
 use std::io::Read;
 
@@ -30,7 +30,7 @@ pub struct Loaded {
     pub keys: u64,
     /// Keys left out because their time has come.
     pub expired: u64,
-    /// Keys left out because this server does not have their type: values of modules.
+    /// Keys left out because this server does not have their type: arrays, and values of most modules.
     pub unknown: u64,
     /// Libraries of functions that were stored.
     pub functions: u64,

@@ -43,6 +43,7 @@ pub(super) fn value<R: Read>(
                     return Err(Fail::SYNTAX);
                 }
             }
+            Element::Part(part, _) if super::stream::is_of_producers(part) => {}
             Element::Part(part, _) => {
                 if let Part::Group(name) | Part::Consumer(_, name) = Part::decode(part)? {
                     check_name(name)?;

@@ -8,6 +8,7 @@
 //!    the stream before that command or transaction: nothing of it is stored, and the offset does not move.
 //!    After a transient error the replica asks for the same command again. After any other it asks for a full sync.
 //! 4. While a script keeps the server busy nothing is taken.
+//! 5. With `nokv-skip-unsupported`, commands that write a type which is not stored here are skipped.
 
 use std::rc::Rc;
 
@@ -15,6 +16,7 @@ use nokv_core::Error;
 use nokv_core::formats::redis::Followed;
 
 use super::times::absolute;
+use super::unsupported::{self, Skipper};
 use crate::acl::User;
 use crate::commands::args::is;
 use crate::fail::{Answer, Fail};
@@ -53,6 +55,7 @@ pub struct Master {
     open: usize,
     /// It asked how far we are.
     pub wants_ack: bool,
+    skipper: Skipper,
 }
 
 /// What came of some bytes.
@@ -71,7 +74,13 @@ impl Master {
         client.user = Some(Rc::new(User::everything("master")));
         client.db = db;
         client.is_master = true;
-        Self { client: ClientRef::new(client.into()), parser: Parser::default(), open: 0, wants_ack: false }
+        Self {
+            client: ClientRef::new(client.into()),
+            parser: Parser::default(),
+            open: 0,
+            wants_ack: false,
+            skipper: Skipper::default(),
+        }
     }
 
     /// Runs what has arrived whole at the start of `bytes`, which begin with what was not taken before.
@@ -192,6 +201,13 @@ impl Master {
             self.wants_ack |= args.get(1).is_some_and(|word| is(word, "getack"));
             return Ok(());
         }
+        let skips = server.state.config.skips_unsupported();
+        if skips && let Some(replacement) = self.skipper.replacement(args) {
+            return self.run(server, &replacement, bytes);
+        }
+        if let Some(fail) = unsupported::refusal(args) {
+            return Err(reject(server, &shown(args), &fail));
+        }
         let offset = server.state.replication.offset + bytes;
         // A command that is only queued commits nothing, and must not cost a pass over the queue.
         if self.client.borrow().queue.is_none() || is(name, "exec") {
@@ -202,7 +218,11 @@ impl Master {
         let answer = server.admit(&self.client, args);
         server.state.config.busy_after_ms = busy_after_ms;
         server.keys.follow(None);
-        answer.map(drop).map_err(|fail| reject(server, &shown(args), &fail))
+        let Err(fail) = answer else { return Ok(()) };
+        match unsupported::after_failure(args, &fail).filter(|_| skips) {
+            Some(instead) => self.run(server, &instead, bytes),
+            None => Err(reject(server, &shown(args), &fail)),
+        }
     }
 
     /// The database that is selected when the command, or the transaction that it ends, is done.

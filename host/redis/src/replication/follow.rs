@@ -253,6 +253,8 @@ pub(crate) async fn handshake(
         link.failure.take_if(is_over);
     }
     wire.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
+    // Without this, Valkey 9 sends RDB 11, and fails if hash fields expire. Redis refuses the option.
+    wire.ask(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
     let (id, from) = {
         let of = &shared.server.borrow().state.replication;
         if of.is_anchored {
@@ -412,7 +414,8 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
     let arriving = dir.join(format!("{SYNC_FILE}.tmp"));
     receive(shared, wire, &arriving, |path| File::create(path)).await?;
     let path = dir.join(SYNC_FILE);
-    let checked = tokio::task::spawn_blocking(move || keep(&arriving, &path));
+    let skips = shared.server.borrow().state.config.skips_unsupported();
+    let checked = tokio::task::spawn_blocking(move || keep(&arriving, &path, skips));
     wire.meanwhile(checked).await?.map_err(|error| error.to_string())??;
     // A running script would go on to read partial data.
     let script_ends = async {

@@ -2,13 +2,14 @@
 //!
 //! 1. `State::loading` is set before the first write and cleared only when the data is complete, so clients get `LOADING` and
 //!    never partial data. After a failed load it stays set until the process ends.
-//! 2. A master's snapshot replaces the data only if this server can store and use every key and function in it.
+//! 2. A master's snapshot replaces the data only if this server can store and use every key and function in it,
+//!    except for the keys that `nokv-skip-unsupported` skips. Keys of unsupported types in `dump.rdb` are treated alike.
 
 use std::fs::File;
 use std::io::BufReader;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_core::formats::redis::{SPACES, SYSTEM_MASTER};
 
@@ -17,7 +18,7 @@ use super::follow::SYNC_FILE;
 use crate::config::LOADED;
 use crate::fail::{Answer, Fail};
 use crate::rdb::dump::ABOUT_STREAM_DB;
-use crate::rdb::file::{Record, check_with};
+use crate::rdb::file::{Record, check_supported, check_with};
 use crate::rdb::load::{Expired, Loaded, stream_db};
 use crate::rdb::save::sync_dir;
 use crate::rdb::start::{check_file, fill, give_up};
@@ -49,25 +50,22 @@ fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
     }
 }
 
-/// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used.
-pub(crate) fn check_snapshot(input: impl std::io::Read) -> Result<(), String> {
+/// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used. With `skips`, keys of
+/// unsupported types are logged instead.
+pub(crate) fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), String> {
     let mut libraries = Libraries::default();
-    let checked = check_with(input, &mut |record| check_record(record, &mut libraries))
-        .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))?;
-    if checked.unknown > 0 {
-        return Err(format!(
-            "the master has {} keys of types that this server does not have, such as those of modules",
-            checked.unknown
-        ));
-    }
-    Ok(())
+    let mut accept =
+        |record: &Record| check_supported(record, skips).and_then(|()| check_record(record, &mut libraries));
+    check_with(input, &mut accept)
+        .map(drop)
+        .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))
 }
 
 /// Checks a dump, and gives it its name.
-pub(super) fn keep(arrived: &Path, path: &Path) -> Result<(), String> {
+pub(super) fn keep(arrived: &Path, path: &Path, skips: bool) -> Result<(), String> {
     let file =
         File::open(arrived).map_err(|error| format!("{} cannot be read: {error}", arrived.display()))?;
-    check_snapshot(BufReader::new(file))?;
+    check_snapshot(BufReader::new(file), skips)?;
     let kept = File::open(arrived).and_then(|file| {
         file.sync_all()?;
         // ORDER: the bytes before the name.
@@ -109,18 +107,43 @@ pub(super) async fn fill_from(
     Ok(())
 }
 
+/// Refuses or lists the keys of unsupported types in `dump.rdb`, before any of it is stored.
+fn check_dump(path: &Path, skips: bool, stop: &AtomicBool) -> Result<(), String> {
+    let mut verdict = Ok(());
+    // A file that is missing or damaged fails the load that follows, which knows how to recover from that.
+    if let Ok(file) = File::open(path) {
+        let _ = check_with(BufReader::new(file), &mut |record| {
+            verdict = match stop.load(Ordering::Relaxed) {
+                true => Err(Fail::of("ERR the server is shutting down")),
+                false => check_supported(record, skips),
+            };
+            verdict.clone()
+        });
+    }
+    verdict.map_err(|fail| format!("ERR {}: {}", path.display(), fail.line().trim_start_matches("ERR ")))
+}
+
 /// Fills the database from a file beside it: a new one, or one whose filling was cut short.
 pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
-    let (dir, is_replica) = {
+    let (dir, is_replica, skips) = {
         let state = &mut shared.server.borrow_mut().state;
         // What is stored is of no history that a master knows.
         state.replication.is_anchored = false;
-        (state.config.dir.clone(), state.is_replica())
+        (state.config.dir.clone(), state.is_replica(), state.config.skips_unsupported())
     };
     let path = dir.join(&name);
     let is_copy = name == SYNC_FILE;
     let expired = if is_copy { Expired::Kept } else { Expired::LeftOut };
     tracing::info!(file = name, "the database is filled from a file");
+    // A master's snapshot was checked when it arrived.
+    if !is_copy {
+        let progress = shared.server.borrow_mut().state.loading.get_or_insert_default().clone();
+        let file = path.clone();
+        let checked = tokio::task::spawn_blocking(move || check_dump(&file, skips, &progress.stop)).await;
+        if let Err(error) = checked.unwrap_or_else(|error| Err(error.to_string())) {
+            return shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_DUMP}"));
+        }
+    }
     let filled = fill_server(&shared, dir, name, expired, |_, _| {}).await;
     let Err(error) = filled else {
         if is_copy {

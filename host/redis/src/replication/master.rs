@@ -21,6 +21,7 @@ use super::replicas::{Feed, Replica, Stage, Waiting, push_command};
 use crate::commands::Call;
 use crate::commands::args::{integer, is, parse_integer};
 use crate::fail::{Answer, Fail};
+use crate::rdb::Target;
 use crate::rdb::dump::{Source, not_written, write};
 use crate::resp::reply::Reply;
 use crate::server::client::Close;
@@ -73,8 +74,11 @@ pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
             }
             "ip-address" => replica.address = Some(String::from_utf8_lossy(value).into_owned()),
             "capa" if is(value, "psync2") => replica.knows_names = true,
+            // Only Redis 8 offers this, and only Valkey tells its version.
+            "capa" if is(value, "rdb-channel-repl") => replica.target = Some(Target::Redis),
+            "version" => replica.target = Some(Target::Valkey),
             "rdb-only" => replica.is_rdb_only = *value == b"1",
-            "capa" | "version" | "getack" => {}
+            "capa" | "getack" => {}
             _ => {
                 return Err(Fail::text(format!("ERR Unrecognized REPLCONF option: {name}")));
             }
@@ -130,6 +134,8 @@ fn since(state: &State, name: &[u8], from: &[u8]) -> Option<Vec<u8>> {
 fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
     let now = call.keys.now();
     let mut source = Source::new(call.keys, now)?.ok_or(NO_REPLICAS)?;
+    let detected = call.state.replication.replicas.get(&id).and_then(|replica| replica.target);
+    source.target = detected.unwrap_or_else(|| call.state.config.rdb_target());
     if call.state.replication.backlog.is_none() && !call.keys.is_remote() {
         // What was written until now is in no stream: nobody can go on from an offset of before.
         let replication = &mut call.state.replication;

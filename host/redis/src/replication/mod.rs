@@ -24,6 +24,7 @@ pub mod master;
 pub(crate) mod pause;
 pub mod replicas;
 pub mod times;
+pub(crate) mod unsupported;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

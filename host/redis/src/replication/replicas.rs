@@ -9,6 +9,7 @@ use std::sync::mpsc::Receiver;
 use std::time::Instant;
 
 use crate::fail::Answer;
+use crate::rdb::Target;
 use crate::resp::reply::Reply;
 use crate::server::client::Client;
 use crate::server::state::State;
@@ -54,6 +55,8 @@ pub struct Replica {
     pub(super) knows_names: bool,
     /// It wants a dump and no stream, as `redis-cli --rdb` does.
     pub(super) is_rdb_only: bool,
+    /// The dialect that its handshake shows, if any.
+    pub(super) target: Option<Target>,
     pub(super) stage: Stage,
     /// What it has of the stream, and what of that is durable there.
     pub(super) acked: u64,
@@ -68,6 +71,7 @@ impl Replica {
             address: None,
             knows_names: false,
             is_rdb_only: false,
+            target: None,
             stage: Stage::Greeting,
             acked: 0,
             synced: 0,

@@ -14,7 +14,7 @@ const HIDDEN: &[u8] = b"(redacted)";
 fn is_secret(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
     let has = |word: &[u8]| name.windows(word.len()).any(|part| part == word);
-    name == b"masteruser" || has(b"pass") || has(b"auth") && !has(b"auth-clients")
+    name == b"masteruser" || name == b"primaryuser" || has(b"pass") || has(b"auth") && !has(b"auth-clients")
 }
 
 /// Arguments with passwords hidden.

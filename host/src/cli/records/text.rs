@@ -12,7 +12,7 @@ use nokv_db::text::{MARK_BYTES_MAX, Unreadable, after_mark};
 use super::source::BUFFER_BYTES;
 
 /// The magic bytes of a Redis RDB file.
-const RDB_MAGIC: &[u8] = b"REDIS0";
+const RDB_MAGICS: [&[u8]; 2] = [b"REDIS0", b"VALKEY0"];
 /// Maximum bytes inspected to detect the encoding and format.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
@@ -30,7 +30,7 @@ pub struct Head {
 impl Head {
     /// Returns whether the input is a Redis RDB file.
     pub fn is_rdb(&self) -> bool {
-        self.bytes.starts_with(RDB_MAGIC)
+        RDB_MAGICS.iter().any(|magic| self.bytes.starts_with(magic))
     }
 
     /// Returns the complete lines, with their line endings.
@@ -68,7 +68,7 @@ fn take_head(input: &mut dyn BufRead) -> io::Result<(Vec<u8>, bool)> {
 /// The outer error is an I/O error, the inner one an unsupported encoding.
 pub fn open(mut input: Box<dyn BufRead>) -> io::Result<Result<Opened, Unreadable>> {
     let (mut bytes, mut is_whole) = take_head(&mut input)?;
-    if bytes.starts_with(RDB_MAGIC) {
+    if RDB_MAGICS.iter().any(|magic| bytes.starts_with(magic)) {
         // RDB is binary, so pass it through unchanged.
         let input = io::Cursor::new(bytes.clone()).chain(input);
         return Ok(Ok((Head { bytes, is_whole, had_mark: false }, Box::new(input))));

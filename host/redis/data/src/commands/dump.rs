@@ -148,6 +148,10 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     let time =
         u64::try_from(integer(call.args[2])?).map_err(|_| Fail::of("ERR Invalid TTL value, must be >= 0"))?;
     let body = rdb::body(payload).ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;
+    if let Some(name) = rdb::unsupported::of_payload(body) {
+        let key = rdb::unsupported::shown(key);
+        return Err(Fail::text(format!("ERR key {key} has the unsupported type {name}")));
+    }
     // All of it is looked at before anything changes.
     let kind = rdb::check(body, check_name)?;
     let now = call.keys.now();

@@ -117,6 +117,9 @@ impl<'k> Filling<'k> {
             Element::Single(member) => self.member(keys, member),
             Element::Scored(member, score) => self.scored(keys, member, score),
             Element::Pair(field, value) => self.field(keys, field, value.to_vec()),
+            Element::Part(part, value) if crate::rdb::stream::is_of_producers(part) => {
+                self.0.part(keys, part, value.to_vec())
+            }
             Element::Part(part, value) => {
                 if matches!(Part::decode(part)?, Part::Entry(_)) {
                     self.0.collection.head.count += 1;

@@ -21,7 +21,7 @@
 //! 17     string: listpack of members and scores          sorted set
 //! 18     length, (length 1: element | 2: listpack, string)   list
 //! 20     string: listpack                                set
-//! 15, 19, 21                                             stream: see [`stream`]
+//! 15, 19, 21, 26, 27                                     stream: see [`stream`]
 //! ```
 //! Written are the types 0, 1, 2, 4, 5 and 19. Other numbers than lengths are little-endian. A payload is input: nothing is
 //! allocated by what it declares, only by what is there; what LZF unpacks to is bounded. Values are never whole in memory but for
@@ -34,6 +34,7 @@ mod packed;
 pub mod reader;
 pub mod stream;
 mod stream_writer;
+pub mod unsupported;
 pub mod value;
 pub mod writer;
 
@@ -71,6 +72,8 @@ pub const TYPE_LIST_QUICKLIST_2: u8 = 18;
 pub const TYPE_STREAM_2: u8 = 19;
 pub const TYPE_SET_LISTPACK: u8 = 20;
 pub const TYPE_STREAM_3: u8 = 21;
+pub const TYPE_STREAM_4: u8 = 26;
+pub const TYPE_STREAM_5: u8 = 27;
 /// Valkey's type 22: a hash with field expiry. See [`Dialect::value_type`].
 pub const TYPE_HASH_VALKEY: u8 = dialect::VALKEY_ONLY | 22;
 

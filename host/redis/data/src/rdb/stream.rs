@@ -3,11 +3,13 @@
 //! ```text
 //! stream   := length, { string: first id, string: node }, entries length, last id
 //!             [from type 19 on: first id, highest deleted id, added length]
-//!             length, { group }
+//!             length, { group }, [from type 26 on: producers]
 //! group    := string: name, last id, [from type 19 on: entries read length, -1 if unknown]
 //!             length, { id 16 bytes, delivered u64, deliveries length }
-//!             length, { consumer }
-//! consumer := string: name, seen u64, [type 21: active i64, -1 if never], length, { id 16 bytes }
+//!             length, { consumer }, [type 27: length, { id 16 bytes } that XNACK released]
+//! consumer := string: name, seen u64, [from type 21 on: active i64, -1 if never], length, { id 16 bytes }
+//! producers := duration length, size length, length, { string: producer, length, { string: its id, id } },
+//!             added length, duplicates length
 //! id       := milliseconds length, sequence length; where it has 16 bytes or is a string: both big-endian
 //!
 //! node     := listpack: entries, deleted entries, n, n fields, 0, { entry }
@@ -20,6 +22,7 @@
 //!    what they have not acknowledged. Numbers of groups and consumers count from 0.
 //! 2. Ids ascend, names come once, and each pending entry of a group belongs to one of its consumers.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use nokv_core::formats::redis::stream::{
@@ -30,8 +33,10 @@ use nokv_core::formats::redis::stream::{
 use super::packed::{Form, Item, Packed};
 use super::reader::{Reader, UNPACKED_BYTES_MAX};
 use super::value::{DAMAGED, Element, Names, string};
-use super::{TYPE_STREAM, TYPE_STREAM_3};
+use super::{TYPE_STREAM, TYPE_STREAM_3, TYPE_STREAM_4, TYPE_STREAM_5};
 use crate::fail::{Answer, Fail};
+use crate::types::stream::groups::RELEASED;
+use crate::types::stream::producers::{self, Producers};
 
 /// An entry was deleted.
 pub const DELETED: i64 = 1;
@@ -49,6 +54,11 @@ const NAMES_BYTES_MAX: usize = 64 << 20;
 const TOO_WIDE: Fail =
     Fail::of("ERR Bad data format: a stream entry has more than 1048576 fields, or 64 MiB of field names");
 
+/// Is this a part of idempotent producers? `Part::decode` does not know those.
+pub fn is_of_producers(part: &[u8]) -> bool {
+    producers::is_part(part)
+}
+
 /// Reads a stream; gives its parts to `take`.
 pub fn read(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
     let mut pieces = Pieces::new(of);
@@ -58,7 +68,7 @@ pub fn read(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) 
     for _ in 0..pieces.state(reader, take)? {
         pieces.group(reader, take)?;
     }
-    Ok(())
+    pieces.producers(reader, take)
 }
 
 /// Reads a stream in pieces that may come one by one: its nodes, what stands behind them up to the number of groups, and each
@@ -166,6 +176,44 @@ impl Pieces {
         self.next_group += 1;
         read_group(reader, self.of, (&name, Group { number, last, read, ..Group::default() }), take)
     }
+
+    /// What stands behind the groups: the state of idempotent producers, if the type has it.
+    pub fn producers(
+        &self,
+        reader: &mut Reader<'_>,
+        take: &mut impl FnMut(Element<'_>) -> Answer<()>,
+    ) -> Answer<()> {
+        if self.of < TYPE_STREAM_4 {
+            return Ok(());
+        }
+        let mut give = |(part, value): (Vec<u8>, Vec<u8>)| take(Element::Part(&part, &value));
+        let (duration_s, window) = (length(reader)?, length(reader)?);
+        let mut names = Names::default();
+        for _ in 0..length(reader)? {
+            let producer = producers::name_of(&string(reader)?);
+            if !names.is_new(&producer) {
+                return Err(DAMAGED);
+            }
+            let (count, mut requests, mut newest_ms) = (length(reader)?, Names::default(), 0);
+            for ordinal in 0..count {
+                let (request, id) = (producers::name_of(&string(reader)?), id(reader)?);
+                if !requests.is_new(&request) {
+                    return Err(DAMAGED);
+                }
+                newest_ms = id.ms.max(newest_ms);
+                producers::request_parts((producer, request), id, ordinal)
+                    .into_iter()
+                    .try_for_each(&mut give)?;
+            }
+            give(producers::producer_part(producer, count, newest_ms))?;
+        }
+        if duration_s == 0 || window == 0 {
+            return Err(DAMAGED);
+        }
+        let settings =
+            Producers { duration_s, window, recorded: length(reader)?, duplicates: length(reader)? };
+        settings.part().map_or(Ok(()), give)
+    }
 }
 
 fn length(reader: &mut Reader<'_>) -> Answer<u64> {
@@ -199,23 +247,14 @@ fn read_group(
         }
     }
     group.lowest = pending.first_key_value().map_or(Id::MIN, |(id, _)| *id);
-    group.consumers = length(reader)?;
+    let consumers = read_consumers(reader, of)?;
+    group.consumers = consumers.len() as u64;
     group.next_consumer = group.consumers;
     take(Element::Part(&group_part(name), &group.to_bytes()))?;
-    let mut names = Names::default();
-    for number in 0..group.consumers {
-        let name = string(reader)?;
-        if !names.is_new(&name) {
-            return Err(DAMAGED);
-        }
-        let seen = time(reader)?;
-        let active = if of == TYPE_STREAM_3 { time(reader)? } else { seen };
-        let owned = length(reader)?;
-        let active = Some(active).filter(|active| i64::try_from(*active).is_ok());
-        let consumer = Consumer { number, seen, active, pending: owned };
+    for (number, Owner { name, seen, active, ids }) in (0..).zip(consumers) {
+        let consumer = Consumer { number, seen, active, pending: ids.len() as u64 };
         take(Element::Part(&consumer_part(group.number, &name), &consumer.to_bytes()))?;
-        for _ in 0..owned {
-            let id = sorted_id(reader)?;
+        for id in ids {
             let (delivered, deliveries) = pending.remove(&id).ok_or(DAMAGED)?;
             let row = Pending { delivered, deliveries, consumer: &name };
             take(Element::Part(&pending_part(group.number, id), &row.to_bytes()))?;
@@ -223,6 +262,42 @@ fn read_group(
         }
     }
     if pending.is_empty() { Ok(()) } else { Err(DAMAGED) }
+}
+
+/// A consumer with its pending entries.
+struct Owner<'p> {
+    name: Cow<'p, [u8]>,
+    seen: u64,
+    active: Option<u64>,
+    ids: Vec<Id>,
+}
+
+/// The consumers of a group. Entries that `XNACK` released go to the consumer [`RELEASED`].
+fn read_consumers<'p>(reader: &mut Reader<'p>, of: u8) -> Answer<Vec<Owner<'p>>> {
+    let (mut names, mut all) = (Names::default(), Vec::new());
+    for _ in 0..length(reader)? {
+        let name = string(reader)?;
+        if !names.is_new(&name) {
+            return Err(DAMAGED);
+        }
+        let seen = time(reader)?;
+        let active = if of >= TYPE_STREAM_3 { time(reader)? } else { seen };
+        let active = Some(active).filter(|active| i64::try_from(*active).is_ok());
+        all.push(Owner { name, seen, active, ids: sorted_ids(reader)? });
+    }
+    let ids = if of == TYPE_STREAM_5 { sorted_ids(reader)? } else { Vec::new() };
+    if !ids.is_empty() {
+        match all.iter_mut().find(|owner| *owner.name == *RELEASED) {
+            Some(owner) => owner.ids.extend(ids),
+            None => all.push(Owner { name: RELEASED.into(), seen: 0, active: None, ids }),
+        }
+    }
+    Ok(all)
+}
+
+fn sorted_ids(reader: &mut Reader<'_>) -> Answer<Vec<Id>> {
+    let bytes = length(reader)?.checked_mul(16).and_then(|len| reader.bytes(len)).ok_or(DAMAGED)?;
+    Ok(bytes.as_chunks().0.iter().copied().map(Id::from_sorted).collect())
 }
 
 fn next<'p>(packed: &mut Packed<'p>) -> Answer<Item<'p>> {

@@ -69,7 +69,7 @@ pub fn kind_of(of: u8) -> Option<Kind> {
             Kind::SortedSet
         }
         TYPE_HASH | TYPE_HASH_ZIPLIST | TYPE_HASH_LISTPACK => Kind::Hash,
-        TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 => Kind::Stream,
+        TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 | TYPE_STREAM_4 | TYPE_STREAM_5 => Kind::Stream,
         _ => return None,
     })
 }
@@ -77,8 +77,12 @@ pub fn kind_of(of: u8) -> Option<Kind> {
 /// The `TYPE_*` constant of a payload, and a reader of its value.
 pub(super) fn open(body: Body<'_>) -> Answer<(u8, Reader<'_>)> {
     let mut reader = Reader::new(body.bytes);
-    let of = reader.byte().and_then(|byte| body.dialect.value_type(byte)).ok_or(DAMAGED)?;
-    Ok((of, reader))
+    let mut byte = reader.byte().ok_or(DAMAGED)?;
+    if (body.dialect, byte) == (Dialect::Redis, unsupported::OP_KEY_METADATA) {
+        unsupported::skip_metadata(&mut reader)?;
+        byte = reader.byte().ok_or(DAMAGED)?;
+    }
+    Ok((body.dialect.value_type(byte).ok_or(DAMAGED)?, reader))
 }
 
 /// The type of a payload that is sound: it reads to its end, no collection is empty, no member or field is there twice,
@@ -94,6 +98,7 @@ pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
         count += 1;
         match (kind, element) {
             (Kind::String | Kind::List, _) | (_, Element::State(_)) => Ok(()),
+            (Kind::Stream, Element::Part(part, _)) if stream::is_of_producers(part) => Ok(()),
             (_, Element::Part(part, _)) => match Part::decode(part)? {
                 Part::Group(new) | Part::Consumer(_, new) => name(new),
                 _ => Ok(()),
@@ -165,7 +170,9 @@ pub fn one(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -
             let score = reader.array().map(f64::from_le_bytes).filter(|score| !score.is_nan());
             take(Element::Scored(&member, score.ok_or(DAMAGED)?))
         }
-        TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 => stream::read(reader, of, take),
+        TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 | TYPE_STREAM_4 | TYPE_STREAM_5 => {
+            stream::read(reader, of, take)
+        }
         TYPE_LIST_QUICKLIST_2 => match reader.length().ok_or(DAMAGED)? {
             NODE_PLAIN => take(Element::Single(&string(reader)?)),
             NODE_PACKED => singles(&string(reader)?, Form::Listpack, take),

@@ -220,10 +220,12 @@ impl Gateway {
             state.config.dir.clone()
         };
         let file = receive(&self.shared, wire, &dir, snapshot::unnamed_file).await?;
+        let skips = self.task.server().state.config.skips_unsupported();
         let stop = StopOnDrop(Arc::default());
         let (progress, position) = (stop.0.clone(), Followed { offset, db: 0, history });
-        let load = self
-            .blocking(Some(lease), move |loader| snapshot::replace_all(&loader, &file, position, &progress));
+        let load = self.blocking(Some(lease), move |loader| {
+            snapshot::replace_all(&loader, &file, position, &progress, skips)
+        });
         let mut load = std::pin::pin!(load);
         // Without the master the snapshot is still worth storing: the stream may continue from it.
         let (loaded, link) = match wire.meanwhile(&mut load).await {
@@ -274,6 +276,7 @@ impl Gateway {
             loop {
                 read_ready(wire);
                 if units.is_empty() {
+                    decoder.skips = self.task.server().state.config.skips_unsupported();
                     units = decoder
                         .next_batch(&mut wire.input)
                         .map_err(|error| rejected(error, position.offset))?;
@@ -324,6 +327,7 @@ impl Gateway {
                 history,
                 settings: state.data_settings(),
                 listened: state.listened(),
+                skips: state.config.skips_unsupported(),
             }
         };
         let mut work = std::pin::pin!(self.blocking(Some(lease), move |loader| {

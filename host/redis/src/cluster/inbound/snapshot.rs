@@ -148,10 +148,11 @@ pub(super) fn replace_all(
     file: &File,
     position: Followed,
     progress: &Progress,
+    skips: bool,
 ) -> Answer<Followed> {
     let open = || BufReader::with_capacity(BUFFER_BYTES, FileCursor { file, offset: 0 });
     let failed = |trouble| Fail::text(format!("cannot load the master's snapshot: {trouble}"));
-    check_snapshot(open()).map_err(Fail::text)?;
+    check_snapshot(open(), skips).map_err(Fail::text)?;
     check_sizes(open(), &**loader).map_err(failed)?;
     // ORDER: no gateway serves the keys once they are partial.
     announce_position(loader, None)?;

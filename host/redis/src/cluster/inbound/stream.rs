@@ -25,6 +25,7 @@ use crate::executor::{Request, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::replication::apply::shown;
 use crate::replication::times::absolute;
+use crate::replication::unsupported::{self, Skipper};
 use crate::resp::request::{Limits, Parser};
 use crate::server::client::{Client, ClientRef};
 use crate::server::dispatch::TRIES;
@@ -54,6 +55,9 @@ pub(super) struct Decoder {
     parser: Parser,
     open: Unit,
     in_multi: bool,
+    /// `nokv-skip-unsupported`.
+    pub(super) skips: bool,
+    skipper: Skipper,
 }
 
 impl Decoder {
@@ -73,6 +77,7 @@ impl Decoder {
                 }
             };
             let args: Vec<&[u8]> = self.parser.args(rest).collect();
+            let args = self.skips.then(|| self.skipper.replacement(&args)).flatten().unwrap_or(args);
             match args.first() {
                 Some(name) if is(name, "multi") => self.in_multi = true,
                 Some(name) if is(name, "exec") => self.in_multi = false,
@@ -104,6 +109,8 @@ pub(super) struct Context {
     pub(super) history: [u8; 40],
     pub(super) settings: Settings,
     pub(super) listened: Class,
+    /// `nokv-skip-unsupported`.
+    pub(super) skips: bool,
 }
 
 /// The result of a commit.
@@ -203,6 +210,7 @@ impl<'c> Runner<'c> {
         }
         let mut execution = self.state.execution(keys, &self.client, false);
         execution.session.settings = self.context.settings;
+        let skips = self.context.skips;
         self.state.execute(keys, &self.client, &mut execution, false, |executor| {
             let mut missed = None;
             for args in commands.map(borrowed) {
@@ -210,6 +218,13 @@ impl<'c> Runner<'c> {
                     table.resolve(&args).and_then(|entry| match is_trial && table.data(entry).is_none() {
                         true => Err(crate::executor::WOULD_BLOCK),
                         false => executor.execute(Request::command(entry, &args)),
+                    });
+                let result =
+                    result.or_else(|fail| match unsupported::after_failure(&args, &fail).filter(|_| skips) {
+                        Some(instead) => {
+                            executor.execute(Request::command(table.resolve(&instead)?, &instead))
+                        }
+                        None => Err(unsupported::refusal(&args).unwrap_or(fail)),
                     });
                 match result {
                     Ok(_) => {}

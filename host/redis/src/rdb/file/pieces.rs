@@ -3,7 +3,7 @@
 use std::io::Read;
 
 use super::super::stream::Pieces;
-use super::super::{TYPE_STREAM, TYPE_STREAM_3};
+use super::super::{TYPE_STREAM, TYPE_STREAM_3, TYPE_STREAM_4, TYPE_STREAM_5};
 use super::{FileReader, Limit, Outcome, PIECE_BYTES, Taker};
 
 impl<R: Read> FileReader<R> {
@@ -17,18 +17,36 @@ impl<R: Read> FileReader<R> {
             self.give(at, take, |reader, mut take| pieces.node(reader, &mut take))?;
         }
         let at = self.begin_piece();
-        let numbers = if of == TYPE_STREAM { 4 } else { 9 };
-        for _ in 0..numbers {
-            self.copy_length()?;
-        }
+        self.copy_lengths(if of == TYPE_STREAM { 4 } else { 9 })?;
         let groups = self.give(at, take, |reader, mut take| pieces.state(reader, &mut take))?;
         for _ in 0..groups {
             let at = self.begin_piece();
             self.copy_group(of)?;
             self.give(at, take, |reader, mut take| pieces.group(reader, &mut take))?;
         }
+        if of >= TYPE_STREAM_4 {
+            let at = self.begin_piece();
+            self.copy_producers()?;
+            self.give(at, take, |reader, mut take| pieces.producers(reader, &mut take))?;
+        }
         self.begin_piece();
         Ok(())
+    }
+
+    fn copy_producers(&mut self) -> Outcome<()> {
+        self.copy_lengths(2)?;
+        for _ in 0..self.copy_length()? {
+            self.copy_limited(Limit::NAME)?;
+            for _ in 0..self.copy_length()? {
+                self.copy_limited(Limit::NAME)?;
+                self.copy_lengths(2)?;
+            }
+        }
+        self.copy_lengths(2)
+    }
+
+    fn copy_lengths(&mut self, count: usize) -> Outcome<()> {
+        (0..count).try_for_each(|_| self.copy_length().map(drop))
     }
 
     /// Forgets the piece before; one huge piece holds no memory for the rest of the file. Gives where the next one begins.
@@ -40,17 +58,19 @@ impl<R: Read> FileReader<R> {
 
     fn copy_group(&mut self, of: u8) -> Outcome<()> {
         self.copy_limited(Limit::NAME)?;
-        let numbers = if of == TYPE_STREAM { 2 } else { 3 };
-        for _ in 0..numbers {
-            self.copy_length()?;
-        }
+        self.copy_lengths(if of == TYPE_STREAM { 2 } else { 3 })?;
         for _ in 0..self.copy_length()? {
             self.copy(16 + 8)?;
             self.copy_length()?;
         }
         for _ in 0..self.copy_length()? {
             self.copy_limited(Limit::NAME)?;
-            self.copy(if of == TYPE_STREAM_3 { 16 } else { 8 })?;
+            self.copy(if of >= TYPE_STREAM_3 { 16 } else { 8 })?;
+            for _ in 0..self.copy_length()? {
+                self.copy(16)?;
+            }
+        }
+        if of == TYPE_STREAM_5 {
             for _ in 0..self.copy_length()? {
                 self.copy(16)?;
             }

@@ -29,6 +29,22 @@ fn noted(bench: &mut Bench) -> Option<(u64, u8)> {
     Some((followed.offset, followed.db))
 }
 
+#[test]
+fn commands_on_unsupported_types_stop_the_stream_or_are_skipped() {
+    let bytes = stream(&["SET b 1", "ARSET a 0 x", "MULTI", "TS.ADD t 1 1", "SET c 1", "EXEC", "RENAME a b"]);
+    let (mut bench, mut master) = replica();
+    let error = master.apply(&mut bench.server, &bytes).err().expect("an array");
+    assert!(error.contains("ARSET a") && error.contains("type array"), "{error}");
+
+    let (mut bench, mut master) = replica();
+    assert_eq!(bench.run("CONFIG SET nokv-skip-unsupported yes"), "+OK");
+    assert_eq!(master.apply(&mut bench.server, &bytes).expect("a stream").taken, bytes.len());
+    assert_eq!(bench.run("MGET a b c"), "[nil nil 1]");
+    assert_eq!(noted(&mut bench), Some((bytes.len() as u64, 0)));
+    // An unknown command may write a type that is stored here.
+    assert!(master.apply(&mut bench.server, &stream(&["NOSUCH c"])).is_err());
+}
+
 /// However the bytes are cut, each command runs once, and the place that is stored is behind the last change.
 #[test]
 fn a_stream_may_be_cut_anywhere() {

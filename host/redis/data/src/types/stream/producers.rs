@@ -58,8 +58,34 @@ fn get<const N: usize>(keys: &mut Keyspace, row: &[u8]) -> Answer<Option<[u64; N
     keys.txn().get(Table::Elements, row)?.map(|stored| decode(&stored.value)).transpose()
 }
 
+fn encode(numbers: &[u64]) -> Vec<u8> {
+    numbers.iter().flat_map(|number| number.to_le_bytes()).collect()
+}
+
 fn set(keys: &mut Keyspace, row: &[u8], numbers: &[u64]) {
-    keys.txn().set(Table::Elements, row, numbers.iter().flat_map(|number| number.to_le_bytes()).collect());
+    keys.txn().set(Table::Elements, row, encode(numbers));
+}
+
+pub(crate) fn is_part(part: &[u8]) -> bool {
+    part.first() == SETTINGS.first()
+}
+
+/// The parts and values of a request that is loaded from a dump.
+pub(crate) fn request_parts(
+    (producer, request): (Name, Name),
+    id: Id,
+    ordinal: u64,
+) -> [(Vec<u8>, Vec<u8>); 2] {
+    let part = |kind: u8, rest: &[u8]| [&OF_PRODUCERS[..], &producer, &[kind], rest].concat();
+    [
+        (part(REQUEST, &request), encode(&[id.ms, id.seq, ordinal])),
+        (part(ORDINAL, &ordinal.to_be_bytes()), request.to_vec()),
+    ]
+}
+
+/// The part and value of a producer that is loaded from a dump.
+pub(crate) fn producer_part(producer: Name, requests: u64, newest_ms: u64) -> (Vec<u8>, Vec<u8>) {
+    ([&PRODUCERS[..], &producer].concat(), encode(&[requests, newest_ms]))
 }
 
 fn row_of(of: &Collection<'_>, producer: &[u8], kind: u8, rest: &[u8]) -> Vec<u8> {
@@ -84,6 +110,12 @@ impl Producers {
 
     pub(crate) fn save(&self, keys: &mut Keyspace, of: &Collection<'_>) {
         set(keys, &of.element(&SETTINGS), &[self.duration_s, self.window, self.recorded, self.duplicates]);
+    }
+
+    /// The part and value that store these settings; `None` if a stream without that part has them.
+    pub(crate) fn part(&self) -> Option<(Vec<u8>, Vec<u8>)> {
+        let numbers = [self.duration_s, self.window, self.recorded, self.duplicates];
+        (numbers != [DEFAULT, DEFAULT, 0, 0]).then(|| (SETTINGS.to_vec(), encode(&numbers)))
     }
 
     fn is_live(&self, keys: &Keyspace, entry_ms: u64) -> bool {

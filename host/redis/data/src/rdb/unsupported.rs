@@ -1,0 +1,78 @@
+//! Names for what Redis and Valkey store and this server does not, so that a refusal can say what it met.
+//!
+//! ```text
+//! module value   := id length, { module part }, 0        id: nine characters of 6 bits, then a version of 10 bits
+//! key metadata   := classes length, { class u32, { module part }, 0 }
+//! class          := four characters of 6 bits, a version of 5 bits, flags of 3 bits; flag 1: it may be dropped
+//! module part    := 1 length | 2 length | 3 f32 | 4 f64 | 5 string
+//! ```
+
+use super::reader::Reader;
+use super::value::DAMAGED;
+use crate::fail::{Answer, Fail};
+
+/// Precedes the type of a key to which modules attached metadata. Valkey gives this opcode another meaning.
+pub const OP_KEY_METADATA: u8 = 0xf3;
+/// An array of Redis 8.8.
+pub const TYPE_ARRAY: u8 = 28;
+
+const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+
+fn characters(bits: u64, count: u32) -> String {
+    (0..count).rev().map(|at| char::from(ALPHABET[(bits >> (6 * at)) as usize & 63])).collect()
+}
+
+/// The name of a type, as `TYPE` gives it. `module` is the id of a module value. `None` if no release has this type.
+pub fn type_name(of: u8, module: u64) -> Option<String> {
+    match of {
+        6 | 7 => Some(characters(module >> 10, 9)),
+        9 => Some("hash (zipmap of Redis 2.4)".to_owned()),
+        TYPE_ARRAY => Some("array".to_owned()),
+        _ => None,
+    }
+}
+
+/// The name of a class of key metadata, unless its module allows loading the key without it.
+pub fn required_class(class: [u8; 4]) -> Option<String> {
+    let class = u32::from_le_bytes(class);
+    (class & 1 == 0).then(|| characters(u64::from(class >> 8), 4))
+}
+
+/// Reads past the key metadata of a payload, after its opcode.
+///
+/// # Errors
+/// It is damaged, or may not be dropped.
+pub(super) fn skip_metadata(reader: &mut Reader<'_>) -> Answer<()> {
+    for _ in 0..reader.length().ok_or(DAMAGED)? {
+        if let Some(class) = required_class(reader.array().ok_or(DAMAGED)?) {
+            return Err(Fail::text(format!("ERR module metadata {class} of a key is not supported")));
+        }
+        loop {
+            let part = match reader.length().ok_or(DAMAGED)? {
+                0 => break,
+                1 | 2 => reader.length().map(drop),
+                3 => reader.bytes(4).map(drop),
+                4 => reader.bytes(8).map(drop),
+                5 => reader.string().map(drop),
+                _ => None,
+            };
+            part.ok_or(DAMAGED)?;
+        }
+    }
+    Ok(())
+}
+
+/// The name of a payload's type, if it is a known type that this server does not store.
+pub fn of_payload(body: super::Body<'_>) -> Option<String> {
+    let (of, mut reader) = super::value::open(body).ok()?;
+    if super::value::kind_of(of).is_some() {
+        return None;
+    }
+    type_name(of, reader.length()?)
+}
+
+/// A key as errors and logs show it: escaped, and cut after 64 bytes.
+pub fn shown(key: &[u8]) -> String {
+    let start = &key[..key.len().min(64)];
+    format!("{}{}", start.escape_ascii(), if start.len() < key.len() { "..." } else { "" })
+}

@@ -1,0 +1,53 @@
+//! The parts of a file that are read but not stored.
+//!
+//! ```text
+//! array        := count length, (0 | 1, insert position length), { index length, element }
+//! element      := 0 string | 1 i64 | 2 f64 | 3 string
+//! slot import  := job string, ranges length, { first slot length, last slot length }
+//! ```
+//! Key metadata is described in [`unsupported`].
+
+use std::io::Read;
+
+use super::super::unsupported;
+use super::{FileReader, Limit, Outcome};
+
+impl<R: Read> FileReader<R> {
+    pub(super) fn skip_array(&mut self) -> Outcome<()> {
+        const DAMAGED: &str = "an array is damaged";
+        let (at, count) = (self.offset, self.length()?);
+        match self.length()? {
+            0 => {}
+            1 => drop(self.length()?),
+            _ => return Err(self.damaged(at, DAMAGED)),
+        }
+        for _ in 0..count {
+            let (at, _index) = (self.offset, self.length()?);
+            match self.length()? {
+                0 | 3 => self.copy_string()?,
+                1 | 2 => self.copy(8)?,
+                _ => return Err(self.damaged(at, DAMAGED)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the first class of metadata that the key may not be loaded without.
+    pub(super) fn skip_key_metadata(&mut self) -> Outcome<Option<String>> {
+        let mut required = None;
+        for _ in 0..self.length()? {
+            required = required.or(unsupported::required_class(self.array()?));
+            self.skip_module()?;
+        }
+        Ok(required)
+    }
+
+    pub(super) fn skip_slot_import(&mut self) -> Outcome<()> {
+        self.string(Limit::NAME)?;
+        for _ in 0..self.length()? {
+            self.length()?;
+            self.length()?;
+        }
+        Ok(())
+    }
+}
