@@ -525,7 +525,7 @@ fn send_until_closed(mut replica: Client, bytes: &[u8]) -> String {
 #[test]
 fn a_command_that_cannot_be_applied_is_never_acknowledged_or_skipped() {
     const GOOD: &str = "SET a 1\r\n";
-    const BAD: &str = "MULTI\r\nSET half 1\r\nSET a 2 IFEQ 1\r\nEXEC\r\nSET after 1\r\nREPLCONF GETACK *\r\n";
+    const BAD: &str = "MULTI\r\nSET half 1\r\nSET a 2 NOPE 1\r\nEXEC\r\nSET after 1\r\nREPLCONF GETACK *\r\n";
     let dir = tempfile::tempdir().expect("a directory");
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let conf = format!("replicaof 127.0.0.1 {}", listener.local_addr().expect("an address").port());

@@ -76,7 +76,7 @@ pub const COMMANDS: &[Command] = &[Command {
             since: "2.4.0",
             summary: "Terminates open connections.",
             usage: "<ip:port | [ID client-id] [TYPE <NORMAL | MASTER | REPLICA | PUBSUB>] [USER username] [ADDR \
-                    ip:port] [LADDR ip:port] [SKIPME <YES | NO>]>",
+                    ip:port] [LADDR ip:port] [SKIPME <YES | NO>] [MAXAGE seconds]>",
             ..SUB
         },
         Command {
@@ -333,12 +333,19 @@ fn kill(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let (mut id, mut of_kind, mut user, mut addr, mut local, mut spares_me) =
         (None, None, None, None, None, true);
+    let mut age_min = 0;
     let (pairs, rest) = call.args[2..].as_chunks::<2>();
     if !rest.is_empty() {
         return Err(Fail::SYNTAX);
     }
     for [word, value] in pairs {
         match word.to_ascii_lowercase().as_slice() {
+            b"maxage" => {
+                let age =
+                    parse_integer(value).ok_or(Fail::of("ERR maxage is not an integer or out of range"))?;
+                let age = u64::try_from(age).ok().filter(|age| *age > 0);
+                age_min = age.ok_or(Fail::of("ERR maxage should be greater than 0"))?;
+            }
             b"id" => {
                 let given = parse_integer(value).and_then(|id| u64::try_from(id).ok()).filter(|id| *id > 0);
                 id = Some(given.ok_or(Fail::of("ERR client-id should be greater than 0"))?);
@@ -366,6 +373,7 @@ fn kill(call: &mut Call<'_>) -> Answer<Reply> {
             && user.as_ref().is_none_or(|name| client.user.as_ref().is_some_and(|user| user.name == *name))
             && addr.is_none_or(|addr| addr == client.peer.as_bytes())
             && local.is_none_or(|local| local == client.local.as_bytes())
+            && client.created.elapsed().as_secs() >= age_min
             && !(spares_me && client.id == me);
         if is_meant {
             killed += 1;

@@ -246,13 +246,15 @@ struct Range<'a> {
 
 impl<'a> Range<'a> {
     fn read(args: &[&'a [u8]]) -> Answer<Self> {
+        let total = args.len();
         let (idle, args) = match option(args, "idle") {
             Some((idle, rest)) => (ids::count(idle)?, rest),
             None => (0, args),
         };
         let (first, last, count, consumer) = match *args {
             [first, last, count] => (first, last, count, None),
-            [first, last, count, consumer] => (first, last, count, Some(consumer)),
+            // Redis ignores one or two further arguments.
+            [first, last, count, consumer, ..] if total <= 6 => (first, last, count, Some(consumer)),
             _ => return Err(Fail::SYNTAX),
         };
         let count = ids::count(count)?;

@@ -23,7 +23,7 @@ fn bits_are_set_counted_and_found() {
         > BITCOUNT m 5 30 BIT
         :17
         > BITCOUNT m 0
-        -ERR syntax error
+        :26
         > BITCOUNT m -30 -10 BIT
         :10
         > BITPOS m 1

@@ -119,7 +119,7 @@ fn what_is_wrong_is_said() {
         > hset h a 1
         :1
         > hscan h 0 novalues
-        -ERR syntax error
+        [0 [a]]
         > hscan h 0 count 0
         -ERR syntax error
         > hscan h 0 count x

@@ -46,6 +46,15 @@ fn commands_on_unsupported_types_stop_the_stream_or_are_skipped() {
 }
 
 /// However the bytes are cut, each command runs once, and the place that is stored is behind the last change.
+/// A master sends a duplicate with `*`. A replica that has forgotten the original must not add it.
+#[test]
+fn a_duplicate_of_an_idempotent_entry_adds_nothing() {
+    let (mut bench, mut master) = replica();
+    let adds = ["XADD s IDMP p i 5-0 f v", "XADD s IDMP p i * f v", "XADD s IDMP p unknown * f v"];
+    master.apply(&mut bench.server, &stream(&adds)).expect("a good stream");
+    assert_eq!(bench.run("XRANGE s - +"), "[[5-0 [f v]]]");
+}
+
 #[test]
 fn a_stream_may_be_cut_anywhere() {
     let parts = [
@@ -206,7 +215,7 @@ fn a_command_that_fails_stops_the_stream_before_it() {
     let long = format!("SADD s short {}", "m".repeat(70_000));
     for (command, why) in [
         (long.as_str(), "longer than 65500 bytes"),
-        ("SET before 2 IFEQ 1", "syntax error"),
+        ("SET before 2 NOSUCH 1", "syntax error"),
         ("LPUSH before x", "WRONGTYPE"),
         ("SELECT 16", "out of range"),
         ("MOVE before 16", "out of range"),
@@ -262,7 +271,7 @@ fn a_bloom_filter_that_fills_up_does_not_stop_the_stream() {
 fn a_failed_transaction_leaves_no_functions_and_names_its_command() {
     let (mut bench, mut master) = replica();
     let load = r##"FUNCTION LOAD "#!lua name=l\x0aredis.register_function('f', function() end)""##;
-    let bytes = stream(&["MULTI", load, "SET k v IFEQ w", "EXEC"]);
+    let bytes = stream(&["MULTI", load, "SET k v NOSUCH w", "EXEC"]);
     let error = master.apply(&mut bench.server, &bytes).err();
     let expected = "cannot apply the master's EXEC after offset 0: ERR syntax error (in SET k)";
     assert_eq!(error.as_deref(), Some(expected));
