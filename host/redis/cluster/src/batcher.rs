@@ -31,6 +31,7 @@ use tokio::sync::oneshot;
 
 use self::lane::{Lane, PACE_MS, Program};
 use crate::expiry_index::ExpiryIndex;
+use crate::field_expiry::MARKER;
 use crate::layout::Layout;
 use crate::units;
 
@@ -310,7 +311,10 @@ impl<N: Net> Batcher<N> {
         let code = code.iter().map(units::write_code).collect();
         let header = RedisProgram { batches: Vec::new(), code, attaches: self.layout.colocates() };
         let len = header.encoded_len() + waiters.iter().map(|waiter| waiter.encoded.len()).sum::<usize>();
-        let mut program = Vec::with_capacity(len);
+        let mut program = Vec::with_capacity(MARKER.len() + len);
+        if self.layout.field_expiry.is_given() {
+            program.extend_from_slice(MARKER);
+        }
         header.encode_raw(&mut program);
         // The waiters keep their batches, because a request may have to be built again.
         waiters.iter().for_each(|waiter| program.extend_from_slice(&waiter.encoded));
@@ -321,11 +325,16 @@ impl<N: Net> Batcher<N> {
             self.cluster.under(waiters[0].version).until(deadline_ms)
         };
         let (key, numbers) = (waiters[0].key.clone(), waiters.iter().map(|waiter| waiter.numbers).sum());
-        let reply = if writes || waiters.iter().any(|waiter| waiter.needs_time) {
-            cluster.run_coprocessor(key, program.into(), writes, numbers).await?
-        } else {
-            cluster.read_coprocessor(key, program.into()).await?
-        };
+        let (program, needs_time) =
+            (Bytes::from(program), writes || waiters.iter().any(|waiter| waiter.needs_time));
+        let mut reply = None;
+        if !needs_time {
+            reply = cluster.read_coprocessor(key.clone(), program.clone()).await?;
+        }
+        // An untimed read that meets a hash with field expiries gets an empty reply.
+        if needs_time || reply.as_ref().is_some_and(Bytes::is_empty) {
+            reply = cluster.run_coprocessor(key, program, writes, numbers).await?;
+        }
         let Some(reply) = reply else {
             self.paused_until_ms.store(cluster.net().now_ms() + PAUSE_MS, Ordering::Relaxed);
             return Ok(Some(vec![RedisReport { declined: true, ..RedisReport::default() }; waiters.len()]));

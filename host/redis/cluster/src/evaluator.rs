@@ -13,6 +13,7 @@ use nokv_redis::store::backend::Backend;
 use nokv_redis_data::router::Stop;
 
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
+use crate::field_expiry::MARKER;
 use crate::region::Region;
 use crate::units;
 
@@ -30,6 +31,7 @@ impl Evaluator for Commands {
         if program.len() > PROGRAM_BYTES_MAX {
             return None;
         }
+        let takes_field_expiry = program.starts_with(MARKER);
         let program = RedisProgram::decode(program.clone()).ok()?;
         if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > COMMANDS_MAX {
             return None;
@@ -37,7 +39,10 @@ impl Evaluator for Commands {
         let mut runner = RUNNER.take().or_else(|| Runner::new().ok())?;
         // Catch panics: a bug in one command must not crash this store, and then every store at which the request is
         // retried.
-        let ran = catch_unwind(AssertUnwindSafe(|| run_batches(&mut runner, program, start, rows))).ok()?;
+        let ran = catch_unwind(AssertUnwindSafe(|| {
+            run_batches(&mut runner, (program, takes_field_expiry), start, rows)
+        }))
+        .ok()?;
         RUNNER.set(Some(runner));
         ran
     }
@@ -45,12 +50,15 @@ impl Evaluator for Commands {
 
 fn run_batches(
     runner: &mut Runner,
-    program: RedisProgram,
+    (program, takes_field_expiry): (RedisProgram, bool),
     start: u64,
     rows: CoprocessorRows,
 ) -> Option<(CoprocessorRows, Bytes)> {
     let now = rows.unix_ms();
     let region = Region::new(rows, program.attaches);
+    if takes_field_expiry {
+        region.allow_field_expiry();
+    }
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
     let mut code = units::read_code(program.code)?;
     let backend: Arc<dyn Backend> = Arc::new(region.clone());
@@ -76,6 +84,10 @@ fn run_batches(
         code = batch.caller.code;
     }
     let (rows, hints) = region.finish()?;
+    // An untimed read has only an old time. The empty reply makes the gateway repeat it with a timestamp.
+    if start == 0 && region.depends_on_time() {
+        return Some((rows, Bytes::new()));
+    }
     RedisReports { reports: Vec::new(), hints }.encode_raw(&mut reports);
     Some((rows, reports.into()))
 }

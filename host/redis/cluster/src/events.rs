@@ -10,9 +10,10 @@
 //!    support that. A new bus may not list every gateway yet, so the first co-located row waits until they have had
 //!    time to register.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::future::{Either, select};
 use nokv_client::{Bytes, Cluster, ClusterError, Net};
@@ -23,6 +24,7 @@ use nokv_redis_data::loader::Releases;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
+use crate::field_expiry::{self, MARKER};
 use crate::layout::Layout;
 use crate::messages;
 
@@ -51,6 +53,8 @@ const SENDER_MS: u64 = 600_000;
 const PAUSE_MS: u64 = 1000;
 /// The timeout of one attempt to enable co-located rows in the cluster.
 const ALLOW_MS: u64 = 2000;
+/// How long a command waits for the cluster version of field expiry, which a new cluster reaches shortly after `init`.
+const VERSION_WAIT_MS: u64 = 8000;
 
 #[derive(Default)]
 struct Outbox {
@@ -184,6 +188,31 @@ impl<N: Net> EventBus<N> {
         *self.shared.releases.lock()
     }
 
+    /// Asks the bus whether hashes may get field expiries. Waits while that is not yet known.
+    pub(crate) async fn confirm_field_expiry(&self) -> Result<bool, ClusterError> {
+        let Shared { cluster, id, layout, member_info, .. } = &*self.shared;
+        let (permission, mut inbox) = (&layout.field_expiry, Inbox::default());
+        let deadline_ms = cluster.net().now_ms() + VERSION_WAIT_MS;
+        while !permission.is_given() {
+            let card = Some(member_info.lock().clone()).filter(|card| !card.is_empty());
+            let card = card.unwrap_or_else(|| messages::write_member_info(&Card::default()));
+            let member = Some(Member { id: *id, card });
+            let heard = cluster.listen(Listen { member, ..inbox.position.clone() }).await?;
+            let (has_version, now_ms) =
+                (heard.level >= field_expiry::CLUSTER_VERSION, cluster.net().now_ms());
+            inbox.take(heard, now_ms);
+            permission.update(has_version && inbox.older.is_empty(), inbox.has_gathered(now_ms));
+            if now_ms >= deadline_ms {
+                permission.has_timed_out.store(true, Ordering::Relaxed);
+                break;
+            }
+            if !inbox.older.is_empty() || (!has_version && permission.has_timed_out.load(Ordering::Relaxed)) {
+                break;
+            }
+        }
+        Ok(permission.is_given())
+    }
+
     pub(crate) fn receive(&self) -> Later<Heard> {
         let answers = self.answers.clone();
         Box::pin(async move {
@@ -262,6 +291,8 @@ impl<N: Net> Shared<N> {
             }
             let has_older = heard.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
             let (level, heard) = (heard.level, inbox.take(heard, now_ms));
+            let all_know = level >= field_expiry::CLUSTER_VERSION && inbox.older.is_empty();
+            self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
             let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
                 // Use a timeout, so that an unavailable region does not delay event delivery for long.
@@ -297,6 +328,8 @@ struct Inbox {
     senders: BTreeMap<u64, (u64, u64)>,
     /// The member info of each gateway, and whether that gateway can read co-located rows.
     members: BTreeMap<u64, (Card, bool)>,
+    /// The gateways that do not know hash field expiry.
+    older: BTreeSet<u64>,
     gathers_until_ms: u64,
     signals: Vec<Vec<u8>>,
 }
@@ -316,8 +349,10 @@ impl Inbox {
         self.position = Listen { member: None, board, next, members_version };
         if self.gathers_until_ms <= now_ms {
             self.members.clear();
+            self.older.clear();
             self.senders.retain(|_, (_, at_ms)| *at_ms + SENDER_MS > now_ms);
         }
+        self.older.extend(members.iter().filter(|m| !m.card.starts_with(MARKER)).map(|m| m.id));
         self.members
             .extend(members.into_iter().filter_map(|m| Some((m.id, messages::read_member_info(m.card)?))));
         let mut news = Vec::new();

@@ -18,6 +18,7 @@ use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged, View,
 };
 use nokv_redis::store::changes::Changes;
+use nokv_redis::store::field_expiry::time_in;
 use nokv_redis_data::loader::Fence;
 use parking_lot::Mutex;
 
@@ -392,6 +393,16 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         *self.shared.metrics.lock() = Some(metrics);
     }
 
+    fn takes_field_expiry(&self) -> Result<bool> {
+        if self.shared.layout.field_expiry.is_given() {
+            return Ok(true);
+        }
+        if !self.reader.is_blocking() {
+            return Err(Error::WouldBlock);
+        }
+        Ok(self.reader.wait(self.shared.event_bus.confirm_field_expiry())?)
+    }
+
     fn has_range_deletes(&self) -> bool {
         false
     }
@@ -421,7 +432,17 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         if self.is_unborn(table, key) {
             return Ok(None);
         }
-        self.layout.get(table, key, &mut |keys| self.read(keys))
+        let stored = self.layout.get(table, key, &mut |keys| self.read(keys))?;
+        // As for a key, the commit must precede the expiry of a live field that was read.
+        if let Some(time) =
+            stored.as_ref().filter(|_| table == Table::Scores).and_then(|row| time_in(key, &row.value))
+        {
+            let snapshot = &mut *self.snapshot.lock();
+            if time > snapshot.unix_ms {
+                snapshot.deadline_ms = snapshot.deadline_ms.min(time);
+            }
+        }
+        Ok(stored)
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {

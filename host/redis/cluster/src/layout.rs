@@ -20,8 +20,10 @@ use nokv_db::{Error, Result};
 use nokv_proto::attached::{self, HOME_BYTES_MAX, MARK};
 use nokv_redis::store::backend::{BatchLimit, Stored, Table};
 use nokv_redis::store::changes::{Changes, Put};
+use nokv_redis::store::field_expiry::INDEX_VALUE;
 use parking_lot::Mutex;
 
+use crate::field_expiry::Permission;
 use crate::rows::{COLOCATED, CollectionRef, Expiry, HOMED_KIND, homed_kind, number_of_row};
 
 /// The longest element or score key that still fits the engine's key limit when prefixed with the longest home key.
@@ -83,6 +85,8 @@ const fn collection_ref(table: Table, key: &[u8]) -> Option<CollectionRef<'_>> {
 pub(crate) struct Layout {
     /// Whether new collections and expiries are co-located with their keys.
     colocates: AtomicBool,
+    /// Whether hashes may get field expiries. Kept in the layout that a gateway's transactions share.
+    pub(crate) field_expiry: Permission,
     /// The home key of each co-located collection that this transaction has accessed, by collection number.
     homes: Mutex<BTreeMap<u64, Vec<u8>>>,
     /// Whether a scan of Redis keys caches the home of its current key.
@@ -279,6 +283,9 @@ impl Layout {
     }
 
     fn colocates_expiry(&self, value: &[u8]) -> bool {
+        if value == INDEX_VALUE {
+            return self.colocates();
+        }
         redis::split_expiry_value(value).is_ok_and(|(kind, number)| {
             if kind.is_single() { self.colocates() } else { number & COLOCATED != 0 }
         })

@@ -16,6 +16,7 @@
 //! units          the wire format of units and their reports
 //! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
 //! feed           the changes of keys and the size of the data, for `CLIENT TRACKING` and `maxmemory`
+//! field_expiry   when hashes with field expiries may be stored
 //! events         the message bus between gateways; `messages` is its wire format
 //! ```
 #![forbid(unsafe_code)]
@@ -27,6 +28,7 @@ mod evaluator;
 mod events;
 mod expiry_index;
 mod feed;
+mod field_expiry;
 mod gateway;
 mod layout;
 mod loader;

@@ -6,6 +6,8 @@ use nokv_proto::{Bytes, Message};
 use nokv_redis::cluster::{Card, News};
 use nokv_redis::store::effects::{Class, Listeners};
 
+use crate::field_expiry::MARKER;
+
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
 pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
 
@@ -16,7 +18,7 @@ pub(crate) fn space(number: u32) -> Option<u8> {
 
 pub(crate) fn write_member_info(card: &Card) -> Bytes {
     let Card { run_id, host, port, tls_port, events, blocks } = card.clone();
-    RedisCard {
+    let card = RedisCard {
         run_id,
         host,
         port: port.into(),
@@ -24,11 +26,8 @@ pub(crate) fn write_member_info(card: &Card) -> Bytes {
         events: events.0,
         blocks,
         knows_attached: true,
-    }
-    .encode_to_vec()
-    .into_iter()
-    .chain(KNOWS_ROLE.iter().copied())
-    .collect()
+    };
+    [MARKER, &card.encode_to_vec(), KNOWS_ROLE].concat().into()
 }
 
 /// Decodes a gateway's member info. The flag says whether that gateway can read co-located rows.

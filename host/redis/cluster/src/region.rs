@@ -22,6 +22,7 @@ use nokv_redis::store::ranks::RankIndex;
 use parking_lot::Mutex;
 
 use crate::cursor::PageCursor;
+use crate::field_expiry;
 use crate::layout::{self, Layout, key_of};
 
 /// The number of rows in the first page of a scan. Each further page is twice as large.
@@ -36,6 +37,8 @@ struct ProgramState {
     rows: Option<CoprocessorRows>,
     /// An access of the current unit has failed.
     has_missed: bool,
+    /// The request has read a hash whose fields expire.
+    depends_on_time: bool,
     /// Changes to expiry index entries in other regions. They are returned to the gateway, which writes them.
     hints: Vec<RedisHint>,
 }
@@ -55,10 +58,21 @@ impl Region {
     /// Creates the backend of one request. `colocates` says whether new rows are stored next to their Redis key.
     pub(crate) fn new(rows: CoprocessorRows, colocates: bool) -> Self {
         let (timestamp, clock_offset_ms) = (rows.timestamp(), rows.clock_offset_ms());
-        let state = ProgramState { rows: Some(rows), has_missed: false, hints: Vec::new() };
+        let state =
+            ProgramState { rows: Some(rows), has_missed: false, depends_on_time: false, hints: Vec::new() };
         let layout = Arc::<Layout>::default();
         layout.set_colocates(colocates);
         Self { state: Arc::new(Mutex::new(state)), layout, timestamp, clock_offset_ms }
+    }
+
+    /// Lets hashes get their first field expiry.
+    pub(crate) fn allow_field_expiry(&self) {
+        self.layout.field_expiry.update(true, true);
+    }
+
+    /// Returns whether a reply depends on the time in a way that the store cannot see.
+    pub(crate) fn depends_on_time(&self) -> bool {
+        self.state.lock().depends_on_time
     }
 
     /// Returns whether the request may start another unit. If not, the remaining units must be sent again.
@@ -230,6 +244,10 @@ impl Backend for Region {
         true
     }
 
+    fn takes_field_expiry(&self) -> Result<bool> {
+        self.with(|_| if self.layout.field_expiry.is_given() { Ok(true) } else { Err(NeedsTransaction) })
+    }
+
     fn rank_index(&self) -> Option<&dyn RankIndex> {
         Some(self)
     }
@@ -248,7 +266,12 @@ impl Backend for Region {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        self.with(|rows| Ok(self.layout.get(reach(table)?, key, &mut |keys| read(rows, keys))?))
+        let stored =
+            self.with(|rows| Ok(self.layout.get(reach(table)?, key, &mut |keys| read(rows, keys))?))?;
+        if stored.as_ref().is_some_and(|stored| field_expiry::depends_on_time(table, stored)) {
+            self.state.lock().depends_on_time = true;
+        }
+        Ok(stored)
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {

@@ -59,7 +59,8 @@ fn needs_time(unit: &Pending) -> bool {
         unit.entry.command.group,
         "string" | "bitmap" | "hash" | "list" | "set" | "sorted-set" | "geo" | "json" | "bf"
     );
-    unit.writes() || !reads_only_values
+    // The other hash commands depend on the time only if fields expire, which the leader detects.
+    unit.writes() || !reads_only_values || matches!(unit.entry.command.name, "httl" | "hpttl")
 }
 
 impl Server {

@@ -11,6 +11,7 @@ use nokv_core::formats::redis::{SPACES, split_expiry_key};
 use super::{Answer, Call};
 use crate::fail::Fail;
 use crate::store::backend::{Cursor, Table};
+use crate::store::field_expiry::INDEX_VALUE;
 
 /// Rows that are counted while the client waits.
 const AT_ONCE: u64 = 1000;
@@ -23,14 +24,20 @@ const TIMES: u32 = 20;
 struct Counted {
     keys: u64,
     left_ms: u128,
+    /// Rows of hashes whose fields expire, which were passed over.
+    hashes: u64,
 }
 
 impl Counted {
     /// Counts up to `most` rows; true if there are no more.
     fn add(&mut self, rows: &mut dyn Cursor, now_ms: u64, most: u64) -> Answer<bool> {
-        while self.keys < most {
+        while self.keys + self.hashes < most {
             if !rows.advance()? {
                 return Ok(true);
+            }
+            if rows.entry()?.value[..] == *INDEX_VALUE {
+                self.hashes += 1;
+                continue;
             }
             let (at, _) = split_expiry_key(rows.key())?;
             self.keys += 1;
@@ -59,7 +66,7 @@ pub struct Expiring([Count; SPACES]);
 pub(super) fn of(call: &mut Call<'_>, db: u8) -> Answer<(u64, u64)> {
     let (space, now) = (call.keys.space(db), call.keys.now());
     let backend = call.keys.txn().backend().clone();
-    let rows = || backend.scan_keys(Table::Expiries, &[space], Some(&[space + 1]));
+    let rows = || backend.scan(Table::Expiries, &[space], Some(&[space + 1]), false);
     let mut few = Counted::default();
     if few.add(&mut *rows()?, now, AT_ONCE)? {
         return Ok(few.figures());

@@ -40,6 +40,8 @@ pub fn of(name: &str, flags: Flags) -> (Access, Access) {
         }
         "hdel" | "lrem" | "ltrim" | "srem" | "xautoclaim" | "xdel" | "xtrim" | "zrem" | "zremrangebylex"
         | "zremrangebyrank" | "zremrangebyscore" | "xgroup|delconsumer" | "xgroup|destroy" => both(REMOVES),
+        "hexpire" | "hexpireat" | "hpersist" | "hpexpire" | "hpexpireat" | "hsetex" => both(CHANGES),
+        "hgetdel" => both(TAKES),
         "append"
         | "hsetnx"
         | "linsert"

@@ -177,7 +177,12 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
 }
 
 /// The `TYPE_*` constant that a key is written as.
-fn written_type(stored: &Stored, _target: Target) -> Answer<Option<u8>> {
+fn written_type(stored: &Stored, target: Target) -> Answer<Option<u8>> {
+    if stored.kind == Kind::Hash as u8
+        && let Some(of) = hash_expiry::written_type(&Head::decode(&stored.value)?, target)
+    {
+        return Ok(Some(of));
+    }
     Ok(type_of(kind_of(stored)?))
 }
 
@@ -226,6 +231,12 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
             source.view.scan(Table::Elements, &[prefix, from].concat(), Some(&[prefix, to].concat()))
         };
         return write_stream(&head, &state, &mut scan, &mut |bytes| out.push(bytes));
+    }
+    if hash_expiry::written_type(&head, source.target).is_some() {
+        let scan = |table, from: &[u8]| source.view.scan(table, &[&lower[..], from].concat(), Some(&upper));
+        return hash_expiry::write(&head, source.target, scan, |time| source.wall_ms(time), &mut |bytes| {
+            out.push(bytes)
+        });
     }
     let mut len = Vec::with_capacity(9);
     push_length(&mut len, head.count);

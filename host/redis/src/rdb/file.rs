@@ -30,6 +30,7 @@ use super::*;
 use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
 
+mod hash_expiry;
 mod pieces;
 mod skip;
 
@@ -449,6 +450,7 @@ impl<R: Read> FileReader<R> {
             TYPE_MODULE => return self.skip_module(),
             TYPE_ARRAY => return self.skip_array(),
             of if kind_of(of) == Some(Kind::Stream) => return self.stream(of, take),
+            of if nokv_redis_data::rdb::hash_expiry::is_type(of) => return self.expiring_hash(of, take),
             _ => {}
         }
         let count = match key.of {

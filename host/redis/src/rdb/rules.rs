@@ -36,7 +36,10 @@ pub(super) fn value<R: Read>(
         count += 1;
         match element {
             Element::Single(_) if matches!(key.kind, Some(Kind::List | Kind::String)) => {}
-            Element::Single(name) | Element::Scored(name, _) | Element::Pair(name, _) => {
+            Element::Single(name)
+            | Element::Scored(name, _)
+            | Element::Pair(name, _)
+            | Element::Expiring(name, ..) => {
                 check_name(name)?;
                 if count <= NAMES_MAX && !names.is_new(name) {
                     is_twice = true;

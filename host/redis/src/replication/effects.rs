@@ -6,7 +6,8 @@
 //! |---|---|
 //! | `SET .. EX`, `SETEX`, `EXPIRE`, `GETEX`, `RESTORE` with a time | the same with the absolute time; `DEL` if it has passed |
 //! | `SPOP` | `SREM` of what went, or `DEL` |
-//! | `INCRBYFLOAT`, `HINCRBYFLOAT` | the result |
+//! | `INCRBYFLOAT` | the result |
+//! | `HEXPIRE` and its kin, `HINCRBYFLOAT` | what their handlers say: they know the fields that changed |
 //! | `BLPOP`, `BLMOVE`, `LMPOP`, `ZMPOP`, ... | the plain command on the key that it took from |
 //! | `GETDEL`, `GETSET` | `DEL`, `SET` |
 //! | `XCLAIM`, `XAUTOCLAIM` | see `effects/streams.rs` |
@@ -127,7 +128,8 @@ pub(crate) fn rewrite(
         }
         "getset" => vec![words(&[b"SET", key, args[2]])],
         "incrbyfloat" => vec![words(&[b"SET", key, &text(reply), b"KEEPTTL"])],
-        "hincrbyfloat" => vec![words(&[b"HSET", key, args[2], &text(reply)])],
+        "hexpire" | "hexpireat" | "hpexpire" | "hpexpireat" | "hpersist" | "hgetdel" | "hgetex"
+        | "hsetex" | "hincrbyfloat" => Vec::new(),
         "restore" if args[2] != b"0" => match call.keys.expiry_of(call.db, key)? {
             None => del(key),
             Some(_) if args[4..].iter().any(|word| is(word, "absttl")) => vec![words(args)],

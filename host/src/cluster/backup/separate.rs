@@ -8,7 +8,7 @@ use nokv_proto::attached;
 
 use crate::Result;
 use nokv_redis_cluster::rows::{
-    COLOCATED, CollectionRef, Expiry, elements_of, homed_kind, name_of, number_of_row,
+    COLOCATED, CollectionRef, Expiry, elements_of, field_expiry, homed_kind, name_of, number_of_row,
 };
 
 /// Byte offsets of the collection number in a collection's header and in the value of an expiry row.
@@ -27,8 +27,11 @@ pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     let (Some((space, key)), Some(value)) = (name_of(&pair.key), &pair.value) else { return Ok(Vec::new()) };
     let span = |start, end| Span { start, end, with_attached: true, ..Span::default() };
     let mut rows = Vec::new();
-    if value.expires_at != 0 && key.len() <= redis::NAME_BYTES_MAX {
-        let Expiry { colocated, separate } = Expiry::of(&redis::expiry_key(space, value.expires_at, key))?;
+    let head = attached::without_home(&pair.key, value.meta as u8, &value.value);
+    let first_field = head.and_then(|(kind, head)| field_expiry::first_of(kind, head));
+    let times = field_expiry::index_time(first_field, value.expires_at).into_iter().chain([value.expires_at]);
+    for time in times.filter(|time| *time != 0 && key.len() <= redis::NAME_BYTES_MAX) {
+        let Expiry { colocated, separate } = Expiry::of(&redis::expiry_key(space, time, key))?;
         rows.extend([colocated, separate].map(|row| span(row.clone(), [&row[..], &[0]].concat().into())));
     }
     rows.extend(elements_of(space, key, value)?.into_iter().flat_map(|elements| elements.spans));

@@ -4,7 +4,7 @@ use super::args::{STRING_BYTES_MAX, check_name, integer, is};
 use super::transfer::{Filling, score};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::budget::Budget;
-use crate::rdb::{self, Element, Writer};
+use crate::rdb::{self, Element, Writer, hash_expiry};
 use crate::store::backend::Table;
 use crate::store::effects::Class;
 use crate::store::keyspace::part_of;
@@ -82,6 +82,18 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         })?;
         return Ok(Some(rdb::payload(value)));
     }
+    let target = call.session.settings.rdb_target;
+    if let Some(of) = hash_expiry::written_type(&collection.head, target) {
+        let (mut value, (txn, budget)) = (vec![of], call.keys.txn_and_budget());
+        let scan =
+            |table, from: &[u8]| txn.scan(table, &collection.element(from), Some(&collection.end()), false);
+        let to_unix = |time: u64| time.saturating_add_signed(txn.backend().clock_offset_ms()).max(1);
+        hash_expiry::write(&collection.head, target, scan, to_unix, &mut |bytes| {
+            value.extend_from_slice(bytes);
+            grown(budget, value.len(), bytes.len())
+        })?;
+        return Ok(Some(rdb::payload(value)));
+    }
     let lower = collection.element(b"");
     let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&collection.end()), false)?;
     while cursor.advance()? {
@@ -154,6 +166,9 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     }
     // All of it is looked at before anything changes.
     let kind = rdb::check(body, check_name)?;
+    if body.bytes.first().and_then(|byte| body.dialect.value_type(*byte)).is_some_and(hash_expiry::is_type) {
+        call.keys.allow_field_expiry()?;
+    }
     let now = call.keys.now();
     let expires_at =
         if time == 0 || options.is_absolute { call.keys.store_time(time) } else { time.saturating_add(now) };

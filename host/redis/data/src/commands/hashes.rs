@@ -2,15 +2,18 @@
 
 use super::args::{integer, is, parse_integer};
 use super::collections::{Picks, opposable, picks, read, takes_pairs};
+use super::hash_expiry::{replicate, replicate_expiry};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::long_double::LongDouble;
 use crate::resp::reply::{Shape, push_integer};
 use crate::steps::{self, Write};
 use crate::store::effects::Class;
 use crate::store::keyspace::part_of;
-use crate::types::elements::{self, check_name, walk};
-use crate::types::hash;
+use crate::types::elements::check_name;
+use crate::types::hash::{self, Expiry, walk};
 use nokv_core::formats::redis::Kind;
+
+mod picks;
 
 const GROUP: &str = "hash";
 
@@ -223,11 +226,12 @@ fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [&'c [u8]]> {
 fn set_all(call: &mut Call<'_>) -> Answer<i64> {
     let pairs = pairs(call)?;
     let mut of = call.keys.collection_or_new(call.db, call.args[1], Kind::Hash)?;
+    call.keys.prefetch_field_expiries(&of, pairs.iter().step_by(2).copied());
     let mut added = 0;
     for pair in pairs.chunks_exact(2) {
         added += i64::from(hash::set(call.keys, &mut of, pair[0], pair[1].to_vec())?);
     }
-    call.keys.save(&of)?;
+    call.keys.save_hash(&mut of)?;
     call.event(Class::HASH, "hset", call.args[1]);
     Ok(added)
 }
@@ -252,13 +256,14 @@ fn hsetnx(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(1))
 }
 
-fn set_field(call: &mut Call<'_>, field: &[u8], value: Vec<u8>, event: &'static str) -> Answer<()> {
+/// Sets a field and keeps its expiry, which it returns.
+fn set_field(call: &mut Call<'_>, field: &[u8], value: Vec<u8>, event: &'static str) -> Answer<u64> {
     let key = call.args[1];
     let mut of = call.keys.collection_or_new(call.db, key, Kind::Hash)?;
-    hash::set(call.keys, &mut of, field, value)?;
-    call.keys.save(&of)?;
+    let (_, expiry) = hash::set_with(call.keys, &mut of, field, value, Expiry::Keep)?;
+    call.keys.save_hash(&mut of)?;
     call.event(Class::HASH, event, key);
-    Ok(())
+    Ok(expiry)
 }
 
 fn hget(call: &mut Call<'_>) -> Answer<Reply> {
@@ -292,19 +297,21 @@ fn hstrlen(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn hlen(call: &mut Call<'_>) -> Answer<Reply> {
-    Ok(Reply::count(read(call, call.args[1], Kind::Hash)?.map_or(0, |of| of.head.count)))
+    let Some(of) = read(call, call.args[1], Kind::Hash)? else { return Ok(Reply::Int(0)) };
+    Ok(Reply::count(call.keys.live_fields(&of)?))
 }
 
 fn hdel(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     call.args[2..].iter().try_for_each(|field| check_name(field))?;
     let Some(mut of) = call.keys.collection(call.db, key, Kind::Hash)? else { return Ok(Reply::Int(0)) };
+    call.keys.prefetch_field_expiries(&of, call.args[2..].iter().copied());
     let mut removed = 0;
     for field in &call.args[2..] {
         removed += i64::from(hash::remove(call.keys, &mut of, field)?);
     }
     if removed > 0 {
-        call.keys.save(&of)?;
+        call.keys.save_hash(&mut of)?;
         call.event(Class::HASH, "hdel", key);
         if of.head.count == 0 {
             call.event(Class::GENERIC, "del", key);
@@ -319,8 +326,9 @@ fn in_steps(call: &mut Call<'_>, shape: Shape, write: Write) -> Answer<Option<Re
     let found = call.keys.collection(call.db, call.args[1], Kind::Hash).ok().flatten();
     let Some(of) = found.filter(|of| call.may_step(of.head.count)) else { return Ok(None) };
     let cursor = walk(call.keys, &of, &[])?;
+    let count = call.keys.live_fields(&of)?;
     call.note_read(call.args[1], true);
-    Ok(Some(call.in_steps(shape, of.head.count, cursor, write)))
+    Ok(Some(call.in_steps(shape, count, cursor, write)))
 }
 
 /// Gives each field and value to `each`.
@@ -397,7 +405,13 @@ fn hincrbyfloat(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let new = old.plus(&by).ok_or(Fail::of("ERR increment would produce NaN or Infinity"))?;
     let text = new.to_text().into_bytes();
-    set_field(call, call.args[2], text.clone(), "hincrbyfloat")?;
+    let field = call.args[2];
+    let expiry = set_field(call, field, text.clone(), "hincrbyfloat")?;
+    // Replicas get the result, because they may round differently.
+    replicate(call, b"HSET", &[&[field, &text]]);
+    if expiry != 0 {
+        replicate_expiry(call, &[field], expiry);
+    }
     Ok(Reply::Bulk(text))
 }
 
@@ -405,7 +419,7 @@ fn hrandfield(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let Some(count) = call.args.get(2) else {
         let Some(of) = read(call, key, Kind::Hash)? else { return Ok(Reply::Nil) };
-        let picked = elements::pick_distinct(call.keys, &of, 1)?.pop();
+        let picked = picks::pick(call.keys, &of, Picks::Distinct(1), false)?.pop();
         return Ok(Reply::bulk_or_nil(picked.map(|(field, _)| field)));
     };
     let count = opposable(count)?;
@@ -419,10 +433,7 @@ fn hrandfield(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let picks = picks(count)?;
     let Some(of) = read(call, key, Kind::Hash)? else { return Ok(Reply::Array(Vec::new())) };
-    let picked = match picks {
-        Picks::Distinct(count) => elements::pick_distinct_with(call.keys, &of, count, with_values)?,
-        Picks::Any(count) => elements::pick_any_with(call.keys, &of, count, with_values)?,
-    };
+    let picked = picks::pick(call.keys, &of, picks, with_values)?;
     let in_pairs = takes_pairs(call);
     let mut replies = Vec::with_capacity(picked.len());
     for (field, value) in picked {

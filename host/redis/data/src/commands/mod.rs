@@ -48,6 +48,7 @@ mod call;
 mod command;
 mod conditions;
 mod flags;
+mod hash_expiry;
 mod help;
 mod increx;
 mod key_positions;

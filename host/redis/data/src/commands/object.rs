@@ -105,6 +105,7 @@ pub fn encoding_of(found: &Found, limits: &Encodings) -> Answer<&'static str> {
         Kind::Set if !head.has(Head::NOT_INTEGERS) && head.count <= limits.intset => "intset",
         Kind::Set if !is(&limits.set) => "hashtable",
         Kind::Hash if !is(&limits.hash) => "hashtable",
+        Kind::Hash if head.has(Head::EXPIRING_FIELDS) => "listpackex",
         Kind::SortedSet if !is(&limits.zset) => "skiplist",
         Kind::List if !is_small_list(&head, limits.list) => "quicklist",
         Kind::Stream => "stream",

@@ -8,7 +8,8 @@ use crate::cursors::{self, Scope};
 use crate::glob::Matcher;
 use crate::resp::reply::{double, push_integer};
 use crate::store::keyspace::{Collection, part_of};
-use crate::types::elements::{is_compact, walk};
+use crate::types::elements::is_compact;
+use crate::types::hash::walk;
 use crate::types::zset::{self, Members, Which};
 use nokv_core::formats::redis::Kind;
 

@@ -276,7 +276,8 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
             let element = hash.element(field);
             let stored = call.keys.txn().get(Table::Elements, &element)?;
             call.keys.budget().note_read(&element, stored.as_ref().map_or(0, |stored| stored.value.len()))?;
-            Ok(stored.map(|stored| stored.value.into_vec()))
+            let is_over = call.keys.is_field_over(&hash, field)?;
+            Ok(stored.filter(|_| !is_over).map(|stored| stored.value.into_vec()))
         }
         _ => Ok(None),
     }

@@ -14,6 +14,7 @@ static GROUPS: &[&[Command]] = &[
     expiry::COMMANDS,
     geo::COMMANDS,
     geo_search::COMMANDS,
+    hash_expiry::COMMANDS,
     hashes::COMMANDS,
     hyperloglog::COMMANDS,
     increx::COMMANDS,

@@ -5,6 +5,7 @@ use crate::rdb::Element;
 use crate::store::backend::Table;
 use crate::store::build::Build;
 use crate::store::keyspace::{Found, Keyspace, part_of};
+use crate::types::hash;
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::stream::Part;
 use nokv_core::formats::redis::{self, Head, Kind};
@@ -35,7 +36,9 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
     }
     let source = keys.collection_of(from.0, from.1, &found)?;
     let mut target = Filling::new(keys, to.0, to.1, found.kind);
+    target.0.collection.head.flags = source.head.flags & Head::EXPIRING_FIELDS;
     let mut cursor = keys.txn().scan(Table::Elements, &source.element(b""), Some(&source.end()), false)?;
+    let mut expiries = hash::Expiries::all(keys.txn(), &source)?;
     while cursor.advance()? {
         let part = part_of(cursor.key()).to_vec();
         let value = cursor.entry()?.value;
@@ -46,11 +49,17 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
             target.0.scored(keys, &part, score)?;
         } else {
             target.0.element(keys, &part, value.into_vec())?;
+            if let time @ 1.. = expiries.of(&part)? {
+                target.0.field_expiry(keys, &part, time)?;
+            }
         }
     }
     drop(cursor);
     let head = &mut target.0.collection.head;
-    (head.flags, head.longest, head.ends) = (source.head.flags, source.head.longest, source.head.ends);
+    head.longest = source.head.longest;
+    if found.kind != Kind::Hash {
+        (head.flags, head.ends) = (source.head.flags, source.head.ends);
+    }
     if found.kind == Kind::Stream {
         head.count = source.head.count;
         target.0.collection.stream = source.stream;
@@ -117,6 +126,11 @@ impl<'k> Filling<'k> {
             Element::Single(member) => self.member(keys, member),
             Element::Scored(member, score) => self.scored(keys, member, score),
             Element::Pair(field, value) => self.field(keys, field, value.to_vec()),
+            Element::Expiring(field, value, unix_ms) => {
+                self.field(keys, field, value.to_vec())?;
+                let time = keys.store_time(unix_ms);
+                self.0.field_expiry(keys, field, time)
+            }
             Element::Part(part, value) if crate::rdb::stream::is_of_producers(part) => {
                 self.0.part(keys, part, value.to_vec())
             }

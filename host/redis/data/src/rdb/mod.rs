@@ -22,6 +22,7 @@
 //! 18     length, (length 1: element | 2: listpack, string)   list
 //! 20     string: listpack                                set
 //! 15, 19, 21, 26, 27                                     stream: see [`stream`]
+//! 22 to 25, Valkey's 22                                  hash with field expiry: see [`hash_expiry`]
 //! ```
 //! Written are the types 0, 1, 2, 4, 5 and 19. Other numbers than lengths are little-endian. A payload is input: nothing is
 //! allocated by what it declares, only by what is there; what LZF unpacks to is bounded. Values are never whole in memory but for
@@ -29,6 +30,7 @@
 
 pub mod crc;
 pub mod dialect;
+pub mod hash_expiry;
 mod lzf;
 mod packed;
 pub mod reader;

@@ -29,7 +29,9 @@ fn load(body: &[u8]) -> Option<Loaded> {
         match element {
             Element::Single(element) => single.push(element.to_vec()),
             Element::Scored(member, score) => scored.push((member.to_vec(), score)),
-            Element::Pair(field, value) | Element::Part(field, value) => {
+            Element::Pair(field, value)
+            | Element::Expiring(field, value, _)
+            | Element::Part(field, value) => {
                 pairs.push((field.to_vec(), value.to_vec()));
             }
             Element::State(_) => {}

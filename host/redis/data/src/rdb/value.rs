@@ -28,6 +28,8 @@ pub enum Element<'e> {
     Scored(&'e [u8], f64),
     /// A field of a hash, and its value.
     Pair(&'e [u8], &'e [u8]),
+    /// The same with the field's expiry, in Unix milliseconds.
+    Expiring(&'e [u8], &'e [u8], u64),
     /// A part of a stream as it is stored, and its value.
     Part(&'e [u8], &'e [u8]),
     /// What is stored of a whole stream, behind its entries.
@@ -69,6 +71,7 @@ pub fn kind_of(of: u8) -> Option<Kind> {
             Kind::SortedSet
         }
         TYPE_HASH | TYPE_HASH_ZIPLIST | TYPE_HASH_LISTPACK => Kind::Hash,
+        _ if hash_expiry::is_type(of) => Kind::Hash,
         TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 | TYPE_STREAM_4 | TYPE_STREAM_5 => Kind::Stream,
         _ => return None,
     })
@@ -103,7 +106,13 @@ pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
                 Part::Group(new) | Part::Consumer(_, new) => name(new),
                 _ => Ok(()),
             },
-            (_, Element::Single(new) | Element::Scored(new, _) | Element::Pair(new, _)) => {
+            (
+                _,
+                Element::Single(new)
+                | Element::Scored(new, _)
+                | Element::Pair(new, _)
+                | Element::Expiring(new, ..),
+            ) => {
                 name(new)?;
                 if names.is_new(new) { Ok(()) } else { Err(DAMAGED) }
             }
@@ -179,6 +188,7 @@ pub fn one(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -
             _ => Err(DAMAGED),
         },
         TYPE_LIST_QUICKLIST | TYPE_LIST_ZIPLIST => singles(&string(reader)?, Form::Ziplist, take),
+        _ if hash_expiry::is_type(of) => hash_expiry::read(reader, of, take),
         TYPE_SET_INTSET => singles(&string(reader)?, Form::Intset, take),
         TYPE_SET_LISTPACK => singles(&string(reader)?, Form::Listpack, take),
         TYPE_HASH_ZIPLIST | TYPE_SORTED_SET_ZIPLIST => pairs(&string(reader)?, Form::Ziplist, of, take),

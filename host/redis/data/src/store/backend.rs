@@ -161,6 +161,15 @@ pub trait Backend: Send + Sync {
         None
     }
 
+    /// May hashes with field expiries be stored? A cluster says no while an older release could meet them.
+    ///
+    /// # Errors
+    /// It cannot tell now.
+    #[doc(hidden)]
+    fn takes_field_expiry(&self) -> Result<bool> {
+        Ok(true)
+    }
+
     /// Does a range delete cost the same whatever is in the range? Where it does not, large collections go in steps.
     fn has_range_deletes(&self) -> bool {
         true

@@ -34,6 +34,7 @@ use nokv_core::formats::redis::{self, Kind};
 
 use super::backend::{Backend, BatchLimit, CommitError, Conditions, Table, Unchanged};
 use super::changes::{Changes, Put};
+use super::field_expiry::{BY_TIME_VALUE, by_field, by_time};
 use super::keyspace::{Collection, Keyspace};
 use crate::fail::Answer;
 
@@ -218,6 +219,18 @@ impl Build<'_> {
         self.put(keys, Table::Scores, &key, Vec::new())?;
         let key = self.collection.element(member);
         Ok(self.put(keys, Table::Elements, &key, (score + 0.0).to_le_bytes().to_vec())?)
+    }
+
+    /// Gives a field that was added its expiry, which may have passed.
+    pub(crate) fn field_expiry(&mut self, keys: &mut Keyspace, field: &[u8], time: u64) -> Answer<()> {
+        if !self.collection.head.has(redis::Head::EXPIRING_FIELDS) {
+            keys.allow_field_expiry()?;
+        }
+        keys.count_field_expiry(&mut self.collection, time);
+        let key = self.collection.element(&by_time(time, field));
+        self.put(keys, Table::Scores, &key, BY_TIME_VALUE.to_vec())?;
+        let key = self.collection.element(&by_field(field));
+        Ok(self.put(keys, Table::Scores, &key, time.to_le_bytes().to_vec())?)
     }
 
     /// Adds a part of a stream as it is to be stored; whoever does keeps the head right.

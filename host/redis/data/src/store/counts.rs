@@ -14,6 +14,7 @@ use nokv_core::formats::redis::{self, SPACES, SYSTEM_COUNTS};
 
 use super::backend::{Backend, Cursor, Table};
 use super::effects::CountChanges;
+use super::field_expiry::INDEX_VALUE;
 use super::txn::Txn;
 use crate::fail::{Answer, Fail};
 
@@ -72,7 +73,7 @@ impl Counts {
         for space in 0..SPACES as u8 {
             keys.push(backend.scan_keys(Table::Keys(space), &[], None)?);
         }
-        let rows = backend.scan_keys(Table::Expiries, &[], None)?;
+        let rows = backend.scan(Table::Expiries, &[], None, false)?;
         // Not the store itself: it may be closed before the count ends.
         let backend = Arc::downgrade(backend);
         let (sender, counting) = channel();
@@ -229,7 +230,7 @@ fn count(
     }
     while rows.advance()? {
         let space = rows.key().first().copied().unwrap_or_default();
-        counted.keys[usize::from(space) % SPACES] += 1;
+        counted.keys[usize::from(space) % SPACES] += i64::from(rows.entry()?.value[..] != *INDEX_VALUE);
     }
     Ok(counted)
 }

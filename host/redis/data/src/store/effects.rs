@@ -231,15 +231,20 @@ impl Effects {
 
     /// A key is gone because its time had come.
     pub fn gone(&mut self, db: u8, key: &[u8]) {
+        self.expire(db, key);
+        if self.stream.is_on {
+            self.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);
+        }
+    }
+
+    /// A key has changed because it, or a field of it, has expired.
+    pub(crate) fn expire(&mut self, db: u8, key: &[u8]) {
         if self.is_watched {
             self.overdue.push(self.touched.len());
         }
         self.touch(db, key);
         // No command did it.
         self.stream.writes -= 1;
-        if self.stream.is_on {
-            self.stream.say(db, vec![b"DEL".to_vec(), key.to_vec()]);
-        }
     }
 
     /// Something happened to a key.

@@ -23,6 +23,7 @@ use super::build::{Builds, record_name};
 use super::changes::Put;
 use super::counts::Counts;
 use super::effects::{Class, Effects};
+use super::field_expiry;
 use super::in_place::InPlace;
 use super::numbers::Numbers;
 use super::ranks::Ranks;
@@ -34,12 +35,13 @@ use crate::fail::{Answer, Fail};
 
 mod charges;
 mod expiry;
+mod fields;
 mod fork;
 mod held;
 mod room;
 
 pub use held::{Collection, Found, Slot, part_of};
-pub(in crate::store) use held::{Elements, state_of, weight_of_head};
+pub(in crate::store) use held::{Elements, has_scores, state_of, weight_of_head};
 
 /// Elements that are deleted one by one when their collection goes; more are a range.
 const SINGLE_DELETES_MAX: usize = 32;
@@ -363,7 +365,7 @@ impl Keyspace {
             }
             return Ok(None);
         }
-        let found = found(stored)?;
+        let Some(found) = self.without_expired_fields(db, key, found(stored)?)? else { return Ok(None) };
         self.used(self.space(db), key);
         Ok(Some(found))
     }
@@ -520,6 +522,10 @@ impl Keyspace {
         let head = collection.stored_head();
         let weight = weight_of_head(&head);
         let before = elements.weight.replace(weight);
+        let first = field_expiry::first(&head);
+        let [old, new] = [elements.first_expiry.replace(first), first]
+            .map(|first| field_expiry::index_time(first, *expires_at));
+        self.move_field_row(*space, key, old, new);
         if head.count == 0 && *kind != Kind::Stream {
             if *exists {
                 let value = Value::owned(collection.to_value());
@@ -620,6 +626,8 @@ impl Keyspace {
         if expires_at != 0 {
             self.add_row(space, key, of, expires_at);
         }
+        let first = field_expiry::first_of(of.0 as u8, &value);
+        self.move_field_row(space, key, None, field_expiry::index_time(first, expires_at));
         self.txn.put(Table::Keys(space), key, Put { value, kind: of.0 as u8, expires_at });
         self.effects.touch(db, key);
     }
@@ -629,18 +637,20 @@ impl Keyspace {
         if found.expires_at != 0 {
             self.delete_row(space, key, found.expires_at)?;
         }
+        self.move_field_row(space, key, fields::index_time_of(found), None);
         if with_elements && !found.kind.is_single() {
-            self.drop_elements(space, found.kind, collection_number(found)?)?;
+            let head = Head::decode(&found.value)?;
+            self.drop_elements(space, has_scores(found.kind, &head), head.collection)?;
         }
         Ok(())
     }
 
     /// Removes all elements of a collection.
-    fn drop_elements(&mut self, space: u8, kind: Kind, collection: u64) -> Result<()> {
+    fn drop_elements(&mut self, space: u8, has_scores: bool, collection: u64) -> Result<()> {
         let lower = redis::collection_prefix(space, collection);
         let upper = collection_end(space, collection);
         let tables: &[Table] =
-            if kind == Kind::SortedSet { &[Table::Elements, Table::Scores] } else { &[Table::Elements] };
+            if has_scores { &[Table::Elements, Table::Scores] } else { &[Table::Elements] };
         let mut is_large = false;
         for table in tables {
             let mut cursor = self.txn.scan(*table, &lower, Some(&upper), false)?;
@@ -728,7 +738,7 @@ impl Keyspace {
         for (name, value) in left {
             let (space, collection) = redis::split_building(&name, &value)?;
             if self.txn.backend().has_range_deletes() {
-                self.drop_elements(space, Kind::SortedSet, collection)?;
+                self.drop_elements(space, true, collection)?;
                 self.txn.delete(Table::System, &name);
             } else {
                 // Another server may be at it: it begins again if the record was written anew.

@@ -13,6 +13,8 @@ pub mod changes;
 pub mod counts;
 pub mod effects;
 pub mod embedded;
+#[doc(hidden)]
+pub mod field_expiry;
 mod in_place;
 pub mod keyspace;
 mod numbers;

@@ -20,7 +20,7 @@ use nokv_core::{Error, Result};
 use super::backend::{CommitError, Table};
 use super::build::Build;
 use super::changes::{Changes, Put};
-use super::keyspace::{Collection, Elements, Keyspace, part_of, state_of, weight_of_head};
+use super::keyspace::{Collection, Elements, Keyspace, has_scores, part_of, state_of, weight_of_head};
 
 /// What a write counts beside its bytes.
 const WRITE_BYTES: usize = 16;
@@ -184,8 +184,11 @@ impl Keyspace {
         let prefix = collection.element(&[]);
         let mut build = Build::of(collection);
         let (lower, upper) = old.bounds();
-        let tables: &[Table] =
-            if old.kind == Kind::SortedSet { &[Table::Elements, Table::Scores] } else { &[Table::Elements] };
+        let tables: &[Table] = if has_scores(old.kind, &old.head) {
+            &[Table::Elements, Table::Scores]
+        } else {
+            &[Table::Elements]
+        };
         for table in tables {
             let mut cursor = self.txn().take_range(*table, &lower, &upper)?;
             while cursor.advance()? {

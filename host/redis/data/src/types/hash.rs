@@ -1,11 +1,23 @@
-//! Fields with values: one element for each field.
+//! Fields with values: one element for each field. A field may have an expiry, after which all functions here treat it
+//! as missing.
 
+use nokv_core::Result;
 use nokv_core::read::point::Value;
 
-use super::elements::check_name;
+use super::elements::{self, check_name};
 use crate::fail::Answer;
-use crate::store::backend::Table;
-use crate::store::keyspace::{Collection, Keyspace};
+use crate::store::backend::{Cursor, Stored, Table};
+use crate::store::field_expiry::{by_field, first, time_of};
+use crate::store::keyspace::{Collection, Keyspace, part_of};
+use crate::store::txn::Txn;
+
+/// What becomes of the expiry of a field that is set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expiry {
+    Keep,
+    /// By the store's clock; 0 is none.
+    At(u64),
+}
 
 /// The value of a field.
 ///
@@ -13,21 +25,59 @@ use crate::store::keyspace::{Collection, Keyspace};
 /// What the store met; the field is too long.
 pub fn get(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<Value>> {
     check_name(field)?;
-    Ok(keys.txn().get(Table::Elements, &of.element(field))?.map(|stored| stored.value))
+    match keys.txn().get(Table::Elements, &of.element(field))? {
+        Some(stored) if !keys.is_field_over(of, field)? => Ok(Some(stored.value)),
+        _ => Ok(None),
+    }
 }
 
-/// Sets a field; true if it is new.
+/// The expiry of a field (0 for none), if the field exists.
+pub(crate) fn expiry_of(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<u64>> {
+    Ok(stored_expiry(keys, of, field)?.filter(|time| *time == 0 || *time > keys.now()))
+}
+
+/// As [`expiry_of`], also of a field that has expired.
+fn stored_expiry(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<u64>> {
+    check_name(field)?;
+    match keys.txn().expiry_of(Table::Elements, &of.element(field))? {
+        Some(_) => keys.field_expiry(of, field).map(Some),
+        None => Ok(None),
+    }
+}
+
+/// Sets a field, and removes its expiry; true if it is new.
 ///
 /// # Errors
 /// As [`get`].
 pub fn set(keys: &mut Keyspace, of: &mut Collection<'_>, field: &[u8], value: Vec<u8>) -> Answer<bool> {
-    check_name(field)?;
-    let at = of.element(field);
-    let is_new = keys.txn().get(Table::Elements, &at)?.is_none();
-    of.head.count += u64::from(is_new);
+    set_with(keys, of, field, value, Expiry::At(0)).map(|(is_new, _)| is_new)
+}
+
+/// Sets a field. Returns whether it is new, and the expiry that it has now.
+pub(crate) fn set_with(
+    keys: &mut Keyspace,
+    of: &mut Collection<'_>,
+    field: &[u8],
+    value: Vec<u8>,
+    expiry: Expiry,
+) -> Answer<(bool, u64)> {
+    let stored = stored_expiry(keys, of, field)?;
+    let old = stored.unwrap_or(0);
+    let is_over = old != 0 && old <= keys.now();
+    if is_over {
+        // A replica must see the field as new, too.
+        keys.report_expired_fields(of, std::iter::once(field.to_vec()));
+    }
+    let new = match expiry {
+        Expiry::At(time) => time,
+        Expiry::Keep if is_over => 0,
+        Expiry::Keep => old,
+    };
+    of.head.count += u64::from(stored.is_none());
     of.note_pair(field.len(), value.len());
-    keys.put_entry(Table::Elements, &at, value, !is_new);
-    Ok(is_new)
+    keys.put_entry(Table::Elements, &of.element(field), value, stored.is_some());
+    keys.set_field_expiry(of, field, old, new);
+    Ok((stored.is_none() || is_over, new))
 }
 
 /// Removes a field; false if it was not there.
@@ -35,12 +85,85 @@ pub fn set(keys: &mut Keyspace, of: &mut Collection<'_>, field: &[u8], value: Ve
 /// # Errors
 /// As [`get`].
 pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, field: &[u8]) -> Answer<bool> {
-    check_name(field)?;
-    let at = of.element(field);
-    let is_there = keys.txn().get(Table::Elements, &at)?.is_some();
-    if is_there {
-        of.head.count = of.head.count.saturating_sub(1);
-        keys.delete_entry(Table::Elements, &at);
+    let Some(expiry) = expiry_of(keys, of, field)? else { return Ok(false) };
+    of.head.count = of.head.count.saturating_sub(1);
+    keys.delete_entry(Table::Elements, &of.element(field));
+    keys.set_field_expiry(of, field, expiry, 0);
+    Ok(true)
+}
+
+/// As [`elements::walk`], without expired fields. Takes a collection of any type.
+pub(crate) fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box<dyn Cursor>> {
+    let fields = elements::walk(keys, of, from)?;
+    if !keys.has_due_fields(of) {
+        return Ok(fields);
     }
-    Ok(is_there)
+    let expiries = keys.txn().scan(Table::Scores, &of.element(&by_field(from)), Some(&of.end()), false)?;
+    Ok(Box::new(Live { fields, expiries: Expiries::new(expiries)?, now: keys.now() }))
+}
+
+/// Looks up the expiries of fields that come in ascending order.
+pub(crate) struct Expiries {
+    /// Stands on a row by field; `None` behind the last.
+    rows: Option<Box<dyn Cursor>>,
+}
+
+impl Expiries {
+    /// `rows` is a new cursor over the rows by field.
+    pub(crate) fn new(mut rows: Box<dyn Cursor>) -> Result<Self> {
+        Ok(Self { rows: rows.advance()?.then_some(rows) })
+    }
+
+    /// For all elements of a collection of any type.
+    pub(crate) fn all(txn: &Txn, of: &Collection<'_>) -> Result<Self> {
+        if first(&of.head).is_none() {
+            return Ok(Self { rows: None });
+        }
+        Self::new(txn.scan(Table::Scores, &of.element(&by_field(&[])), Some(&of.end()), false)?)
+    }
+
+    /// The expiry of a field; 0 for none.
+    pub(crate) fn of(&mut self, field: &[u8]) -> Result<u64> {
+        while let Some(rows) = &mut self.rows {
+            let other = part_of(rows.key()).get(1..).unwrap_or_default();
+            if other > field {
+                break;
+            }
+            if other == field {
+                let time = time_of(&rows.entry()?.value);
+                return time.map_err(|malformed| nokv_core::Error::malformed("a hash", 0, malformed));
+            }
+            if !rows.advance()? {
+                self.rows = None;
+            }
+        }
+        Ok(0)
+    }
+}
+
+/// Fields that have not expired.
+struct Live {
+    fields: Box<dyn Cursor>,
+    expiries: Expiries,
+    now: u64,
+}
+
+impl Cursor for Live {
+    fn advance(&mut self) -> Result<bool> {
+        while self.fields.advance()? {
+            let time = self.expiries.of(part_of(self.fields.key()))?;
+            if time == 0 || time > self.now {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn key(&self) -> &[u8] {
+        self.fields.key()
+    }
+
+    fn entry(&self) -> Result<Stored> {
+        self.fields.entry()
+    }
 }

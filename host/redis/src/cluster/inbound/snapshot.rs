@@ -80,7 +80,10 @@ pub(super) fn check_sizes(input: impl Read, backend: &dyn Backend) -> Outcome<()
     while let Some(record) = reader.next_record()? {
         let Record::Key(key) = record else { continue };
         reader.value(&key, &mut |element| match element {
-            Element::Single(value) | Element::Pair(_, value) | Element::Part(_, value)
+            Element::Expiring(..) if !backend.takes_field_expiry()? => Err(Fail::of(
+                "ERR the dump has hash field expiries, which need cluster version 5 and no gateway of an older release",
+            )),
+            Element::Single(value) | Element::Pair(_, value) | Element::Expiring(_, value, _) | Element::Part(_, value)
                 if key.name.len() + value.len() > max =>
             {
                 let name = key.name[..key.name.len().min(64)].escape_ascii();

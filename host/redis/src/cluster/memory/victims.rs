@@ -82,6 +82,10 @@ fn sample(
         };
         let before = seen.len();
         while cursor.advance()? {
+            // A hash is not volatile because its fields are.
+            if policy.is_volatile() && cursor.entry()?.value[..] == *crate::store::field_expiry::INDEX_VALUE {
+                continue;
+            }
             if policy == Policy::VolatileTtl {
                 // The keys that expire next are the first ones of each space.
                 if seen.len() - before == count {

@@ -10,6 +10,7 @@ mod dump;
 mod expiry;
 mod geo;
 mod geo_search;
+mod hash_expiry;
 mod hashes;
 mod hyperloglog;
 mod json;

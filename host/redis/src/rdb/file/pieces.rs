@@ -50,7 +50,7 @@ impl<R: Read> FileReader<R> {
     }
 
     /// Forgets the piece before; one huge piece holds no memory for the rest of the file. Gives where the next one begins.
-    fn begin_piece(&mut self) -> u64 {
+    pub(super) fn begin_piece(&mut self) -> u64 {
         self.raw.clear();
         self.raw.shrink_to(PIECE_BYTES);
         self.offset

@@ -220,7 +220,7 @@ fn a_command_that_fails_stops_the_stream_before_it() {
         ("SELECT 16", "out of range"),
         ("MOVE before 16", "out of range"),
         ("SWAPDB 0 16", "out of range"),
-        ("HPEXPIREAT h 1 FIELDS 1 f", "nknown"),
+        ("VADD v VALUES 1 1 e", "nknown"),
         (r#"RESTORE r 0 "\x00\x01v\x50\x00\x00\x00\x00\x00\x00\x00\x00\x00""#, "version or checksum"),
         (r##"FUNCTION LOAD "#!lua name=l\x0aserver.register_function('f', function() end)""##, "ERR"),
         (r#"EVAL 'return {1, {err = "ERR nested"}}' 0"#, "ERR nested|not allowed from script"),
@@ -345,4 +345,16 @@ fn pending_entries_keep_their_times() {
     let consumers = bench.run("XINFO CONSUMERS s g");
     let seen = consumers.split("idle :").nth(1).and_then(|rest| rest.split([' ', ']']).next());
     assert!(seen.and_then(|ms| ms.parse::<u64>().ok()).is_some_and(|ms| ms < 1_000_000), "{consumers}");
+}
+
+#[test]
+fn fields_expire_when_the_master_says_so_and_far_times_are_clamped() {
+    let (mut bench, mut master) = replica();
+    let bytes = stream(&[
+        "HSETEX h PXAT 1000 FIELDS 2 old 1 kept 1",
+        "HPERSIST h FIELDS 1 kept",
+        "HSETEX h PXAT 9223372036854775807 FIELDS 1 far 1",
+    ]);
+    master.apply(&mut bench.server, &bytes).expect("a good stream");
+    assert_eq!(bench.run("HPEXPIRETIME h FIELDS 3 old kept far"), "[:-2 :-1 :70368744177663]");
 }

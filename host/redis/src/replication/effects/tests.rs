@@ -235,3 +235,28 @@ fn an_add_to_a_full_bloom_filter_is_not_sent() {
         ],
     );
 }
+
+#[test]
+fn field_expiry_is_told_in_commands_of_redis_7_4() {
+    let mut bench = master();
+    check(
+        &mut bench,
+        &[
+            ("HSET h a 1 b 2 c 3", "[SELECT 0] [HSET h a 1 b 2 c 3]"),
+            ("HEXPIRE h 100 NX FIELDS 2 a z", "[HPEXPIREAT h T FIELDS 1 a]"),
+            ("HEXPIRE h 100 NX FIELDS 1 a", ""),
+            ("HINCRBYFLOAT h a 1", "[MULTI] [HSET h a 2] [HPEXPIREAT h T FIELDS 1 a] [EXEC]"),
+            (
+                "HSETEX h KEEPTTL FIELDS 2 a 1 b 2",
+                "[MULTI] [HSET h a 1 b 2] [HPEXPIREAT h T FIELDS 1 a] [EXEC]",
+            ),
+            ("HGETEX h PERSIST FIELDS 2 a b", "[HPERSIST h FIELDS 1 a]"),
+            ("HGETDEL h FIELDS 2 b z", "[HDEL h b]"),
+            ("HEXPIRE h 0 FIELDS 1 c", "[HDEL h c]"),
+            ("HSETEX h EX 100 FIELDS 1 n 5", "[MULTI] [HSET h n 5] [HPEXPIREAT h T FIELDS 1 n] [EXEC]"),
+        ],
+    );
+    bench.pass(100_000);
+    bench.server.state.config.active_expire = false;
+    check(&mut bench, &[("HINCRBY h n 1", "[MULTI] [HDEL h n] [HINCRBY h n 1] [EXEC]")]);
+}

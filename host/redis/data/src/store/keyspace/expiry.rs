@@ -10,6 +10,7 @@
 //!    was opened has a row alone. If such a key is made anew before the row is taken out, both count, and nothing is told
 //!    when the row goes: the key is there.
 //! 4. A key of database 0 that another program gave an expiry has no row. It does not count, and goes without an event.
+//! 5. A hash whose fields expire may have one more row, which counts as no key: see `fields.rs`.
 //!
 //! [`Backend::keep_expired_from`]: super::super::backend::Backend::keep_expired_from
 
@@ -19,6 +20,7 @@ use nokv_core::formats::redis::{self, Kind, SPACES};
 
 use super::super::backend::Table;
 use super::super::effects::Class;
+use super::super::field_expiry::INDEX_VALUE;
 use super::Keyspace;
 use crate::fail::Answer;
 
@@ -83,7 +85,7 @@ impl Due {
     }
 
     /// A row is there from now on.
-    fn add(&mut self, space: u8, time: u64, key: &[u8]) {
+    pub(super) fn add(&mut self, space: u8, time: u64, key: &[u8]) {
         if let Some(added) = &mut self.added {
             added.add(space, time, key);
         }
@@ -183,11 +185,16 @@ impl Keyspace {
         self.txn
             .backend()
             .read_expiries_ahead(Table::Keys(space), &mut due.iter().map(|(_, key, _)| &key[..]))?;
-        for (time, key, row) in &due {
-            self.take_row(space, *time, key, row)?;
-        }
+        // ORDER: a hash whose fields go adds its next row, which may stand before this position.
         self.due.move_to(space, next);
-        Ok(due.len())
+        for (time, key, row) in &due {
+            if row[..] == *INDEX_VALUE {
+                self.take_field_row(space, *time, key)?;
+            } else {
+                self.take_row(space, *time, key, row)?;
+            }
+        }
+        Ok(if self.due.next[usize::from(space)].0 <= self.now { limit } else { due.len() })
     }
 
     /// Takes a key out if its time has come.
@@ -205,7 +212,8 @@ impl Keyspace {
     pub fn expire_in(&mut self, space: u8, key: &[u8]) -> Answer<()> {
         match self.txn.expiry_of(Table::Keys(space), key)? {
             Some(time) if self.is_over(time) => self.take_expired(space, key, time),
-            _ => Ok(()),
+            Some(_) => self.expire_fields(space, key).map(drop),
+            None => Ok(()),
         }
     }
 
@@ -238,13 +246,15 @@ impl Keyspace {
         let (kind, collection) = redis::split_expiry_value(row)?;
         let table = Table::Keys(space);
         let stored = self.txn.expiry_of(table, key)?;
+        let has_scores =
+            kind == Kind::SortedSet || (kind == Kind::Hash && self.leave_expired_hash(space, key, time)?);
         self.txn.delete(Table::Expiries, &redis::expiry_key(space, time, key));
         if stored == Some(time) {
             self.unweigh(space, key)?;
             self.txn.delete(table, key);
         }
         if !kind.is_single() {
-            self.drop_elements(space, kind, collection)?;
+            self.drop_elements(space, has_scores, collection)?;
         }
         self.effects.counts[usize::from(space)] -= 1;
         self.effects.expired += 1;
@@ -279,6 +289,9 @@ impl Keyspace {
             // Its master may have written it since.
             if self.txn.expiry_of(Table::Keys(space), &key)? == Some(time) {
                 self.take_expired(space, &key, time)?;
+            } else if !self.has_room_for_fields() || self.expire_own_fields(space, time, &key)? {
+                self.own.get_or_insert_default().insert((time, space, key));
+                break;
             }
         }
         Ok(limit)

@@ -8,6 +8,7 @@ use nokv_core::formats::redis::{self, Head, Kind};
 use nokv_core::read::point::Value;
 
 use super::super::backend::Table;
+use super::super::field_expiry;
 use super::super::sizes::ENTRY_BYTES;
 
 /// What a key holds.
@@ -71,13 +72,23 @@ pub(in crate::store) struct Elements {
     bytes: u64,
     /// What the collection counts as it stands in the transaction.
     pub(in crate::store) weight: Cell<u64>,
+    /// Of a hash: the first field expiry of its head as it stands in the transaction.
+    pub(super) first_expiry: Cell<Option<u64>>,
+    /// Of a hash: a field has lost the expiry that the head names as the first.
+    pub(super) is_first_stale: bool,
 }
 
 impl Elements {
     /// Those of a stored head.
     pub(in crate::store) const fn of(head: &Head) -> Self {
         let bytes = bytes_of(head);
-        Self { count: head.count, bytes, weight: Cell::new(weight_of(bytes, head.count)) }
+        Self {
+            count: head.count,
+            bytes,
+            weight: Cell::new(weight_of(bytes, head.count)),
+            first_expiry: Cell::new(field_expiry::first(head)),
+            is_first_stale: false,
+        }
     }
 }
 
@@ -96,6 +107,11 @@ const fn weight_of(bytes: u64, count: u64) -> u64 {
 /// What a key counts that holds this head, without the key.
 pub(in crate::store) const fn weight_of_head(head: &Head) -> u64 {
     weight_of(bytes_of(head), head.count)
+}
+
+/// Has the collection rows in [`Table::Scores`]?
+pub(in crate::store) const fn has_scores(kind: Kind, head: &Head) -> bool {
+    matches!(kind, Kind::SortedSet) || field_expiry::first(head).is_some()
 }
 
 /// What stands behind the stored head of a collection of this type.

@@ -11,6 +11,7 @@ use nokv_core::read::point::Value;
 
 use super::super::backend::Table;
 use super::super::effects::Class;
+use super::super::field_expiry::INDEX_VALUE;
 use super::super::sizes;
 use super::super::uses::Uses;
 use super::{Found, Keyspace};
@@ -235,6 +236,9 @@ impl Keyspace {
             let key = if is_volatile {
                 let (time, key) = redis::split_expiry_key(row)?;
                 first.get_or_insert_with(|| (time, key.to_vec()));
+                if cursor.entry()?.value[..] == *INDEX_VALUE {
+                    continue;
+                }
                 key
             } else {
                 row
@@ -263,14 +267,13 @@ impl Keyspace {
             // Not from the first row that there ever was: what went before is deleted, and would be walked over.
             let from = self.due.place(space);
             let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
-            let mut first = None;
-            for _ in 0..FOUND_MAX {
-                if !cursor.advance()? {
-                    break;
-                }
+            let (mut first, wanted) = (None, seen.len() + FOUND_MAX);
+            while seen.len() < wanted && cursor.advance()? {
                 let (time, key) = redis::split_expiry_key(cursor.key())?;
                 first.get_or_insert_with(|| (time, key.to_vec()));
-                seen.push((time, Candidate { space, key: key.to_vec(), coldness: 0 }));
+                if cursor.entry()?.value[..] != *INDEX_VALUE {
+                    seen.push((time, Candidate { space, key: key.to_vec(), coldness: 0 }));
+                }
             }
             drop(cursor);
             self.due.move_to(space, first.unwrap_or((u64::MAX, Vec::new())));
