@@ -220,7 +220,7 @@ fn a_command_that_fails_stops_the_stream_before_it() {
         ("SELECT 16", "out of range"),
         ("MOVE before 16", "out of range"),
         ("SWAPDB 0 16", "out of range"),
-        ("VADD v VALUES 1 1 e", "nknown"),
+        ("NOSUCH h", "nknown"),
         (r#"RESTORE r 0 "\x00\x01v\x50\x00\x00\x00\x00\x00\x00\x00\x00\x00""#, "version or checksum"),
         (r##"FUNCTION LOAD "#!lua name=l\x0aserver.register_function('f', function() end)""##, "ERR"),
         (r#"EVAL 'return {1, {err = "ERR nested"}}' 0"#, "ERR nested|not allowed from script"),
