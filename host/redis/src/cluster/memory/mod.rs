@@ -40,7 +40,7 @@ const HEARTBEAT_MS: u64 = 500;
 const SILENT_MS: u64 = 3000;
 /// How long a command waits for a current size, or for eviction.
 const WAIT_MS: u64 = 2000;
-/// Each gateway may exceed the limit by this fraction of it before its commands wait.
+/// The data may exceed the limit by this fraction of it before commands wait.
 const ALLOWANCE_PARTS: u64 = 64;
 
 /// What the evictor publishes.
@@ -86,6 +86,8 @@ pub(super) struct Memory {
     admitted: u64,
     admitted_before: u64,
     included: u64,
+    /// Each of them may have admitted as much as this one.
+    other_gateways: u64,
     /// Set while this gateway is the evictor.
     evictor: Option<Rc<Evictor>>,
 }
@@ -107,7 +109,8 @@ impl Memory {
     /// Returns whether a command has to wait that follows `more` bytes, which are not admitted yet.
     const fn must_wait(&self, more: u64, now_ms: u64) -> bool {
         let Size { bytes, freed, limit, is_full, .. } = self.size;
-        let estimate = bytes.saturating_sub(freed) + (self.admitted - self.included) + more;
+        let added = (self.admitted - self.included + more) * (self.other_gateways + 1);
+        let estimate = bytes.saturating_sub(freed) + added;
         now_ms < self.progress_ms + SILENT_MS
             && (self.is_outdated || is_full || estimate > limit + limit / ALLOWANCE_PARTS)
     }
@@ -183,6 +186,7 @@ impl Server {
         };
         let Some(router) = scheduler.router.clone() else { return };
         room::follow_uses(&mut self.keys, config, self.clock.unix_ms());
+        others.memory.other_gateways = others.cards().len() as u64;
         let (memory, now_ms) = (&mut others.memory, router.now_ms());
         let settings = (config.eviction.bytes_max, config.eviction.policy);
         if std::mem::replace(&mut memory.settings, settings) != settings {
@@ -294,5 +298,7 @@ mod tests {
         }
         memory.adopt(size(4), 0);
         assert!(!memory.must_wait(500, 0));
+        memory.other_gateways = 1;
+        assert!(!memory.must_wait(250, 0) && memory.must_wait(251, 0));
     }
 }
