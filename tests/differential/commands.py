@@ -27,8 +27,8 @@ SCRIPT = b"redis.setresp(%d) return redis.pcall(unpack(ARGV))"
 DATA_GROUPS = set(b"string bitmap generic hash list set sorted-set geo hyperloglog stream".split())
 # These depend on chance, on the storage format or on other servers. DUMP and RESTORE are called by a script.
 NOT_DRAWN = set(b"DUMP RESTORE MIGRATE OBJECT RANDOMKEY WAIT WAITAOF PFDEBUG PFSELFTEST".split())
-# Without an argument, these would depend on chance or on the clock.
-NOT_DAMAGED = set(b"SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER auto one lex".split())
+# Without an argument, these would depend on chance or on the clock, or BITCOUNT would have Valkey's form.
+NOT_DAMAGED = set(b"BITCOUNT SPOP SRANDMEMBER HRANDFIELD ZRANDMEMBER auto one lex".split())
 
 
 class Difference(Exception):
@@ -121,9 +121,10 @@ def catch_up(master: Process, replica: Process) -> None:
             return state["master_link_status"] == "up" and int(state["slave_repl_offset"]) >= offset
 
         wait_for(is_there, f"{replica.folder.name} to follow {master.folder.name}")
-        syncs, replicas = source.info("stats")["sync_full"], source.info("replication")["connected_slaves"]
-        if int(syncs) > int(replicas):
-            raise Difference([b"INFO", b"sync_full"], replicas, syncs, master.folder.name)
+        # A NoKV replica that cannot apply a command asks for a full sync, and a real one counts an error.
+        stats = source.info("stats") | source.info("replication")
+        if int(stats.get("sync_full", 0)) > int(stats["connected_slaves"]):
+            raise Difference([b"INFO", b"sync_full"], stats["connected_slaves"], stats["sync_full"], master.folder.name)
         if (errors := copy.info("stats").get("unexpected_error_replies", "0")) != "0":
             raise Difference([b"INFO", b"unexpected_error_replies"], "0", errors, replica.folder.name)
 

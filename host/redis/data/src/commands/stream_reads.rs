@@ -236,7 +236,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     let mut seen = BTreeSet::new();
     // Milliseconds until a pending entry can be claimed.
     let mut claimable_in = None;
-    // A read of the history is not replicated, as in Redis.
+    // Replicas get the changes, if there are any, and never the read.
     call.replicate_as(Vec::new);
     for (of, group, after) in &mut streams {
         if !seen.insert(of.key) {
@@ -326,6 +326,9 @@ fn history(
         };
         if let Some(pending) = groups::pending(call.keys, of, group, id)? {
             groups::give_again(call.keys, of, group, &pending, now);
+            call.replicate_as(|| {
+                vec![effects::given(of.key, group, name, (id, now, pending.next_delivery()))]
+            });
         }
         found.push(call.keys.budget().reply(ids::entry(id, fields))?);
         call.keys.charge_pending()?;
