@@ -111,7 +111,8 @@ REDIS = {
         LLEN {l}
         (LRANGE|LRANGE|LTRIM) {l} {i} {i}
         LINDEX {l} {i}
-        (LSET|LREM) {l} {i} {m}
+        LSET {l} ({n}|-1|-7|1000000) {m}
+        LREM {l} {i} {m}
         LINSERT {l} (BEFORE|AFTER) {m} {v}
         LPOS {l} {m} [RANK {i}] [COUNT {n}] [MAXLEN {n}]
         (LMOVE {l} {l} (LEFT|RIGHT) (LEFT|RIGHT)|RPOPLPUSH {l} {l})
