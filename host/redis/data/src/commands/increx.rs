@@ -175,7 +175,9 @@ fn increment<N: Number>(call: &mut Call<'_>, options: &Options<'_>) -> Answer<Re
         None if by.is_below(N::ZERO) => lower,
         _ => upper,
     };
-    let applied = new.difference(old).ok_or(Fail::of("ERR applied increment would overflow"))?;
+    let excess = if options.is_float { "be Infinity" } else { "overflow" };
+    let too_large = || Fail::text(format!("ERR applied increment would {excess}"));
+    let applied = new.difference(old).ok_or_else(too_large)?;
     let had_expiry = slot.expires_at() != 0;
     let deadline = deadline.filter(|_| !(options.keeps_expiry && had_expiry));
     if deadline.is_some_and(|at| at <= call.keys.now()) {
