@@ -142,7 +142,7 @@ pub fn fill(
     let mut look = |loaded: &Loaded| {
         progress.bytes.store(loaded.bytes, Ordering::Relaxed);
         progress.keys.store(loaded.keys, Ordering::Relaxed);
-        if progress.stop.load(Ordering::Relaxed) {
+        if loaded.bytes > 0 && progress.stop.load(Ordering::Relaxed) {
             Err(Fail::of("ERR the server is shutting down"))
         } else {
             Ok(())
