@@ -4,6 +4,7 @@ Replies must be equal, error messages and RESP types included, except in what Re
 readings) and in what docs/redis-compatibility.md lists.
 """
 
+import re
 from dataclasses import dataclass
 from typing import Any
 
@@ -36,7 +37,7 @@ def ordered(items: list[Any], width: int = 1) -> list[Any]:
 
 
 def plain(reply: Any, is_score: bool) -> Any:
-    """Sorts sets and maps. The manual: a score of -0 is stored as 0."""
+    """Sorts sets and maps. The manual: a score of -0 is stored as 0, and Redis may print a further digit."""
     match reply:
         case list():
             return [plain(item, is_score) for item in reply]
@@ -44,8 +45,10 @@ def plain(reply: Any, is_score: bool) -> Any:
             return Typed("~", sorted(plain(items, is_score), key=repr))
         case Typed("%", pairs):
             return Typed("%", sorted((plain(list(pair), is_score) for pair in pairs), key=lambda pair: repr(pair[0])))
-        case Typed(",", b"-0") if is_score:
-            return Typed(",", b"0")
+        case Typed(",", text):
+            return Typed(",", plain(text, is_score))
+        case bytes() if is_score and len(reply) > 15 and re.fullmatch(rb"-?\d+\.\d+(e[-+]\d+)?", reply):
+            return repr(float(reply)).encode()
         case b"-0" if is_score:
             return b"0"
     return reply
@@ -77,7 +80,7 @@ def claimed(reply: Any) -> Any:
 
 def canonical(command: list[bytes], reply: Any) -> Any:
     name = command[0]
-    reply = plain(reply, name.startswith((b"Z", b"BZ")))
+    reply = plain(reply, name.startswith((b"Z", b"BZ", b"GEO")))
     if name in TIMES or name in TIMES_MS:
         unit = 1000 if name in TIMES_MS else 1
         times = reply if isinstance(reply, list) else [reply]
