@@ -2,8 +2,9 @@
 
 use super::args::{float, integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
+use crate::resp::reply::Protocol;
 use crate::types::bloom::{Bloom, FULL, Wanted};
-use nokv_core::formats::bloom::Filter;
+use nokv_core::formats::bloom::{Filter, Layer};
 use nokv_core::formats::redis::Kind;
 
 const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
@@ -28,6 +29,15 @@ pub const COMMANDS: &[Command] = &[
         handler: card,
         since: "2.4.4",
         summary: "Returns the number of items that were added to a Bloom filter.",
+        usage: "key",
+        ..BLOOM
+    },
+    Command {
+        name: "bf.debug",
+        arity: 2,
+        flags: READ,
+        handler: debug,
+        summary: "Describes each layer of a Bloom filter.",
         usage: "key",
         ..BLOOM
     },
@@ -108,6 +118,8 @@ pub const COMMANDS: &[Command] = &[
 
 /// What a filter is like where nothing is said.
 const USUAL: Wanted = Wanted { capacity: 100, error: 0.01, growth: 2 };
+/// The module lowers a higher error rate to this one.
+const ERROR_MAX: f64 = 0.25;
 /// Bytes that BF.SCANDUMP gives at once.
 const DUMPED_BYTES_MAX: u64 = 16 << 20;
 const NOT_FOUND: Fail = Fail::of("ERR not found");
@@ -118,6 +130,7 @@ fn open<'k>(call: &mut Call<'_>, key: &'k [u8]) -> Answer<Option<Bloom<'k>>> {
 }
 
 fn create<'k>(call: &mut Call<'_>, key: &'k [u8], wanted: Wanted) -> Answer<Bloom<'k>> {
+    let wanted = Wanted { error: wanted.error.min(ERROR_MAX), ..wanted };
     Bloom::new(call.keys.new_collection(call.db, key, Kind::Bloom), wanted)
 }
 
@@ -147,7 +160,7 @@ fn reserve(call: &mut Call<'_>) -> Answer<Reply> {
             _ => return Err(Fail::SYNTAX),
         };
     }
-    if is_fixed && growth.is_some() {
+    if is_fixed && growth.is_some_and(|growth| growth > 0) {
         return Err(Fail::of("ERR Nonscaling filters cannot expand"));
     }
     if open(call, args[1])?.is_some() {
@@ -158,9 +171,9 @@ fn reserve(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
+/// 0 stands for `NONSCALING`.
 fn expansion(arg: &[u8], otherwise: &'static str) -> Answer<u32> {
-    let number = integer(arg).ok().and_then(|number| u32::try_from(number).ok());
-    number.filter(|number| *number > 0).ok_or(Fail::of(otherwise))
+    integer(arg).ok().and_then(|number| u32::try_from(number).ok()).ok_or(Fail::of(otherwise))
 }
 
 /// Adds items to a filter, which is made if it may be; tells of each whether it is new. Behind an item that found no room, the
@@ -227,6 +240,10 @@ fn insert(call: &mut Call<'_>) -> Answer<Reply> {
                 wanted.growth = expansion(number, "ERR Bad expansion")?;
                 after
             }
+            // A Valkey master sends these for each new filter.
+            [word, _, ..] if is(word, "tightening") || is(word, "seed") => {
+                return Err(Fail::of("ERR filters of valkey-bloom (bloomfltr) are not supported"));
+            }
             [] | [_] => return Err(Fail::arity(call.command.name)),
             _ => return Err(Fail::of("ERR Unknown argument received")),
         };
@@ -262,9 +279,7 @@ fn card(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn info(call: &mut Call<'_>) -> Answer<Reply> {
     let filter = open(call, call.args[1])?.ok_or(NOT_FOUND)?.filter;
-    let sum = |of: fn(&nokv_core::formats::bloom::Layer) -> u64| {
-        Reply::count(filter.layers.iter().map(of).fold(0, u64::saturating_add))
-    };
+    let sum = |of: fn(&Layer) -> u64| Reply::count(filter.layers.iter().map(of).fold(0, u64::saturating_add));
     let growth =
         if filter.options & Filter::FIXED == 0 { Reply::Int(i64::from(filter.growth)) } else { Reply::Nil };
     let figures = [
@@ -281,11 +296,25 @@ fn info(call: &mut Call<'_>) -> Answer<Reply> {
         }
         [word] => {
             let figure = figures.into_iter().find(|(name, ..)| is(word, name));
-            let (.., figure) = figure.ok_or(Fail::of("ERR Invalid information value"))?;
-            Ok(Reply::Array(vec![figure]))
+            let (_, name, figure) = figure.ok_or(Fail::of("ERR Invalid information value"))?;
+            Ok(match call.session.protocol {
+                Protocol::V2 => Reply::Array(vec![figure]),
+                Protocol::V3 => Reply::Map(vec![(Reply::Status(name.into()), figure)]),
+            })
         }
         _ => Err(Fail::arity(call.command.name)),
     }
+}
+
+fn debug(call: &mut Call<'_>) -> Answer<Reply> {
+    let filter = open(call, call.args[1])?.ok_or(NOT_FOUND)?.filter;
+    let layers = filter.layers.iter().map(|layer| {
+        let Layer { bytes, bits, hashes, capacity, items, error, .. } = layer;
+        format!("bytes:{bytes} bits:{bits} hashes:{hashes} hashwidth:64 capacity:{capacity} size:{items} ratio:{error}")
+    });
+    Ok(Reply::Array(
+        std::iter::once(format!("size:{}", filter.items)).chain(layers).map(Reply::bulk).collect(),
+    ))
 }
 
 /// Where a part stands: the first one, with the description, has 0; bytes of the layers count from 1 on.

@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::budget::Budget;
+use crate::resp::reply::Protocol;
 use crate::store::effects::Class;
 use crate::store::keyspace::Slot;
 use crate::types::json::{
-    self, DEPTH_MAX, Path, Printer, Style, Value, Work, at_mut, is_too_deep, parsed_bytes, type_name,
+    self, DEPTH_MAX, Path, Precision, Printer, Style, Value, Work, at_mut, is_too_deep, parsed_bytes,
+    type_name,
 };
 use nokv_core::formats::redis::Kind;
 
@@ -41,7 +43,7 @@ pub const COMMANDS: &[Command] = &[
         flags: Flags::READ,
         handler: get,
         summary: "Returns values as text.",
-        usage: "key [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
+        usage: "key [NOESCAPE] [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
         ..JSON
     },
     Command {
@@ -81,7 +83,7 @@ pub const COMMANDS: &[Command] = &[
         flags: GROWS,
         handler: set,
         summary: "Sets or adds values.",
-        usage: "key path value [NX | XX]",
+        usage: "key path value [NX | XX] [FPHA <BF16 | FP16 | FP32 | FP64>]",
         ..JSON
     },
     Command {
@@ -262,13 +264,26 @@ fn charge_copies(of: &Given, copies: usize, work: &mut Work<'_>) -> Answer<()> {
 
 fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
-    let (adds, replaces) = match args[4..] {
-        [] => (true, true),
-        [word] if is(word, "nx") => (true, false),
-        [word] if is(word, "xx") => (false, true),
-        _ => return Err(Fail::SYNTAX),
-    };
-    let (path, new) = (json::parse(args[2])?, value(call, args[3])?);
+    let (mut adds, mut replaces, mut precision) = (true, true, None);
+    let mut options = args[4..].iter();
+    while let Some(word) = options.next() {
+        if is(word, "nx") && adds && replaces {
+            replaces = false;
+        } else if is(word, "xx") && adds && replaces {
+            adds = false;
+        } else if is(word, "fpha") {
+            let name = options.next().ok_or(Fail::SYNTAX)?;
+            precision = Some(Precision::named(name).ok_or(Fail::of("ERR invalid FPHA type"))?);
+        } else {
+            return Err(Fail::SYNTAX);
+        }
+    }
+    let (path, mut new) = (json::parse(args[2])?, value(call, args[3])?);
+    if let Some(precision) = precision {
+        // Rounding prints and parses each number several times.
+        call.keys.budget().spend(8 * args[3].len() * PARSE_EFFORT)?;
+        precision.apply(&mut new.value)?;
+    }
     let (slot, root) = to_change(call, args[1])?;
     let root = match root {
         None if !adds => return Ok(Reply::Nil),
@@ -329,10 +344,13 @@ fn merge(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let (path, patch) = (json::parse(args[2])?, value(call, args[3])?);
     let (slot, root) = to_change(call, args[1])?;
-    if root.is_none() && !path.is_root() {
-        return Err(ONLY_ROOT);
-    }
-    let mut root = root.unwrap_or(Value::Null);
+    let Some(mut root) = root else {
+        if !path.is_root() {
+            return Err(ONLY_ROOT);
+        }
+        // As in RedisJSON, a new document keeps the members of the patch that are null.
+        return save(call, slot, &patch.value, "json.merge").map(|()| Reply::Ok);
+    };
     let mut work = work_on(call, &slot);
     let places = path.places_within(&root, &mut work)?;
     charge_copies(&patch, places.len(), &mut work)?;
@@ -391,26 +409,22 @@ fn text(
 }
 
 fn get(call: &mut Call<'_>) -> Answer<Reply> {
-    let mut style = Style::default();
-    let mut rest = &call.args[2..];
-    loop {
-        rest = match rest {
-            [word, text, after @ ..] if is(word, "indent") => {
-                style.indent = text;
-                after
+    let (mut style, mut paths) = (Style::default(), Vec::new());
+    let mut args = call.args[2..].iter().copied();
+    while let Some(word) = args.next() {
+        let option = match word {
+            _ if is(word, "indent") => &mut style.indent,
+            _ if is(word, "newline") => &mut style.newline,
+            _ if is(word, "space") => &mut style.space,
+            // Characters beyond ASCII are never escaped.
+            _ if is(word, "noescape") => continue,
+            _ => {
+                paths.push(charged_path(call, word)?);
+                continue;
             }
-            [word, text, after @ ..] if is(word, "newline") => {
-                style.newline = text;
-                after
-            }
-            [word, text, after @ ..] if is(word, "space") => {
-                style.space = text;
-                after
-            }
-            _ => break,
         };
+        *option = args.next().ok_or_else(|| Fail::arity(call.command.name))?;
     }
-    let mut paths = rest.iter().map(|path| charged_path(call, path)).collect::<Answer<Vec<_>>>()?;
     let Some(document) = document(call, call.args[1])? else { return Ok(Reply::Nil) };
     if paths.len() <= 1 {
         let path = paths.pop().map_or_else(|| path(None), Ok)?;
@@ -460,6 +474,11 @@ fn mget(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn type_of(call: &mut Call<'_>) -> Answer<Reply> {
+    let types = types(call)?;
+    Ok(if call.session.protocol == Protocol::V3 { Reply::Array(vec![types]) } else { types })
+}
+
+fn types(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
     let Some((root, len)) = document(call, call.args[1])? else { return Ok(Reply::Nil) };
     let budget = call.keys.budget();

@@ -2,7 +2,7 @@
 
 use super::args::integer;
 use super::json::{GROWS, JSON, path, value};
-use super::json_values::{each, look};
+use super::json_values::{Absent, each, look};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::types::json::{self, Value, Work};
 
@@ -136,9 +136,9 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
         [start, stop] => (integer(start)?, integer(stop)?),
         _ => return Err(Fail::arity(call.command.name)),
     };
-    look(call, (call.args[1], &path), ARRAY, |value, work| {
+    look(call, (call.args[1], &path), (ARRAY, Absent { key: [None, None], path: None }), |value, work| {
         let Some(items) = value.as_array() else { return Ok(None) };
-        let start = place(start, items.len());
+        let start = place(start, items.len()).min(items.len().saturating_sub(1));
         // 0 is the end, as it always was.
         let stop = if stop == 0 { items.len() } else { place(stop, items.len()) };
         for (at, item) in items.iter().enumerate().take(stop).skip(start) {
@@ -153,7 +153,7 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn arrlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), ARRAY, |value, _| {
+    look(call, (call.args[1], &path), (ARRAY, Absent::USUAL), |value, _| {
         Ok(value.as_array().map(|items| Reply::count(items.len())))
     })
 }
@@ -180,8 +180,7 @@ fn arrtrim(call: &mut Call<'_>) -> Answer<Reply> {
     each(call, &path, (ARRAY, "json.arrtrim"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let len = items.len();
-        let behind = if stop < 0 && stop.unsigned_abs() > len as u64 { 0 } else { place(stop, len) + 1 };
-        items.truncate(behind);
+        items.truncate(place(stop, len) + 1);
         let dropped = place(start, len).min(items.len());
         if dropped > 0 {
             spend_on_shift(items, dropped, work)?;

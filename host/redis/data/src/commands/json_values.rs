@@ -2,6 +2,7 @@
 
 use super::json::{GROWS, JSON, NO_KEY, document, missing, path, save, to_change, value, work_on};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply, help_of};
+use crate::resp::reply::Protocol;
 use crate::types::json::{self, Number, Path, Style, Value, Work, at_mut, type_name};
 
 /// The commands.
@@ -40,7 +41,7 @@ pub const COMMANDS: &[Command] = &[
         name: "json.numincrby",
         arity: 4,
         flags: GROWS,
-        handler: |call| calculate(call, i64::checked_add, |a, b| a + b),
+        handler: |call| calculate(call, "json.numincrby", i64::checked_add, |a, b| a + b),
         summary: "Adds to numbers.",
         usage: "key path value",
         ..JSON
@@ -49,8 +50,17 @@ pub const COMMANDS: &[Command] = &[
         name: "json.nummultby",
         arity: 4,
         flags: GROWS,
-        handler: |call| calculate(call, i64::checked_mul, |a, b| a * b),
+        handler: |call| calculate(call, "json.nummultby", i64::checked_mul, |a, b| a * b),
         summary: "Multiplies numbers.",
+        usage: "key path value",
+        ..JSON
+    },
+    Command {
+        name: "json.numpowby",
+        arity: 4,
+        flags: GROWS,
+        handler: |call| calculate(call, "json.numpowby", |a, b| a.checked_pow(b.try_into().ok()?), f64::powf),
+        summary: "Raises numbers to a power.",
         usage: "key path value",
         ..JSON
     },
@@ -158,6 +168,19 @@ pub(super) fn each(
     Ok(reply)
 }
 
+/// What a command that only reads answers where there is nothing to read. RedisJSON has no common rule.
+pub(super) struct Absent {
+    /// For a missing key, with an old path and with a new one; `None` is an error.
+    pub(super) key: [Option<Reply>; 2],
+    /// For an old path that selects nothing; `None` is an error.
+    pub(super) path: Option<Reply>,
+}
+
+impl Absent {
+    pub(super) const USUAL: Self = Self { key: [Some(Reply::Nil), None], path: None };
+    const OBJECT: Self = Self { key: [Some(Reply::Nil), None], path: Some(Reply::Nil) };
+}
+
 /// Looks at each value that a path selects; `look` gives nothing for one of another type than `expected`.
 ///
 /// # Errors
@@ -165,17 +188,18 @@ pub(super) fn each(
 pub(super) fn look(
     call: &mut Call<'_>,
     (key, path): (&[u8], &Path),
-    expected: &str,
+    (expected, absent): (&str, Absent),
     look: impl Fn(&Value, &mut Work<'_>) -> Answer<Option<Reply>>,
 ) -> Answer<Reply> {
     let Some((root, len)) = document(call, key)? else {
-        return if path.is_old { Ok(Reply::Nil) } else { Err(NO_KEY) };
+        let [old, new] = absent.key;
+        return if path.is_old { old } else { new }.ok_or(NO_KEY);
     };
     let mut work = Work::new(call.keys.budget(), len);
     let found = path.select_within(&root, &mut work)?;
     if path.is_old {
         let found = found.values().next();
-        let reply = found.map(|value| look(value, &mut work)).transpose()?.flatten();
+        let reply = found.map_or(Ok(absent.path), |value| look(value, &mut work))?;
         return reply.ok_or_else(|| unexpected(path, found, expected));
     }
     let replies = found.values().map(|value| {
@@ -187,14 +211,17 @@ pub(super) fn look(
 
 fn calculate(
     call: &mut Call<'_>,
+    event: &'static str,
     whole: fn(i64, i64) -> Option<i64>,
     other: fn(f64, f64) -> f64,
 ) -> Answer<Reply> {
-    let path = path(call.args.get(2))?;
+    let mut path = path(call.args.get(2))?;
+    // RESP3 has one form for both kinds of path.
+    let is_resp3 = call.session.protocol == Protocol::V3;
+    path.is_old &= !is_resp3;
     let Value::Number(by) = value(call, call.args[3])?.value else {
         return Err(Fail::of("ERR expected a number"));
     };
-    let event = if call.command.name == "json.numincrby" { "json.numincrby" } else { "json.nummultby" };
     let mut results = Vec::new();
     let reply = each(call, &path, ("a number", event), |value, work| {
         work.budget.work(size_of::<Value>())?;
@@ -209,10 +236,10 @@ fn calculate(
         };
         *number = result.ok_or(Fail::of("ERR result is not a finite number"))?;
         results.push(Value::Number(number.clone()));
-        Ok(Some((Reply::bulk(number.to_string()), true)))
+        Ok(Some((if is_resp3 { number_reply(number) } else { Reply::bulk(number.to_string()) }, true)))
     })?;
-    // They come as JSON, not as an array of the protocol.
-    Ok(if path.is_old { reply } else { Reply::bulk(Value::Array(results).to_string()) })
+    // In RESP2 they come as JSON, not as an array of the protocol.
+    Ok(if path.is_old || is_resp3 { reply } else { Reply::bulk(Value::Array(results).to_string()) })
 }
 
 fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
@@ -234,7 +261,7 @@ fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "a string", |value, _| {
+    look(call, (call.args[1], &path), ("a string", Absent::USUAL), |value, _| {
         Ok(value.as_str().map(|text| Reply::count(text.len())))
     })
 }
@@ -276,16 +303,20 @@ fn clear(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn objkeys(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "an object", |value, _| {
+    look(call, (call.args[1], &path), ("an object", Absent::OBJECT), |value, _| {
         Ok(value.as_object().map(|members| Reply::Array(members.keys().map(Reply::bulk).collect())))
     })
 }
 
 fn objlen(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "an object", |value, _| {
+    look(call, (call.args[1], &path), ("an object", Absent::OBJECT), |value, _| {
         Ok(value.as_object().map(|members| Reply::count(members.len())))
     })
+}
+
+fn number_reply(number: &Number) -> Reply {
+    number.as_i64().map(Reply::Int).or_else(|| number.as_f64().map(Reply::Double)).unwrap_or(Reply::Nil)
 }
 
 fn as_reply(value: &Value) -> Reply {
@@ -293,7 +324,7 @@ fn as_reply(value: &Value) -> Reply {
     match value {
         Value::Null => Reply::Nil,
         Value::Bool(truth) => mark(if *truth { "true" } else { "false" }),
-        Value::Number(number) => number.as_i64().map_or_else(|| Reply::bulk(number.to_string()), Reply::Int),
+        Value::Number(number) => number_reply(number),
         Value::String(text) => Reply::bulk(text),
         Value::Array(items) => {
             Reply::Array(std::iter::once(mark("[")).chain(items.iter().map(as_reply)).collect())
@@ -307,12 +338,14 @@ fn as_reply(value: &Value) -> Reply {
 
 fn resp(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(2))?;
-    look(call, (call.args[1], &path), "a value", |value, _| Ok(Some(as_reply(value))))
+    let absent = Absent { key: [Some(Reply::Nil), Some(Reply::Nil)], path: None };
+    look(call, (call.args[1], &path), ("a value", absent), |value, _| Ok(Some(as_reply(value))))
 }
 
 fn memory(call: &mut Call<'_>) -> Answer<Reply> {
     let path = path(call.args.get(3))?;
-    look(call, (call.args[2], &path), "a value", |value, work| {
+    let absent = Absent { key: [Some(Reply::Int(0)), Some(Reply::Array(Vec::new()))], path: None };
+    look(call, (call.args[2], &path), ("a value", absent), |value, work| {
         work.spend_on(value)?;
         let mut text = Vec::new();
         json::print(value, &Style::default(), &mut text);

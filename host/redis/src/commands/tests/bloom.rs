@@ -68,6 +68,14 @@ fn filters_are_made_as_they_are_wanted() {
         [:1]
         > BF.INFO g CAPACITY
         [:10]
+        > BF.DEBUG g
+        [size:1 bytes:8 bits:64 hashes:4 hashwidth:64 capacity:10 size:1 ratio:0.125]
+        > BF.RESERVE h 0.1 4 EXPANSION 0
+        +OK
+        > BF.INFO h EXPANSION
+        [nil]
+        > BF.INSERT i CAPACITY 100 ERROR 0.01 TIGHTENING 0.5 SEED x ITEMS 1
+        -ERR filters of valkey-bloom (bloomfltr) are not supported
         > BF.INSERT g ITEMS
         -ERR wrong number of arguments for 'bf.insert' command
         "#,

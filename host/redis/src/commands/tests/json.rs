@@ -133,3 +133,27 @@ fn a_document_has_a_depth_that_can_be_read_again() {
     );
     assert_eq!(bench.run("JSON.GET d"), nested(127));
 }
+
+#[test]
+fn options_stand_anywhere() {
+    Bench::new().script(
+        r#"
+        > JSON.SET d $ '{"f":[1,1.23456],"i":[2049],"x":1.23456}' FPHA fp16 NX
+        +OK
+        > JSON.GET d noescape . SPACE _
+        {"f":_[1.0,1.234],"i":_[2049],"x":_1.23456}
+        > JSON.GET d $ INDENT
+        -ERR wrong number of arguments for 'json.get' command
+        > JSON.SET d $.f [1e5] XX FPHA FP16
+        -ERR value out of range for the FPHA type
+        > JSON.SET d $.f [] FPHA FP8
+        -ERR invalid FPHA type
+        > JSON.SET d $.f [] NX XX
+        -ERR syntax error
+        > JSON.MERGE new $ '{"a":null}'
+        +OK
+        > JSON.GET new
+        {"a":null}
+        "#,
+    );
+}

@@ -1,3 +1,4 @@
+use crate::resp::reply::Protocol;
 use crate::testing::Bench;
 
 #[test]
@@ -46,6 +47,66 @@ fn numbers_strings_and_truths_change_in_place() {
         :1
         > JSON.GET d
         {}
+        "#,
+    );
+}
+
+#[test]
+fn resp3_has_its_own_forms() {
+    let mut bench = Bench::new();
+    bench.speak(Protocol::V3);
+    bench.script(
+        r#"
+        > JSON.SET d $ '{"a":2,"b":1.5,"c":"x"}'
+        +OK
+        > JSON.TYPE d
+        [object]
+        > JSON.TYPE d $.*
+        [[integer number string]]
+        > JSON.TYPE none
+        [nil]
+        > JSON.NUMINCRBY d $.* 1
+        [:3 ,2.5 nil]
+        > JSON.NUMPOWBY d .a 2
+        [:9]
+        > JSON.NUMMULTBY d .none 2
+        []
+        > JSON.RESP d
+        [+{ a :9 b ,2.5 c x]
+        > JSON.GET d $.a
+        [9]
+        "#,
+    );
+}
+
+#[test]
+fn each_command_has_its_reply_for_what_is_absent() {
+    Bench::new().script(
+        r#"
+        > JSON.SET d $ '{"l":[1,2,3]}'
+        +OK
+        > JSON.OBJLEN d .none
+        nil
+        > JSON.OBJKEYS d .none
+        nil
+        > JSON.OBJLEN d .l
+        -WRONGTYPE wrong type of path value - expected an object but found array
+        > JSON.OBJLEN none $
+        -ERR could not perform this operation on a key that doesn't exist
+        > JSON.ARRLEN d .none
+        -ERR Path '$.none' does not exist or not an array
+        > JSON.RESP none $..a
+        nil
+        > JSON.DEBUG MEMORY none
+        :0
+        > JSON.DEBUG MEMORY none $
+        []
+        > JSON.ARRINDEX none . 1
+        -ERR could not perform this operation on a key that doesn't exist
+        > JSON.ARRINDEX d .l 3 99
+        :2
+        > JSON.ARRTRIM d .l 0 -99
+        :1
         "#,
     );
 }

@@ -1,8 +1,11 @@
-//! Filters of paths: `?(@.price < 10 && @.title)`.
+//! Filters of paths: `?(@.price < $.limit && @.title =~ "^A")`.
+//!
+//! An operand stands for any number of values, and a comparison holds if it does for one pair. `!=` is the negation of `==`, so
+//! it holds where an operand selects nothing.
 
 use std::cmp::Ordering;
 
-use super::{Segment, Value, Work};
+use super::{Segment, Selection, Value, Work};
 use crate::fail::Answer;
 
 /// How two values are compared.
@@ -10,8 +13,6 @@ use crate::fail::Answer;
 pub enum Comparison {
     /// `==`
     Equal,
-    /// `!=`
-    NotEqual,
     /// `<`
     Less,
     /// `<=`
@@ -20,13 +21,17 @@ pub enum Comparison {
     Greater,
     /// `>=`
     GreaterOrEqual,
+    /// `=~`: the right string is a regular expression that is found in the left one.
+    Matches,
 }
 
 /// A side of a comparison.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Operand {
-    /// `@`, or what such a path selects in the value: names and indexes only.
-    Within(Vec<Segment>),
+    /// A path from `@`, the value that is tested.
+    Current(Vec<Segment>),
+    /// A path from `$`, the document.
+    Root(Vec<Segment>),
     /// A constant.
     Constant(Value),
 }
@@ -47,29 +52,21 @@ pub enum Filter {
 }
 
 impl Operand {
-    /// Spends the steps of finding its value.
-    fn spend(&self, work: &mut Work<'_>) -> Answer<()> {
-        let Self::Within(path) = self else { return Ok(()) };
-        path.iter().try_for_each(|segment| match segment {
-            Segment::Names(names) => work.spend_on_bytes(names.first().map_or(0, String::len)),
-            _ => work.spend(1),
-        })
-    }
-
-    fn value<'v>(&'v self, of: &'v Value) -> Option<&'v Value> {
+    fn select<'v>(
+        &'v self,
+        root: &'v Value,
+        current: &'v Value,
+        work: &mut Work<'_>,
+    ) -> Answer<Selection<'v>> {
         match self {
-            Self::Constant(value) => Some(value),
-            Self::Within(path) => path.iter().try_fold(of, |value, segment| match (segment, value) {
-                (Segment::Names(names), Value::Object(members)) => members.get(names.first()?),
-                (Segment::Indexes(indexes), Value::Array(items)) => {
-                    items.get(super::index_in(*indexes.first()?, items.len())?)
-                }
-                _ => None,
-            }),
+            Self::Current(path) => Selection::new(root, current, path, work),
+            Self::Root(path) => Selection::new(root, root, path, work),
+            Self::Constant(value) => Selection::new(root, value, &[], work),
         }
     }
 }
 
+/// Only scalars of one type have an order.
 fn order(a: &Value, b: &Value) -> Option<Ordering> {
     match (a, b) {
         (Value::Number(a), Value::Number(b)) => match (a.as_i64(), b.as_i64()) {
@@ -77,53 +74,66 @@ fn order(a: &Value, b: &Value) -> Option<Ordering> {
             _ => a.as_f64()?.partial_cmp(&b.as_f64()?),
         },
         (Value::String(a), Value::String(b)) => Some(a.cmp(b)),
-        (a, b) => (a == b).then_some(Ordering::Equal),
+        (Value::Bool(a), Value::Bool(b)) => Some(a.cmp(b)),
+        (Value::Null, Value::Null) => Some(Ordering::Equal),
+        _ => None,
     }
 }
 
-impl Filter {
-    /// Spends the steps that [`Filter::takes`] needs for a value, at most.
-    pub(super) fn spend(&self, value: &Value, work: &mut Work<'_>) -> Answer<()> {
-        work.spend(1)?;
-        match self {
-            Self::Any(filters) | Self::All(filters) => {
-                filters.iter().try_for_each(|filter| filter.spend(value, work))
+impl Comparison {
+    fn holds(self, left: &Value, right: &Value, work: &mut Work<'_>) -> Answer<bool> {
+        match (self, left, right) {
+            (Self::Matches, Value::String(text), Value::String(pattern)) => {
+                return work.matches(pattern, text);
             }
-            Self::Not(filter) => filter.spend(value, work),
-            Self::Exists(operand) => operand.spend(work),
-            Self::Compares(left, _, right) => {
-                left.spend(work)?;
-                right.spend(work)?;
-                match (left.value(value), right.value(value)) {
-                    (Some(Value::String(a)), Some(Value::String(b))) => {
-                        work.spend_on_bytes(a.len().min(b.len()))
-                    }
-                    (Some(a @ Value::Array(_)), Some(Value::Array(_)))
-                    | (Some(a @ Value::Object(_)), Some(Value::Object(_))) => work.spend_on(a),
-                    _ => Ok(()),
-                }
+            (Self::Equal, Value::Array(_), Value::Array(_))
+            | (Self::Equal, Value::Object(_), Value::Object(_)) => {
+                return work.spend_on(left).map(|()| left == right);
             }
+            (_, Value::String(a), Value::String(b)) => work.spend_on_bytes(a.len().min(b.len()))?,
+            _ => work.spend(1)?,
+        }
+        Ok(order(left, right).is_some_and(|order| match self {
+            Self::Equal => order.is_eq(),
+            Self::Less => order.is_lt(),
+            Self::LessOrEqual => order.is_le(),
+            Self::Greater => order.is_gt(),
+            Self::GreaterOrEqual => order.is_ge(),
+            Self::Matches => false,
+        }))
+    }
+}
+
+/// [`Iterator::any`] with a test that can fail.
+fn any<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Answer<bool>) -> Answer<bool> {
+    for item in items {
+        if test(item)? {
+            return Ok(true);
         }
     }
+    Ok(false)
+}
 
-    /// Does it hold for a value?
-    pub fn takes(&self, value: &Value) -> bool {
+impl Filter {
+    /// Does it hold for `current`, a value of the document `root`?
+    pub(super) fn holds(&self, root: &Value, current: &Value, work: &mut Work<'_>) -> Answer<bool> {
+        work.spend(1)?;
         match self {
-            Self::Any(filters) => filters.iter().any(|filter| filter.takes(value)),
-            Self::All(filters) => filters.iter().all(|filter| filter.takes(value)),
-            Self::Not(filter) => !filter.takes(value),
-            Self::Exists(operand) => operand.value(value).is_some(),
+            Self::Any(filters) => any(filters, |filter| filter.holds(root, current, work)),
+            Self::All(filters) => Ok(!any(filters, |filter| Ok(!filter.holds(root, current, work)?))?),
+            Self::Not(filter) => Ok(!filter.holds(root, current, work)?),
+            Self::Exists(operand) => {
+                let found = operand.select(root, current, work)?;
+                let exists = found.values().next().is_some();
+                found.release(work);
+                Ok(exists)
+            }
             Self::Compares(left, comparison, right) => {
-                let (Some(left), Some(right)) = (left.value(value), right.value(value)) else { return false };
-                let order = order(left, right);
-                match comparison {
-                    Comparison::Equal => order == Some(Ordering::Equal),
-                    Comparison::NotEqual => order != Some(Ordering::Equal),
-                    Comparison::Less => order == Some(Ordering::Less),
-                    Comparison::LessOrEqual => matches!(order, Some(Ordering::Less | Ordering::Equal)),
-                    Comparison::Greater => order == Some(Ordering::Greater),
-                    Comparison::GreaterOrEqual => matches!(order, Some(Ordering::Greater | Ordering::Equal)),
-                }
+                let (left, right) = (left.select(root, current, work)?, right.select(root, current, work)?);
+                let holds = any(left.values(), |a| any(right.values(), |b| comparison.holds(a, b, work)))?;
+                left.release(work);
+                right.release(work);
+                Ok(holds)
             }
         }
     }

@@ -5,6 +5,8 @@
 
 mod filter;
 mod parse;
+mod pattern;
+mod precision;
 mod print;
 mod select;
 mod work;
@@ -16,6 +18,7 @@ pub use print::{Style, print};
 pub use serde_json::{Map, Number, Value};
 
 use self::filter::Filter;
+pub(crate) use self::precision::{Precision, from_f16};
 pub(crate) use self::print::Printer;
 pub(crate) use self::select::Selection;
 pub(crate) use self::work::{Work, parsed_bytes};
@@ -68,15 +71,9 @@ pub struct Path {
     segments: Vec<Segment>,
 }
 
-/// An index from the start, or from the end if it is negative.
-fn index_in(index: i64, len: usize) -> Option<usize> {
-    let index = if index < 0 { index.checked_add_unsigned(len as u64)? } else { index };
-    usize::try_from(index).ok().filter(|index| *index < len)
-}
-
-/// Runs an evaluation without limits.
-fn unlimited<T>(evaluate: impl FnOnce(&mut Work<'_>) -> Answer<T>) -> T {
-    evaluate(&mut Work::new(&mut Budget::unlimited(), usize::MAX)).expect("only limits fail an evaluation")
+/// Runs an evaluation without limits. A path with a regular expression that is not supported selects nothing.
+fn unlimited<T: Default>(evaluate: impl FnOnce(&mut Work<'_>) -> Answer<T>) -> T {
+    evaluate(&mut Work::new(&mut Budget::unlimited(), usize::MAX)).unwrap_or_default()
 }
 
 impl Path {
@@ -100,7 +97,7 @@ impl Path {
 
     /// What it selects, within the limits of a command.
     pub(crate) fn select_within<'v>(&self, root: &'v Value, work: &mut Work<'_>) -> Answer<Selection<'v>> {
-        Selection::new(root, &self.segments, work)
+        Selection::new(root, root, &self.segments, work)
     }
 
     /// Where the values stand that it selects, within the limits of a command.

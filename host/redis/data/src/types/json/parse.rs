@@ -2,18 +2,20 @@
 //!
 //! ```text
 //! path    := "$" { part } | "." | ["."] name { part } | "[" ...       the last ones are the old syntax
-//! part    := "." name | ".*" | ".." (name | "*" | bracket) | bracket
+//! part    := "." name | ".*" | ".." (name | "*" | bracket) | ["."] bracket
 //! bracket := "[" ("*" | names | indexes | [int] ":" [int] [":" int] | "?" filter) "]"
 //! filter  := all { "||" all }     all := one { "&&" one }
-//! one     := "!" one | "(" filter ")" | operand [("==" | "!=" | "<" | "<=" | ">" | ">=") operand]
-//! operand := "@" { part } | number | string | true | false | null
+//! one     := "!" one | "(" filter ")" | operand [("==" | "!=" | "<" | "<=" | ">" | ">=" | "=~") operand]
+//! operand := ("@" | "$") { part } | number | string | true | false | null
 //! ```
+
+use std::num::{IntErrorKind, ParseIntError};
 
 use super::filter::{Comparison, Filter, Operand};
 use super::{Path, Segment, Value};
 use crate::fail::{Answer, Fail};
 
-/// Parentheses within parentheses.
+/// Parentheses and filters within each other.
 const NESTED_MAX: usize = 32;
 /// Bytes of a path. Parsed, it takes up to a hundred times as much.
 const PATH_BYTES_MAX: usize = 1 << 20;
@@ -42,8 +44,9 @@ pub fn parse(text: &[u8]) -> Answer<Path> {
             segments.push(parser.name()?);
         }
     }
-    while parser.at < text.len() {
-        parser.part(&mut segments, 0)?;
+    parser.parts(&mut segments, 0)?;
+    if parser.at < text.len() {
+        return parser.wrong("'.' or '['");
     }
     Ok(Path { text: text.to_owned(), is_old, segments })
 }
@@ -69,25 +72,23 @@ impl<'t> Parser<'t> {
         is_next
     }
 
-    fn part(&mut self, out: &mut Vec<Segment>, nested: usize) -> Answer<()> {
-        if self.rest().starts_with('[') {
-            self.at += 1;
-            out.push(self.bracket(nested)?);
-            return Ok(());
-        }
-        if self.rest().starts_with("..") {
-            self.at += 2;
-            out.push(Segment::Deep);
-            if self.rest().starts_with('[') {
+    /// Reads parts until something else follows.
+    fn parts(&mut self, out: &mut Vec<Segment>, nested: usize) -> Answer<()> {
+        loop {
+            let has_dot = if self.takes("..") {
+                out.push(Segment::Deep);
+                true
+            } else {
+                self.takes(".")
+            };
+            if self.takes("[") {
+                out.push(self.bracket(nested)?);
+            } else if has_dot {
+                out.push(self.name()?);
+            } else {
                 return Ok(());
             }
-        } else if self.rest().starts_with('.') {
-            self.at += 1;
-        } else {
-            return self.wrong("'.' or '['");
         }
-        out.push(self.name()?);
-        Ok(())
     }
 
     /// `name` or `*`.
@@ -135,7 +136,12 @@ impl<'t> Parser<'t> {
         if len == 0 {
             return Ok(None);
         }
-        let Ok(number) = self.rest()[..len].parse() else { return self.wrong("an integer") };
+        let number = match self.rest()[..len].parse::<i64>().as_ref().map_err(ParseIntError::kind) {
+            Ok(number) => *number,
+            Err(IntErrorKind::PosOverflow) => i64::MAX,
+            Err(IntErrorKind::NegOverflow) => i64::MIN,
+            Err(_) => return self.wrong("an integer"),
+        };
         self.at += len;
         Ok(Some(number))
     }
@@ -208,10 +214,17 @@ impl<'t> Parser<'t> {
             let filter = self.any(nested + 1)?;
             return if self.takes(")") { Ok(filter) } else { self.wrong("')'") };
         }
-        let left = self.operand()?;
+        let left = self.operand(nested)?;
+        if self.takes("!=") {
+            return Ok(Filter::Not(Box::new(Filter::Compares(
+                left,
+                Comparison::Equal,
+                self.operand(nested)?,
+            ))));
+        }
         let comparisons = [
             ("==", Comparison::Equal),
-            ("!=", Comparison::NotEqual),
+            ("=~", Comparison::Matches),
             ("<=", Comparison::LessOrEqual),
             (">=", Comparison::GreaterOrEqual),
             ("<", Comparison::Less),
@@ -219,29 +232,23 @@ impl<'t> Parser<'t> {
         ];
         for (mark, comparison) in comparisons {
             if self.takes(mark) {
-                return Ok(Filter::Compares(left, comparison, self.operand()?));
+                return Ok(Filter::Compares(left, comparison, self.operand(nested)?));
             }
         }
-        Ok(Filter::Exists(left))
+        // `false` alone never holds, like an empty choice.
+        Ok(if left == Operand::Constant(Value::Bool(false)) {
+            Filter::Any(Vec::new())
+        } else {
+            Filter::Exists(left)
+        })
     }
 
-    fn operand(&mut self) -> Answer<Operand> {
-        if self.takes("@") {
+    fn operand(&mut self, nested: usize) -> Answer<Operand> {
+        let is_current = self.takes("@");
+        if is_current || self.takes("$") {
             let mut path = Vec::new();
-            while self.rest().starts_with(['.', '[']) {
-                // A bracket within a filter has no filter of its own.
-                self.part(&mut path, NESTED_MAX + 1)?;
-            }
-            let is_plain = |segment: &Segment| match segment {
-                Segment::Names(names) => names.len() == 1,
-                Segment::Indexes(indexes) => indexes.len() == 1,
-                _ => false,
-            };
-            return if path.iter().all(is_plain) {
-                Ok(Operand::Within(path))
-            } else {
-                self.wrong("a plain path")
-            };
+            self.parts(&mut path, nested + 1)?;
+            return Ok(if is_current { Operand::Current(path) } else { Operand::Root(path) });
         }
         if self.rest().starts_with(['\'', '"']) {
             return Ok(Operand::Constant(Value::String(self.string()?)));

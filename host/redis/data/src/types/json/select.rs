@@ -1,12 +1,10 @@
 //! Evaluates a path, segment by segment. Each value that is reached is a node that points to the one it was reached from, so a match
 //! takes the same memory at any depth.
 
-use std::collections::HashSet;
-
-use super::{NormalizedPath, Segment, Step, Value, Work, index_in};
+use super::{NormalizedPath, Segment, Step, Value, Work};
 use crate::fail::Answer;
 
-/// What a node takes, with its entries in the lists and the set of a segment.
+/// What a node takes, with its entries in the lists of a segment.
 const NODE_BYTES: usize = size_of::<Node<'_>>() + 3 * size_of::<usize>();
 
 #[derive(Clone, Copy)]
@@ -17,12 +15,14 @@ enum Edge<'v> {
 
 struct Node<'v> {
     value: &'v Value,
-    /// The parent's index among the nodes; the document has none.
+    /// The parent's index among the nodes; the start has none.
     from: Option<(usize, Edge<'v>)>,
 }
 
 /// The values that a path selects, in order.
 pub(crate) struct Selection<'v> {
+    /// The document, which filters can refer to.
+    root: &'v Value,
     nodes: Vec<Node<'v>>,
     matches: Vec<usize>,
 }
@@ -33,20 +33,28 @@ fn children(value: &Value) -> impl Iterator<Item = (Edge<'_>, &Value)> {
     items.chain(value.as_object().into_iter().flatten().map(|(name, value)| (Edge::Name(name), value)))
 }
 
-/// A bound of a slice, from the end if it is negative.
+/// An index or a bound of a slice, from the end if it is negative. As in RedisJSON, one before the start is the start.
 fn bound_in(bound: i64, len: usize) -> usize {
     let far = usize::try_from(bound.unsigned_abs()).unwrap_or(usize::MAX);
     if bound < 0 { len.saturating_sub(far) } else { far.min(len) }
 }
 
 impl<'v> Selection<'v> {
-    pub(super) fn new(root: &'v Value, segments: &[Segment], work: &mut Work<'_>) -> Answer<Self> {
-        let mut this = Self { nodes: vec![Node { value: root, from: None }], matches: vec![0] };
+    /// What `segments` select from `start`, a value of the document `root`.
+    pub(super) fn new(
+        root: &'v Value,
+        start: &'v Value,
+        segments: &[Segment],
+        work: &mut Work<'_>,
+    ) -> Answer<Self> {
+        let mut this = Self { root, nodes: vec![Node { value: start, from: None }], matches: vec![0] };
         for segment in segments {
-            let mut seen = HashSet::new();
+            if this.matches.is_empty() {
+                break;
+            }
             for node in std::mem::take(&mut this.matches) {
                 work.spend(1)?;
-                this.apply(segment, node, &mut seen, work)?;
+                this.apply(segment, node, work)?;
             }
         }
         Ok(this)
@@ -70,28 +78,20 @@ impl<'v> Selection<'v> {
         Ok(())
     }
 
-    fn apply(
-        &mut self,
-        segment: &Segment,
-        node: usize,
-        seen: &mut HashSet<*const Value>,
-        work: &mut Work<'_>,
-    ) -> Answer<()> {
+    fn apply(&mut self, segment: &Segment, node: usize, work: &mut Work<'_>) -> Answer<()> {
         let value = self.nodes[node].value;
         match (segment, value) {
-            // What was found twice is looked through once.
-            (Segment::Deep, _) if seen.insert(std::ptr::from_ref(value)) => {
+            (Segment::Deep, _) => {
                 self.matches.push(node);
                 for child in children(value) {
                     let child = self.add(node, child, work)?;
-                    self.apply(segment, child, seen, work)?;
+                    self.apply(segment, child, work)?;
                 }
             }
             (Segment::All, _) => children(value).try_for_each(|child| self.select(node, child, work))?,
             (Segment::Filter(filter), _) => {
                 for child in children(value) {
-                    filter.spend(child.1, work)?;
-                    if filter.takes(child.1) {
+                    if filter.holds(self.root, child.1, work)? {
                         self.select(node, child, work)?;
                     }
                 }
@@ -106,7 +106,8 @@ impl<'v> Selection<'v> {
             }
             (Segment::Indexes(indexes), Value::Array(items)) => {
                 work.spend(indexes.len())?;
-                for index in indexes.iter().filter_map(|index| index_in(*index, items.len())) {
+                let indexes = indexes.iter().map(|index| bound_in(*index, items.len()));
+                for index in indexes.filter(|index| *index < items.len()) {
                     self.select(node, (Edge::Index(index), &items[index]), work)?;
                 }
             }

@@ -3,6 +3,7 @@
 //! A path can select the same value any number of times, so neither follows from the size of the document.
 
 use super::Value;
+use super::pattern::Patterns;
 use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
@@ -21,18 +22,26 @@ const CONTAINER_BYTES: usize = 4 * size_of::<Value>();
 /// See the module.
 pub(crate) struct Work<'b> {
     pub(crate) budget: &'b mut Budget,
+    pub(super) patterns: Patterns,
     steps: usize,
     steps_max: usize,
 }
 
 impl<'b> Work<'b> {
     /// For a document whose text has this length.
-    pub(crate) const fn new(budget: &'b mut Budget, document_bytes: usize) -> Self {
+    pub(crate) fn new(budget: &'b mut Budget, document_bytes: usize) -> Self {
         Self {
             budget,
+            patterns: Patterns::default(),
             steps: 0,
             steps_max: STEPS_MAX.saturating_add(document_bytes.saturating_mul(STEPS_PER_BYTE)),
         }
+    }
+
+    /// The steps spent so far.
+    #[cfg(test)]
+    pub(super) const fn steps(&self) -> usize {
+        self.steps
     }
 
     pub(crate) fn spend(&mut self, steps: usize) -> Answer<()> {

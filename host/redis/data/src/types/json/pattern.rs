@@ -1,0 +1,74 @@
+//! The regular expressions of one command's filters. Matching takes time in proportion to the text times the compiled size,
+//! and is charged so before it starts.
+
+use std::collections::BTreeMap;
+
+use regex_lite::{Regex, RegexBuilder};
+
+use super::Work;
+use crate::fail::{Answer, Fail};
+
+/// Bytes of a pattern.
+const PATTERN_BYTES_MAX: usize = 16 << 10;
+/// The library does not report the compiled size, so a pattern is compiled under each of these limits until it fits.
+const SIZES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];
+/// Patterns can come from the document, so their number has no bound. This many stay compiled.
+const CACHED_MAX: usize = 16;
+
+const TOO_LARGE: Fail = Fail::of("ERR the regular expression of a JSON path is too large");
+
+struct Compiled {
+    regex: Regex,
+    steps_per_byte: usize,
+}
+
+/// Compiled patterns; `None` for an invalid one, which matches nothing, as in RedisJSON.
+#[derive(Default)]
+pub(super) struct Patterns {
+    compiled: BTreeMap<String, Option<Compiled>>,
+    charged_bytes: usize,
+}
+
+impl Work<'_> {
+    /// Is `pattern` found in `text`?
+    pub(super) fn matches(&mut self, pattern: &str, text: &str) -> Answer<bool> {
+        self.spend_on_bytes(pattern.len())?;
+        if !self.patterns.compiled.contains_key(pattern) {
+            if self.patterns.compiled.len() == CACHED_MAX {
+                self.budget.release_work(std::mem::take(&mut self.patterns).charged_bytes);
+            }
+            let compiled = self.compile(pattern)?;
+            self.patterns.compiled.insert(pattern.to_owned(), compiled);
+        }
+        let per_byte = self.patterns.compiled[pattern].as_ref().map_or(0, |found| found.steps_per_byte);
+        self.spend(text.len().saturating_mul(per_byte))?;
+        Ok(self.patterns.compiled[pattern].as_ref().is_some_and(|found| found.regex.is_match(text)))
+    }
+
+    fn compile(&mut self, pattern: &str) -> Answer<Option<Compiled>> {
+        if pattern.len() > PATTERN_BYTES_MAX {
+            return Err(TOO_LARGE);
+        }
+        for size in SIZES {
+            self.spend(pattern.len() + size / 32)?;
+            match RegexBuilder::new(pattern).size_limit(size).build().map_err(|error| error.to_string()) {
+                Ok(regex) => {
+                    // The matcher keeps the positions of all groups for each state.
+                    let bytes = pattern.len() + size * (1 + regex.captures_len());
+                    self.budget.work(bytes)?;
+                    self.patterns.charged_bytes += bytes;
+                    return Ok(Some(Compiled { regex, steps_per_byte: size / SIZES[0] }));
+                }
+                Err(why) if why.contains("size limit") => {}
+                // RedisJSON accepts these, so "no match" could be a wrong answer.
+                Err(why)
+                    if why.contains("nesting") || why.contains("class") && why.contains("not supported") =>
+                {
+                    return Err(Fail::text(format!("ERR regular expression of a JSON path: {why}")));
+                }
+                Err(_) => return Ok(None),
+            }
+        }
+        Err(TOO_LARGE)
+    }
+}
