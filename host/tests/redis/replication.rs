@@ -454,15 +454,19 @@ fn a_copy_whose_file_is_gone_comes_again() {
     client.ask("SET k w");
     assert_eq!(client.ask("WAITAOF 0 1 0"), [":1", ":1"]);
 
-    // A copy has no form for these.
-    client.ask("JSON.SET j $ 1");
+    // Values of modules come by a full sync, and by the stream behind it.
+    client.ask("JSON.SET j $ [1]");
+    client.ask("BF.ADD f a");
     assert_eq!(client.ask("SAVE"), ["+OK"]);
-    assert!(client.ask("INFO persistence").concat().contains("nokv_rdb_last_save_left_out:1\r\n"));
+    assert!(client.ask("INFO persistence").concat().contains("nokv_rdb_last_save_left_out:0\r\n"));
     assert_eq!(admin.ask("REPLICAOF NO ONE"), ["+OK"]);
     admin.ask("SET own 1");
     admin.ask(&format!("REPLICAOF {} {}", master.at.ip(), master.at.port()));
-    admin.until("INFO replication", "1 keys are JSON documents or Bloom filters");
-    assert_eq!(admin.ask("GET own"), ["1"]);
+    admin.until("EXISTS own", ":0");
+    client.ask("BF.ADD f b");
+    client.ask("JSON.ARRAPPEND j $ 2");
+    admin.until("JSON.GET j", "[1,2]");
+    assert_eq!(admin.ask("BF.MEXISTS f a b c"), [":1", ":1", ":0"]);
 }
 
 /// CLIENT PAUSE on a replica keeps its data as they are, while the master's stream goes on to arrive.

@@ -72,7 +72,7 @@ pub struct Written {
     pub keys: u64,
     /// Bytes.
     pub bytes: u64,
-    /// Keys that the file has no form for: JSON documents and Bloom filters.
+    /// Always 0: every type has a form in the file.
     pub left_out: u64,
 }
 
@@ -133,7 +133,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
         out.push(&[OP_FUNCTION])?;
         out.string(&libraries.entry()?.value)?;
     }
-    let (mut keys, mut left_out) = (0, 0_u64);
+    let mut keys = 0;
     for (db, space) in source.spaces()?.iter().enumerate() {
         let mut cursor = source.view.scan(Table::Keys(*space), &[], None)?;
         let mut is_first = true;
@@ -147,10 +147,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
                 continue;
             }
             let stored = cursor.entry()?;
-            let Some(of) = written_type(&stored, source.target)? else {
-                left_out += 1;
-                continue;
-            };
+            let of = written_type(&stored, source.target)?.unwrap_or(TYPE_MODULE);
             if std::mem::take(&mut is_first) {
                 out.push(&[OP_DATABASE, db as u8])?;
             }
@@ -163,17 +160,11 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
             keys += 1;
         }
     }
-    if left_out > 0 {
-        tracing::warn!(
-            keys = left_out,
-            "a dump has no form for JSON documents and Bloom filters; they are left out"
-        );
-    }
     out.push(&[OP_END])?;
     let crc = out.crc;
     out.push(&crc.to_le_bytes())?;
     out.to.flush().map_err(|error| not_written(&error))?;
-    Ok(Written { keys, bytes: out.bytes, left_out })
+    Ok(Written { keys, bytes: out.bytes, left_out: 0 })
 }
 
 /// The `TYPE_*` constant that a key is written as.
@@ -219,11 +210,18 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
     if kind == Kind::String {
         return out.string(&stored.value);
     }
+    if kind == Kind::Json {
+        return module::write_json(&stored.value, &mut |bytes| out.push(bytes));
+    }
     let head = Head::decode(&stored.value)?;
     let (lower, upper) = (
         redis::collection_prefix(space, head.collection),
         redis::collection_prefix(space, head.collection + 1),
     );
+    if kind == Kind::Bloom {
+        let mut elements = source.view.scan(Table::Elements, &lower, Some(&upper))?;
+        return module::write_bloom(key, &mut *elements, &mut |bytes| out.push(bytes));
+    }
     if kind == Kind::Stream {
         let state = State::of_value(&stored.value)?;
         let mut scan = |from: &[u8], to: &[u8]| {

@@ -31,6 +31,7 @@ use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
 
 mod hash_expiry;
+mod module;
 mod pieces;
 mod skip;
 
@@ -54,7 +55,6 @@ pub(super) const OP_DATABASE: u8 = 0xfe;
 pub(super) const OP_END: u8 = 0xff;
 
 const TYPE_MODULE_EARLY: u8 = 6;
-const TYPE_MODULE: u8 = 7;
 
 /// Bytes that are read at once.
 const PIECE_BYTES: usize = 64 << 10;
@@ -306,9 +306,14 @@ impl<R: Read> FileReader<R> {
         self.copy_limited(Limit::VALUE)
     }
 
-    fn copy_limited(&mut self, Limit(bytes_max, too_long): Limit) -> Outcome<()> {
-        let at = self.offset;
-        let (stored, len) = match self.copy_length_or_form()? {
+    fn copy_limited(&mut self, limit: Limit) -> Outcome<()> {
+        let (at, start) = (self.offset, self.copy_length_or_form()?);
+        self.copy_contents(at, start, limit)
+    }
+
+    /// Copies the rest of the string that began at `at` with `start`.
+    fn copy_contents(&mut self, at: u64, start: Length, Limit(bytes_max, too_long): Limit) -> Outcome<()> {
+        let (stored, len) = match start {
             Length::Bytes(len) => (len, len),
             Length::Form(form @ 0..=2) => (1 << form, 0),
             Length::Form(3) => (self.copy_length()?, self.copy_length()?),
@@ -395,7 +400,7 @@ impl<R: Read> FileReader<R> {
                     let name = self.string(Limit::NAME)?;
                     let module =
                         if matches!(of, TYPE_MODULE_EARLY | TYPE_MODULE) { self.length()? } else { 0 };
-                    let kind = kind_of(of).filter(|_| metadata.is_none());
+                    let kind = kind_of(of).or(super::module::kind_of(module)).filter(|_| metadata.is_none());
                     let key = Key { db: self.db, name, expires_at, kind, of, module, metadata };
                     if kind_of(of).is_none() && !matches!(of, TYPE_MODULE | TYPE_ARRAY) {
                         let (name, of) =
@@ -447,6 +452,7 @@ impl<R: Read> FileReader<R> {
     /// [`Trouble::File`]; what `take` says.
     pub fn value(&mut self, key: &Key, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Outcome<()> {
         match key.of {
+            TYPE_MODULE if key.kind.is_some() => return self.module(key.module, take),
             TYPE_MODULE => return self.skip_module(),
             TYPE_ARRAY => return self.skip_array(),
             of if kind_of(of) == Some(Kind::Stream) => return self.stream(of, take),

@@ -152,10 +152,10 @@ impl Loader<'_> {
         if slot.found.is_some() {
             keys.remove(&slot)?;
         }
-        if kind == Kind::String {
+        if kind.is_single() {
             let mut slot = Some(keys.slot(key.db, &key.name)?);
             rules::value(reader, key, &mut |element| match (element, slot.take()) {
-                (Element::Single(value), Some(slot)) => keys.put(slot, value.to_vec(), expires_at),
+                (Element::Single(value), Some(slot)) => keys.put_as(slot, kind, value.to_vec(), expires_at),
                 _ => Ok(()),
             })?;
             self.pending += 1;

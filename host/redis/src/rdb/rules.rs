@@ -35,7 +35,7 @@ pub(super) fn value<R: Read>(
     let read = reader.value(key, &mut |element| {
         count += 1;
         match element {
-            Element::Single(_) if matches!(key.kind, Some(Kind::List | Kind::String)) => {}
+            Element::Single(_) if matches!(key.kind, Some(Kind::List | Kind::String | Kind::Json)) => {}
             Element::Single(name)
             | Element::Scored(name, _)
             | Element::Pair(name, _)

@@ -61,7 +61,7 @@ pub struct Saver {
     pub seconds: Option<u64>,
     /// Good ones.
     pub saves: u64,
-    /// Keys that the last one has no form for.
+    /// Always 0: every type has a form in a dump.
     pub left_out: u64,
 }
 

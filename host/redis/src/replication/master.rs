@@ -6,7 +6,6 @@
 //! SYNC            -> $length, a dump, the bytes since
 //! ```
 //! 1. The dump is of the moment at which the replica asked. What is written meanwhile waits for it, up to the limits of a client.
-//!    Where the data has keys that a dump has no form for, the replica gets an error in its place.
 //! 2. The bytes that a replica gets are durable here first, as far as `appendfsync` promises it to clients.
 
 use std::io::Seek;
@@ -168,12 +167,6 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
         let _ = std::fs::remove_file(&path);
         let mut out = std::io::BufWriter::with_capacity(BUFFER_BYTES, file);
         let written = write(&source, &mut out, &told)?;
-        if written.left_out > 0 {
-            return Err(Fail::text(format!(
-                "ERR {} keys are JSON documents or Bloom filters, which an RDB dump cannot hold",
-                written.left_out
-            )));
-        }
         let mut file = out.into_inner().map_err(|error| not_written(error.error()))?;
         file.rewind().map_err(failed)?;
         Ok((file, written.bytes))

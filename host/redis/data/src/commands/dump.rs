@@ -47,11 +47,6 @@ fn dump(call: &mut Call<'_>) -> Answer<Reply> {
 /// What the store met; it is too long.
 pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
     let Some(found) = call.read(key)? else { return Ok(None) };
-    match found.kind {
-        Kind::Bloom => return Err(Fail::of("ERR DUMP has no form for this type: use BF.SCANDUMP")),
-        Kind::Json => return Err(Fail::of("ERR DUMP has no form for this type: use JSON.GET")),
-        _ => {}
-    }
     // The payload is one value. Only that of DUMP goes to the client.
     let is_reply = call.command.name == "dump";
     let grown = |budget: &mut Budget, total: usize, more: usize| {
@@ -63,6 +58,24 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         budget.note_value(total);
         if is_reply { budget.reply_bytes(more, more) } else { Ok(()) }
     };
+    if matches!(found.kind, Kind::Json | Kind::Bloom) {
+        let mut elements = None;
+        if found.kind == Kind::Bloom {
+            let of = call.keys.collection_of(call.db, key, &found)?;
+            elements =
+                Some(call.keys.txn().scan(Table::Elements, &of.element(b""), Some(&of.end()), false)?);
+        }
+        let (mut value, budget) = (vec![rdb::TYPE_MODULE], call.keys.budget());
+        let out = &mut |bytes: &[u8]| {
+            value.extend_from_slice(bytes);
+            grown(budget, value.len(), bytes.len())
+        };
+        match elements {
+            Some(mut elements) => rdb::module::write_bloom(key, &mut *elements, out)?,
+            None => rdb::module::write_json(&found.value, out)?,
+        }
+        return Ok(Some(rdb::payload(value)));
+    }
     let mut payload = Writer::new(found.kind);
     if found.kind == Kind::String {
         payload.single(&found.value);
@@ -169,6 +182,12 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     if body.bytes.first().and_then(|byte| body.dialect.value_type(*byte)).is_some_and(hash_expiry::is_type) {
         call.keys.allow_field_expiry()?;
     }
+    if kind == Kind::Json {
+        rdb::each(body, |element| match element {
+            Element::Single(text) => super::json::check_size(call, text),
+            _ => Ok(()),
+        })?;
+    }
     let now = call.keys.now();
     let expires_at =
         if time == 0 || options.is_absolute { call.keys.store_time(time) } else { time.saturating_add(now) };
@@ -199,11 +218,11 @@ fn store(
     expires_at: u64,
 ) -> Answer<()> {
     let (keys, db) = (&mut *call.keys, call.db);
-    if kind == Kind::String {
+    if kind.is_single() {
         return rdb::each(body, |element| {
             let Element::Single(value) = element else { return Ok(()) };
             let slot = keys.slot(db, key)?;
-            keys.put(slot, value.to_vec(), expires_at)
+            keys.put_as(slot, kind, value.to_vec(), expires_at)
         });
     }
     let mut filling = Filling::new(keys, db, key, kind);

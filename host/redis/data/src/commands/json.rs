@@ -194,8 +194,6 @@ const TOO_DEEP: Fail = Fail::of("ERR the document would have too many levels");
 
 /// The text of a document, if later commands will be able to parse it.
 fn text_to_store(call: &mut Call<'_>, slot: &Slot<'_>, root: &Value) -> Answer<Vec<u8>> {
-    /// No text takes more than this many times its length when it is parsed.
-    const PARSED_FACTOR_MAX: usize = 512;
     if is_too_deep(root, DEPTH_MAX) {
         return Err(TOO_DEEP);
     }
@@ -203,16 +201,24 @@ fn text_to_store(call: &mut Call<'_>, slot: &Slot<'_>, root: &Value) -> Answer<V
     json::print(root, &Style::default(), &mut text);
     // A document that is above a limit already may still shrink.
     if text.len() > text_len(slot) {
-        call.check_string_length(text.len())?;
-        let most = call.session.settings.request_bytes_max;
-        if text.len() > most / PARSED_FACTOR_MAX
-            && parsed_bytes(&text) - text.len() > most
-            && !call.session.is_master
-        {
-            return Err(call.keys.budget().refuse_memory("the parsed document"));
-        }
+        check_size(call, &text)?;
     }
     Ok(text)
+}
+
+/// Refuses a document that is too long, or that later commands would lack the memory to parse.
+pub(super) fn check_size(call: &mut Call<'_>, text: &[u8]) -> Answer<()> {
+    /// No text takes more than this many times its length when it is parsed.
+    const PARSED_FACTOR_MAX: usize = 512;
+    call.check_string_length(text.len())?;
+    let most = call.session.settings.request_bytes_max;
+    if text.len() > most / PARSED_FACTOR_MAX
+        && parsed_bytes(text) - text.len() > most
+        && !call.session.is_master
+    {
+        return Err(call.keys.budget().refuse_memory("the parsed document"));
+    }
+    Ok(())
 }
 
 /// An old path that selects nothing.

@@ -12,6 +12,7 @@
 //!  3     length, (string, score as text)                 sorted set; text: length u8, digits; 253 NaN, 254 inf, 255 -inf
 //!  4     length, (string, string)                        hash
 //!  5     length, (string, score f64)                     sorted set
+//!  7     see [`module`]                                  JSON document, Bloom filter
 //! 10     string: ziplist                                 list
 //! 11     string: intset                                  set
 //! 12     string: ziplist of members and scores           sorted set
@@ -24,7 +25,7 @@
 //! 15, 19, 21, 26, 27                                     stream: see [`stream`]
 //! 22 to 25, Valkey's 22                                  hash with field expiry: see [`hash_expiry`]
 //! ```
-//! Written are the types 0, 1, 2, 4, 5 and 19. Other numbers than lengths are little-endian. A payload is input: nothing is
+//! Written are the types 0, 1, 2, 4, 5, 7 and 19. Other numbers than lengths are little-endian. A payload is input: nothing is
 //! allocated by what it declares, only by what is there; what LZF unpacks to is bounded. Values are never whole in memory but for
 //! strings: [`check`] reads a payload, and [`each`] reads it again for whoever stores it.
 
@@ -32,6 +33,7 @@ pub mod crc;
 pub mod dialect;
 pub mod hash_expiry;
 mod lzf;
+pub mod module;
 mod packed;
 pub mod reader;
 pub mod stream;
@@ -62,6 +64,7 @@ pub const TYPE_SET: u8 = 2;
 pub const TYPE_SORTED_SET_TEXT: u8 = 3;
 pub const TYPE_HASH: u8 = 4;
 pub const TYPE_SORTED_SET: u8 = 5;
+pub const TYPE_MODULE: u8 = 7;
 pub const TYPE_LIST_ZIPLIST: u8 = 10;
 pub const TYPE_SET_INTSET: u8 = 11;
 pub const TYPE_SORTED_SET_ZIPLIST: u8 = 12;

@@ -94,13 +94,15 @@ pub(super) fn open(body: Body<'_>) -> Answer<(u8, Reader<'_>)> {
 /// # Errors
 /// What Redis says; what `name` says.
 pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
-    let kind = kind_of(open(body)?.0).ok_or(DAMAGED)?;
+    let (of, mut reader) = open(body)?;
+    let kind = if of == TYPE_MODULE { reader.length().and_then(module::kind_of) } else { kind_of(of) };
+    let kind = kind.ok_or(DAMAGED)?;
     let mut names = Names::default();
     let mut count = 0;
     each(body, |element| {
         count += 1;
         match (kind, element) {
-            (Kind::String | Kind::List, _) | (_, Element::State(_)) => Ok(()),
+            (Kind::String | Kind::List | Kind::Json, _) | (_, Element::State(_)) => Ok(()),
             (Kind::Stream, Element::Part(part, _)) if stream::is_of_producers(part) => Ok(()),
             (_, Element::Part(part, _)) => match Part::decode(part)? {
                 Part::Group(new) | Part::Consumer(_, new) => name(new),
@@ -182,6 +184,7 @@ pub fn one(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -
         TYPE_STREAM | TYPE_STREAM_2 | TYPE_STREAM_3 | TYPE_STREAM_4 | TYPE_STREAM_5 => {
             stream::read(reader, of, take)
         }
+        TYPE_MODULE => module::read(reader.length().ok_or(DAMAGED)?, reader, take),
         TYPE_LIST_QUICKLIST_2 => match reader.length().ok_or(DAMAGED)? {
             NODE_PLAIN => take(Element::Single(&string(reader)?)),
             NODE_PACKED => singles(&string(reader)?, Form::Listpack, take),

@@ -53,7 +53,7 @@ impl Writer {
     }
 }
 
-/// The type that is written.
+/// The type that is written; `None` for the types that [`super::module`] writes.
 pub const fn type_of(kind: Kind) -> Option<u8> {
     Some(match kind {
         Kind::String => TYPE_STRING,

@@ -16,9 +16,9 @@ use crate::fail::{Answer, Fail};
 use crate::store::backend::Table;
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 
-const BLOCK_BYTES: u64 = 256;
+pub(crate) const BLOCK_BYTES: u64 = 256;
 /// The largest layer.
-const LAYER_BYTES_MAX: u64 = 1 << 40;
+pub(crate) const LAYER_BYTES_MAX: u64 = 1 << 40;
 /// The most hashes of a layer: what the smallest error rate above 0 needs.
 const HASHES_MAX: u32 = 1075;
 /// The share of false answers in each layer, of that in the one before.
@@ -28,9 +28,9 @@ const TIGHTER: f64 = 0.5;
 const LN_2: f64 = 0.693_147_180_559_945;
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
 /// The seed of hashes where a filter has none of its own.
-const SEED: u64 = 0xc6a4_a793_5bd1_e995;
+pub(crate) const SEED: u64 = 0xc6a4_a793_5bd1_e995;
 
-const DAMAGED: Fail = Fail::of("ERR storage: a stored Bloom filter is damaged");
+pub(crate) const DAMAGED: Fail = Fail::of("ERR storage: a stored Bloom filter is damaged");
 const BAD_DATA: Fail = Fail::of("ERR received bad data");
 const TOO_LARGE: Fail = Fail::of("ERR could not create filter");
 /// It takes no more items.
@@ -54,6 +54,23 @@ fn layer(capacity: u64, error: f64) -> Answer<Layer> {
         bits.div_ceil(64).checked_mul(8).filter(|bytes| *bytes <= LAYER_BYTES_MAX).ok_or(TOO_LARGE)?;
     let hashes = (LN_2 * bits_per_item).ceil() as u32;
     Ok(Layer { bytes, bits: 8 * bytes, items: 0, error, bits_per_item, hashes, capacity, power: 0 })
+}
+
+/// Decodes a description that comes from outside.
+pub(crate) fn checked(description: &[u8]) -> Answer<Filter> {
+    let filter = Filter::decode(description).map_err(|_| BAD_DATA)?;
+    let is_sound = |layer: &Layer| {
+        layer.bytes <= LAYER_BYTES_MAX && f64::from(layer.hashes) == (LN_2 * layer.bits_per_item).ceil()
+    };
+    if filter.options & Filter::HASHES_64 == 0 || !filter.layers.iter().all(is_sound) {
+        return Err(BAD_DATA);
+    }
+    if filter.layers.iter().any(|layer| layer.hashes > HASHES_MAX) {
+        return Err(Fail::text(format!(
+            "ERR received bad data: a layer exceeds the limit of {HASHES_MAX} hashes"
+        )));
+    }
+    Ok(filter)
 }
 
 /// A block that was looked at.
@@ -100,18 +117,7 @@ impl<'k> Bloom<'k> {
     /// # Errors
     /// It makes no sense, or has hashes of 32 bits, as ten years ago.
     pub fn described(of: Collection<'k>, description: &[u8]) -> Answer<Self> {
-        let filter = Filter::decode(description).map_err(|_| BAD_DATA)?;
-        let is_sound = |layer: &Layer| {
-            layer.bytes <= LAYER_BYTES_MAX && f64::from(layer.hashes) == (LN_2 * layer.bits_per_item).ceil()
-        };
-        if filter.options & Filter::HASHES_64 == 0 || !filter.layers.iter().all(is_sound) {
-            return Err(BAD_DATA);
-        }
-        if filter.layers.iter().any(|layer| layer.hashes > HASHES_MAX) {
-            return Err(Fail::text(format!(
-                "ERR received bad data: a layer exceeds the limit of {HASHES_MAX} hashes"
-            )));
-        }
+        let filter = checked(description)?;
         Ok(Self { of, filter, blocks: BTreeMap::new() })
     }
 
@@ -276,7 +282,8 @@ impl<'k> Bloom<'k> {
     }
 }
 
-fn name((layer, block): (u32, u32)) -> [u8; 8] {
+/// The name of the element that holds a block.
+pub(crate) fn name((layer, block): (u32, u32)) -> [u8; 8] {
     (u64::from(layer) << 32 | u64::from(block)).to_be_bytes()
 }
 
