@@ -68,7 +68,8 @@ pub fn of_payload(body: super::Body<'_>) -> Option<String> {
     if super::value::kind_of(of).is_some() {
         return None;
     }
-    type_name(of, reader.length()?)
+    let module = reader.length()?;
+    type_name(of, module).filter(|_| of != super::TYPE_MODULE || super::module::kind_of(module).is_none())
 }
 
 /// A key as errors and logs show it: escaped, and cut after 64 bytes.
