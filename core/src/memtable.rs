@@ -9,6 +9,7 @@ use nokv_formats::vlog::record_len;
 use nokv_formats::{EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
 use crate::index::MemIndex;
+use crate::read::dead_spans::DeadSpans;
 use crate::read::range_set::RangeSet;
 
 mod filter;
@@ -22,6 +23,10 @@ pub struct Memtable<I> {
     ranges: RwLock<RangeSet>,
     has_ranges: AtomicBool,
     range_bytes: AtomicUsize,
+    /// See [`RangeSet::pieces`].
+    range_pieces: AtomicUsize,
+    /// What scans found out about the older sources while this one was active.
+    dead_spans: Mutex<DeadSpans>,
     /// Highest version of an entry; range deletes do not count.
     version_max: AtomicU64,
     /// Holds an entry of a version below MAX.
@@ -56,6 +61,8 @@ impl<I: MemIndex> Memtable<I> {
             ranges: RwLock::new(RangeSet::new()),
             has_ranges: AtomicBool::new(false),
             range_bytes: AtomicUsize::new(0),
+            range_pieces: AtomicUsize::new(0),
+            dead_spans: Mutex::new(DeadSpans::default()),
             version_max: AtomicU64::new(0),
             has_versions: AtomicBool::new(false),
             deletes: AtomicU64::new(0),
@@ -77,6 +84,7 @@ impl<I: MemIndex> Memtable<I> {
             let mut ranges = self.ranges.write();
             ranges.insert(op.key.cf, op.key.user_key, op.value, seq);
             self.range_bytes.store(ranges.memory_bytes(), Ordering::Relaxed);
+            self.range_pieces.store(ranges.pieces(), Ordering::Relaxed);
             self.has_ranges.store(true, Ordering::Release);
             return;
         }
@@ -182,6 +190,20 @@ impl<I: MemIndex> Memtable<I> {
     /// A copy of its range deletes; `None` if there are none.
     pub fn ranges(&self) -> Option<RangeSet> {
         self.has_ranges.load(Ordering::Acquire).then(|| self.ranges.read().clone())
+    }
+
+    /// Looks at its range deletes in place.
+    pub(crate) fn with_ranges<T>(&self, look: impl FnOnce(&RangeSet) -> T) -> T {
+        look(&self.ranges.read())
+    }
+
+    /// The pieces that its range deletes are cut into. Another range delete may cost a step for each.
+    pub(crate) fn range_pieces(&self) -> usize {
+        self.range_pieces.load(Ordering::Relaxed)
+    }
+
+    pub(crate) const fn dead_spans(&self) -> &Mutex<DeadSpans> {
+        &self.dead_spans
     }
 
     /// Highest version of an entry.

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | most of what was written is gone again: locks, queues, sliding windows | [`GONE_MIN`] deletes for each flush |
 //! | scans stepped over much that they did not see | half as many steps as there were writes |
+//! | range deletes are so many that the next one is slow to insert | [`RANGE_PIECES_MAX`] pieces for each flush |
 //! | no write came for a while, and the last ones were deletes | one flush for each burst |
 //!
 //! A flush costs about as much for an entry as a scan for a few of them. So what is done here costs in proportion to what
@@ -23,6 +24,8 @@ use crate::vfs::Vfs;
 const GONE_MIN: u64 = 4 << 10;
 /// Steps over dead keys from which on it may be sealed for them.
 const SKIPPED_MIN: u64 = 16 << 10;
+/// Pieces of range deletes from which on it is sealed: an insert among them takes some microseconds.
+const RANGE_PIECES_MAX: usize = 8 << 10;
 /// Deletes that are worth a flush when no more writes come.
 const QUIET_MIN: u64 = 4 << 10;
 /// ... or so large a part of the entries in tables, which the deletes are merged with.
@@ -72,9 +75,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Is the active memtable to be sealed before the next write? Never while another one waits for its flush: no writer
     /// waits for this.
     pub(super) fn seals_early(&self, commit: &Commit<I>) -> bool {
-        commit.active.gone() >= GONE_MIN
-            && signs_of(&commit.active, commit.next_seq.0).is_mostly_gone()
-            && self.view.load().sealed.is_empty()
+        let active = &commit.active;
+        let is_mostly_gone =
+            active.gone() >= GONE_MIN && signs_of(active, commit.next_seq.0).is_mostly_gone();
+        (is_mostly_gone || active.range_pieces() >= RANGE_PIECES_MAX) && self.view.load().sealed.is_empty()
     }
 
     /// Seals the active memtable if scans stepped over much of it in vain, or it filled with what is gone while another one was

@@ -60,8 +60,8 @@ pub struct ReadBudget {
 }
 
 impl ReadBudget {
-    /// A full budget. A row is a point read, the creation of a scan, or a key or range tombstone that a scan visits,
-    /// whether or not it returns it.
+    /// A full budget. A row is a point read, the creation of a scan, a source with range deletes in its range, or a key that it
+    /// visits, whether or not it returns it.
     pub fn new(rows: u64, value_bytes: u64) -> Self {
         Self {
             rows_max: rows,

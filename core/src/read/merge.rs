@@ -215,6 +215,22 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
+    /// To the next key in the direction of travel, leaving out what all sources but the newest hold before `target`, which
+    /// lies ahead. Must be valid.
+    pub(crate) fn skip_older_to(&mut self, target: KeyRef<'_>) -> Result<()> {
+        let (direction, newest_is_at_key) = (self.direction, self.at.first() == Some(&0));
+        let mut is_newest = true;
+        self.seek_all(direction, |source| match (core::mem::take(&mut is_newest), direction) {
+            (true, Direction::Forward) if newest_is_at_key => source.next_key(),
+            (true, Direction::Backward) if newest_is_at_key => source.prev_key(),
+            (false, Direction::Forward) if source.valid() && source.key() < target => source.seek(target),
+            (false, Direction::Backward) if source.valid() && source.key() > target => {
+                source.seek_for_prev(target)
+            }
+            _ => Ok(()),
+        })
+    }
+
     /// Moves the sources that stand on the key, and finds the next one.
     #[inline]
     fn step(&mut self, mut step: impl FnMut(&mut C) -> Result<()>) -> Result<()> {
@@ -277,6 +293,12 @@ impl<C: Cursor> MergeCursor<C> {
                 Direction::Forward => source.seek(key.as_ref()),
                 Direction::Backward => source.seek_for_prev(key.as_ref()),
             };
+            // A source that was skipped ahead may hold the key too.
+            let moved = moved.and_then(|()| match direction {
+                _ if !source.valid() || source.key() != key.as_ref() => Ok(()),
+                Direction::Forward => source.next_key(),
+                Direction::Backward => source.prev_key(),
+            });
             if let Err(error) = moved {
                 self.at.clear();
                 return Err(error);

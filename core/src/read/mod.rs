@@ -2,6 +2,8 @@
 
 pub(crate) mod ahead;
 pub(crate) mod budget;
+mod covers;
+pub(crate) mod dead_spans;
 pub mod level_cursor;
 pub mod merge;
 pub mod point;

@@ -115,6 +115,32 @@ impl RangeSet {
         self.covering(key).iter().copied().find(|s| *s <= seq)
     }
 
+    /// The index of the first fragment that ends behind `key`.
+    fn reaching(&self, key: KeyRef<'_>) -> usize {
+        self.fragments.partition_point(|f| KeyRef::new(f.cf, &f.end) <= key)
+    }
+
+    /// Is any key of `lower..upper` covered?
+    pub(crate) fn overlaps(&self, lower: KeyRef<'_>, upper: Option<KeyRef<'_>>) -> bool {
+        let first = self.fragments.get(self.reaching(lower));
+        first.is_some_and(|f| upper.is_none_or(|upper| KeyRef::new(f.cf, &f.start) < upper))
+    }
+
+    /// The start and the end of the fragment or gap that `key` lies in; `None` where it is open.
+    pub(crate) fn bounds_around(&self, key: KeyRef<'_>) -> (Option<KeyRef<'_>>, Option<KeyRef<'_>>) {
+        let (before, rest) = self.fragments.split_at(self.reaching(key));
+        let start = rest.first().map(|f| KeyRef::new(f.cf, &f.start));
+        if start.is_some_and(|start| start <= key) {
+            return (start, rest.first().map(|f| KeyRef::new(f.cf, &f.end)));
+        }
+        (before.last().map(|f| KeyRef::new(f.cf, &f.end)), start)
+    }
+
+    /// How many range deletes [`RangeSet::to_deletes`] gives.
+    pub(crate) fn pieces(&self) -> usize {
+        self.fragments.iter().map(|f| f.seqs.len()).sum()
+    }
+
     /// All range deletes as the fragments say them.
     pub fn to_deletes(&self) -> impl Iterator<Item = RangeDelete> + '_ {
         self.fragments.iter().flat_map(|f| {

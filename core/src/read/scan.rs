@@ -11,9 +11,10 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::planted::{self, Bug};
 use crate::read::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
+use crate::read::covers::Covers;
+use crate::read::dead_spans::DeadSpan;
 use crate::read::level_cursor::LevelCursor;
 use crate::read::merge::{MergeBuffers, MergeCursor};
-use crate::read::range_set::RangeSet;
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
 use crate::sync::Arc;
@@ -23,7 +24,21 @@ use crate::vfs::Vfs;
 /// Keys that a scan steps over in vain count for the sources that hold them, one for so many.
 const COUNTED_ONE_IN: u64 = 64;
 /// Deleted keys in a row that a scan steps over one by one. Then it asks the memtable where they end.
-const TOMBSTONES_BEFORE_SEEK: u32 = 8;
+const TOMBSTONES_BEFORE_SEEK: u64 = 8;
+/// Dead keys of older sources that a scan steps over between two looks for a [`DeadSpan`].
+const DEAD_KEYS_PER_LOOK: u64 = 8;
+/// So many in a row are recorded as a span.
+const DEAD_KEYS_TO_RECORD: u64 = 3 * DEAD_KEYS_PER_LOOK;
+
+/// The keys that one move has stepped over.
+#[derive(Default)]
+struct DeadRun {
+    keys: u64,
+    /// Those that a source other than the active memtable holds.
+    older_keys: u64,
+    /// The first and the last key at which it looked for a span.
+    ends: Option<(KeyBuf, KeyBuf)>,
+}
 
 /// A cursor over any source of a view.
 pub enum SourceCursor<V: Vfs, I: MemIndex> {
@@ -129,7 +144,7 @@ pub struct ScanRange {
 /// An iterator over the visible entries of a view.
 pub struct Scan<V: Vfs, I: MemIndex> {
     merge: MergeCursor<SourceCursor<V, I>>,
-    ranges: Option<RangeSet>,
+    covers: Covers<V, I>,
     range: ScanRange,
     bounds: Bounds,
     now_ms: u64,
@@ -175,7 +190,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         let plain = plain.fold(0, |bits, (n, memtable)| bits | u64::from(memtable.is_plain()) << n);
         Ok(Self {
             merge: MergeCursor::new(sources_from(&view, options, ReadTier::of(budget.as_deref()))),
-            ranges: view.ranges_within(budget.as_deref())?,
+            covers: Covers::new(&view, &range, seq, budget.as_deref())?,
             range,
             bounds,
             now_ms,
@@ -320,45 +335,96 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     }
 
     fn find_forward(&mut self) -> Result<()> {
-        let mut in_vain = 0;
-        while self.merge.valid() {
-            if self.range.upper.as_ref().is_some_and(|upper| self.merge.key() >= upper.as_ref()) {
-                return Ok(());
-            }
-            spend_rows(self.budget(), 1)?;
-            if self.resolve()? {
-                return Ok(());
-            }
-            self.skip();
-            in_vain += 1;
-            if in_vain > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable() {
-                self.merge.next_living(self.bounds.seq, self.range.upper.as_ref().map(KeyBuf::as_ref))?;
-            } else {
-                self.merge.next_key()?;
-            }
-        }
-        Ok(())
+        self.find::<true>()
     }
 
     fn find_backward(&mut self) -> Result<()> {
-        let mut in_vain = 0;
-        while self.merge.valid() {
-            if self.merge.key() < self.range.lower.as_ref() {
-                return Ok(());
-            }
-            spend_rows(self.budget(), 1)?;
-            if self.resolve()? {
-                return Ok(());
-            }
-            self.skip();
-            in_vain += 1;
-            if in_vain > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable() {
-                self.merge.prev_living(self.bounds.seq, Some(self.range.lower.as_ref()))?;
+        self.find::<false>()
+    }
+
+    /// Moves on from the merge's key to the first one that is visible.
+    #[inline]
+    fn find<const FORWARD: bool>(&mut self) -> Result<()> {
+        if self.ends_here::<FORWARD>()? {
+            return Ok(());
+        }
+        let mut run = DeadRun::default();
+        let found = self.cross::<FORWARD>(&mut run);
+        // Also after an error: the next non-blocking scan gets further.
+        self.record(run);
+        found
+    }
+
+    /// Is the merge past the range, or on a visible key? Takes it if so.
+    #[inline(always)]
+    fn ends_here<const FORWARD: bool>(&mut self) -> Result<bool> {
+        let is_past = !self.merge.valid()
+            || if FORWARD {
+                self.range.upper.as_ref().is_some_and(|upper| self.merge.key() >= upper.as_ref())
             } else {
-                self.merge.prev_key()?;
+                self.merge.key() < self.range.lower.as_ref()
+            };
+        if is_past {
+            return Ok(true);
+        }
+        spend_rows(self.budget(), 1)?;
+        self.resolve()
+    }
+
+    /// Steps over the merge's key, which is dead, and over the dead ones that follow.
+    fn cross<const FORWARD: bool>(&mut self, run: &mut DeadRun) -> Result<()> {
+        loop {
+            self.skip();
+            run.keys += 1;
+            if let Some(end) = self.end_of_dead_span::<FORWARD>(run) {
+                self.merge.skip_older_to(end.as_ref())?;
+            } else {
+                let seq = self.bounds.seq;
+                match (FORWARD, run.keys > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable()) {
+                    (true, true) => {
+                        self.merge.next_living(seq, self.range.upper.as_ref().map(KeyBuf::as_ref))?
+                    }
+                    (true, false) => self.merge.next_key()?,
+                    (false, true) => self.merge.prev_living(seq, Some(self.range.lower.as_ref()))?,
+                    (false, false) => self.merge.prev_key()?,
+                }
+            }
+            if self.ends_here::<FORWARD>()? {
+                return Ok(());
             }
         }
-        Ok(())
+    }
+
+    /// Adds the merge's key to `run`. Now and then looks for a span around it, and gives its far end if that lies ahead.
+    fn end_of_dead_span<const FORWARD: bool>(&self, run: &mut DeadRun) -> Option<KeyBuf> {
+        let (oldest, _) = self.merge.source(self.merge.width() - 1);
+        if oldest == 0 {
+            return None;
+        }
+        run.older_keys += 1;
+        if !run.older_keys.is_multiple_of(DEAD_KEYS_PER_LOOK) {
+            return None;
+        }
+        let key = self.merge.key();
+        run.ends.get_or_insert_with(|| (key.to_buf(), KeyBuf::default())).1.set(key);
+        let spans = self.view.active.dead_spans().lock();
+        let span = spans.around(key, self.bounds.seq, self.now_ms)?;
+        let end = if FORWARD { &span.high } else { &span.low };
+        (end.as_ref() != key).then(|| end.clone())
+    }
+
+    /// Lets later scans skip `run`, if it is long and this scan sees all entries of the older sources.
+    fn record(&self, run: DeadRun) {
+        let Bounds { version, seq } = self.bounds;
+        let active = &self.view.active;
+        if run.older_keys >= DEAD_KEYS_TO_RECORD
+            && version == Version::MAX
+            && seq.0 >= active.first_seq().0.saturating_sub(1)
+            && let Some((first, last)) = run.ends
+        {
+            let (low, high) = if first <= last { (first, last) } else { (last, first) };
+            active.dead_spans().lock().add(DeadSpan { low, high, seq, now_ms: self.now_ms });
+        }
     }
 
     /// Nothing of the merge's key is seen.
@@ -373,6 +439,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// Sources that are stepped over much are flushed or merged before it is their turn.
     #[cold]
     fn count_skipped(&self) {
+        self.covers.add_skipped(self.merge.key(), COUNTED_ONE_IN);
         for i in 0..self.merge.width() {
             match self.merge.source(i) {
                 (n, SourceCursor::Mem(_)) => {
@@ -402,7 +469,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             && entry.version <= self.bounds.version
             && entry.seq <= self.bounds.seq
         {
-            if entry.kind.has_value() && entry.expires_at == NEVER && self.ranges.is_none() {
+            if entry.kind.has_value() && entry.expires_at == NEVER && self.covers.is_empty() {
                 self.stands = Some(0);
                 return Ok(true);
             }
@@ -431,8 +498,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     #[inline(never)]
     fn resolve_all(&mut self) -> Result<bool> {
         self.resolver.reset();
-        let mut range_delete =
-            self.ranges.as_ref().and_then(|ranges| ranges.newest_covering(self.merge.key(), self.bounds.seq));
+        let mut range_delete = self.covers.newest(self.merge.key());
         let mut best = None;
         let now_ms = self.now_ms;
         'sources: for i in 0..self.merge.width() {

@@ -11,7 +11,7 @@ use crate::error::Result;
 use crate::index::MemIndex;
 use crate::level::{TableInfo, Version as TableVersion};
 use crate::memtable::Memtable;
-use crate::read::budget::{ReadBudget, ReadTier, spend_rows};
+use crate::read::budget::ReadTier;
 use crate::read::range_set::RangeSet;
 use crate::sync::Arc;
 use crate::table::Table;
@@ -63,33 +63,26 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
     /// The range deletes of all sources together; `None` if there are none. Entries are judged by seq alone,
     /// so they need not be kept apart. Each is a step that the reader makes in vain.
     pub fn ranges(&self) -> Result<Option<RangeSet>> {
-        self.ranges_within(None)
-    }
-
-    /// As [`View::ranges`]; non-blocking if there is a budget.
-    pub(crate) fn ranges_within(&self, budget: Option<&ReadBudget>) -> Result<Option<RangeSet>> {
         let mut all: Option<RangeSet> = None;
-        let mut add = |set: &RangeSet| -> Result<()> {
-            spend_rows(budget, set.fragments().len())?;
+        let mut add = |set: &RangeSet| {
             let all = all.get_or_insert_with(RangeSet::new);
             for f in set.fragments() {
                 for seq in &f.seqs {
                     all.insert(f.cf, &f.start, &f.end, *seq);
                 }
             }
-            Ok(())
         };
         for memtable in self.memtables() {
             if let Some(set) = memtable.ranges() {
                 memtable.add_skipped(set.fragments().len() as u64);
-                add(&set)?;
+                add(&set);
             }
         }
         for table in self.tables.tables() {
             if table.meta().props.range_deletes > 0 {
-                let set = table.range_set_from(ReadTier::of(budget))?;
+                let set = table.range_set_from(ReadTier::Disk)?;
                 table.add_skipped(set.fragments().len() as u64);
-                add(set)?;
+                add(set);
             }
         }
         Ok(all)

@@ -170,8 +170,10 @@ fn the_budget_counts_reads_steps_and_tombstones() {
     assert_eq!(rows.take_while(Result::is_ok).count(), 99, "creating the iterator is a row");
     assert_eq!(get(&db, &budget, b"absent"), Err(Error::WouldBlock));
 
-    (0..KEYS).for_each(|n| db.del(&key(n)).unwrap());
     for reverse in [false, true] {
+        let db = flushed(MemFs::new(), options());
+        db.get(&key(0)).unwrap();
+        (0..KEYS).for_each(|n| db.del(&key(n)).unwrap());
         budget.refill();
         assert_eq!(count(&db, &budget, reverse), Err(Error::WouldBlock));
         assert_eq!(count(&db, &unlimited(), reverse), Ok(0));
