@@ -1,33 +1,31 @@
 //! Cursors of SCAN and its like: numbers that stand for positions.
 //!
-//! A client gets a number and comes back with it, or does not. What belongs together by that is an iteration. It keeps
-//! its newest positions only, so memory goes by iterations that are under way, not by their steps; iterations are
-//! bounded, by count and by bytes. Those that ended go first, then those that were used longest ago. A number that is
-//! not known (any more) is an error, never another position.
+//! A position is the name at which a scan goes on, and its cursor is a hash of that name and of the scope. This module
+//! caches the positions of cursors. One that the cache lacks, as after a restart, is found again by a search for the name
+//! that has its hash (`cluster/cursors.rs`), so a scan stores nothing on disk.
 //!
-//! 1. A number means the same position as long as it is known: until its iteration has gone four steps further, or
-//!    has gone as a whole. So a client may repeat its last calls.
-//! 2. Numbers start at random and are given in order, below `CURSOR_LIMIT` and never 0, so that numbers from before a
-//!    restart are hardly ever known.
-//! 3. A position is a place in an order: it has a meaning whatever was written since, or became of the key.
+//! 1. A cursor means the same position in every process and release. It is below 2^53, which a double holds exactly.
+//! 2. A position is a place in an order: it has a meaning whatever was written since, or became of the key.
+//! 3. The cache is bounded, by count and by bytes. Cursors that were used go first, then the oldest.
+//! 4. Two names share a cursor with a chance of 2^-52. That matters only while the cache lacks the right one.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use nokv_core::formats::key::key_hash;
+use nokv_core::formats::{CfId, KeyRef};
+use nokv_core::splitmix::mix;
 use parking_lot::Mutex;
 
 use crate::fail::{Answer, Fail};
 
-/// Numbers are below it: all clients can hold them.
-const CURSOR_LIMIT: u64 = 1 << 48;
-/// Positions that an iteration keeps.
-const RING: usize = 4;
-/// Iterations that are kept.
-const ITERATIONS_MAX: usize = 1 << 16;
+/// The highest bit of every cursor. The bits below it are the hash.
+const MARK: u64 = 1 << 52;
+/// Positions that are kept.
+const POSITIONS_MAX: usize = 1 << 16;
 /// Bytes of positions that are kept.
 const BYTES_MAX: usize = 64 << 20;
-/// What a position takes beside its bytes, and its share of the iteration.
+/// What a position takes beside its bytes.
 const POSITION_BYTES: usize = 128;
 
 /// What a cursor walks over: one of one scope is unknown in all others.
@@ -48,26 +46,32 @@ pub enum Scope {
 }
 
 impl Scope {
-    const fn bytes(&self) -> usize {
-        match self {
-            Self::Keys { .. } => 0,
-            Self::Elements { key, .. } => key.len(),
-        }
+    /// The function from a position to its cursor.
+    pub(crate) fn cursor_of(&self) -> impl Fn(&[u8]) -> u64 + use<> {
+        let hash = |seed: u32, bytes: &[u8]| key_hash(KeyRef::new(CfId(seed), bytes));
+        let scope = match self {
+            Self::Keys { space } => hash(1, &[*space]),
+            Self::Elements { db, key } => hash(2 + u32::from(*db), key),
+        };
+        move |position| MARK | (mix(scope ^ hash(0, position)) % MARK)
     }
 }
 
-/// Calls of a client, each with the number that the one before gave.
-#[derive(Debug)]
-struct Iteration {
-    scope: Scope,
-    /// Numbers and positions, from the oldest on.
-    ring: VecDeque<(u64, Vec<u8>)>,
-    /// Its place in `Positions::order`.
-    place: EvictionRank,
+/// Could a scan have given this number?
+pub(crate) const fn is_well_formed(cursor: u64) -> bool {
+    cursor / MARK == 1
 }
 
-/// Whether it goes on, and its last use: the lowest goes first.
+/// Whether the cursor is still to be used, and when it was last given or used: the lowest goes first.
 type EvictionRank = (bool, u64);
+
+#[derive(Debug)]
+struct Entry {
+    name: Vec<u8>,
+    /// Set if `name` is where the search for the position goes on. It identifies the scope of that search.
+    searched_in: Option<u64>,
+    rank: EvictionRank,
+}
 
 /// The positions that are kept. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -80,17 +84,22 @@ impl std::panic::RefUnwindSafe for Cursors {}
 impl Cursors {
     /// Keeps a position to which a call with the number `from` came; gives its number. 0 begins an iteration.
     pub fn hold(&self, scope: Scope, from: u64, position: Vec<u8>) -> u64 {
-        self.0.lock().hold(scope, from, position)
+        let cursor = scope.cursor_of()(&position);
+        let mut positions = self.0.lock();
+        positions.mark_used(from);
+        positions.insert(cursor, position, None);
+        cursor
     }
 
     /// The call with the number `from` came to the end.
     pub fn end(&self, from: u64) {
-        self.0.lock().end(from);
+        self.0.lock().mark_used(from);
     }
 
     /// The position that a number stands for, if it is known in this scope.
     pub fn position(&self, scope: &Scope, cursor: u64) -> Option<Vec<u8>> {
-        self.0.lock().position(scope, cursor)
+        let name = self.0.lock().by_cursor.get(&cursor)?.name.clone();
+        (scope.cursor_of()(&name) == cursor).then_some(name)
     }
 
     /// Where the cursor that a client gave goes on: `None` at the start.
@@ -103,102 +112,59 @@ impl Cursors {
         }
         self.position(scope, cursor).map(Some).ok_or(INVALID)
     }
+
+    /// The search for the position of `cursor` goes on at `name`.
+    pub(crate) fn pause_search(&self, scope: &Scope, cursor: u64, name: Vec<u8>) {
+        self.0.lock().insert(cursor, name, Some(scope.cursor_of()(&[])));
+    }
+
+    /// The name at which the search for the position of `cursor` goes on, if one was paused.
+    pub(crate) fn paused_search(&self, scope: &Scope, cursor: u64) -> Option<Vec<u8>> {
+        let searched_in = Some(scope.cursor_of()(&[]));
+        let positions = self.0.lock();
+        let entry = positions.by_cursor.get(&cursor).filter(|entry| entry.searched_in == searched_in)?;
+        Some(entry.name.clone())
+    }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Positions {
-    iterations: BTreeMap<u64, Iteration>,
-    /// The iteration of each number.
-    of_number: BTreeMap<u64, u64>,
+    by_cursor: BTreeMap<u64, Entry>,
     /// From the one that goes first.
     order: BTreeMap<EvictionRank, u64>,
     bytes: usize,
-    next: u64,
-    /// Counts uses, and names iterations.
     uses: u64,
 }
 
-impl Default for Positions {
-    fn default() -> Self {
-        let start = RandomState::new().hash_one(0u64) % CURSOR_LIMIT;
-        Self {
-            iterations: BTreeMap::new(),
-            of_number: BTreeMap::new(),
-            order: BTreeMap::new(),
-            bytes: 0,
-            next: start.max(1),
-            uses: 0,
-        }
-    }
-}
-
 impl Positions {
-    fn hold(&mut self, scope: Scope, from: u64, position: Vec<u8>) -> u64 {
-        let id = match self.of_number.get(&from) {
-            Some(id) => *id,
-            None => self.begin(scope),
-        };
-        self.touch(id, true);
-        let number = self.next;
-        let Some(iteration) = self.iterations.get_mut(&id) else { return 0 };
-        // A call that is repeated mostly comes to the same position.
-        if let Some((known, _)) = iteration.ring.iter().find(|(_, known)| *known == position) {
-            return *known;
-        }
-        self.next = if number + 1 == CURSOR_LIMIT { 1 } else { number + 1 };
-        self.bytes += POSITION_BYTES + position.len();
-        iteration.ring.push_back((number, position));
-        if iteration.ring.len() > RING
-            && let Some((oldest, position)) = iteration.ring.pop_front()
-        {
-            self.bytes -= POSITION_BYTES + position.len();
-            self.of_number.remove(&oldest);
-        }
-        self.of_number.insert(number, id);
-        while (self.iterations.len() > ITERATIONS_MAX || self.bytes > BYTES_MAX) && self.iterations.len() > 1
-        {
+    fn insert(&mut self, cursor: u64, name: Vec<u8>, searched_in: Option<u64>) {
+        self.remove(cursor);
+        self.uses += 1;
+        let rank = (true, self.uses);
+        self.bytes += POSITION_BYTES + name.len();
+        self.order.insert(rank, cursor);
+        self.by_cursor.insert(cursor, Entry { name, searched_in, rank });
+        while self.by_cursor.len() > POSITIONS_MAX || self.bytes > BYTES_MAX {
             let Some((_, first)) = self.order.pop_first() else { break };
             self.remove(first);
         }
-        number
     }
 
-    fn end(&mut self, from: u64) {
-        if let Some(id) = self.of_number.get(&from) {
-            self.touch(*id, false);
+    /// A client may repeat its call, so the position stays while there is room.
+    fn mark_used(&mut self, cursor: u64) {
+        if let Some(entry) = self.by_cursor.get_mut(&cursor) {
+            self.uses += 1;
+            self.order.remove(&entry.rank);
+            entry.rank = (false, self.uses);
+            self.order.insert(entry.rank, cursor);
         }
     }
 
-    fn begin(&mut self, scope: Scope) -> u64 {
-        self.uses += 1;
-        self.bytes += scope.bytes();
-        let place = (true, self.uses);
-        self.order.insert(place, self.uses);
-        self.iterations.insert(self.uses, Iteration { scope, ring: VecDeque::new(), place });
-        self.uses
-    }
-
-    fn touch(&mut self, id: u64, goes_on: bool) {
-        self.uses += 1;
-        let place = (goes_on, self.uses);
-        if let Some(iteration) = self.iterations.get_mut(&id) {
-            self.order.remove(&std::mem::replace(&mut iteration.place, place));
-            self.order.insert(place, id);
+    fn remove(&mut self, cursor: u64) {
+        if let Some(entry) = self.by_cursor.remove(&cursor) {
+            self.order.remove(&entry.rank);
+            self.bytes -= POSITION_BYTES + entry.name.len();
         }
-    }
-
-    fn remove(&mut self, id: u64) {
-        let Some(iteration) = self.iterations.remove(&id) else { return };
-        self.bytes -= iteration.scope.bytes();
-        for (number, position) in iteration.ring {
-            self.of_number.remove(&number);
-            self.bytes -= POSITION_BYTES + position.len();
-        }
-    }
-
-    fn position(&self, scope: &Scope, cursor: u64) -> Option<Vec<u8>> {
-        let iteration = self.iterations.get(self.of_number.get(&cursor)?).filter(|of| of.scope == *scope)?;
-        iteration.ring.iter().find(|(number, _)| *number == cursor).map(|(_, position)| position.clone())
     }
 }
 
@@ -226,23 +192,20 @@ mod tests {
 
     /// What it says of its memory is what it holds.
     fn check(cursors: &Cursors) {
-        let cursors = cursors.0.lock();
-        let all = || cursors.iterations.values();
-        let positions = all().flat_map(|iteration| &iteration.ring);
-        let bytes: usize = positions.map(|(_, position)| POSITION_BYTES + position.len()).sum();
-        assert_eq!(cursors.bytes, bytes + all().map(|iteration| iteration.scope.bytes()).sum::<usize>());
-        assert_eq!(cursors.of_number.len(), all().map(|iteration| iteration.ring.len()).sum::<usize>());
-        assert_eq!(cursors.order.len(), cursors.iterations.len());
-        assert!(cursors.bytes <= BYTES_MAX && cursors.iterations.len() <= ITERATIONS_MAX);
+        let positions = cursors.0.lock();
+        let bytes: usize = positions.by_cursor.values().map(|entry| POSITION_BYTES + entry.name.len()).sum();
+        assert_eq!((positions.bytes, positions.order.len()), (bytes, positions.by_cursor.len()));
+        assert!(bytes <= BYTES_MAX && positions.by_cursor.len() <= POSITIONS_MAX);
     }
 
     #[test]
     fn a_cursor_may_be_used_again_and_only_in_its_scope() {
         let cursors = Cursors::default();
         let cursor = cursors.hold(KEYS, 0, b"k".to_vec());
-        assert!(cursor != 0 && cursor < CURSOR_LIMIT);
+        assert!(is_well_formed(cursor) && cursor < 1 << 53);
         for _ in 0..2 {
             assert_eq!(cursors.position(&KEYS, cursor), Some(b"k".to_vec()));
+            cursors.hold(KEYS, cursor, b"l".to_vec());
         }
         assert_eq!(cursors.position(&Scope::Keys { space: 1 }, cursor), None);
         assert_eq!(cursors.position(&elements(0, b"k"), cursor), None);
@@ -256,72 +219,33 @@ mod tests {
     }
 
     #[test]
-    fn an_iteration_keeps_its_newest_positions() {
-        let cursors = Cursors::default();
-        let mut numbers = vec![cursors.hold(KEYS, 0, vec![0])];
-        for step in 1..100u8 {
-            let last = numbers[numbers.len() - 1];
-            let next = cursors.hold(KEYS, last, vec![step]);
-            // The call is repeated, and so is the one before.
-            assert_eq!(cursors.hold(KEYS, last, vec![step]), next);
-            if let Some(before) = numbers.iter().nth_back(1) {
-                assert_eq!(cursors.position(&KEYS, *before), Some(vec![step - 2]));
-                assert_eq!(cursors.hold(KEYS, *before, vec![step - 1]), last);
-            }
-            numbers.push(next);
-            assert!(cursors.0.lock().of_number.len() <= RING);
-        }
-        check(&cursors);
-    }
-
-    #[test]
     fn a_long_iteration_takes_nothing_from_others() {
         let cursors = Cursors::default();
         let other = cursors.hold(KEYS, 0, b"other".to_vec());
         let mut cursor = 0;
-        for i in 0..200_000u32 {
+        for i in 0..70_000u32 {
             cursor = cursors.hold(KEYS, cursor, i.to_be_bytes().to_vec());
         }
-        for i in 0..2_000u32 {
+        check(&cursors);
+        for i in 0..1_200u32 {
             cursor = cursors.hold(KEYS, cursor, [&[7; 60_000][..], &i.to_be_bytes()].concat());
         }
         assert_eq!(cursors.position(&KEYS, other), Some(b"other".to_vec()));
-        assert_eq!(cursors.0.lock().iterations.len(), 2);
         check(&cursors);
     }
 
     #[test]
-    fn ended_ones_go_first_then_those_used_longest_ago() {
+    fn used_cursors_go_first_then_the_oldest() {
         let cursors = Cursors::default();
-        let first = cursors.hold(KEYS, 0, b"0".to_vec());
-        let used = cursors.hold(KEYS, 0, b"1".to_vec());
-        let ended = cursors.hold(KEYS, 0, b"2".to_vec());
-        for i in 3..ITERATIONS_MAX {
-            cursors.hold(KEYS, 0, i.to_string().into_bytes());
-        }
-        cursors.end(ended);
-        // Who repeats its last call still finds it.
-        assert!(cursors.position(&KEYS, ended).is_some());
-        let used_more = cursors.hold(KEYS, used, b"more".to_vec());
-        cursors.hold(KEYS, 0, b"new".to_vec());
-        assert!(cursors.position(&KEYS, ended).is_none() && cursors.position(&KEYS, first).is_some());
-        cursors.hold(KEYS, 0, b"newer".to_vec());
-        assert!(cursors.position(&KEYS, first).is_none());
-        assert!(cursors.position(&KEYS, used).is_some() && cursors.position(&KEYS, used_more).is_some());
+        let hold = |n: usize| cursors.hold(KEYS, 0, n.to_string().into_bytes());
+        let all: Vec<u64> = (0..POSITIONS_MAX).map(hold).collect();
+        let known = || [0, 1, 2].map(|n| cursors.position(&KEYS, all[n]).is_some());
+        cursors.end(all[2]);
+        assert_eq!(known(), [true, true, true]);
+        hold(POSITIONS_MAX);
+        assert_eq!(known(), [true, true, false]);
+        hold(POSITIONS_MAX + 1);
+        assert_eq!(known(), [false, true, false]);
         check(&cursors);
-        let mut last = 0;
-        for i in 0..2_000u32 {
-            last = cursors.hold(KEYS, 0, [&[7; 65_000][..], &i.to_be_bytes()].concat());
-            assert!(cursors.0.lock().bytes <= BYTES_MAX);
-        }
-        assert!(cursors.position(&KEYS, last).is_some());
-        check(&cursors);
-    }
-
-    #[test]
-    fn numbers_begin_again_below_the_limit() {
-        let mut cursors = Positions { next: CURSOR_LIMIT - 1, ..Positions::default() };
-        assert_eq!(cursors.hold(KEYS, 0, b"a".to_vec()), CURSOR_LIMIT - 1);
-        assert_eq!(cursors.hold(KEYS, 0, b"b".to_vec()), 1);
     }
 }

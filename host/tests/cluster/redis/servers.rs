@@ -92,7 +92,7 @@ fn cursors_expiries_and_slots_outlive_their_server() {
     world.split("d");
     expect("expired");
     assert_eq!(two.ask(&format!("SCAN {cursor}")), "[0 [c d]]");
-    assert_eq!(two.ask("SCAN 7"), "-ERR invalid cursor");
+    assert_eq!(two.ask("SCAN 7"), "[0 [a b c d]]");
     await_text(&mut two, "CLUSTER INFO", "cluster_known_nodes:2\r");
 }
 

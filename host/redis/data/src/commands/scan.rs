@@ -1,9 +1,7 @@
 //! SCAN, KEYS and RANDOMKEY: which keys there are.
 //!
-//! SCAN walks the keys in their order from the last one that it gave: a key that is there all the time is given exactly
-//! once, whatever else is written meanwhile.
-
-use std::hash::{BuildHasher, RandomState};
+//! SCAN walks the keys in their order: a key that is there all the time is given once, whatever else is written meanwhile.
+//! Only a scan whose position is lost starts over (`cluster/cursors.rs`).
 
 use super::args::{integer, is};
 use super::databases;
@@ -13,7 +11,7 @@ use crate::cursors::{Scope, parse};
 use crate::glob::{self, Matcher};
 use crate::resp::reply::bulk;
 use crate::steps;
-use crate::store::backend::Table;
+use crate::types::random;
 use nokv_core::formats::redis::Kind;
 
 /// The commands.
@@ -98,33 +96,30 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// The key right behind this one.
-fn after(mut key: Vec<u8>) -> Vec<u8> {
-    key.push(0);
-    key
-}
-
 fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let number = parse(call.args[1])?;
     let wanted = Wanted::parse(&call.args[2..], true)?;
     let scope = Scope::Keys { space: call.keys.space(call.db) };
-    let from = call.resume_cursor(&scope, number)?.map(after).unwrap_or_default();
     // What cannot match is not looked at.
     let prefix = wanted.pattern.map_or(&b""[..], literal);
+    let db = call.db;
+    let Some(from) = call.resume_cursor(&scope, number, |keys, from| keys.all_keys_with(db, prefix, from))?
+    else {
+        return Ok(Reply::Array(vec![Reply::bulk(number.to_string()), Reply::Array(Vec::new())]));
+    };
     let mut cursor = call.keys.all_keys_with(call.db, prefix, &from)?;
     let (mut given, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
-    let (mut last, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
+    let mut matcher = Matcher::within(call.keys.budget());
     let next = loop {
         if !call.keys.next_live(call.db, &mut *cursor)? {
             call.end_cursor(number)?;
             break 0;
         }
         if looked_at == wanted.count || bytes > REPLY_BYTES_MAX {
-            break call.hold_cursor(scope, number, last)?;
+            break call.hold_cursor(scope, number, cursor.key().to_vec())?;
         }
         looked_at += 1;
         let key = cursor.key();
-        key.clone_into(&mut last);
         let is_wanted = wanted.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, key, false))?
             && match wanted.kind {
                 Some(name) => {
@@ -173,56 +168,14 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(given))
 }
 
-/// A number below `limit`, which is not 0.
-fn random(limit: u64) -> u64 {
-    RandomState::new().hash_one(limit) % limit
-}
+/// Up to so many keys, a random one is found by a walk from the first.
+const WALKED_MAX: u64 = 256;
 
-/// Keys that are stepped over one by one to reach a random one.
-const STEPS_MAX: u64 = 1024;
-
-/// With few keys each is as likely as any other. Among many, a random place between the first and the last key is looked
-/// for, so a key behind a large gap is more likely.
 fn randomkey(call: &mut Call<'_>) -> Answer<Reply> {
-    let (from, steps) = match databases::size(call.keys, call.db, STEPS_MAX + 1)? {
-        Some(0) => return Ok(Reply::Nil),
-        Some(size) if size <= STEPS_MAX => (Vec::new(), random(size)),
-        _ => (random_place(call)?, random(STEPS_MAX)),
+    let key = match databases::size(call.keys, call.db, WALKED_MAX + 1)? {
+        Some(0) => None,
+        Some(size) if size <= WALKED_MAX => call.keys.key_after(call.db, b"", random::below(size))?,
+        _ => call.keys.random_key(call.db)?,
     };
-    let mut cursor = call.keys.all_keys(call.db, &from)?;
-    for _ in 0..steps {
-        if !call.keys.next_live(call.db, &mut *cursor)? {
-            break;
-        }
-    }
-    if call.keys.next_live(call.db, &mut *cursor)? {
-        return Ok(Reply::bulk(cursor.key()));
-    }
-    // Behind the last key is the first one.
-    cursor = call.keys.all_keys(call.db, b"")?;
-    Ok(if call.keys.next_live(call.db, &mut *cursor)? { Reply::bulk(cursor.key()) } else { Reply::Nil })
-}
-
-fn random_place(call: &mut Call<'_>) -> Answer<Vec<u8>> {
-    let table = Table::Keys(call.keys.space(call.db));
-    let mut ends = Vec::new();
-    for reverse in [false, true] {
-        let mut cursor = call.keys.txn().scan(table, b"", None, reverse)?;
-        if !cursor.advance()? {
-            return Ok(Vec::new());
-        }
-        ends.push(cursor.key().to_vec());
-    }
-    let [first, last] = &ends[..] else { return Ok(Vec::new()) };
-    let same = first.iter().zip(last).take_while(|(a, b)| a == b).count();
-    let low = first.get(same).copied().unwrap_or(0);
-    let high = last.get(same).copied().unwrap_or(u8::MAX).max(low);
-    let mut place = first[..same].to_vec();
-    place.push(low + random(u64::from(high - low) + 1) as u8);
-    // Keys are mostly digits and letters.
-    place.extend(
-        (0..12)
-            .map(|_| b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz"[random(62) as usize]),
-    );
-    Ok(place)
+    Ok(key.map_or(Reply::Nil, Reply::Bulk))
 }

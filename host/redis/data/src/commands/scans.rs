@@ -19,7 +19,7 @@ const COUNT: u64 = 10;
 /// `key cursor [MATCH pattern] [COUNT count]` on a collection of `kind`.
 ///
 /// # Errors
-/// What Redis says; a cursor that is not known (any more).
+/// What Redis says.
 pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     let cursor = cursors::parse(call.args[2])?;
     let Some(of) = super::collections::read(call, call.args[1], kind)? else {
@@ -32,9 +32,12 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     }
     // Not by the collection's number: positions are names, which mean the same in whatever the key holds by now.
     let scope = Scope::Elements { db: call.db, key: call.args[1].to_vec() };
-    let from = if is_whole { None } else { call.resume_cursor(&scope, cursor)? };
+    let resumed = if is_whole { 0 } else { cursor };
+    let Some(from) = call.resume_cursor(&scope, resumed, |keys, from| walk(keys, &of, from))? else {
+        return Ok(reply(cursor, Vec::new()));
+    };
     let limit = if is_whole { u64::MAX } else { options.count };
-    let (found, next) = piece(call, &of, &from.unwrap_or_default(), limit, &options)?;
+    let (found, next) = piece(call, &of, &from, limit, &options)?;
     let next = match next {
         Some(position) => call.hold_cursor(scope, cursor, position)?,
         None => {

@@ -11,6 +11,9 @@ use crate::store::effects::{Listeners, Notice};
 use crate::store::keyspace::Keyspace;
 use crate::testing::keyspace;
 
+mod picks;
+mod resumed_scans;
+
 /// A host that keeps no cursors and has two subscribers on every channel.
 struct Bare;
 
@@ -30,6 +33,10 @@ impl Host for Bare {
 
 /// Runs a command in the open transaction; gives its reply in RESP2 with blanks for line ends, and its session.
 fn run(keys: &mut Keyspace, line: &str, in_exec: bool) -> (String, Session) {
+    run_on(&Bare, keys, line, in_exec)
+}
+
+fn run_on(host: &dyn Host, keys: &mut Keyspace, line: &str, in_exec: bool) -> (String, Session) {
     let args: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     let command = all().find(|command| command.name.as_bytes() == args[0]).expect("a command");
     let settings = Settings {
@@ -44,7 +51,7 @@ fn run(keys: &mut Keyspace, line: &str, in_exec: bool) -> (String, Session) {
     let mut session = Session::new(settings, Protocol::V2);
     keys.starts(command.flags.has(Flags::WRITE));
     let mut call =
-        Call { args: &args, command, db: 0, keys, session: &mut session, host: &Bare, in_exec, ready: None };
+        Call { args: &args, command, db: 0, keys, session: &mut session, host, in_exec, ready: None };
     let reply =
         (command.handler)(&mut call).unwrap_or_else(|fail| Reply::Error(fail.line().into_owned().into()));
     let mut out = Vec::new();
@@ -86,7 +93,7 @@ fn a_scan_that_ends_at_once_needs_no_cursors() {
     assert_eq!(run(keys, "scan 0", false).0, "*2 $1 0 *2 $1 a $1 b");
     assert_eq!(run(keys, "sscan a 0", false).0, "*2 $1 0 *1 $1 m");
     assert_eq!(run(keys, "scan 0 count 1", false).0, "-ERR no cursors");
-    assert_eq!(run(keys, "scan 7", false).0, "-ERR no cursors");
+    assert_eq!(run(keys, "scan 4503599627370497", false).0, "-ERR no cursors");
 }
 
 #[test]

@@ -17,6 +17,7 @@ use nokv_core::{Error, Result};
 use self::charges::Counted;
 use self::expiry::{Due, Own};
 use self::held::collection_end;
+use self::random_key::Surveys;
 use self::room::Hand;
 use super::backend::{Backend, CommitError, Cursor, Stored, Table, Unchanged};
 use super::build::{Builds, record_name};
@@ -38,6 +39,7 @@ mod expiry;
 mod fields;
 mod fork;
 mod held;
+mod random_key;
 mod room;
 
 pub use held::{Collection, Found, Slot, part_of};
@@ -82,6 +84,8 @@ pub struct Keyspace {
     builds: Builds,
     /// Ranks in large collections.
     ranks: Ranks,
+    /// What random keys are picked by. Made at the first pick or fork.
+    surveys: Option<Arc<Surveys>>,
     /// Where in a master's history the next change is: it is written with it.
     followed: Option<Vec<u8>>,
     /// What the request under way may take, and how much of `effects` it has been charged for.
@@ -144,6 +148,7 @@ impl Keyspace {
             replaced: None,
             builds,
             ranks: Ranks::new(),
+            surveys: None,
             followed: None,
             budget: Budget::unlimited(),
             counted: Counted::default(),

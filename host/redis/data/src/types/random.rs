@@ -1,12 +1,27 @@
 //! Chance, for commands that pick elements. Not for secrets.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
 
+use nokv_core::splitmix;
+
+thread_local! {
+    /// Each `RandomState` hashes with a key of its own, which began with the system's randomness.
+    static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0u64));
+}
+
+/// Makes the numbers of this thread repeatable.
+#[cfg(test)]
+pub(crate) fn seed(seed: u64) {
+    STATE.set(seed);
+}
+
 /// A number below `n`, each as likely as the others; 0 if there is none.
 pub fn below(n: u64) -> u64 {
-    // Each state hashes with a key of its own, which began with the system's randomness.
-    let bits = RandomState::new().hash_one(n);
+    let mut state = STATE.get();
+    let bits = splitmix::next(&mut state);
+    STATE.set(state);
     ((u128::from(bits) * u128::from(n)) >> 64) as u64
 }
 

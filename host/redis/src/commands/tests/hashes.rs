@@ -195,5 +195,5 @@ fn small_hashes_are_scanned_at_once_and_large_ones_by_pieces() {
     }
     assert_eq!(calls, 6);
     assert!(seen.iter().take(590).cloned().eq((0..590).map(|i| format!("f{i:03}"))));
-    assert_eq!(bench.run("hscan h 77"), "-ERR invalid cursor");
+    assert_eq!(bench.run("hscan h 77"), bench.run("hscan h 0"));
 }

@@ -39,12 +39,7 @@ fn what_stays_is_given_once_whatever_is_written_meanwhile() {
     let (mut cursor, mut given, mut step) = ("0".to_owned(), Vec::new(), 0);
     loop {
         let reply = bench.run(&format!("SCAN {cursor} COUNT 7"));
-        // A call that is repeated gives the same, only that each start is an iteration of its own: others may have
-        // begun at the same place, and go at their own pace.
-        let again = bench.run(&format!("SCAN {cursor} COUNT 7"));
-        let keys = |reply: &str| reply.split_once(' ').map(|(_, keys)| keys.to_owned());
-        assert_eq!(keys(&again), keys(&reply));
-        assert_eq!(again == reply, cursor != "0");
+        assert_eq!(bench.run(&format!("SCAN {cursor} COUNT 7")), reply, "a repeated call");
         let reply = reply.replace(['[', ']'], "");
         let mut words = reply.split_whitespace().map(str::to_owned);
         cursor = words.next().expect("a cursor");
@@ -71,7 +66,7 @@ fn a_cursor_goes_with_its_database() {
     let reply = bench.run("SCAN 0");
     let cursor = reply.trim_start_matches('[').split(' ').next().expect("a cursor").to_owned();
     bench.run("SWAPDB 0 1");
-    assert_eq!(bench.run(&format!("SCAN {cursor}")), "-ERR invalid cursor");
+    assert_eq!(bench.run(&format!("SCAN {cursor}")), "[0 []]");
     bench.run("SELECT 1");
     assert!(bench.run(&format!("SCAN {cursor}")).starts_with("[0 ["));
 }

@@ -51,7 +51,7 @@ fn a_cursor_goes_on_whatever_became_of_the_collection() {
     let reply = bench.run("SSCAN k 0");
     let cursor = reply.trim_start_matches('[').split(' ').next().expect("a cursor").to_owned();
     bench.run("COPY k l");
-    assert_eq!(bench.run(&format!("SSCAN l {cursor}")), "-ERR invalid cursor");
+    assert_eq!(bench.run(&format!("SSCAN l {cursor}")), bench.run("SSCAN l 0"));
 }
 
 #[test]

@@ -41,6 +41,7 @@ impl Keyspace {
         fork.uses = self.uses.excerpt(&keys);
         fork.in_place = self.in_place.clone();
         fork.ranks = self.ranks.lend(&keys);
+        fork.surveys = Some(Arc::clone(self.surveys.get_or_insert_default()));
         fork.own = self.own.as_ref().map(|_| Own::new());
         fork.origin = Some(Box::new(Origin { keys, spaces: self.spaces, ..Origin::default() }));
         fork.begin(now);

@@ -1,0 +1,216 @@
+//! Random keys, each as likely as any other, from a store that only knows their order.
+//!
+//! A *survey* walks the keys of a space and keeps every `stride`-th as a fence. A pick draws a fence and an offset below
+//! twice the stride, and draws again if the next fence comes first. So it is uniform while no run between two fences has
+//! more than doubled, however many keys were deleted.
+//!
+//! 1. Each pick advances the next survey: by a few keys, by some for each write since the last pick, and by at most
+//!    [`SURVEYED_MAX`]. Writers do nothing for it.
+//! 2. Fences only guide a pick. The key is read in the transaction, so outdated fences cost uniformity, not correctness.
+//! 3. Until the first survey is complete, a pick starts at a random name, which favors keys behind large gaps.
+
+use std::sync::Arc;
+
+use nokv_core::Result;
+use nokv_core::formats::redis::SPACES;
+use parking_lot::Mutex;
+
+use super::Keyspace;
+use crate::store::backend::{Cursor, Table};
+use crate::types::random::below;
+
+/// The stride of a survey, until its fences take too much memory.
+const STRIDE_MIN: u64 = 32;
+/// Bytes of the fences of one survey. Beyond them, every other fence is dropped.
+const FENCE_BYTES_MAX: usize = 1 << 20;
+/// Keys that a pick surveys at least, and on a cluster, where they come in one round trip.
+const SURVEYED_MIN: u64 = 64;
+const SURVEYED_MIN_REMOTE: u64 = 1024;
+/// Keys that a pick surveys at most.
+const SURVEYED_MAX: u64 = 1 << 16;
+/// Keys that are surveyed for each write.
+const SURVEYED_PER_WRITE: u64 = 16;
+/// Draws of one pick. Half of them succeed.
+const DRAWS_MAX: usize = 24;
+/// Keys that a pick steps over at most behind a random name.
+const STEPS_MAX: u64 = 1024;
+
+/// Every `stride`-th key. The first fence is empty.
+struct Fences {
+    keys: Vec<Box<[u8]>>,
+    bytes: usize,
+    stride: u64,
+    /// Keys that were walked.
+    walked: u64,
+}
+
+impl Default for Fences {
+    fn default() -> Self {
+        Self { keys: vec![Box::default()], bytes: 0, stride: STRIDE_MIN, walked: 0 }
+    }
+}
+
+impl Fences {
+    fn push(&mut self, key: &[u8]) {
+        let bytes = |key: &[u8]| size_of::<Box<[u8]>>() + key.len();
+        if self.walked > 0 && self.walked.is_multiple_of(self.stride) {
+            self.keys.push(key.into());
+            self.bytes += bytes(key);
+        }
+        self.walked += 1;
+        if self.bytes > FENCE_BYTES_MAX {
+            self.keys = std::mem::take(&mut self.keys).into_iter().step_by(2).collect();
+            self.bytes = self.keys.iter().map(|key| bytes(key)).sum();
+            self.stride *= 2;
+        }
+    }
+}
+
+/// A survey under way.
+#[derive(Default)]
+struct Survey {
+    fences: Fences,
+    /// The key at which it goes on.
+    next: Vec<u8>,
+    /// [`Keyspace::write_clock`] at the last pick.
+    clock: Option<u64>,
+    /// Keys that are still to be surveyed because of writes.
+    debt: u64,
+}
+
+#[derive(Default)]
+struct Space {
+    /// Those of the last complete survey.
+    fences: Mutex<Option<Arc<Fences>>>,
+    /// Held across reads, so nobody waits for it: a pick that finds it taken does not survey.
+    survey: Mutex<Survey>,
+}
+
+/// The surveys of all spaces. Forks share them.
+#[derive(Default)]
+pub(super) struct Surveys([Space; SPACES]);
+
+impl Keyspace {
+    /// A random key of a database that has many.
+    pub(crate) fn random_key(&mut self, db: u8) -> Result<Option<Vec<u8>>> {
+        let table = Table::Keys(self.space(db));
+        let surveys = Arc::clone(self.surveys.get_or_insert_default());
+        let space = &surveys.0[usize::from(self.space(db)) % SPACES];
+        if let Some(mut survey) = space.survey.try_lock() {
+            self.advance_survey(table, &mut survey, space)?;
+        }
+        let fences = space.fences.lock().clone();
+        if let Some(fences) = fences {
+            for _ in 0..DRAWS_MAX {
+                if let Some(key) = self.draw(table, &fences)? {
+                    return Ok(Some(key));
+                }
+            }
+        }
+        let name = self.random_name(table)?;
+        self.key_after(db, &name, below(STEPS_MAX))
+    }
+
+    /// The live key that comes `steps` after `from`, or else the first of all.
+    pub(crate) fn key_after(&mut self, db: u8, from: &[u8], steps: u64) -> Result<Option<Vec<u8>>> {
+        let mut cursor = self.all_keys(db, from)?;
+        for _ in 0..=steps {
+            if !self.next_live(db, &mut *cursor)? {
+                cursor = self.all_keys(db, b"")?;
+                return Ok(self.next_live(db, &mut *cursor)?.then(|| cursor.key().to_vec()));
+            }
+        }
+        Ok(Some(cursor.key().to_vec()))
+    }
+
+    /// Advances with each write. Nobody counts the writes of a cluster, so there a millisecond stands for one.
+    fn write_clock(&self) -> u64 {
+        let own: usize = self.txn.changes().tables().map(|(_, writes)| writes.len()).sum();
+        own as u64 + if self.is_remote { self.now } else { self.txn.since() }
+    }
+
+    /// The keys of `lower..upper`, without their values where that saves anything.
+    fn names(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
+        if self.txn.changes().concern(table) {
+            self.txn.scan(table, lower, upper, false)
+        } else {
+            self.txn.backend().scan_keys(table, lower, upper)
+        }
+    }
+
+    fn advance_survey(&self, table: Table, survey: &mut Survey, space: &Space) -> Result<()> {
+        let clock = self.write_clock();
+        let writes = survey.clock.replace(clock).map_or(u64::MAX, |last| last.abs_diff(clock));
+        survey.debt = survey.debt.saturating_add(writes.saturating_mul(SURVEYED_PER_WRITE));
+        let least = if self.is_remote { SURVEYED_MIN_REMOTE } else { SURVEYED_MIN };
+        let mut left = survey.debt.clamp(least, SURVEYED_MAX);
+        loop {
+            let is_from_start = survey.fences.walked == 0;
+            let mut cursor = self.names(table, &survey.next, None)?;
+            while cursor.advance()? {
+                // The state is complete after each key, since a non-blocking read may stop at any.
+                cursor.key().clone_into(&mut survey.next);
+                if left == 0 {
+                    return Ok(());
+                }
+                survey.next.push(0);
+                survey.fences.push(cursor.key());
+                (left, survey.debt) = (left - 1, survey.debt.saturating_sub(1));
+            }
+            let fences = std::mem::take(&mut survey.fences);
+            survey.next.clear();
+            // One more survey sees all writes so far.
+            survey.debt =
+                if is_from_start { 0 } else { survey.debt.min(fences.walked + writes.min(SURVEYED_MAX)) };
+            *space.fences.lock() = Some(Arc::new(fences));
+            if survey.debt == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// The key at a random offset behind a random fence, if there is a live one.
+    fn draw(&self, table: Table, fences: &Fences) -> Result<Option<Vec<u8>>> {
+        let run = below(fences.keys.len() as u64) as usize;
+        let mut cursor = self.names(table, &fences.keys[run], fences.keys.get(run + 1).map(|end| &**end))?;
+        for _ in 0..=below(2 * fences.stride) {
+            if !cursor.advance()? {
+                return Ok(None);
+            }
+        }
+        Ok((!self.is_over(cursor.expires_at()?)).then(|| cursor.key().to_vec()))
+    }
+
+    /// A random name between the first and the last key.
+    fn random_name(&self, table: Table) -> Result<Vec<u8>> {
+        // Keys are mostly digits and letters.
+        const ALPHABET: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+        let end = |reverse| -> Result<Vec<u8>> {
+            let mut cursor = self.txn.scan(table, b"", None, reverse)?;
+            Ok(if cursor.advance()? { cursor.key().to_vec() } else { Vec::new() })
+        };
+        let (first, last) = (end(false)?, end(true)?);
+        let same = first.iter().zip(&last).take_while(|(a, b)| a == b).count();
+        let low = first.get(same).copied().unwrap_or(0);
+        let high = last.get(same).copied().unwrap_or(u8::MAX).max(low);
+        let mut name = first[..same].to_vec();
+        name.push(low + below(u64::from(high - low) + 1) as u8);
+        name.extend((0..12).map(|_| ALPHABET[below(ALPHABET.len() as u64) as usize]));
+        Ok(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fences_stay_evenly_spaced_within_their_memory() {
+        let key = |n: u64| [&n.to_be_bytes()[..], &[0; 20_000]].concat();
+        let mut fences = Fences::default();
+        (0..5000).for_each(|n| fences.push(&key(n)));
+        assert!(fences.bytes <= FENCE_BYTES_MAX);
+        assert_eq!((fences.stride, fences.keys.len()), (128, 40));
+        assert!((1..40).all(|n| *fences.keys[n as usize] == *key(128 * n)));
+    }
+}
