@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::heap::{Heap, STEP_BYTES};
-use crate::numbers::{parse_number, show_number};
+use crate::numbers::{parse_number, show_number, to_long};
 use crate::value::{TableId, Value};
 
 /// Why a function has failed.
@@ -40,6 +40,14 @@ pub(crate) fn too_many_results() -> Error {
 /// The end of a program that takes too much memory.
 pub(crate) fn no_memory() -> Error {
     Error::Stop(b"not enough memory".to_vec())
+}
+
+/// Lua's core adds no position to an error that it raises inside a native function.
+pub(crate) fn without_position(heap: &mut Heap, error: Error) -> Error {
+    match error {
+        Error::Message(message) => Error::Value(heap.text(&message)),
+        other => other,
+    }
 }
 
 /// The arguments of a call, from 0, and its results.
@@ -119,6 +127,24 @@ impl Args<'_> {
     /// It is something else.
     pub fn integer_or(&self, at: usize, otherwise: i64) -> Result<i64, Error> {
         if self.get(at).is_nil() { Ok(otherwise) } else { self.integer(at) }
+    }
+
+    /// A number as Lua's libraries take a position in a string.
+    pub(crate) fn long_or(&self, at: usize, otherwise: i64) -> Result<i64, Error> {
+        if self.get(at).is_nil() { Ok(otherwise) } else { self.number(at).map(to_long) }
+    }
+
+    /// A number as they take any other integer: by its lowest 32 bits.
+    pub(crate) fn int(&self, at: usize) -> Result<i32, Error> {
+        self.number(at).map(|number| to_long(number) as i32)
+    }
+
+    pub(crate) fn int_or(&self, at: usize, otherwise: i32) -> Result<i32, Error> {
+        if self.get(at).is_nil() { Ok(otherwise) } else { self.int(at) }
+    }
+
+    pub(crate) fn function(&self, at: usize) -> Result<Value, Error> {
+        Some(self.get(at)).filter(|value| value.is_function()).ok_or_else(|| self.expected(at, "function"))
     }
 
     /// A text, or a number as a text.

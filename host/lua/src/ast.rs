@@ -11,6 +11,7 @@ pub(crate) struct Local {
     pub(crate) name: Rc<[u8]>,
     /// An inner function uses it.
     pub(crate) is_captured: bool,
+    pub(crate) is_used: bool,
 }
 
 /// Where a function finds a variable of an outer one when it is made.
@@ -30,6 +31,10 @@ pub(crate) struct Body {
     /// The first of the locals.
     pub(crate) params: usize,
     pub(crate) is_vararg: bool,
+    /// `...` is among its expressions.
+    pub(crate) uses_vararg: bool,
+    /// The variable `arg` that comes with a parameter `...`.
+    pub(crate) arg: Option<u32>,
     pub(crate) locals: Vec<Local>,
     pub(crate) captures: Vec<(Capture, Rc<[u8]>)>,
     pub(crate) block: Block,
@@ -121,6 +126,15 @@ pub(crate) enum Binary {
 }
 
 impl Expr {
+    /// Without the parentheses around it.
+    pub(crate) fn bare(&self) -> &Self {
+        let mut expr = self;
+        while let Self::One(inner) = expr {
+            expr = inner;
+        }
+        expr
+    }
+
     /// May it give any number of values?
     pub(crate) fn is_open(&self) -> bool {
         match self {

@@ -10,6 +10,8 @@ use crate::value::Value;
 
 /// The first operand that is a constant.
 pub(crate) const CONSTANT: u16 = 256;
+/// The name of the prelude. No program can give it to a chunk.
+pub(crate) const LIBRARY_SOURCE: &str = "\0";
 /// Any number of values.
 pub(crate) const OPEN: u8 = u8::MAX;
 
@@ -145,6 +147,7 @@ pub(crate) enum Op {
         at: u8,
         start: u32,
     },
+    /// The sizes of its parts, by [`encode_size`].
     Table {
         to: u8,
         list: u8,
@@ -164,6 +167,24 @@ pub(crate) enum Op {
         to: u8,
         count: u8,
     },
+    /// The table `arg` of a function that has `...` and does not use it.
+    Arguments {
+        to: u8,
+    },
+}
+
+/// A size in one byte, rounded up to four significant bits as Lua 5.1 does it.
+pub(crate) const fn encode_size(mut size: usize) -> u8 {
+    let mut exponent = 1;
+    while size >= 16 {
+        size = size.div_ceil(2);
+        exponent += 1;
+    }
+    if size < 8 { size as u8 } else { exponent << 3 | (size as u8 - 8) }
+}
+
+pub(crate) const fn decode_size(code: u8) -> usize {
+    if code < 8 { code as usize } else { (8 + (code & 7) as usize) << ((code >> 3) - 1) }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -206,11 +227,16 @@ pub(crate) struct Proto {
     pub(crate) is_vararg: bool,
     /// Registers that it uses.
     pub(crate) registers: u8,
-    /// Who wrote it, as messages have it. Empty for the libraries.
+    /// Who wrote it, as messages have it. [`LIBRARY_SOURCE`] for the libraries.
     pub(crate) source: Rc<str>,
 }
 
 impl Proto {
+    /// Is it part of the prelude, and so stands for a function in C?
+    pub(crate) fn is_library(&self) -> bool {
+        &*self.source == LIBRARY_SOURCE
+    }
+
     /// Its memory, without that of the functions within it.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()

@@ -15,6 +15,8 @@ use crate::value::Value;
 mod conditions;
 mod expressions;
 
+pub(crate) use conditions::arithmetic;
+
 const REGISTERS_MAX: usize = 250;
 
 type Compiled<T> = Result<T, SyntaxError>;
@@ -65,6 +67,11 @@ pub(crate) fn compile(heap: &mut Heap, body: &Body, source: &Rc<str>) -> Compile
     for param in 0..body.params {
         compiler.declare(param as u32, param as u8);
     }
+    if let Some(arg) = body.arg.filter(|arg| body.locals[*arg as usize].is_used) {
+        let to = compiler.take(1)?;
+        compiler.emit(if body.uses_vararg { Op::Nil { to, count: 1 } } else { Op::Arguments { to } });
+        compiler.declare(arg, to);
+    }
     compiler.statements(&body.block)?;
     compiler.line = body.last_line;
     compiler.emit(Op::Return { from: 0, count: 0 });
@@ -113,27 +120,37 @@ impl Compiler<'_> {
         Ok(first as u8)
     }
 
-    fn constant(&mut self, value: Constant) -> u32 {
-        if let Some(at) = self.constants.get(&value) {
-            return *at;
-        }
-        self.proto.constants.push(match &value {
-            Constant::Number(bits) => Value::Number(f64::from_bits(*bits)),
-            Constant::Text(text) => self.heap.text(text),
-        });
-        let at = self.proto.constants.len() as u32 - 1;
-        self.constants.insert(value, at);
-        at
+    fn constant(&mut self, key: Constant, value: Value) -> u32 {
+        *self.constants.entry(key).or_insert_with(|| {
+            self.proto.constants.push(value);
+            self.proto.constants.len() as u32 - 1
+        })
+    }
+
+    /// As in Lua 5.1, 0 and -0 are one constant: the first of them in a function.
+    fn number(&mut self, number: f64) -> u32 {
+        self.constant(Constant::Number((number + 0.0).to_bits()), Value::Number(number))
     }
 
     fn text(&mut self, text: &Rc<[u8]>) -> u32 {
-        self.constant(Constant::Text(Rc::clone(text)))
+        let value = self.heap.text(text);
+        self.constant(Constant::Text(Rc::clone(text)), value)
+    }
+
+    /// Lua reads a local operand when the operation runs. So a shared one is loaded again if a call since may have changed it.
+    fn reload(&mut self, expr: &Expr, operand: u16, since: u32) {
+        if let Expr::Local(local) = expr.bare()
+            && self.is_shared(*local)
+            && self.proto.code[since as usize..].iter().any(|op| matches!(op, Op::Call { .. }))
+        {
+            self.emit(Op::LoadShared { to: operand as u8, from: self.registers[*local as usize] });
+        }
     }
 
     /// A constant as an operand, if it fits.
     fn constant_operand(&mut self, expr: &Expr) -> Option<u16> {
         let at = match expr {
-            Expr::Number(number) => self.constant(Constant::Number(number.to_bits())),
+            Expr::Number(number) => self.number(*number),
             Expr::Text(text) => self.text(text),
             _ => return None,
         };
@@ -389,11 +406,16 @@ impl Compiler<'_> {
             Expr::Suffixed { first, suffixes } => {
                 let Some(((line, Suffix::Index(key)), before)) = suffixes.split_last() else { return Ok(()) };
                 let of = self.any_suffixed(first, before)?;
-                let key = self.operand(key)?;
+                let since = self.here();
+                let key_at = self.operand(key)?;
                 let value = self.operand(value)?;
+                if before.is_empty() {
+                    self.reload(first, of.into(), since);
+                }
+                self.reload(key, key_at, since);
                 self.line = *line;
                 self.name_base(first, before);
-                self.emit(Op::SetIndex { of, key, value });
+                self.emit(Op::SetIndex { of, key: key_at, value });
             }
             _ => {
                 let from = self.operand(value)?;
@@ -439,7 +461,7 @@ impl Compiler<'_> {
 /// Does it read all variables before it writes its result? Then that may be one of them.
 fn is_read_before_written(expr: &Expr) -> bool {
     match expr {
-        Expr::Chain { rest, .. } => rest.len() == 1 && conditions::arithmetic(rest[0].0).is_some(),
+        Expr::Chain { rest, .. } => rest.len() == 1 && arithmetic(rest[0].0).is_some(),
         Expr::Suffixed { suffixes, .. } => matches!(suffixes[..], [(_, Suffix::Index(_))]),
         Expr::Nil | Expr::Bool(_) | Expr::Number(_) | Expr::Text(_) | Expr::Local(_) => true,
         Expr::Captured(_) | Expr::Global(_) | Expr::Function(_) => true,

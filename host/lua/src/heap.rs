@@ -22,6 +22,8 @@ const COLLECT_FROM: usize = 4 << 20;
 const TEXT_OVERHEAD: usize = 56;
 /// Bytes of native work that count as one step of a program.
 pub(crate) const STEP_BYTES: usize = 256;
+/// Slots of a table that count as one.
+pub(crate) const STEP_SLOTS: usize = 16;
 
 #[derive(Debug, Default)]
 struct Slot<T> {
@@ -82,11 +84,12 @@ impl Default for Closure {
 struct Bytes {
     data: Rc<[u8]>,
     hash: u64,
+    table_hash: u32,
 }
 
 impl Default for Bytes {
     fn default() -> Self {
-        Self { data: Rc::from(&[][..]), hash: 0 }
+        Self { data: Rc::from(&[][..]), hash: 0, table_hash: 0 }
     }
 }
 
@@ -113,11 +116,12 @@ pub struct Heap {
     pub(crate) text_meta: Option<TableId>,
     /// The names of the events in metatables, in their order.
     pub(crate) events: Vec<Value>,
-    /// `next` and what `ipairs` gives: loops know them.
-    pub(crate) iterators: [Value; 2],
+    /// What `pairs` and `ipairs` give, and `next`: loops know them.
+    pub(crate) iterators: [Value; 3],
+    /// Set by a native function that has to be called again.
+    pub(crate) unfinished: Option<crate::library::Progress>,
     pub(crate) random: crate::library::Random,
     pub(crate) json: crate::library::JsonSettings,
-    pub(crate) json_table: Option<TableId>,
 }
 
 // Part of the public API. The only `Cell` is the step counter, which a panic cannot leave inconsistent.
@@ -133,6 +137,16 @@ fn hash(bytes: &[u8]) -> u64 {
     let start = words.iter().fold(bytes.len() as u64, |hash, word| step(hash, u64::from_le_bytes(*word)));
     let hash = rest.iter().fold(start, |hash, byte| step(hash, u64::from(*byte)));
     (hash ^ (hash >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+/// The hash that Lua 5.1 gives a string, which decides the order of `pairs`. It is slow, so long strings use the other one.
+fn table_hash(bytes: &[u8], hash: u64) -> u32 {
+    const EXACT_BYTES_MAX: usize = 128;
+    if bytes.len() > EXACT_BYTES_MAX {
+        return (hash >> 32) as u32;
+    }
+    let step = |hash: u32, byte: &u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte));
+    bytes.iter().rev().fold(bytes.len() as u32, step)
 }
 
 impl Heap {
@@ -153,10 +167,10 @@ impl Heap {
             steps: Cell::new(0),
             text_meta: None,
             events: Vec::new(),
-            iterators: [Value::Nil; 2],
+            iterators: [Value::Nil; 3],
+            unfinished: None,
             random: crate::library::Random::default(),
             json: crate::library::JsonSettings::default(),
-            json_table: None,
         }
     }
 
@@ -185,6 +199,7 @@ impl Heap {
         self.steps.set(self.steps.get().saturating_add(steps));
     }
 
+    #[inline]
     pub(crate) fn take_steps(&self) -> u32 {
         u32::try_from(self.steps.take()).unwrap_or(u32::MAX)
     }
@@ -233,34 +248,35 @@ impl Heap {
             let text = &texts.slots[*at as usize].item;
             text.hash == hash && *text.data == *bytes
         };
-        if let Some(at) = self.interned.find(hash, same) {
-            return Value::Text(Text(*at));
+        if let Some(&id) = self.interned.find(hash, same) {
+            return Value::Text(Text { id, hash: texts.slots[id as usize].item.table_hash });
         }
-        let at = self.texts.add(Bytes { data: bytes.into(), hash });
+        let table_hash = table_hash(bytes, hash);
+        let at = self.texts.add(Bytes { data: bytes.into(), hash, table_hash });
         self.bytes += bytes.len() + TEXT_OVERHEAD;
         let texts = &self.texts;
         self.interned.insert_unique(hash, at, |at| texts.slots[*at as usize].item.hash);
-        Value::Text(Text(at))
+        Value::Text(Text { id: at, hash: table_hash })
     }
 
     /// The bytes of a text.
     #[inline]
     pub fn bytes(&self, text: Text) -> &[u8] {
-        &self.texts.slots[text.0 as usize].item.data
+        &self.texts.slots[text.id as usize].item.data
     }
 
     /// The same, to hold while the heap changes.
     pub fn shared(&self, text: Text) -> Rc<[u8]> {
-        Rc::clone(&self.texts.slots[text.0 as usize].item.data)
+        Rc::clone(&self.texts.slots[text.id as usize].item.data)
     }
 
     /// A new table.
     pub fn table(&mut self) -> TableId {
-        self.table_with_room(0, 0)
+        self.table_with_sizes(0, 0)
     }
 
-    pub(crate) fn table_with_room(&mut self, list: usize, entries: usize) -> TableId {
-        let table = Table::with_room(list, entries);
+    pub(crate) fn table_with_sizes(&mut self, array: usize, nodes: usize) -> TableId {
+        let table = Table::with_sizes(array, nodes);
         self.bytes += table.bytes();
         TableId(self.tables.add(table))
     }
@@ -293,10 +309,27 @@ impl Heap {
         if matches!(key, Value::Nil) || matches!(key, Value::Number(number) if number.is_nan()) {
             return;
         }
-        let table = &mut self.tables.slots[table.0 as usize].item;
-        let before = table.bytes();
-        table.set(key, value);
-        self.bytes += table.bytes().saturating_sub(before);
+        while !self.at_mut(table).try_set(key, value) {
+            let visited = self.resize(table, |table| table.rehash(key));
+            self.spend(visited / STEP_SLOTS);
+        }
+    }
+
+    /// Stores the items of a constructor after the first `start`. They all go to the array part, `nil` included.
+    pub(crate) fn set_items(&mut self, table: TableId, start: usize, items: &[Value]) {
+        self.resize(table, |table| table.grow_array(start + items.len()));
+        for (at, item) in items.iter().enumerate() {
+            self.set(table, Value::Number((start + at + 1) as f64), *item);
+        }
+        self.spend(items.len() / STEP_SLOTS);
+    }
+
+    /// Makes a change that may alter the memory of a table.
+    fn resize<T>(&mut self, table: TableId, change: impl FnOnce(&mut Table) -> T) -> T {
+        let before = self.at(table).bytes();
+        let result = change(self.at_mut(table));
+        self.bytes = (self.bytes + self.at(table).bytes()).saturating_sub(before);
+        result
     }
 
     /// The same under a name.
@@ -308,17 +341,6 @@ impl Heap {
     /// Puts a value under the next number.
     pub fn push(&mut self, table: TableId, value: Value) {
         self.set(table, Value::Number(self.len(table) as f64 + 1.0), value);
-    }
-
-    /// Makes room at a place of a list; false if the table has no plain one.
-    pub(crate) fn shift_up(&mut self, table: TableId, at: usize, value: Value) -> bool {
-        let table = &mut self.tables.slots[table.0 as usize].item;
-        let moved = table.len().saturating_sub(at);
-        let before = table.bytes();
-        let is_done = table.shift_up(at, value);
-        self.bytes += table.bytes().saturating_sub(before);
-        self.spend(moved * size_of::<Value>() / STEP_BYTES);
-        is_done
     }
 
     /// The length of a table, as `#` says it.
@@ -333,7 +355,14 @@ impl Heap {
 
     /// The entry after a key; `nil` begins and ends. `None` if there is no such key.
     pub fn next(&self, table: TableId, key: Value) -> Option<(Value, Value)> {
-        self.at(table).next(key)
+        let table = self.at(table);
+        let from = table.slot_after(key)?;
+        let mut at = from;
+        while table.slot(at).is_some_and(|(_, value)| value.is_nil()) {
+            at += 1;
+        }
+        self.spend((at - from) / STEP_SLOTS);
+        Some(table.slot(at).unwrap_or_default())
     }
 
     /// Lets no program change a table, or lets it again.
@@ -371,6 +400,11 @@ impl Heap {
         &self.functions.slots[id.0 as usize].item
     }
 
+    /// Is it a function that a program has defined, and not one of the libraries?
+    pub(crate) fn is_of_program(&self, value: Value) -> bool {
+        matches!(value, Value::Function(id) if !self.closure(id).proto.is_library())
+    }
+
     pub(crate) fn closure_mut(&mut self, id: FunctionId) -> &mut Closure {
         &mut self.functions.slots[id.0 as usize].item
     }
@@ -397,11 +431,6 @@ impl Heap {
 
     pub(crate) fn thread_mut(&mut self, id: ThreadId) -> &mut Thread {
         &mut self.threads.slots[id.0 as usize].item
-    }
-
-    /// The functions of `cjson`, as they were at the start.
-    pub(crate) fn json_module(&self) -> Option<Value> {
-        self.json_table.map(Value::Table)
     }
 
     /// Holds on to a value until [`Heap::release`].

@@ -44,13 +44,8 @@ pub(crate) struct Lexer<'s> {
 }
 
 impl<'s> Lexer<'s> {
-    /// A first line that begins with `#` is not read.
-    pub(crate) fn new(source: &'s [u8]) -> Self {
-        let mut lexer = Self { source, at: 0, line: 1, span: (0, 0) };
-        if source.first() == Some(&b'#') {
-            lexer.skip_line();
-        }
-        lexer
+    pub(crate) const fn new(source: &'s [u8]) -> Self {
+        Self { source, at: 0, line: 1, span: (0, 0) }
     }
 
     fn peek(&self, ahead: usize) -> u8 {

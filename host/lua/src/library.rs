@@ -2,6 +2,7 @@
 //!
 //! There is nothing here that reads files, runs programs or looks into the interpreter.
 
+use crate::code::LIBRARY_SOURCE;
 use crate::machine::{Function, Lua, Special};
 use crate::value::{TableId, Value};
 
@@ -13,12 +14,14 @@ mod json;
 mod math;
 mod msgpack;
 mod pattern;
+mod search;
 mod structs;
 mod tables;
 mod text;
 
 pub(crate) use json::Settings as JsonSettings;
 pub(crate) use math::Random;
+pub(crate) use search::Progress;
 
 /// Puts the libraries among the global variables.
 pub(crate) fn open(lua: &mut Lua) {
@@ -28,7 +31,8 @@ pub(crate) fn open(lua: &mut Lua) {
     lua.heap.set_field(globals, "_VERSION", version);
     add(lua, globals, base::FUNCTIONS);
     let specials = [
-        ("pcall", Special::Pcall),
+        ("pcall", Special::Pcall { unwraps: false }),
+        ("collectgarbage", Special::CollectGarbage),
         ("xpcall", Special::Xpcall),
         ("error", Special::Error),
         ("tostring", Special::ToString),
@@ -40,13 +44,13 @@ pub(crate) fn open(lua: &mut Lua) {
     let coroutine = lua.heap.table();
     lua.heap.set_field(globals, "coroutine", Value::Table(coroutine));
     let specials = [
-        ("create", Special::Create),
         ("resume", Special::Resume),
         ("yield", Special::Yield),
         ("status", Special::Status),
         ("running", Special::Running),
     ];
     add_specials(lua, coroutine, &specials);
+    add(lua, coroutine, &[("create", base::create_coroutine)]);
     let libraries = [
         ("string", text::FUNCTIONS),
         ("table", tables::FUNCTIONS),
@@ -71,30 +75,23 @@ pub(crate) fn open(lua: &mut Lua) {
             lua.heap.set_field(table, name, value);
         }
     }
-    for (library, names) in [
-        ("cjson", [("_NAME", "cjson"), ("_VERSION", "2.1.0")]),
-        ("cmsgpack", [("_NAME", "cmsgpack"), ("_VERSION", "lua-cmsgpack 0.4.0")]),
+    for (library, name, value) in [
+        ("cjson", "_NAME", "cjson"),
+        ("cjson", "_VERSION", "2.1.0"),
+        ("cmsgpack", "_NAME", "cmsgpack"),
+        ("cmsgpack", "_VERSION", "lua-cmsgpack 0.4.0"),
     ] {
         if let Value::Table(table) = lua.heap.field(globals, library) {
-            for (name, value) in names {
-                let value = lua.heap.text(value.as_bytes());
-                lua.heap.set_field(table, name, value);
-            }
+            let value = lua.heap.text(value.as_bytes());
+            lua.heap.set_field(table, name, value);
         }
-    }
-    if let json @ Value::Table(table) = lua.heap.field(globals, "cjson") {
-        lua.heap.keep(json);
-        lua.heap.json_table = Some(table);
     }
     let text = lua.heap.field(globals, "string");
     let meta = lua.heap.table();
     lua.heap.set_field(meta, "__index", text);
     lua.heap.text_meta = Some(meta);
     let next = lua.heap.field(globals, "next");
-    let step = lua.function("ipairs", base::ipairs_step);
-    lua.heap.keep(next);
-    lua.heap.keep(step);
-    lua.heap.iterators = [next, step];
+    lua.heap.iterators = [lua.function("next", base::next), lua.function("ipairs", base::ipairs_step), next];
     prelude(lua);
 }
 
@@ -120,11 +117,19 @@ fn prelude(lua: &mut Lua) {
             Ok(())
         }
     }
-    let program = lua.load(include_bytes!("library/prelude.lua"), "").expect("the prelude is a program");
-    let match_at = lua.function("gsub", text::match_at);
-    let native_sort = lua.function("sort", tables::sort_plain);
-    let plain = lua.function("gsub", text::replace_plain);
-    lua.start(program, &[match_at, plain, native_sort]);
+    let program = lua.load(include_bytes!("library/prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
+    let helpers: [(&str, Function); 8] = [
+        ("gsub", search::match_at),
+        ("gsub", search::checked),
+        ("gsub", search::replace_plain),
+        ("sort", tables::sort_plain),
+        ("foreach", |args| args.table(0).and_then(|_| args.function(1)).map(drop)),
+        ("wrap", base::create_coroutine),
+        ("load", |args| args.function(0).and_then(|_| if args.get(1).is_nil() { Ok(()) } else { args.text(1).map(drop) })),
+        ("cjson", json::call_with_settings),
+    ];
+    let helpers = helpers.map(|(name, function)| lua.helper(name, function));
+    lua.start(program, &helpers);
     let result = lua.run(&mut Nobody, u32::MAX);
     assert!(result.is_ok(), "the prelude runs: {result:?}");
     lua.end();

@@ -7,17 +7,18 @@ use std::rc::Rc;
 
 use crate::args::{Args, Error, no_memory};
 use crate::code::OPEN;
-use crate::heap::{Closure, Heap};
+use crate::heap::{Closure, Heap, STEP_SLOTS};
 use crate::lexer::SyntaxError;
-use crate::machine::thread::{Call, Frame, Status, Then, Thread};
+use crate::machine::thread::{Call, Frame, Status, Then, Thread, Waiter};
 use crate::value::{NativeId, TableId, ThreadId, Value};
 
+mod errors;
 mod events;
 mod run;
 mod special;
 pub(crate) mod thread;
 
-pub(crate) const METATABLE: events::Event = events::Event::Metatable;
+pub(crate) use events::{Event, calculate};
 pub(crate) use special::Special;
 
 /// Calls in one another.
@@ -49,6 +50,8 @@ pub trait Host {
 #[derive(Debug, Clone, Copy)]
 enum Native {
     Plain(Function),
+    /// Part of a function of the prelude: its errors have the position of that function's caller.
+    Helper(Function),
     Special(Special),
     Host(u32),
 }
@@ -92,6 +95,8 @@ pub struct Lua {
     current: Option<ThreadId>,
     parents: Vec<Parent>,
     done: Option<Vec<Value>>,
+    /// The register, the number of arguments and the continuation of a native call that has to be repeated.
+    unfinished: Option<(usize, usize, Then)>,
     /// Calls and turns of loops until a pause.
     steps: u32,
     nested_specials: u32,
@@ -113,6 +118,7 @@ impl Lua {
             current: None,
             parents: Vec::new(),
             done: None,
+            unfinished: None,
             steps: 0,
             nested_specials: 0,
             was_stopped: false,
@@ -136,6 +142,15 @@ impl Lua {
         self.native(name, Native::Plain(function))
     }
 
+    /// The `pcall` of Redis: it replaces an error that is a table by the string in its field `err`.
+    pub fn unwrapping_pcall(&mut self) -> Value {
+        self.special("pcall", Special::Pcall { unwraps: true })
+    }
+
+    pub(crate) fn helper(&mut self, name: &str, function: Function) -> Value {
+        self.native(name, Native::Helper(function))
+    }
+
     pub(crate) fn special(&mut self, name: &str, special: Special) -> Value {
         self.native(name, Native::Special(special))
     }
@@ -145,13 +160,14 @@ impl Lua {
         self.native(name, Native::Host(number))
     }
 
-    /// Compiles a program into a function. `name` is what messages call its text.
+    /// Compiles a program into a function. `name` is what messages call its text. A first line that starts with `#` is skipped.
     ///
     /// # Errors
     /// It is no program.
     pub fn load(&mut self, source: &[u8], name: &str) -> Result<Value, SyntaxError> {
         let globals = self.globals;
-        load(&mut self.heap, source, name, globals)
+        let is_skipped = |byte: &&u8| source.starts_with(b"#") && !matches!(byte, b'\n' | b'\r');
+        load(&mut self.heap, &source[source.iter().take_while(is_skipped).count()..], name, globals)
     }
 
     /// Gives a function another table of global variables.
@@ -186,6 +202,7 @@ impl Lua {
         self.heap.end_waiting();
         self.current = None;
         self.done = None;
+        (self.unfinished, self.heap.unfinished) = (None, None);
         self.thread.frames.clear();
         self.thread.stack.truncate(STACK_KEPT);
         self.thread.stack.shrink_to(STACK_KEPT);
@@ -214,7 +231,10 @@ impl Lua {
             if self.steps == 0 {
                 return Ok(Step::Paused);
             }
-            result = self.go_on(host);
+            result = match self.unfinished.take() {
+                Some((at, count, then)) => self.call(host, at, count, then),
+                None => self.go_on(host),
+            };
         }
     }
 
@@ -264,18 +284,18 @@ impl Lua {
                 } else if count < params {
                     stack[base + count..base + params].fill(Value::Nil);
                 }
-                self.thread.frames.push(Frame::Lua(Call { function, proto, base, at: 0, varargs, then }));
+                self.thread.frames.push(Frame::Lua(Call { function, proto, base, at: 0, varargs, tails: 0, then }));
                 Ok(())
             }
             Value::Native(id) => self.call_native(host, id, at, count, then),
             other => {
-                let Some(function) = self.heap.event(other, events::Event::Call) else {
+                let Some(function) = self.heap.event(other, Event::Call) else {
                     return Err(self.no_function(other));
                 };
                 self.thread.reserve(at + count + 2);
                 self.thread.stack.copy_within(at..=at + count, at + 1);
                 self.thread.stack[at] = function;
-                if matches!(function, Value::Function(_) | Value::Native(_)) {
+                if function.is_function() {
                     return self.call(host, at, count + 1, then);
                 }
                 Err(self.no_function(other))
@@ -306,7 +326,7 @@ impl Lua {
         let name = &natives[id.0 as usize].0;
         let mut args = Args { heap, stack: &mut thread.stack, from: at + 1, count, given: 0, name };
         let result = match native {
-            Native::Plain(function) => function(&mut args),
+            Native::Plain(function) | Native::Helper(function) => function(&mut args),
             Native::Host(number) => {
                 args.heap.spend(HOST_CALL_STEPS);
                 host.call(number, &mut args)
@@ -315,13 +335,21 @@ impl Lua {
         };
         let given = args.given;
         self.count_native_steps(count + given);
-        result?;
+        match (result, native) {
+            (Err(Error::Message(message)), Native::Helper(_)) => return Err(self.positioned(&message, 1)),
+            (result, _) => result?,
+        }
+        if self.heap.unfinished.is_some() {
+            self.thread.top = at + count + 1;
+            self.unfinished = Some((at, count, then));
+            return Ok(());
+        }
         self.deliver(host, then, at + 1 + count, given)
     }
 
     /// Brings the next pause nearer by the work of a native call with so many arguments and results.
     fn count_native_steps(&mut self, values: usize) {
-        self.heap.spend(values / 16);
+        self.heap.spend(values / STEP_SLOTS);
         self.steps = self.steps.saturating_sub(self.heap.take_steps());
     }
 
@@ -372,15 +400,20 @@ impl Lua {
                 self.thread.stack[from as usize + usize::from(count) - 1] = first;
                 self.concat(host, to as usize, from as usize, usize::from(count))
             }
-            Then::Guard => {
-                let Some(Frame::Guard { at, then, has_failed, .. }) = self.thread.frames.pop() else {
-                    return Ok(());
-                };
+            Then::Native => {
+                let Some(Frame::Native { at, then, waiter }) = self.thread.frames.pop() else { return Ok(()) };
                 let at = at as usize;
-                self.thread.reserve(at + count + 1);
-                self.thread.stack.copy_within(from..from + count, at + 1);
-                self.thread.stack[at] = Value::Bool(!has_failed);
-                self.deliver(host, then, at, count + 1)
+                match waiter {
+                    Waiter::Pcall { .. } | Waiter::Xpcall { failures: 0, .. } => {
+                        self.thread.reserve(at + count + 1);
+                        self.thread.stack.copy_within(from..from + count, at + 1);
+                        self.thread.stack[at] = Value::Bool(true);
+                        self.deliver(host, then, at, count + 1)
+                    }
+                    Waiter::Xpcall { .. } => self.give(host, then, at, &[Value::Bool(false), first]),
+                    Waiter::ErrorField(error) => self.give_unwrapped(host, then, at, error, first),
+                    Waiter::ToString => self.give(host, then, at, &[first]),
+                }
             }
             Then::Finish => {
                 let values = self.thread.stack[from..from + count].to_vec();
@@ -393,58 +426,10 @@ impl Lua {
         }
     }
 
-    /// Brings an error to the next guard.
-    fn unwind(&mut self, host: &mut dyn Host, error: Error) -> Result<(), Failure> {
-        let mut error = error;
-        loop {
-            let owned = |(source, line): (&str, u32)| (source.to_owned(), line);
-            let place = self.thread.line().map(owned);
-            let (value, is_final) = match error {
-                Error::Value(value) => (value, false),
-                Error::Message(message) => {
-                    let mut text = Vec::new();
-                    if let Some((source, line)) = self.thread.place(0) {
-                        text.extend_from_slice(format!("{source}:{line}: ").as_bytes());
-                    }
-                    text.extend_from_slice(&message);
-                    (self.heap.text(&text), false)
-                }
-                Error::Stop(message) => (self.heap.text(&message), true),
-            };
-            let caught = if is_final { None } else { self.leave_to_guard() };
-            let next = match caught {
-                Some((at, then, handler)) if handler.is_nil() => {
-                    self.thread.put(at, &[Value::Bool(false), value]);
-                    self.deliver(host, then, at, 2)
-                }
-                Some((at, then, handler)) => {
-                    let guard = Frame::Guard { at: at as u32, then, handler: Value::Nil, has_failed: true };
-                    self.thread.frames.push(guard);
-                    self.thread.put(at, &[handler, value]);
-                    self.call(host, at, 1, Then::Guard)
-                }
-                None if is_final || self.parents.is_empty() => {
-                    self.was_stopped = is_final;
-                    self.end();
-                    return Err(Failure { value, place });
-                }
-                None => self.switch_back(host, Status::Dead, false, &[value]),
-            };
-            match next {
-                Ok(()) => return Ok(()),
-                Err(again) => error = again,
-            }
-        }
-    }
-
-    /// Leaves all calls up to the next guard.
-    fn leave_to_guard(&mut self) -> Option<(usize, Then, Value)> {
-        while let Some(frame) = self.thread.frames.pop() {
-            if let Frame::Guard { at, then, handler, .. } = frame {
-                return Some((at as usize, then, handler));
-            }
-        }
-        None
+    /// Returns these values from the native function in register `at`.
+    fn give(&mut self, host: &mut dyn Host, then: Then, at: usize, values: &[Value]) -> Result<(), Error> {
+        self.thread.put(at, values);
+        self.deliver(host, then, at, values.len())
     }
 }
 

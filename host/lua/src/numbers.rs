@@ -1,25 +1,154 @@
-//! Numbers and their texts.
+//! Numbers and their texts, as C reads, writes and casts them.
+//!
+//! C leaves a cast undefined if the number is out of range. The casts here give what Redis gives on x86-64, on every machine.
 
 use std::fmt::Write as _;
 
+const LONG_RANGE: f64 = 9_223_372_036_854_775_808.0;
+
+/// `(long)number`
+pub(crate) fn to_long(number: f64) -> i64 {
+    if number < LONG_RANGE { number as i64 } else { i64::MIN }
+}
+
+/// `(int)number`
+pub(crate) fn to_int(number: f64) -> i32 {
+    i32::try_from(to_long(number)).unwrap_or(i32::MIN)
+}
+
+/// `(unsigned long)number`
+pub(crate) fn to_unsigned(number: f64) -> u64 {
+    if number >= LONG_RANGE { (to_long(number - LONG_RANGE) ^ i64::MIN) as u64 } else { to_long(number) as u64 }
+}
+
+/// The bytes before the first zero: what a C function sees of a string.
+pub(crate) fn c_string(text: &[u8]) -> &[u8] {
+    &text[..text.iter().position(|byte| *byte == 0).unwrap_or(text.len())]
+}
+
+/// `isspace`
+pub(crate) const fn is_space(byte: u8) -> bool {
+    matches!(byte, b' ' | 9..=13)
+}
+
+fn count(text: &[u8], is_it: impl Fn(u8) -> bool) -> usize {
+    text.iter().take_while(|byte| is_it(**byte)).count()
+}
+
+/// Whether a text starts with a minus sign, and the rest after a sign.
+fn signed(text: &[u8]) -> (bool, &[u8]) {
+    match text {
+        [sign @ (b'-' | b'+'), rest @ ..] => (*sign == b'-', rest),
+        _ => (false, text),
+    }
+}
+
+fn is_blank(rest: &[u8]) -> bool {
+    matches!(rest.get(count(rest, is_space)), None | Some(0))
+}
+
 /// The number that a text means: decimal or hexadecimal, with blanks around it.
 pub(crate) fn parse_number(text: &[u8]) -> Option<f64> {
-    let text = str::from_utf8(text).ok()?.trim_matches(|c: char| c.is_ascii_whitespace() || c == '\u{b}');
-    let (is_negative, digits) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
+    let text = &text[count(text, is_space)..];
+    let (number, len) = parse_prefix(text)?;
+    is_blank(&text[len..]).then_some(number)
+}
+
+/// The same for an integer in a base from 2 to 36, as `strtoul` reads it.
+pub(crate) fn parse_in_base(text: &[u8], base: u32) -> Option<f64> {
+    let (is_negative, digits) = match signed(&text[count(text, is_space)..]) {
+        (is_negative, [b'0', b'x' | b'X', rest @ ..]) if base == 16 => (is_negative, rest),
+        other => other,
     };
-    if let Some(hex) = digits.strip_prefix("0x").or_else(|| digits.strip_prefix("0X")) {
-        if hex.is_empty() {
-            return None;
-        }
-        let mut number = 0.0;
-        for digit in hex.chars() {
-            number = f64::from(digit.to_digit(16)?) + number * 16.0;
-        }
-        return Some(if is_negative { -number } else { number });
+    let len = count(digits, |byte| char::from(byte).is_digit(base));
+    let number = digits[..len].iter().try_fold(0u64, |number, digit| {
+        number.checked_mul(base.into())?.checked_add(char::from(*digit).to_digit(base)?.into())
+    });
+    let number = number.map_or(u64::MAX, |number| if is_negative { number.wrapping_neg() } else { number });
+    (len > 0 && is_blank(&digits[len..])).then_some(number as f64)
+}
+
+/// The number at the start of a text and its length, as `strtod` reads it.
+pub(crate) fn parse_prefix(text: &[u8]) -> Option<(f64, usize)> {
+    let (is_negative, rest) = signed(text);
+    let (number, len) = hexadecimal(rest).or_else(|| decimal(rest)).or_else(|| named(rest))?;
+    Some((if is_negative { -number } else { number }, text.len() - rest.len() + len))
+}
+
+/// The lengths of the digits with their point, and of the exponent after `marker`.
+fn parts(text: &[u8], radix: u32, marker: u8) -> Option<(usize, usize)> {
+    let digits = |from: usize| count(&text[from..], |byte| char::from(byte).is_digit(radix));
+    let whole = digits(0);
+    let has_point = text.get(whole) == Some(&b'.');
+    let len = if has_point { whole + 1 + digits(whole + 1) } else { whole };
+    if len == usize::from(has_point) {
+        return None;
     }
-    text.parse().ok()
+    if text.get(len).map(u8::to_ascii_lowercase) != Some(marker) {
+        return Some((len, 0));
+    }
+    let (_, rest) = signed(&text[len + 1..]);
+    let digits = count(rest, |byte| byte.is_ascii_digit());
+    Some((len, if digits == 0 { 0 } else { text.len() - len - rest.len() + digits }))
+}
+
+fn decimal(text: &[u8]) -> Option<(f64, usize)> {
+    let (digits, exponent) = parts(text, 10, b'e')?;
+    Some((str::from_utf8(&text[..digits + exponent]).ok()?.parse().ok()?, digits + exponent))
+}
+
+fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
+    let [b'0', b'x' | b'X', text @ ..] = text else { return None };
+    let (digits, exponent) = parts(text, 16, b'p')?;
+    let (is_negative, power) = signed(text.get(digits + 1..digits + exponent).unwrap_or_default());
+    let power = power.iter().fold(0, |power, digit| (power * 10 + i64::from(digit - b'0')).min(1 << 40));
+    let (mut bits, mut power, mut is_fraction) = (0u64, if is_negative { -power } else { power }, false);
+    for digit in &text[..digits] {
+        match char::from(*digit).to_digit(16) {
+            None => is_fraction = true,
+            Some(digit) if bits >> 60 == 0 => {
+                bits = bits << 4 | u64::from(digit);
+                power -= 4 * i64::from(is_fraction);
+            }
+            // Further digits only decide the rounding.
+            Some(digit) => {
+                bits |= u64::from(digit != 0);
+                power += 4 * i64::from(!is_fraction);
+            }
+        }
+    }
+    Some((scaled(bits as f64, power), 2 + digits + exponent))
+}
+
+fn named(text: &[u8]) -> Option<(f64, usize)> {
+    let has = |name: &[u8]| text.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
+    if has(b"inf") {
+        return Some((f64::INFINITY, if has(b"infinity") { 8 } else { 3 }));
+    }
+    if has(b"nan(") {
+        let end = 4 + count(&text[4..], |byte| byte.is_ascii_alphanumeric() || byte == b'_');
+        return Some((f64::NAN, if text.get(end) == Some(&b')') { end + 1 } else { 3 }));
+    }
+    has(b"nan").then_some((f64::NAN, 3))
+}
+
+/// `frexp`: a fraction from 0.5 to below 1, and a power of two.
+pub(crate) fn split(number: f64) -> (f64, i64) {
+    const EXPONENT: u64 = 0x7ff << 52;
+    if number == 0.0 || !number.is_finite() {
+        return (number, 0);
+    }
+    let (normal, shift) = if number.is_normal() { (number, 0) } else { (number * LONG_RANGE, 63) };
+    let bits = normal.to_bits();
+    (f64::from_bits(bits & !EXPONENT | 1022 << 52), ((bits & EXPONENT) >> 52) as i64 - 1022 - shift)
+}
+
+/// `ldexp`: a number times a power of two, rounded once.
+pub(crate) fn scaled(number: f64, power: i64) -> f64 {
+    let (fraction, own) = split(number);
+    let power = (own + power).clamp(-2000, 2000);
+    let factor = |power: i64| f64::from_bits(((power + 1023) as u64) << 52);
+    fraction * factor(power / 2) * factor(power - power / 2)
 }
 
 /// A number as programs show it: 14 digits, no more than needed.

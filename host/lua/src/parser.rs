@@ -141,7 +141,7 @@ impl Parser<'_> {
     /// A variable that cannot be seen yet.
     fn declare(&mut self, name: Rc<[u8]>) -> u32 {
         let locals = &mut self.scope().body.locals;
-        locals.push(Local { name, is_captured: false });
+        locals.push(Local { name, is_captured: false, is_used: false });
         locals.len() as u32 - 1
     }
 
@@ -174,8 +174,9 @@ impl Parser<'_> {
     fn find_in(&mut self, depth: usize, name: &[u8]) -> Parsed<Found> {
         let scope = &self.scopes[depth];
         let seen = |local: &&u32| *scope.body.locals[**local as usize].name == *name;
-        if let Some(local) = scope.visible.iter().rev().find(seen) {
-            return Ok(Found::Local(*local));
+        if let Some(&local) = scope.visible.iter().rev().find(seen) {
+            self.scopes[depth].body.locals[local as usize].is_used = true;
+            return Ok(Found::Local(local));
         }
         if let Some(at) = scope.body.captures.iter().position(|(_, known)| **known == *name) {
             return Ok(Found::Captured(at as u8));

@@ -32,6 +32,14 @@ pub enum Value {
     Cell(CellId),
 }
 
+/// A text's number. Equal texts have the same one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Text {
+    pub(crate) id: u32,
+    /// Decides its position in tables.
+    pub(crate) hash: u32,
+}
+
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident)*) => {$(
         $(#[$doc])*
@@ -40,8 +48,6 @@ macro_rules! ids {
     )*};
 }
 ids! {
-    /// A text's number. Equal texts have the same one.
-    Text
     /// A function's number.
     FunctionId
     /// A native function's number.
@@ -53,6 +59,7 @@ ids! {
 }
 
 impl PartialEq for Value {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Nil, Self::Nil) | (Self::Null, Self::Null) => true,
@@ -79,6 +86,10 @@ impl Value {
     #[inline]
     pub const fn is_nil(self) -> bool {
         matches!(self, Self::Nil)
+    }
+
+    pub(crate) const fn is_function(self) -> bool {
+        matches!(self, Self::Function(_) | Self::Native(_))
     }
 
     /// Its type, as `type` says it.

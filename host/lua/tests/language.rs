@@ -48,6 +48,57 @@ fn check(cases: &[(&str, &str)]) {
     assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
+/// Is a program still running after twenty slices? It is ended then.
+fn pauses_often(lua: &mut Lua, source: &str) -> bool {
+    let program = lua.load(source.as_bytes(), "script").expect("a program");
+    lua.start(program, &[]);
+    let is_running = (0..20).all(|_| lua.run(&mut Nothing, 20_000) == Ok(Step::Paused));
+    lua.end();
+    is_running
+}
+
+#[test]
+fn slow_searches_pause_and_resume() {
+    let mut lua = Lua::new(64 << 20);
+    for source in [
+        "('('):rep(1e5):find('%b()')",
+        "('a'):rep(1e5):find('[' .. ('b'):rep(1e5) .. ']')",
+        "('a'):rep(1e5):find('[' .. ('b'):rep(1e5) .. 'a]*')",
+        "('a'):rep(1e6):find(('a'):rep(5e5) .. 'b', 1, true)",
+        "('a'):rep(1e5):gsub('(x?)', ('%1'):rep(1e5))",
+        "('a'):rep(1e5):gsub('.-b', {})",
+        "('a'):rep(1e5):gmatch('a+b')()",
+    ] {
+        assert!(pauses_often(&mut lua, &format!("return {source}")), "{source}");
+    }
+    check(&[
+        ("return ('a'):rep(3000):find('(.-)='), ('a'):rep(1000):match('(%w+)@')", "nil nil"),
+        ("return (('a'):rep(1000) .. ' b@'):match('(%w+)@'), #('a'):rep(2e5):match('a*')", "b 200000"),
+        ("local s, n = ('ab'):rep(1e5):gsub('(a)(b)', '%2%1') return s == ('ba'):rep(1e5), n", "true 100000"),
+        ("return ('a'):rep(9000):find(('a?'):rep(9000))", "1 9000"),
+    ]);
+}
+
+/// The results are those of Valkey 9.1.
+#[test]
+fn details_of_lua_5_1() {
+    check(&[
+        ("return #{1, nil, 3}, #{1, nil, 3, nil}, #{nil, nil, 3}, #{n = 1, [1] = 1, [2] = 2, [4] = 4}", "3 1 3 4"),
+        ("local function f(...) return select('#', unpack({...})) end return f('a', nil, 'c')", "3"),
+        ("local t = {} for k in pairs({a = 1, b = 2, c = 3}) do t[#t + 1] = k end return unpack(t)", "a c b"),
+        ("return (function(...) return arg.n, arg[2] end)(5, 6)", "2 6"),
+        ("local a = 1 local function f() a = 2 return 1 end return a + f()", "3"),
+        ("return pcall(function() assert(false, 12) end)", "false script:1: 12"),
+        ("local function f() error('x', 2) end return pcall(function() return f() end)", "false x"),
+        ("return xpcall(error, error)", "false error in error handling"),
+        ("return pcall(string.gsub, nil, 'a', {})", "false bad argument #1 to 'gsub' (string expected, got nil)"),
+        ("return pcall(table.sort, {3, 1, 2, 4, 5}, function() return true end)", "false invalid order function for sorting"),
+        ("return tonumber('0x1p4'), tonumber('0x.8'), ('%#o %#x %.0d|%#.0f'):format(8, 255, 0, 1)", "16 0.5 010 0xff |1."),
+        ("local t = setmetatable({{}, 'x'}, {__mode = 'v'}) collectgarbage() return t[1], t[2]", "nil x"),
+        ("local j = cjson.new() j.encode_number_precision(2) return j.encode(1.25e3), cjson.encode(1.25e3)", "1.2e+03 1250"),
+    ]);
+}
+
 #[test]
 fn expressions() {
     check(&[
@@ -191,9 +242,14 @@ fn coroutines() {
             "3 20 7 dead",
         ),
         (
-            "local gen = coroutine.wrap(function() for i = 1, 3 do pcall(coroutine.yield, i) end end) return gen(), gen(), gen()",
+            "local gen = coroutine.wrap(function() for i = 1, 3 do coroutine.yield(i) end end) return gen(), gen(), gen()",
             "1 2 3",
         ),
+        (
+            "return coroutine.wrap(function() return pcall(coroutine.yield) end)()",
+            "false attempt to yield across metamethod/C-call boundary",
+        ),
+        ("return pcall(coroutine.resume)", "false bad argument #1 to 'resume' (coroutine expected)"),
         (
             "local co = coroutine.create(function() error('oops') end) return coroutine.resume(co)",
             "false script:1: oops",
@@ -205,7 +261,7 @@ fn coroutines() {
         ("return pcall(coroutine.yield, 1)", "false attempt to yield across metamethod/C-call boundary"),
         (
             "local co co = coroutine.create(function() return coroutine.status(co), coroutine.resume(co) end) return select(2, coroutine.resume(co))",
-            "running false cannot resume non-suspended coroutine",
+            "running false cannot resume running coroutine",
         ),
     ]);
 }
@@ -335,7 +391,7 @@ fn hostile_programs_are_errors() {
         "function"
     );
     let slow = "return pcall(string.find, ('a'):rep(40), ('a-'):rep(25) .. 'b')";
-    assert_eq!(run(&mut lua, slow), "false pattern too complex");
+    assert!(pauses_often(&mut lua, slow));
     assert_eq!(run(&mut lua, "while true do pcall(function() while true do end end) end"), "endless");
     assert_eq!(run(&mut lua, "table.sort({3, 2, 1}, function() while true do end end)"), "endless");
     assert_eq!(run(&mut lua, "return 'still there'"), "still there");
@@ -377,7 +433,7 @@ fn encoders_end_on_shared_and_sparse_tables() {
     for source in [
         "local t = {} for i = 1, 60 do t = {t, t} end return pcall(cjson.encode, t)",
         "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t, t, t} end return pcall(cmsgpack.pack, t)",
-        "cjson.encode_sparse_array(false, 0) return cjson.encode({[2^50] = 1})",
+        "cjson.encode_sparse_array(false, 0) return cjson.encode({[2^30] = 1})",
     ] {
         let error = "error: shared or sparse tables exceed the encoder's limit of 524288 values";
         assert_eq!(run(&mut lua, source), error, "{source}");
@@ -399,10 +455,8 @@ fn limits_of_calls_are_errors() {
         ("return cmsgpack.unpack(('\\1'):rep(2e6))", "limit is 1000000"),
         ("return struct.unpack(('b'):rep(2e6), ('x'):rep(2e6))", "limit is 1000000"),
         ("return loadstring(('x=1 '):rep(2e5))", "limit of 524288 tokens"),
-        ("return ('('):rep(1e5):find('%b()')", "pattern too complex"),
-        ("return ('a'):rep(1e5):find('[' .. ('b'):rep(1e5) .. ']')", "pattern too complex"),
-        ("return ('a'):rep(1e6):find(('a'):rep(5e5) .. 'b', 1, true)", "pattern too complex"),
-        ("return ('a'):rep(1e5):gsub('()', '%1'):gsub('(x?)', ('%1'):rep(1e5))", "pattern too complex"),
+        ("return ('a'):rep(2e5):find(('a?'):rep(2e5))", "pattern too complex"),
+        ("table.insert({}, -2^31, 1)", "position out of bounds"),
     ] {
         let said = run(&mut lua, source);
         assert!(said.contains(error), "{source}: {said:.200}");

@@ -7,7 +7,7 @@ use crate::code::{Arithmetic, Compare, Op};
 /// Operators of a condition that are followed one by one. A longer one is worked out as a value.
 const FOLLOWED_MAX: usize = 20;
 
-pub(super) const fn arithmetic(op: Binary) -> Option<Arithmetic> {
+pub(crate) const fn arithmetic(op: Binary) -> Option<Arithmetic> {
     Some(match op {
         Binary::Add => Arithmetic::Add,
         Binary::Sub => Arithmetic::Sub,
@@ -84,7 +84,11 @@ impl Compiler<'_> {
                     self.chain(first, before, to)?;
                     u16::from(to)
                 };
+                let since = self.here();
                 let right_at = self.operand(right)?;
+                if before.is_empty() {
+                    self.reload(first, left, since);
+                }
                 self.line = *line;
                 let (how, is_so, a, b) = compare(*op, left, right_at);
                 self.emit(Op::Compare { how, is: is_so == is, a, b });

@@ -1,9 +1,9 @@
 //! Expressions: into a register, into an operand, or into as many registers as there are values.
 
 use super::conditions::{arithmetic, compare};
-use super::{Compiled, Compiler, Constant};
+use super::{Compiled, Compiler};
 use crate::ast::{Binary, Expr, Field, Suffix, Unary};
-use crate::code::{OPEN, Op};
+use crate::code::{OPEN, Op, encode_size};
 
 /// Values that a table takes at once.
 const APPENDED: usize = 50;
@@ -35,7 +35,7 @@ impl Compiler<'_> {
             Expr::Nil => drop(self.emit(Op::Nil { to, count: 1 })),
             Expr::Bool(is) => drop(self.emit(Op::Bool { to, is: *is })),
             Expr::Number(number) => {
-                let at = self.constant(Constant::Number(number.to_bits()));
+                let at = self.number(*number);
                 self.emit(Op::Constant { to, at });
             }
             Expr::Text(text) => {
@@ -131,9 +131,11 @@ impl Compiler<'_> {
                 self.to(right, to)?;
                 self.land(skip);
             } else {
+                let since = self.here();
                 let right_at = self.operand(right)?;
                 self.line = *line;
                 if at == 0 {
+                    self.reload(first, left, since);
                     self.name(0, first);
                 }
                 self.name(1, right);
@@ -179,7 +181,11 @@ impl Compiler<'_> {
         let Some(((line, last), before)) = suffixes.split_last() else { return self.to(first, to) };
         if let Suffix::Index(key) = last {
             let of = self.before(first, before)?;
+            let since = self.here();
             let key = self.operand(key)?;
+            if before.is_empty() {
+                self.reload(first, of.into(), since);
+            }
             self.line = *line;
             self.name_base(first, before);
             self.emit(Op::Index { to, of, key });
@@ -353,9 +359,10 @@ impl Compiler<'_> {
     fn table(&mut self, fields: &[Field], to: u8) -> Compiled<()> {
         let free = self.free;
         let items = fields.iter().filter(|field| matches!(field, Field::Item(_))).count();
-        let room = |count: usize| count.min(usize::from(u8::MAX)) as u8;
+        let is_open = matches!(fields.last(), Some(Field::Item(last)) if last.is_open());
+        let (list, entries) = (encode_size(items - usize::from(is_open)), encode_size(fields.len() - items));
         let table = self.take(1)?;
-        self.emit(Op::Table { to: table, list: room(items), entries: room(fields.len() - items) });
+        self.emit(Op::Table { to: table, list, entries });
         let (mut pending, mut done) = (0, 0u32);
         for (at, field) in fields.iter().enumerate() {
             match field {

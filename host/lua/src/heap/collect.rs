@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use super::{COLLECT_FROM, Closure, Heap, Slot, TEXT_OVERHEAD};
 use crate::code::Proto;
+use crate::machine::Event;
 use crate::value::{CellId, FunctionId, TableId, Text, ThreadId, Value};
 
 /// What is marked, but not looked into yet.
@@ -34,10 +35,17 @@ impl Heap {
             self.reach(Value::Table(meta), &mut open);
         }
         let (mut inside, mut code) = (Vec::new(), Code::default());
+        let mut weak = Vec::new();
         while let Some(value) = open.pop() {
+            if let Value::Table(table) = value
+                && self.weakness(table) != [false; 2]
+            {
+                weak.push(table);
+            }
             self.look_into(value, &mut inside, &mut code);
             inside.drain(..).for_each(|value| self.reach(value, &mut open));
         }
+        weak.into_iter().for_each(|table| self.clear_unreached(table));
         self.sweep();
         self.bytes += code.bytes + self.waiting_bytes;
         // Garbage counts against the limit, so it may take only half of the room that is left.
@@ -48,8 +56,8 @@ impl Heap {
     fn reach(&mut self, value: Value, open: &mut Open) {
         let is_new = match value {
             // Nothing is in a text.
-            Value::Text(Text(at)) => {
-                mark(&mut self.texts.slots, at);
+            Value::Text(Text { id, .. }) => {
+                mark(&mut self.texts.slots, id);
                 false
             }
             Value::Table(TableId(at)) => mark(&mut self.tables.slots, at),
@@ -67,11 +75,17 @@ impl Heap {
         match value {
             Value::Table(id) => {
                 let table = self.at(id);
-                inside.extend(
-                    table
-                        .values()
-                        .filter(|value| !matches!(value, Value::Nil | Value::Bool(_) | Value::Number(_))),
-                );
+                let [has_weak_keys, has_weak_values] = self.weakness(id);
+                for (key, value) in (0..table.slots()).filter_map(|at| table.slot(at)) {
+                    // The key of an empty slot may be freed: its position depends only on its id. That of a string does not.
+                    for (part, is_weak) in [(key, has_weak_keys || value.is_nil()), (value, has_weak_values)] {
+                        match part {
+                            Value::Text(_) => inside.push(part),
+                            Value::Table(_) | Value::Function(_) | Value::Thread(_) if !is_weak => inside.push(part),
+                            _ => {}
+                        }
+                    }
+                }
                 inside.extend(table.meta.map(Value::Table));
             }
             Value::Function(id) => {
@@ -92,6 +106,34 @@ impl Heap {
             Value::Cell(id) => inside.push(self.load(id)),
             Value::Thread(ThreadId(at)) => inside.extend(self.threads.slots[at as usize].item.values()),
             _ => {}
+        }
+    }
+
+    /// Whether the keys, and the values, of a table are weak.
+    fn weakness(&self, table: TableId) -> [bool; 2] {
+        const MODE_BYTES_MAX: usize = 64;
+        match self.event(Value::Table(table), Event::Mode) {
+            Some(Value::Text(mode)) => {
+                [b'k', b'v'].map(|part| self.bytes(mode).iter().take(MODE_BYTES_MAX).any(|byte| *byte == part))
+            }
+            _ => [false; 2],
+        }
+    }
+
+    fn clear_unreached(&mut self, table: TableId) {
+        for at in 0..self.slots(table) {
+            let is_unreached = |value| match value {
+                Value::Table(TableId(at)) => !self.tables.slots[at as usize].is_marked,
+                Value::Function(FunctionId(at)) => !self.functions.slots[at as usize].is_marked,
+                Value::Thread(ThreadId(at)) => !self.threads.slots[at as usize].is_marked,
+                _ => false,
+            };
+            if let Some((key, value)) = self.at(table).slot(at)
+                && !value.is_nil()
+                && (is_unreached(key) || is_unreached(value))
+            {
+                self.set(table, key, Value::Nil);
+            }
         }
     }
 

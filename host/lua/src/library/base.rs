@@ -1,15 +1,13 @@
 //! The functions that have no library's name.
 
-use crate::args::{Args, Error, RESULTS_MAX, to_number, too_many_results};
-use crate::machine::Function;
+use crate::args::{Args, Error, RESULTS_MAX, to_number, too_many_results, without_position};
+use crate::machine::thread::{Status, Thread};
+use crate::machine::{Event, Function};
+use crate::numbers::{c_string, parse_in_base};
 use crate::value::Value;
-
-/// Bytes that are not UTF-8 become three each, and the result is copied.
-const LOSSY_FACTOR: usize = 6;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("assert", assert),
-    ("collectgarbage", collectgarbage),
     ("gcinfo", gcinfo),
     ("getmetatable", getmetatable),
     ("ipairs", ipairs),
@@ -30,24 +28,20 @@ fn assert(args: &mut Args<'_>) -> Result<(), Error> {
     if !args.any(0)?.is_true() {
         return Err(match args.get(1) {
             Value::Nil => "assertion failed!".into(),
-            other => Error::Value(other),
+            _ => Error::Message(c_string(&args.text(1)?).to_vec()),
         });
     }
     (0..args.len()).for_each(|at| args.give(args.get(at)));
     Ok(())
 }
 
-fn collectgarbage(args: &mut Args<'_>) -> Result<(), Error> {
-    let what = if args.get(0).is_nil() { b"collect"[..].into() } else { args.text(0)? };
-    let answer = match &*what {
-        b"count" => args.heap.bytes_used() as f64 / 1024.0,
-        b"collect" | b"stop" | b"restart" | b"step" | b"setpause" | b"setstepmul" => 0.0,
-        other => {
-            args.has_room(LOSSY_FACTOR * other.len())?;
-            return Err(args.bad(0, &format!("invalid option '{}'", String::from_utf8_lossy(other))));
-        }
-    };
-    args.give(answer);
+pub(super) fn create_coroutine(args: &mut Args<'_>) -> Result<(), Error> {
+    let function = args.get(0);
+    if !args.heap.is_of_program(function) {
+        return Err(args.bad(0, "Lua function expected"));
+    }
+    let thread = args.heap.thread(Thread { stack: vec![function], status: Status::Suspended, ..Thread::default() });
+    args.give(Value::Thread(thread));
     Ok(())
 }
 
@@ -59,7 +53,7 @@ fn gcinfo(args: &mut Args<'_>) -> Result<(), Error> {
 fn getmetatable(args: &mut Args<'_>) -> Result<(), Error> {
     let value = args.any(0)?;
     let meta = args.heap.meta(value).map_or(Value::Nil, Value::Table);
-    let shown = args.heap.event(value, crate::machine::METATABLE);
+    let shown = args.heap.event(value, Event::Metatable);
     args.give(shown.unwrap_or(meta));
     Ok(())
 }
@@ -71,11 +65,11 @@ fn setmetatable(args: &mut Args<'_>) -> Result<(), Error> {
         Value::Table(meta) => Some(meta),
         _ => return Err(args.bad(1, "nil or table expected")),
     };
-    if args.heap.event(Value::Table(table), crate::machine::METATABLE).is_some() {
+    if args.heap.event(Value::Table(table), Event::Metatable).is_some() {
         return Err("cannot change a protected metatable".into());
     }
     if args.heap.at(table).is_readonly {
-        return Err("Attempt to modify a readonly table".into());
+        return Err(Error::Value(args.heap.text(b"Attempt to modify a readonly table")));
     }
     args.heap.set_meta(table, meta);
     args.give(Value::Table(table));
@@ -91,11 +85,9 @@ fn ipairs(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 pub(super) fn ipairs_step(args: &mut Args<'_>) -> Result<(), Error> {
-    let (table, at) = (args.table(0)?, args.number(1)? + 1.0);
+    let (table, at) = (args.table(0)?, f64::from(args.int(1)?.wrapping_add(1)));
     let value = args.heap.get(table, Value::Number(at));
-    if value.is_nil() {
-        args.give(Value::Nil);
-    } else {
+    if !value.is_nil() {
         args.give(at);
         args.give(value);
     }
@@ -113,10 +105,11 @@ fn newproxy(args: &mut Args<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-fn next(args: &mut Args<'_>) -> Result<(), Error> {
+pub(super) fn next(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
-    let (key, value) =
-        args.heap.next(table, args.get(1)).ok_or_else(|| Error::from("invalid key to 'next'"))?;
+    let Some((key, value)) = args.heap.next(table, args.get(1)) else {
+        return Err(Error::Value(args.heap.text(b"invalid key to 'next'")));
+    };
     args.give(key);
     if !key.is_nil() {
         args.give(value);
@@ -146,7 +139,7 @@ fn rawget(args: &mut Args<'_>) -> Result<(), Error> {
 
 fn rawset(args: &mut Args<'_>) -> Result<(), Error> {
     let (table, key, value) = (args.table(0)?, args.any(1)?, args.any(2)?);
-    args.heap.set_checked(table, key, value)?;
+    args.heap.set_checked(table, key, value).map_err(|error| without_position(args.heap, error))?;
     args.give(Value::Table(table));
     Ok(())
 }
@@ -159,7 +152,7 @@ fn select(args: &mut Args<'_>) -> Result<(), Error> {
         args.give((count - 1) as f64);
         return Ok(());
     }
-    let from = args.integer(0)?;
+    let from = i64::from(args.int(0)?);
     let from = if from < 0 { count + from } else { from };
     if from < 1 {
         return Err(args.bad(0, "index out of range"));
@@ -169,7 +162,7 @@ fn select(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 fn tonumber(args: &mut Args<'_>) -> Result<(), Error> {
-    let base = args.integer_or(1, 10)?;
+    let base = args.int_or(1, 10)?;
     if base == 10 {
         let value = args.any(0)?;
         args.give(to_number(args.heap, value).map_or(Value::Nil, Value::Number));
@@ -179,16 +172,7 @@ fn tonumber(args: &mut Args<'_>) -> Result<(), Error> {
         return Err(args.bad(1, "base out of range"));
     };
     let text = args.text(0)?;
-    args.has_room(LOSSY_FACTOR * text.len())?;
-    let text = String::from_utf8_lossy(&text).trim().to_ascii_lowercase();
-    let (sign, digits) = text.strip_prefix('-').map_or((1.0, text.as_str()), |rest| (-1.0, rest));
-    let digits = if base == 16 { digits.strip_prefix("0x").unwrap_or(digits) } else { digits };
-    let number = digits.chars().try_fold(0.0, |number, digit| {
-        digit.to_digit(base).map(|digit| number * f64::from(base) + f64::from(digit))
-    });
-    args.give(
-        number.filter(|_| !digits.is_empty()).map_or(Value::Nil, |number| Value::Number(sign * number)),
-    );
+    args.give(parse_in_base(&text, base).map_or(Value::Nil, Value::Number));
     Ok(())
 }
 
@@ -200,13 +184,12 @@ fn type_of(args: &mut Args<'_>) -> Result<(), Error> {
 
 fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
-    let from = args.integer_or(1, 1)?;
-    let to = args.integer_or(2, args.heap.len(table) as i64)?;
-    if to.saturating_sub(from) >= RESULTS_MAX as i64 {
+    let (from, to) = (args.int_or(1, 1)?, args.int_or(2, args.heap.len(table) as i32)?);
+    if i64::from(to) - i64::from(from) >= RESULTS_MAX as i64 {
         return Err(too_many_results());
     }
     for at in from..=to {
-        args.give(args.heap.get(table, Value::Number(at as f64)));
+        args.give(args.heap.get(table, Value::Number(f64::from(at))));
     }
     Ok(())
 }

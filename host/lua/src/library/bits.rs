@@ -19,8 +19,9 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
 ];
 
 fn bits(args: &Args<'_>, at: usize) -> Result<u32, Error> {
-    const RANGE: f64 = 4_294_967_296.0;
-    Ok((args.number(at)?.round_ties_even() % RANGE) as i64 as u32)
+    /// Adding 2^52 + 2^51 rounds a number and leaves it in the low bits.
+    const BIAS: f64 = 6_755_399_441_055_744.0;
+    Ok((args.number(at)? + BIAS).to_bits() as u32)
 }
 
 fn give(args: &mut Args<'_>, bits: u32) {

@@ -1,7 +1,7 @@
 //! `string.format`.
 
 use crate::args::{Args, Error};
-use crate::numbers::{general, not_finite, scientific};
+use crate::numbers::{c_string, general, not_finite, scientific, to_int, to_long, to_unsigned};
 
 /// One `%...` of a format.
 #[derive(Default)]
@@ -34,32 +34,45 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
         at += 1;
         next += 1;
         match option {
-            b'c' => spec.pad(&mut result, b"", &[args.integer(next)? as u8], false),
-            b'd' | b'i' => {
-                let number = args.number(next)? as i64;
-                spec.whole(&mut result, number < 0, &number.unsigned_abs().to_string());
+            b'c' => {
+                let from = result.len();
+                spec.pad(&mut result, b"", &[to_int(args.number(next)?) as u8], false);
+                result.truncate(from + c_string(&result[from..]).len());
             }
-            b'u' => spec.whole(&mut result, false, &unsigned(args.number(next)?).to_string()),
-            b'o' => spec.whole(&mut result, false, &format!("{:o}", unsigned(args.number(next)?))),
-            b'x' | b'X' => {
-                let number = unsigned(args.number(next)?);
-                let prefix = if spec.is_full && number != 0 { "0x" } else { "" };
-                let text = format!("{prefix}{number:x}");
-                spec.whole(&mut result, false, &if option == b'X' { text.to_uppercase() } else { text });
+            b'd' | b'i' => {
+                let number = to_long(args.number(next)?);
+                spec.whole(&mut result, spec.sign(number < 0), &spec.digits(&number.unsigned_abs().to_string()));
+            }
+            b'u' | b'o' | b'x' | b'X' => {
+                let number = to_unsigned(args.number(next)?);
+                let digits = spec.digits(&match option {
+                    b'u' => number.to_string(),
+                    b'o' => format!("{number:o}"),
+                    b'x' => format!("{number:x}"),
+                    _ => format!("{number:X}"),
+                });
+                let prefix: &[u8] = match option {
+                    b'o' if spec.is_full && !digits.starts_with('0') => b"0",
+                    b'x' | b'X' if spec.is_full && number != 0 => &[b'0', option],
+                    _ => b"",
+                };
+                spec.whole(&mut result, prefix, &digits);
             }
             b'e' | b'E' | b'f' | b'g' | b'G' => {
                 let number = args.number(next)?;
                 let digits = spec.precision.unwrap_or(6);
                 let size = number.abs();
-                let text = match option.to_ascii_lowercase() {
+                let mut text = match option.to_ascii_lowercase() {
                     b'e' => scientific(size, digits),
                     b'g' => general(size, digits, spec.is_full),
                     _ if !size.is_finite() => not_finite(size),
                     _ => format!("{size:.digits$}"),
                 };
+                if spec.is_full && size.is_finite() && !text.contains('.') {
+                    text.insert(text.find('e').unwrap_or(text.len()), '.');
+                }
                 let text = if option.is_ascii_uppercase() { text.to_uppercase() } else { text };
-                let is_negative = number.is_sign_negative() && !number.is_nan();
-                spec.pad(&mut result, spec.sign(is_negative), text.as_bytes(), number.is_finite());
+                spec.pad(&mut result, spec.sign(number.is_sign_negative()), text.as_bytes(), number.is_finite());
             }
             b'q' => {
                 let text = args.text(next)?;
@@ -73,6 +86,8 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
             }
             b's' => {
                 let text = args.text(next)?;
+                // Lua passes a string to `sprintf` unless it is long and wanted whole.
+                let text = if spec.precision.is_none() && text.len() >= 100 { &text[..] } else { c_string(&text) };
                 let shown = spec.precision.map_or(text.len(), |max| max.min(text.len()));
                 args.has_room(result.len() + shown)?;
                 spec.pad(&mut result, b"", &text[..shown], false);
@@ -86,10 +101,6 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
     }
     args.give_text(&result);
     Ok(())
-}
-
-fn unsigned(number: f64) -> u64 {
-    if number < 0.0 { number as i64 as u64 } else { number as u64 }
 }
 
 fn read(format: &[u8], at: &mut usize) -> Result<Spec, Error> {
@@ -148,10 +159,13 @@ impl Spec {
         }
     }
 
-    fn whole(&self, result: &mut Vec<u8>, is_negative: bool, digits: &str) {
-        let missing = self.precision.unwrap_or(1).saturating_sub(digits.len());
-        let text = format!("{}{digits}", "0".repeat(missing));
-        self.pad(result, self.sign(is_negative), text.as_bytes(), self.precision.is_none());
+    /// The digits of an integer, as many as the precision asks for.
+    fn digits(&self, digits: &str) -> String {
+        format!("{:0>1$}", digits.trim_start_matches('0'), self.precision.unwrap_or(1))
+    }
+
+    fn whole(&self, result: &mut Vec<u8>, prefix: &[u8], digits: &str) {
+        self.pad(result, prefix, digits.as_bytes(), self.precision.is_none());
     }
 
     fn pad(&self, result: &mut Vec<u8>, sign: &[u8], text: &[u8], may_have_zeros: bool) {

@@ -3,149 +3,32 @@
 use super::encoding::Output;
 use crate::args::{Args, Error};
 use crate::heap::Heap;
-use crate::machine::Function;
-use crate::numbers::{general, parse_number};
+use crate::machine::{Event, Function};
+use crate::numbers::{general, to_int};
 use crate::value::{TableId, Value};
 
 mod decode;
+mod settings;
+
+pub(crate) use settings::Settings;
+pub(super) use settings::call_with_settings;
+use settings::{Setting, configure};
 
 /// Values in one another, whatever a program asks for.
 const DEPTH_MAX: usize = 1000;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("decode", decode::decode),
-    ("decode_invalid_numbers", |args| flag(args, |settings| &mut settings.takes_invalid)),
-    ("decode_max_depth", |args| depth(args, |settings| &mut settings.decode_depth)),
+    ("decode_array_with_array_mt", |args| configure(args, &[Setting::MarksArrays])),
+    ("decode_invalid_numbers", |args| configure(args, &[Setting::DecodesInvalid])),
+    ("decode_max_depth", |args| configure(args, &[Setting::DecodeDepth])),
     ("encode", encode),
-    ("encode_invalid_numbers", invalid_numbers),
-    ("encode_keep_buffer", keep_buffer),
-    ("encode_max_depth", |args| depth(args, |settings| &mut settings.encode_depth)),
-    ("encode_number_precision", precision),
-    ("encode_sparse_array", sparse_array),
-    ("new", new),
+    ("encode_invalid_numbers", |args| configure(args, &[Setting::EncodesInvalid])),
+    ("encode_keep_buffer", |args| configure(args, &[Setting::KeepsBuffer])),
+    ("encode_max_depth", |args| configure(args, &[Setting::EncodeDepth])),
+    ("encode_number_precision", |args| configure(args, &[Setting::Digits])),
+    ("encode_sparse_array", |args| configure(args, &[Setting::ConvertsSparse, Setting::SparseRatio, Setting::SparseSafe])),
 ];
-
-/// What programs have chosen.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Settings {
-    encode_depth: usize,
-    decode_depth: usize,
-    digits: usize,
-    /// How long a list may be beside its items, from which length on, and whether it becomes an object else.
-    sparse: (bool, usize, usize),
-    invalid: Invalid,
-    takes_invalid: bool,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Invalid {
-    Refused,
-    Written,
-    Null,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            encode_depth: DEPTH_MAX,
-            decode_depth: DEPTH_MAX,
-            digits: 14,
-            sparse: (false, 2, 10),
-            invalid: Invalid::Refused,
-            takes_invalid: true,
-        }
-    }
-}
-
-fn choice(args: &Args<'_>, at: usize, old: bool) -> Result<bool, Error> {
-    match args.get(at) {
-        Value::Nil => Ok(old),
-        Value::Bool(is) => Ok(is),
-        Value::Text(text) if args.heap.bytes(text) == b"on" => Ok(true),
-        Value::Text(text) if args.heap.bytes(text) == b"off" => Ok(false),
-        _ => Err(args.expected(at, "boolean")),
-    }
-}
-
-fn whole(args: &Args<'_>, at: usize, old: usize, from: usize, to: usize) -> Result<usize, Error> {
-    let number = args.integer_or(at, old as i64)?;
-    let is_in = |number: &usize| (from..=to).contains(number);
-    let found = usize::try_from(number).ok().filter(is_in);
-    found.ok_or_else(|| args.bad(at, &format!("expected integer between {from} and {to}")))
-}
-
-fn flag(args: &mut Args<'_>, which: impl Fn(&mut Settings) -> &mut bool) -> Result<(), Error> {
-    let old = *which(&mut args.heap.json);
-    let new = choice(args, 0, old)?;
-    *which(&mut args.heap.json) = new;
-    args.give(new);
-    Ok(())
-}
-
-fn depth(args: &mut Args<'_>, which: impl Fn(&mut Settings) -> &mut usize) -> Result<(), Error> {
-    let old = *which(&mut args.heap.json);
-    let new = whole(args, 0, old, 1, i32::MAX as usize)?;
-    *which(&mut args.heap.json) = new;
-    args.give(new as f64);
-    Ok(())
-}
-
-fn precision(args: &mut Args<'_>) -> Result<(), Error> {
-    let new = whole(args, 0, args.heap.json.digits, 1, 17)?;
-    args.heap.json.digits = new;
-    args.give(new as f64);
-    Ok(())
-}
-
-fn sparse_array(args: &mut Args<'_>) -> Result<(), Error> {
-    let (converts, ratio, safe) = args.heap.json.sparse;
-    let max = i32::MAX as usize;
-    let new = (choice(args, 0, converts)?, whole(args, 1, ratio, 0, max)?, whole(args, 2, safe, 0, max)?);
-    args.heap.json.sparse = new;
-    args.give(new.0);
-    args.give(new.1 as f64);
-    args.give(new.2 as f64);
-    Ok(())
-}
-
-fn invalid_numbers(args: &mut Args<'_>) -> Result<(), Error> {
-    let old = args.heap.json.invalid;
-    let new = match args.get(0) {
-        Value::Text(text) if args.heap.bytes(text) == b"null" => Invalid::Null,
-        _ if choice(args, 0, old == Invalid::Written)? => Invalid::Written,
-        Value::Nil => old,
-        _ => Invalid::Refused,
-    };
-    args.heap.json.invalid = new;
-    match new {
-        Invalid::Null => args.give_text(b"null"),
-        other => args.give(other == Invalid::Written),
-    }
-    Ok(())
-}
-
-/// Buffers are kept as they are best.
-fn keep_buffer(args: &mut Args<'_>) -> Result<(), Error> {
-    let keeps = choice(args, 0, true)?;
-    args.give(keeps);
-    Ok(())
-}
-
-/// The same functions in a table of their own.
-fn new(args: &mut Args<'_>) -> Result<(), Error> {
-    let module = args.heap.table();
-    if let Some(Value::Table(known)) = args.heap.json_module() {
-        let mut key = Value::Nil;
-        while let Some((next, value)) = args.heap.next(known, key)
-            && !next.is_nil()
-        {
-            args.heap.set(module, next, value);
-            key = next;
-        }
-    }
-    args.give(Value::Table(module));
-    Ok(())
-}
 
 fn encode(args: &mut Args<'_>) -> Result<(), Error> {
     if args.len() != 1 {
@@ -172,17 +55,17 @@ fn value(of: Value, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
         Value::Text(text) => quoted(heap.bytes(text), out)?,
         Value::Table(id) => {
             let depth = depth + 1;
-            if depth > heap.json.encode_depth.min(DEPTH_MAX) {
+            if depth > heap.json.get(Setting::EncodeDepth).min(DEPTH_MAX) {
                 return Err(format!("Cannot serialise, excessive nesting ({depth})").into());
             }
             let slots = heap.at(id).slots();
             out.visit(1 + slots)?;
             match list_len(heap, id)? {
-                Some(len) if len > 0 => {
+                Some(len) => {
                     out.visit(len.saturating_sub(slots))?;
                     list(id, len, depth, out)?;
                 }
-                _ => object(id, depth, out)?,
+                None => object(id, depth, out)?,
             }
         }
         _ => return Err(refused(of, "type not supported")),
@@ -192,27 +75,33 @@ fn value(of: Value, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
 
 /// The length of a list; `None` for an object.
 fn list_len(heap: &Heap, table: TableId) -> Result<Option<usize>, Error> {
-    let (mut key, mut items, mut max) = (Value::Nil, 0usize, 0usize);
+    if heap.event(Value::Table(table), Event::JsonArray).is_some_and(Value::is_true) {
+        return Ok(Some(heap.len(table)));
+    }
+    let (mut key, mut items, mut max) = (Value::Nil, 0usize, 0);
     while let Some((next, _)) = heap.next(table, key)
         && !next.is_nil()
     {
         match next {
             Value::Number(number) if number >= 1.0 && number.trunc() == number => {
-                max = max.max(number as usize)
+                if number > f64::from(max) {
+                    max = to_int(number);
+                }
             }
             _ => return Ok(None),
         }
         (key, items) = (next, items + 1);
     }
-    let (converts, ratio, safe) = heap.json.sparse;
+    let max = usize::try_from(max).unwrap_or(0);
+    let (ratio, safe) = (heap.json.get(Setting::SparseRatio), heap.json.get(Setting::SparseSafe));
     if ratio > 0 && max > safe && max > items.saturating_mul(ratio) {
-        return if converts {
+        return if heap.json.is_on(Setting::ConvertsSparse) {
             Ok(None)
         } else {
             Err(refused(Value::Table(table), "excessively sparse array"))
         };
     }
-    Ok(Some(max))
+    Ok((max > 0).then_some(max))
 }
 
 fn list(table: TableId, len: usize, depth: usize, out: &mut Output<'_>) -> Result<(), Error> {
@@ -258,14 +147,16 @@ fn object(table: TableId, depth: usize, out: &mut Output<'_>) -> Result<(), Erro
 fn number(heap: &Heap, of: Value, into: &mut Vec<u8>) -> Result<(), Error> {
     let Value::Number(number) = of else { return Ok(()) };
     if !number.is_finite() {
-        match heap.json.invalid {
-            Invalid::Refused => return Err(refused(of, "must not be NaN or Inf")),
-            Invalid::Null => into.extend_from_slice(b"null"),
-            Invalid::Written => into.extend_from_slice(crate::numbers::not_finite(number).as_bytes()),
-        }
+        into.extend_from_slice(match heap.json.get(Setting::EncodesInvalid) {
+            0 => return Err(refused(of, "must not be NaN or Inf")),
+            1 if number.is_nan() => b"nan",
+            1 if number > 0.0 => b"inf",
+            1 => b"-inf",
+            _ => b"null",
+        });
         return Ok(());
     }
-    into.extend_from_slice(general(number, heap.json.digits, false).as_bytes());
+    into.extend_from_slice(general(number, heap.json.get(Setting::Digits), false).as_bytes());
     Ok(())
 }
 
@@ -302,9 +193,4 @@ fn escape(text: &[u8], into: &mut Vec<u8>) {
             _ => into.push(*byte),
         }
     }
-}
-
-/// A number as JSON has it, or as C reads it.
-fn parse(text: &[u8]) -> Option<f64> {
-    parse_number(text)
 }

@@ -5,6 +5,9 @@ use std::time::Instant;
 
 use crate::args::{Args, Error};
 use crate::machine::Function;
+use crate::numbers::{scaled, split};
+
+const RADIANS_PER_DEGREE: f64 = std::f64::consts::PI / 180.0;
 
 pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("abs", |args| of_one(args, f64::abs)),
@@ -15,12 +18,12 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("ceil", |args| of_one(args, f64::ceil)),
     ("cos", |args| of_one(args, f64::cos)),
     ("cosh", |args| of_one(args, f64::cosh)),
-    ("deg", |args| of_one(args, f64::to_degrees)),
+    ("deg", |args| of_one(args, |radians| radians / RADIANS_PER_DEGREE)),
     ("exp", |args| of_one(args, f64::exp)),
     ("floor", |args| of_one(args, f64::floor)),
     ("fmod", |args| of_two(args, |a, b| a % b)),
     ("frexp", frexp),
-    ("ldexp", |args| of_two(args, |a, b| a * 2f64.powf(b.trunc()))),
+    ("ldexp", ldexp),
     ("log", |args| of_one(args, f64::ln)),
     ("log10", |args| of_one(args, f64::log10)),
     ("max", |args| best(args, |new, old| new > old)),
@@ -28,7 +31,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("mod", |args| of_two(args, |a, b| a % b)),
     ("modf", modf),
     ("pow", |args| of_two(args, f64::powf)),
-    ("rad", |args| of_one(args, f64::to_radians)),
+    ("rad", |args| of_one(args, |degrees| degrees * RADIANS_PER_DEGREE)),
     ("random", random),
     ("randomseed", randomseed),
     ("sin", |args| of_one(args, f64::sin)),
@@ -58,7 +61,7 @@ impl Random {
     /// From 0 to below 1.
     fn next(&mut self) -> f64 {
         const MAX: u64 = i32::MAX as u64;
-        self.0 = (self.0.wrapping_mul(0x5_deec_e66d) + 0xb) & ((1 << 48) - 1);
+        self.0 = self.0.wrapping_mul(0x5_deec_e66d).wrapping_add(0xb) & ((1 << 48) - 1);
         ((self.0 >> 17) % MAX) as f64 / MAX as f64
     }
 }
@@ -90,29 +93,19 @@ fn best(args: &mut Args<'_>, is_better: impl Fn(f64, f64) -> bool) -> Result<(),
 fn modf(args: &mut Args<'_>) -> Result<(), Error> {
     let number = args.number(0)?;
     args.give(number.trunc());
-    args.give(if number.is_infinite() { 0.0 } else { number.fract() });
+    args.give(if number.is_infinite() { 0.0 } else { number.fract() }.copysign(number));
     Ok(())
 }
 
 fn frexp(args: &mut Args<'_>) -> Result<(), Error> {
-    let number = args.number(0)?;
-    if number == 0.0 || !number.is_finite() {
-        args.give(number);
-        args.give(0.0);
-        return Ok(());
-    }
-    let mut exponent = number.abs().log2().floor() + 1.0;
-    let mut fraction = number / 2f64.powf(exponent);
-    // The logarithm may be off by one.
-    if fraction.abs() >= 1.0 {
-        fraction /= 2.0;
-        exponent += 1.0;
-    } else if fraction.abs() < 0.5 {
-        fraction *= 2.0;
-        exponent -= 1.0;
-    }
+    let (fraction, power) = split(args.number(0)?);
     args.give(fraction);
-    args.give(exponent);
+    args.give(power as f64);
+    Ok(())
+}
+
+fn ldexp(args: &mut Args<'_>) -> Result<(), Error> {
+    args.give(scaled(args.number(0)?, args.int(1)?.into()));
     Ok(())
 }
 
@@ -123,19 +116,19 @@ fn random(args: &mut Args<'_>) -> Result<(), Error> {
             args.give(part);
             return Ok(());
         }
-        1 => (1.0, args.number(0)?.floor()),
-        2 => (args.number(0)?.floor(), args.number(1)?.floor()),
+        1 => (1, args.int(0)?),
+        2 => (args.int(0)?, args.int(1)?),
         _ => return Err("wrong number of arguments".into()),
     };
     if from > to {
         return Err(args.bad(args.len() - 1, "interval is empty"));
     }
-    args.give((part * (to - from + 1.0)).floor() + from);
+    args.give((part * f64::from(to.wrapping_sub(from).wrapping_add(1))).floor() + f64::from(from));
     Ok(())
 }
 
 fn randomseed(args: &mut Args<'_>) -> Result<(), Error> {
-    args.heap.random = Random::new(args.integer(0)? as i32);
+    args.heap.random = Random::new(args.int(0)?);
     Ok(())
 }
 

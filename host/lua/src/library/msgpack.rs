@@ -1,7 +1,7 @@
 //! `cmsgpack`: values as MessagePack, and back.
 
 use super::encoding::Output;
-use crate::args::{Args, Error, RESULTS_MAX, no_memory, too_many_results};
+use crate::args::{Args, Error, RESULTS_MAX, no_memory, too_many_results, without_position};
 use crate::heap::Heap;
 use crate::machine::Function;
 use crate::value::{TableId, Value};
@@ -109,45 +109,37 @@ fn write_table(table: TableId, depth: usize, out: &mut Output<'_>) -> Result<(),
 }
 
 fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
-    read_all(args, usize::MAX, 0, false)
+    read_all(args, 0, 0)
 }
 
 fn unpack_one(args: &mut Args<'_>) -> Result<(), Error> {
-    let from = args.integer_or(1, 0)?;
-    read_all(args, 1, from, true)
+    read_all(args, 1, args.int_or(1, 0)?)
 }
 
 fn unpack_limit(args: &mut Args<'_>) -> Result<(), Error> {
-    let (limit, from) = (args.integer(1)?, args.integer_or(2, 0)?);
-    let Ok(count) = usize::try_from(limit) else { return Err(invalid(from, limit, 0)) };
-    read_all(args, count, from, true)
+    read_all(args, args.int(1)?, args.int_or(2, 0)?)
 }
 
-fn invalid(from: i64, limit: i64, len: usize) -> Error {
-    if from >= 0 && limit >= 0 {
-        return format!("Start offset {from} greater than input length {len}.").into();
-    }
-    format!("Invalid request to unpack with offset of {from} and limit of {limit}.").into()
-}
-
-/// Reads values; with `has_place` the first result is where to go on, or -1.
-fn read_all(args: &mut Args<'_>, limit: usize, from: i64, has_place: bool) -> Result<(), Error> {
+/// Reads up to `limit` values, after the offset at which to go on, or -1. Without a limit and an offset it gives just all values.
+fn read_all(args: &mut Args<'_>, limit: i32, from: i32) -> Result<(), Error> {
     let data = args.text(0)?;
-    let start = usize::try_from(from).ok().filter(|from| *from <= data.len());
-    let Some(start) = start else {
-        return Err(invalid(from, limit.min(i32::MAX as usize) as i64, data.len()));
+    let (Ok(start), Ok(limit)) = (usize::try_from(from), usize::try_from(limit)) else {
+        return Err(format!("Invalid request to unpack with offset of {from} and limit of {}.", data.len()).into());
     };
+    if start > data.len() {
+        return Err(format!("Start offset {from} greater than input length {}.", data.len()).into());
+    }
+    let is_all = limit == 0 && start == 0;
     let mut reader = Reader { heap: args.heap, rest: &data[start..] };
     let mut values = Vec::new();
-    // A limit of 0 means all.
-    while !reader.rest.is_empty() && (limit == 0 || values.len() < limit) {
+    while !reader.rest.is_empty() && (is_all || values.len() < limit) {
         if values.len() == RESULTS_MAX {
             return Err(too_many_results());
         }
         values.push(reader.value(0)?);
     }
     let left = reader.rest.len();
-    if has_place {
+    if !is_all {
         args.give(if left == 0 { -1.0 } else { (data.len() - left) as f64 });
     }
     values.into_iter().for_each(|value| args.give(value));
@@ -195,9 +187,8 @@ impl<'a> Reader<'a> {
                 let size = 1 << (tag - 0xd0);
                 signed(self.whole(size)?, size)
             }
-            0xc4..=0xc6 | 0xd9..=0xdb => {
-                let size = if tag >= 0xd9 { tag - 0xd9 } else { tag - 0xc4 };
-                let len = self.whole(1 << size)?;
+            0xd9..=0xdb => {
+                let len = self.whole(1 << (tag - 0xd9))?;
                 self.text(len as usize)?
             }
             0xdc | 0xdd => {
@@ -240,7 +231,7 @@ impl<'a> Reader<'a> {
         for _ in 0..len {
             let key = self.value(depth + 1)?;
             let value = self.value(depth + 1)?;
-            self.heap.set(table, key, value);
+            self.heap.set_checked(table, key, value).map_err(|error| without_position(self.heap, error))?;
         }
         Ok(Value::Table(table))
     }

@@ -1,106 +1,125 @@
-local match_at, replace_plain, sort_plain = ...
-local type, tostring, error, select, pcall = type, tostring, error, select, pcall
-local sub, concat, floor = string.sub, table.concat, math.floor
-local create, resume, status = coroutine.create, coroutine.resume, coroutine.status
+-- Library functions that call functions of the program. In error levels, consecutive frames of this file count as one C function.
+local match_at, checked, replace_plain, sort_plain, check_foreach, create, check_load, json_call = ...
+local type, error, pcall, next, rawget, rawset, setmetatable = type, error, pcall, next, rawget, rawset, setmetatable
+local sub, concat = string.sub, table.concat
+local resume = coroutine.resume
 local loadstring = loadstring
 
-local function chosen(replacement, is_table, from, to, whole, first, ...)
-  if not from then return nil end
-  local value
-  if is_table then value = replacement[first] else value = replacement(first, ...) end
-  if not value then return from, to, whole end
-  local kind = type(value)
-  if kind ~= "string" and kind ~= "number" then error("invalid replacement value (a " .. kind .. ")") end
-  return from, to, value
+local function chosen(replacement, is_table, from, to, ...)
+  if not from then return end
+  if is_table then return from, to, replacement[...] end
+  return from, to, (replacement(...))
 end
 
 function string.gsub(text, pattern, replacement, limit)
   local kind = type(replacement)
   if kind ~= "table" and kind ~= "function" then return replace_plain(text, pattern, replacement, limit) end
-  text = tostring(text)
-  local parts, size, count, at = {}, 0, 0, 1
-  local is_anchored = sub(pattern, 1, 1) == "^"
-  while not limit or count < limit do
-    local from, to, value = chosen(replacement, kind == "table", match_at(text, pattern, at))
+  text, pattern, limit = checked(text, pattern, nil, limit)
+  local parts, size, count, copied, at = {}, 0, 0, 0, 1
+  local is_anchored, is_table = sub(pattern, 1, 1) == "^", kind == "table"
+  while count < limit do
+    local from, to, value = chosen(replacement, is_table, match_at(text, pattern, at, true, is_table))
     if not from then break end
-    count = count + 1
-    parts[size + 1] = sub(text, at, from - 1)
-    parts[size + 2] = value
-    size = size + 2
-    if to >= from then
-      at = to + 1
-    else
-      parts[size + 1] = sub(text, from, from)
-      size = size + 1
-      at = from + 1
+    if value then
+      kind = type(value)
+      if kind ~= "string" and kind ~= "number" then error("invalid replacement value (a " .. kind .. ")", 2) end
+      parts[size + 1] = sub(text, copied + 1, from - 1)
+      parts[size + 2] = value
+      size, copied = size + 2, to
     end
+    count, at = count + 1, (to >= from and to or from) + 1
     if is_anchored or at > #text + 1 then break end
   end
-  parts[size + 1] = sub(text, at)
+  parts[size + 1] = sub(text, copied + 1)
   return concat(parts), count
 end
 
 function string.gmatch(text, pattern)
+  text, pattern = checked(text, pattern)
   local at = 1
-  text = tostring(text)
-  local function rest(from, to, whole, ...)
-    if not from then
-      at = #text + 2
-      return nil
-    end
-    at = to >= from and to + 1 or from + 1
+  local function captures(from, to, ...)
+    at = from and (to >= from and to or from) + 1 or #text + 2
     return ...
   end
   return function()
-    if at > #text + 1 then return nil end
-    return rest(match_at(text, pattern, at, true))
+    if at <= #text + 1 then return captures(match_at(text, pattern, at)) end
   end
 end
 string.gfind = string.gmatch
 
--- A stable merge sort: it ends whatever the program's function says.
-function table.sort(list, less)
-  if sort_plain(list, less) then return end
-  less = less or function(a, b) return a < b end
-  local from, to, size, width = list, {}, #list, 1
-  while width < size do
-    for start = 1, size, 2 * width do
-      local middle, stop = start + width, start + 2 * width
-      if middle > size + 1 then middle = size + 1 end
-      if stop > size + 1 then stop = size + 1 end
-      local a, b = start, middle
-      for at = start, stop - 1 do
-        if a < middle and (b >= stop or not less(from[b], from[a])) then
-          to[at], a = from[a], a + 1
-        else
-          to[at], b = from[b], b + 1
-        end
-      end
+-- The quicksort of Lua 5.1, comparison by comparison: the order of equal items depends on it.
+local function sort(list, less, low, high)
+  while low < high do
+    if less(list[high], list[low]) then list[high], list[low] = list[low], list[high] end
+    if high - low == 1 then return end
+    local i = (low + high - (low + high) % 2) / 2
+    if less(list[i], list[low]) then
+      list[low], list[i] = list[i], list[low]
+    elseif less(list[high], list[i]) then
+      list[high], list[i] = list[i], list[high]
     end
-    from, to, width = to, from, 2 * width
-  end
-  if from ~= list then
-    for at = 1, size do list[at] = from[at] end
+    if high - low == 2 then return end
+    local pivot, j = list[i], high - 1
+    list[j], list[i] = pivot, list[j]
+    i = low
+    while true do
+      i = i + 1
+      while less(list[i], pivot) do
+        if i > high then error("invalid order function for sorting", 2) end
+        i = i + 1
+      end
+      j = j - 1
+      while less(pivot, list[j]) do
+        if j < low then error("invalid order function for sorting", 2) end
+        j = j - 1
+      end
+      if j < i then break end
+      list[j], list[i] = list[i], list[j]
+    end
+    list[i], list[high - 1] = list[high - 1], list[i]
+    if i - low < high - i then
+      sort(list, less, low, i - 1)
+      low = i + 1
+    else
+      sort(list, less, i + 1, high)
+      high = i - 1
+    end
   end
 end
 
+local function ascending(a, b) return a < b end
+
+local function without_metatable(list)
+  return setmetatable({}, {
+    __index = function(_, at) return rawget(list, at) end,
+    __newindex = function(_, at, value) rawset(list, at, value) end,
+  })
+end
+
+function table.sort(list, less)
+  local is_sorted, has_metatable = sort_plain(list, less)
+  if not is_sorted then sort(has_metatable and without_metatable(list) or list, less or ascending, 1, #list) end
+end
+
 function table.foreach(list, call)
-  for key, value in pairs(list) do
+  check_foreach(list, call)
+  for key, value in next, list do
     local result = call(key, value)
     if result ~= nil then return result end
   end
 end
 
 function table.foreachi(list, call)
+  check_foreach(list, call)
   for at = 1, #list do
-    local result = call(at, list[at])
+    local result = call(at, rawget(list, at))
     if result ~= nil then return result end
   end
 end
 
 local function results(is_good, ...)
   if is_good then return ... end
-  error((...), 0)
+  error((...), 2)
 end
 
 function coroutine.wrap(call)
@@ -108,12 +127,32 @@ function coroutine.wrap(call)
   return function(...) return results(resume(thread, ...)) end
 end
 
-function load(read, name)
+local function read_all(read)
   local parts = {}
   while true do
     local part = read()
-    if part == nil or part == "" then break end
+    if part == nil or part == "" then return concat(parts) end
+    if type(part) ~= "string" and type(part) ~= "number" then error("reader function must return a string", 3) end
     parts[#parts + 1] = part
   end
-  return loadstring(concat(parts), name or "=(load)")
 end
+
+function load(read, name)
+  check_load(read, name)
+  local is_read, source = pcall(read_all, read)
+  if not is_read then return nil, source end
+  return loadstring(source, name or "=(load)")
+end
+
+local json = cjson
+
+local function new_json()
+  local module, settings = {}, {}
+  for name, value in next, json do
+    if type(value) == "function" then value = function(...) return json_call(settings, name, ...) end end
+    module[name] = value
+  end
+  module.new = new_json
+  return module
+end
+json.new = new_json

@@ -1,7 +1,8 @@
 //! `struct`: values in bytes, by a format.
 
-use crate::args::{Args, Error, RESULTS_MAX, too_many_results};
+use crate::args::{Args, Error, RESULTS_MAX, to_number, too_many_results};
 use crate::machine::Function;
+use crate::numbers::{c_string, to_unsigned};
 use crate::value::Value;
 
 /// The most bytes of a whole number.
@@ -19,8 +20,8 @@ struct Format<'f> {
 }
 
 impl<'f> Format<'f> {
-    const fn new(format: &'f [u8]) -> Self {
-        Self { rest: format, is_big: false, align: 1 }
+    fn new(format: &'f [u8]) -> Self {
+        Self { rest: c_string(format), is_big: false, align: 1 }
     }
 
     fn count(&mut self, otherwise: usize) -> Result<usize, Error> {
@@ -108,11 +109,8 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
                 continue;
             }
             _ => {
-                let number = args.number(next)?;
-                let bits = if number < 0.0 { number as i64 as u64 } else { number as u64 };
-                let filling = if number < 0.0 { 0xff } else { 0 };
-                let bytes = bits.to_le_bytes();
-                packed.extend((0..size).map(|at| bytes.get(at).copied().unwrap_or(filling)));
+                let bytes = to_unsigned(args.number(next)?).to_le_bytes();
+                packed.extend((0..size).map(|at| bytes.get(at).copied().unwrap_or(0)));
             }
         }
         format.order(&mut packed[from..]);
@@ -125,9 +123,12 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
 fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     let (format, data) = (args.text(0)?, args.text(1)?);
     let mut format = Format::new(&format);
-    let Some(mut at) = usize::try_from(args.integer_or(2, 1)?).ok().and_then(|at| at.checked_sub(1)) else {
+    let Some(mut at) = usize::try_from(args.long_or(2, 1)?).ok().and_then(|at| at.checked_sub(1)) else {
         return Err(args.bad(2, "offset must be 1 or greater"));
     };
+    if at > data.len() && !format.rest.is_empty() {
+        return Err(args.bad(1, "data string too short"));
+    }
     let mut found: Vec<Value> = Vec::new();
     while let Some((option, mut size, before)) = format.next(args, at)? {
         if found.len() == RESULTS_MAX {
@@ -148,10 +149,10 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
             }
             b'c' => {
                 if size == 0 {
-                    let Some(Value::Number(number)) = found.pop() else {
+                    let Some(number) = found.pop().and_then(|size| to_number(args.heap, size)) else {
                         return Err("format 'c0' needs a previous size".into());
                     };
-                    size = number as usize;
+                    size = usize::try_from(to_unsigned(number)).unwrap_or(usize::MAX);
                     bytes = data.get(at..).and_then(|rest| rest.get(..size)).ok_or_else(too_short)?;
                 }
                 found.push(args.heap.text(bytes));
@@ -170,12 +171,11 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
                 let kept = size.min(8);
                 bits[..kept].copy_from_slice(&ordered[..kept]);
                 let number = u64::from_le_bytes(bits);
-                let is_signed = option.is_ascii_lowercase();
-                let unused = 64 - 8 * kept as u32;
-                found.push(Value::Number(match (is_signed, unused) {
-                    (_, 64) => 0.0,
-                    (true, _) => ((number << unused) as i64 >> unused) as f64,
-                    (false, _) => number as f64,
+                // For sizes above 8 the shift wraps, as in Redis.
+                let sign = u64::MAX.wrapping_shl((8 * size as u32).wrapping_sub(1));
+                found.push(Value::Number(match (option.is_ascii_lowercase(), number & sign) {
+                    (true, 1..) => (number | sign) as i64 as f64,
+                    _ => number as f64,
                 }));
             }
         }

@@ -1,12 +1,12 @@
 //! `table`, without what calls functions of the program: that is in the prelude.
 
-use crate::args::{Args, Error, to_text};
-use crate::heap::STEP_BYTES;
+use crate::args::{Args, Error, to_text, without_position};
+use crate::heap::{STEP_BYTES, STEP_SLOTS};
 use crate::machine::Function;
 use crate::value::{TableId, Value};
 
-/// How far below the list something may be put in.
-const PLACES_MAX: i64 = 1_000_000;
+/// Absent items that one `insert` or `remove` may move.
+const HOLES_MAX: i64 = 1_000_000;
 /// Bytes of strings that are sorted natively. More are sorted by the prelude, which can be paused.
 const SORTED_BYTES_MAX: usize = 64 << 20;
 
@@ -19,26 +19,39 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("setn", |_| Err("'setn' is obsolete".into())),
 ];
 
-fn number(at: usize) -> Value {
-    Value::Number(at as f64)
+fn get(args: &Args<'_>, table: TableId, at: i64) -> Value {
+    args.heap.get(table, Value::Number(at as f64))
 }
 
-fn writable(args: &Args<'_>) -> Result<TableId, Error> {
-    let table = args.table(0)?;
-    if args.heap.at(table).is_readonly {
-        return Err("Attempt to modify a readonly table".into());
+fn set(args: &mut Args<'_>, table: TableId, at: i64, value: Value) -> Result<(), Error> {
+    args.heap.set_checked(table, Value::Number(at as f64), value).map_err(|error| without_position(args.heap, error))
+}
+
+/// Counts the work of moving the items `from..to`. If they are a plain sequence, `shift` does it at once and this returns true.
+fn shift_at_once(
+    args: &mut Args<'_>,
+    table: TableId,
+    (from, to): (i64, i64),
+    shift: impl FnOnce(&mut [Value]),
+) -> Result<bool, Error> {
+    if to - from > HOLES_MAX + args.heap.slots(table) as i64 {
+        return Err(args.bad(1, "position out of bounds"));
     }
-    Ok(table)
+    let is_plain = from >= 1 && !args.heap.is_readonly(table);
+    let items = args.heap.at_mut(table).sequence_mut(to as usize).filter(|_| is_plain);
+    let is_done = items.map(|items| shift(&mut items[from as usize - 1..])).is_some();
+    args.heap.spend((to - from) as usize / if is_done { STEP_SLOTS } else { 1 });
+    Ok(is_done)
 }
 
 fn concat(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
     let separator = if args.get(1).is_nil() { b""[..].into() } else { args.text(1)? };
-    let (from, to) = (args.integer_or(2, 1)?, args.integer_or(3, args.heap.len(table) as i64)?);
+    let (from, to) = (args.int_or(2, 1)?, args.int_or(3, args.heap.len(table) as i32)?);
     let mut joined = Vec::new();
     for at in from..=to {
         args.heap.spend(1);
-        match args.heap.get(table, Value::Number(at as f64)) {
+        match get(args, table, at.into()) {
             Value::Text(text) => {
                 args.has_room(joined.len() + args.heap.bytes(text).len())?;
                 joined.extend_from_slice(args.heap.bytes(text));
@@ -83,84 +96,64 @@ fn maxn(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 fn insert(args: &mut Args<'_>) -> Result<(), Error> {
-    let table = writable(args)?;
-    let len = args.heap.len(table);
-    match args.len() {
-        2 => args.heap.push(table, args.get(1)),
-        3 => {
-            let (at, value) = (args.integer(1)?, args.get(2));
-            let is_inside = at >= 1 && at <= len as i64;
-            if is_inside && !value.is_nil() && args.heap.shift_up(table, at as usize - 1, value) {
-                return Ok(());
-            }
-            if at < -PLACES_MAX {
-                return Err(args.bad(1, "position out of bounds"));
-            }
-            let end = (len as i64 + 1).max(at);
-            for place in (at + 1..=end).rev() {
-                args.heap.spend(1);
-                let moved = args.heap.get(table, Value::Number((place - 1) as f64));
-                args.heap.set(table, Value::Number(place as f64), moved);
-            }
-            args.heap.set(table, Value::Number(at as f64), value);
-        }
+    let table = args.table(0)?;
+    let end = args.heap.len(table) as i64 + 1;
+    let at = match args.len() {
+        2 => end,
+        3 => args.int(1)?.into(),
         _ => return Err("wrong number of arguments to 'insert'".into()),
+    };
+    if at < end {
+        set(args, table, end, get(args, table, end - 1))?;
+        if !shift_at_once(args, table, (at, end - 1), |items| items.rotate_right(1))? {
+            (at..end - 1).rev().try_for_each(|from| set(args, table, from + 1, get(args, table, from)))?;
+        }
     }
-    Ok(())
+    set(args, table, at, args.get(args.len() - 1))
 }
 
 fn remove(args: &mut Args<'_>) -> Result<(), Error> {
-    let table = writable(args)?;
-    let len = args.heap.len(table);
-    let at = args.integer_or(1, len as i64)?;
-    if at < 1 || at > len as i64 {
+    let table = args.table(0)?;
+    let len = args.heap.len(table) as i64;
+    let at = i64::from(args.int_or(1, len as i32)?);
+    if at < 1 || at > len {
         return Ok(());
     }
-    let at = at as usize;
-    args.heap.spend((len - at) / 16);
-    if let Some(taken) = args.heap.at_mut(table).shift_down(at - 1) {
-        args.give(taken);
-        return Ok(());
+    args.give(get(args, table, at));
+    if !shift_at_once(args, table, (at, len), |items| items.rotate_left(1))? {
+        (at..len).try_for_each(|to| set(args, table, to, get(args, table, to + 1)))?;
     }
-    let taken = args.heap.get(table, number(at));
-    for place in at..len {
-        let moved = args.heap.get(table, number(place + 1));
-        args.heap.set(table, number(place), moved);
-    }
-    args.heap.set(table, number(len), Value::Nil);
-    args.give(taken);
+    set(args, table, len, Value::Nil)
+}
+
+/// Sorts a list of numbers or of strings in which equal items cannot be told apart. Gives whether it did, and whether the list has
+/// a metatable.
+pub(super) fn sort_plain(args: &mut Args<'_>) -> Result<(), Error> {
+    let table = args.table(0)?;
+    let is_sorted = if args.get(1).is_nil() { sort_natively(args, table) } else { args.function(1).map(|_| false)? };
+    args.give(is_sorted);
+    args.give(args.heap.at(table).meta.is_some());
     Ok(())
 }
 
-/// Sorts a list of numbers or of texts. False: the prelude has to do it.
-pub(super) fn sort_plain(args: &mut Args<'_>) -> Result<(), Error> {
-    let table = writable(args)?;
-    if !args.get(1).is_nil() {
-        if !matches!(args.get(1), Value::Function(_) | Value::Native(_)) {
-            return Err(args.expected(1, "function"));
-        }
-        args.give(false);
-        return Ok(());
-    }
-    let mut values = args.heap.at_mut(table).list_mut().to_vec();
-    let are_numbers = values.iter().all(|value| matches!(value, Value::Number(number) if !number.is_nan()));
+fn sort_natively(args: &mut Args<'_>, table: TableId) -> bool {
+    let (len, heap) = (args.heap.len(table), &mut *args.heap);
+    let Some(mut values) = heap.at_mut(table).sequence_mut(len).map(|values| values.to_vec()) else { return false };
+    let is_ordinary = |number: f64| !number.is_nan() && (number != 0.0 || number.is_sign_positive());
+    let are_numbers = values.iter().all(|value| matches!(value, Value::Number(number) if is_ordinary(*number)));
     let text_bytes = values.iter().try_fold(0, |sum, value| match value {
-        Value::Text(text) => Some(sum + args.heap.bytes(*text).len()),
+        Value::Text(text) => Some(sum + heap.bytes(*text).len()),
         _ => None,
     });
     let are_texts = text_bytes.is_some_and(|bytes| bytes <= SORTED_BYTES_MAX);
-    args.heap.spend(values.len() + text_bytes.unwrap_or(0) / STEP_BYTES);
-    let is_whole = values.len() == args.heap.len(table);
-    let is_plain = is_whole && (are_numbers || are_texts);
-    if is_plain {
-        let heap = &*args.heap;
-        values.sort_by(|a, b| match (a, b) {
-            (Value::Number(a), Value::Number(b)) => a.total_cmp(b),
-            (Value::Text(a), Value::Text(b)) => heap.bytes(*a).cmp(heap.bytes(*b)),
-            _ => std::cmp::Ordering::Equal,
-        });
-        args.heap.at_mut(table).list_mut().copy_from_slice(&values);
+    heap.spend(len + text_bytes.unwrap_or(0) / STEP_BYTES);
+    if heap.is_readonly(table) || !(are_numbers || are_texts) {
+        return false;
     }
-    args.give(is_plain);
-    Ok(())
+    values.sort_by(|a, b| match (a, b) {
+        (Value::Number(a), Value::Number(b)) => a.total_cmp(b),
+        (Value::Text(a), Value::Text(b)) => heap.bytes(*a).cmp(heap.bytes(*b)),
+        _ => std::cmp::Ordering::Equal,
+    });
+    heap.at_mut(table).sequence_mut(len).map(|items| items.copy_from_slice(&values)).is_some()
 }

@@ -25,6 +25,8 @@ pub(crate) const EVENTS: &[&str] = &[
     "__pow",
     "__tostring",
     "__metatable",
+    "__mode",
+    "__is_cjson_array",
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +47,9 @@ pub(crate) enum Event {
     Pow,
     ToString,
     Metatable,
+    Mode,
+    /// `cjson` writes the table as an array, even if it is empty.
+    JsonArray,
 }
 
 impl From<Arithmetic> for Event {
@@ -111,7 +116,7 @@ impl Heap {
                     None => return Ok(None),
                 }
             };
-            if matches!(event, Value::Function(_) | Value::Native(_)) {
+            if event.is_function() {
                 return Ok(Some(Found::Ask(event, value)));
             }
             value = event;
@@ -133,15 +138,14 @@ impl Heap {
                     Some(_) if self.get(table, key).is_nil() => self.event(of, Event::NewIndex),
                     _ => None,
                 };
-                let Some(event) = event else {
-                    self.set_checked(table, key, value)?;
-                    return Ok(None);
-                };
+                // Lua checks the table and adds the key before it looks for a metamethod.
+                self.set_checked(table, key, if event.is_some() { Value::Nil } else { value })?;
+                let Some(event) = event else { return Ok(None) };
                 event
             } else {
                 self.event(of, Event::NewIndex).ok_or(None)?
             };
-            if matches!(event, Value::Function(_) | Value::Native(_)) {
+            if event.is_function() {
                 return Ok(Some((event, of)));
             }
             of = event;
@@ -248,7 +252,7 @@ pub(super) fn cannot(proto: &Proto, at: usize, operand: u8, what: &str, value: V
 
 /// Arithmetic on two numbers.
 #[inline]
-pub(super) fn calculate(how: Arithmetic, a: f64, b: f64) -> f64 {
+pub(crate) fn calculate(how: Arithmetic, a: f64, b: f64) -> f64 {
     match how {
         Arithmetic::Add => a + b,
         Arithmetic::Sub => a - b,

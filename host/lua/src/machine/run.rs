@@ -5,8 +5,9 @@ use std::rc::Rc;
 use super::events::{Event, Found, calculate, calculate_values, cannot};
 use super::{Call, Frame, Host, Lua, Then};
 use crate::args::{Error, to_number};
-use crate::code::{CONSTANT, Compare, OPEN, Op, Proto, Source};
+use crate::code::{CONSTANT, Compare, OPEN, Op, Proto, Source, decode_size};
 use crate::heap::{Closure, Heap, STEP_BYTES};
+use crate::numbers::to_long;
 use crate::value::{FunctionId, Text, Value};
 
 /// Why the loop was left. Registers are counted from the function's first one.
@@ -41,6 +42,9 @@ enum Leave {
     Vararg {
         to: u8,
         count: u8,
+    },
+    Arguments {
+        to: u8,
     },
 }
 
@@ -80,17 +84,25 @@ impl Lua {
             Leave::Tail { at, args } => {
                 let at = base + usize::from(at);
                 let count = if args == OPEN { self.thread.top - at - 1 } else { usize::from(args) };
-                let is_lua = matches!(self.thread.stack[at], Value::Function(_));
+                let called = self.thread.stack[at];
+                let is_lua = match self.heap.event(called, Event::Call).unwrap_or(called) {
+                    Value::Function(id) => !self.heap.closure(id).proto.is_library() || proto.is_library(),
+                    _ => false,
+                };
                 if !is_lua {
                     // Its results are returned by the next instruction.
                     return self.call(host, at, count, Then::Registers { to: at as u32, count: OPEN });
                 }
-                let Some(Frame::Lua(Call { varargs, then, .. })) = self.thread.frames.pop() else {
+                let Some(Frame::Lua(Call { varargs, tails, then, .. })) = self.thread.frames.pop() else {
                     return Ok(());
                 };
                 let to = if varargs > 0 { base - varargs - usize::from(proto.params) - 1 } else { base - 1 };
                 self.thread.stack.copy_within(at..=at + count, to);
-                self.call(host, to, count, then)
+                self.call(host, to, count, then)?;
+                if let Some(Frame::Lua(call)) = self.thread.frames.last_mut() {
+                    call.tails = tails.saturating_add(1);
+                }
+                Ok(())
             }
             Leave::Return { from, count } => {
                 let from = base + usize::from(from);
@@ -114,6 +126,14 @@ impl Lua {
                     base - varargs,
                     *varargs,
                 )
+            }
+            Leave::Arguments { to } => {
+                let Some(&Frame::Lua(Call { varargs, .. })) = self.thread.frames.last() else { return Ok(()) };
+                let table = self.heap.table_with_sizes(0, 1);
+                self.heap.set_items(table, 0, &self.thread.stack[base - varargs..base]);
+                self.heap.set_field(table, "n", Value::Number(varargs as f64));
+                self.thread.stack[base + usize::from(to)] = Value::Table(table);
+                Ok(())
             }
         }
     }
@@ -141,10 +161,16 @@ impl Work<'_> {
         Then::Registers { to: (self.base + to as usize) as u32, count: 1 }
     }
 
+    /// Counts one step, and the work of tables and strings since the last.
+    #[inline(always)]
+    fn step(&mut self) {
+        *self.steps = self.steps.saturating_sub(1).saturating_sub(self.heap.take_steps());
+    }
+
     /// A loop goes back: is it time to look at something else?
     #[inline(always)]
-    const fn turn(&mut self) -> bool {
-        *self.steps = self.steps.saturating_sub(1);
+    fn turn(&mut self) -> bool {
+        self.step();
         *self.steps == 0 || self.heap.is_due()
     }
 
@@ -398,12 +424,12 @@ impl Work<'_> {
                     }
                 }
                 Op::Call { at: called, args, results } => {
-                    *self.steps = self.steps.saturating_sub(1);
+                    self.step();
                     let to = (self.base + usize::from(called)) as u32;
                     leave!(Call { at: called, args, then: Then::Registers { to, count: results } })
                 }
                 Op::TailCall { at: called, args } => {
-                    *self.steps = self.steps.saturating_sub(1);
+                    self.step();
                     leave!(Tail { at: called, args })
                 }
                 Op::Return { from, count } => leave!(Return { from, count }),
@@ -419,6 +445,8 @@ impl Work<'_> {
                     if let [Value::Number(value), Value::Number(limit), Value::Number(step), variable, ..] =
                         &mut self.registers[first..]
                     {
+                        // Lua starts one step early, which can round the first value.
+                        *value = *value - *step + *step;
                         let is_in = if *step > 0.0 { *value <= *limit } else { *limit <= *value };
                         if is_in {
                             *variable = Value::Number(*value);
@@ -446,7 +474,7 @@ impl Work<'_> {
                     let place = usize::from(first);
                     let [function, state, control] = [0, 1, 2].map(|at| self.registers[place + at]);
                     if let (Value::Native(_), Value::Table(table)) = (function, state)
-                        && let Some((key, value)) = attempt!(self.iterate(function, table, control))
+                        && let Some((key, value)) = self.iterate(function, table, control)
                     {
                         self.registers[place + 3..place + 3 + usize::from(count)].fill(Value::Nil);
                         self.registers[place + 3] = key;
@@ -474,16 +502,14 @@ impl Work<'_> {
                         at -= 1;
                         leave!(Look);
                     }
-                    let table = self.heap.table_with_room(usize::from(list), usize::from(entries));
+                    let table = self.heap.table_with_sizes(decode_size(list), decode_size(entries));
                     self.registers[usize::from(to)] = Value::Table(table);
                 }
                 Op::Append { table, count, start } => {
                     let from = usize::from(table) + 1;
                     let to = if count == OPEN { self.top - self.base } else { from + usize::from(count) };
                     if let Value::Table(table) = self.registers[usize::from(table)] {
-                        for (at, value) in self.registers[from..to].iter().enumerate() {
-                            self.heap.set(table, Value::Number(f64::from(start) + at as f64 + 1.0), *value);
-                        }
+                        self.heap.set_items(table, start as usize, &self.registers[from..to]);
                     }
                 }
                 Op::Function { to, at: made } => {
@@ -494,29 +520,25 @@ impl Work<'_> {
                     self.registers[usize::from(to)] = self.make(&proto.protos[usize::from(made)]);
                 }
                 Op::Vararg { to, count } => leave!(Vararg { to, count }),
+                Op::Arguments { to } => leave!(Arguments { to }),
             }
         }
     }
 
-    /// What `next` and `ipairs` give, without a call.
-    fn iterate(
-        &self,
-        function: Value,
-        table: crate::value::TableId,
-        control: Value,
-    ) -> Result<Option<(Value, Value)>, Error> {
-        let [next, step] = self.heap.iterators;
-        if function == next {
-            return self.heap.next(table, control).map(Some).ok_or_else(|| "invalid key to 'next'".into());
+    /// What `next` and `ipairs` give, without a call. `None`: the function has to be called.
+    fn iterate(&self, function: Value, table: crate::value::TableId, control: Value) -> Option<(Value, Value)> {
+        let [pairs, ipairs, next] = self.heap.iterators;
+        if function == pairs || function == next {
+            return self.heap.next(table, control);
         }
-        if function == step
+        if function == ipairs
             && let Value::Number(at) = control
         {
-            let key = Value::Number(at + 1.0);
+            let key = Value::Number(f64::from((to_long(at) as i32).wrapping_add(1)));
             let value = self.heap.get(table, key);
-            return Ok(Some(if value.is_nil() { (Value::Nil, Value::Nil) } else { (key, value) }));
+            return Some(if value.is_nil() { (Value::Nil, Value::Nil) } else { (key, value) });
         }
-        Ok(None)
+        None
     }
 
     fn make(&mut self, proto: &Rc<Proto>) -> Value {

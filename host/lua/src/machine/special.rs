@@ -1,10 +1,11 @@
 //! Functions that need the machine itself: guards, coroutines, places in programs, metatables that are asked.
 
 use super::events::Event;
-use super::thread::{Frame, Status, Then, Thread};
+use super::thread::{Frame, Status, Then, Thread, Waiter};
 use super::{Host, Lua, Parent};
-use crate::args::{Args, Error, no_memory};
-use crate::numbers::show_number;
+use crate::args::{Args, Error, to_text};
+use crate::heap::{STEP_BYTES, STEP_SLOTS};
+use crate::numbers::{c_string, show_number};
 use crate::value::{NativeId, Value};
 
 /// Coroutines that wait for one another.
@@ -12,11 +13,11 @@ const RESUMED_MAX: usize = 190;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Special {
-    Pcall,
+    Pcall { unwraps: bool },
     Xpcall,
     Error,
     ToString,
-    Create,
+    CollectGarbage,
     Resume,
     Yield,
     Status,
@@ -41,7 +42,7 @@ pub(crate) fn show(heap: &crate::Heap, value: Value) -> Vec<u8> {
         Value::Text(text) => heap.bytes(text).to_vec(),
         Value::Table(id) => numbered(id.0),
         Value::Function(id) => numbered(id.0),
-        Value::Native(NativeId(id)) => format!("function: builtin: {id}").into_bytes(),
+        Value::Native(NativeId(id)) => numbered(!id),
         Value::Thread(id) => numbered(id.0),
         Value::Null | Value::Cell(_) => b"userdata: (nil)".to_vec(),
     }
@@ -63,58 +64,70 @@ impl Lua {
         let (heap, stack) = (&mut self.heap, &mut self.thread.stack);
         let args = Args { heap, stack, from: at + 1, count, given: 0, name };
         let result = match special {
-            Special::Pcall => {
+            Special::Pcall { unwraps: true } if count == 0 => {
+                vec![Value::Bool(false), self.heap.text(b"attempt to call a boolean value")]
+            }
+            Special::Pcall { unwraps } => {
                 args.any(0)?;
-                let guard = Frame::Guard { at: at as u32, then, handler: Value::Nil, has_failed: false };
-                self.thread.frames.push(guard);
-                return self.call(host, at + 1, count - 1, Then::Guard);
+                self.wait(at, then, Waiter::Pcall { unwraps });
+                return self.call(host, at + 1, count - 1, Then::Native);
             }
             Special::Xpcall => {
                 let handler = args.any(1)?;
-                self.thread.frames.push(Frame::Guard { at: at as u32, then, handler, has_failed: false });
-                return self.call(host, at + 1, 0, Then::Guard);
+                self.wait(at, then, Waiter::Xpcall { handler, failures: 0 });
+                return self.call(host, at + 1, 0, Then::Native);
             }
             Special::Error => {
-                let (value, level) = (args.get(0), args.integer_or(1, 1)?);
-                let place = usize::try_from(level - 1).ok().and_then(|up| self.thread.place(up));
-                if let (Value::Text(text), Some((source, line))) = (value, place) {
-                    if !self.heap.has_room(self.heap.bytes(text).len()) {
-                        return Err(no_memory());
-                    }
-                    let mut message = format!("{source}:{line}: ").into_bytes();
-                    message.extend_from_slice(self.heap.bytes(text));
-                    return Err(Error::Value(self.heap.text(&message)));
-                }
-                return Err(Error::Value(value));
+                let (value, level) = (args.get(0), args.int_or(1, 1)?);
+                return Err(match to_text(&self.heap, value) {
+                    Some(message) if level > 0 => self.positioned(&message, level as usize - 1),
+                    _ => Error::Value(value),
+                });
             }
             Special::ToString => {
                 let value = args.any(0)?;
                 if let Some(function) = self.heap.event(value, Event::ToString) {
                     self.thread.stack[at] = function;
-                    return self.call(host, at, 1, then);
+                    self.wait(at, then, Waiter::ToString);
+                    return self.call(host, at, 1, Then::Native);
                 }
                 let text = show(&self.heap, value);
                 vec![self.heap.text(&text)]
             }
-            Special::Create => {
-                let function = args.get(0);
-                if !matches!(function, Value::Function(_)) {
-                    return Err(args.bad(0, "Lua function expected"));
-                }
-                let thread = Thread { stack: vec![function], status: Status::Suspended, ..Thread::default() };
-                vec![Value::Thread(self.heap.thread(thread))]
+            Special::CollectGarbage => {
+                let option = if args.get(0).is_nil() { b"collect"[..].into() } else { args.text(0)? };
+                args.int_or(1, 0)?;
+                vec![match c_string(&option) {
+                    b"collect" => {
+                        // The registers after a call hold only leftovers.
+                        self.thread.stack[at + 1..].fill(Value::Nil);
+                        self.heap.spend(self.heap.bytes_used() / STEP_BYTES + self.thread.stack.len() / STEP_SLOTS);
+                        self.collect()?;
+                        Value::Number(0.0)
+                    }
+                    b"count" => Value::Number(self.heap.bytes_used() as f64 / 1024.0),
+                    b"stop" | b"restart" => Value::Number(0.0),
+                    b"setpause" | b"setstepmul" => Value::Number(200.0),
+                    b"step" => Value::Bool(true),
+                    other => {
+                        let shown = String::from_utf8_lossy(&other[..other.len().min(100)]);
+                        return Err(args.bad(0, &format!("invalid option '{shown}'")));
+                    }
+                }]
             }
-            Special::Resume => return self.resume(host, at, count, then),
+            Special::Resume if matches!(args.get(0), Value::Thread(_)) => return self.resume(host, at, count, then),
+            Special::Resume => return Err(args.bad(0, "coroutine expected")),
             Special::Yield => {
-                if self.parents.is_empty() {
-                    return Err("attempt to yield across metamethod/C-call boundary".into());
+                self.heap.spend(self.thread.frames.len() / STEP_SLOTS);
+                if self.parents.is_empty() || !self.thread.can_yield() {
+                    return Err(Error::Value(self.heap.text(b"attempt to yield across metamethod/C-call boundary")));
                 }
                 let values = self.thread.stack[at + 1..=at + count].to_vec();
                 self.thread.waits = Some((at as u32, then));
                 return self.switch_back(host, Status::Suspended, true, &values);
             }
             Special::Status => {
-                let Value::Thread(id) = args.get(0) else { return Err(args.expected(0, "coroutine")) };
+                let Value::Thread(id) = args.get(0) else { return Err(args.bad(0, "coroutine expected")) };
                 let is_waiting = self.parents.iter().any(|parent| parent.id == Some(id));
                 let status = if is_waiting { Status::Normal } else { self.heap.thread_mut(id).status };
                 let text: &[u8] = match status {
@@ -145,18 +158,17 @@ impl Lua {
                 let source = args.text(0)?;
                 args.heap.spend(source.len() / 4);
                 let name = if args.get(1).is_nil() { source.clone() } else { args.text(1)? };
-                match super::load(&mut self.heap, &source, &shown_source(&name), self.globals) {
+                match super::load(&mut self.heap, &source, &shown_source(&name, 60), self.globals) {
                     Ok(function) => vec![function],
                     Err(error) => {
-                        let mut text = format!("{}:{}: ", shown_source(&name), error.line).into_bytes();
+                        let mut text = format!("{}:{}: ", shown_source(&name, 80), error.line).into_bytes();
                         text.extend_from_slice(&error.message);
                         vec![Value::Nil, self.heap.text(&text)]
                     }
                 }
             }
         };
-        self.thread.put(at + 1 + count, &result);
-        self.deliver(host, then, at + 1 + count, result.len())
+        self.give(host, then, at + 1 + count, &result)
     }
 
     /// The function that `getfenv` and `setfenv` mean: itself, or by its level.
@@ -166,7 +178,7 @@ impl Lua {
             Value::Number(level) if level >= 0.0 => {
                 let calls = self.thread.frames.iter().rev().filter_map(|frame| match frame {
                     Frame::Lua(call) => Some(Value::Function(call.function)),
-                    Frame::Guard { .. } => None,
+                    Frame::Native { .. } => None,
                 });
                 let up = level as usize;
                 if up == 0 {
@@ -178,28 +190,27 @@ impl Lua {
             Value::Function(_) | Value::Native(_) => Ok(Some(first)),
             Value::Nil => Ok(self.thread.frames.iter().rev().find_map(|frame| match frame {
                 Frame::Lua(call) => Some(Value::Function(call.function)),
-                Frame::Guard { .. } => None,
+                Frame::Native { .. } => None,
             })),
             _ => Err("bad argument #1 to 'getfenv' (number expected)".into()),
         }
     }
 
     fn resume(&mut self, host: &mut dyn Host, at: usize, count: usize, then: Then) -> Result<(), Error> {
-        let Value::Thread(id) = self.thread.stack[at + 1] else {
-            return Err("bad argument #1 to 'resume' (coroutine expected)".into());
-        };
+        let Value::Thread(id) = self.thread.stack[at + 1] else { return Ok(()) };
         let is_free = self.heap.thread_mut(id).status == Status::Suspended;
         if !is_free || self.parents.len() >= RESUMED_MAX {
-            let is_known =
-                self.current == Some(id) || self.parents.iter().any(|parent| parent.id == Some(id));
-            let why: &[u8] = match (is_free, is_known) {
-                (true, _) => b"C stack overflow",
-                (false, true) => b"cannot resume non-suspended coroutine",
-                (false, false) => b"cannot resume dead coroutine",
+            let why: &[u8] = if is_free {
+                b"C stack overflow"
+            } else if self.current == Some(id) {
+                b"cannot resume running coroutine"
+            } else if self.parents.iter().any(|parent| parent.id == Some(id)) {
+                b"cannot resume normal coroutine"
+            } else {
+                b"cannot resume dead coroutine"
             };
             let why = self.heap.text(why);
-            self.thread.put(at, &[Value::Bool(false), why]);
-            return self.deliver(host, then, at, 2);
+            return self.give(host, then, at, &[Value::Bool(false), why]);
         }
         let values = self.thread.stack[at + 2..=at + count].to_vec();
         let mut thread = self.heap.resume(id, &self.thread);
@@ -243,14 +254,16 @@ impl Lua {
     }
 }
 
-/// How messages name a program's text: a name after `=` or `@`, or its beginning.
-fn shown_source(name: &[u8]) -> String {
-    const SHOWN_MAX: usize = 42;
-    if let Some(name) = name.strip_prefix(b"=").or_else(|| name.strip_prefix(b"@")) {
-        return String::from_utf8_lossy(&name[..name.len().min(59)]).into_owned();
+/// How messages name a chunk in `room` bytes: by a name after `=` or `@`, or by its beginning.
+fn shown_source(name: &[u8], room: usize) -> String {
+    let lossy = String::from_utf8_lossy;
+    match c_string(name) {
+        [b'=', name @ ..] => lossy(&name[..name.len().min(room - 1)]).into_owned(),
+        [b'@', name @ ..] if name.len() > room - 8 => format!("...{}", lossy(&name[name.len() - (room - 8)..])),
+        [b'@', name @ ..] => lossy(name).into_owned(),
+        name => {
+            let len = name.iter().take(room - 17).take_while(|byte| !matches!(byte, b'\n' | b'\r')).count();
+            format!("[string \"{}{}\"]", lossy(&name[..len]), if len < name.len() { "..." } else { "" })
+        }
     }
-    let line = name.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    let shown = String::from_utf8_lossy(&line[..line.len().min(SHOWN_MAX)]);
-    let more = if shown.len() < name.len() { "..." } else { "" };
-    format!("[string \"{shown}{more}\"]")
 }

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::code::Proto;
+use crate::code::{Op, Proto};
 use crate::value::{FunctionId, Value};
 
 /// What becomes of the results of a call.
@@ -14,8 +14,8 @@ pub(crate) enum Then {
     Compare { is: bool },
     /// The first one is the last part of what is joined.
     Concat { to: u32, from: u32, count: u8 },
-    /// The guard below gets them.
-    Guard,
+    /// The native function below gets them.
+    Native,
     /// The program ends with them.
     Finish,
 }
@@ -25,16 +25,20 @@ pub(crate) enum Then {
 pub(crate) enum Frame {
     /// Of a function in Lua.
     Lua(Call),
-    /// `pcall`: errors end here.
-    Guard {
-        /// Where the results go.
-        at: u32,
-        then: Then,
-        /// What `xpcall` was given for errors.
-        handler: Value,
-        /// That one is running.
-        has_failed: bool,
-    },
+    /// Of a native function that waits for the results of a call. Its own results go to `at`.
+    Native { at: u32, then: Then, waiter: Waiter },
+}
+
+/// Why a native function has made a call.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Waiter {
+    /// With `unwraps`, an error that is a table is replaced by its field `err`.
+    Pcall { unwraps: bool },
+    /// With `failures`, it is the handler that runs.
+    Xpcall { handler: Value, failures: u8 },
+    /// `pcall` asks the metatable of this error for `err`.
+    ErrorField(Value),
+    ToString,
 }
 
 #[derive(Debug)]
@@ -47,6 +51,8 @@ pub(crate) struct Call {
     pub(crate) at: usize,
     /// Arguments beyond its parameters; they are right before `base`.
     pub(crate) varargs: usize,
+    /// Calls that it has replaced by tail calls. They count as levels of errors.
+    pub(crate) tails: u32,
     pub(crate) then: Then,
 }
 
@@ -83,7 +89,8 @@ impl Thread {
     pub(crate) fn values(&self) -> impl Iterator<Item = Value> {
         let frames = self.frames.iter().map(|frame| match frame {
             Frame::Lua(call) => Value::Function(call.function),
-            Frame::Guard { handler, .. } => *handler,
+            Frame::Native { waiter: Waiter::Xpcall { handler: value, .. } | Waiter::ErrorField(value), .. } => *value,
+            Frame::Native { .. } => Value::Nil,
         });
         self.stack.iter().copied().chain(frames)
     }
@@ -112,21 +119,41 @@ impl Thread {
         self.stack[at..at + values.len()].copy_from_slice(values);
     }
 
-    /// The line that called a native function, `level` calls up. What the libraries have in Lua counts as native; a function
-    /// that `pcall` calls has no such line.
-    pub(crate) fn place(&self, level: usize) -> Option<(&str, u32)> {
-        let mut calls = self.frames.iter().rev().filter_map(|frame| match frame {
-            Frame::Lua(call) if call.proto.source.is_empty() => None,
-            Frame::Lua(call) => Some(Some(call)),
-            Frame::Guard { .. } => Some(None),
-        });
-        calls.nth(level).flatten().map(Call::place)
+    /// The line of the call `level` levels above the innermost frame. Native functions, the prelude and calls that a tail call has
+    /// replaced have none.
+    pub(crate) fn place(&self, mut level: usize) -> Option<(&str, u32)> {
+        let mut was_library = false;
+        for frame in self.frames.iter().rev() {
+            let (call, is_library) = match frame {
+                Frame::Lua(call) if call.proto.is_library() => (None, true),
+                Frame::Lua(call) => (Some(call), false),
+                Frame::Native { .. } => (None, false),
+            };
+            if std::mem::replace(&mut was_library, is_library) && is_library {
+                continue;
+            }
+            if level == 0 {
+                return call.map(Call::place);
+            }
+            level = level.checked_sub(1 + call.map_or(0, |call| call.tails as usize))?;
+        }
+        None
+    }
+
+    /// Lua 5.1 cannot yield across a library function, a metamethod or the iterator of a loop.
+    pub(crate) fn can_yield(&self) -> bool {
+        self.frames.iter().all(|frame| match frame {
+            Frame::Lua(Call { proto, at, .. }) => {
+                !proto.is_library() && matches!(proto.code[at - 1], Op::Call { .. } | Op::TailCall { .. })
+            }
+            Frame::Native { .. } => false,
+        })
     }
 
     /// The line of the program that runs.
     pub(crate) fn line(&self) -> Option<(&str, u32)> {
         self.frames.iter().rev().find_map(|frame| match frame {
-            Frame::Lua(call) if !call.proto.source.is_empty() => Some(call.place()),
+            Frame::Lua(call) if !call.proto.is_library() => Some(call.place()),
             _ => None,
         })
     }

@@ -2,7 +2,10 @@
 
 use super::{Found, Parsed, Parser, Scope};
 use crate::ast::{Binary, Body, Expr, Field, Statement, Suffix, Unary};
+use crate::code::Arithmetic;
+use crate::compile::arithmetic;
 use crate::lexer::Token;
+use crate::machine::calculate;
 
 /// How strong an operator binds to its left and to its right.
 const fn strength(sign: &str) -> Option<(u8, u8)> {
@@ -38,6 +41,13 @@ const fn binary(sign: &str) -> Binary {
     }
 }
 
+/// The result of an operator on two numerals, where Lua's compiler computes it.
+fn folded(op: Binary, left: &Expr, right: &Expr) -> Option<f64> {
+    let (&Expr::Number(a), &Expr::Number(b)) = (left.bare(), right.bare()) else { return None };
+    let how = arithmetic(op).filter(|how| b != 0.0 || !matches!(how, Arithmetic::Div | Arithmetic::Mod))?;
+    Some(calculate(how, a, b)).filter(|number| !number.is_nan())
+}
+
 impl Parser<'_> {
     pub(super) fn expressions(&mut self) -> Parsed<Vec<Expr>> {
         let mut list = vec![self.expression()?];
@@ -63,10 +73,10 @@ impl Parser<'_> {
         let mut left = match unary {
             Some(unary) => {
                 self.advance()?;
-                let line = self.line;
-                match (unary, self.above(UNARY)?) {
+                let of = self.above(UNARY)?;
+                match (unary, of.bare()) {
                     (Unary::Minus, Expr::Number(number)) => Expr::Number(-number),
-                    (_, of) => Expr::Unary(unary, line, Box::new(of)),
+                    _ => Expr::Unary(unary, self.line, Box::new(of)),
                 }
             }
             None => self.simple()?,
@@ -76,17 +86,21 @@ impl Parser<'_> {
             && to_left > limit
         {
             self.advance()?;
-            let line = self.line;
             if sign == ".." {
                 // It binds to the right. A list of its operands keeps a long one flat.
                 let mut parts = vec![left, self.above(to_left)?];
                 while self.accept("..")? {
                     parts.push(self.above(to_left)?);
                 }
-                left = Expr::Concat(line, parts);
+                left = Expr::Concat(self.line, parts);
                 continue;
             }
             let right = self.above(to_right)?;
+            if let Some(number) = folded(binary(sign), &left, &right) {
+                left = Expr::Number(number);
+                continue;
+            }
+            let line = self.line;
             left = match left {
                 Expr::Chain { first, mut rest } => {
                     rest.push((binary(sign), line, right));
@@ -114,6 +128,7 @@ impl Parser<'_> {
                 if !self.scope().body.is_vararg && self.scopes.len() > 1 {
                     return Err(self.lexer.error_near("cannot use '...' outside a vararg function"));
                 }
+                self.scope().body.uses_vararg = true;
                 self.advance().map(|_| Expr::Vararg)
             }
             Token::Sign("{") => self.table(),
@@ -246,6 +261,11 @@ impl Parser<'_> {
         let params = self.scope().body.locals.len();
         self.scope().body.params = params;
         self.show(0, params as u32)?;
+        if self.scope().body.is_vararg {
+            let arg = self.declare(b"arg"[..].into());
+            self.scope().body.arg = Some(arg);
+            self.show(arg, 1)?;
+        }
         let block = self.block()?;
         let last_line = self.lexer.line;
         self.close("end", "function", line)?;

@@ -1,8 +1,10 @@
 //! JSON into values.
 
-use super::{DEPTH_MAX, parse};
+use super::{DEPTH_MAX, Setting};
 use crate::args::{Args, Error};
 use crate::heap::Heap;
+use crate::machine::Event;
+use crate::numbers::parse_prefix;
 use crate::value::Value;
 
 #[derive(Debug, Clone, PartialEq)]
@@ -86,7 +88,7 @@ impl Reader<'_> {
             Token::Null => Value::Null,
             Token::ObjectBegin | Token::ListBegin => {
                 self.depth += 1;
-                if self.depth > self.heap.json.decode_depth.min(DEPTH_MAX) {
+                if self.depth > self.heap.json.get(Setting::DecodeDepth).min(DEPTH_MAX) {
                     let (depth, place) = (self.depth, self.at);
                     let message =
                         format!("Found too many nested data structures ({depth}) at character {place}");
@@ -103,6 +105,12 @@ impl Reader<'_> {
 
     fn list(&mut self) -> Result<Value, Error> {
         let table = self.heap.table();
+        if self.heap.json.is_on(Setting::MarksArrays) {
+            let meta = self.heap.table();
+            self.heap.set(meta, self.heap.events[Event::JsonArray as usize], Value::Bool(true));
+            self.heap.set_readonly(meta, true);
+            self.heap.set_meta(table, Some(meta));
+        }
         let mut token = self.token();
         if token == Token::ListEnd {
             return Ok(Value::Table(table));
@@ -149,6 +157,7 @@ impl Reader<'_> {
         self.begin = self.at;
         let Some(&first) = self.text.get(self.at) else { return Token::End };
         let single = match first {
+            0 => return Token::End,
             b'{' => Token::ObjectBegin,
             b'}' => Token::ObjectEnd,
             b'[' => Token::ListBegin,
@@ -172,22 +181,21 @@ impl Reader<'_> {
                 return token;
             }
         }
-        let len =
-            rest.iter().take_while(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(byte)).count();
-        let word = &rest[..len];
-        let begins_as_number = matches!(word.first(), Some(b'-' | b'0'..=b'9'));
-        let is_strict = {
-            let digits = word.strip_prefix(b"-").unwrap_or(word);
-            let has_zeros = digits.len() > 1 && digits[0] == b'0' && digits[1].is_ascii_digit();
-            digits.first().is_some_and(u8::is_ascii_digit) && !has_zeros && !digits.contains(&b'x')
+        let is_invalid = match rest.strip_prefix(b"-").unwrap_or(rest) {
+            [b'0', b'x' | b'X' | b'0'..=b'9', ..] => true,
+            [a, b, c, ..] if matches!(&[a, b, c].map(u8::to_ascii_lowercase), b"inf" | b"nan") => true,
+            _ => rest.starts_with(b"+"),
         };
-        match parse(word) {
-            Some(number) if is_strict || self.heap.json.takes_invalid => {
+        let is_allowed = is_invalid && self.heap.json.is_on(Setting::DecodesInvalid);
+        if !is_allowed && !matches!(rest.first(), Some(b'-' | b'0'..=b'9')) {
+            return Token::Bad("invalid token");
+        }
+        match parse_prefix(rest).filter(|_| is_allowed || !is_invalid) {
+            Some((number, len)) => {
                 self.at += len;
                 Token::Number(number)
             }
-            _ if begins_as_number => Token::Bad("invalid number"),
-            _ => Token::Bad("invalid token"),
+            None => Token::Bad("invalid number"),
         }
     }
 
