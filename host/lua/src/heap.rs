@@ -145,7 +145,8 @@ fn table_hash(bytes: &[u8], hash: u64) -> u32 {
     if bytes.len() > EXACT_BYTES_MAX {
         return (hash >> 32) as u32;
     }
-    let step = |hash: u32, byte: &u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte));
+    let step =
+        |hash: u32, byte: &u8| hash ^ (hash << 5).wrapping_add(hash >> 2).wrapping_add(u32::from(*byte));
     bytes.iter().rev().fold(bytes.len() as u32, step)
 }
 

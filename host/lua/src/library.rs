@@ -117,7 +117,8 @@ fn prelude(lua: &mut Lua) {
             Ok(())
         }
     }
-    let program = lua.load(include_bytes!("library/prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
+    let program =
+        lua.load(include_bytes!("library/prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
     let helpers: [(&str, Function); 8] = [
         ("gsub", search::match_at),
         ("gsub", search::checked),
@@ -125,7 +126,9 @@ fn prelude(lua: &mut Lua) {
         ("sort", tables::sort_plain),
         ("foreach", |args| args.table(0).and_then(|_| args.function(1)).map(drop)),
         ("wrap", base::create_coroutine),
-        ("load", |args| args.function(0).and_then(|_| if args.get(1).is_nil() { Ok(()) } else { args.text(1).map(drop) })),
+        ("load", |args| {
+            args.function(0).and_then(|_| if args.get(1).is_nil() { Ok(()) } else { args.text(1).map(drop) })
+        }),
         ("cjson", json::call_with_settings),
     ];
     let helpers = helpers.map(|(name, function)| lua.helper(name, function));

@@ -284,7 +284,15 @@ impl Lua {
                 } else if count < params {
                     stack[base + count..base + params].fill(Value::Nil);
                 }
-                self.thread.frames.push(Frame::Lua(Call { function, proto, base, at: 0, varargs, tails: 0, then }));
+                self.thread.frames.push(Frame::Lua(Call {
+                    function,
+                    proto,
+                    base,
+                    at: 0,
+                    varargs,
+                    tails: 0,
+                    then,
+                }));
                 Ok(())
             }
             Value::Native(id) => self.call_native(host, id, at, count, then),
@@ -401,7 +409,9 @@ impl Lua {
                 self.concat(host, to as usize, from as usize, usize::from(count))
             }
             Then::Native => {
-                let Some(Frame::Native { at, then, waiter }) = self.thread.frames.pop() else { return Ok(()) };
+                let Some(Frame::Native { at, then, waiter }) = self.thread.frames.pop() else {
+                    return Ok(());
+                };
                 let at = at as usize;
                 match waiter {
                     Waiter::Pcall { .. } | Waiter::Xpcall { failures: 0, .. } => {

@@ -18,7 +18,11 @@ pub(crate) fn to_int(number: f64) -> i32 {
 
 /// `(unsigned long)number`
 pub(crate) fn to_unsigned(number: f64) -> u64 {
-    if number >= LONG_RANGE { (to_long(number - LONG_RANGE) ^ i64::MIN) as u64 } else { to_long(number) as u64 }
+    if number >= LONG_RANGE {
+        (to_long(number - LONG_RANGE) ^ i64::MIN) as u64
+    } else {
+        to_long(number) as u64
+    }
 }
 
 /// The bytes before the first zero: what a C function sees of a string.

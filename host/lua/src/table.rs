@@ -249,7 +249,11 @@ impl Table {
     pub(crate) fn len(&self) -> usize {
         let size = self.array.len();
         if self.array.last().is_some_and(|last| last.is_nil()) {
-            return if self.prefix == self.filled { self.filled as usize } else { self.border_between(0, size) };
+            return if self.prefix == self.filled {
+                self.filled as usize
+            } else {
+                self.border_between(0, size)
+            };
         }
         if self.nodes.is_empty() { size } else { self.border_after(size) }
     }

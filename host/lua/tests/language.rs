@@ -83,7 +83,10 @@ fn slow_searches_pause_and_resume() {
 #[test]
 fn details_of_lua_5_1() {
     check(&[
-        ("return #{1, nil, 3}, #{1, nil, 3, nil}, #{nil, nil, 3}, #{n = 1, [1] = 1, [2] = 2, [4] = 4}", "3 1 3 4"),
+        (
+            "return #{1, nil, 3}, #{1, nil, 3, nil}, #{nil, nil, 3}, #{n = 1, [1] = 1, [2] = 2, [4] = 4}",
+            "3 1 3 4",
+        ),
         ("local function f(...) return select('#', unpack({...})) end return f('a', nil, 'c')", "3"),
         ("local t = {} for k in pairs({a = 1, b = 2, c = 3}) do t[#t + 1] = k end return unpack(t)", "a c b"),
         ("return (function(...) return arg.n, arg[2] end)(5, 6)", "2 6"),
@@ -91,11 +94,23 @@ fn details_of_lua_5_1() {
         ("return pcall(function() assert(false, 12) end)", "false script:1: 12"),
         ("local function f() error('x', 2) end return pcall(function() return f() end)", "false x"),
         ("return xpcall(error, error)", "false error in error handling"),
-        ("return pcall(string.gsub, nil, 'a', {})", "false bad argument #1 to 'gsub' (string expected, got nil)"),
-        ("return pcall(table.sort, {3, 1, 2, 4, 5}, function() return true end)", "false invalid order function for sorting"),
-        ("return tonumber('0x1p4'), tonumber('0x.8'), ('%#o %#x %.0d|%#.0f'):format(8, 255, 0, 1)", "16 0.5 010 0xff |1."),
+        (
+            "return pcall(string.gsub, nil, 'a', {})",
+            "false bad argument #1 to 'gsub' (string expected, got nil)",
+        ),
+        (
+            "return pcall(table.sort, {3, 1, 2, 4, 5}, function() return true end)",
+            "false invalid order function for sorting",
+        ),
+        (
+            "return tonumber('0x1p4'), tonumber('0x.8'), ('%#o %#x %.0d|%#.0f'):format(8, 255, 0, 1)",
+            "16 0.5 010 0xff |1.",
+        ),
         ("local t = setmetatable({{}, 'x'}, {__mode = 'v'}) collectgarbage() return t[1], t[2]", "nil x"),
-        ("local j = cjson.new() j.encode_number_precision(2) return j.encode(1.25e3), cjson.encode(1.25e3)", "1.2e+03 1250"),
+        (
+            "local j = cjson.new() j.encode_number_precision(2) return j.encode(1.25e3), cjson.encode(1.25e3)",
+            "1.2e+03 1250",
+        ),
     ]);
 }
 

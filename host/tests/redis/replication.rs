@@ -576,7 +576,7 @@ fn a_command_that_cannot_be_applied_is_never_acknowledged_or_skipped() {
 
 #[test]
 fn a_snapshot_that_would_be_applied_in_part_is_refused() {
-    let library = b"#!lua name=l\nserver.register_function('f',function() end)";
+    let library = b"#!lua name=l\nnosuch.register_function('f',function() end)";
     for (records, why) in [
         ([&[0xf5, library.len() as u8][..], library].concat(), "function library \"#!lua name=l\""),
         (b"\xfa\x0erepl-stream-db\x0216".to_vec(), "a database above 15"),

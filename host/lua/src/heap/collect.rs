@@ -78,10 +78,13 @@ impl Heap {
                 let [has_weak_keys, has_weak_values] = self.weakness(id);
                 for (key, value) in (0..table.slots()).filter_map(|at| table.slot(at)) {
                     // The key of an empty slot may be freed: its position depends only on its id. That of a string does not.
-                    for (part, is_weak) in [(key, has_weak_keys || value.is_nil()), (value, has_weak_values)] {
+                    for (part, is_weak) in [(key, has_weak_keys || value.is_nil()), (value, has_weak_values)]
+                    {
                         match part {
                             Value::Text(_) => inside.push(part),
-                            Value::Table(_) | Value::Function(_) | Value::Thread(_) if !is_weak => inside.push(part),
+                            Value::Table(_) | Value::Function(_) | Value::Thread(_) if !is_weak => {
+                                inside.push(part)
+                            }
                             _ => {}
                         }
                     }
@@ -113,9 +116,8 @@ impl Heap {
     fn weakness(&self, table: TableId) -> [bool; 2] {
         const MODE_BYTES_MAX: usize = 64;
         match self.event(Value::Table(table), Event::Mode) {
-            Some(Value::Text(mode)) => {
-                [b'k', b'v'].map(|part| self.bytes(mode).iter().take(MODE_BYTES_MAX).any(|byte| *byte == part))
-            }
+            Some(Value::Text(mode)) => [b'k', b'v']
+                .map(|part| self.bytes(mode).iter().take(MODE_BYTES_MAX).any(|byte| *byte == part)),
             _ => [false; 2],
         }
     }

@@ -40,7 +40,8 @@ pub(super) fn create_coroutine(args: &mut Args<'_>) -> Result<(), Error> {
     if !args.heap.is_of_program(function) {
         return Err(args.bad(0, "Lua function expected"));
     }
-    let thread = args.heap.thread(Thread { stack: vec![function], status: Status::Suspended, ..Thread::default() });
+    let thread =
+        args.heap.thread(Thread { stack: vec![function], status: Status::Suspended, ..Thread::default() });
     args.give(Value::Thread(thread));
     Ok(())
 }

@@ -41,7 +41,11 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
             }
             b'd' | b'i' => {
                 let number = to_long(args.number(next)?);
-                spec.whole(&mut result, spec.sign(number < 0), &spec.digits(&number.unsigned_abs().to_string()));
+                spec.whole(
+                    &mut result,
+                    spec.sign(number < 0),
+                    &spec.digits(&number.unsigned_abs().to_string()),
+                );
             }
             b'u' | b'o' | b'x' | b'X' => {
                 let number = to_unsigned(args.number(next)?);
@@ -72,7 +76,12 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
                     text.insert(text.find('e').unwrap_or(text.len()), '.');
                 }
                 let text = if option.is_ascii_uppercase() { text.to_uppercase() } else { text };
-                spec.pad(&mut result, spec.sign(number.is_sign_negative()), text.as_bytes(), number.is_finite());
+                spec.pad(
+                    &mut result,
+                    spec.sign(number.is_sign_negative()),
+                    text.as_bytes(),
+                    number.is_finite(),
+                );
             }
             b'q' => {
                 let text = args.text(next)?;
@@ -87,7 +96,8 @@ pub(super) fn format(args: &mut Args<'_>) -> Result<(), Error> {
             b's' => {
                 let text = args.text(next)?;
                 // Lua passes a string to `sprintf` unless it is long and wanted whole.
-                let text = if spec.precision.is_none() && text.len() >= 100 { &text[..] } else { c_string(&text) };
+                let text =
+                    if spec.precision.is_none() && text.len() >= 100 { &text[..] } else { c_string(&text) };
                 let shown = spec.precision.map_or(text.len(), |max| max.min(text.len()));
                 args.has_room(result.len() + shown)?;
                 spec.pad(&mut result, b"", &text[..shown], false);

@@ -27,7 +27,9 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("encode_keep_buffer", |args| configure(args, &[Setting::KeepsBuffer])),
     ("encode_max_depth", |args| configure(args, &[Setting::EncodeDepth])),
     ("encode_number_precision", |args| configure(args, &[Setting::Digits])),
-    ("encode_sparse_array", |args| configure(args, &[Setting::ConvertsSparse, Setting::SparseRatio, Setting::SparseSafe])),
+    ("encode_sparse_array", |args| {
+        configure(args, &[Setting::ConvertsSparse, Setting::SparseRatio, Setting::SparseSafe])
+    }),
 ];
 
 fn encode(args: &mut Args<'_>) -> Result<(), Error> {

@@ -124,7 +124,9 @@ fn unpack_limit(args: &mut Args<'_>) -> Result<(), Error> {
 fn read_all(args: &mut Args<'_>, limit: i32, from: i32) -> Result<(), Error> {
     let data = args.text(0)?;
     let (Ok(start), Ok(limit)) = (usize::try_from(from), usize::try_from(limit)) else {
-        return Err(format!("Invalid request to unpack with offset of {from} and limit of {}.", data.len()).into());
+        return Err(
+            format!("Invalid request to unpack with offset of {from} and limit of {}.", data.len()).into()
+        );
     };
     if start > data.len() {
         return Err(format!("Start offset {from} greater than input length {}.", data.len()).into());

@@ -29,11 +29,22 @@ pub(super) enum Capture {
 #[derive(Debug, Clone, Copy)]
 enum Choice {
     /// A greedy item that ends at `s` gives back bytes, down to `min`.
-    Shorter { min: usize, s: usize, p: usize },
+    Shorter {
+        min: usize,
+        s: usize,
+        p: usize,
+    },
     /// The lazy item `p..end` takes the byte at `s`.
-    Longer { s: usize, p: usize, end: usize },
+    Longer {
+        s: usize,
+        p: usize,
+        end: usize,
+    },
     DropCapture,
-    Reopen { index: usize, from: usize },
+    Reopen {
+        index: usize,
+        from: usize,
+    },
 }
 
 /// The state of a search.
@@ -112,7 +123,9 @@ impl<'a> Matcher<'a> {
     }
 
     fn run_plain(&mut self, search: &mut Search) -> Found {
-        let Some(first) = self.pattern.first() else { return Poll::Ready(Some((search.start, search.start))) };
+        let Some(first) = self.pattern.first() else {
+            return Poll::Ready(Some((search.start, search.start)));
+        };
         while self.steps < SLICE_STEPS {
             let Some(skipped) = self.text[search.start..].iter().position(|byte| byte == first) else {
                 return Poll::Ready(None);
@@ -147,10 +160,11 @@ impl<'a> Matcher<'a> {
                 (s, p + 1 + usize::from(is_position))
             }
             (b')', _) => {
-                let open = search.captures.iter().enumerate().rev().find_map(|(index, capture)| match capture {
-                    Capture::Open(from) => Some((index, *from)),
-                    _ => None,
-                });
+                let open =
+                    search.captures.iter().enumerate().rev().find_map(|(index, capture)| match capture {
+                        Capture::Open(from) => Some((index, *from)),
+                        _ => None,
+                    });
                 let (index, from) = open.ok_or("invalid pattern capture")?;
                 search.captures[index] = Capture::Text(from, s);
                 search.choices.push(Choice::Reopen { index, from });
@@ -174,11 +188,15 @@ impl<'a> Matcher<'a> {
                 }
                 (s, end)
             }
-            (b'%', Some(digit @ b'0'..=b'9')) => match search.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
-                Some(&Capture::Text(from, to)) if self.has_at(s, &self.text[from..to]) => (s + to - from, p + 2),
-                None | Some(Capture::Open(_)) => return Err("invalid capture index".into()),
-                Some(_) => return Ok(false),
-            },
+            (b'%', Some(digit @ b'0'..=b'9')) => {
+                match search.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
+                    Some(&Capture::Text(from, to)) if self.has_at(s, &self.text[from..to]) => {
+                        (s + to - from, p + 2)
+                    }
+                    None | Some(Capture::Open(_)) => return Err("invalid capture index".into()),
+                    Some(_) => return Ok(false),
+                }
+            }
             _ => return self.single(search),
         };
         Ok(true)
@@ -237,7 +255,9 @@ impl<'a> Matcher<'a> {
                 Choice::Reopen { index, from } => search.captures[index] = Capture::Open(from),
                 Choice::Shorter { min, s, p } => {
                     let found = match self.required(p) {
-                        Some(byte) => self.text[min..s].iter().rposition(|this| *this == byte).map(|at| min + at),
+                        Some(byte) => {
+                            self.text[min..s].iter().rposition(|this| *this == byte).map(|at| min + at)
+                        }
                         None => Some(s - 1),
                     };
                     let Some(s) = found else { continue };

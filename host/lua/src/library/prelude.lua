@@ -132,7 +132,7 @@ local function read_all(read)
   while true do
     local part = read()
     if part == nil or part == "" then return concat(parts) end
-    if type(part) ~= "string" and type(part) ~= "number" then error("reader function must return a string", 3) end
+    if type(part) ~= "string" and type(part) ~= "number" then error("reader function must return a string", 4) end
     parts[#parts + 1] = part
   end
 end

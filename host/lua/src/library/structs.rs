@@ -56,7 +56,7 @@ impl<'f> Format<'f> {
                     size
                 }
                 b' ' => continue,
-                b'>' | b'<' | b'=' => {
+                b'>' | b'<' => {
                     self.is_big = *option == b'>';
                     continue;
                 }

@@ -24,7 +24,9 @@ fn get(args: &Args<'_>, table: TableId, at: i64) -> Value {
 }
 
 fn set(args: &mut Args<'_>, table: TableId, at: i64, value: Value) -> Result<(), Error> {
-    args.heap.set_checked(table, Value::Number(at as f64), value).map_err(|error| without_position(args.heap, error))
+    args.heap
+        .set_checked(table, Value::Number(at as f64), value)
+        .map_err(|error| without_position(args.heap, error))
 }
 
 /// Counts the work of moving the items `from..to`. If they are a plain sequence, `shift` does it at once and this returns true.
@@ -130,7 +132,8 @@ fn remove(args: &mut Args<'_>) -> Result<(), Error> {
 /// a metatable.
 pub(super) fn sort_plain(args: &mut Args<'_>) -> Result<(), Error> {
     let table = args.table(0)?;
-    let is_sorted = if args.get(1).is_nil() { sort_natively(args, table) } else { args.function(1).map(|_| false)? };
+    let is_sorted =
+        if args.get(1).is_nil() { sort_natively(args, table) } else { args.function(1).map(|_| false)? };
     args.give(is_sorted);
     args.give(args.heap.at(table).meta.is_some());
     Ok(())
@@ -138,9 +141,12 @@ pub(super) fn sort_plain(args: &mut Args<'_>) -> Result<(), Error> {
 
 fn sort_natively(args: &mut Args<'_>, table: TableId) -> bool {
     let (len, heap) = (args.heap.len(table), &mut *args.heap);
-    let Some(mut values) = heap.at_mut(table).sequence_mut(len).map(|values| values.to_vec()) else { return false };
+    let Some(mut values) = heap.at_mut(table).sequence_mut(len).map(|values| values.to_vec()) else {
+        return false;
+    };
     let is_ordinary = |number: f64| !number.is_nan() && (number != 0.0 || number.is_sign_positive());
-    let are_numbers = values.iter().all(|value| matches!(value, Value::Number(number) if is_ordinary(*number)));
+    let are_numbers =
+        values.iter().all(|value| matches!(value, Value::Number(number) if is_ordinary(*number)));
     let text_bytes = values.iter().try_fold(0, |sum, value| match value {
         Value::Text(text) => Some(sum + heap.bytes(*text).len()),
         _ => None,

@@ -37,7 +37,9 @@ impl Lua {
             };
             let next = match self.thread.frames.iter().rposition(catches) {
                 Some(depth) if !is_final => self.catch(host, depth, value),
-                None if !is_final && !self.parents.is_empty() => self.switch_back(host, Status::Dead, false, &[value]),
+                None if !is_final && !self.parents.is_empty() => {
+                    self.switch_back(host, Status::Dead, false, &[value])
+                }
                 _ => {
                     let place = self.thread.line().map(|(source, line)| (source.to_owned(), line));
                     self.was_stopped = is_final;
@@ -59,7 +61,9 @@ impl Lua {
         };
         let at = at as usize;
         match (waiter, error) {
-            (Waiter::Xpcall { handler, failures }, _) if handler.is_function() && failures < HANDLER_FAILURES_MAX => {
+            (Waiter::Xpcall { handler, failures }, _)
+                if handler.is_function() && failures < HANDLER_FAILURES_MAX =>
+            {
                 self.thread.put(at, &[handler, error]);
                 self.wait(at, then, Waiter::Xpcall { handler, failures: failures + 1 });
                 self.call(host, at, 1, Then::Native)

@@ -128,7 +128,9 @@ impl Lua {
                 )
             }
             Leave::Arguments { to } => {
-                let Some(&Frame::Lua(Call { varargs, .. })) = self.thread.frames.last() else { return Ok(()) };
+                let Some(&Frame::Lua(Call { varargs, .. })) = self.thread.frames.last() else {
+                    return Ok(());
+                };
                 let table = self.heap.table_with_sizes(0, 1);
                 self.heap.set_items(table, 0, &self.thread.stack[base - varargs..base]);
                 self.heap.set_field(table, "n", Value::Number(varargs as f64));
@@ -526,7 +528,12 @@ impl Work<'_> {
     }
 
     /// What `next` and `ipairs` give, without a call. `None`: the function has to be called.
-    fn iterate(&self, function: Value, table: crate::value::TableId, control: Value) -> Option<(Value, Value)> {
+    fn iterate(
+        &self,
+        function: Value,
+        table: crate::value::TableId,
+        control: Value,
+    ) -> Option<(Value, Value)> {
         let [pairs, ipairs, next] = self.heap.iterators;
         if function == pairs || function == next {
             return self.heap.next(table, control);

@@ -101,7 +101,9 @@ impl Lua {
                     b"collect" => {
                         // The registers after a call hold only leftovers.
                         self.thread.stack[at + 1..].fill(Value::Nil);
-                        self.heap.spend(self.heap.bytes_used() / STEP_BYTES + self.thread.stack.len() / STEP_SLOTS);
+                        self.heap.spend(
+                            self.heap.bytes_used() / STEP_BYTES + self.thread.stack.len() / STEP_SLOTS,
+                        );
                         self.collect()?;
                         Value::Number(0.0)
                     }
@@ -115,12 +117,16 @@ impl Lua {
                     }
                 }]
             }
-            Special::Resume if matches!(args.get(0), Value::Thread(_)) => return self.resume(host, at, count, then),
+            Special::Resume if matches!(args.get(0), Value::Thread(_)) => {
+                return self.resume(host, at, count, then);
+            }
             Special::Resume => return Err(args.bad(0, "coroutine expected")),
             Special::Yield => {
                 self.heap.spend(self.thread.frames.len() / STEP_SLOTS);
                 if self.parents.is_empty() || !self.thread.can_yield() {
-                    return Err(Error::Value(self.heap.text(b"attempt to yield across metamethod/C-call boundary")));
+                    return Err(Error::Value(
+                        self.heap.text(b"attempt to yield across metamethod/C-call boundary"),
+                    ));
                 }
                 let values = self.thread.stack[at + 1..=at + count].to_vec();
                 self.thread.waits = Some((at as u32, then));
@@ -259,7 +265,9 @@ fn shown_source(name: &[u8], room: usize) -> String {
     let lossy = String::from_utf8_lossy;
     match c_string(name) {
         [b'=', name @ ..] => lossy(&name[..name.len().min(room - 1)]).into_owned(),
-        [b'@', name @ ..] if name.len() > room - 8 => format!("...{}", lossy(&name[name.len() - (room - 8)..])),
+        [b'@', name @ ..] if name.len() > room - 8 => {
+            format!("...{}", lossy(&name[name.len() - (room - 8)..]))
+        }
         [b'@', name @ ..] => lossy(name).into_owned(),
         name => {
             let len = name.iter().take(room - 17).take_while(|byte| !matches!(byte, b'\n' | b'\r')).count();

@@ -33,9 +33,14 @@ pub(crate) enum Frame {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Waiter {
     /// With `unwraps`, an error that is a table is replaced by its field `err`.
-    Pcall { unwraps: bool },
+    Pcall {
+        unwraps: bool,
+    },
     /// With `failures`, it is the handler that runs.
-    Xpcall { handler: Value, failures: u8 },
+    Xpcall {
+        handler: Value,
+        failures: u8,
+    },
     /// `pcall` asks the metatable of this error for `err`.
     ErrorField(Value),
     ToString,
@@ -89,7 +94,10 @@ impl Thread {
     pub(crate) fn values(&self) -> impl Iterator<Item = Value> {
         let frames = self.frames.iter().map(|frame| match frame {
             Frame::Lua(call) => Value::Function(call.function),
-            Frame::Native { waiter: Waiter::Xpcall { handler: value, .. } | Waiter::ErrorField(value), .. } => *value,
+            Frame::Native {
+                waiter: Waiter::Xpcall { handler: value, .. } | Waiter::ErrorField(value),
+                ..
+            } => *value,
             Frame::Native { .. } => Value::Nil,
         });
         self.stack.iter().copied().chain(frames)

@@ -2,7 +2,7 @@
 
 use nokv_lua::{Args, Error, Heap, Lua, TableId, Value};
 
-use super::convert::{LINE_FACTOR, tagged};
+use super::convert::{LINE_FACTOR, c_string, tagged, trim_newlines};
 use super::sha1;
 
 /// The version that scripts see.
@@ -46,7 +46,7 @@ pub fn for_scripts(bytes_max: usize) -> Lua {
     let mut lua = start(bytes_max);
     let globals = lua.globals();
     let redis = api(&mut lua);
-    lua.heap.set_field(globals, "redis", Value::Table(redis));
+    set_api(&mut lua, globals, redis);
     guard(&mut lua, globals);
     protect(&mut lua.heap, globals);
     lua
@@ -75,7 +75,7 @@ pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
     let mut lua = start(bytes_max);
     let running = lua.globals();
     let redis = api(&mut lua);
-    lua.heap.set_field(running, "redis", Value::Table(redis));
+    set_api(&mut lua, running, redis);
     guard(&mut lua, running);
     protect(&mut lua.heap, running);
 
@@ -84,7 +84,7 @@ pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
     let register = host(&mut lua, Function::Register);
     lua.heap.set_field(redis, "register_function", register);
     guard(&mut lua, redis);
-    lua.heap.set_field(loading, "redis", Value::Table(redis));
+    set_api(&mut lua, loading, redis);
     guard(&mut lua, loading);
     protect(&mut lua.heap, loading);
 
@@ -101,11 +101,24 @@ pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
 
 fn start(bytes_max: usize) -> Lua {
     let mut lua = Lua::new(bytes_max);
+    let (globals, pcall) = (lua.globals(), lua.unwrapping_pcall());
+    lua.heap.set_field(globals, "pcall", pcall);
+    // With these, one script could change the functions that the next one finds.
+    for name in ["getfenv", "setfenv", "newproxy"] {
+        lua.heap.set_field(globals, name, Value::Nil);
+    }
     let mut seed = [0; 4];
     // Without it the numbers of `math.random` are the same after each start.
     let _ = getrandom::fill(&mut seed);
     lua.heap.seed(i32::from_le_bytes(seed));
     lua
+}
+
+/// Valkey also calls the table `server`.
+fn set_api(lua: &mut Lua, globals: TableId, api: TableId) {
+    for name in ["redis", "server"] {
+        lua.heap.set_field(globals, name, Value::Table(api));
+    }
 }
 
 fn host(lua: &mut Lua, function: Function) -> Value {
@@ -216,31 +229,30 @@ pub fn error(heap: &mut Heap, message: &str) -> Error {
 
 /// A message as Redis puts it in a table: `-CODE message` has its code, any other one gets `ERR`.
 pub fn error_table(heap: &mut Heap, message: &[u8]) -> Value {
-    let message = message.trim_ascii_end();
-    let coded = message.strip_prefix(b"-").filter(|rest| rest.contains(&b' '));
-    match coded {
-        Some(coded) => tagged(heap, "err", coded),
-        None => {
-            let plain = message.strip_prefix(b"-").unwrap_or(message);
-            tagged(heap, "err", &[b"ERR ", plain].concat())
-        }
-    }
+    let message = c_string(message);
+    let (code, message) = match message.strip_prefix(b"-") {
+        Some(rest) => match rest.iter().position(|byte| *byte == b' ') {
+            Some(space) => (&rest[..space], &rest[space + 1..]),
+            None => (&b"ERR"[..], rest),
+        },
+        None => (&b"ERR"[..], message),
+    };
+    tagged(heap, "err", &[code, b" ", trim_newlines(message)].concat())
 }
 
+/// `redis.error_reply` and `redis.status_reply`. They return their own error, and do not raise it.
 fn reply(args: &mut Args<'_>, tag: &str) -> Result<(), Error> {
-    let Value::Text(text) = args.get(0) else {
-        return Err(error(args.heap, "wrong number or type of arguments"));
-    };
-    if args.len() != 1 {
-        return Err(error(args.heap, "wrong number or type of arguments"));
-    }
-    let text = args.heap.shared(text);
-    args.has_room(LINE_FACTOR * text.len())?;
-    let value = if tag == "err" {
-        let text = text.strip_prefix(b"-").unwrap_or(&text);
-        error_table(args.heap, &[b"-", text].concat())
-    } else {
-        tagged(args.heap, tag, &text)
+    let value = match (args.get(0), args.len()) {
+        (Value::Text(text), 1) => {
+            let text = args.heap.shared(text);
+            args.has_room(LINE_FACTOR * text.len())?;
+            if tag == "err" {
+                error_table(args.heap, &[b"-", text.strip_prefix(b"-").unwrap_or(&text)].concat())
+            } else {
+                tagged(args.heap, tag, &text)
+            }
+        }
+        _ => error_table(args.heap, b"wrong number or type of arguments"),
     };
     args.give(value);
     Ok(())
@@ -263,15 +275,15 @@ pub(super) fn log_line(args: &mut Args<'_>) -> Result<(u8, String), Error> {
     if args.len() < 2 {
         return Err(error(args.heap, "redis.log() requires two arguments or more."));
     }
-    let Value::Number(level) = args.get(0) else {
+    let Ok(level) = args.number(0) else {
         return Err(error(args.heap, "First argument must be a number (log level)."));
     };
     let parts: Vec<_> = (1..args.len()).filter_map(|at| args.text(at).ok()).collect();
 
     args.has_room(parts.iter().map(|part| LINE_FACTOR * part.len()).sum())?;
     let text = String::from_utf8_lossy(&parts.join(&b' ')).into_owned();
-    match level as i64 {
-        level @ 0..=3 => Ok((level as u8, text)),
+    match level.trunc() {
+        level @ 0.0..=3.0 => Ok((level as u8, text)),
         _ => Err(error(args.heap, "Invalid debug level.")),
     }
 }

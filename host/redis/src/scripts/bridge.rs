@@ -11,7 +11,7 @@ use crate::commands::{Command, Entry, Flags};
 use crate::executor::{Executor, Origin, Site};
 use crate::fail::{Answer, Fail};
 use crate::replication::times::absolute;
-use crate::resp::reply::{Protocol, Reply, push_integer};
+use crate::resp::reply::{Protocol, Reply, double, push_integer};
 use crate::server::access::is_told_to_others;
 use crate::server::exec::now_ms;
 use crate::server::room::NO_ROOM;
@@ -83,7 +83,7 @@ fn words(args: &mut Args<'_>) -> Result<Vec<Rc<[u8]>>, Error> {
     Ok(words)
 }
 
-/// A number with all of its digits.
+/// A number as an argument of a command. It reads back as the same number.
 fn number_text(number: f64) -> Vec<u8> {
     const WHOLE_MAX: f64 = 1e17;
     if number.trunc() == number && number.abs() < WHOLE_MAX {
@@ -91,15 +91,15 @@ fn number_text(number: f64) -> Vec<u8> {
         push_integer(&mut text, number as i64);
         return text;
     }
-    nokv_lua::number_text(number, 17).into_bytes()
+    if number.is_nan() && number.is_sign_negative() { b"-nan".to_vec() } else { double(number).into_bytes() }
 }
 
 fn set_repl(args: &mut Args<'_>) -> Result<(), Error> {
     if args.len() != 1 {
         return Err(api::error(args.heap, "redis.set_repl() requires two arguments."));
     }
-    match args.integer(0) {
-        Ok(0..=3) => Ok(()),
+    match args.number(0).unwrap_or(0.0).trunc() {
+        0.0..=3.0 => Ok(()),
         _ => {
             let message = "Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.";
             Err(api::error(args.heap, message))
@@ -112,7 +112,7 @@ impl Bridge<'_, '_> {
         if args.len() != 1 {
             return Err(api::error(args.heap, "redis.setresp() requires one argument."));
         }
-        let protocol = match args.number(0) {
+        let protocol = match args.number(0).map(f64::trunc) {
             Ok(2.0) => Protocol::V2,
             Ok(3.0) => Protocol::V3,
             _ => return Err(api::error(args.heap, "RESP version must be 2 or 3.")),

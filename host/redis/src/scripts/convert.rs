@@ -24,6 +24,23 @@ const RESERVED_MAX: usize = 64;
 /// Bytes that are not UTF-8 become three each in a line, and the line is copied.
 pub(super) const LINE_FACTOR: usize = 8;
 
+/// The bytes before the first zero: Redis reads statuses and errors as C strings.
+pub(super) fn c_string(bytes: &[u8]) -> &[u8] {
+    bytes.split(|byte| *byte == 0).next().unwrap_or_default()
+}
+
+pub(super) fn trim_newlines(mut bytes: &[u8]) -> &[u8] {
+    while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = bytes {
+        bytes = rest;
+    }
+    bytes
+}
+
+/// A number without its fraction. One that does not fit is the smallest integer, as in Redis on x86-64.
+fn integer(number: f64) -> i64 {
+    if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
+}
+
 /// A string of a script as a status or error line.
 pub(super) fn line_of(bytes: &[u8], budget: &mut Budget) -> Answer<String> {
     if bytes.len() > budget.room() / LINE_FACTOR {
@@ -157,7 +174,7 @@ impl Results<'_> {
                 self.budget.reply_item(self.heap.bytes(text).len())?;
                 return Ok(Reply::bulk(self.heap.bytes(text)));
             }
-            Value::Number(number) => Reply::Int(number as i64),
+            Value::Number(number) => Reply::Int(integer(number)),
             Value::Bool(is) if self.is_v3 => Reply::Bool(is),
             Value::Bool(true) => Reply::Int(1),
             Value::Table(table) => match self.tagged(table)? {
@@ -169,26 +186,27 @@ impl Results<'_> {
         self.budget.reply(reply)
     }
 
-    /// A text, or a number as one, under a name.
-    fn text(&mut self, table: TableId, name: &str) -> Answer<Option<String>> {
+    /// The part of a field's string that `cut` leaves.
+    fn text(&mut self, table: TableId, name: &str, cut: fn(&[u8]) -> &[u8]) -> Answer<Option<String>> {
         match self.heap.field(table, name) {
-            Value::Text(text) => line_of(self.heap.bytes(text), self.budget).map(Some),
+            Value::Text(text) => line_of(cut(self.heap.bytes(text)), self.budget).map(Some),
             _ => Ok(None),
         }
     }
 
     /// The single value that a table such as `{ok='OK'}` stands for.
     fn tagged(&mut self, table: TableId) -> Answer<Option<Reply>> {
-        if let Some(text) = self.text(table, "err")? {
+        if let Some(mut text) = self.text(table, "err", c_string)? {
+            text.truncate(text.trim_end_matches(['\r', '\n']).len());
             return Ok(Some(Reply::Error(text.into())));
         }
-        if let Some(text) = self.text(table, "ok")? {
+        if let Some(text) = self.text(table, "ok", c_string)? {
             return Ok(Some(Reply::Status(text.into())));
         }
         if let Value::Number(number) = self.heap.field(table, "double") {
             return Ok(Some(Reply::Double(number)));
         }
-        if let Some(digits) = self.text(table, "big_number")? {
+        if let Some(digits) = self.text(table, "big_number", |all| all)? {
             return Ok(Some(Reply::BigNumber(digits.replace(['\r', '\n'], " "))));
         }
         if let Value::Table(parts) = self.heap.field(table, "verbatim_string")
@@ -196,7 +214,7 @@ impl Results<'_> {
                 (self.heap.field(parts, "format"), self.heap.field(parts, "string"))
         {
             let mut three = *b"   ";
-            self.heap.bytes(format).iter().zip(&mut three).for_each(|(from, to)| *to = *from);
+            c_string(self.heap.bytes(format)).iter().zip(&mut three).for_each(|(from, to)| *to = *from);
             return Ok(Some(Reply::VerbatimBytes(three, self.heap.bytes(text).to_vec())));
         }
         Ok(None)

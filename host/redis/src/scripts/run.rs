@@ -9,7 +9,7 @@ use nokv_lua::{Failure, Heap, Lua, Step, Value};
 
 use super::Request;
 use super::bridge::{Bridge, Context};
-use super::convert::{line_of, to_reply_within};
+use super::convert::{c_string, line_of, to_reply_within};
 use crate::budget::ITEM_BYTES;
 use crate::commands::args::parse_integer;
 use crate::commands::{Call, Command, Flags};
@@ -285,11 +285,13 @@ impl Executor<'_> {
         let heap = &mut run.lua.heap;
         let text = match failure.value {
             Value::Table(table) => match heap.field(table, "err") {
-                Value::Text(text) => line_of(heap.bytes(text), self.keys.budget())?,
+                Value::Text(text) => line_of(c_string(heap.bytes(text)), self.keys.budget())?,
+                Value::Number(number) => nokv_lua::number_text(number, 14),
                 _ => "ERR unknown error".to_owned(),
             },
-            Value::Text(text) => format!("ERR {}", line_of(heap.bytes(text), self.keys.budget())?),
+            Value::Text(text) => format!("ERR {}", line_of(c_string(heap.bytes(text)), self.keys.budget())?),
             Value::Number(number) => format!("ERR {}", nokv_lua::number_text(number, 14)),
+            Value::Bool(is) => format!("ERR {is}"),
             other => format!("ERR {}", other.type_name()),
         };
         let place = failure

@@ -105,6 +105,9 @@ fn replies_become_values_and_values_replies() {
         ("redis.setresp(3) return redis.call('hgetall', 'h').map.f", "v"),
         ("return redis.sha1hex('')", "da39a3ee5e6b4b0d3255bfef95601890afd80709"),
         ("return {double = 1.5}", "1.5"),
+        ("return {server.call('echo', 0.1), redis.call('echo', 1e18)}", "[0.1 1000000000000000000]"),
+        ("return {pcall(redis.call, 'nope')}", "[nil ERR Unknown Redis command called from script]"),
+        ("return select('#', pcall(error, {}))", ":3"),
         ("local t = {} t[1] = t return #tostring(t) > 0", ":1"),
     ] {
         assert_eq!(eval(&mut bench, script), reply, "{script}");
@@ -220,16 +223,24 @@ fn what_a_script_may_not_do_is_logged_with_its_caller() {
 }
 
 #[test]
-fn a_script_may_read_streams_but_not_wait_for_them() {
+fn blocking_commands_do_not_wait_in_a_script() {
     let mut bench = Bench::new();
     bench.run("XGROUP CREATE s g $ MKSTREAM");
-    for (read, name) in [("'xread'", "xread"), ("'xreadgroup','group','g','c'", "xreadgroup")] {
-        let id = if name == "xread" { "$" } else { ">" };
-        let script =
-            |block: &str| format!("EVAL \"return redis.pcall({read}{block},'streams','s','{id}')\" 1 s");
-        assert_eq!(bench.run(&script("")), "nil");
-        let error = format!("-ERR {name} command is not allowed with BLOCK option from scripts");
-        assert_eq!(bench.run(&script(",'block',0")), error);
+    bench.run("RPUSH l a b");
+    for (command, reply) in [
+        ("XREAD BLOCK 0 STREAMS s $", "nil"),
+        ("XREADGROUP GROUP g c BLOCK 0 STREAMS s >", "nil"),
+        ("BLPOP l 0", "[l a]"),
+        ("BLMOVE l m LEFT LEFT 0", "b"),
+        ("BRPOP l 0", "nil"),
+        ("BRPOPLPUSH l m 0", "nil"),
+        ("BZPOPMIN z 0", "nil"),
+    ] {
+        assert_eq!(
+            bench.run(&format!("EVAL 'return redis.call(unpack(ARGV))' 0 {command}")),
+            reply,
+            "{command}"
+        );
     }
 }
 
@@ -241,7 +252,11 @@ fn a_long_script_can_be_killed() {
     let client = bench.client.clone();
     let busy = "-BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE.";
     assert_eq!(bench.run_as(&other, "SCRIPT KILL"), "-NOTBUSY No scripts in execution right now.");
-    for script in ["while true do end", "while true do pcall(function() while true do end end) end"] {
+    for script in [
+        "while true do end",
+        "while true do pcall(function() while true do end end) end",
+        "return pcall(string.find, ('a'):rep(60), ('a-'):rep(30) .. 'b')",
+    ] {
         assert_eq!(eval(&mut bench, script), "");
         assert_eq!(bench.run_as(&other, "GET a"), busy);
         assert_eq!(bench.run_as(&other, "FUNCTION KILL"), busy);

@@ -80,14 +80,19 @@ fn choice(args: &mut Args<'_>, at: usize, setting: Setting, names: &[&str]) -> R
         }
     };
     args.heap.json.0[setting as usize] = chosen;
-    if chosen < 2 { args.give(chosen == 1) } else { args.give_text(names[chosen].as_bytes()) }
+    if chosen < 2 {
+        args.give(chosen == 1)
+    } else {
+        args.give_text(names[chosen].as_bytes())
+    }
     Ok(())
 }
 
 /// `(settings, name, ...)`: calls a function of `cjson` with the settings that a table holds. An empty one holds the defaults.
 pub(in crate::library) fn call_with_settings(args: &mut Args<'_>) -> Result<(), Error> {
     let (table, name) = (args.table(0)?, args.text(1)?);
-    let (name, function) = FUNCTIONS.iter().find(|(known, _)| *known.as_bytes() == *name).ok_or("no such function")?;
+    let (name, function) =
+        FUNCTIONS.iter().find(|(known, _)| *known.as_bytes() == *name).ok_or("no such function")?;
     let key = |at: usize| Value::Number(at as f64 + 1.0);
     let global = std::mem::take(&mut args.heap.json);
     for at in 0..global.0.len() {

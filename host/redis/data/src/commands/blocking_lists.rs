@@ -13,7 +13,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "blmove",
         arity: 6,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::NO_SCRIPT).and(Flags::BLOCKING),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::BLOCKING),
         keys: Keys::TWO,
         handler: blmove,
         group: GROUP,
@@ -37,7 +37,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "blpop",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::NO_SCRIPT).and(Flags::BLOCKING),
+        flags: Flags::WRITE.and(Flags::BLOCKING),
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: blpop,
         group: GROUP,
@@ -49,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "brpop",
         arity: -3,
-        flags: Flags::WRITE.and(Flags::NO_SCRIPT).and(Flags::BLOCKING),
+        flags: Flags::WRITE.and(Flags::BLOCKING),
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: brpop,
         group: GROUP,
@@ -61,7 +61,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "brpoplpush",
         arity: 4,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::NO_SCRIPT).and(Flags::BLOCKING),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::BLOCKING),
         keys: Keys::TWO,
         handler: brpoplpush,
         group: GROUP,

@@ -145,15 +145,6 @@ impl<'a, 'b> Request<'a, 'b> {
         }
         Ok(of)
     }
-
-    /// A script never waits, and is told so.
-    fn may_wait(&self, call: &Call<'_>) -> Answer<()> {
-        if self.wait.is_none() || !call.session.in_script {
-            return Ok(());
-        }
-        let name = call.command.name;
-        Err(Fail::text(format!("ERR {name} command is not allowed with BLOCK option from scripts")))
-    }
 }
 
 /// Streams with what they gave: pairs where the client knows them.
@@ -168,7 +159,6 @@ fn reply(call: &Call<'_>, found: Vec<(&[u8], Vec<Reply>)>) -> Reply {
 fn xread(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let request = Request::read(&args[1..], false)?;
-    request.may_wait(call)?;
     let mut streams = Vec::new();
     for (key, id) in request.streams.iter().zip(request.ids) {
         let of = read(call, key, Kind::Stream)?;
@@ -210,7 +200,6 @@ fn before_last_entry(call: &mut Call<'_>, of: &Collection<'_>) -> Answer<Id> {
 
 fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     let request = Request::read(&call.args[1..], true)?;
-    request.may_wait(call)?;
     let Some((group, consumer)) = request.group else { return Err(Fail::SYNTAX) };
     let mut streams = Vec::new();
     for (key, id) in request.streams.iter().zip(request.ids) {

@@ -51,7 +51,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "bzpopmin",
         arity: -3,
-        flags: WAIT.and(Flags::FAST).and(Flags::NO_SCRIPT),
+        flags: WAIT.and(Flags::FAST),
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: bzpopmin,
         since: "5.0.0",
@@ -63,7 +63,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "bzpopmax",
         arity: -3,
-        flags: WAIT.and(Flags::FAST).and(Flags::NO_SCRIPT),
+        flags: WAIT.and(Flags::FAST),
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: bzpopmax,
         since: "5.0.0",

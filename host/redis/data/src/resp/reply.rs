@@ -291,11 +291,11 @@ fn array(out: &mut Vec<u8>, mark: u8, items: &[Reply], protocol: Protocol) {
 }
 
 /// From here on a whole number may have an exponent.
-const WHOLE_MAX: f64 = 1e17;
+const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 
-/// A number as Redis 7.2 prints it: the shortest digits that read back, in the plain form or with an exponent.
+/// A number as Redis prints it: with few digits that read back, in the plain form or with an exponent.
 ///
-/// Whole numbers of up to 17 digits are plain. For others, with `digits` the number of digits, `last` the power of ten of the
+/// Whole numbers up to 2^62 are plain. For others, with `digits` the number of digits, `last` the power of ten of the
 /// last and `size` the absolute power of the first, it is plain if
 ///
 /// ```text
@@ -312,22 +312,23 @@ pub fn double(number: f64) -> String {
     if number == 0.0 {
         return if number.is_sign_negative() { "-0" } else { "0" }.to_owned();
     }
-    if number.trunc() == number && number.abs() < WHOLE_MAX {
+    if number.trunc() == number && number.abs() <= WHOLE_MAX {
         return format!("{number:.0}");
     }
-    // The shortest digits, and the power of the first of them.
-    let scientific = format!("{number:e}");
-    let (mantissa, power) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let power: i32 = power.parse().unwrap_or(0);
-    let digits = mantissa.bytes().filter(u8::is_ascii_digit).count() as i32;
-    let last = power + 1 - digits;
-    let size = power.abs();
-    let is_plain = if last >= 0 { size < digits + 7 } else { last > -7 || size < 4 };
-    if is_plain {
-        return format!("{number}");
+    let (digits, last) = super::digits::digits(number);
+    let (sign, digits) = (if number < 0.0 { "-" } else { "" }, digits.to_string());
+    let power = last + digits.len() as i32 - 1;
+    let (size, decimals) = (power.unsigned_abs() as usize, last.unsigned_abs() as usize);
+    if last >= 0 && size < digits.len() + 7 {
+        return format!("{sign}{digits}{}", "0".repeat(decimals));
     }
-    let sign = if power < 0 { '-' } else { '+' };
-    format!("{mantissa}e{sign}{size}")
+    if last < 0 && (last > -7 || size < 4) {
+        let digits = format!("{digits:0>0$}", decimals + 1);
+        let (whole, fraction) = digits.split_at(digits.len() - decimals);
+        return format!("{sign}{whole}.{fraction}");
+    }
+    let (first, rest) = digits.split_at(1);
+    format!("{sign}{first}{}{rest}e{power:+}", if rest.is_empty() { "" } else { "." })
 }
 
 #[cfg(test)]

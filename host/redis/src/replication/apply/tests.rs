@@ -222,7 +222,7 @@ fn a_command_that_fails_stops_the_stream_before_it() {
         ("SWAPDB 0 16", "out of range"),
         ("NOSUCH h", "nknown"),
         (r#"RESTORE r 0 "\x00\x01v\x50\x00\x00\x00\x00\x00\x00\x00\x00\x00""#, "version or checksum"),
-        (r##"FUNCTION LOAD "#!lua name=l\x0aserver.register_function('f', function() end)""##, "ERR"),
+        (r##"FUNCTION LOAD "#!lua name=l\x0anosuch.register_function('f', function() end)""##, "ERR"),
         (r#"EVAL 'return {1, {err = "ERR nested"}}' 0"#, "ERR nested|not allowed from script"),
         ("EVAL 'return nosuch()' 0", "ERR"),
         ("EVALSHA ffffffffffffffffffffffffffffffffffffffff 0", "ERR|NOSCRIPT"),
