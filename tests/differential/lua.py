@@ -36,7 +36,7 @@ local function show(v, depth)
   if kind == 'string' then return '"' .. v:gsub(': 0x%x+', ': ?') .. '"' end
   if kind == 'number' then return ('%.17g'):format(v) end
   if kind == 'boolean' then return tostring(v) end
-  if kind ~= 'table' or depth > 3 then return kind end
+  if kind ~= 'table' or v == string or depth > 3 then return kind end
   local text = '{#' .. #v
   for k, x in next, v do text = text .. ' ' .. show(k, 4) .. '=' .. show(k == 'err' and plain(x) or x, depth + 1) end
   return text .. '}'

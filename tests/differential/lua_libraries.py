@@ -441,7 +441,8 @@ def reply(rng: Random) -> str:
     start = "redis.call('del', unpack(KEYS)) " + rng.choice(["", "redis.setresp(3) "])
     match rng.randrange(8):
         case 0:
-            return f"{start}\nerror({KINDS['E'](rng)}, {KINDS['L'](rng)})"
+            thrown = one_of("'mine'|{err='mine'}|{err=5}|{}|nil|true")(rng)
+            return f"{start}\nerror({thrown}, {KINDS['L'](rng)})"
         case 1:
             return f"{start}redis.call({command(rng)}) return redis.call({command(rng)})"
     return f"{start}return {value(0)}"
