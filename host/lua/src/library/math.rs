@@ -24,7 +24,7 @@ pub(super) const FUNCTIONS: &[(&str, Function)] = &[
     ("fmod", |args| of_two(args, |a, b| a % b)),
     ("frexp", frexp),
     ("ldexp", ldexp),
-    ("log", |args| of_one(args, f64::ln)),
+    ("log", |args| of_one(args, |number| if number < 0.0 { f64::NAN } else { number.ln() })),
     ("log10", |args| of_one(args, f64::log10)),
     ("max", |args| best(args, |new, old| new > old)),
     ("min", |args| best(args, |new, old| new < old)),

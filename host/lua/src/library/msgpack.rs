@@ -4,6 +4,7 @@ use super::encoding::Output;
 use crate::args::{Args, Error, RESULTS_MAX, no_memory, too_many_results, without_position};
 use crate::heap::Heap;
 use crate::machine::Function;
+use crate::numbers::to_long;
 use crate::value::{TableId, Value};
 
 /// Tables in one another that are written. What is deeper becomes nil, so that a table may hold itself.
@@ -113,15 +114,15 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
 }
 
 fn unpack_one(args: &mut Args<'_>) -> Result<(), Error> {
-    read_all(args, 1, args.int_or(1, 0)?)
+    read_all(args, 1, args.long_or(1, 0)?)
 }
 
 fn unpack_limit(args: &mut Args<'_>) -> Result<(), Error> {
-    read_all(args, args.int(1)?, args.int_or(2, 0)?)
+    read_all(args, to_long(args.number(1)?), args.long_or(2, 0)?)
 }
 
 /// Reads up to `limit` values, after the offset at which to go on, or -1. Without a limit and an offset it gives just all values.
-fn read_all(args: &mut Args<'_>, limit: i32, from: i32) -> Result<(), Error> {
+fn read_all(args: &mut Args<'_>, limit: i64, from: i64) -> Result<(), Error> {
     let data = args.text(0)?;
     let (Ok(start), Ok(limit)) = (usize::try_from(from), usize::try_from(limit)) else {
         return Err(

@@ -17,11 +17,13 @@ struct Format<'f> {
     rest: &'f [u8],
     is_big: bool,
     align: usize,
+    /// `struct.size` skips letters and digits that are not options.
+    is_lenient: bool,
 }
 
 impl<'f> Format<'f> {
     fn new(format: &'f [u8]) -> Self {
-        Self { rest: c_string(format), is_big: false, align: 1 }
+        Self { rest: c_string(format), is_big: false, align: 1, is_lenient: false }
     }
 
     fn count(&mut self, otherwise: usize) -> Result<usize, Error> {
@@ -68,6 +70,7 @@ impl<'f> Format<'f> {
                     self.align = align;
                     continue;
                 }
+                other if self.is_lenient && other.is_ascii_alphanumeric() => continue,
                 other => return Err(args.bad(0, &format!("invalid format option '{}'", char::from(*other)))),
             };
             let align = size.min(self.align);
@@ -188,7 +191,7 @@ fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
 
 fn size(args: &mut Args<'_>) -> Result<(), Error> {
     let format = args.text(0)?;
-    let mut format = Format::new(&format);
+    let mut format = Format { is_lenient: true, ..Format::new(&format) };
     let mut total = 0usize;
     while let Some((option, size, before)) = format.next(args, total)? {
         match option {
