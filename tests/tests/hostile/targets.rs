@@ -28,5 +28,10 @@ targets! {
     #[cfg(feature = "cli")] tsv,
     #[cfg(feature = "cli")] jsonl,
     #[cfg(feature = "cli")] arguments,
+    #[cfg(feature = "redis")] resp,
+    #[cfg(feature = "redis")] rdb,
+    #[cfg(feature = "redis")] redis_conf,
+    #[cfg(feature = "redis")] jsonpath,
+    #[cfg(feature = "redis")] lua,
     ops,
 }

@@ -19,6 +19,8 @@ pub mod image;
 pub mod logs;
 pub mod mutate;
 pub mod ops;
+#[cfg(feature = "redis")]
+pub mod redis;
 pub mod seeds;
 pub mod suite;
 pub mod tables;
@@ -112,6 +114,24 @@ pub const TARGETS: &[Target] = &[
     Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, ..light("jsonl", text::jsonl) },
     #[cfg(feature = "cli")]
     Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, ..light("arguments", text::arguments) },
+    #[cfg(feature = "redis")]
+    Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, mutations: 3000, ..light("resp", redis::resp) },
+    #[cfg(feature = "redis")]
+    Target { bound: Bound { fixed: 4 << 20, per_byte: 600 }, mutations: 2000, ..light("rdb", redis::rdb) },
+    #[cfg(feature = "redis")]
+    Target {
+        bound: Bound { fixed: 2 << 20, per_byte: 600 },
+        mutations: 300,
+        ..light("redis_conf", redis::redis_conf)
+    },
+    #[cfg(feature = "redis")]
+    Target {
+        bound: Bound { fixed: 256 << 20, per_byte: 600 },
+        mutations: 1000,
+        ..light("jsonpath", redis::jsonpath)
+    },
+    #[cfg(feature = "redis")]
+    Target { bound: Bound { fixed: 32 << 20, per_byte: 600 }, mutations: 500, ..light("lua", redis::lua) },
     Target { bound: Bound { fixed: 8 << 20, per_byte: 4096 }, mutations: 60, ..light("ops", ops::ops) },
 ];
 

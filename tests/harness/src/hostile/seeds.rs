@@ -37,6 +37,8 @@ pub fn seeds(target: &str) -> Vec<Vec<u8>> {
         "varint" => vec![vec![0, 1, 0x7f, 0x80, 1, 0xff, 0xff, 3], [&[0xff; 9][..], &[1]].concat()],
         "names" => texts(&["000001.sst", "18446744073709551615.sst", "000000001.wal", "4294967295.wal"]),
         "batch" => sections().into_iter().map(|(_, bytes)| bytes).chain([batch()]).collect(),
+        #[cfg(feature = "redis")]
+        "resp" | "rdb" | "redis_conf" | "jsonpath" | "lua" => super::redis::seeds(target),
         "value_ptr" => {
             vec![ValuePtr { bucket: 1, segment: 2, offset: 3 << 33, value_len: 4 }.to_bytes().to_vec()]
         }
