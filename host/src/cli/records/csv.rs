@@ -422,7 +422,10 @@ impl<R: BufRead> RecordReader for Reader<R> {
             None => self.find_columns()?,
         };
         let line = loop {
-            let Some(line) = self.row(Some(columns.names.len()))? else { return Ok(None) };
+            let Some(line) = self.row(Some(columns.names.len()))? else {
+                self.columns = Some(columns);
+                return Ok(None);
+            };
             if !self.is_header_again(&columns) {
                 break line;
             }
