@@ -374,7 +374,8 @@ def rarely_used(rng: Random) -> str:
             f"return {name}",
             f"{name} = 1",
             f"return type(string.dump({wrong(rng)})), type(os.clock()), type(gcinfo()), type(collectgarbage('count'))",
-            f"{marked} local v = j.decode({quoted(rng.choice(['[]', '[1,[]]', '{}']))}) return j.encode(v), getmetatable(v)",
+            f"{marked} local v = j.decode({quoted(rng.choice(['[]', '[1,[]]', '{}']))}) "
+            "return j.encode(v), getmetatable(v)",
             f"local t = setmetatable({{{{}}, 'a', 1, k={{}}}}, {{__mode={quoted(rng.choice(['k', 'v', 'kv', '']))}}}) "
             "local a, b, c, d = 1, 2, 3, 4 collectgarbage() return t[1], t[2], t[3], t.k",
             f"return redis.acl_check_cmd({command(rng)})",

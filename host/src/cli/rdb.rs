@@ -118,11 +118,7 @@ impl<B: Backend> Session<'_, B> {
         drop(keys);
         store.close()?;
         let name = dir.display().to_string();
-        let written =
-            written.map_err(|fail| failed(&fail.into(), &name, "the output is incomplete: discard it"))?;
-        if written.left_out > 0 {
-            self.note(&format!("keys that an RDB file cannot hold were left out: {}", written.left_out))?;
-        }
+        written.map_err(|fail| failed(&fail.into(), &name, "the output is incomplete: discard it"))?;
         Ok(())
     }
 

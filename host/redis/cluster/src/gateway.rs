@@ -434,8 +434,10 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         }
         let stored = self.layout.get(table, key, &mut |keys| self.read(keys))?;
         // As for a key, the commit must precede the expiry of a live field that was read.
-        if let Some(time) =
-            stored.as_ref().filter(|_| table == Table::Scores).and_then(|row| time_in(key, &row.value))
+        if let Some(time) = stored
+            .as_ref()
+            .filter(|_| table == Table::Scores && !self.is_loader)
+            .and_then(|row| time_in(key, &row.value))
         {
             let snapshot = &mut *self.snapshot.lock();
             if time > snapshot.unix_ms {
