@@ -4,7 +4,8 @@
 //! 1. The spans belong to the active memtable, and say nothing about its own entries. So no write invalidates them.
 //!    While a memtable is active, the other sources gain no entries: flushes and compactions only move or drop them.
 //! 2. A span is recorded by a scan that sees all versions and all entries of those sources. What is hidden at a seq and a
-//!    time stays hidden, so the span holds for all scans at that seq and time, or later.
+//!    time stays hidden, so the span holds for all scans at that seq and time, or later. It does not hold for an earlier
+//!    view, which may still have expired entries that a compaction has dropped since.
 //! 3. Spans are sorted and disjoint, and include both their ends.
 
 use alloc::vec::Vec;
@@ -14,11 +15,12 @@ use nokv_formats::{KeyBuf, KeyRef, Seq};
 /// Bytes of the spans of one memtable. Beyond them all are forgotten, and scans find them again.
 const BYTES_MAX: usize = 256 << 10;
 
-/// Keys that are dead for scans from a seq and a time on.
+/// Keys that are dead for scans from a view, a seq and a time on.
 #[derive(Debug)]
 pub(crate) struct DeadSpan {
     pub(crate) low: KeyBuf,
     pub(crate) high: KeyBuf,
+    pub(crate) view_id: u64,
     pub(crate) seq: Seq,
     pub(crate) now_ms: u64,
 }
@@ -37,10 +39,11 @@ pub(crate) struct DeadSpans {
 }
 
 impl DeadSpans {
-    /// The span around `key`, if it holds for a scan at `seq` and `now_ms`.
-    pub(crate) fn around(&self, key: KeyRef<'_>, seq: Seq, now_ms: u64) -> Option<&DeadSpan> {
+    /// The span around `key`, if it holds for a scan of the view `view_id` at `seq` and `now_ms`.
+    pub(crate) fn around(&self, key: KeyRef<'_>, view_id: u64, seq: Seq, now_ms: u64) -> Option<&DeadSpan> {
         let span = self.spans.get(self.spans.partition_point(|span| span.high.as_ref() < key))?;
-        (span.low.as_ref() <= key && span.seq <= seq && span.now_ms <= now_ms).then_some(span)
+        let holds = span.view_id <= view_id && span.seq <= seq && span.now_ms <= now_ms;
+        (holds && span.low.as_ref() <= key).then_some(span)
     }
 
     /// Adds a span, joined with those that it overlaps.
@@ -55,6 +58,7 @@ impl DeadSpans {
             new = DeadSpan {
                 low: new.low.min(old.low),
                 high: new.high.max(old.high),
+                view_id: new.view_id.max(old.view_id),
                 seq: new.seq.max(old.seq),
                 now_ms: new.now_ms.max(old.now_ms),
             };

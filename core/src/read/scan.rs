@@ -408,7 +408,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         let key = self.merge.key();
         run.ends.get_or_insert_with(|| (key.to_buf(), KeyBuf::default())).1.set(key);
         let spans = self.view.active.dead_spans().lock();
-        let span = spans.around(key, self.bounds.seq, self.now_ms)?;
+        let span = spans.around(key, self.view.id, self.bounds.seq, self.now_ms)?;
         let end = if FORWARD { &span.high } else { &span.low };
         (end.as_ref() != key).then(|| end.clone())
     }
@@ -423,7 +423,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             && let Some((first, last)) = run.ends
         {
             let (low, high) = if first <= last { (first, last) } else { (last, first) };
-            active.dead_spans().lock().add(DeadSpan { low, high, seq, now_ms: self.now_ms });
+            let span = DeadSpan { low, high, view_id: self.view.id, seq, now_ms: self.now_ms };
+            active.dead_spans().lock().add(span);
         }
     }
 
