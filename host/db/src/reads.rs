@@ -240,5 +240,5 @@ pub(crate) fn value_len(kind: Kind, stored: &[u8]) -> Result<u64> {
 
 #[cfg(all(test, not(shuttle), any(feature = "skiplist", feature = "art")))]
 mod tests;
-#[cfg(test)]
+#[cfg(all(test, not(shuttle), any(feature = "skiplist", feature = "art")))]
 mod tombstone_tests;
