@@ -53,11 +53,17 @@ fn invalid(what: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> io::Err
 
 /// Skips the zeros that tapes and block devices add after the last stream. Returns whether the input has ended.
 fn is_at_end(compressed: &mut impl BufRead) -> io::Result<bool> {
-    if compressed.fill_buf()?.first().is_some_and(|byte| *byte != 0) {
-        return Ok(false);
-    }
+    let mut is_padded = false;
     loop {
-        let padding = compressed.fill_buf()?;
+        // The caller has no decoder at this point, so it could not repeat an interrupted read.
+        let padding = match compressed.fill_buf() {
+            Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+            other => other?,
+        };
+        if !is_padded && padding.first().is_some_and(|byte| *byte != 0) {
+            return Ok(false);
+        }
+        is_padded = true;
         if padding.iter().any(|byte| *byte != 0) {
             return Err(invalid("data follows the padding after the compressed stream"));
         }
