@@ -146,6 +146,13 @@ class MoveIntoCluster(unittest.TestCase):
         restart(configured)
         self.assertEqual((replication(configured)["role"], must(configured, "GET", "k")), ("master", b"new"))
 
+    def test_the_setting_does_not_repeat_the_command(self):
+        self.follow()
+        must(self.a, "REPLICAOF", "NO", "ONE")
+        must(self.a, "SET", "k", "new")
+        configured = self.servers.gateway(self.cluster, "--replicaof", "127.0.0.1", self.master.port)
+        self.assertEqual((replication(configured)["role"], must(configured, "GET", "k")), ("master", b"new"))
+
     def test_an_import_excludes_another_unless_it_hangs_and_deletes_nothing(self):
         must(self.master, "SET", "small", 1)
         must(self.master, "FUNCTION", "LOAD", dataset.LIBRARY % 7)
@@ -195,7 +202,7 @@ class MoveIntoCluster(unittest.TestCase):
         older.start()
         wait_for(older.answers, "the older gateway")
         importing = self.start_import(self.dump())
-        setting = ["--port", str(free_ports(1)[0]), "--replicaof", "127.0.0.1", str(self.master.port)]
+        setting = ["--port", str(free_ports(1)[0]), "--replicaof", "localhost", str(self.master.port)]
         configured = subprocess.run(
             [current, "redis", "--cluster", self.cluster, *setting], capture_output=True, timeout=60
         )

@@ -42,6 +42,11 @@ pub(crate) fn is_replicaof(command: &Command) -> bool {
     matches!(command.name, "replicaof" | "slaveof")
 }
 
+/// The row that says that the cluster has followed `master`.
+fn followed_key((host, port): &(String, u16)) -> Vec<u8> {
+    format!("replicaof/{host} {port}").into_bytes()
+}
+
 /// `REPLICAOF host port`.
 pub(crate) fn follow(call: &mut Call<'_>, master: (String, u16)) -> Answer<Reply> {
     let rows = Rows::read(call.keys.txn())?;
@@ -49,6 +54,7 @@ pub(crate) fn follow(call: &mut Call<'_>, master: (String, u16)) -> Answer<Reply
         return Ok(Reply::Status("OK Already connected to specified master".into()));
     }
     check_releases(call.state.releases())?;
+    call.keys.txn().set(Table::System, &followed_key(&master), Vec::new());
     rows.start(call.keys.txn(), master, &call.state.new_lease());
     Ok(Reply::Ok)
 }
@@ -67,10 +73,10 @@ pub(crate) fn stop(call: &mut Call<'_>, is_forced: bool) -> Answer<Reply> {
 }
 
 impl Gateway {
-    /// Applies the setting `replicaof`, unless the cluster has done that before. Otherwise a restart after the cutover
-    /// would replace all data with that of the old master.
+    /// Applies the setting `replicaof`, unless the cluster has followed that master before. Otherwise a restart after the
+    /// cutover would replace all data with that of the old master.
     pub(crate) async fn apply_setting(&self, master: (String, u16)) -> Answer<()> {
-        let key = format!("replicaof/{} {}", master.0, master.1).into_bytes();
+        let key = followed_key(&master);
         let known = key.clone();
         let is_applied = self.blocking(None, move |loader| {
             loader.begin();

@@ -6,7 +6,7 @@
 //! writer                run_id " " token " " address     the lease
 //! writer-status         beat:u64be link:u8 failure       renews the lease; link: 0 down, 1 connecting, 2 syncing, 3 up
 //! master                see `Followed`                   the position in the master's stream
-//! replicaof/HOST PORT   empty                            this `replicaof` setting has been applied
+//! replicaof/HOST PORT   empty                            the cluster has followed this master
 //! ```
 
 use std::sync::Arc;
