@@ -10,7 +10,7 @@
 //! ```
 //! Numbers are big-endian. A gateway ignores a signal that it cannot decode.
 
-use nokv_redis_data::router::SpaceKey;
+use nokv_redis_data::router::{Router, SpaceKey};
 
 use super::memory::Size;
 use crate::server::exec::Server;
@@ -80,6 +80,15 @@ impl Signal {
             5 => Self::Coldness(number()?, std::iter::from_fn(number).collect()),
             _ => return None,
         })
+    }
+}
+
+/// Handles the signals at a member of the bus that serves no clients. The evictor waits for its answers, too.
+pub(super) fn dismiss(router: &dyn Router) {
+    for bytes in router.take_signals() {
+        if let Some(Signal::AskColdness(poll, _)) = Signal::decode(&bytes) {
+            router.signal(&Signal::Coldness(poll, Vec::new()).encode());
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use super::rows::{self, Lease, POLL_MS, Status, Watch};
 use super::snapshot;
 use crate::cluster::route::within;
 use crate::cluster::shared::GUARD;
-use crate::cluster::{Card, Cluster};
+use crate::cluster::{Card, Cluster, signals};
 use crate::fail::{Answer, Fail};
 use crate::rdb::file::Outcome;
 use crate::rdb::load::{Expired, Loaded};
@@ -91,6 +91,7 @@ fn pause(cluster: &Arc<dyn Cluster>, loader: &dyn Loader, ms: u64) {
         let discard = async {
             loop {
                 cluster.hear().await;
+                signals::dismiss(&*router);
             }
         };
         let _: Option<()> = within(&*router, ms, discard).await;
