@@ -112,7 +112,7 @@ impl Memory {
         let added = (self.admitted - self.included + more) * (self.other_gateways + 1);
         let estimate = bytes.saturating_sub(freed) + added;
         now_ms < self.progress_ms + SILENT_MS
-            && (self.is_outdated || is_full || estimate > limit + limit / ALLOWANCE_PARTS)
+            && (self.is_outdated || is_full || estimate > limit.saturating_add(limit / ALLOWANCE_PARTS))
     }
 }
 
