@@ -4,6 +4,7 @@ use nokv::redis::resp::request::{Limits, Parser, split_words};
 use nokv::redis::types::json;
 use nokv::redis::{Config, conf_file, rdb as dumps};
 use nokv_lua::{Args, Error, Host, Lua, Step};
+use nokv_redis_data::rdb::{Body, Dialect};
 
 /// The requests in `bytes` when they arrive `piece` bytes at a time, and whether a protocol error follows them.
 fn requests(bytes: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, bool) {
@@ -41,8 +42,11 @@ pub fn rdb(bytes: &[u8]) {
             assert!(checked.keys <= bytes.len() as u64 && checked.unknown <= checked.keys);
         }
     }
-    if dumps::check(bytes, |_| Ok(())).is_ok() {
-        assert!(dumps::each(bytes, |_| Ok(())).is_ok());
+    for dialect in [Dialect::Redis, Dialect::Valkey] {
+        let body = Body { dialect, bytes };
+        if dumps::check(body, |_| Ok(())).is_ok() {
+            assert!(dumps::each(body, |_| Ok(())).is_ok());
+        }
     }
 }
 

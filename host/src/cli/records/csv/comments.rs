@@ -19,7 +19,8 @@ pub(super) fn classify(line: &[u8], separator: u8, columns: Option<usize>) -> Ma
     let is_sentence = later_cells.all(|cell| matches!(cell.first(), Some(b' ')));
     match columns {
         _ if is_spaced && is_sentence => Marked::Comment,
-        Some(2..) if cells == 1 => Marked::Comment,
+        // A number, such as `#123`, is the key of a short row.
+        Some(2..) if cells == 1 && !line.get(1).is_some_and(u8::is_ascii_digit) => Marked::Comment,
         Some(_) if is_spaced => Marked::Unclear,
         _ => Marked::Row,
     }

@@ -44,6 +44,7 @@ fn ordinary_files_give_their_records() {
     for (text, flags, wanted) in [
         ("# a, b, c, id\nid,a\n# it's,\u{20}\"odd\n1,x\n#note\n2,y\n#", "--key id", "1|2"),
         ("#made,by,some,tool\nid,a\n1,x\n", "--key id", "1"),
+        ("id,a\n#12\n", "--key id", "#12"),
         ("id,a\n", "--key id", ""),
         ("# id,a\n1,x\n", "--key id", "1"),
         ("#id\ta\n1\tx\n", "--key id", "1"),

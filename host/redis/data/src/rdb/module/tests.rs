@@ -5,8 +5,10 @@ use proptest::prelude::*;
 
 use super::*;
 
+type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
+
 /// Names and values of the elements; a document has no name.
-fn elements(value: &[u8]) -> Result<Vec<(Vec<u8>, Vec<u8>)>, String> {
+fn elements(value: &[u8]) -> Result<Pairs, String> {
     let (mut reader, mut all) = (Reader::new(value), Vec::new());
     let id = Reader::length(&mut reader).ok_or("no id")?;
     let done = read(id, &mut reader, &mut |element| {

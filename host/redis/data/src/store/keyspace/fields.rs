@@ -55,7 +55,7 @@ impl Keyspace {
     /// Returns whether a field has expired and is still stored.
     pub(crate) fn is_field_over(&mut self, of: &Collection<'_>, field: &[u8]) -> Answer<bool> {
         // On a cluster, reading a field's expiry makes the transaction commit before that time.
-        if !self.has_due_fields(of) && !(self.takes_expired && self.is_remote) {
+        if !(self.has_due_fields(of) || (self.takes_expired && self.is_remote)) {
             return Ok(false);
         }
         let time = self.field_expiry(of, field)?;
