@@ -7,7 +7,7 @@
 use std::cell::Cell;
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{BufRead, BufReader, BufWriter, Read, Seek};
+use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
@@ -72,14 +72,17 @@ impl<B: Backend> Session<'_, B> {
     pub(super) fn import_rdb(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
         let started = Instant::now();
         let name = source.name.clone();
-        let source = self.check_rdb(args, source)?;
+        let (source, copy) = self.check_rdb(args, source)?;
         args.service.start_log()?;
         let store = self.open_records(dir, Access::Create)?;
         let server = self.serve(&store, &args.service)?;
         let progress = Progress::on_stderr("import", Unit::Bytes);
         let mut loaded = Loaded::default();
-        let file = source.bytes_total.map(|_| args.file.as_path());
-        let result = store_keys(&store, (Watched::new(source, &progress), file), &mut loaded);
+        let reopen = || match &copy {
+            Some(copy) => Ok(copy.reader()),
+            None => Source::open(&args.file).map(|source| source.reader),
+        };
+        let result = store_keys(&store, (Watched::new(source, &progress), reopen), &mut loaded);
         drop(progress);
         drop(server);
         if let Err(trouble) = result {
@@ -122,8 +125,9 @@ impl<B: Backend> Session<'_, B> {
         Ok(())
     }
 
-    /// Reads the input to its end, and refuses or lists the keys of unsupported types. Returns the input from its start.
-    fn check_rdb(&mut self, args: &args::Import, mut source: Source) -> Result<Source> {
+    /// Reads the input to its end, and refuses or lists the keys of unsupported types. Returns the input from its start,
+    /// and its copy if it is a pipe.
+    fn check_rdb(&mut self, args: &args::Import, mut source: Source) -> Result<(Source, Option<Spool>)> {
         let name = source.name.clone();
         let not_copied = |error: std::io::Error| {
             let what = format!("the input cannot be copied to a temporary file: {error}");
@@ -132,7 +136,7 @@ impl<B: Backend> Session<'_, B> {
         let copy = source
             .bytes_total
             .is_none()
-            .then(|| spool(&mut source.reader))
+            .then(|| Spool::of(&mut source.reader))
             .transpose()
             .map_err(not_copied)?;
         let skips = self.key_flags.skip_unsupported;
@@ -147,15 +151,14 @@ impl<B: Backend> Session<'_, B> {
             }
         };
         let refused = |trouble| failed(&trouble, &name, "nothing of it was stored");
-        let Some(mut copy) = copy else {
+        let Some(copy) = copy else {
             let progress = Progress::on_stderr("check", Unit::Bytes);
             check_with(Watched::new(source, &progress), &mut accept).map_err(refused)?;
-            return Source::open(&args.file);
+            return Ok((Source::open(&args.file)?, None));
         };
-        check_with(BufReader::new(&copy), &mut accept).map_err(refused)?;
-        copy.rewind().map_err(not_copied)?;
-        source.reader = Box::new(BufReader::new(copy));
-        Ok(source)
+        check_with(copy.reader(), &mut accept).map_err(refused)?;
+        source.reader = copy.reader();
+        Ok((source, Some(copy)))
     }
 
     fn report_keys(&mut self, loaded: &Loaded, seconds: f64) -> Result<()> {
@@ -190,35 +193,53 @@ impl<B: Backend> Session<'_, B> {
     }
 }
 
-/// Copies `input` to a temporary file that has no name, and rewinds it.
-fn spool(input: &mut dyn Read) -> std::io::Result<File> {
-    let path = std::env::temp_dir().join(format!("nokv-import-{:016x}.rdb", RandomState::new().hash_one(0)));
-    let mut options = File::options();
-    options.read(true).write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(&path)?;
-    std::fs::remove_file(&path)?;
-    std::io::copy(input, &mut file)?;
-    file.rewind()?;
-    Ok(file)
+/// A temporary file that has no name, and a position in it.
+struct Spool {
+    file: Rc<File>,
+    offset: u64,
 }
 
-/// Stores the keys and makes them durable. `file` is the input, if it can be read again.
+impl Spool {
+    fn of(input: &mut dyn Read) -> std::io::Result<Self> {
+        let name = format!("nokv-import-{:016x}.rdb", RandomState::new().hash_one(0));
+        let path = std::env::temp_dir().join(name);
+        let mut options = File::options();
+        options.read(true).write(true).create_new(true);
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options.open(&path)?;
+        std::fs::remove_file(&path)?;
+        std::io::copy(input, &mut file)?;
+        Ok(Self { file: Rc::new(file), offset: 0 })
+    }
+
+    /// Reads from the start, independently of other readers.
+    fn reader(&self) -> Box<dyn BufRead> {
+        Box::new(BufReader::new(Self { file: self.file.clone(), offset: 0 }))
+    }
+}
+
+impl Read for Spool {
+    fn read(&mut self, to: &mut [u8]) -> std::io::Result<usize> {
+        let mut file = &*self.file;
+        file.seek(SeekFrom::Start(self.offset))?;
+        let read = file.read(to)?;
+        self.offset += read as u64;
+        Ok(read)
+    }
+}
+
+/// Stores the keys and makes them durable. `reopen` gives another reader of the input.
 fn store_keys(
     store: &impl Store,
-    (input, file): (impl Read, Option<&Path>),
+    (input, reopen): (impl Read, impl Fn() -> Result<Box<dyn BufRead>>),
     loaded: &mut Loaded,
 ) -> std::result::Result<(), Trouble> {
     let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));
     let backend = store.redis().map_err(refused)?;
     let now = now_ms();
     if let Some(cluster) = backend.clone().cluster() {
-        let reopen = || {
-            let source =
-                file.map(Source::open).transpose().map_err(|failure| Fail::text(failure.to_string()))?;
-            Ok(source.map(|source| source.reader))
-        };
+        let reopen = || reopen().map_err(|failure| Fail::text(failure.to_string()));
         return crate::redis::cluster::import(&cluster, (input, reopen), now, loaded);
     }
     let mut keys = Keyspace::open(backend, now)?;

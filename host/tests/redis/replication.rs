@@ -344,7 +344,8 @@ fn a_first_copy_that_is_cut_leaves_the_data() {
         let (stream, _) = listener.accept().expect("a replica");
         let mut replica = Client(BufReader::new(stream));
         let mut asked = Vec::new();
-        for answer in ["+PONG", "+OK", "+OK", "+FULLRESYNC 0123456789012345678901234567890123456789 7"] {
+        for answer in ["+PONG", "+OK", "+OK", "+OK", "+FULLRESYNC 0123456789012345678901234567890123456789 7"]
+        {
             asked.push(replica.reply().join(" "));
             replica.0.get_mut().write_all(format!("{answer}\r\n").as_bytes()).expect("an answer");
         }
@@ -353,7 +354,7 @@ fn a_first_copy_that_is_cut_leaves_the_data() {
     });
     client.ask(&format!("REPLICAOF 127.0.0.1 {port}"));
     let asked = master.join().expect("a master");
-    assert_eq!((&*asked[0], &*asked[3]), ("PING", "PSYNC ? -1"));
+    assert_eq!((&*asked[0], &*asked[4]), ("PING", "PSYNC ? -1"));
     client.until("INFO replication", "nokv_master_link_error:");
     assert_eq!(client.ask("GET before"), ["1"]);
     assert_eq!(client.ask("REPLICAOF NO ONE"), ["+OK"]);
@@ -378,7 +379,7 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
         }
         (replica, asked)
     };
-    let refused = ["-NOAUTH Authentication required."; 4];
+    let refused = ["-NOAUTH Authentication required."; 5];
     talk(&refused);
     client.until("INFO replication", "nokv_master_link_error:the master refuses: NOAUTH");
     client.ask("CONFIG SET masterauth secret");
@@ -397,7 +398,7 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
         while !replica.reply().join(" ").starts_with("PSYNC") {}
     };
     assert_eq!(asked, "AUTH secret");
-    replica.0.get_mut().write_all(b"+OK\r\n+OK\r\n+OK\r\n").expect("answers");
+    replica.0.get_mut().write_all(b"+OK\r\n+OK\r\n+OK\r\n+OK\r\n").expect("answers");
     while !replica.reply().join(" ").starts_with("PSYNC") {}
     let said = client.ask("INFO replication").join(" ");
     assert!(said.contains("master_link_status:down") && !said.contains("nokv_master_link_error"), "{said}");

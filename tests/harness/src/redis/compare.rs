@@ -122,7 +122,8 @@ pub const LISTS: &[&str] = &[
     "LINDEX {l} {i}",
     "LSET {l} {i} {v}",
     "LINSERT {l} (BEFORE|AFTER) {v} {v}",
-    "LREM {l} {i} {v}",
+    // Not the smallest integer: Redis 7.0 accepts it, and later releases do not.
+    "LREM {l} ({n}|-1|-2|-5|x|9223372036854775807|-9223372036854775807) {v}",
     "LTRIM {l} {i} {i}",
     "LPOS {l} {v} [RANK {i}] [COUNT {n}] [MAXLEN {n}]",
     "LMOVE {l} {l} (LEFT|RIGHT) (LEFT|RIGHT)",

@@ -21,25 +21,23 @@ use crate::store::backend::Table;
 
 const UNSUPPORTED: Fail = Fail::of("ERR this backend cannot import a dump");
 
-/// Stores the keys of `input` that have not expired at `now`. `reopen` gives another reader of the same bytes, if there
-/// can be one.
+/// Stores the keys of `input` that have not expired at `now`. `reopen` gives another reader of the same bytes.
 ///
 /// # Errors
 /// The cluster has a master, another import or an older gateway; the dump is damaged; the cluster fails. `loaded` says
 /// what was stored.
 pub fn import<R: Read>(
     cluster: &Arc<dyn Cluster>,
-    (input, mut reopen): (impl Read, impl FnMut() -> Answer<Option<R>>),
+    (input, mut reopen): (impl Read, impl FnMut() -> Answer<R>),
     now: u64,
     loaded: &mut Loaded,
 ) -> Outcome<()> {
     let (run_id, plain) = (new_id(), cluster.loader(None).ok_or(UNSUPPORTED)?);
-    if let Some(again) = reopen()? {
-        snapshot::check_sizes(again, &*plain)?;
-    }
-    let ahead = reopen()?;
+    snapshot::check_sizes(reopen()?, &*plain)?;
+    let ahead = Some(reopen()?);
     // As a member of the message bus it learns of older gateways, and whether it may co-locate rows.
     cluster.introduce(&Card { run_id: run_id.clone(), ..Card::default() });
+    let _member = LeaveOnDrop(&**cluster);
     for _ in 0..RELEASES_WAIT_MS / RELEASES_POLL_MS {
         if check_gateways(&**cluster).is_ok() {
             break;
@@ -59,12 +57,19 @@ pub fn import<R: Read>(
     });
     let announced = if loaded.functions > 0 { announce_functions(&plain) } else { Ok(()) };
     let released = rows::release(plain, &lease, None, false);
-    cluster.leave();
     if stored.is_err() && matches!(released, Ok(false)) {
         return Err(Fail::of("ERR REPLICAOF or another import has taken over the cluster").into());
     }
     stored?;
     Ok(announced.and(released).map(drop)?)
+}
+
+struct LeaveOnDrop<'c>(&'c dyn Cluster);
+
+impl Drop for LeaveOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.leave();
+    }
 }
 
 struct SetOnDrop<'f>(&'f AtomicBool);
