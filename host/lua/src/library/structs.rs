@@ -126,7 +126,13 @@ fn pack(args: &mut Args<'_>) -> Result<(), Error> {
 fn unpack(args: &mut Args<'_>) -> Result<(), Error> {
     let (format, data) = (args.text(0)?, args.text(1)?);
     let mut format = Format::new(&format);
-    let Some(mut at) = usize::try_from(args.long_or(2, 1)?).ok().and_then(|at| at.checked_sub(1)) else {
+    let offset = args.long_or(2, 1)?;
+    // Redis notices a negative offset only when it reads there.
+    if offset < 0 && format.rest.is_empty() {
+        args.give(offset as f64);
+        return Ok(());
+    }
+    let Some(mut at) = usize::try_from(offset).ok().and_then(|at| at.checked_sub(1)) else {
         return Err(args.bad(2, "offset must be 1 or greater"));
     };
     if at > data.len() && !format.rest.is_empty() {
