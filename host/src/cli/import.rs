@@ -114,16 +114,28 @@ pub fn reader(args: &args::Import, source: Source) -> Result<Box<dyn RecordReade
     Ok(Box::new(FirstRead { first, given: None, reader, records: 0, input_bytes }))
 }
 
-/// Returns how the first line of TSV input resembles a header. `--escapes yes` announces an export, which has none.
-fn header(args: &args::Import, head: &Head) -> Option<tsv::Header> {
+/// Returns whether the input may be TSV with a header. `--escapes yes` announces an export, which has none.
+fn may_have_header(args: &args::Import) -> bool {
     let is_tsv = args.key.is_none() && args.format.is_none_or(|format| format == args::InputFormat::Tsv);
-    tsv::Header::find(head).filter(|_| is_tsv && args.escapes != Some(tsv::Escapes::Yes))
+    is_tsv && args.escapes != Some(tsv::Escapes::Yes)
 }
 
-/// Returns a note if the first line is read as a header. An earlier release may have exported it as a record.
+/// Returns how the first line of TSV input resembles a header.
+fn header(args: &args::Import, head: &Head) -> Option<tsv::Header> {
+    tsv::Header::find(head).filter(|_| may_have_header(args))
+}
+
+/// Returns a note if the first line may be misread. An earlier release may have exported a header as a record.
 pub(super) fn header_note(args: &args::Import, head: &Head) -> Option<&'static str> {
-    matches!(header(args, head), Some(tsv::Header::KeyValue | tsv::Header::Table))
-        .then_some("the first line is read as a header: add --escapes yes if it is a record")
+    match header(args, head) {
+        Some(tsv::Header::KeyValue | tsv::Header::Table) => {
+            Some("the first line is read as a header: add --escapes yes if it is a record")
+        }
+        None if may_have_header(args) && tsv::first_record_stands_out(head) => {
+            Some("the first line is read as a record: pass the key column with --key if it is a header")
+        }
+        _ => None,
+    }
 }
 
 /// Wraps a reader whose first record was read ahead. Also limits the number of records relative to the input size.

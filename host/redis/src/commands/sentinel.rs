@@ -45,11 +45,17 @@ pub(super) const COMMANDS: &[Command] = &[Command {
             summary: "Returns the port and address of a master.",
             ..SUB
         },
+        Command {
+            name: "get-primary-addr-by-name",
+            handler: master_address,
+            summary: "Valkey's name for GET-MASTER-ADDR-BY-NAME.",
+            ..SUB
+        },
         Command { name: "master", handler: named_master, summary: "Returns the state of a master.", ..SUB },
         Command {
             name: "masters",
             arity: 2,
-            handler: |call| Ok(Reply::Array(master_state(call).into_iter().collect())),
+            handler: masters,
             summary: "Returns a list of monitored masters.",
             usage: "",
             ..SUB
@@ -63,6 +69,15 @@ pub(super) const COMMANDS: &[Command] = &[Command {
             usage: "",
             ..SUB
         },
+        Command {
+            name: "primaries",
+            arity: 2,
+            handler: masters,
+            summary: "Valkey's name for MASTERS.",
+            usage: "",
+            ..SUB
+        },
+        Command { name: "primary", handler: named_master, summary: "Valkey's name for MASTER.", ..SUB },
         Command {
             name: "replicas",
             handler: replicas,
@@ -149,6 +164,10 @@ fn master_state(call: &mut Call<'_>) -> Option<Reply> {
         ("quorum", "1"),
     ];
     Some(instance(call.state.config.sentinel_master_name(), &master, "master", &more))
+}
+
+fn masters(call: &mut Call<'_>) -> Answer<Reply> {
+    Ok(Reply::Array(master_state(call).into_iter().collect()))
 }
 
 fn named_master(call: &mut Call<'_>) -> Answer<Reply> {
@@ -258,5 +277,6 @@ mod tests {
         assert!(bench.run("SENTINEL masters").starts_with("[[name jobs ip redis.example port 7000 "));
         bench.server.state.config.replicated.master = Some(("old.example".to_owned(), 6379));
         assert_eq!(bench.run("SENTINEL get-master-addr-by-name jobs"), "[old.example 6379]");
+        assert_eq!(bench.run("SENTINEL get-primary-addr-by-name jobs"), "[old.example 6379]");
     }
 }

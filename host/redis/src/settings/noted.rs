@@ -218,6 +218,8 @@ pub const NOTED: &[Setting] = &[
     noted("lazyfree-lazy-user-flush", "no", Truth),
     noted("key-load-delay", "0", Number(-INT, INT)),
     noted("list-compress-depth", "0", Number(0, INT)),
+    noted("list-max-ziplist-entries", "512", Text),
+    noted("list-max-ziplist-value", "64", Text),
     noted("loading-process-events-interval-bytes", "2097152", Memory(1024, SIZE)),
     noted("locale-collate", "", Text),
     noted("log-format", "legacy", OneOf(&["legacy", "logfmt", "json"])),

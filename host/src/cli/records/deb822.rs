@@ -66,10 +66,14 @@ impl<R: BufRead> Reader<R> {
         let mut found = false;
         let mut in_key = false;
         let mut in_field = false;
+        let mut spaces_at = None;
         for (line, number) in self.stanza.split_inclusive(|b| *b == b'\n').zip(first..) {
             match line.first() {
                 Some(b'#') | None => continue,
                 Some(b' ' | b'\t') if in_field => {
+                    if line.trim_ascii().is_empty() {
+                        spaces_at = Some(number);
+                    }
                     if in_key {
                         self.key.extend_from_slice(line);
                     }
@@ -91,7 +95,14 @@ impl<R: BufRead> Reader<R> {
             if in_key {
                 if found {
                     let what = format!("the field {} appears twice", self.field);
-                    return Err(ReadError::new(number, what, "leave one of the two in the stanza"));
+                    return Err(match spaces_at {
+                        Some(at) => ReadError::new(
+                            at,
+                            what,
+                            "this line has only spaces: empty it if it ends a stanza",
+                        ),
+                        None => ReadError::new(number, what, "leave one of the two in the stanza"),
+                    });
                 }
                 found = true;
                 self.key.extend_from_slice(text);

@@ -134,7 +134,7 @@ pub(super) fn is_skipped(line: &[u8]) -> bool {
 /// How a first line resembles a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::cli) enum Header {
-    /// `key`, TAB, `value`.
+    /// `key`, TAB, `value`, also after a `#`.
     KeyValue,
     /// The same names in quotes or in the other order: the input is a table.
     Table,
@@ -158,7 +158,9 @@ impl Header {
             matches!(cell, [b'"', inner @ .., b'"'] if inner.eq_ignore_ascii_case(name))
                 || cell.eq_ignore_ascii_case(name)
         };
-        if is(first, "key") && is(second, "value") {
+        if first.strip_prefix(b"#").is_some_and(|first| is(first, "key")) && is(second, "value") {
+            Some(Self::KeyValue)
+        } else if is(first, "key") && is(second, "value") {
             Some(if is_quoted(first) { Self::Table } else { Self::KeyValue })
         } else if is(first, "value") && is(second, "key") {
             Some(Self::Table)
@@ -167,6 +169,18 @@ impl Header {
                 .then_some(Self::Possible)
         }
     }
+}
+
+/// Returns whether the first record has no digit although the keys, or the values, of all those after it are numbers.
+pub(in crate::cli) fn first_record_stands_out(head: &Head) -> bool {
+    let mut lines = head.lines().split(|b| *b == b'\n').filter(|line| !is_skipped(line));
+    let is_number =
+        |cell: &[u8]| std::str::from_utf8(cell).is_ok_and(|cell| cell.trim().parse::<f64>().is_ok());
+    let has_number = |line: &[u8], at| line.split(|b| *b == b'\t').nth(at).is_some_and(is_number);
+    lines.next().is_some_and(|first| {
+        first.iter().filter(|b| **b == b'\t').count() == 1 && !first.iter().any(u8::is_ascii_digit)
+    }) && lines.clone().count() >= 2
+        && (0..2).any(|at| lines.clone().all(|line| has_number(line, at)))
 }
 
 fn is_quoted(text: &[u8]) -> bool {

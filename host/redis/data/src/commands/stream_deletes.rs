@@ -116,7 +116,10 @@ fn xackdel(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn finish(call: &mut Call<'_>, of: &Collection<'_>, mut removal: Removal) -> Answer<()> {
     if removal.save(call.keys, of)? {
-        call.keys.save_unseen(of)?;
+        match removal.deleted.is_empty() {
+            true => call.keys.save_unseen(of)?,
+            false => call.keys.save(of)?,
+        }
         call.replicate_as(|| stream_effects::removed(of.key, &removal, Id::MIN));
     }
     if !removal.deleted.is_empty() {

@@ -296,7 +296,7 @@ fn xtrim(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(mut of) = call.keys.collection(call.db, key, Kind::Stream)? else { return Ok(Reply::Int(0)) };
     let trimmed = apply_trim(call, &mut of, trim, options.policy.unwrap_or_default())?;
     if trimmed > 0 {
-        call.keys.save_unseen(&of)?;
+        call.keys.save(&of)?;
         call.event(Class::STREAM, "xtrim", key);
     }
     Ok(Reply::count(trimmed))
@@ -308,7 +308,7 @@ fn xdel(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(mut of) = of else { return Ok(Reply::Int(0)) };
     let deleted = stream::delete(call.keys, &mut of, &ids::ids(&call.args[2..])?)?;
     if deleted > 0 {
-        call.keys.save_unseen(&of)?;
+        call.keys.save(&of)?;
         call.event(Class::STREAM, "xdel", key);
     }
     Ok(Reply::count(deleted))

@@ -516,7 +516,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// As [`Keyspace::save`], of a change that nobody waits for.
+    /// As [`Keyspace::save`], of a change that neither wakes blocked clients nor invalidates client caches.
     ///
     /// # Errors
     /// As [`Keyspace::save`].

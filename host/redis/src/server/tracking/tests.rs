@@ -24,6 +24,9 @@ fn who_read_a_key_is_told_once_when_it_changes() {
     let mut bench = Bench::new();
     let reader = tracks(&mut bench, "");
     for (before, read, change) in [
+        ("xadd k 1-1 a 1", "xlen k", "xdel k 1-1"),
+        ("xadd k 2-1 a 1", "xlen k", "xtrim k maxlen 0"),
+        ("xadd k 3-1 a 1", "xlen k", "xdelex k ids 1 3-1"),
         ("del k", "get k", "set k v"),
         ("set k v", "mget other k", "append k v"),
         ("set k v", "strlen k", "expire k 1000"),

@@ -55,6 +55,7 @@ fn ordinary_files_give_their_records() {
         ("\"Staff\" 2024\nid,a\n1,x\n", "--key id", "1"),
         ("# note\nKey\tValue\n#a\t1\n# note\nkey\tvalue\n", "", "#a|key"),
         ("\"key\"\t\"value\"\n\"a\"\t\"1\"\n", "", "a"),
+        ("# key\tvalue\na\t1\n", "", "a"),
         ("value\tkey\n1\ta\n", "", "a"),
         ("key\tvalue\na\t1\n", "--escapes yes", "key|a"),
         ("id\tname\n1\tAda\n", "--escapes no", "id|1"),
@@ -80,11 +81,26 @@ fn unclear_files_name_the_cause() {
         ("id\tname\n1\tx\n", "--key ib", "there is no column ib, but id, name"),
         ("id;name\n1;x\n", "", "there are no columns key and value, but id, name"),
         ("id\tname\n1\tx\n", "", "the first line may be a header"),
+        ("Package: a\nSize: 1\n \nPackage: b\n", "--key Package", "line 3: the field Package appears twice"),
         ("Package: a, b\nSize: 1\n", "--key Pakage", "no field Pakage, but Package, Size"),
         ("{\"id\":1,\"a\":2}\n", "--key ib", "there is no field ib, but id, a"),
     ] {
         let said = keys(text, flags);
         assert!(said.contains(wanted), "{text:?}: {said}");
+    }
+}
+
+#[test]
+fn words_above_numbers_get_a_note() {
+    let flags = Flags::parse_from(["import"]);
+    for (text, has_note) in [
+        ("city\tpeople\nRome\t2.7\nOslo\t0.7\n", true),
+        ("sku\tcolor\n1\tred\n2\tblue\n", true),
+        ("apple\tred\nplum\tblue\nlime\tgreen\n", false),
+        ("a\t1\nb\t2\nc\t3\n", false),
+    ] {
+        let source = source::Source::new(std::io::Cursor::new(text.to_owned()), "x".into(), None).unwrap();
+        assert_eq!(import::header_note(&flags.import, &source.head).is_some(), has_note, "{text:?}");
     }
 }
 
