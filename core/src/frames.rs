@@ -22,9 +22,9 @@ use nokv_formats::walfs::{
 use crate::error::{Error, IoContext, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile};
 
-/// How much of a file is read at once.
+/// How much of a file is read at once, unless the caller says otherwise.
 // Tests meet its ends with small files.
-const WINDOW_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
+pub(crate) const WINDOW_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
 const _: () = assert!(WINDOW_BYTES.is_multiple_of(8) && WINDOW_BYTES >= 64);
 
 /// See the module.
@@ -37,6 +37,7 @@ pub(crate) struct Frames<F> {
     /// Bytes of the file from `start` on.
     window: Vec<u8>,
     start: u64,
+    window_bytes: usize,
     /// A record that is longer than the window.
     long: Vec<u8>,
     #[cfg(test)]
@@ -65,6 +66,11 @@ pub(crate) struct FrameLocation {
 impl<F: VfsFile> Frames<F> {
     /// The frames of the file at `path`.
     pub fn open<V: Vfs<File = F>>(fs: &V, path: &str) -> Result<Self> {
+        Self::with_window(fs, path, WINDOW_BYTES)
+    }
+
+    /// As [`Frames::open`], reading `window_bytes` at once: a multiple of 8, and at least 64.
+    pub fn with_window<V: Vfs<File = F>>(fs: &V, path: &str, window_bytes: usize) -> Result<Self> {
         let file = fs.open(path, OpenMode::Read).at("open", path)?;
         let len = file.size().at("get size of", path)?;
         Ok(Self {
@@ -74,6 +80,7 @@ impl<F: VfsFile> Frames<F> {
             has_shrunk: false,
             window: Vec::new(),
             start: 0,
+            window_bytes,
             long: Vec::new(),
             #[cfg(test)]
             reads: 0,
@@ -110,11 +117,12 @@ impl<F: VfsFile> Frames<F> {
 
     /// Up to `len` bytes at `at`, not more than a window; fewer only at the end of the file.
     pub fn bytes(&mut self, at: u64, len: usize) -> Result<&[u8]> {
-        let len = len.min(WINDOW_BYTES);
+        let len = len.min(self.window_bytes);
         let end = at.saturating_add(len as u64).min(self.len);
         if at < self.start || end > self.start + self.window.len() as u64 {
             let mut window = core::mem::take(&mut self.window);
-            let most = usize::try_from(self.len.saturating_sub(at)).unwrap_or(usize::MAX).min(WINDOW_BYTES);
+            let most =
+                usize::try_from(self.len.saturating_sub(at)).unwrap_or(usize::MAX).min(self.window_bytes);
             crate::buffer::resize_zeroed(&mut window, most);
             let read = self.read(&mut window, at)?;
             window.truncate(read);
@@ -155,7 +163,7 @@ impl<F: VfsFile> Frames<F> {
     /// Is the record whole whose head lies at `at`?
     fn check(&mut self, at: u64, head: FrameHead) -> Result<Look> {
         let location = FrameLocation { at, end: at + head.frame_len as u64, head };
-        if head.frame_len <= WINDOW_BYTES {
+        if head.frame_len <= self.window_bytes {
             let found = match frame_at(self.bytes(at, head.frame_len)?, 0) {
                 Found::Record(_) => Look::Record(location),
                 Found::End => Look::End,
@@ -176,9 +184,9 @@ impl<F: VfsFile> Frames<F> {
     /// The checksum of `from..to`, read in pieces.
     pub fn crc(&mut self, from: u64, to: u64) -> Result<u32> {
         let (mut crc, mut at) = (0, from);
-        let mut piece = vec![0; WINDOW_BYTES];
+        let mut piece = vec![0; self.window_bytes];
         while at < to {
-            let most = usize::try_from(to - at).unwrap_or(usize::MAX).min(WINDOW_BYTES);
+            let most = usize::try_from(to - at).unwrap_or(usize::MAX).min(self.window_bytes);
             let read = self.read(&mut piece[..most], at)?;
             crc = extend(crc, &piece[..read]);
             if read < most {
@@ -193,7 +201,7 @@ impl<F: VfsFile> Frames<F> {
     pub fn payload(&mut self, location: &FrameLocation) -> Result<Option<&[u8]>> {
         let FrameLocation { at, head, .. } = *location;
         let inside = FRAME_HEAD_BYTES..FRAME_HEAD_BYTES + head.payload_len;
-        if head.frame_len <= WINDOW_BYTES {
+        if head.frame_len <= self.window_bytes {
             // It was checked in the window that still stands, or has been read anew.
             let fresh = at < self.start || location.end > self.start + self.window.len() as u64;
             let bytes = self.bytes(at, head.frame_len)?;
@@ -267,11 +275,11 @@ impl<F: VfsFile> Frames<F> {
 
     /// Behind the last byte that is not zero, but at least `from`.
     pub fn used_from(&mut self, from: u64) -> Result<u64> {
-        let mut piece = vec![0; WINDOW_BYTES];
+        let mut piece = vec![0; self.window_bytes];
         let mut end = self.len;
         while end > from {
-            let start = end.saturating_sub(WINDOW_BYTES as u64).max(from);
-            let len = usize::try_from(end - start).unwrap_or(WINDOW_BYTES).min(WINDOW_BYTES);
+            let start = end.saturating_sub(self.window_bytes as u64).max(from);
+            let len = usize::try_from(end - start).unwrap_or(self.window_bytes).min(self.window_bytes);
             let read = self.read(&mut piece[..len], start)?;
             let used = used_len(&piece[..read]);
             if used > 0 {

@@ -3,6 +3,8 @@
 //! It starts no thread, reads no clock, draws no random number and opens no file by itself: the host passes a
 //! [`Vfs`], a [`Clock`] and a [`MemIndex`], calls the steps, and runs the background work that the engine
 //! hands out as values.
+//!
+//! On a microcontroller, start with [`Store`]: it needs only a [`Vfs`].
 #![cfg_attr(not(feature = "std"), no_std)]
 #![deny(unsafe_code)]
 
@@ -35,6 +37,7 @@ pub mod read;
 mod rewrite;
 #[doc(hidden)]
 pub mod splitmix;
+pub mod store;
 pub mod sync;
 pub mod table;
 pub mod vfs;
@@ -47,4 +50,5 @@ pub use cursor::Cursor;
 pub use error::{Error, Result};
 pub use index::MemIndex;
 pub use nokv_formats as formats;
+pub use store::Store;
 pub use vfs::{Vfs, VfsFile};

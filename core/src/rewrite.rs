@@ -15,11 +15,22 @@ const PIECE_BYTES: usize = 64 << 10;
 
 /// Reads `from..to` and writes it in place, up to the end of the file.
 pub(crate) fn write_again<F: VfsFile>(file: &F, path: &str, from: u64, to: u64) -> Result<()> {
+    write_again_in_pieces(file, path, from, to, PIECE_BYTES)
+}
+
+/// [`write_again`] with a buffer of at most `piece_bytes`.
+pub(crate) fn write_again_in_pieces<F: VfsFile>(
+    file: &F,
+    path: &str,
+    from: u64,
+    to: u64,
+    piece_bytes: usize,
+) -> Result<()> {
     let mut piece =
-        vec![0u8; usize::try_from(to.saturating_sub(from)).unwrap_or(PIECE_BYTES).min(PIECE_BYTES)];
+        vec![0u8; usize::try_from(to.saturating_sub(from)).unwrap_or(piece_bytes).min(piece_bytes)];
     let mut at = from;
     while at < to {
-        let len = usize::try_from(to - at).unwrap_or(PIECE_BYTES).min(PIECE_BYTES);
+        let len = usize::try_from(to - at).unwrap_or(piece_bytes).min(piece_bytes);
         let read = file.read_at(&mut piece[..len], at).at("read", path)?;
         if read == 0 {
             break;

@@ -32,22 +32,33 @@ pub struct Filter {
 impl Filter {
     /// A filter over `hashes` with about `bits_per_key` bits for each.
     pub fn build(hashes: &[u64], bits_per_key: u32) -> Self {
-        let bits = hashes.len() as u64 * u64::from(bits_per_key);
+        let mut filter = Self::empty(hashes.len() as u64, bits_per_key);
+        for hash in hashes {
+            filter.insert(*hash);
+        }
+        filter
+    }
+
+    /// An empty filter with about `bits_per_key` bits for each of `keys` keys.
+    pub fn empty(keys: u64, bits_per_key: u32) -> Self {
+        let bits = keys.saturating_mul(u64::from(bits_per_key));
         let lines = bits.div_ceil(8 * LINE_BYTES as u64).clamp(1, u64::from(u32::MAX)) as usize;
         // About 0.6 probes a bit: ln 2 is best for a plain filter, uneven lines move it down.
         let probes = (bits_per_key * 3 / 5).clamp(1, u32::from(PROBES_MAX)) as u8;
-        let mut filter = Self { lines: alloc::vec![Line([0; 8]); lines], probes };
-        for hash in hashes {
-            let line = filter.line_of(*hash);
-            if let Some(Line(words)) = filter.lines.get_mut(line) {
-                let mut bits = hash.wrapping_mul(MIX);
-                for _ in 0..probes {
-                    words[(bits >> 61) as usize] |= 1 << (bits >> 55 & 63);
-                    bits <<= 9;
-                }
+        Self { lines: alloc::vec![Line([0; 8]); lines], probes }
+    }
+
+    /// Adds the key with this hash.
+    #[inline]
+    pub fn insert(&mut self, hash: u64) {
+        let (line, probes) = (self.line_of(hash), self.probes);
+        if let Some(Line(words)) = self.lines.get_mut(line) {
+            let mut bits = hash.wrapping_mul(MIX);
+            for _ in 0..probes {
+                words[(bits >> 61) as usize] |= 1 << (bits >> 55 & 63);
+                bits <<= 9;
             }
         }
-        filter
     }
 
     #[inline]

@@ -44,7 +44,7 @@ use crate::bytes::{Malformed, Reader};
 use crate::entry::Seq;
 use crate::key::CfId;
 use crate::table_props::{TableId, TableMeta, TableProps};
-use crate::walfs::{FRAME_HEAD_BYTES, Found, Position, encode_frame, frame_at};
+use crate::walfs::{FRAME_HEAD_BYTES, Found, Position, begin_frame, finish_frame, frame_at};
 use crate::{varint, versions};
 
 mod cluster;
@@ -358,19 +358,9 @@ pub struct Group {
 impl Group {
     /// Appends the group as one frame.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        let count = u32::try_from(self.edits.len()).expect("a group has less than 2^32 edits");
-        let mut data = Vec::with_capacity(GROUP_HEADER_BYTES + self.edits.len() * 16);
-        data.extend_from_slice(&versions::MANIFEST.to_le_bytes());
-        data.extend_from_slice(&0u16.to_le_bytes());
-        data.extend_from_slice(&count.to_le_bytes());
-        for field in [self.db_id, self.number, self.durable] {
-            data.extend_from_slice(&field.to_le_bytes());
-        }
-        let mut body = Vec::new();
-        for edit in &self.edits {
-            edit.encode(&mut body, &mut data);
-        }
-        encode_frame(&data, out);
+        let mut writer = GroupWriter::new(self.db_id, self.number, self.durable, out);
+        self.edits.iter().for_each(|edit| writer.push(edit));
+        writer.finish();
     }
 
     /// Reads the frame at the start of `bytes` and the group in it; gives the frame's length with it.
@@ -381,6 +371,14 @@ impl Group {
 
     /// Reads a group from the data of a frame.
     pub fn decode_data(data: &[u8]) -> Result<Self, Malformed> {
+        let mut edits = Vec::new();
+        let group = Self::decode_each(data, &mut |edit| edits.push(edit))?;
+        Ok(Self { edits, ..group })
+    }
+
+    /// As [`Group::decode_data`], but passes each edit to `visit` and leaves `edits` empty. After an error, discard what
+    /// was visited.
+    pub fn decode_each(data: &[u8], visit: &mut dyn FnMut(Edit)) -> Result<Self, Malformed> {
         let mut r = Reader::new(data);
         if r.u16("manifest format")? != versions::MANIFEST {
             return Err(Malformed::new(0, UNKNOWN_FORMAT));
@@ -389,7 +387,7 @@ impl Group {
             return Err(Malformed::new(2, "zero in a manifest group"));
         }
         let count = r.u32("count of edits")?;
-        let mut group = Self {
+        let group = Self {
             db_id: r.u64("database id")?,
             number: r.u64("group number")?,
             durable: r.u64("durable length")?,
@@ -397,10 +395,48 @@ impl Group {
         };
         // Not reserved by `count`: an edit takes at least two bytes, so the loop ends with the data.
         for _ in 0..count {
-            group.edits.push(Edit::decode(&mut r)?);
+            visit(Edit::decode(&mut r)?);
         }
         r.finish("end of a manifest group")?;
         Ok(group)
+    }
+}
+
+/// Encodes a [`Group`] one edit at a time, so that its edits need not be in memory together.
+#[derive(Debug)]
+pub struct GroupWriter<'a> {
+    out: &'a mut Vec<u8>,
+    start: usize,
+    count: u32,
+    body: Vec<u8>,
+}
+
+impl<'a> GroupWriter<'a> {
+    /// Starts a frame at the end of `out`. The numbers are the fields of [`Group`].
+    pub fn new(db_id: u64, number: u64, durable: u64, out: &'a mut Vec<u8>) -> Self {
+        let start = out.len();
+        out.reserve(FRAME_HEAD_BYTES + GROUP_HEADER_BYTES);
+        begin_frame(out);
+        out.extend_from_slice(&versions::MANIFEST.to_le_bytes());
+        // The zero field, and the count that `finish` fills in.
+        out.extend_from_slice(&[0; 6]);
+        for field in [db_id, number, durable] {
+            out.extend_from_slice(&field.to_le_bytes());
+        }
+        Self { out, start, count: 0, body: Vec::new() }
+    }
+
+    /// Appends an edit.
+    pub fn push(&mut self, edit: &Edit) {
+        self.count = self.count.checked_add(1).expect("a group has less than 2^32 edits");
+        edit.encode(&mut self.body, self.out);
+    }
+
+    /// Ends the frame.
+    pub fn finish(self) {
+        let count_at = self.start + FRAME_HEAD_BYTES + 4;
+        self.out[count_at..count_at + 4].copy_from_slice(&self.count.to_le_bytes());
+        finish_frame(self.out, self.start);
     }
 }
 

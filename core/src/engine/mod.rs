@@ -71,6 +71,7 @@ pub use gc::{
 };
 pub use ingest::ReplacedRange;
 pub use open::{Environment, OpenReport};
+pub(crate) use open::{list_or_empty, sync_parents, take_lock};
 pub use options::EngineOptions;
 pub use raft::REWRITE_BYTES_MAX;
 #[doc(hidden)]

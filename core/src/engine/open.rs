@@ -281,7 +281,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-pub(super) fn take_lock<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<V::Lock> {
+pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<V::Lock> {
     let is_missing = matches!(fs.list(dir), Err(error) if error.kind == IoErrorKind::NotFound);
     if create && is_missing {
         fs.create_dir_all(dir).at("create directory", dir)?;

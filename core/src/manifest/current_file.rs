@@ -1,6 +1,6 @@
 //! Reading and replacing `CURRENT`, in the form that the file system allows.
 //!
-//! Who may call it: `store`; the engine calls [`probe`] before it opens or creates a database.
+//! Who may call it: `store` and [`crate::Store`]; the engine calls [`probe`] before it opens or creates a database.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,10 +11,12 @@ use super::replay::{is_fresh, parse_name, replay};
 use crate::error::{Error, IoContext, Result};
 use crate::frames::Frames;
 use crate::planted::{self, Bug};
-use crate::rewrite::write_again;
+use crate::rewrite::write_again_in_pieces;
 use crate::vfs::{DirEntry, IoErrorKind, OpenMode, Vfs, VfsFile, join};
 
-const TMP: &str = "CURRENT.tmp";
+pub(crate) const TMP: &str = "CURRENT.tmp";
+/// Enough for a slot with 120 value-log buckets, and small enough for a microcontroller.
+const SLOT_PIECE_BYTES: usize = 2048;
 /// A manifest of a database in which nothing was stored is shorter.
 const FRESH_MANIFEST_BYTES_MAX: u64 = 4096;
 
@@ -85,7 +87,7 @@ pub(super) fn read<V: Vfs>(fs: &V, dir: &str) -> Result<Current> {
     }
 }
 
-fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Result<Option<Current>> {
+pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Result<Option<Current>> {
     let read_one = |name: &str| -> Result<Option<Vec<u8>>> {
         if entries.iter().any(|e| e.name == name && !e.is_dir) {
             read_whole(fs, &join(dir, name), BYTES_MAX).map(Some)
@@ -141,7 +143,7 @@ fn next_generation(current: &Current, dir: &str) -> Result<u64> {
 /// # Errors
 /// A full disk while the temporary file is written changed nothing. After any other error it is not known which
 /// state is there.
-pub(super) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<()> {
+pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<()> {
     if fs.capabilities().atomic_rename {
         current.generation = next_generation(current, dir)?;
         let (tmp, path) = (join(dir, TMP), join(dir, NAME));
@@ -176,7 +178,7 @@ pub(super) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<
     let stays = join(dir, SLOTS[1 - older]);
     match fs.open(&stays, OpenMode::ReadWrite) {
         Ok(file) => {
-            write_again(&file, &stays, 0, BYTES_MAX)?;
+            write_again_in_pieces(&file, &stays, 0, BYTES_MAX, SLOT_PIECE_BYTES)?;
             file.sync().at("sync", &stays)?;
         }
         Err(error) if error.kind == IoErrorKind::NotFound => {}
@@ -221,7 +223,7 @@ fn unlink_all<V: Vfs>(fs: &V, dir: &str, names: &[&str]) -> Result<()> {
     if any { sync_dir(fs, dir) } else { Ok(()) }
 }
 
-pub(super) fn unlink_if_there<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
+pub(crate) fn unlink_if_there<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     match fs.unlink(path) {
         Ok(()) => Ok(true),
         Err(error) if error.kind == IoErrorKind::NotFound => Ok(false),
@@ -229,7 +231,7 @@ pub(super) fn unlink_if_there<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     }
 }
 
-pub(super) fn sync_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
+pub(crate) fn sync_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     if fs.capabilities().directory_sync { fs.sync_dir(dir).at("sync directory", dir) } else { Ok(()) }
 }
 

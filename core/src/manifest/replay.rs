@@ -1,11 +1,11 @@
 //! Reading a manifest: the groups of the file, and the decision whether its damaged end is torn or rotten.
 //!
-//! Who may call it: `store`, `salvage`, `current_file`. Writes nothing.
+//! Who may call it: `store`, `salvage`, `current_file`, [`crate::Store`]. Writes nothing.
 
 use alloc::format;
 
-use nokv_formats::TableId;
 use nokv_formats::manifest::{Group, UNKNOWN_EDIT, UNKNOWN_FORMAT};
+use nokv_formats::{Malformed, TableId};
 
 use super::state::ManifestState;
 use crate::error::{Error, Result};
@@ -40,6 +40,38 @@ pub(super) struct Prefix {
 /// `Corrupt` for damage that a crash cannot leave; `Unsupported` for groups of a later format.
 pub(super) fn replay<F: VfsFile>(file: &str, frames: &mut Frames<F>, db_id: u64) -> Result<Replayed> {
     let mut state = ManifestState::default();
+    let end = walk(file, frames, db_id, &mut |data, at, number| {
+        let group = Group::decode_data(data).map_err(|m| undecodable(file, at, m))?;
+        check_place(file, &group, db_id, at, number)?;
+        state
+            .fold(&group.edits)
+            .map_err(|(_, what)| Error::corrupt(file, at, format!("rule broken: {what}")))?;
+        state.check_database(db_id).map_err(|what| Error::corrupt(file, at, format!("expected {what}")))?;
+        if number == 0 {
+            state.retired.clear();
+        }
+        Ok(())
+    })?;
+    Ok(Replayed { state, next_group: end.next_group, whole_bytes: end.whole_bytes, torn: end.torn })
+}
+
+/// Where the whole groups of a manifest end. The fields are those of [`Replayed`].
+pub(crate) struct End {
+    pub next_group: u64,
+    pub whole_bytes: u64,
+    pub torn: bool,
+}
+
+/// Takes the data of a frame, its offset, and the number that its group must have.
+type Visit<'v> = &'v mut dyn FnMut(&[u8], u64, u64) -> Result<()>;
+
+/// Passes each whole frame to `visit`, and decides whether what follows them is torn or corrupt.
+pub(crate) fn walk<F: VfsFile>(
+    file: &str,
+    frames: &mut Frames<F>,
+    db_id: u64,
+    visit: Visit<'_>,
+) -> Result<End> {
     let mut at = 0u64;
     let mut next_group = 0u64;
     while at < frames.len() {
@@ -47,40 +79,43 @@ pub(super) fn replay<F: VfsFile>(file: &str, frames: &mut Frames<F>, db_id: u64)
             Ok(frame) => frame,
             Err(what) => {
                 check_torn(file, frames, at, db_id, next_group, what)?;
-                return Ok(Replayed { state, next_group, whole_bytes: at, torn: true });
+                return Ok(End { next_group, whole_bytes: at, torn: true });
             }
         };
-        let group = Group::decode_data(data).map_err(|m| match m.what {
-            UNKNOWN_EDIT | UNKNOWN_FORMAT => {
-                Error::Unsupported { what: format!("a manifest newer than {}", m.what), file: file.into() }
-            }
-            // The frame's checksum holds, so this was written: never a torn end.
-            _ => Error::malformed(file, at, m),
-        })?;
-        let corrupt = |what: &'static str| Error::corrupt(file, at, what);
-        if group.db_id != db_id {
-            return Err(corrupt("an edit group belongs to another database"));
-        }
-        if group.number != next_group {
-            return Err(corrupt("there is a gap in the edit group numbers"));
-        }
-        if group.durable > at {
-            return Err(corrupt("the recorded durable length is outside the file"));
-        }
-        state
-            .fold(&group.edits)
-            .map_err(|(_, what)| Error::corrupt(file, at, format!("rule broken: {what}")))?;
-        state.check_database(db_id).map_err(|what| Error::corrupt(file, at, format!("expected {what}")))?;
-        if next_group == 0 {
-            state.retired.clear();
-        }
+        visit(data, at, next_group)?;
         next_group += 1;
         at = end;
     }
     if next_group == 0 {
         return Err(Error::corrupt(file, 0, "the manifest has no edit group"));
     }
-    Ok(Replayed { state, next_group, whole_bytes: at, torn: false })
+    Ok(End { next_group, whole_bytes: at, torn: false })
+}
+
+/// The error for the frame at `at`, whose checksum is right and whose data is no group.
+pub(crate) fn undecodable(file: &str, at: u64, m: Malformed) -> Error {
+    match m.what {
+        UNKNOWN_EDIT | UNKNOWN_FORMAT => {
+            Error::Unsupported { what: format!("a manifest newer than {}", m.what), file: file.into() }
+        }
+        // The frame's checksum holds, so this was written: never a torn end.
+        _ => Error::malformed(file, at, m),
+    }
+}
+
+/// Checks that the group at `at` is group `number` of the database `db_id`.
+pub(crate) fn check_place(file: &str, group: &Group, db_id: u64, at: u64, number: u64) -> Result<()> {
+    let corrupt = |what: &'static str| Error::corrupt(file, at, what);
+    if group.db_id != db_id {
+        return Err(corrupt("an edit group belongs to another database"));
+    }
+    if group.number != number {
+        return Err(corrupt("there is a gap in the edit group numbers"));
+    }
+    if group.durable > at {
+        return Err(corrupt("the recorded durable length is outside the file"));
+    }
+    Ok(())
 }
 
 /// The longest whole prefix of a manifest, for repair: what [`replay`] refuses ends it. Without `db_id` the database
@@ -169,7 +204,7 @@ fn frame<F: VfsFile>(frames: &mut Frames<F>, at: u64) -> Result<Framed<'_>> {
 }
 
 /// The number in `name`, if it is a manifest's.
-pub(super) fn parse_name(name: &str) -> Option<u64> {
+pub(crate) fn parse_name(name: &str) -> Option<u64> {
     let digits = name.strip_prefix("MANIFEST-")?;
     let plain = digits.len() >= 6 && digits.bytes().all(|b| b.is_ascii_digit());
     if plain { digits.parse().ok() } else { None }

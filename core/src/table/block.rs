@@ -29,10 +29,10 @@ const KEY_END_BYTES: usize = 32;
 
 /// Where a stored block comes from.
 #[derive(Clone, Copy)]
-pub(super) struct BlockOrigin<'a> {
-    pub(super) file: &'a str,
-    pub(super) uid: u128,
-    pub(super) offset: u64,
+pub(crate) struct BlockOrigin<'a> {
+    pub(crate) file: &'a str,
+    pub(crate) uid: u128,
+    pub(crate) offset: u64,
 }
 
 impl BlockOrigin<'_> {
@@ -83,7 +83,7 @@ impl Block {
     }
 
     /// Verifies a stored block, trailer included, and takes its bytes over.
-    pub(super) fn load(mut stored: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
+    pub(crate) fn load(mut stored: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
         let (tag, _) = unseal(&stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
         if origin.codec(tag)? == Compression::None {
             stored.truncate(stored.len().saturating_sub(TRAILER_BYTES));
@@ -119,12 +119,12 @@ impl Block {
     }
 
     #[inline]
-    pub(super) fn view(&self) -> BlockRef<'_> {
+    pub(crate) fn view(&self) -> BlockRef<'_> {
         BlockRef::new(&self.bytes, &self.layout)
     }
 
     #[inline]
-    pub(super) fn layout(&self) -> &Layout {
+    pub(crate) fn layout(&self) -> &Layout {
         &self.layout
     }
 

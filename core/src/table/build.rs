@@ -75,6 +75,8 @@ pub struct TableBuilder<F: VfsFile> {
     seq_width: u8,
     index: IndexBuilder,
     hashes: Vec<u64>,
+    /// Filled key by key instead of `hashes`: see [`TableBuilder::fill_filter`].
+    filter: Option<Filter>,
     hash: u64,
     last_key: KeyBuf,
     last_stamp: Option<(Version, Seq)>,
@@ -121,6 +123,7 @@ impl<F: VfsFile> TableBuilder<F> {
             seq_width,
             index: IndexBuilder::default(),
             hashes: Vec::new(),
+            filter: None,
             hash: 0,
             last_key: KeyBuf::default(),
             last_stamp: None,
@@ -130,6 +133,12 @@ impl<F: VfsFile> TableBuilder<F> {
             failed: None,
             options,
         })
+    }
+
+    /// Stores `filter`, which is empty, with all keys added to it. This saves eight bytes of memory for each key where their
+    /// number is known in advance. `bloom_bits_per_key` must be 0.
+    pub(crate) fn fill_filter(&mut self, filter: Filter) {
+        self.filter = Some(filter);
     }
 
     /// Adds an entry: keys ascend, the entries of a key come newest first.
@@ -173,6 +182,8 @@ impl<F: VfsFile> TableBuilder<F> {
                 } else {
                     self.hash
                 });
+            } else if let Some(filter) = &mut self.filter {
+                filter.insert(self.hash);
             }
         }
         if self.block_open {
@@ -339,7 +350,9 @@ impl<F: VfsFile> TableBuilder<F> {
         let blocks_end = self.here();
         let mut filter_end = blocks_end;
         if !self.hashes.is_empty() {
-            let filter = Filter::build(&self.hashes, self.options.bloom_bits_per_key);
+            self.filter = Some(Filter::build(&self.hashes, self.options.bloom_bits_per_key));
+        }
+        if let Some(filter) = self.filter.take() {
             filter_end = self.section(|out| filter.encode(out));
         }
         let mut ranges_end = filter_end;

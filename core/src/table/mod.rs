@@ -31,6 +31,7 @@ mod verify;
 mod tests;
 
 pub use block::Block;
+pub(crate) use block::BlockOrigin;
 pub use build::{TableBuilder, TableOptions};
 pub use cache::{BlockCache, CacheStats, HitCount};
 pub use compress::{Compression, is_available};
@@ -39,6 +40,7 @@ pub use filters::{FilterCache, FilterStats};
 pub use iter::{CursorOptions, TableCursor};
 pub use lookups::Lookups;
 pub use open::Table;
+pub(crate) use open::{read, read_footer, section_body};
 pub(crate) use salvage::{Salvaged, salvage};
 pub(crate) use slots::Part;
 

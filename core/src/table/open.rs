@@ -86,7 +86,7 @@ impl Tail {
 }
 
 /// The verified body of a section's stored bytes.
-fn section_body<'a>(stored: &'a [u8], origin: BlockOrigin<'_>) -> Result<&'a [u8]> {
+pub(crate) fn section_body<'a>(stored: &'a [u8], origin: BlockOrigin<'_>) -> Result<&'a [u8]> {
     let (codec, body) = unseal(stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
     match origin.codec(codec)? {
         Compression::None => Ok(body),
@@ -95,7 +95,7 @@ fn section_body<'a>(stored: &'a [u8], origin: BlockOrigin<'_>) -> Result<&'a [u8
 }
 
 /// Reads `len` bytes at `offset`; a file that ends earlier is damaged.
-pub(super) fn read(file: &dyn VfsFile, path: &str, offset: u64, buf: &mut [u8]) -> Result<()> {
+pub(crate) fn read(file: &dyn VfsFile, path: &str, offset: u64, buf: &mut [u8]) -> Result<()> {
     match file.read_exact_at(buf, offset) {
         Err(e) if e.kind == IoErrorKind::UnexpectedEof => {
             Err(Error::corrupt(path, offset, "the table file is truncated"))
@@ -104,23 +104,27 @@ pub(super) fn read(file: &dyn VfsFile, path: &str, offset: u64, buf: &mut [u8]) 
     }
 }
 
-fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
+pub(crate) fn read_footer(file: &dyn VfsFile, path: &str) -> Result<Footer> {
     let file_bytes = file.size().at("size", path)?;
     let Some(footer_at) = file_bytes.checked_sub(FOOTER_BYTES as u64) else {
         return Err(Error::corrupt(path, file_bytes, "the table file is truncated"));
     };
     let mut footer = [0; FOOTER_BYTES];
     read(file, path, footer_at, &mut footer)?;
-    let footer = Footer::decode(&footer, file_bytes).map_err(|e| match e {
+    Footer::decode(&footer, file_bytes).map_err(|e| match e {
         FooterError::Malformed(m) => Error::malformed(path, footer_at, m),
         FooterError::Version(version) => {
             let what = alloc::format!("table format {version}");
             Error::Unsupported { what, file: path.to_string() }
         }
-    })?;
+    })
+}
+
+fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
+    let footer = read_footer(file, path)?;
     // At most as long as the file is.
     let len = usize::try_from(footer.index_end - footer.blocks_end)
-        .map_err(|_| Error::corrupt(path, footer_at, "the table index does not fit in memory"))?;
+        .map_err(|_| Error::corrupt(path, footer.index_end, "the table index does not fit in memory"))?;
     let mut bytes = alloc::vec![0; len];
     read(file, path, footer.blocks_end, &mut bytes)?;
     Ok(Tail { footer, bytes })

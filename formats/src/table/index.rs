@@ -119,6 +119,47 @@ impl IndexBuilder {
     }
 }
 
+/// A position in the stored form of an index. It searches linearly and needs no memory, unlike [`Index`].
+#[derive(Debug, Clone)]
+pub struct IndexWalk {
+    common: Range<usize>,
+    /// Where the next block's entry starts in the index.
+    at: usize,
+    /// The part of the file that holds the remaining blocks.
+    blocks: Range<u64>,
+}
+
+impl IndexWalk {
+    /// Starts before the first block of the index `bytes`. The blocks end at `blocks_end`.
+    pub fn new(bytes: &[u8], blocks_end: u64) -> Result<Self, Malformed> {
+        let mut r = Reader::new(bytes);
+        r.varint("count of blocks")?;
+        let common_len = r.prefixed("common prefix")?.len();
+        Ok(Self { common: r.offset() - common_len..r.offset(), at: r.offset(), blocks: 0..blocks_end })
+    }
+
+    /// Moves past the next block that may hold `key` or a later one, and gives its place in the file. `bytes` is the same
+    /// index in every call.
+    pub fn next_block(&mut self, bytes: &[u8], key: KeyRef<'_>) -> Result<Option<Range<u64>>, Malformed> {
+        let common = bytes.get(self.common.clone()).unwrap_or_default();
+        let mut r = Reader::new(bytes);
+        r.take(self.at, "entry of the index")?;
+        while !self.blocks.is_empty() {
+            let len = r.varint("length of a block")? >> 1;
+            let rest = r.prefixed("separator")?;
+            if len <= TRAILER_BYTES as u64 || len > self.blocks.end - self.blocks.start {
+                return Err(Malformed::new(self.at, "length of a block"));
+            }
+            self.at = r.offset();
+            self.blocks.start += len;
+            if common.iter().chain(rest).ge(key.cf.0.to_be_bytes().iter().chain(key.user_key)) {
+                return Ok(Some(self.blocks.start - len..self.blocks.start));
+            }
+        }
+        r.finish("end of the index").map(|()| None)
+    }
+}
+
 /// An index in memory.
 #[derive(Debug, Clone, Default)]
 pub struct Index {

@@ -16,7 +16,7 @@ mod index;
 mod ranges;
 mod words;
 
-pub use index::{Index, IndexBuilder};
+pub use index::{Index, IndexBuilder, IndexWalk};
 pub use ranges::{decode_range_deletes, encode_range_deletes};
 
 use alloc::vec::Vec;

@@ -83,7 +83,6 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "tests/bench/examples/wal/floor.rs",
     "tests/bench/src/engines/lmdb.rs",
     // Counting allocators.
-    "tests/examples/bare_metal/counting.rs",
     "tests/tests/budget/counting.rs",
     "tests/tests/hostile/meter.rs",
     "vfs-std/src/map.rs",

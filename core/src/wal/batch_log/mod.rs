@@ -21,6 +21,7 @@ use nokv_formats::walfs::{
     FRAME_OVERHEAD_BYTES, HEADER_BYTES, Position, begin_frame, finish_frame, frame_len, payload_len_max,
 };
 
+pub(crate) use recover::replay_with_window;
 pub use recover::{Cut, RecoverFrom, RecoveryReport, replay_read_only};
 pub use snapshot::LogSnapshot;
 pub use tally::{GroupSpan, RecordCounts, Tally};

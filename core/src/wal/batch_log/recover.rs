@@ -33,7 +33,7 @@ use nokv_formats::walfs::{FLAG_ACTIVE, HEADER_BYTES, Position, SegmentHeader, se
 
 use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, Tally};
 use crate::error::{Error, IoContext, Result};
-use crate::frames::{Frames, Look};
+use crate::frames::{Frames, Look, WINDOW_BYTES};
 use crate::planted::{self, Bug};
 use crate::sync::{Arc, AtomicU64};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
@@ -368,6 +368,7 @@ fn walk<V: Vfs>(
     dir: &str,
     config: BatchLogConfig,
     from: RecoverFrom,
+    window_bytes: usize,
     visit: Visit<'_>,
 ) -> Result<(Walk, Vec<Surveyed>, Vec<SegmentFile>, u64)> {
     let listed = match list_segments(fs, dir, SEGMENT_EXT) {
@@ -420,7 +421,7 @@ fn walk<V: Vfs>(
                 "expected a segment of at most 4 GiB",
             ));
         }
-        let mut frames = Frames::open(fs, &found.path)?;
+        let mut frames = Frames::with_window(fs, &found.path, window_bytes)?;
         let header = SegmentHeader::decode(frames.bytes(0, HEADER_BYTES)?);
         if last_number.is_some_and(|n: u32| n.checked_add(1) != Some(found.number)) {
             walk.break_at(walk.at, "the next segment: its file is missing");
@@ -499,7 +500,19 @@ pub fn replay_read_only<V: Vfs>(
     from: RecoverFrom,
     visit: &mut dyn FnMut(BatchLogRecord<'_>) -> Result<()>,
 ) -> Result<RecoveryReport> {
-    walk(fs, dir, config, from, visit).map(|(walk, ..)| walk.report)
+    replay_with_window(fs, dir, config, from, WINDOW_BYTES, visit)
+}
+
+/// [`replay_read_only`], reading `window_bytes` at once.
+pub(crate) fn replay_with_window<V: Vfs>(
+    fs: &V,
+    dir: &str,
+    config: BatchLogConfig,
+    from: RecoverFrom,
+    window_bytes: usize,
+    visit: Visit<'_>,
+) -> Result<RecoveryReport> {
+    walk(fs, dir, config, from, window_bytes, visit).map(|(walk, ..)| walk.report)
 }
 
 impl<V: Vfs> BatchLog<V> {
@@ -519,7 +532,7 @@ impl<V: Vfs> BatchLog<V> {
         before_writing: &mut dyn FnMut() -> Result<()>,
     ) -> Result<(Self, RecoveryReport)> {
         config.check()?;
-        let (walk, mut segments, stale, _) = walk(fs, dir, config, from, visit)?;
+        let (walk, mut segments, stale, _) = walk(fs, dir, config, from, WINDOW_BYTES, visit)?;
         before_writing()?;
         let mut tail_config = config.tail_config(dir);
         // ORDER: a name that the stopped process had not made durable yet is, before anything depends on it.

@@ -1,0 +1,58 @@
+//! Sets and deletes that a [`Store`](super::Store) applies atomically.
+
+use alloc::vec::Vec;
+
+use nokv_formats::batch::{Op, Ops};
+use nokv_formats::{CfId, KeyRef, Kind, NEVER, Version};
+
+/// Sets and deletes for [`Store::batch`](super::Store::batch). The last operation on a key decides.
+#[derive(Debug, Clone, Default)]
+pub struct Batch {
+    /// The operations as the log holds them.
+    pub(super) encoded: Vec<u8>,
+    count: usize,
+    /// The lengths of the longest key and of the longest value. The store checks them before it decodes anything.
+    pub(super) longest: (usize, usize),
+}
+
+impl Batch {
+    /// An empty batch.
+    pub const fn new() -> Self {
+        Self { encoded: Vec::new(), count: 0, longest: (0, 0) }
+    }
+
+    /// Sets `key` to `value`.
+    pub fn set(&mut self, key: &[u8], value: &[u8]) -> &mut Self {
+        self.push(Kind::Put, key, value)
+    }
+
+    /// Deletes `key`.
+    pub fn delete(&mut self, key: &[u8]) -> &mut Self {
+        self.push(Kind::Delete, key, &[])
+    }
+
+    /// The number of operations.
+    pub const fn len(&self) -> usize {
+        self.count
+    }
+
+    /// True without operations.
+    pub const fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    fn push(&mut self, kind: Kind, key: &[u8], value: &[u8]) -> &mut Self {
+        self.longest = (self.longest.0.max(key.len()), self.longest.1.max(value.len()));
+        let key = KeyRef::new(CfId::DEFAULT, key);
+        let op = Op { kind, key, version: Version::MAX, meta: 0, expires_at: NEVER, value };
+        self.encoded.reserve(op.encoded_len_max());
+        op.encode(&mut self.encoded);
+        self.count += 1;
+        self
+    }
+
+    /// The operations of a batch that is within the limits; those always decode.
+    pub(super) fn ops(&self) -> impl Iterator<Item = Op<'_>> {
+        Ops::new(&self.encoded).map_while(Result::ok)
+    }
+}

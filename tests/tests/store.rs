@@ -1,0 +1,352 @@
+//! `nokv_core::Store` against a model: power cuts, failed calls, full storage, damage, and its files under the engine.
+#![allow(missing_docs)]
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use nokv_core::clock::ManualClock;
+use nokv_core::engine::{Engine, EngineOptions, Environment, Member};
+use nokv_core::formats::{CfId, KeyRef, Version};
+use nokv_core::heat::{NoHeat, NoSignals};
+use nokv_core::splitmix::{mix, next};
+use nokv_core::store::Batch;
+use nokv_core::table::CursorOptions;
+use nokv_core::vfs::{Capabilities, IoErrorKind, OpenMode};
+use nokv_core::write::WriteBatch;
+use nokv_core::{Error, Result, Store, Vfs, VfsFile};
+use nokv_index_skiplist::Skiplist;
+use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
+
+const RAM: usize = 16 << 10;
+const STORAGE: u64 = 1 << 20;
+
+type Model = BTreeMap<Vec<u8>, Vec<u8>>;
+/// Keys with their new values; `None` deletes.
+type Change = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+fn open<V: Vfs>(fs: &V) -> Result<Store<V>> {
+    Store::open(fs.clone(), "db", RAM, STORAGE)
+}
+
+fn key(number: u64) -> Vec<u8> {
+    format!("key{number}").into_bytes()
+}
+
+fn random_change(rng: &mut u64, keys: u64, value_bytes_max: u64) -> Change {
+    let op = |rng: &mut u64| {
+        let value = vec![next(rng) as u8; (next(rng) % (value_bytes_max + 1)) as usize];
+        (key(next(rng) % keys), (!next(rng).is_multiple_of(5)).then_some(value))
+    };
+    (0..=next(rng) % 3).map(|_| op(rng)).collect()
+}
+
+fn write<V: Vfs>(store: &mut Store<V>, change: &Change) -> Result<()> {
+    let mut batch = Batch::new();
+    for (key, value) in change {
+        match value {
+            Some(value) => batch.set(key, value),
+            None => batch.delete(key),
+        };
+    }
+    store.batch(&batch)
+}
+
+fn apply(model: &mut Model, change: &Change) {
+    for (key, value) in change {
+        match value {
+            Some(value) => model.insert(key.clone(), value.clone()),
+            None => model.remove(key),
+        };
+    }
+}
+
+fn contents<V: Vfs>(store: &Store<V>) -> Result<Model> {
+    store.scan(b"", None)?.collect()
+}
+
+/// A store with tables in the base and in runs, and records in the log.
+fn filled(fs: &MemFs, rng: &mut u64) -> Model {
+    let (mut store, mut model) = (open(fs).unwrap(), Model::new());
+    for _ in 0..500 {
+        let change = random_change(rng, 600, 600);
+        write(&mut store, &change).unwrap();
+        apply(&mut model, &change);
+    }
+    model
+}
+
+fn open_engine(fs: &MemFs) -> Arc<Engine<MemFs, Skiplist>> {
+    let clock = Arc::new(ManualClock::new(1));
+    let environment = Environment { clock, heat: Arc::new(NoHeat), signals: Arc::new(NoSignals) };
+    let options = EngineOptions { wal_segment_bytes: 256 << 10, ..EngineOptions::new((), 1) };
+    Engine::open(fs.clone(), "db", options, environment).unwrap()
+}
+
+fn engine_write(engine: &Engine<MemFs, Skiplist>, batch: &WriteBatch) {
+    let mut group = [Member { batch, disable_wal: false, outcome: None }];
+    engine.log(&mut group);
+    engine.apply(batch, &group[0].outcome.take().unwrap().unwrap());
+}
+
+/// The engine finds no damage and reads `model`, also after it has merged everything.
+fn assert_engine_reads(fs: &MemFs, model: &Model) {
+    let engine = open_engine(&fs.kill_clone());
+    for _ in 0..2 {
+        assert_eq!(engine.check(&mut |_| ()).unwrap().problems, []);
+        let mut scan = engine.scan(CfId::DEFAULT, b"", None, None, CursorOptions::COMPACTION).unwrap();
+        scan.seek_first().unwrap();
+        for (key, value) in model {
+            assert_eq!(scan.key().unwrap().user_key, key);
+            let hit = engine.get(KeyRef::new(CfId::DEFAULT, key), Version::MAX).unwrap().unwrap();
+            assert_eq!(&hit.value[..], value);
+            scan.next().unwrap();
+        }
+        assert!(scan.key().is_none());
+        engine.flush_all().unwrap();
+        while !engine.compact_range_step(CfId::DEFAULT, None, None).unwrap() {}
+    }
+}
+
+#[test]
+fn random_operations_match_a_model() {
+    for (seed, keys, value_bytes_max) in [(1, 20, 10), (2, 3000, 40), (3, 500, 1024)] {
+        let (fs, mut rng, mut model) = (MemFs::new(), seed, Model::new());
+        let mut store = open(&fs).unwrap();
+        for _ in 0..2500 {
+            let change = random_change(&mut rng, keys, value_bytes_max);
+            write(&mut store, &change).unwrap();
+            apply(&mut model, &change);
+            let (a, b) = (key(next(&mut rng) % keys), key(next(&mut rng) % keys));
+            assert_eq!(store.get(&a).unwrap().as_ref(), model.get(&a));
+            match next(&mut rng) % 100 {
+                0 => {
+                    drop(store);
+                    store = open(&fs).unwrap();
+                }
+                1 => _ = store.maintain().unwrap(),
+                2 => {
+                    let found: Vec<_> = store.scan(&a, Some(&b)).unwrap().map(Result::unwrap).collect();
+                    let expected = model.range(a..).take_while(|(key, _)| **key < b);
+                    assert!(found.iter().map(|(key, value)| (key, value)).eq(expected));
+                }
+                _ => {}
+            }
+        }
+        assert_eq!(contents(&store).unwrap(), model);
+        assert_engine_reads(&fs, &model);
+    }
+}
+
+#[test]
+fn a_crash_at_any_call_loses_no_acknowledged_write() {
+    let plain = Capabilities { maps: false, atomic_rename: false, directory_sync: false, hard_links: false };
+    for (fs, seed) in [(MemFs::new(), 1), (MemFs::with_capabilities(plain), 2)] {
+        let images = Arc::new(Mutex::new(Vec::new()));
+        let (disk, taken) = (fs.clone(), images.clone());
+        fs.set_call_hook(Box::new(move |call, _, _| {
+            let image = match mix(call) % 4 {
+                0 => disk.kill_clone(),
+                1 => disk.crash_clone(call, CrashMode::Posix, CrashImage::None),
+                _ => disk.crash_clone(call, CrashMode::Posix, CrashImage::Random),
+            };
+            taken.lock().unwrap().push(image);
+        }));
+        // The smallest storage has the smallest tables, so that few writes reach every kind of merge.
+        let open = |fs: &MemFs| Store::open(fs.clone(), "db", RAM, 256 << 10).unwrap();
+        let (mut store, mut rng, mut model) = (open(&fs), seed, Model::new());
+        for _ in 0..130 {
+            let (change, before) = (random_change(&mut rng, 150, 1000), model.clone());
+            write(&mut store, &change).unwrap();
+            apply(&mut model, &change);
+            for (n, image) in images.lock().unwrap().drain(..).enumerate() {
+                let mut found = contents(&open(&image)).unwrap();
+                assert!(found == before || found == model);
+                if n % 8 == 7 {
+                    assert_engine_reads(&image, &found);
+                }
+                // The recovered store takes a write, which survives the next power cut.
+                open(&image).set(b"after", b"crash").unwrap();
+                found.insert(b"after".to_vec(), b"crash".to_vec());
+                assert!(
+                    contents(&open(&image.crash_clone(0, CrashMode::Posix, CrashImage::None))).unwrap()
+                        == found
+                );
+            }
+            assert!(
+                contents(&open(&fs.crash_clone(0, CrashMode::Posix, CrashImage::None))).unwrap() == model
+            );
+        }
+        fs.clear_call_hook();
+        let state = open_engine(&fs.kill_clone()).manifest_state();
+        assert!(state.levels[6].tables.len() > 1, "the base was never split");
+    }
+}
+
+#[test]
+fn a_failed_call_is_reported_and_loses_nothing() {
+    let (start, mut rng) = (MemFs::new(), 4);
+    let model = filled(&start, &mut rng);
+    let changes: Vec<_> = (0..60).map(|_| random_change(&mut rng, 600, 1000)).collect();
+    for call in (0..).step_by(7) {
+        let kind = if call % 2 == 0 { IoErrorKind::NoSpace } else { IoErrorKind::Other };
+        let fs = FaultFs::new(start.kill_clone());
+        let (mut store, mut model) = (open(&fs).unwrap(), model.clone());
+        fs.fail_call(fs.calls() + call, false, kind);
+        let mut unknown = None;
+        for change in &changes {
+            match write(&mut store, change) {
+                Ok(()) => apply(&mut model, change),
+                Err(error) if error.is_no_space() => {}
+                Err(_) => {
+                    assert!(matches!(store.set(b"a", b"b"), Err(Error::ReadOnly(_))));
+                    apply(unknown.insert(model.clone()), change);
+                    break;
+                }
+            }
+        }
+        if fs.failures() == 0 {
+            assert!(call > 300);
+            break;
+        }
+        assert!(contents(&store).unwrap() == model, "call {call}");
+        let after = fs.inner().crash_clone(call, CrashMode::Posix, CrashImage::Random);
+        let found = contents(&open(&after).unwrap()).unwrap();
+        assert!(found == model || Some(found) == unknown, "call {call}");
+    }
+}
+
+#[test]
+fn deletes_cure_a_full_storage() {
+    // The limit is that of the file system, or that of the store.
+    for (capacity, storage, value_bytes) in
+        [(256 << 10, 256 << 10, 40), (300 << 10, 1 << 20, 900), (u64::MAX, 128 << 10, 100)]
+    {
+        let fs = MemFs::new();
+        fs.set_capacity(capacity);
+        let open = || Store::open(fs.clone(), "db", RAM, storage).unwrap();
+        let (mut store, mut model, mut rng) = (open(), Model::new(), 5);
+        for round in 0..4 {
+            let before = model.len();
+            let error = loop {
+                let (key, value) = (key(next(&mut rng)), vec![round; value_bytes]);
+                match store.set(&key, &value) {
+                    Ok(()) => model.insert(key, value),
+                    Err(error) => break error,
+                };
+                assert!(fs.used() <= storage);
+            };
+            assert!(error.is_no_space(), "{error}");
+            let added = (model.len() - before) * (value_bytes + 22);
+            assert!(added as u64 > capacity.min(storage) / 10, "round {round}: {added} bytes");
+            drop(store);
+            store = open();
+            assert!(contents(&store).unwrap() == model);
+            let doomed: Vec<_> = model.keys().step_by(if round == 2 { 1 } else { 2 }).cloned().collect();
+            for key in doomed {
+                store.delete(&key).unwrap();
+                model.remove(&key);
+            }
+        }
+        assert_eq!(fs.refusals(), 0, "the reserve was too small");
+    }
+}
+
+#[test]
+fn damage_gives_an_error_or_the_right_answer() {
+    let (start, mut rng) = (MemFs::new(), 6);
+    let model = filled(&start, &mut rng);
+    // Damage in the last record of the log cannot be told from a torn write, so that record changes nothing.
+    open(&start).unwrap().delete(b"absent").unwrap();
+    let mut errors = 0;
+    for dir in ["db", "db/wal", "db/tables"] {
+        for entry in start.list(dir).unwrap().into_iter().filter(|entry| entry.size > 0) {
+            for _ in 0..12 {
+                let (fs, path) = (start.kill_clone(), format!("{dir}/{}", entry.name));
+                // Half of the flips hit the end, where a table has its index.
+                let span = if next(&mut rng).is_multiple_of(2) { entry.size } else { entry.size.min(400) };
+                let at = entry.size - 1 - next(&mut rng) % span;
+                let byte = fs.contents(&path).unwrap()[at as usize] ^ 4;
+                fs.open(&path, OpenMode::ReadWrite).unwrap().write_at(&[byte], at).unwrap();
+                let read = open(&fs).and_then(|store| {
+                    for (key, value) in model.iter().step_by(5) {
+                        assert_eq!(store.get(key)?.as_ref(), Some(value), "{path} at {at}");
+                    }
+                    contents(&store)
+                });
+                match read {
+                    Ok(found) => assert!(found == model, "{path} at {at}"),
+                    Err(error) if error.is_corrupt() => errors += 1,
+                    Err(error) => panic!("{path} at {at}: {error}"),
+                }
+            }
+        }
+    }
+    assert!(errors > 40, "{errors}");
+}
+
+#[test]
+fn a_store_continues_after_plain_writes_of_the_engine_and_refuses_others() {
+    for closes in [false, true] {
+        let fs = MemFs::new();
+        let mut model = filled(&fs, &mut 7);
+        let (engine, mut batch) = (open_engine(&fs), WriteBatch::new());
+        batch.put(CfId::DEFAULT, b"from", b"engine").unwrap();
+        engine_write(&engine, &batch);
+        if closes {
+            engine.close().unwrap();
+        }
+        drop(engine);
+        let mut store = open(&fs).unwrap();
+        store.set(b"then", b"store").unwrap();
+        model.extend([(b"from".to_vec(), b"engine".to_vec()), (b"then".to_vec(), b"store".to_vec())]);
+        assert!(contents(&store).unwrap() == model);
+        drop(store);
+        assert_engine_reads(&fs, &model);
+
+        let engine = open_engine(&fs);
+        batch.put_expiring(CfId::DEFAULT, b"short", b"lived", 1000).unwrap();
+        engine_write(&engine, &batch);
+        if closes {
+            engine.flush_all().unwrap();
+        }
+        drop(engine);
+        assert!(matches!(open(&fs), Err(Error::Unsupported { .. })));
+    }
+}
+
+#[test]
+fn after_maintain_a_write_only_appends_to_the_log() {
+    let fs = MemFs::new();
+    let mut store = open(&fs).unwrap();
+    let mut worked = 0;
+    for number in 0..2000 {
+        worked += u32::from(store.maintain().unwrap());
+        assert!(!store.maintain().unwrap());
+        let before = fs.calls();
+        store.set(&key(number), &[1; 50]).unwrap();
+        assert_eq!(fs.calls() - before, 2, "one write and one sync");
+    }
+    assert!(worked > 10);
+}
+
+#[test]
+fn limits_are_errors_that_change_nothing() {
+    let fs = MemFs::new();
+    for (ram, storage) in [(RAM - 1, STORAGE), (RAM, 100 << 10), (RAM, 4 << 20), (usize::MAX, 0)] {
+        assert!(matches!(Store::open(fs.clone(), "db", ram, storage), Err(Error::InvalidArgument(_))));
+    }
+    let mut store = open(&fs).unwrap();
+    assert!(matches!(open(&fs), Err(Error::Locked { .. })));
+    assert!(matches!(store.set(&[0; 129], b""), Err(Error::InvalidArgument(_))));
+    assert!(matches!(store.batch(Batch::new().set(b"a", &[0; 1025])), Err(Error::InvalidArgument(_))));
+    let large: Change = (0..4).map(|n| (key(n), Some(vec![0; 1024]))).collect();
+    assert!(matches!(write(&mut store, &large), Err(Error::BatchTooLarge { .. })));
+    store.batch(&Batch::new()).unwrap();
+    let edges = Model::from([(Vec::new(), Vec::new()), (vec![255; 128], vec![1; 1024])]);
+    // Often enough to reach the tables.
+    for (key, value) in edges.iter().cycle().take(100) {
+        store.set(key, value).unwrap();
+    }
+    assert_eq!(contents(&store).unwrap(), edges);
+    assert_engine_reads(&fs, &edges);
+}
