@@ -170,6 +170,11 @@ pub trait Vfs: Clone + Send + Sync + 'static {
 
     /// Bytes that can still be written below `dir`; `u64::MAX` if unknown.
     fn free_space(&self, dir: &str) -> IoResult<u64>;
+
+    /// Files take space in multiples of this many bytes. [`Store`](crate::Store) sizes its reserve by it.
+    fn allocation_bytes(&self) -> u64 {
+        4096
+    }
 }
 
 /// An open file. All offsets are absolute; there is no position.

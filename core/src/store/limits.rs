@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 
 /// So many runs are merged. It bounds the cursors of a scan or merge, and the tables that a read searches.
 pub(super) const RUNS_MAX: usize = 6;
-/// The assumed unit of allocation: a page of a file system, or an erase block.
+/// The usual unit of allocation, for which tables and manifests are sized: a page of a file system, or an erase block.
 pub(super) const UNIT_BYTES: u64 = 4096;
 
 const RAM_BYTES_MIN: u64 = 16 << 10;

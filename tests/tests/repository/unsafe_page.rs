@@ -22,7 +22,7 @@ fn counts(code: &str) -> Counts {
             continue;
         }
         match rest.trim_start() {
-            rest if rest.starts_with('{') => counts.blocks += 1,
+            rest if rest.starts_with('{') || rest.starts_with("extern") => counts.blocks += 1,
             rest if rest.starts_with("fn ") => counts.functions += 1,
             rest if rest.starts_with("impl") => counts.impls += 1,
             rest => panic!("a use of unsafe that the page has no column for: {:.40}", rest),

@@ -83,6 +83,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "tests/bench/examples/wal/floor.rs",
     "tests/bench/src/engines/lmdb.rs",
     // Counting allocators.
+    "tests/firmware/examples/firmware/memory.rs",
     "tests/tests/budget/counting.rs",
     "tests/tests/hostile/meter.rs",
     "vfs-std/src/map.rs",
