@@ -22,7 +22,7 @@ same(await r.ping(), 'PONG');
 same(await r.echo('hi'), 'hi');
 same(await r.clientSetName('script'), 'OK');
 same(await r.clientGetName(), 'script');
-assert.match(await r.info('server'), /redis_version:7/);
+assert.match(await r.info('server'), /redis_version:8\./);
 
 same(await r.set('s', 'a', { EX: 100 }), 'OK');
 same((await r.ttl('s')) > 90, true);

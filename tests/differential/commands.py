@@ -178,6 +178,8 @@ def description(info: Any) -> Any:
         return info
     *head, specs, subcommands = plain(info, False)
     specs = [[pair for pair in spec.value if pair[0] != b"notes"] for spec in getattr(specs, "value", specs)]
+    # They are a set, which `plain` has sorted with their notes.
+    specs.sort(key=repr)
     subcommands = sorted(map(description, getattr(subcommands, "value", subcommands)), key=repr)
     return [getattr(part, "value", part) for part in head], specs, subcommands
 

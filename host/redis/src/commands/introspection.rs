@@ -141,7 +141,7 @@ fn info(table: &'static Table, entry: &'static Entry) -> Reply {
         Reply::Int(i64::from(step)),
         Reply::Set(words(categories.map(|name| format!("@{name}")))),
         Reply::Set(tips::of(&entry.full).iter().map(|tip| Reply::Text(tip)).collect()),
-        Reply::Array(key_specs(entry)),
+        Reply::Set(key_specs(entry)),
         Reply::Array(subs.map(|sub| info(table, sub)).collect()),
     ])
 }
