@@ -232,7 +232,9 @@ VALKEY = {
 }
 
 WORDS = ["a", "b", "foo", "", "0", "1", "2", "2", "-1", "3.5", "007", "9223372036854775807", "x y", "ü", "\r\n"]
-RESTORE = "local d = redis.call('DUMP', KEYS[1]) return d and redis.call('RESTORE', KEYS[2], 0, d, 'REPLACE')"
+# The manual: a dump of a stream lacks the active times of its consumers.
+RESTORE = """local d = redis.call('TYPE', KEYS[1]).ok ~= 'stream' and redis.call('DUMP', KEYS[1])
+return d and redis.call('RESTORE', KEYS[2], 0, d, 'REPLACE')"""
 CHOICES = {
     "g": ["g", "g", "h"],
     "who": ["alice", "bob", "carol"],

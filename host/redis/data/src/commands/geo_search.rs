@@ -320,7 +320,11 @@ fn georadiusbymember(call: &mut Call<'_>) -> Answer<Reply> {
     let of = read(call, args[1], Kind::SortedSet)?;
     let mut query = Query::new();
     query.around(call, of.as_ref(), args[2])?;
-    query.circle(args[3], args[4])?;
+    match of {
+        Some(_) => query.circle(args[3], args[4])?,
+        // Redis does not read the radius and the unit if the key is missing.
+        None => query.shape = Some(Shape::Circle(0.0)),
+    }
     radius(call, of, query, &args[5..])
 }
 

@@ -63,6 +63,8 @@ fn what_is_found_can_be_stored() {
         :0
         > EXISTS to
         :0
+        > GEORADIUSBYMEMBER missing park far junk
+        []
         > COMMAND GETKEYS GEORADIUS nyc 1 1 3 km STORE a STOREDIST b
         [nyc a b]
         > COMMAND GETKEYS GEORADIUSBYMEMBER nyc store 3 km WITHDIST
