@@ -8,10 +8,14 @@ use nokv_formats::Malformed;
 
 use crate::vfs::IoError;
 
+mod kind;
+
+pub use kind::ErrorKind;
+
 /// Result of the engine's calls.
 pub type Result<T> = core::result::Result<T, Error>;
 
-/// An error of the engine.
+/// An error of the engine. To decide what to do about it, match on [`Error::kind`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -182,6 +186,14 @@ pub enum Error {
     /// repeat it in its blocking form.
     #[error("the operation would wait, or exceed its work limit, and was asked not to")]
     WouldBlock,
+    /// An error without a variant of its own, such as a cluster's full disks or a typed table's wrong types.
+    #[error("{message}")]
+    Other {
+        /// What [`Error::kind`] returns.
+        kind: ErrorKind,
+        /// What happened.
+        message: String,
+    },
 }
 
 impl Error {
@@ -214,19 +226,19 @@ impl Error {
                 | Self::GcRejected
                 | Self::HotKeyWriteThrottle
                 | Self::Unavailable(_)
+                | Self::Other { kind: ErrorKind::Conflict | ErrorKind::Unavailable, .. }
         ) || self.is_no_space()
     }
 
     /// Is it a full disk? Such a failure is clean: nothing was half done. A sync that found no space is not: it is a
     /// failed sync.
     pub fn is_no_space(&self) -> bool {
-        let Self::Io { op, source, .. } = self else { return false };
-        source.kind == crate::vfs::IoErrorKind::NoSpace && !op.starts_with("sync") && *op != "flush"
+        self.kind() == ErrorKind::NoSpace
     }
 
     /// Is it damage of stored bytes?
     pub const fn is_corrupt(&self) -> bool {
-        matches!(self, Self::Corrupt { .. })
+        matches!(self, Self::Corrupt { .. } | Self::Other { kind: ErrorKind::Corrupt, .. })
     }
 }
 

@@ -47,7 +47,7 @@ pub mod write;
 
 pub use clock::Clock;
 pub use cursor::Cursor;
-pub use error::{Error, Result};
+pub use error::{Error, ErrorKind, Result};
 pub use index::MemIndex;
 pub use nokv_formats as formats;
 pub use store::Store;

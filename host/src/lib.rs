@@ -30,7 +30,7 @@
 //! | back up | [`Db::checkpoint`] |
 //! | bulk-load sorted data | [`TableWriter`], [`Db::ingest`] |
 //! | monitor the database | [`Db::health`], [`Db::stats`], [`metrics`] |
-//! | handle errors | [`Error`] |
+//! | handle errors | [`Error::kind`], [`ErrorKind`] |
 //! | simulate power failures in tests | [`Db::open_on`] with the package `nokv-vfs-mem` |
 //! | write code for both an embedded database and a cluster | [`CoreApi`] |
 //!

@@ -337,8 +337,11 @@ fn limits_are_errors_that_change_nothing() {
     }
     let mut store = open(&fs).unwrap();
     assert!(matches!(open(&fs), Err(Error::Locked { .. })));
-    assert!(matches!(store.set(&[0; 129], b""), Err(Error::InvalidArgument(_))));
-    assert!(matches!(store.batch(Batch::new().set(b"a", &[0; 1025])), Err(Error::InvalidArgument(_))));
+    assert_eq!(store.set(&[0; 129], b"").unwrap_err().kind(), nokv::ErrorKind::TooLarge);
+    assert_eq!(
+        store.batch(Batch::new().set(b"a", &[0; 1025])).unwrap_err().kind(),
+        nokv::ErrorKind::TooLarge
+    );
     let large: Change = (0..4).map(|n| (key(n), Some(vec![0; 1024]))).collect();
     assert!(matches!(write(&mut store, &large), Err(Error::BatchTooLarge { .. })));
     store.batch(&Batch::new()).unwrap();

@@ -12,7 +12,7 @@ use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Batch;
 use super::memtable::ENTRY_OVERHEAD_BYTES;
-use crate::error::{Error, Result};
+use crate::error::{Error, ErrorKind, Result};
 
 /// So many runs are merged. It bounds the cursors of a scan or merge, and the tables that a read searches.
 pub(super) const RUNS_MAX: usize = 6;
@@ -91,8 +91,8 @@ impl Limits {
             [("key", key_bytes, key_bytes_max), ("value", value_bytes, self.value_bytes())]
         {
             if bytes > limit {
-                let text = format!("the {what} of {bytes} bytes is above the limit of {limit}");
-                return Err(Error::InvalidArgument(text));
+                let message = format!("the {what} of {bytes} bytes is above the limit of {limit}");
+                return Err(Error::Other { kind: ErrorKind::TooLarge, message });
             }
         }
         Ok(())

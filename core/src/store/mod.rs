@@ -142,7 +142,7 @@ impl<V: Vfs> Store<V> {
     ///
     /// # Errors
     /// - [`Error::is_no_space`]: the storage is full and nothing was written. Batches that only delete are still accepted.
-    /// - [`Error::InvalidArgument`] for a key above 1/128 or a value above 1/16 of the RAM, and [`Error::BatchTooLarge`] for a
+    /// - [`TooLarge`](crate::ErrorKind::TooLarge) for a key above 1/128 or a value above 1/16 of the RAM, and for a
     ///   batch above 1/4, counting 20 bytes more for each operation. RAM above 1/8 of the storage does not count.
     /// - [`Error::OutcomeUnknown`] if the log could not be written. After that, or any other I/O error or corruption, writes
     ///   give [`Error::ReadOnly`] until the store is reopened.

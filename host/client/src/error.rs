@@ -2,6 +2,9 @@
 
 use nokv_proto::Bytes;
 
+#[cfg(feature = "wire")]
+mod kind;
+
 /// Result of the cluster's operations.
 pub type Result<T> = std::result::Result<T, ClusterError>;
 

@@ -70,7 +70,7 @@ pub use nokv_core::read::point::Value;
 pub use nokv_core::table::Compression;
 pub use nokv_core::wal::{Position, RecordCounts};
 pub use nokv_core::write::WriteBatch;
-pub use nokv_core::{Error, MemIndex, Result, Vfs};
+pub use nokv_core::{Error, ErrorKind, MemIndex, Result, Vfs};
 pub use nokv_vfs_std::StdFs;
 pub use options::{OPTION_FIELDS, OptionField, OptionKind, Options, page as options_page};
 pub use stats::{Health, RegionMetrics, StatsCollector, StatsSnapshot};

@@ -10,30 +10,10 @@ use nokv_proto::v1::{self, Mutation};
 
 use super::Client;
 use crate::cluster::{ClockOffset, Page, SnapshotPin, Span};
-use crate::error::ClusterError;
 use crate::space::{cluster_key, family_span, redis_collection, user_key};
 use crate::{Wire, delete, put};
 
 type Result<T> = nokv_db::Result<T>;
-
-impl From<ClusterError> for Error {
-    fn from(error: ClusterError) -> Self {
-        match error {
-            ClusterError::Closed => Self::Closed,
-            ClusterError::Conflict { .. } | ClusterError::RolledBack | ClusterError::StaleState(_) => {
-                Self::Conflict
-            }
-            ClusterError::OutcomeUnknown { why, .. } => Self::OutcomeUnknown(why.to_string()),
-            ClusterError::TooLarge(limit) => {
-                Self::BatchTooLarge { bytes: limit.saturating_add(1), count: 1, limit }
-            }
-            ClusterError::Invalid(_) | ClusterError::OtherCluster { .. } | ClusterError::NoCluster(_) => {
-                Self::InvalidArgument(error.to_string())
-            }
-            _ => Self::Unavailable(error.to_string()),
-        }
-    }
-}
 
 fn entry_of(found: v1::Value, offset: ClockOffset) -> Entry {
     Entry {
