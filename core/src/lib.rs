@@ -28,10 +28,8 @@ pub mod level;
 pub mod limits;
 pub mod manifest;
 pub mod memtable;
-#[cfg(feature = "planted")]
+#[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;
-#[cfg(not(feature = "planted"))]
-mod planted;
 pub mod prefetch;
 pub mod read;
 mod rewrite;

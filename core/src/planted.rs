@@ -112,6 +112,9 @@ pub enum Bug {
     CutNotDecided,
     /// A truncation of a log leaves the bytes of what it cut. The records come back at the next open.
     CutBytesStay,
+    /// A transaction's iterator that runs to its end protects the range only up to the last key that it found. A key
+    /// that is inserted after that one is a phantom.
+    PhantomAfterLastKey,
 }
 
 /// All of them.
@@ -155,6 +158,7 @@ pub const ALL: &[Bug] = &[
     Bug::PublishedBeforeApplied,
     Bug::CutNotDecided,
     Bug::CutBytesStay,
+    Bug::PhantomAfterLastKey,
 ];
 
 // The numbers ascend without a hole, so none is missing in the list.
@@ -164,7 +168,7 @@ const _: () = {
         assert!(ALL[i] as usize == i + 1);
         i += 1;
     }
-    assert!(ALL.len() == Bug::CutBytesStay as usize);
+    assert!(ALL.len() == Bug::PhantomAfterLastKey as usize);
 };
 
 #[cfg(feature = "planted")]

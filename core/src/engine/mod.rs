@@ -46,6 +46,7 @@ mod ingest;
 mod open;
 mod options;
 mod raft;
+mod range_check;
 mod read_mode;
 mod reads;
 mod regions;

@@ -33,7 +33,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The seq is read between two looks at the view's id, so every entry up to it is in this view: entries
     /// go into a newer memtable only after the newer id was stored.
     #[inline]
-    fn pin(&self) -> (ArcGuard<View<V, I>>, Seq) {
+    pub(super) fn pin(&self) -> (ArcGuard<View<V, I>>, Seq) {
         loop {
             let view = self.view.load();
             let seq = self.publisher.published();

@@ -311,6 +311,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if family > CfId::WRITE && !self.families.load().was_made(family) {
             return Err(Error::UnknownFamily(format!("number {}", family.0)));
         }
+        if let Some(scans) = &batch.scans {
+            self.check_scans(commit, scans, first, before)?;
+        }
         // What was read at the last seq of all has not changed since: one writer alone never looks further.
         let mut open = batch.preconditions().filter(|c| c.since.0.saturating_add(1) < first.0).peekable();
         if open.peek().is_none() {

@@ -126,6 +126,14 @@ impl RangeSet {
         first.is_some_and(|f| upper.is_none_or(|upper| KeyRef::new(f.cf, &f.start) < upper))
     }
 
+    /// Is any key of `lower..upper` covered by a range delete after `since`?
+    pub(crate) fn overlaps_since(&self, lower: KeyRef<'_>, upper: KeyRef<'_>, since: Seq) -> bool {
+        let reaching = self.fragments[self.reaching(lower)..].iter();
+        reaching
+            .take_while(|f| KeyRef::new(f.cf, &f.start) < upper)
+            .any(|f| f.seqs.first().is_some_and(|newest| *newest > since))
+    }
+
     /// The start and the end of the fragment or gap that `key` lies in; `None` where it is open.
     pub(crate) fn bounds_around(&self, key: KeyRef<'_>) -> (Option<KeyRef<'_>>, Option<KeyRef<'_>>) {
         let (before, rest) = self.fragments.split_at(self.reaching(key));

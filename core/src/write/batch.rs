@@ -2,6 +2,7 @@
 //!
 //! A batch is atomic across families: after a crash it is there as a whole or not at all.
 
+use alloc::boxed::Box;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
@@ -20,6 +21,24 @@ pub struct Precondition<'a> {
     pub since: Seq,
 }
 
+/// "No write has touched a key of `start..end` after `since`".
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct RangeCondition {
+    pub(crate) cf: CfId,
+    pub(crate) start: Vec<u8>,
+    /// `None`: to the end of the family.
+    pub(crate) end: Option<Vec<u8>>,
+    pub(crate) since: Seq,
+}
+
+/// The preconditions that come from range reads.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ScanConditions {
+    pub(crate) ranges: Vec<RangeCondition>,
+    /// The batch must commit before this time, in Unix milliseconds.
+    pub(crate) before_ms: Option<u64>,
+}
+
 /// Writes that are committed together.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteBatch {
@@ -31,6 +50,8 @@ pub struct WriteBatch {
     /// Of each: family, end of its key in `condition_keys`, seq.
     conditions: Vec<(CfId, usize, Seq)>,
     condition_keys: Vec<u8>,
+    /// Boxed, so that other batches pay one word and one comparison.
+    pub(crate) scans: Option<Box<ScanConditions>>,
 }
 
 impl WriteBatch {
@@ -43,6 +64,7 @@ impl WriteBatch {
             family_max: CfId::DEFAULT,
             conditions: Vec::new(),
             condition_keys: Vec::new(),
+            scans: None,
         }
     }
 
@@ -152,7 +174,26 @@ impl WriteBatch {
         self.conditions.push((cf, self.condition_keys.len(), since));
     }
 
-    /// The preconditions.
+    /// Commits the batch only if no write has touched any key of `start..end` after `since`, be it a new key; otherwise
+    /// the whole batch is refused with [`Error::Conflict`]. Without `end`, the range extends to the end of the family.
+    ///
+    /// Keep a snapshot at `since` open until the write. Otherwise any tombstone that a compaction has dropped meanwhile
+    /// is conservatively reported as a conflict.
+    pub fn require_range_unchanged(&mut self, cf: CfId, start: &[u8], end: Option<&[u8]>, since: Seq) {
+        if end.is_none_or(|end| start < end) {
+            let range = RangeCondition { cf, start: start.to_vec(), end: end.map(<[u8]>::to_vec), since };
+            self.scans.get_or_insert_default().ranges.push(range);
+        }
+    }
+
+    /// Commits the batch only before `unix_ms`; later it is refused with [`Error::Conflict`]. Use it for the expiry time
+    /// of an entry that the batch relies on.
+    pub fn require_before(&mut self, unix_ms: u64) {
+        let before_ms = &mut self.scans.get_or_insert_default().before_ms;
+        *before_ms = Some(before_ms.unwrap_or(u64::MAX).min(unix_ms));
+    }
+
+    /// The preconditions on single keys.
     pub fn preconditions(&self) -> impl Iterator<Item = Precondition<'_>> {
         let mut start = 0;
         self.conditions.iter().map(move |(cf, end, since)| {
@@ -162,9 +203,9 @@ impl WriteBatch {
         })
     }
 
-    /// Has it preconditions?
+    /// Has it preconditions of any kind?
     pub const fn is_conditional(&self) -> bool {
-        !self.conditions.is_empty()
+        !self.conditions.is_empty() || self.scans.is_some()
     }
 
     /// How many operations.
@@ -208,6 +249,7 @@ impl WriteBatch {
         self.ops.clear();
         self.conditions.clear();
         self.condition_keys.clear();
+        self.scans = None;
         self.count = 0;
         self.value_bytes_max = 0;
         self.family_max = CfId::DEFAULT;
@@ -222,6 +264,7 @@ impl WriteBatch {
             family_max: self.family_max,
             conditions: self.conditions.clone(),
             condition_keys: self.condition_keys.clone(),
+            scans: self.scans.clone(),
         }
     }
 }

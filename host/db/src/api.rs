@@ -1,13 +1,16 @@
 //! The operations that an embedded database and a cluster client have in common.
 
-use nokv_core::formats::CfId;
+use nokv_core::formats::{CfId, Seq, Version};
 use nokv_core::read::point::Value;
-use nokv_core::{MemIndex, Result, Vfs};
+use nokv_core::write::WriteBatch;
+use nokv_core::{Error, ErrorKind, MemIndex, Result, Vfs};
 
-use super::{Db, Entry, Expiry, IterOptions, StatsSnapshot};
+use super::transaction::ATTEMPTS_MAX;
+use super::{Db, Entry, Expiry, IterOptions, Snapshot, StatsSnapshot, Transaction, WriteOptions};
 
 /// The basic key-value interface. The trait is object-safe, so the same program can use an embedded database or a
-/// cluster.
+/// cluster. Unless an implementation provides batches, snapshots and transactions, they fail with
+/// [`ErrorKind::Unsupported`].
 ///
 /// ```
 /// # use nokv_db as nokv;
@@ -68,6 +71,49 @@ pub trait CoreApi: Send + Sync {
     /// As [`Db::iter`].
     fn iter(&self, options: IterOptions) -> Result<BoxedIter>;
 
+    /// Commits `batch` atomically, as durably as [`CoreApi::set`]. Returns its position in commit order: a sequence
+    /// number, or a cluster's timestamp.
+    ///
+    /// # Errors
+    /// As [`Db::write`]. A cluster takes puts, with or without expiry, and deletes; other operations and preconditions
+    /// fail with [`ErrorKind::Unsupported`].
+    fn write_batch(&self, batch: WriteBatch) -> Result<Seq> {
+        let _ = batch;
+        Err(unsupported("batches"))
+    }
+
+    /// Takes a snapshot of the current state.
+    ///
+    /// # Errors
+    /// As [`Db::snapshot`].
+    fn snapshot(&self) -> Result<Box<dyn CoreSnapshot + '_>> {
+        Err(unsupported("snapshots"))
+    }
+
+    /// Begins a serializable transaction. The caller commits it with [`CoreTransaction::commit`].
+    ///
+    /// # Errors
+    /// As [`Db::begin`].
+    fn begin(&self) -> Result<Box<dyn CoreTransaction + '_>> {
+        Err(unsupported("transactions"))
+    }
+
+    /// Runs `body` in a transaction and commits it. After a conflict it runs `body` again, up to 100 attempts in total.
+    ///
+    /// # Errors
+    /// The error returned by `body`; otherwise as [`CoreApi::begin`] and [`CoreTransaction::commit`].
+    fn transaction(&self, body: &mut dyn FnMut(&mut dyn CoreTransaction) -> Result<()>) -> Result<()> {
+        for _ in 0..ATTEMPTS_MAX {
+            let mut tx = self.begin()?;
+            body(&mut *tx)?;
+            match tx.commit() {
+                Err(error) if error.kind() == ErrorKind::Conflict => {}
+                result => return result.map(drop),
+            }
+        }
+        Err(Error::Conflict)
+    }
+
     /// Returns a snapshot of the database's statistics.
     ///
     /// # Errors
@@ -79,6 +125,65 @@ pub trait CoreApi: Send + Sync {
     /// # Errors
     /// As [`Db::close`].
     fn close(&self) -> Result<()>;
+}
+
+fn unsupported(what: &str) -> Error {
+    let message = format!("this implementation of CoreApi does not support {what}");
+    Error::Other { kind: ErrorKind::Unsupported, message }
+}
+
+/// The snapshot of [`CoreApi::snapshot`]: all its reads see the same state.
+pub trait CoreSnapshot: Send + Sync {
+    /// Reads `key`.
+    ///
+    /// # Errors
+    /// As [`CoreApi::get_cf`].
+    fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>>;
+
+    /// An iterator over the snapshot's keys and values.
+    ///
+    /// # Errors
+    /// As [`CoreApi::iter`].
+    fn iter(&self, options: IterOptions) -> Result<BoxedIter>;
+
+    /// The snapshot's position in commit order: it sees the commits up to this one.
+    fn seq(&self) -> Seq;
+}
+
+/// The transaction of [`CoreApi::begin`]. It is optimistic and serializable: it reads a snapshot plus its own writes,
+/// and commits only if nothing that it read has been written or has expired since. Dropping it discards its writes.
+pub trait CoreTransaction: Send {
+    /// Reads `key`.
+    ///
+    /// # Errors
+    /// As [`CoreApi::get_cf`].
+    fn get(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>>;
+
+    /// An iterator that behaves as [`Transaction::iter`]: the commit validates the part of the range that it has passed.
+    ///
+    /// # Errors
+    /// As [`CoreApi::iter`].
+    fn iter(&self, options: IterOptions) -> Result<BoxedIter>;
+
+    /// Sets `key` when the transaction commits.
+    ///
+    /// # Errors
+    /// As [`Transaction::set`].
+    fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()>;
+
+    /// Removes `key` when the transaction commits.
+    ///
+    /// # Errors
+    /// As [`Transaction::del`].
+    fn del(&mut self, cf: CfId, key: &[u8]) -> Result<()>;
+
+    /// Commits, as durably as [`CoreApi::set`], and returns the position in commit order. A read-only transaction
+    /// always succeeds, and returns the position of its snapshot.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Conflict`]: nothing was written, begin again. On a cluster, a concurrent write of a key that the
+    /// transaction only wrote is a conflict too. Otherwise as [`CoreApi::write_batch`].
+    fn commit(self: Box<Self>) -> Result<Seq>;
 }
 
 /// The iterator of [`CoreApi::iter`].
@@ -117,11 +222,67 @@ impl<V: Vfs, I: MemIndex> CoreApi for Db<V, I> {
         Ok(Box::new(Self::iter(self, options)?))
     }
 
+    fn write_batch(&self, batch: WriteBatch) -> Result<Seq> {
+        self.write(batch, &WriteOptions::default())
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn CoreSnapshot + '_>> {
+        Ok(Box::new(DbSnapshot { db: self, snapshot: Self::snapshot(self)? }))
+    }
+
+    fn begin(&self) -> Result<Box<dyn CoreTransaction + '_>> {
+        Ok(Box::new(DbTransaction(Self::begin(self)?)))
+    }
+
     fn stats(&self) -> Result<StatsSnapshot> {
         Ok(Self::stats(self))
     }
 
     fn close(&self) -> Result<()> {
         Self::close(self)
+    }
+}
+
+struct DbSnapshot<'db, V: Vfs, I: MemIndex> {
+    db: &'db Db<V, I>,
+    snapshot: Snapshot<V, I>,
+}
+
+impl<V: Vfs, I: MemIndex> CoreSnapshot for DbSnapshot<'_, V, I> {
+    fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
+        Ok(self.db.get_at(&self.snapshot, cf, key, Version::MAX)?.map(|entry| entry.value))
+    }
+
+    fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
+        Ok(Box::new(self.db.iter_at(&self.snapshot, options)?))
+    }
+
+    fn seq(&self) -> Seq {
+        self.snapshot.seq()
+    }
+}
+
+/// A wrapper, because its `get` treats expiry as a conflict and [`Transaction::get`] does not.
+struct DbTransaction<'db, V: Vfs, I: MemIndex>(Transaction<'db, V, I>);
+
+impl<V: Vfs, I: MemIndex> CoreTransaction for DbTransaction<'_, V, I> {
+    fn get(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
+        self.0.get_until_expiry(cf, key)
+    }
+
+    fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
+        Ok(Box::new(self.0.iter(options)?))
+    }
+
+    fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
+        self.0.set(cf, key, value)
+    }
+
+    fn del(&mut self, cf: CfId, key: &[u8]) -> Result<()> {
+        self.0.del(cf, key)
+    }
+
+    fn commit(self: Box<Self>) -> Result<Seq> {
+        self.0.commit(&WriteOptions::default())
     }
 }

@@ -33,6 +33,21 @@ pub struct IterOptions {
     pub no_cache: bool,
 }
 
+impl IterOptions {
+    /// Removes the prefix and the bounds, and returns their intersection as an inclusive lower and an exclusive upper
+    /// bound.
+    pub(crate) fn take_bounds(&mut self) -> (Vec<u8>, Option<Vec<u8>>) {
+        let (mut lower, mut upper) = (self.lower.take().unwrap_or_default(), self.upper.take());
+        if let Some(prefix) = self.prefix.take() {
+            if let Some(end) = nokv_core::engine::prefix_end(&prefix) {
+                upper = Some(upper.map_or(end.clone(), |u| u.min(end)));
+            }
+            lower = lower.max(prefix);
+        }
+        (lower, upper)
+    }
+}
+
 /// An iterator over keys and values. It reads from one consistent snapshot for its whole lifetime.
 ///
 /// Use it as a Rust iterator (in the direction of [`IterOptions::reverse`]), or as a cursor: `seek`, `next_entry`,

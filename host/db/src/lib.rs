@@ -48,7 +48,7 @@ mod watchdog;
 mod write_counters;
 mod writes;
 
-pub use api::{BoxedIter, CoreApi};
+pub use api::{BoxedIter, CoreApi, CoreSnapshot, CoreTransaction};
 pub use commit::WriteOptions;
 pub use events::{Event, EventListener};
 #[cfg(shuttle)]
@@ -75,7 +75,9 @@ pub use nokv_vfs_std::StdFs;
 pub use options::{OPTION_FIELDS, OptionField, OptionKind, Options, page as options_page};
 pub use stats::{Health, RegionMetrics, StatsCollector, StatsSnapshot};
 pub use table_writer::TableWriter;
-pub use transaction::Transaction;
+#[doc(hidden)]
+pub use transaction::{ScannedRange, ScannedRow, TransactionState};
+pub use transaction::{Transaction, TransactionIter};
 pub use versions::{StoredVersion, Versions};
 pub use wal::Wal;
 pub use wal_cleaner::CleanerGuard;

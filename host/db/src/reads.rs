@@ -201,16 +201,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.iter_from(snapshot.map_or(ReadMode::Latest, Snapshot::read_mode), options)?.up_to(version))
     }
 
-    fn iter_from(&self, mode: ReadMode<'_, V, I>, options: IterOptions) -> Result<Iter<V, I>> {
+    fn iter_from(&self, mode: ReadMode<'_, V, I>, mut options: IterOptions) -> Result<Iter<V, I>> {
         self.check(options.cf)?;
-        let mut lower = options.lower.unwrap_or_default();
-        let mut upper = options.upper;
-        if let Some(prefix) = options.prefix {
-            if let Some(end) = nokv_core::engine::prefix_end(&prefix) {
-                upper = Some(upper.map_or(end.clone(), |u| u.min(end)));
-            }
-            lower = lower.max(prefix);
-        }
+        let (lower, upper) = options.take_bounds();
         let cursor = if options.no_cache { CursorOptions::COMPACTION } else { CursorOptions::default() };
         let scan = self.inner.engine.scan_in(mode, options.cf, &lower, upper.as_deref(), cursor)?;
         Ok(Iter::new(self.inner.engine.clone(), scan, options.key_only, options.reverse))

@@ -1,45 +1,113 @@
-//! Optimistic transactions. Reads use a snapshot and writes are buffered in a batch. The commit checks that no key that
-//! was read has changed.
+//! Optimistic transactions. Reads use a snapshot and writes are buffered in a batch. The commit checks that no key and
+//! no range that was read has changed.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use nokv_core::formats::{CfId, KeyBuf, KeyRef, Seq, Version};
 use nokv_core::read::point::Value;
 use nokv_core::write::WriteBatch;
 use nokv_core::{MemIndex, Result, Vfs};
 
-use super::{Db, Snapshot, WriteOptions};
+use super::{Db, Entry, IterOptions, Snapshot, WriteOptions, expiry_of};
 
-/// An optimistic transaction. Reads see a snapshot taken at its start, plus its own writes. The commit fails with
-/// [`Conflict`](nokv_core::Error::Conflict) if a key that it read has been written since. Dropping it discards its
-/// writes.
+mod iter;
+mod ranges;
+mod state;
+#[cfg(all(test, not(shuttle), any(feature = "skiplist", feature = "art")))]
+mod tests;
+
+pub use iter::{ScannedRow, TransactionIter};
+pub use ranges::ScannedRange;
+pub use state::TransactionState;
+
+/// How often a transaction's closure runs before its conflict is returned.
+pub(crate) const ATTEMPTS_MAX: usize = 100;
+
+/// An optimistic, serializable transaction. Reads see a snapshot taken at its start, plus its own writes. The commit
+/// fails with [`Conflict`](nokv_core::Error::Conflict) if a key or a range that it read has been written since.
+/// Dropping it discards its writes.
 pub struct Transaction<'db, V: Vfs, I: MemIndex> {
-    db: &'db Db<V, I>,
     snapshot: Snapshot<V, I>,
     batch: WriteBatch,
-    /// The transaction's buffered writes; `None` is a delete.
-    written: BTreeMap<KeyBuf, Option<Vec<u8>>>,
-    read: BTreeMap<KeyBuf, ()>,
+    state: TransactionState,
+    read: BTreeSet<KeyBuf>,
+    db: Cow<'db, Db<V, I>>,
 }
 
 impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
-    pub(crate) const fn new(db: &'db Db<V, I>, snapshot: Snapshot<V, I>) -> Self {
-        Self { db, snapshot, batch: WriteBatch::new(), written: BTreeMap::new(), read: BTreeMap::new() }
+    pub(crate) fn new(db: &'db Db<V, I>, snapshot: Snapshot<V, I>) -> Self {
+        let (batch, state) = (WriteBatch::new(), TransactionState::default());
+        Self { snapshot, batch, state, read: BTreeSet::new(), db: Cow::Borrowed(db) }
+    }
+
+    /// Gives the transaction its own handle to the database, so that it can be stored or moved to another thread.
+    pub fn into_owned(self) -> Transaction<'static, V, I> {
+        let Self { snapshot, batch, state, read, db } = self;
+        Transaction { snapshot, batch, state, read, db: Cow::Owned(db.into_owned()) }
     }
 
     /// Reads `key`. Unless the transaction has already written the key, it is added to the read set that the commit
-    /// validates.
+    /// validates. Its expiry before the commit is no conflict.
     ///
     /// # Errors
     /// As [`Db::get_cf`].
     pub fn get(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
+        Ok(self.read(cf, key)?.0)
+    }
+
+    /// Like [`Transaction::get`], but the transaction must commit before the value expires.
+    pub(crate) fn get_until_expiry(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
+        let (value, expires_at) = self.read(cf, key)?;
+        expires_at.into_iter().for_each(|at| self.batch.require_before(at));
+        Ok(value)
+    }
+
+    /// Returns the value of `key` and its expiry time.
+    fn read(&mut self, cf: CfId, key: &[u8]) -> Result<(Option<Value>, Option<u64>)> {
         let at = KeyRef::new(cf, key).to_buf();
-        if let Some(own) = self.written.get(&at) {
-            return Ok(own.clone().map(Value::owned));
+        if let Some(own) = self.state.get(&at) {
+            return Ok((own, None));
         }
         let entry = self.db.get_at(&self.snapshot, cf, key, Version::MAX)?;
-        self.read.insert(at, ());
-        Ok(entry.map(|e| e.value))
+        self.read.insert(at);
+        Ok(entry.map_or((None, None), |Entry { value, expires_at, .. }| (Some(value), expires_at)))
+    }
+
+    /// Iterates over the snapshot, merged with the writes that the transaction has made so far. The iterator does not
+    /// borrow the transaction, so a loop over it may write; it does not see those later writes.
+    ///
+    /// The commit validates the part of the range that the iterator has passed: up to the last key that it returned, or
+    /// all of it once it has returned `None`. Any write there is a conflict, also of a new key. So is the expiry of a
+    /// key that it returned.
+    ///
+    /// # Errors
+    /// As [`Db::iter`].
+    ///
+    /// ```
+    /// # use nokv_db as nokv;
+    /// # fn main() -> nokv::Result<()> {
+    /// # let dir = tempfile::tempdir().unwrap();
+    /// # let db = nokv::Db::open(nokv::Options::new(dir.path()))?;
+    /// use nokv::{CfId, IterOptions};
+    /// db.set(b"job/1", b"first")?;
+    /// let oldest = db.transaction(|tx| {
+    ///     let mut jobs = tx.iter(IterOptions { prefix: Some(b"job/".to_vec()), ..Default::default() })?;
+    ///     let Some((key, job)) = jobs.next().transpose()? else { return Ok(None) };
+    ///     tx.del(CfId::DEFAULT, &key)?; // jobs that are appended meanwhile cause no conflict
+    ///     Ok(Some(job))
+    /// })?;
+    /// assert_eq!(oldest.as_deref(), Some(&b"first"[..]));
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn iter(&self, options: IterOptions) -> Result<TransactionIter> {
+        let mut stored = self.db.iter_at(&self.snapshot, options.clone())?;
+        let rows = std::iter::from_fn(move || {
+            let pair = stored.next()?;
+            Some(pair.map(|(key, value)| (key, value, expiry_of(stored.expires_at()))))
+        });
+        Ok(self.state.iter(options, Box::new(rows)))
     }
 
     /// Sets `key` when the transaction commits.
@@ -48,7 +116,7 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// As [`WriteBatch::put`].
     pub fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         self.batch.put(cf, key, value)?;
-        self.written.insert(KeyRef::new(cf, key).to_buf(), Some(value.to_vec()));
+        self.state.write(cf, key, Some(value));
         Ok(())
     }
 
@@ -58,14 +126,14 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// As [`WriteBatch::delete`].
     pub fn del(&mut self, cf: CfId, key: &[u8]) -> Result<()> {
         self.batch.delete(cf, key)?;
-        self.written.insert(KeyRef::new(cf, key).to_buf(), None);
+        self.state.write(cf, key, None);
         Ok(())
     }
 
     /// Adds `key` to the read set without reading it: the commit fails if the key has changed since the transaction
     /// began.
     pub fn require_unchanged(&mut self, cf: CfId, key: &[u8]) {
-        self.read.insert(KeyRef::new(cf, key).to_buf(), ());
+        self.read.insert(KeyRef::new(cf, key).to_buf());
     }
 
     /// The sequence number of the transaction's snapshot.
@@ -76,14 +144,21 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// Commits the transaction. A read-only transaction always succeeds, because it read one consistent snapshot.
     ///
     /// # Errors
-    /// [`Conflict`](nokv_core::Error::Conflict) if a key in the read set has changed; otherwise as [`Db::write`].
+    /// [`Conflict`](nokv_core::Error::Conflict) if a key or a range in the read set has changed; otherwise as
+    /// [`Db::write`].
     pub fn commit(mut self, options: &WriteOptions) -> Result<Seq> {
+        let since = self.snapshot.seq();
         if self.batch.is_empty() {
-            return Ok(self.snapshot.seq());
+            return Ok(since);
         }
-        for key in self.read.keys() {
-            self.batch.require_unchanged(key.cf, &key.user_key, self.snapshot.seq());
+        for key in &self.read {
+            self.batch.require_unchanged(key.cf, &key.user_key, since);
         }
+        let (ranges, expires_at) = self.state.take_reads();
+        for ScannedRange { cf, start, end } in ranges {
+            self.batch.require_range_unchanged(cf, &start, end.as_deref(), since);
+        }
+        expires_at.into_iter().for_each(|at| self.batch.require_before(at));
         self.db.write(self.batch, options)
     }
 }

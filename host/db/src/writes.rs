@@ -5,6 +5,7 @@ use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::commit::CommitParams;
+use super::transaction::ATTEMPTS_MAX;
 use super::{Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
@@ -144,6 +145,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         if batch.is_conditional() {
             self.check_conflicts_are_detected()?;
+            self.inner.engine.precheck_ranges(&mut batch)?;
         }
         let seq = self.commit(&batch, options)?;
         batch.clear();
@@ -243,7 +245,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Err(Error::InvalidArgument(text.to_string()))
     }
 
-    /// Runs `body` in an optimistic transaction and commits its writes if no key that it read has changed. On
+    /// Runs `body` in an optimistic transaction and commits its writes if nothing that it read has changed. On
     /// [`Error::Conflict`] it runs `body` again, up to 100 attempts in total.
     ///
     /// # Errors
@@ -265,13 +267,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # }
     /// ```
     pub fn transaction<T>(&self, mut body: impl FnMut(&mut Transaction<'_, V, I>) -> Result<T>) -> Result<T> {
-        const TRIES: usize = 100;
         for attempt in 1.. {
             let mut tx = self.begin()?;
             let value = body(&mut tx)?;
             match tx.commit(&WriteOptions::default()) {
                 Ok(_) => return Ok(value),
-                Err(Error::Conflict) if attempt < TRIES => {}
+                Err(Error::Conflict) if attempt < ATTEMPTS_MAX => {}
                 Err(error) => return Err(error),
             }
         }
