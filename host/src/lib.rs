@@ -24,6 +24,7 @@
 //! | read a range | [`Db::iter`], [`IterOptions`] |
 //! | read several times from a consistent snapshot | [`Db::snapshot`], [`Db::get_at`], [`Db::iter_at`] |
 //! | read, modify and write atomically | [`Db::transaction`] |
+//! | store typed keys and serde values | `Db::open_table` and the module `typed`, with the feature `typed` |
 //! | let data expire | [`Db::set_with_ttl`], [`Expiry`] |
 //! | use column families | [`Db::create_cf`], [`CfId`] |
 //! | keep old versions of a key | [`Db::set_versioned_entry`], [`Version`] |

@@ -57,6 +57,12 @@ impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
     pub const fn time_ms(&self) -> u64 {
         self.time_ms
     }
+
+    /// Was it taken from `engine`?
+    #[doc(hidden)]
+    pub fn is_of(&self, engine: &Arc<Engine<V, I>>) -> bool {
+        Arc::ptr_eq(&self.engine, engine)
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Drop for Snapshot<V, I> {

@@ -39,6 +39,8 @@ mod table_writer;
 #[doc(hidden)]
 pub mod text;
 mod transaction;
+#[cfg(feature = "typed")]
+pub mod typed;
 mod versions;
 mod waiting;
 mod wal;
@@ -185,6 +187,9 @@ struct Inner<V: Vfs, I: MemIndex> {
     /// Held shared by every call that modifies the database, and exclusively by `close`.
     close_lock: CloseLock,
     close_result: Mutex<Option<Result<()>>>,
+    /// Held while a typed table is opened or dropped, before `close_lock`.
+    #[cfg(feature = "typed")]
+    table_catalog: Mutex<()>,
 }
 
 impl<V: Vfs, I: MemIndex> Drop for Inner<V, I> {
@@ -347,6 +352,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 closing: AtomicBool::new(false),
                 close_lock: CloseLock::new(()),
                 close_result: Mutex::new(None),
+                #[cfg(feature = "typed")]
+                table_catalog: Mutex::new(()),
             }),
         })
     }

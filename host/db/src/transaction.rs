@@ -120,6 +120,21 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         Ok(())
     }
 
+    /// Like [`Transaction::set`], with an expiry time in Unix milliseconds (0 for none). The transaction's reads evaluate
+    /// it as of the snapshot.
+    #[cfg(feature = "typed")]
+    pub(crate) fn set_expiring(&mut self, cf: CfId, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
+        self.batch.put_expiring(cf, key, value, expires_at)?;
+        let is_live = expiry_of(expires_at).is_none_or(|at| at > self.snapshot.0.time_ms());
+        self.state.write(cf, key, is_live.then_some(value));
+        Ok(())
+    }
+
+    #[cfg(feature = "typed")]
+    pub(crate) const fn snapshot(&self) -> &Snapshot<V, I> {
+        &self.snapshot
+    }
+
     /// Removes `key` when the transaction commits.
     ///
     /// # Errors

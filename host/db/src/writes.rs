@@ -152,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok((seq, batch))
     }
 
-    fn write_one(&self, cf: CfId, fill: impl FnOnce(&mut WriteBatch) -> Result<()>) -> Result<()> {
+    pub(crate) fn write_one(&self, cf: CfId, fill: impl FnOnce(&mut WriteBatch) -> Result<()>) -> Result<()> {
         self.check(cf)?;
         let mut batch = SCRATCH.take();
         batch.clear();

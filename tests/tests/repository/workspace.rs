@@ -62,6 +62,7 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("proptest", "formats", "round trips of every format"),
     ("proptest", "core", "readers against models"),
     ("proptest", "host", "round trips of the text formats"),
+    ("proptest", "host/db", "the order of typed keys, typed ranges against a model"),
     ("proptest", "host/redis", "pipelines and configuration files"),
     ("proptest", "host/redis/data", "packed values, scores, patterns"),
     ("proptest", "tests", "laws and models"),

@@ -1,0 +1,207 @@
+//! A typed table in a snapshot, a batch or a transaction.
+//!
+//! A table's column family number means nothing in another database, so snapshots and transactions of one are rejected.
+
+use std::borrow::Borrow;
+
+use nokv_core::formats::NEVER;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::bounds::Bounds;
+use super::{AsKey, Key, KeyPrefix, KeyRange, Range, Table, row_key, value};
+use crate::{
+    BuiltinIndex, Error, Expiry, MemIndex, Result, Snapshot, StdFs, Transaction, Value, Version, Vfs,
+    WriteBatch,
+};
+
+impl<K, T, V: Vfs, I: MemIndex> Table<K, T, V, I> {
+    fn check_database(&self, snapshot: &Snapshot<V, I>) -> Result<()> {
+        if snapshot.0.is_of(self.db.engine()) {
+            return Ok(());
+        }
+        let name = &self.name;
+        Err(Error::InvalidArgument(format!(
+            "table {name}: the snapshot or transaction is of another database"
+        )))
+    }
+}
+
+/// A table as a snapshot sees it, from [`Table::at`].
+///
+/// # Errors
+/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a snapshot of another database.
+pub struct SnapshotTable<'a, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
+    pub(super) table: &'a Table<K, T, V, I>,
+    pub(super) snapshot: &'a Snapshot<V, I>,
+}
+
+impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> SnapshotTable<'_, K, T, V, I> {
+    /// As [`Table::get`].
+    pub fn get(&self, key: impl AsKey<K>) -> Result<Option<T>> {
+        let key = row_key(&key);
+        self.read(&key)?.map(|stored| value::decode(&self.table.name, &key, &stored)).transpose()
+    }
+
+    /// As [`Table::contains_key`].
+    pub fn contains_key(&self, key: impl AsKey<K>) -> Result<bool> {
+        Ok(self.read(&row_key(&key))?.is_some())
+    }
+
+    /// As [`Table::iter`].
+    pub fn iter(&self) -> Result<Range<K, T>> {
+        self.range(..)
+    }
+
+    /// As [`Table::range`].
+    pub fn range(&self, range: impl KeyRange<K>) -> Result<Range<K, T>> {
+        self.scan(range.bounds())
+    }
+
+    /// As [`Table::prefix`].
+    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> Result<Range<K, T>> {
+        self.scan(Bounds::of_prefix(&prefix))
+    }
+
+    fn read(&self, key: &[u8]) -> Result<Option<Value>> {
+        let Self { table, snapshot } = self;
+        table.check_database(snapshot)?;
+        Ok(table.db.get_at(snapshot, table.cf, key, Version::MAX)?.map(|entry| entry.value))
+    }
+
+    fn scan(&self, bounds: Bounds) -> Result<Range<K, T>> {
+        let Self { table, snapshot } = self;
+        table.check_database(snapshot)?;
+        Range::new(&table.name, table.cf, bounds, |options| {
+            Ok(Box::new(table.db.iter_at(snapshot, options)?))
+        })
+    }
+}
+
+/// Adds writes of a table to a batch, from [`Table::in_batch`].
+///
+/// # Errors
+/// Its methods fail for a value that cannot be stored, as [`Table::insert`] does, and as [`WriteBatch::put`]. The batch is
+/// then unchanged.
+pub struct BatchTable<'a, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
+    pub(super) table: &'a Table<K, T, V, I>,
+    pub(super) batch: &'a mut WriteBatch,
+}
+
+impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
+    /// As [`Table::insert`].
+    pub fn insert<B: Serialize + ?Sized>(&mut self, key: impl AsKey<K>, value: &B) -> Result<()>
+    where
+        T: Borrow<B>,
+    {
+        self.batch.put(self.table.cf, &row_key(&key), &value::encode(&self.table.name, value)?)
+    }
+
+    /// As [`Table::insert_with_ttl`]. A TTL counts from this call, not from the commit.
+    pub fn insert_with_ttl<B: Serialize + ?Sized>(
+        &mut self,
+        key: impl AsKey<K>,
+        value: &B,
+        expiry: Expiry,
+    ) -> Result<()>
+    where
+        T: Borrow<B>,
+    {
+        let Table { db, name, cf, .. } = self.table;
+        self.batch.put_expiring(*cf, &row_key(&key), &value::encode(name, value)?, db.expires_at(expiry))
+    }
+
+    /// As [`Table::remove`].
+    pub fn remove(&mut self, key: impl AsKey<K>) -> Result<()> {
+        self.batch.delete(self.table.cf, &row_key(&key))
+    }
+
+    /// As [`Table::remove_range`].
+    pub fn remove_range(&mut self, range: impl KeyRange<K>) -> Result<()> {
+        let Bounds { start, end } = range.bounds();
+        self.batch.delete_range(self.table.cf, &start, &end)
+    }
+}
+
+/// A table in a transaction, from [`Table::in_tx`]. Reads see the transaction's own writes, and the commit validates them
+/// as [`Transaction::get`] and [`Transaction::iter`] describe. A [`Range`] does not borrow the transaction, so a loop over
+/// it may write.
+///
+/// # Errors
+/// Its methods fail as those of [`Table`] do, and with [`Error::InvalidArgument`] for a transaction of another database.
+pub struct TransactionTable<'a, 'db, K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
+    pub(super) table: &'a Table<K, T, V, I>,
+    pub(super) tx: &'a mut Transaction<'db, V, I>,
+}
+
+impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, K, T, V, I> {
+    /// As [`Table::get`].
+    pub fn get(&mut self, key: impl AsKey<K>) -> Result<Option<T>> {
+        let key = row_key(&key);
+        self.read(&key)?.map(|stored| value::decode(&self.table.name, &key, &stored)).transpose()
+    }
+
+    /// As [`Table::contains_key`].
+    pub fn contains_key(&mut self, key: impl AsKey<K>) -> Result<bool> {
+        Ok(self.read(&row_key(&key))?.is_some())
+    }
+
+    /// As [`Table::iter`].
+    pub fn iter(&self) -> Result<Range<K, T>> {
+        self.range(..)
+    }
+
+    /// As [`Table::range`].
+    pub fn range(&self, range: impl KeyRange<K>) -> Result<Range<K, T>> {
+        self.scan(range.bounds())
+    }
+
+    /// As [`Table::prefix`].
+    pub fn prefix(&self, prefix: impl KeyPrefix<K>) -> Result<Range<K, T>> {
+        self.scan(Bounds::of_prefix(&prefix))
+    }
+
+    /// As [`Table::insert`].
+    pub fn insert<B: Serialize + ?Sized>(&mut self, key: impl AsKey<K>, value: &B) -> Result<()>
+    where
+        T: Borrow<B>,
+    {
+        self.write(&row_key(&key), &value::encode(&self.table.name, value)?, NEVER)
+    }
+
+    /// As [`Table::insert_with_ttl`]. A TTL counts from this call, not from the commit.
+    pub fn insert_with_ttl<B: Serialize + ?Sized>(
+        &mut self,
+        key: impl AsKey<K>,
+        value: &B,
+        expiry: Expiry,
+    ) -> Result<()>
+    where
+        T: Borrow<B>,
+    {
+        let Table { db, name, .. } = self.table;
+        self.write(&row_key(&key), &value::encode(name, value)?, db.expires_at(expiry))
+    }
+
+    /// As [`Table::remove`].
+    pub fn remove(&mut self, key: impl AsKey<K>) -> Result<()> {
+        self.table.check_database(self.tx.snapshot())?;
+        self.tx.del(self.table.cf, &row_key(&key))
+    }
+
+    fn read(&mut self, key: &[u8]) -> Result<Option<Value>> {
+        self.table.check_database(self.tx.snapshot())?;
+        self.tx.get(self.table.cf, key)
+    }
+
+    fn scan(&self, bounds: Bounds) -> Result<Range<K, T>> {
+        let Self { table, tx } = self;
+        table.check_database(tx.snapshot())?;
+        Range::new(&table.name, table.cf, bounds, |options| Ok(Box::new(tx.iter(options)?)))
+    }
+
+    fn write(&mut self, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
+        self.table.check_database(self.tx.snapshot())?;
+        self.tx.set_expiring(self.table.cf, key, value, expires_at)
+    }
+}
