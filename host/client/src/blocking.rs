@@ -24,6 +24,8 @@ use crate::options::ClusterOptions;
 use crate::wire::Wire;
 
 mod api;
+mod snapshot;
+mod transaction;
 
 /// One I/O thread is enough: it only forwards messages, and more threads would add wake-ups.
 const THREADS: usize = 1;
@@ -37,7 +39,7 @@ pub trait BlockingNet: Net {
 /// A blocking cluster client. Clones share their state and connections, which close when the last clone is dropped.
 ///
 /// It implements [`nokv_db::CoreApi`], so the same code can run on an embedded database or on a cluster. For the full
-/// API, including transactions, see [`Client::cluster`].
+/// API, see [`Client::cluster`].
 pub struct Client<N: Net = Wire> {
     cluster: Cluster<N>,
     closed: Arc<AtomicBool>,

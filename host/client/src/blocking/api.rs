@@ -3,15 +3,21 @@
 //! 1. An entry's version and sequence number are both its commit timestamp.
 //! 2. A write is durable on a majority of replicas when it returns.
 //! 3. Reading a key that holds a Redis collection is an error. Iterators skip such keys, unless they return keys only.
+//! 4. Transactions are serializable: see [`Cluster::begin_serializable`](crate::Cluster::begin_serializable).
 
 use nokv_db::core::formats::CfId;
-use nokv_db::{BoxedIter, CoreApi, Entry, Error, Expiry, IterOptions, Seq, StatsSnapshot, Value, Version};
+use nokv_db::{
+    BoxedIter, CoreApi, CoreSnapshot, CoreTransaction, Entry, Error, ErrorKind, Expiry, IterOptions, Kind,
+    Seq, StatsSnapshot, Value, Version, WriteBatch,
+};
 use nokv_proto::v1::{self, Mutation};
 
 use super::Client;
-use crate::cluster::{ClockOffset, Page, SnapshotPin, Span};
-use crate::space::{cluster_key, family_span, redis_collection, user_key};
-use crate::{Wire, delete, put};
+use super::snapshot::{ClusterSnapshot, plain, span_of};
+use super::transaction::ClusterTransaction;
+use crate::cluster::ClockOffset;
+use crate::space::cluster_key;
+use crate::{delete, put};
 
 type Result<T> = nokv_db::Result<T>;
 
@@ -23,6 +29,31 @@ fn entry_of(found: v1::Value, offset: ClockOffset) -> Entry {
         expires_at: (found.expires_at != 0).then(|| offset.to_wall(found.expires_at)),
         seq: Seq(found.version),
     }
+}
+
+/// Converts a batch. Expiry times stay in Unix time.
+fn mutations_of(batch: &WriteBatch) -> Result<Vec<Mutation>> {
+    let unsupported = |what: &str| Error::Other {
+        kind: ErrorKind::Unsupported,
+        message: format!("a cluster's batch cannot hold {what}"),
+    };
+    if batch.is_conditional() {
+        return Err(unsupported("preconditions: use a transaction"));
+    }
+    let mutations = batch.iter().map(|op| {
+        let key = cluster_key(op.key.cf, op.key.user_key)?;
+        match (op.kind, op.version) {
+            (Kind::Put, Version::MAX) => Ok(Mutation {
+                meta: op.meta.into(),
+                expires_at: op.expires_at,
+                ..put(key, op.value.to_vec())
+            }),
+            (Kind::Delete, Version::MAX) => Ok(delete(key)),
+            (Kind::RangeDelete, _) => Err(unsupported("range deletes: delete the keys in a transaction")),
+            _ => Err(unsupported("versioned writes or purges")),
+        }
+    });
+    mutations.collect()
 }
 
 impl Client {
@@ -68,11 +99,8 @@ impl CoreApi for Client {
 
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         let key = cluster_key(cf, key)?;
-        let Some(found) = self.wait(self.cluster.get(key.clone()))? else { return Ok(None) };
-        match redis_collection(&key, &found) {
-            Some(name) => Err(Error::InvalidArgument(format!("the key holds {name} of the Redis server"))),
-            None => Ok(Some(entry_of(found, self.cluster.clock_offset()))),
-        }
+        let found = plain(&key, self.wait(self.cluster.get(key.clone()))?)?;
+        Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
     }
 
     fn del_cf(&self, cf: CfId, key: &[u8]) -> Result<()> {
@@ -80,17 +108,32 @@ impl CoreApi for Client {
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
-        let (prefix, lower) = (options.prefix.unwrap_or_default(), options.lower.unwrap_or_default());
-        let span = family_span(options.cf, &prefix, &lower, options.upper.as_deref())?;
-        let span = Span { reverse: options.reverse, keys_only: options.key_only, ..span };
-        let at = self.wait(self.cluster.timestamps(1))?;
-        Ok(Box::new(Pages {
-            client: self.clone(),
-            at,
-            _pin: self.cluster.pin_snapshot(at),
-            rest: Some(span),
-            page: Vec::new().into_iter(),
-        }))
+        let span = span_of(&options)?;
+        Ok(ClusterSnapshot::take(self)?.pairs(span))
+    }
+
+    fn write_batch(&self, batch: WriteBatch) -> Result<Seq> {
+        let mut mutations = mutations_of(&batch)?;
+        let write = self.cluster.write_with(|now| {
+            for mutation in mutations.iter_mut().filter(|mutation| mutation.expires_at != 0) {
+                mutation.expires_at = self.expires_at(Expiry::At(mutation.expires_at), now);
+            }
+            mutations
+        });
+        Ok(Seq(self.wait(write)?))
+    }
+
+    fn snapshot(&self) -> Result<Box<dyn CoreSnapshot + '_>> {
+        Ok(Box::new(ClusterSnapshot::take(self)?))
+    }
+
+    fn begin(&self) -> Result<Box<dyn CoreTransaction + '_>> {
+        Ok(Box::new(ClusterTransaction::begin(self)?))
+    }
+
+    /// Backs off between attempts.
+    fn transaction(&self, body: &mut dyn FnMut(&mut dyn CoreTransaction) -> Result<()>) -> Result<()> {
+        ClusterTransaction::run(self, body)
     }
 
     /// Always returns an error: a cluster client has no statistics. Each store serves its own at its metrics address.
@@ -102,35 +145,5 @@ impl CoreApi for Client {
     fn close(&self) -> Result<()> {
         Self::close(self);
         Ok(())
-    }
-}
-
-/// An iterator that fetches a key range page by page from one snapshot.
-struct Pages {
-    client: Client,
-    at: u64,
-    _pin: SnapshotPin<Wire>,
-    rest: Option<Span>,
-    page: std::vec::IntoIter<v1::Pair>,
-}
-
-impl Iterator for Pages {
-    type Item = Result<(Vec<u8>, Value)>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            if let Some(pair) = self.page.next() {
-                let value = pair.value.unwrap_or_default();
-                if redis_collection(&pair.key, &value).is_some() {
-                    continue;
-                }
-                return Some(Ok((user_key(&pair.key).into(), Value::owned(value.value.into()))));
-            }
-            let span = self.rest.take()?;
-            match self.client.wait(self.client.cluster.scan(self.at, &span, 0)) {
-                Ok(Page { pairs, rest, .. }) => (self.page, self.rest) = (pairs.into_iter(), rest),
-                Err(error) => return Some(Err(error.into())),
-            }
-        }
     }
 }

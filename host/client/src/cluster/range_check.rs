@@ -6,13 +6,15 @@
 //! 1. The second scan is a read: nothing can commit in the range at or below the commit timestamp afterwards.
 //! 2. The transaction commits at exactly that timestamp. If a reader has pushed it higher, it validates again.
 //! 3. A key that is created and deleted between the two timestamps is no conflict, and neither is expiry.
+//! 4. A serializable transaction also reads its checked keys at the commit timestamp. Their locks exclude writers only
+//!    until the commit; without the read, an older store could then commit a delayed write below that timestamp.
 
 use std::collections::VecDeque;
 
 use futures_util::future::try_join;
 use nokv_percolator::unix_ms;
 use nokv_proto::attached;
-use nokv_proto::v1::Pair;
+use nokv_proto::v1::{MutationKind, Pair};
 
 use super::lock_resolver::Reader;
 use super::read::is_visible;
@@ -31,6 +33,21 @@ pub(super) struct RangeCheck {
 }
 
 impl RangeCheck {
+    /// Extends the range by `other`, if that has the same options and overlaps or touches it.
+    pub(super) fn absorb(&mut self, other: &Span) -> bool {
+        let own = &mut self.span;
+        let options = |span: &Span| (span.keys_only, span.with_expired, span.with_attached);
+        let reaches = |a: &Span, b: &Span| a.end.is_empty() || b.start <= a.end;
+        if options(own) != options(other) || !reaches(own, other) || !reaches(other, own) {
+            return false;
+        }
+        own.start = (&own.start).min(&other.start).clone();
+        if !own.end.is_empty() && (other.end.is_empty() || other.end > own.end) {
+            own.end = other.end.clone();
+        }
+        true
+    }
+
     /// Returns whether a stored pair is part of the range as the transaction saw it. Both scans judge expiry at
     /// `read_at`.
     fn includes(&self, pair: &Pair) -> bool {
@@ -83,9 +100,23 @@ impl<N: Net> Cluster<N> {
         }
         let net = &self.inner.net;
         let cluster = self.until(net.now_ms().saturating_add(backoff.left_ms(net)));
-        let checks =
-            pending.conditions.ranges.iter().map(|check| cluster.compare(check, pending.start, commit));
-        run_all(checks.collect()).await.into_iter().collect()
+        let checks: Vec<_> = pending
+            .conditions
+            .ranges
+            .iter()
+            .map(|check| cluster.compare(check, pending.start, commit))
+            .collect();
+        let ranges = async { run_all(checks).await.into_iter().collect::<Result<()>>() };
+        try_join(ranges, cluster.read_checked_keys(pending, commit)).await.map(drop)
+    }
+
+    async fn read_checked_keys(&self, pending: &PendingWrite, commit: u64) -> Result<()> {
+        let checked = pending.mutations.iter().filter(|mutation| mutation.kind() == MutationKind::Check);
+        let keys: Vec<_> = checked.map(|mutation| mutation.key.clone()).collect();
+        if pending.conditions.reads_checks && !keys.is_empty() {
+            self.read(&keys, &mut Reader::validating(commit, pending.start), &mut self.backoff()).await?;
+        }
+        Ok(())
     }
 
     async fn compare(&self, check: &RangeCheck, start: u64, commit: u64) -> Result<()> {

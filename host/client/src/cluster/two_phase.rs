@@ -107,10 +107,10 @@ impl<N: Net> Cluster<N> {
         let net = &self.inner.net;
         let age_ms = net.now_ms().saturating_sub(pending.begun_ms);
         // Validation scans the ranges twice, and reading them once took at most the transaction's age.
-        let validation_ms = if pending.conditions.ranges.is_empty() {
-            0
-        } else {
+        let validation_ms = if pending.conditions.need_validation() {
             age_ms.saturating_mul(2).min(backoff.left_ms(net))
+        } else {
+            0
         };
         let ttl_ms = age_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms);
         let mut remaining = pending.mutations.clone();
@@ -206,7 +206,7 @@ impl<N: Net> Cluster<N> {
         let net = &self.inner.net;
         loop {
             let began_ms = net.now_ms();
-            if !pending.conditions.ranges.is_empty() {
+            if pending.conditions.need_validation() {
                 self.validate(pending, attempt.commit, backoff).await?;
             }
             let least = loop {
@@ -246,8 +246,8 @@ impl<N: Net> Cluster<N> {
                 rest.push(LockedKey::of(mutation));
             }
         }
-        // Ranges were validated for exactly this timestamp, so the leader must not raise it.
-        let at_least = pending.conditions.ranges.is_empty();
+        // A validation holds for exactly this timestamp, so the leader must not raise it.
+        let at_least = !pending.conditions.need_validation();
         let secondaries = prewritten.iter().filter(|key| !keys.contains(key)).cloned().collect();
         let command =
             Command::Commit(Commit { start, primary, keys, commit: *commit, at_least, secondaries });

@@ -1,4 +1,4 @@
-//! Optimistic transactions with snapshot isolation.
+//! Optimistic transactions, with snapshot isolation or serializable.
 //!
 //! 1. A transaction sees all writes acknowledged before [`Cluster::begin`] was called, and no later commits.
 //! 2. Of two concurrent transactions that write the same key, the second to commit fails. Keys that were only read are
@@ -6,6 +6,8 @@
 //! 3. Writes are buffered until the commit, so dropping a transaction writes nothing.
 //! 4. If a transaction reads a value with a TTL and writes or checks that key, it must commit before the value expires.
 //!    Other clients may already have seen the key as expired.
+//! 5. A serializable transaction checks every key and every range that it reads, and must commit before any value that it
+//!    read expires. See [`Cluster::begin_serializable`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,14 +21,17 @@ use super::range_check::RangeCheck;
 use super::read::is_visible;
 use super::write::Conditions;
 use super::{Cluster, Page, SnapshotPin, Span};
-use crate::error::Result;
+use crate::error::{ClusterError, Result};
 use crate::net::Net;
 
 /// Maximum number of keys whose expiry a transaction tracks individually. The expiry of any further key becomes a
 /// commit deadline, even if the key is only read.
 const EXPIRING_MAX: usize = 65_536;
 
-/// An optimistic transaction with snapshot isolation. Start one with [`Cluster::begin`].
+/// Maximum number of separate ranges that a serializable transaction scans. The commit scans each of them twice.
+const SCANNED_RANGES_MAX: usize = 4096;
+
+/// An optimistic transaction. Start one with [`Cluster::begin`] or [`Cluster::begin_serializable`].
 pub struct Txn<N: Net> {
     cluster: Cluster<N>,
     reader: Reader,
@@ -35,6 +40,7 @@ pub struct Txn<N: Net> {
     writes: BTreeMap<Bytes, Mutation>,
     checks: BTreeSet<Bytes>,
     checks_reads: bool,
+    is_serializable: bool,
     ranges: Vec<RangeCheck>,
     /// See [`Txn::use_lease`]; 0 if none.
     lease: u64,
@@ -45,13 +51,25 @@ pub struct Txn<N: Net> {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Begins a transaction.
+    /// Begins a transaction with snapshot isolation.
     ///
     /// # Errors
-    /// [`ClusterError::NoTime`](crate::ClusterError::NoTime) if the timestamp oracle is unavailable.
+    /// [`ClusterError::NoTime`] if the timestamp oracle is unavailable.
     pub async fn begin(&self) -> Result<Txn<N>> {
         let begun_ms = self.inner.net.now_ms();
         Ok(self.txn_at(self.timestamps(2).await?, begun_ms))
+    }
+
+    /// Begins a serializable transaction. Its commit fails if a key or a scanned page that it read has changed, also by a
+    /// new key, or if a value that it read has expired. The guarantee is the same with stores of every release.
+    ///
+    /// The commit has two phases and one more round of reads, unless the transaction writes every key that it read,
+    /// scans nothing, and reads no value that expires.
+    ///
+    /// # Errors
+    /// See [`Cluster::begin`].
+    pub async fn begin_serializable(&self) -> Result<Txn<N>> {
+        Ok(Txn { checks_reads: true, is_serializable: true, ..self.begin().await? })
     }
 
     /// Like [`Cluster::begin`], with a start timestamp that the caller has allocated. The transaction owns `start` and
@@ -66,6 +84,7 @@ impl<N: Net> Cluster<N> {
             writes: BTreeMap::new(),
             checks: BTreeSet::new(),
             checks_reads: false,
+            is_serializable: false,
             ranges: Vec::new(),
             lease: 0,
             expiring: BTreeMap::new(),
@@ -80,7 +99,8 @@ impl<N: Net> Txn<N> {
         self.reader.at
     }
 
-    /// Applies [`Txn::check`] to every key that later point reads access. Keys returned by scans are not checked.
+    /// Applies [`Txn::check`] to every key that later point reads access. Scans are not checked: see
+    /// [`Cluster::begin_serializable`].
     pub const fn check_reads(&mut self) {
         self.checks_reads = true;
     }
@@ -122,10 +142,31 @@ impl<N: Net> Txn<N> {
         self.deadline_ms = Some(self.deadline_ms.unwrap_or(u64::MAX).min(deadline_ms.max(1)));
     }
 
+    /// Checks the range that a page of `span` has covered. A page that continues an earlier one extends its range.
+    fn check_page(&mut self, span: &Span, start: &Bytes, end: &Bytes) -> Result<()> {
+        let (start, end, with_attached) = (start.clone(), end.clone(), span.shows_attached());
+        let page = Span { start, end, with_attached, reverse: false, values_above: 0, ..*span };
+        if page.is_empty() {
+            return Ok(());
+        }
+        let read_at = self.start();
+        let mut earlier = self.ranges.iter_mut().rev().filter(|check| check.read_at == read_at);
+        if earlier.any(|check| check.absorb(&page)) {
+            return Ok(());
+        }
+        if self.ranges.len() >= SCANNED_RANGES_MAX {
+            let what =
+                format!("a serializable transaction can scan at most {SCANNED_RANGES_MAX} separate ranges");
+            return Err(ClusterError::Invalid(what));
+        }
+        self.ranges.push(RangeCheck { span: page, read_at });
+        Ok(())
+    }
+
     fn note_expiry(&mut self, key: &Bytes, value: Option<&Value>) {
         match value.map(|value| value.expires_at).filter(|at| *at > unix_ms(self.reader.at)) {
             // Copy the key, so that it does not keep a large response buffer alive.
-            Some(at) if self.expiring.len() < EXPIRING_MAX => {
+            Some(at) if !self.is_serializable && self.expiring.len() < EXPIRING_MAX => {
                 self.expiring.insert(Bytes::copy_from_slice(key), at);
             }
             Some(at) => self.commit_before(at),
@@ -162,10 +203,12 @@ impl<N: Net> Txn<N> {
     }
 
     /// Returns the first page of `span`, merged with the transaction's buffered writes. `limit` applies only to the
-    /// pairs read from the cluster, so the page may be larger.
+    /// pairs read from the cluster, so the page may be larger. A serializable transaction checks the range up to
+    /// [`Page::rest`].
     ///
     /// # Errors
-    /// See [`Cluster::get_many_at`].
+    /// See [`Cluster::get_many_at`]. [`ClusterError::Invalid`] if a serializable transaction scans more than 4,096
+    /// separate ranges.
     pub async fn scan(&mut self, span: &Span, limit: u32) -> Result<Page> {
         let mut page = self.cluster.scan_page(&mut self.reader, span, limit).await?;
         page.pairs.iter().for_each(|pair| self.note_expiry(&pair.key, pair.value.as_ref()));
@@ -176,6 +219,12 @@ impl<N: Net> Txn<N> {
             (Some(boundary), false) => (&span.start, boundary),
             (None, _) => (&span.start, &span.end),
         };
+        if span.is_empty() {
+            return Ok(page);
+        }
+        if self.is_serializable {
+            self.check_page(span, start, end)?;
+        }
         let end = if end.is_empty() { Bound::Unbounded } else { Bound::Excluded(end) };
         let mut own = self.writes.range::<Bytes, _>((Bound::Included(start), end)).peekable();
         if own.peek().is_some() {
@@ -225,7 +274,7 @@ impl<N: Net> Txn<N> {
     /// start timestamp.
     ///
     /// # Errors
-    /// [`ClusterError::OutcomeUnknown`](crate::ClusterError::OutcomeUnknown) if the transaction may have committed.
+    /// [`ClusterError::OutcomeUnknown`] if the transaction may have committed.
     /// After an error whose [next step](crate::NextStep) is `TryAgain` or `BeginAgain`, nothing was written: begin a
     /// new transaction and repeat the reads.
     pub async fn commit(self) -> Result<u64> {
@@ -240,13 +289,20 @@ impl<N: Net> Txn<N> {
         let deadline_ms = relied_on.map(|(_, at)| at).chain(deadline_ms).min().unwrap_or(0);
         // Drop the checks of written keys: the write itself detects conflicts on them.
         checks.retain(|key| !writes.contains_key(key));
+        let reads_checks = self.is_serializable && (!checks.is_empty() || deadline_ms != 0);
         let checks = checks.into_iter().map(|key| Mutation {
             kind: MutationKind::Check.into(),
             key,
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
-        cluster.commit_txn((reader.at, begun_ms), mutations, Conditions { deadline_ms, ranges, lease }).await
+        cluster
+            .commit_txn(
+                (reader.at, begun_ms),
+                mutations,
+                Conditions { deadline_ms, ranges, reads_checks, lease },
+            )
+            .await
     }
 }
 

@@ -33,8 +33,18 @@ pub(super) struct Conditions {
     pub(super) deadline_ms: u64,
     /// Ranges that must not change before the commit. They require two-phase commit.
     pub(super) ranges: Vec<RangeCheck>,
+    /// The client itself reads the checked keys at the commit timestamp and enforces the deadline. Stores below cluster
+    /// version 4 do neither. Requires two-phase commit.
+    pub(super) reads_checks: bool,
     /// The id of the range lease that the transaction owns; 0 = none.
     pub(super) lease: u64,
+}
+
+impl Conditions {
+    /// Returns whether the client validates the transaction after its prewrites, for one exact commit timestamp.
+    pub(super) const fn need_validation(&self) -> bool {
+        self.reads_checks || !self.ranges.is_empty()
+    }
 }
 
 /// The state of a write across its retries.
@@ -97,7 +107,7 @@ impl PendingWrite {
 
     fn fits_one_phase(&self, route: &Route) -> bool {
         let last = self.mutations.last().is_some_and(|mutation| route.covers(&mutation.key));
-        last && self.conditions.ranges.is_empty()
+        last && !self.conditions.need_validation()
             && (self.bytes <= ONE_PHASE_BYTES || self.mutations.len() == 1)
     }
 }

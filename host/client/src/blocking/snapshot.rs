@@ -1,0 +1,94 @@
+//! Blocking reads at one timestamp, for [`CoreApi`](nokv_db::CoreApi).
+
+use nokv_db::{BoxedIter, CfId, CoreSnapshot, Error, IterOptions, Result, ScannedRow, Seq, Value};
+use nokv_proto::v1;
+
+use super::Client;
+use crate::Wire;
+use crate::cluster::{Page, SnapshotPin, Span};
+use crate::space::{cluster_key, family_span, redis_collection, user_key};
+
+/// Passes on the value of the cluster key `key`, unless it is the header of a Redis collection.
+pub(super) fn plain(key: &[u8], found: Option<v1::Value>) -> Result<Option<v1::Value>> {
+    match found.as_ref().and_then(|found| redis_collection(key, found)) {
+        Some(name) => Err(Error::InvalidArgument(format!("the key holds {name} of the Redis server"))),
+        None => Ok(found),
+    }
+}
+
+pub(super) fn span_of(options: &IterOptions) -> Result<Span> {
+    let [prefix, lower] = [&options.prefix, &options.lower].map(|bound| bound.as_deref().unwrap_or_default());
+    let span = family_span(options.cf, prefix, lower, options.upper.as_deref())?;
+    Ok(Span { reverse: options.reverse, keys_only: options.key_only, ..span })
+}
+
+/// A timestamp that is protected from garbage collection.
+pub(super) struct ClusterSnapshot {
+    client: Client,
+    at: u64,
+    _pin: SnapshotPin<Wire>,
+}
+
+impl ClusterSnapshot {
+    pub(super) fn take(client: &Client) -> Result<Self> {
+        Ok(Self::at(client, client.wait(client.cluster.timestamps(1))?))
+    }
+
+    pub(super) fn at(client: &Client, at: u64) -> Self {
+        Self { client: client.clone(), at, _pin: client.cluster.pin_snapshot(at) }
+    }
+
+    pub(super) fn rows(self, span: Span) -> Rows {
+        Rows { snapshot: self, rest: Some(span), page: Vec::new().into_iter() }
+    }
+
+    pub(super) fn pairs(self, span: Span) -> BoxedIter {
+        Box::new(self.rows(span).map(|row| row.map(|(key, value, _)| (key, value))))
+    }
+}
+
+impl CoreSnapshot for ClusterSnapshot {
+    fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
+        let keys = [cluster_key(cf, key)?];
+        let found = self.client.wait(self.client.cluster.get_many_at(self.at, &keys))?.pop().flatten();
+        Ok(plain(&keys[0], found)?.map(|found| Value::owned(found.value.into())))
+    }
+
+    fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
+        Ok(Self::at(&self.client, self.at).pairs(span_of(&options)?))
+    }
+
+    fn seq(&self) -> Seq {
+        Seq(self.at)
+    }
+}
+
+/// An iterator that fetches a key range page by page. Expiry times are in cluster time.
+pub(super) struct Rows {
+    snapshot: ClusterSnapshot,
+    rest: Option<Span>,
+    page: std::vec::IntoIter<v1::Pair>,
+}
+
+impl Iterator for Rows {
+    type Item = Result<ScannedRow>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some(pair) = self.page.next() {
+                let value = pair.value.unwrap_or_default();
+                if redis_collection(&pair.key, &value).is_some() {
+                    continue;
+                }
+                let expires_at = (value.expires_at != 0).then_some(value.expires_at);
+                return Some(Ok((user_key(&pair.key).into(), Value::owned(value.value.into()), expires_at)));
+            }
+            let span = self.rest.take()?;
+            let ClusterSnapshot { client, at, .. } = &self.snapshot;
+            match client.wait(client.cluster.scan(*at, &span, 0)) {
+                Ok(Page { pairs, rest, .. }) => (self.page, self.rest) = (pairs.into_iter(), rest),
+                Err(error) => return Some(Err(error.into())),
+            }
+        }
+    }
+}
