@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod copies;
+mod core_api;
 mod diagnostics;
 #[cfg(target_os = "linux")]
 mod edges;

@@ -34,6 +34,8 @@ pub mod real;
 pub mod record_log;
 #[cfg(all(feature = "redis", not(shuttle)))]
 pub mod redis;
+#[cfg(all(feature = "skiplist", not(shuttle)))]
+pub mod serializable;
 #[cfg(not(shuttle))]
 pub mod simulation;
 #[cfg(not(shuttle))]

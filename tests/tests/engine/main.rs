@@ -23,6 +23,7 @@ mod options_toml;
 mod options_writes;
 mod reference_api;
 mod repair;
+mod serializable;
 mod smoke;
 mod stats_causes;
 mod stats_names;

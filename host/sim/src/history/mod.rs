@@ -6,6 +6,8 @@
 pub(crate) mod leases;
 pub mod lists;
 mod register;
+#[doc(hidden)]
+pub mod serializable;
 
 pub use register::{Op, OpKind, is_linearizable};
 

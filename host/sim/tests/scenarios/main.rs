@@ -5,6 +5,7 @@ mod cases;
 mod found;
 mod phantoms;
 mod round_trips;
+mod serializable;
 
 use nokv_sim::simulation::{Part, Plan};
 
@@ -91,6 +92,8 @@ scenarios! {
     nothing_commits_in_a_range_below_its_validation
     the_older_of_two_validating_transactions_wins
     readers_do_not_starve_a_validating_transaction
+    a_serializable_transaction_checks_the_pages_that_it_read
+    a_serializable_commit_relies_on_nothing_that_old_stores_lack
     a_lease_lets_a_transaction_commit_on_a_busy_range
     a_lease_delays_only_younger_work_in_its_ranges
     renewing_a_lease_does_not_starve_a_write

@@ -58,6 +58,61 @@ pub fn a_range_check_sees_the_changes_that_count() -> Outcome {
     Ok(())
 }
 
+/// A page of one pair is read from "r1" and "r3", and then another client writes.
+pub fn a_serializable_transaction_checks_the_pages_that_it_read() -> Outcome {
+    let reversed = Span { reverse: true, ..range() };
+    let cases = [
+        (range(), "r0", true),
+        (range(), "r4", false),
+        (reversed.clone(), "r0", false),
+        (reversed, "r4", true),
+    ];
+    for options in [left_and_right(), old_left_and_right()] {
+        let mut lab = Lab::with(options);
+        let cluster = lab.tapped();
+        for (span, written, wanted) in cases.clone() {
+            let rows = vec![delete(key("r0")), put(key("r1"), ""), put(key("r3"), ""), delete(key("r4"))];
+            lab.must(&cluster, async |c| c.write(rows).await)?;
+            let mut txn = lab.must(&cluster, async move |c| {
+                let mut txn = c.begin_serializable().await?;
+                txn.scan(&span, 1).await?;
+                txn.scan(&Span { start: key("s"), end: key("r"), ..span }, 0).await.map(|_| txn)
+            })?;
+            txn.put(key("a"), "1".into());
+            lab.must(&cluster, async move |c| c.write(vec![put(key(written), "")]).await)?;
+            same(written, is_conflict(lab.done(txn.commit()))?, wanted)?;
+        }
+    }
+    Ok(())
+}
+
+/// Stores below cluster version 4 ignore a commit deadline, and do not count a commit as a read of its checked keys. So
+/// the client reads those keys at the commit timestamp, and never sends a commit after the deadline.
+pub fn a_serializable_commit_relies_on_nothing_that_old_stores_lack() -> Outcome {
+    let mut lab = Lab::with(old_left_and_right());
+    let cluster = lab.tapped();
+    let reading = async |c: Cluster<Tap>| {
+        let mut txn = c.begin_serializable().await?;
+        txn.put(key("r2"), "".into());
+        txn.get(key("r1")).await.map(|_| txn)
+    };
+    let txn = lab.must(&cluster, reading)?;
+    let commit = lab.done(txn.commit()).map_err(|error| error.to_string())?;
+    let sent = cluster.net().take_sent();
+    let is_read = |command: &Command| matches!(command, Command::Get(get) if get.at == commit && get.keys == [key("r1")]);
+    let mut before_commit = sent.iter().take_while(|command| !matches!(command, Command::Commit(_)));
+    same("a read at the commit timestamp", before_commit.any(is_read), true)?;
+
+    let brief = |now_ms| vec![Mutation { expires_at: now_ms + 500, ..put(key("r1"), "") }];
+    lab.must(&cluster, async move |c| c.write_with(brief).await)?;
+    let txn = lab.must(&cluster, reading)?;
+    lab.0.run(600);
+    cluster.net().take_sent();
+    same("the late commit", lab.done(txn.commit()), Err(ClusterError::RolledBack))?;
+    let commits = |command: &Command| matches!(command, Command::Commit(_) | Command::Write(_));
+    same("commits sent", count(&cluster.net().take_sent(), commits), 0)
+}
+
 /// A key exists only at the timestamp at which the caller read the range, which is above the transaction's start.
 pub fn a_range_is_compared_with_the_snapshot_that_was_read() -> Outcome {
     let mut lab = Lab::with(left_and_right());

@@ -13,7 +13,7 @@ use crate::crash::suite::run_named;
 use crate::faults::{calls, space, syncs};
 use crate::model::{Setup, run};
 use crate::record_log;
-use crate::{damage, glimpse};
+use crate::{damage, glimpse, serializable};
 
 /// A run of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub enum Probe {
     Glimpse,
     /// Crash at every call of the record log.
     RecordLog,
+    /// Random transactions with range reads, from several threads.
+    Serializable,
 }
 
 impl Probe {
@@ -67,6 +69,7 @@ impl Probe {
             Self::Damage(suffix) => damage::run_flips(suffix, Scale::Slice),
             Self::Glimpse => glimpse::run_all(Scale::Slice),
             Self::RecordLog => record_log::run_all(Scale::Slice),
+            Self::Serializable => serializable::run(1).committed,
         }
     }
 
@@ -78,6 +81,7 @@ impl Probe {
             Self::FailedSync(_) | Self::FailedCall(_) | Self::FullDisk(_) => "faults",
             Self::Damage(_) => "flips",
             Self::Glimpse => "looks",
+            Self::Serializable => "transactions",
         }
     }
 }
@@ -93,6 +97,7 @@ impl std::fmt::Display for Probe {
             Self::Damage(suffix) => format!("damage of *{suffix}"),
             Self::Glimpse => "glimpse".to_owned(),
             Self::RecordLog => "record log".to_owned(),
+            Self::Serializable => "serializable".to_owned(),
         };
         f.pad(&text)
     }
@@ -141,4 +146,5 @@ pub const PLANTED: &[(Bug, Probe)] = &[
     (Bug::PublishedBeforeApplied, Probe::Glimpse),
     (Bug::CutNotDecided, Probe::RecordLog),
     (Bug::CutBytesStay, Probe::RecordLog),
+    (Bug::PhantomAfterLastKey, Probe::Serializable),
 ];
