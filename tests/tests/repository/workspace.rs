@@ -15,6 +15,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("index-art", "nokv-index-art", 2),
     ("vfs-std", "nokv-vfs-std", 2),
     ("vfs-mem", "nokv-vfs-mem", 2),
+    ("core/flash", "nokv-flash", 3),
     ("host/db", "nokv-db", 3),
     ("host/lua", "nokv-lua", 3),
     ("host/net", "nokv-net", 3),
@@ -44,7 +45,7 @@ const FILES: &[&str] =
     &[".gitignore", "CHANGELOG.md", "Cargo.lock", "Cargo.toml", "LICENSE", "README.md", "rustfmt.toml"];
 
 /// Packages that build without std.
-const NO_STD: &[&str] = &["formats", "core", "index-skiplist", "index-art", "vfs-mem"];
+const NO_STD: &[&str] = &["formats", "core", "core/flash", "index-skiplist", "index-art", "vfs-mem"];
 
 /// Dependencies that are part of the design: where each is used, and what for.
 const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[

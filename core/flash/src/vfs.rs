@@ -1,0 +1,251 @@
+//! The public types. One lock covers the volume, also while the driver works.
+
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use core::fmt;
+
+use embedded_storage::nor_flash::NorFlash;
+use nokv_core::sync::{Arc, Mutex};
+use nokv_core::vfs::{Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+
+use crate::MountError;
+use crate::chip::Chip;
+use crate::entry::{FILE_BYTES_MAX, Kind};
+use crate::names::{Found, fail, normalize};
+use crate::volume::Volume;
+
+#[derive(Clone)]
+struct Shared(Arc<Mutex<Volume>>);
+
+impl Shared {
+    /// Runs a change, unless the driver failed during an earlier one.
+    fn change(&self, change: &mut dyn FnMut(&mut Volume) -> IoResult<()>) -> IoResult<()> {
+        let volume = &mut *self.0.lock();
+        volume.failure.map_or(Ok(()), Err)?;
+        change(volume)
+            .inspect_err(|error| volume.failure = (error.kind == IoErrorKind::Other).then_some(*error))
+    }
+
+    fn sync(&self) -> IoResult<()> {
+        self.change(&mut |volume| {
+            volume.level_wear()?;
+            volume.commit()
+        })
+    }
+
+    /// Opens for writing the file that `choose` finds or makes.
+    fn open_with(&self, path: &str, choose: fn(&mut Volume, &str) -> IoResult<usize>) -> IoResult<FlashFile> {
+        let (path, mut slot) = (normalize(path)?, 0);
+        self.change(&mut |volume| {
+            slot = choose(volume, &path)?;
+            volume.entries[slot].handles += 1;
+            Ok(())
+        })?;
+        Ok(FlashFile { shared: self.clone(), slot, mode: OpenMode::ReadWrite })
+    }
+
+    fn rename(&self, from: &str, to: &str, may_replace: bool) -> IoResult<()> {
+        let (from, to) = (normalize(from)?, normalize(to)?);
+        self.change(&mut |volume| volume.rename(&from, &to, may_replace))
+    }
+}
+
+/// A file system on a NOR flash chip. Clones share the chip.
+///
+/// It uses the driver's whole capacity. Paths are relative to the root of the chip, and have up to 96 bytes. A sync of any
+/// file or directory makes all changes durable; dropping the value does not. After a driver error during a change, all
+/// changes fail with that error until the chip is mounted again.
+#[derive(Clone)]
+pub struct FlashVfs {
+    shared: Shared,
+}
+
+impl FlashVfs {
+    /// Opens the file system on the chip. A blank chip is formatted; any other chip is only read.
+    ///
+    /// # Errors
+    /// [`MountError::Foreign`] and [`MountError::Damaged`] leave the chip as it is. [`FlashVfs::format`] discards its contents.
+    pub fn mount(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
+        Volume::mount(Chip::new(flash)?).map(Self::new)
+    }
+
+    /// Erases everything on the chip and makes an empty file system. Repeat it if a power cut interrupts it.
+    ///
+    /// # Errors
+    /// [`MountError::UnsupportedChip`] or [`MountError::Driver`].
+    pub fn format(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
+        Volume::format(Chip::new(flash)?).map(Self::new)
+    }
+
+    /// How often each block was erased since the chip was formatted. Erases just before a power cut may be missing.
+    pub fn erase_counts(&self) -> Vec<u32> {
+        let pool = &self.shared.0.lock().pool;
+        pool.blocks().map(|block| pool.wear_min.saturating_add(pool.excess(block).into())).collect()
+    }
+
+    pub(crate) fn new(volume: Volume) -> Self {
+        Self { shared: Shared(Arc::new(Mutex::new(volume))) }
+    }
+}
+
+impl fmt::Debug for FlashVfs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FlashVfs")
+    }
+}
+
+impl Vfs for FlashVfs {
+    type File = FlashFile;
+    type Lock = FlashLock;
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { maps: false, atomic_rename: true, directory_sync: true, hard_links: false }
+    }
+
+    fn create(&self, path: &str) -> IoResult<FlashFile> {
+        self.shared.open_with(path, |volume, path| match volume.find(path)? {
+            Found::Nothing => volume.insert(path, Kind::File),
+            _ => fail(IoErrorKind::AlreadyExists),
+        })
+    }
+
+    fn open(&self, path: &str, mode: OpenMode) -> IoResult<FlashFile> {
+        let mut volume = self.shared.0.lock();
+        let slot = volume.find_file(&normalize(path)?)?;
+        volume.entries[slot].handles += 1;
+        Ok(FlashFile { shared: self.shared.clone(), slot, mode })
+    }
+
+    fn create_dir_all(&self, path: &str) -> IoResult<()> {
+        self.shared.change(&mut |volume| volume.create_dir_all(&normalize(path)?))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> IoResult<()> {
+        self.shared.rename(from, to, true)
+    }
+
+    fn rename_noreplace(&self, from: &str, to: &str) -> IoResult<()> {
+        self.shared.rename(from, to, false)
+    }
+
+    fn link(&self, _from: &str, _to: &str) -> IoResult<()> {
+        fail(IoErrorKind::Unsupported)
+    }
+
+    fn unlink(&self, path: &str) -> IoResult<()> {
+        self.shared.change(&mut |volume| volume.find_file(&normalize(path)?).map(|slot| volume.unlink(slot)))
+    }
+
+    fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
+        self.shared.0.lock().list(&normalize(dir)?)
+    }
+
+    fn size(&self, path: &str) -> IoResult<u64> {
+        let volume = self.shared.0.lock();
+        Ok(volume.entries[volume.find_file(&normalize(path)?)?].len as u64)
+    }
+
+    fn sync_dir(&self, dir: &str) -> IoResult<()> {
+        self.shared.0.lock().find_directory(&normalize(dir)?)?;
+        self.shared.sync()
+    }
+
+    fn lock(&self, path: &str) -> IoResult<FlashLock> {
+        let file = self.shared.open_with(path, |volume, path| {
+            let slot = match volume.find(path)? {
+                Found::Nothing => volume.insert(path, Kind::File)?,
+                _ => volume.find_file(path)?,
+            };
+            let was_locked = core::mem::replace(&mut volume.entries[slot].is_locked, true);
+            if was_locked { fail(IoErrorKind::WouldBlock) } else { Ok(slot) }
+        });
+        file.map(FlashLock)
+    }
+
+    fn free_space(&self, _dir: &str) -> IoResult<u64> {
+        let volume = self.shared.0.lock();
+        Ok((volume.available() * volume.chip.geometry.block_bytes) as u64)
+    }
+
+    fn allocation_bytes(&self) -> u64 {
+        self.shared.0.lock().chip.geometry.block_bytes as u64
+    }
+}
+
+/// An open file of a [`FlashVfs`]. Files have less than 2 GiB.
+pub struct FlashFile {
+    shared: Shared,
+    slot: usize,
+    mode: OpenMode,
+}
+
+impl FlashFile {
+    /// Checks that `len` bytes at `offset` may be written, and returns their end.
+    fn writable_end(&self, offset: u64, len: u64) -> IoResult<usize> {
+        match offset.saturating_add(len) {
+            _ if self.mode == OpenMode::Read => fail(IoErrorKind::PermissionDenied),
+            end if end > FILE_BYTES_MAX as u64 => fail(IoErrorKind::InvalidInput),
+            end => Ok(end as usize),
+        }
+    }
+}
+
+impl VfsFile for FlashFile {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
+        let mut volume = self.shared.0.lock();
+        let file_len = volume.entries[self.slot].len;
+        let offset = offset.min(file_len as u64) as usize;
+        let len = buf.len().min(file_len - offset);
+        volume.read(self.slot, offset, &mut buf[..len]).map(|()| len)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
+        self.writable_end(offset, bytes.len() as u64)?;
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.shared.change(&mut |volume| volume.write(self.slot, offset as usize, bytes))
+    }
+
+    fn set_len(&self, len: u64) -> IoResult<()> {
+        let len = self.writable_end(0, len)?;
+        self.shared.change(&mut |volume| volume.set_len(self.slot, len))
+    }
+
+    fn allocate(&self, offset: u64, len: u64) -> IoResult<()> {
+        let end = self.writable_end(offset, len)?;
+        if len == 0 {
+            return Ok(());
+        }
+        self.shared.change(&mut |volume| volume.allocate(self.slot, end))
+    }
+
+    fn sync(&self) -> IoResult<()> {
+        self.shared.sync()
+    }
+
+    fn size(&self) -> IoResult<u64> {
+        Ok(self.shared.0.lock().entries[self.slot].len as u64)
+    }
+
+    fn map(&self, _len: u64) -> IoResult<Box<dyn VfsMap>> {
+        fail(IoErrorKind::Unsupported)
+    }
+}
+
+impl Drop for FlashFile {
+    fn drop(&mut self) {
+        let mut volume = self.shared.0.lock();
+        volume.entries[self.slot].handles -= 1;
+        volume.tidy(self.slot);
+    }
+}
+
+/// A lock file of a [`FlashVfs`]. Dropping it releases the lock.
+pub struct FlashLock(FlashFile);
+
+impl Drop for FlashLock {
+    fn drop(&mut self) {
+        self.0.shared.0.lock().entries[self.0.slot].is_locked = false;
+    }
+}

@@ -1,0 +1,84 @@
+//! A mounted chip, and the accounting of its space.
+//!
+//! Files never get the last blocks. Those are kept for the journal, for two more journals (the next checkpoint, and the
+//! one after a power cut in it), and for one block that is being copied. So syncing, overwriting and unlinking never run
+//! out of space.
+
+use alloc::vec::Vec;
+
+use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
+
+use crate::chip::{CHUNK_BYTES, Chip};
+use crate::entry::Entry;
+use crate::format::{FRAME_BYTES, FULL_RECORD_OPS_BYTES_MIN, JOURNAL_BLOCKS_MAX};
+use crate::journal::{Journal, first_record_at};
+use crate::pool::{Pool, Prefer};
+
+/// Bounds the memory that a journal can ask for.
+pub(crate) const ENTRIES_MAX: usize = 1024;
+
+pub(crate) struct Volume {
+    pub chip: Chip,
+    pub pool: Pool,
+    pub journal: Journal,
+    /// The journal and open files refer to entries by their index, the slot.
+    pub entries: Vec<Entry>,
+    /// Blocks that wear levelling may move: one for each block that was taken for another reason.
+    pub moves_allowed: usize,
+    /// A driver error that interrupted a change. Nothing is changed any more.
+    pub failure: Option<IoError>,
+}
+
+impl Volume {
+    pub fn new(chip: Chip) -> Self {
+        let pool = Pool::new(chip.geometry.blocks);
+        // A device that restarts often must level wear too.
+        Self { chip, pool, journal: Journal::default(), entries: Vec::new(), moves_allowed: 2, failure: None }
+    }
+
+    /// Blocks that certainly hold a checkpoint with `extra_bytes` more. A usual one fills under half of them.
+    pub fn journal_blocks(&self, extra_bytes: usize) -> usize {
+        let geometry = self.chip.geometry;
+        let named = self.entries.iter().filter(|entry| entry.has_name());
+        let entries: usize = named.map(|entry| Entry::checkpoint_bytes_max(entry.path.len(), geometry)).sum();
+        // A block has its erase count, and a place in a file's list or a HOLD op.
+        let ops_bytes = 6 * geometry.blocks + entries + extra_bytes + FULL_RECORD_OPS_BYTES_MIN;
+        let records = (geometry.block_bytes - first_record_at(geometry) - CHUNK_BYTES)
+            / (FULL_RECORD_OPS_BYTES_MIN + FRAME_BYTES + geometry.unit_bytes);
+        ops_bytes.div_ceil(records * FULL_RECORD_OPS_BYTES_MIN)
+    }
+
+    /// Blocks that files can still claim beside a journal of this size. `None` if that journal does not fit.
+    fn available_beside(&self, journal_blocks: usize) -> Option<usize> {
+        let claimed: usize = self.entries.iter().map(Entry::claimed).sum();
+        let kept = self.journal.header.count.max(journal_blocks) + 2 * journal_blocks + 1;
+        self.chip.geometry.blocks.checked_sub(claimed + kept).filter(|_| journal_blocks <= JOURNAL_BLOCKS_MAX)
+    }
+
+    pub fn available(&self) -> usize {
+        self.available_beside(self.journal_blocks(0)).unwrap_or(0)
+    }
+
+    /// Fails unless the file can have `blocks` blocks.
+    pub fn check_space(&self, slot: usize, blocks: usize) -> IoResult<()> {
+        let more = blocks.saturating_sub(self.entries[slot].claimed());
+        if more == 0 || more <= self.available() { Ok(()) } else { Err(IoError::new(IoErrorKind::NoSpace)) }
+    }
+
+    /// Fails unless checkpoints can grow by `bytes`. May commit.
+    pub fn grow_checkpoint(&mut self, bytes: usize) -> IoResult<()> {
+        let journal_blocks = self.journal_blocks(bytes);
+        self.available_beside(journal_blocks).ok_or(IoError::new(IoErrorKind::NoSpace))?;
+        if self.pool.free() < 2 * journal_blocks { self.commit() } else { Ok(()) }
+    }
+
+    /// Takes an erased block for a file. May commit, so all entries must be valid.
+    pub fn take_block(&mut self, prefer: Prefer) -> IoResult<u16> {
+        // ORDER: a checkpoint settles what this mount found before any block is reused.
+        if !self.journal.is_writable() || self.pool.free() <= 2 * self.journal_blocks(0) {
+            self.commit()?;
+        }
+        self.moves_allowed += usize::from(prefer == Prefer::LeastWorn);
+        self.pool.take(&mut self.chip, prefer)
+    }
+}

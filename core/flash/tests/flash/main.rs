@@ -1,0 +1,47 @@
+//! `FlashVfs` on a strict simulated chip. `NOKV_FLASH_FULL=1` runs the power-cut tests at full volume.
+
+mod chip;
+mod files;
+#[path = "../../../../tests/harness/src/laws/vfs.rs"]
+mod laws;
+mod mounting;
+mod space;
+mod store;
+
+use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_flash::FlashVfs;
+
+use chip::Chip;
+
+const KIB: usize = 1024;
+
+fn is_full_run() -> bool {
+    std::env::var_os("NOKV_FLASH_FULL").is_some()
+}
+
+fn put(vfs: &impl Vfs, path: &str, bytes: &[u8]) {
+    let file = vfs.create(path).unwrap();
+    file.write_at(bytes, 0).unwrap();
+    file.sync().unwrap();
+}
+
+fn contents(vfs: &impl Vfs, path: &str) -> Vec<u8> {
+    let file = vfs.open(path, OpenMode::Read).unwrap();
+    let mut bytes = vec![0xee; file.size().unwrap() as usize];
+    file.read_exact_at(&mut bytes, 0).unwrap();
+    bytes
+}
+
+fn check_laws<const WRITE: usize, const READ: usize, const ERASE: usize>() {
+    laws::check_vfs(|| {
+        let vfs = FlashVfs::mount(Chip::<WRITE, READ, ERASE>::blank(3584 * KIB)).unwrap();
+        vfs.create_dir_all("/laws").unwrap();
+        (vfs, "/laws".to_owned())
+    });
+}
+
+#[test]
+fn the_vfs_laws_hold() {
+    check_laws::<1, 1, 4096>();
+    check_laws::<32, 4, 8192>();
+}
