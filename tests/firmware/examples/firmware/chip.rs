@@ -1,19 +1,9 @@
 //! A NOR flash driver whose chip is a file of the host, reached through semihosting.
 
 use nokv_flash::embedded_storage::nor_flash::{ErrorType, NorFlash, NorFlashErrorKind, ReadNorFlash};
-use semihosting::fs::File;
 use semihosting::io::{Read, Seek, SeekFrom, Write};
 
-pub struct Chip {
-    pub file: File,
-    pub bytes: usize,
-}
-
-impl Chip {
-    fn at(&mut self, offset: u32) -> semihosting::io::Result<&mut File> {
-        self.file.seek(SeekFrom::Start(offset.into())).map(|_| &mut self.file)
-    }
-}
+pub struct Chip(pub semihosting::fs::File);
 
 impl ErrorType for Chip {
     type Error = NorFlashErrorKind;
@@ -23,11 +13,12 @@ impl ReadNorFlash for Chip {
     const READ_SIZE: usize = 1;
 
     fn read(&mut self, offset: u32, bytes: &mut [u8]) -> Result<(), Self::Error> {
-        self.at(offset).and_then(|file| file.read_exact(bytes)).map_err(|_| NorFlashErrorKind::Other)
+        let seek = self.0.seek(SeekFrom::Start(offset.into()));
+        seek.and_then(|_| self.0.read_exact(bytes)).map_err(|_| NorFlashErrorKind::Other)
     }
 
     fn capacity(&self) -> usize {
-        self.bytes
+        self.0.metadata().map_or(0, |metadata| metadata.len() as usize)
     }
 }
 
@@ -36,7 +27,8 @@ impl NorFlash for Chip {
     const ERASE_SIZE: usize = 4096;
 
     fn write(&mut self, offset: u32, bytes: &[u8]) -> Result<(), Self::Error> {
-        self.at(offset).and_then(|file| file.write_all(bytes)).map_err(|_| NorFlashErrorKind::Other)
+        let seek = self.0.seek(SeekFrom::Start(offset.into()));
+        seek.and_then(|_| self.0.write_all(bytes)).map_err(|_| NorFlashErrorKind::Other)
     }
 
     /// In pieces, so that a kill can leave a block half erased.

@@ -12,6 +12,7 @@ use nokv_core::splitmix::nth;
 use nokv_core::store::Batch;
 use nokv_core::{Result, Store, Vfs};
 use nokv_flash::FlashVfs;
+use nokv_flash::embedded_storage::nor_flash::ReadNorFlash;
 use semihosting::fs::File;
 use semihosting::{println, process};
 
@@ -33,9 +34,9 @@ fn main() -> ! {
 
 fn run() -> Result<()> {
     let Ok(file) = File::options().read(true).write(true).open(c"flash.img") else { panic!("no flash.img") };
-    let bytes = file.metadata().map_or(0, |metadata| metadata.len());
-    let fs = FlashVfs::mount(chip::Chip { file, bytes: bytes as usize })?;
-    let mut store = Store::open(fs, "db", RAM_BYTES, bytes)?;
+    let chip = chip::Chip(file);
+    let bytes = chip.capacity() as u64;
+    let mut store = Store::open(FlashVfs::mount(chip)?, "db", RAM_BYTES, bytes)?;
 
     // A chip below 1 MiB gets fewer keys.
     let keys = (bytes as u32 / 100).min(10_000);
