@@ -34,7 +34,8 @@ use super::workload::WorkloadArgs;
 /// A SIZE is a number of bytes, or has a unit: 64KiB, 512MiB, 1.5GiB. K, KB and KiB all mean 1024 bytes. A TIME has a
 /// unit: 500ms, 90s, 1h30m.
 #[derive(Debug, Parser)]
-#[command(name = "nokv", version, max_term_width = 100, subcommands = [super::offsite::restore_command()])]
+#[command(name = "nokv", version, max_term_width = 100)]
+#[command(subcommands = [super::offsite::restore_command(), super::flash::command()])]
 #[command(after_help = "\
 Examples:
   nokv set --workdir db hello world

@@ -15,7 +15,7 @@ pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Records", &["get", "set", "del", "scan", "import", "export"]),
     ("Servers", &["redis", "cluster", "serve", "pd", "config", "token"]),
     ("Monitoring", &["stats", "top", "hot", "pins", "manifest", "vlog", "regions", "options"]),
-    ("Maintenance", &["check", "repair", "compact", "checkpoint", "restore", "wal"]),
+    ("Maintenance", &["check", "repair", "compact", "checkpoint", "restore", "wal", "flash"]),
     ("Tools", &["workload", "completions", "man", "help"]),
 ];
 

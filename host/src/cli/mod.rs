@@ -8,6 +8,7 @@
 pub mod args;
 mod cluster;
 pub mod db;
+mod flash;
 mod go_flags;
 mod hangup;
 mod help;
@@ -101,6 +102,10 @@ pub fn run(
     let parsed = command.try_get_matches_from(args);
     if let Some(args) = parsed.as_ref().ok().and_then(offsite::restore_args) {
         let result = Session::new(backend, (out, err), false, draw).restore_checkpoint(args);
+        return finish(&name, result, out, err);
+    }
+    if let Some(args) = parsed.as_ref().ok().and_then(|matches| matches.subcommand_matches(flash::NAME)) {
+        let result = Session::new(backend, (out, err), args.get_flag("json"), draw).flash(args);
         return finish(&name, result, out, err);
     }
     let of_command = parsed.as_ref().ok().and_then(|matches| matches.subcommand());

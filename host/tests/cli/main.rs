@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod commands;
+mod flash;
 #[cfg(feature = "redis")]
 mod hints;
 mod keys;
