@@ -34,7 +34,7 @@ impl<B: Backend> Session<'_, B> {
             Flash::Info { image } => self.answer(&describe(&files::read(image)?, image)?),
             Flash::Check(source) => self.check_image(source),
             Flash::Get { source, key } => in_copy(source, &mut |dir| self.get(dir, key)),
-            Flash::Scan { source, scan } => in_copy(source, &mut |dir| self.scan(dir, scan)),
+            Flash::Records { source, scan } => in_copy(source, &mut |dir| self.scan(dir, scan)),
             Flash::Extract(source) => {
                 let (count, bytes) = files::extract(source, workdir.ok_or_else(unnamed)?)?;
                 self.answer(&json!({ "files": count, "bytes": bytes }))

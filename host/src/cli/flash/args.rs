@@ -81,8 +81,8 @@ pub(super) enum Flash {
     /// Print the records of an image in key order
     ///
     /// Prints one line per record: TSV, or JSON with --json.
-    #[command(args = key_flags::of_scan())]
-    Scan {
+    #[command(name = "scan", args = key_flags::of_scan())]
+    Records {
         #[command(flatten)]
         source: Source,
         #[command(flatten)]

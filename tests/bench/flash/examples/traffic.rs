@@ -13,7 +13,6 @@ use chip::{Chip, Rng, Traffic};
 
 const WARM_UP_SETS: usize = 60_000;
 const ROUNDS: usize = 20;
-const SETS_PER_ROUND: usize = 1000;
 const GETS_PER_ROUND: usize = 50;
 
 /// Runs `work`, and adds its traffic on `chip` to `sum`.
@@ -26,7 +25,7 @@ fn count(chip: &Chip, sum: &mut Traffic, work: impl FnOnce()) {
     sum.erased += traffic.erased;
 }
 
-fn measure<S: Subject<Chip>>(name: &str, keys: usize) {
+fn measure<S: Subject<Chip>>(name: &str, keys: usize, sets_per_round: usize) {
     let (chip, mut rng) = (Chip::blank(CAPACITY), Rng(1));
     let mut store = S::open(chip.clone());
     let (mut last_set, mut number) = (vec![0; keys], 0);
@@ -44,7 +43,7 @@ fn measure<S: Subject<Chip>>(name: &str, keys: usize) {
     let [mut sets, mut gets, mut mounts] = [Traffic::default(); 3];
     for _ in 0..ROUNDS {
         count(&chip, &mut sets, || {
-            (0..SETS_PER_ROUND).for_each(|_| set(&mut store, &mut last_set, &mut rng))
+            (0..sets_per_round).for_each(|_| set(&mut store, &mut last_set, &mut rng))
         });
         count(&chip, &mut gets, || (0..GETS_PER_ROUND).for_each(|_| get(&mut store, &last_set, &mut rng)));
         let copy = chip.restarted();
@@ -52,7 +51,7 @@ fn measure<S: Subject<Chip>>(name: &str, keys: usize) {
     }
     let mean = |bytes: u64, per_round: usize| (bytes as f64 / (ROUNDS * per_round) as f64).round();
     let [programmed, erased, read] =
-        [sets.programmed, sets.erased, sets.read].map(|b| mean(b, SETS_PER_ROUND));
+        [sets.programmed, sets.erased, sets.read].map(|b| mean(b, sets_per_round));
     println!(
         "{name}, {keys} keys: a set programs {programmed}, erases {erased} and reads {read}; a get reads {}; a mount reads {}",
         mean(gets.read, GETS_PER_ROUND),
@@ -69,5 +68,7 @@ fn main() {
         "sequential-storage" => measure::<Sequential<Chip>>,
         _ => panic!("name a store: nokv, ekv or sequential-storage"),
     };
-    args.for_each(|keys| measure(&name, keys.parse().expect("a number of keys")));
+    // The other two have merges that recur after thousands of sets. This one is slow, and repeats itself after 100.
+    let sets_per_round = if name == "sequential-storage" { 200 } else { 1000 };
+    args.for_each(|keys| measure(&name, keys.parse().expect("a number of keys"), sets_per_round));
 }
