@@ -28,10 +28,8 @@ pub mod level;
 pub mod limits;
 pub mod manifest;
 pub mod memtable;
-#[cfg(feature = "planted")]
+#[cfg_attr(not(feature = "planted"), doc(hidden))]
 pub mod planted;
-#[cfg(not(feature = "planted"))]
-mod planted;
 pub mod prefetch;
 pub mod read;
 mod rewrite;
@@ -47,7 +45,7 @@ pub mod write;
 
 pub use clock::Clock;
 pub use cursor::Cursor;
-pub use error::{Error, Result};
+pub use error::{Error, ErrorKind, Result};
 pub use index::MemIndex;
 pub use nokv_formats as formats;
 pub use store::Store;

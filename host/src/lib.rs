@@ -24,13 +24,14 @@
 //! | read a range | [`Db::iter`], [`IterOptions`] |
 //! | read several times from a consistent snapshot | [`Db::snapshot`], [`Db::get_at`], [`Db::iter_at`] |
 //! | read, modify and write atomically | [`Db::transaction`] |
+//! | store typed keys and serde values | `Db::open_table` and the module `typed`, with the feature `typed` |
 //! | let data expire | [`Db::set_with_ttl`], [`Expiry`] |
 //! | use column families | [`Db::create_cf`], [`CfId`] |
 //! | keep old versions of a key | [`Db::set_versioned_entry`], [`Version`] |
 //! | back up | [`Db::checkpoint`] |
 //! | bulk-load sorted data | [`TableWriter`], [`Db::ingest`] |
 //! | monitor the database | [`Db::health`], [`Db::stats`], [`metrics`] |
-//! | handle errors | [`Error`] |
+//! | handle errors | [`Error::kind`], [`ErrorKind`] |
 //! | simulate power failures in tests | [`Db::open_on`] with the package `nokv-vfs-mem` |
 //! | write code for both an embedded database and a cluster | [`CoreApi`] |
 //!

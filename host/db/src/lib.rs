@@ -39,6 +39,8 @@ mod table_writer;
 #[doc(hidden)]
 pub mod text;
 mod transaction;
+#[cfg(feature = "typed")]
+pub mod typed;
 mod versions;
 mod waiting;
 mod wal;
@@ -48,7 +50,7 @@ mod watchdog;
 mod write_counters;
 mod writes;
 
-pub use api::{BoxedIter, CoreApi};
+pub use api::{BoxedIter, CoreApi, CoreSnapshot, CoreTransaction};
 pub use commit::WriteOptions;
 pub use events::{Event, EventListener};
 #[cfg(shuttle)]
@@ -70,12 +72,14 @@ pub use nokv_core::read::point::Value;
 pub use nokv_core::table::Compression;
 pub use nokv_core::wal::{Position, RecordCounts};
 pub use nokv_core::write::WriteBatch;
-pub use nokv_core::{Error, MemIndex, Result, Vfs};
+pub use nokv_core::{Error, ErrorKind, MemIndex, Result, Vfs};
 pub use nokv_vfs_std::StdFs;
 pub use options::{OPTION_FIELDS, OptionField, OptionKind, Options, page as options_page};
 pub use stats::{Health, RegionMetrics, StatsCollector, StatsSnapshot};
 pub use table_writer::TableWriter;
-pub use transaction::Transaction;
+#[doc(hidden)]
+pub use transaction::{ScannedRange, ScannedRow, TransactionState};
+pub use transaction::{Transaction, TransactionIter};
 pub use versions::{StoredVersion, Versions};
 pub use wal::Wal;
 pub use wal_cleaner::CleanerGuard;
@@ -183,6 +187,9 @@ struct Inner<V: Vfs, I: MemIndex> {
     /// Held shared by every call that modifies the database, and exclusively by `close`.
     close_lock: CloseLock,
     close_result: Mutex<Option<Result<()>>>,
+    /// Held while a typed table is opened or dropped, before `close_lock`.
+    #[cfg(feature = "typed")]
+    table_catalog: Mutex<()>,
 }
 
 impl<V: Vfs, I: MemIndex> Drop for Inner<V, I> {
@@ -345,6 +352,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 closing: AtomicBool::new(false),
                 close_lock: CloseLock::new(()),
                 close_result: Mutex::new(None),
+                #[cfg(feature = "typed")]
+                table_catalog: Mutex::new(()),
             }),
         })
     }
