@@ -186,7 +186,7 @@ pub enum Error {
     /// repeat it in its blocking form.
     #[error("the operation would wait, or exceed its work limit, and was asked not to")]
     WouldBlock,
-    /// An error without a variant of its own, such as a cluster's full disks or a typed table's wrong types.
+    /// An error without a variant of its own, such as a cluster's denied access or a typed table's wrong types.
     #[error("{message}")]
     Other {
         /// What [`Error::kind`] returns.

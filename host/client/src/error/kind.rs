@@ -1,4 +1,5 @@
-//! Maps a [`ClusterError`] to the embedded database's [`ErrorKind`] and [`Error`]. The conversion keeps the kind.
+//! Maps a [`ClusterError`] to the embedded database's [`ErrorKind`] and [`Error`]. The conversion keeps the kind, except
+//! for full disks.
 #![deny(clippy::wildcard_enum_match_arm, reason = "a new variant must choose its kind")]
 
 use nokv_db::{Error, ErrorKind};
@@ -39,7 +40,8 @@ impl From<ClusterError> for Error {
             (ErrorKind::Closed, _) => Self::Closed,
             (ErrorKind::Conflict, _) => Self::Conflict,
             (ErrorKind::InvalidArgument, error) => Self::InvalidArgument(error.to_string()),
-            (ErrorKind::Unavailable, error) => Self::Unavailable(error.to_string()),
+            // Released programs wait for space by matching this variant.
+            (ErrorKind::Unavailable | ErrorKind::NoSpace, error) => Self::Unavailable(error.to_string()),
             (kind, error) => Self::Other { kind, message: error.to_string() },
         }
     }
@@ -65,7 +67,6 @@ mod tests {
             (E::Failed { address: text(), why: text() }, K::Unavailable),
             (E::Locked { key: Bytes::new(), start: 1 }, K::Unavailable),
             (E::DeadlinePassed, K::Unavailable),
-            (E::DisksFull(1), K::NoSpace),
             (E::OutcomeUnknown { start: 1, why: Box::new(E::NoLeader(1)) }, K::OutcomeUnknown),
             (E::Closed, K::Closed),
             (E::TooLarge(1), K::TooLarge),
@@ -84,9 +85,9 @@ mod tests {
     }
 
     #[test]
-    fn full_disks_keep_their_message() {
-        let converted = Error::from(ClusterError::DisksFull(2));
-        assert!(converted.is_no_space());
-        assert_eq!(converted.to_string(), ClusterError::DisksFull(2).to_string());
+    fn full_disks_keep_their_released_variant() {
+        let error = ClusterError::DisksFull(2);
+        assert_eq!(error.kind(), ErrorKind::NoSpace);
+        assert_eq!(Error::from(error.clone()), Error::Unavailable(error.to_string()));
     }
 }
