@@ -9,7 +9,7 @@ use nokv_core::read::point::Value;
 use nokv_core::write::WriteBatch;
 use nokv_core::{MemIndex, Result, Vfs};
 
-use super::{Db, Entry, IterOptions, Snapshot, WriteOptions, expiry_of};
+use super::{Db, Entry, Expiry, IterOptions, Snapshot, WriteOptions, expiry_of};
 
 mod iter;
 mod ranges;
@@ -120,9 +120,16 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         Ok(())
     }
 
+    /// Sets `key` with an expiry time when the transaction commits. A TTL counts from this call.
+    ///
+    /// # Errors
+    /// As [`WriteBatch::put`].
+    pub fn set_with_ttl(&mut self, cf: CfId, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()> {
+        self.set_expiring(cf, key, value, self.db.expires_at(expiry))
+    }
+
     /// Like [`Transaction::set`], with an expiry time in Unix milliseconds (0 for none). The transaction's reads evaluate
     /// it as of the snapshot.
-    #[cfg(feature = "typed")]
     pub(crate) fn set_expiring(&mut self, cf: CfId, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
         self.batch.put_expiring(cf, key, value, expires_at)?;
         let is_live = expiry_of(expires_at).is_none_or(|at| at > self.snapshot.0.time_ms());

@@ -146,6 +146,19 @@ fn an_ingest_and_a_dropped_family_conflict() {
 }
 
 #[test]
+fn a_ttl_counts_from_the_call_and_not_from_the_commit() {
+    let clock = Arc::new(ManualClock::new(1000));
+    let db = open_on(MemFs::new(), Options { clock: Some(clock.clone()), ..options() });
+    let mut tx = db.begin().unwrap();
+    tx.set_with_ttl(CF, b"c", b"brief", Expiry::In(std::time::Duration::from_millis(100))).unwrap();
+    clock.advance_ms(99);
+    assert!(tx.get(CF, b"c").unwrap().is_some() && !conflicts(tx));
+    assert!(db.get(b"c").unwrap().is_some());
+    clock.advance_ms(1);
+    assert!(db.get(b"c").unwrap().is_none());
+}
+
+#[test]
 fn the_expiry_of_a_returned_key_conflicts() {
     for (count, elapsed_ms, expected) in [(2, 99, false), (2, 100, true), (1, 100, false)] {
         let clock = Arc::new(ManualClock::new(1000));
