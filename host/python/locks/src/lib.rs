@@ -1,0 +1,221 @@
+//! Replaces `parking_lot` in the Python extension, so that a forked child can open databases of its own.
+//!
+//! `parking_lot` queues all sleeping threads in one table per process, linked through their thread-local storage. A
+//! forked child inherits the entries of the parent's background threads, and the C library frees that storage when the
+//! child starts a thread. The locks of `std` have no state outside themselves, so new ones work after a fork.
+//!
+//! As in `parking_lot`, a panic poisons nothing. Unlike there, a wait may end without a notification; the engine's waits
+//! check their condition again.
+#![forbid(unsafe_code)]
+
+use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{self, LockResult, PoisonError, TryLockError, WaitTimeoutResult};
+use std::time::{Duration, Instant};
+
+fn unpoisoned<T>(result: LockResult<T>) -> T {
+    result.unwrap_or_else(PoisonError::into_inner)
+}
+
+#[derive(Debug, Default)]
+pub struct Mutex<T: ?Sized>(sync::Mutex<T>);
+
+/// Empty only inside a wait, which takes the guard of `std` by value.
+pub struct MutexGuard<'a, T: ?Sized>(Option<sync::MutexGuard<'a, T>>);
+
+const HELD: &str = "the guard is empty only inside a wait";
+
+impl<T> Mutex<T> {
+    pub const fn new(value: T) -> Self {
+        Self(sync::Mutex::new(value))
+    }
+
+    pub fn into_inner(self) -> T {
+        unpoisoned(self.0.into_inner())
+    }
+}
+
+impl<T: ?Sized> Mutex<T> {
+    pub fn lock(&self) -> MutexGuard<'_, T> {
+        MutexGuard(Some(unpoisoned(self.0.lock())))
+    }
+
+    pub fn try_lock(&self) -> Option<MutexGuard<'_, T>> {
+        match self.0.try_lock() {
+            Ok(guard) => Some(MutexGuard(Some(guard))),
+            Err(TryLockError::Poisoned(error)) => Some(MutexGuard(Some(error.into_inner()))),
+            Err(TryLockError::WouldBlock) => None,
+        }
+    }
+
+    pub fn get_mut(&mut self) -> &mut T {
+        unpoisoned(self.0.get_mut())
+    }
+}
+
+impl<T: ?Sized> Deref for MutexGuard<'_, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        self.0.as_ref().expect(HELD)
+    }
+}
+
+impl<T: ?Sized> DerefMut for MutexGuard<'_, T> {
+    fn deref_mut(&mut self) -> &mut T {
+        self.0.as_mut().expect(HELD)
+    }
+}
+
+#[derive(Debug, Default)]
+pub struct Condvar {
+    inner: sync::Condvar,
+    /// Saves the system call of a notification that nobody waits for. A waiter counts itself while it holds the mutex,
+    /// so a notifier that changed the condition under that mutex sees it.
+    waiters: AtomicUsize,
+}
+
+impl Condvar {
+    pub const fn new() -> Self {
+        Self { inner: sync::Condvar::new(), waiters: AtomicUsize::new(0) }
+    }
+
+    pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
+        self.waiters.fetch_add(1, Ordering::Relaxed);
+        guard.0 = Some(unpoisoned(self.inner.wait(guard.0.take().expect(HELD))));
+        self.waiters.fetch_sub(1, Ordering::Relaxed);
+    }
+
+    pub fn wait_for<T>(&self, guard: &mut MutexGuard<'_, T>, timeout: Duration) -> WaitTimeoutResult {
+        self.waiters.fetch_add(1, Ordering::Relaxed);
+        let (held, result) = unpoisoned(self.inner.wait_timeout(guard.0.take().expect(HELD), timeout));
+        guard.0 = Some(held);
+        self.waiters.fetch_sub(1, Ordering::Relaxed);
+        result
+    }
+
+    pub fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, until: Instant) -> WaitTimeoutResult {
+        self.wait_for(guard, until.saturating_duration_since(Instant::now()))
+    }
+
+    pub fn notify_one(&self) {
+        if self.waiters.load(Ordering::Relaxed) > 0 {
+            self.inner.notify_one();
+        }
+    }
+
+    pub fn notify_all(&self) {
+        if self.waiters.load(Ordering::Relaxed) > 0 {
+            self.inner.notify_all();
+        }
+    }
+}
+
+/// In `std`, a queued writer blocks new readers, so a recursive read would deadlock. Here a writer queues only while
+/// there is no recursive reader, and admits none until it has the lock.
+#[derive(Debug, Default)]
+pub struct RwLock<T> {
+    inner: sync::RwLock<T>,
+    recursive: RecursiveReaders,
+}
+
+#[derive(Debug, Default)]
+struct RecursiveReaders {
+    count: Mutex<usize>,
+    none_left: Condvar,
+}
+
+/// Counts one recursive reader until it is dropped.
+struct Counted<'a>(&'a RecursiveReaders);
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        let mut count = self.0.count.lock();
+        *count -= 1;
+        if *count == 0 {
+            self.0.none_left.notify_all();
+        }
+    }
+}
+
+pub struct RwLockReadGuard<'a, T> {
+    guard: sync::RwLockReadGuard<'a, T>,
+    _counted: Option<Counted<'a>>,
+}
+
+impl<T> Deref for RwLockReadGuard<'_, T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.guard
+    }
+}
+
+impl<T> RwLock<T> {
+    pub const fn new(value: T) -> Self {
+        let recursive = RecursiveReaders { count: Mutex::new(0), none_left: Condvar::new() };
+        Self { inner: sync::RwLock::new(value), recursive }
+    }
+
+    pub fn read(&self) -> RwLockReadGuard<'_, T> {
+        RwLockReadGuard { guard: unpoisoned(self.inner.read()), _counted: None }
+    }
+
+    pub fn read_recursive(&self) -> RwLockReadGuard<'_, T> {
+        *self.recursive.count.lock() += 1;
+        let counted = Counted(&self.recursive);
+        RwLockReadGuard { _counted: Some(counted), ..self.read() }
+    }
+
+    pub fn write(&self) -> sync::RwLockWriteGuard<'_, T> {
+        let mut count = self.recursive.count.lock();
+        while *count > 0 {
+            self.recursive.none_left.wait(&mut count);
+        }
+        unpoisoned(self.inner.write())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn a_recursive_read_passes_a_waiting_writer() {
+        let lock = RwLock::new(0);
+        let outer = lock.read_recursive();
+        thread::scope(|scope| {
+            scope.spawn(|| *lock.write() = 1);
+            while lock.recursive.none_left.waiters.load(Ordering::Relaxed) == 0 {
+                thread::yield_now();
+            }
+            assert_eq!(*lock.read_recursive(), 0);
+            drop(outer);
+        });
+        assert_eq!(*lock.read(), 1);
+    }
+
+    #[test]
+    fn no_notification_is_lost() {
+        let (turn, changed) = (Mutex::new(0), Condvar::new());
+        let play = |side: u32| {
+            for _ in 0..1000 {
+                let mut held = turn.lock();
+                while *held % 2 != side {
+                    changed.wait(&mut held);
+                }
+                *held += 1;
+                drop(held);
+                changed.notify_one();
+            }
+        };
+        thread::scope(|scope| {
+            scope.spawn(|| play(0));
+            play(1);
+        });
+        assert_eq!(*turn.lock(), 2000);
+        assert!(changed.wait_until(&mut turn.lock(), Instant::now()).timed_out());
+    }
+}

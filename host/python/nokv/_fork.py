@@ -1,0 +1,40 @@
+"""Closes a forked child's copies of the lock files.
+
+A lock lasts until every copy of its descriptor is closed. Without this, the workers of a parent that was killed would
+keep its databases locked. The child never drops the engine's objects (`src/fork.rs`), so nothing closes them twice.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import weakref
+
+from . import _nokv
+
+# By id, because mappings are not hashable.
+_databases: weakref.WeakValueDictionary[int, _nokv.Db] = weakref.WeakValueDictionary()
+
+
+def watch(db: _nokv.Db) -> None:
+    _databases[id(db)] = db
+
+
+def _close_lock_files() -> None:
+    locks = []
+    for db in _databases.values():
+        # A closed database may have been deleted.
+        with contextlib.suppress(OSError):
+            locks.append(os.stat(db.path / "LOCK"))
+    _databases.clear()
+    if not locks or not os.path.isdir("/dev/fd"):
+        return
+    for descriptor in map(int, os.listdir("/dev/fd")):
+        # The listing includes its own descriptor, which is closed by now.
+        with contextlib.suppress(OSError):
+            file = os.fstat(descriptor)
+            if any(os.path.samestat(file, lock) for lock in locks):
+                os.close(descriptor)
+
+
+os.register_at_fork(after_in_child=_close_lock_files)

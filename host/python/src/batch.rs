@@ -1,0 +1,78 @@
+//! Write batches. Adding to one only copies bytes, so it keeps the GIL.
+
+use nokv_db::{CfId, WriteBatch, WriteOptions};
+use pyo3::prelude::*;
+
+use crate::arguments::{Bytes, Ttl};
+use crate::db::Db;
+use crate::error::{closed, raise};
+
+#[pyclass(module = "nokv._nokv", subclass, mapping)]
+pub struct Batch {
+    /// `None` after a commit or a rollback.
+    batch: Option<WriteBatch>,
+    sync: Option<bool>,
+    db: Py<Db>,
+}
+
+impl Batch {
+    fn add(&mut self, add: impl FnOnce(&mut WriteBatch) -> nokv_db::Result<()>) -> PyResult<()> {
+        self.db.get().check()?;
+        add(self.batch.as_mut().ok_or_else(|| closed("batch"))?).map_err(raise)
+    }
+}
+
+#[pymethods]
+impl Batch {
+    #[new]
+    fn new(db: Py<Db>, sync: Option<bool>) -> PyResult<Self> {
+        db.get().check()?;
+        Ok(Self { batch: Some(WriteBatch::new()), sync, db })
+    }
+
+    fn __setitem__(&mut self, key: Bytes<'_>, value: Bytes<'_>) -> PyResult<()> {
+        self.set(key, value, None)
+    }
+
+    /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires that long after this call.
+    #[pyo3(signature = (key, value, *, ttl = None))]
+    fn set(&mut self, key: Bytes<'_>, value: Bytes<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+        let expires_at = match ttl {
+            Some(Ttl(expiry)) => self.db.get().engine()?.expires_at(expiry),
+            None => 0,
+        };
+        self.add(|batch| batch.put_expiring(CfId::DEFAULT, &key, &value, expires_at))
+    }
+
+    fn __delitem__(&mut self, key: Bytes<'_>) -> PyResult<()> {
+        self.delete(key)
+    }
+
+    /// Delete `key`. An absent key is not an error.
+    fn delete(&mut self, key: Bytes<'_>) -> PyResult<()> {
+        self.add(|batch| batch.delete(CfId::DEFAULT, &key))
+    }
+
+    /// Delete the keys from `start` up to, but not including, `stop`.
+    fn delete_range(&mut self, start: Bytes<'_>, stop: Bytes<'_>) -> PyResult<()> {
+        self.add(|batch| batch.delete_range(CfId::DEFAULT, &start, &stop))
+    }
+
+    /// Write the batch atomically, and close it.
+    fn commit(&mut self, py: Python<'_>) -> PyResult<()> {
+        let batch = self.batch.take().ok_or_else(|| closed("batch"))?;
+        let options = WriteOptions { sync: self.sync, ..WriteOptions::default() };
+        self.db.get().run(py, |db| db.write(batch, &options).map(drop))
+    }
+
+    /// Discard the batch, and close it.
+    fn rollback(&mut self) {
+        self.batch = None;
+    }
+
+    /// Whether `commit` or `rollback` was called.
+    #[getter]
+    fn closed(&self) -> bool {
+        self.batch.is_none()
+    }
+}

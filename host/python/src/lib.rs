@@ -1,0 +1,30 @@
+//! `nokv._nokv`: the native half of the Python package. The classes in `nokv/_db.py` extend these with the mapping
+//! protocols, and `nokv/_nokv.pyi` has their types.
+//!
+//! 1. Every call that can wait releases the GIL. Taking it back costs a switch interval (5 ms) if another thread is
+//!    computing, so point reads first try without waiting, and iterators read many rows at a time.
+//! 2. No lock is held while the GIL is taken back: Python stops a daemon thread there when the interpreter exits.
+//! 3. The engine's threads never call Python.
+//! 4. A forked child neither uses nor drops an engine object of its parent: see [`fork`].
+#![forbid(unsafe_code)]
+
+mod arguments;
+mod batch;
+mod db;
+mod error;
+mod fork;
+mod scan;
+mod snapshot;
+mod transaction;
+
+use pyo3::prelude::*;
+
+#[pymodule(gil_used = true)]
+fn _nokv(module: &Bound<'_, PyModule>) -> PyResult<()> {
+    error::load_classes(module.py())?;
+    module.add_class::<batch::Batch>()?;
+    module.add_class::<db::Db>()?;
+    module.add_class::<scan::Scan>()?;
+    module.add_class::<snapshot::Snapshot>()?;
+    module.add_class::<transaction::Transaction>()
+}

@@ -1,0 +1,229 @@
+//! Iterators. They read chunks of rows with the GIL released, and hand the rows out one by one.
+//!
+//! A chunk has a third as many rows as all earlier ones, so that an abandoned scan has read little in vain.
+
+use std::collections::VecDeque;
+use std::sync::{Mutex, PoisonError};
+
+use nokv_db::{BuiltinIndex, Error, IterOptions, StdFs, TransactionIter};
+use pyo3::exceptions::PyValueError;
+use pyo3::prelude::*;
+use pyo3::types::{PyBytes, PyTuple};
+
+use crate::arguments::Bytes;
+use crate::db::Db;
+use crate::error::raise;
+use crate::fork::ProcessLocal;
+
+const CHUNK_ROWS_MIN: usize = 8;
+const CHUNK_ROWS_MAX: usize = 4096;
+/// A chunk ends with the row that reaches this size.
+const CHUNK_BYTES_MAX: usize = 256 << 10;
+
+/// The bounds and direction of a scan: start, stop, prefix, reverse.
+#[derive(FromPyObject)]
+pub struct Range<'py>(Option<Bytes<'py>>, Option<Bytes<'py>>, Option<Bytes<'py>>, bool);
+
+impl Range<'_> {
+    fn options(self, columns: Columns) -> IterOptions {
+        let [lower, upper, prefix] = [self.0, self.1, self.2].map(|bound| bound.map(|bytes| bytes.to_vec()));
+        let key_only = columns == Columns::Keys;
+        IterOptions { lower, upper, prefix, reverse: self.3, key_only, ..IterOptions::default() }
+    }
+}
+
+/// What a scan yields for each row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Columns {
+    Keys,
+    Values,
+    Items,
+}
+
+impl FromPyObject<'_, '_> for Columns {
+    type Error = PyErr;
+
+    fn extract(object: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        match &*object.extract::<String>()? {
+            "keys" => Ok(Self::Keys),
+            "values" => Ok(Self::Values),
+            "items" => Ok(Self::Items),
+            other => Err(PyValueError::new_err(format!("unknown columns: {other}"))),
+        }
+    }
+}
+
+/// Rows that were read but not yet returned.
+#[derive(Default)]
+struct Chunk {
+    /// Each row's key, followed by its value.
+    bytes: Vec<u8>,
+    /// The offsets of each row's key, value and end.
+    rows: VecDeque<[usize; 3]>,
+}
+
+impl Chunk {
+    fn push(&mut self, key: &[u8], value: &[u8]) {
+        let start = self.bytes.len();
+        self.bytes.extend_from_slice(key);
+        self.bytes.extend_from_slice(value);
+        self.rows.push_back([start, start + key.len(), self.bytes.len()]);
+    }
+}
+
+/// One of the engine's iterators.
+pub enum Source {
+    Stored { iter: Box<nokv_db::Iter<StdFs, BuiltinIndex>>, reverse: bool },
+    Transaction(Box<TransactionIter>),
+}
+
+impl Source {
+    /// Appends the next row to `chunk`. Returns false at the end.
+    fn read_row(&mut self, chunk: &mut Chunk) -> nokv_db::Result<bool> {
+        match self {
+            // As a cursor, because the `Iterator` allocates each key and value.
+            Self::Stored { iter, reverse } => {
+                match (iter.valid(), reverse) {
+                    (false, _) => iter.rewind(),
+                    (true, false) => iter.next_entry(),
+                    (true, true) => iter.prev_entry(),
+                }?;
+                let Some(key) = iter.key() else { return Ok(false) };
+                iter.with_value(&mut |value| chunk.push(key, value))
+            }
+            Self::Transaction(iter) => {
+                Ok(iter.next().transpose()?.map(|(key, value)| chunk.push(&key, &value)).is_some())
+            }
+        }
+    }
+}
+
+/// The part of a scan that needs no GIL.
+struct Reader {
+    /// `None` after the last row or an error, which releases the files that it pins.
+    source: Option<Source>,
+    chunk: Chunk,
+    rows_read: usize,
+    /// Raised after the rows that precede it.
+    failure: Option<Error>,
+}
+
+impl Reader {
+    fn refill(&mut self) {
+        // A transaction conflicts with writes to every row that was read, so `next(scan)` must read only one.
+        let rows_min = if matches!(self.source, Some(Source::Transaction(_))) { 1 } else { CHUNK_ROWS_MIN };
+        let rows = (self.rows_read / 3).clamp(rows_min, CHUNK_ROWS_MAX);
+        let chunk = &mut self.chunk;
+        chunk.bytes.clear();
+        while let Some(source) = &mut self.source
+            && chunk.rows.len() < rows
+            && chunk.bytes.len() < CHUNK_BYTES_MAX
+        {
+            let read = source.read_row(chunk);
+            if !matches!(read, Ok(true)) {
+                self.failure = read.err();
+                self.source = None;
+            }
+        }
+        self.rows_read += chunk.rows.len();
+    }
+}
+
+/// An iterator over a key range, as of its creation. Closing it early releases the data that it retains.
+#[pyclass(module = "nokv", generic)]
+pub struct Scan {
+    /// Never locked: the mutex only makes the reader `Sync`, as PyO3 requires.
+    reader: ProcessLocal<Mutex<Reader>>,
+    columns: Columns,
+    db: Py<Db>,
+}
+
+impl Scan {
+    /// Creates the engine's iterator with `open`, and reads its first rows during the same release of the GIL.
+    pub fn open(
+        db: &Bound<'_, Db>,
+        range: Range<'_>,
+        columns: Columns,
+        open: impl FnOnce(&nokv_db::Db, IterOptions) -> nokv_db::Result<Source> + Send,
+    ) -> PyResult<Self> {
+        let options = range.options(columns);
+        let reader = db.get().run(db.py(), |engine| {
+            let source = Some(open(engine, options)?);
+            let chunk =
+                Chunk { bytes: Vec::with_capacity(1024), rows: VecDeque::with_capacity(CHUNK_ROWS_MIN) };
+            let mut reader = Reader { source, chunk, rows_read: 0, failure: None };
+            reader.refill();
+            Ok(reader)
+        })?;
+        Ok(Self { reader: ProcessLocal::new(Mutex::new(reader)), columns, db: db.clone().unbind() })
+    }
+
+    fn reader(&mut self) -> PyResult<&mut Reader> {
+        Ok(self.reader.get_mut()?.get_mut().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the current chunk, which is empty only at the end.
+    #[inline]
+    fn chunk(&mut self, py: Python<'_>) -> PyResult<&mut Chunk> {
+        self.db.get().check()?;
+        let reader = self.reader()?;
+        if reader.chunk.rows.is_empty() && reader.source.is_some() {
+            // `list(scan)` runs no bytecode, so Python itself would not notice Ctrl-C.
+            py.check_signals()?;
+            py.detach(|| reader.refill());
+        }
+        if reader.chunk.rows.is_empty()
+            && let Some(error) = reader.failure.take()
+        {
+            return Err(raise(error));
+        }
+        Ok(&mut reader.chunk)
+    }
+}
+
+#[pymethods]
+impl Scan {
+    fn __iter__(this: Py<Self>) -> Py<Self> {
+        this
+    }
+
+    fn __next__<'py>(&mut self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
+        let columns = self.columns;
+        let chunk = self.chunk(py)?;
+        let Some([start, middle, end]) = chunk.rows.pop_front() else { return Ok(None) };
+        let key = || PyBytes::new(py, &chunk.bytes[start..middle]);
+        let value = || PyBytes::new(py, &chunk.bytes[middle..end]);
+        Ok(Some(match columns {
+            Columns::Keys => key().into_any(),
+            Columns::Values => value().into_any(),
+            Columns::Items => PyTuple::new(py, [key(), value()])?.into_any(),
+        }))
+    }
+
+    /// Consume the remaining rows, and return their number.
+    fn _count(&mut self, py: Python<'_>) -> PyResult<usize> {
+        let mut count = 0;
+        loop {
+            match self.chunk(py)?.rows.drain(..).len() {
+                0 => return Ok(count),
+                rows => count += rows,
+            }
+        }
+    }
+
+    /// End the iteration.
+    fn close(&mut self) {
+        if let Ok(reader) = self.reader() {
+            (reader.source, reader.chunk, reader.failure) = (None, Chunk::default(), None);
+        }
+    }
+
+    fn __enter__(this: Py<Self>) -> Py<Self> {
+        this
+    }
+
+    #[pyo3(signature = (*_exception))]
+    fn __exit__(&mut self, _exception: &Bound<'_, PyTuple>) {
+        self.close();
+    }
+}

@@ -1,0 +1,95 @@
+//! Transactions. Their writes only copy bytes, so they keep the GIL.
+
+use nokv_db::{BuiltinIndex, CfId, StdFs, WriteOptions};
+use pyo3::prelude::*;
+use pyo3::types::PyBytes;
+
+use crate::arguments::{Bytes, Ttl};
+use crate::db::{Db, or_key_error};
+use crate::error::{closed, raise};
+use crate::fork::ProcessLocal;
+use crate::scan::{Columns, Range, Scan, Source};
+
+type Open = nokv_db::Transaction<'static, StdFs, BuiltinIndex>;
+
+#[pyclass(module = "nokv._nokv", subclass, mapping)]
+pub struct Transaction {
+    /// `None` after a commit or a rollback.
+    transaction: ProcessLocal<Option<Open>>,
+    sync: Option<bool>,
+    db: Py<Db>,
+}
+
+impl Transaction {
+    fn open(&mut self) -> PyResult<&mut Open> {
+        self.db.get().check()?;
+        self.transaction.get_mut()?.as_mut().ok_or_else(|| closed("transaction"))
+    }
+}
+
+#[pymethods]
+impl Transaction {
+    #[new]
+    fn new(db: Py<Db>, sync: Option<bool>) -> PyResult<Self> {
+        let transaction = db.get().engine()?.begin().map_err(raise)?.into_owned();
+        Ok(Self { transaction: ProcessLocal::new(Some(transaction)), sync, db })
+    }
+
+    fn __getitem__<'py>(&mut self, py: Python<'py>, key: Bytes<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        let (transaction, key) = (self.open()?, &*key);
+        or_key_error(py, py.detach(|| transaction.get(CfId::DEFAULT, key)).map_err(raise)?, key)
+    }
+
+    fn __setitem__(&mut self, key: Bytes<'_>, value: Bytes<'_>) -> PyResult<()> {
+        self.set(key, value, None)
+    }
+
+    /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires that long after this call.
+    #[pyo3(signature = (key, value, *, ttl = None))]
+    fn set(&mut self, key: Bytes<'_>, value: Bytes<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+        let transaction = self.open()?;
+        match ttl {
+            None => transaction.set(CfId::DEFAULT, &key, &value),
+            Some(Ttl(expiry)) => transaction.set_with_ttl(CfId::DEFAULT, &key, &value, expiry),
+        }
+        .map_err(raise)
+    }
+
+    fn __delitem__<'py>(&mut self, py: Python<'py>, key: Bytes<'py>) -> PyResult<()> {
+        self.__getitem__(py, key.clone())?;
+        self.delete(key)
+    }
+
+    /// Delete `key` without reading it. An absent key is not an error.
+    fn delete(&mut self, key: Bytes<'_>) -> PyResult<()> {
+        self.open()?.del(CfId::DEFAULT, &key).map_err(raise)
+    }
+
+    fn _scan(&mut self, py: Python<'_>, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
+        let db = self.db.bind(py).clone();
+        let transaction = self.open()?;
+        Scan::open(&db, range, columns, |_, options| {
+            Ok(Source::Transaction(transaction.iter(options)?.into()))
+        })
+    }
+
+    /// Commit and close the transaction. Raise ConflictError if something that it read has changed.
+    fn commit(&mut self, py: Python<'_>) -> PyResult<()> {
+        let transaction = self.transaction.get_mut()?.take().ok_or_else(|| closed("transaction"))?;
+        let options = WriteOptions { sync: self.sync, ..WriteOptions::default() };
+        self.db.get().run(py, |_| transaction.commit(&options).map(drop))
+    }
+
+    /// Discard the writes, and close the transaction.
+    fn rollback(&mut self) {
+        if let Ok(transaction) = self.transaction.get_mut() {
+            *transaction = None;
+        }
+    }
+
+    /// Whether `commit` or `rollback` was called.
+    #[getter]
+    fn closed(&self) -> bool {
+        self.transaction.get().is_ok_and(Option::is_none)
+    }
+}

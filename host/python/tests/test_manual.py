@@ -1,0 +1,49 @@
+"""Runs and type-checks the examples of docs/python.md, and compares the stubs with the extension."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import nokv
+import pytest
+
+MANUAL = (Path(__file__).parents[3] / "docs" / "python.md").read_text()
+EXAMPLES = re.findall(r"^```python\n(.*?)^```", MANUAL, re.M | re.S)
+
+
+def succeeds(directory, *arguments):
+    done = subprocess.run([sys.executable, *arguments], cwd=directory, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+def test_the_package_is_the_installed_one():
+    assert Path(sys.prefix) in Path(nokv.__file__).parents
+
+
+@pytest.mark.parametrize("number", range(len(EXAMPLES)))
+def test_an_example_runs(tmp_path, number):
+    (tmp_path / "example.py").write_text(EXAMPLES[number])
+    succeeds(tmp_path, *(["-m", "pytest"] if "def test_" in EXAMPLES[number] else []), "example.py")
+
+
+def test_the_manual_lists_every_exception():
+    exceptions = {name for name in nokv.__all__ if name.endswith("Error")}
+    assert set(re.findall(r"`(?:nokv\.)?(\w*Error)`", MANUAL)) >= exceptions
+
+
+def test_types(tmp_path):
+    assert len(EXAMPLES) > 3
+    for number, example in enumerate(EXAMPLES):
+        (tmp_path / f"example_{number}.py").write_text(example)
+    # In strict mode, an `ignore` is an error unless the line has that error.
+    wrong = """import nokv
+db = nokv.Db("db")
+db["text"] = b""  # type: ignore[index]
+db.snapshot()[b""] = b""  # type: ignore[index]
+value: bytes = db.get(b"")  # type: ignore[assignment]
+key: str = next(db.transaction().scan_keys())  # type: ignore[assignment]
+"""
+    (tmp_path / "wrong.py").write_text(wrong)
+    succeeds(tmp_path, "-m", "mypy", "--strict", ".")
+    succeeds(tmp_path, "-m", "mypy.stubtest", "nokv._nokv")

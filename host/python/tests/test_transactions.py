@@ -1,0 +1,125 @@
+"""Transactions, and threads that share a database."""
+
+import itertools
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import nokv
+import pytest
+
+
+def in_threads(function, count=4):
+    with ThreadPoolExecutor(count) as pool:
+        return list(pool.map(function, range(count)))
+
+
+def test_a_block_commits_unless_it_raises_or_rolls_back(db):
+    with pytest.raises(KeyError), db.transaction() as tx:
+        tx[b"a"] = b"1"
+        del tx[b"absent"]
+    with db.transaction() as tx:
+        tx[b"b"] = b"2"
+        tx.rollback()
+    with db.transaction(sync=True) as tx:
+        tx[b"c"] = b"3"
+        assert tx[b"c"] == b"3" and not db
+    assert db == {b"c": b"3"}
+    for operation in [tx.commit, tx.scan, lambda: tx[b"c"], lambda: tx.delete(b"c")]:
+        with pytest.raises(nokv.ClosedError, match="transaction"):
+            operation()
+
+
+@pytest.mark.parametrize(
+    "read, written, conflicts",
+    [
+        (lambda tx: tx[b"job/1"], b"job/1", True),
+        (lambda tx: tx[b"job/1"], b"job/3", False),
+        (lambda tx: b"absent" in tx, b"absent", True),
+        (lambda tx: list(tx.scan(prefix=b"job/")), b"job/9", True),
+        (lambda tx: list(tx.scan(prefix=b"job/")), b"other", False),
+        (lambda tx: next(tx.scan(prefix=b"job/")), b"job/0", True),
+        (lambda tx: next(tx.scan(prefix=b"job/")), b"job/2", False),
+        (len, b"other", True),
+    ],
+)
+def test_a_write_conflicts_with_what_was_read(db, read, written, conflicts):
+    db.update({b"job/1": b"", b"job/3": b""})
+    tx = db.transaction()
+    read(tx)
+    tx[b"result"] = b""
+    db[written] = b"new"
+    if conflicts:
+        with pytest.raises(nokv.ConflictError):
+            tx.commit()
+    else:
+        tx.commit()
+    assert (b"result" in db) != conflicts and tx.closed
+
+
+def test_transact_retries_a_limited_number_of_times(db):
+    attempts = []
+
+    def copy(tx, disturbed):
+        attempts.append(tx.get(b"source"))
+        tx[b"target"] = b""
+        if len(attempts) <= disturbed:
+            db[b"source"] = b"%d" % len(attempts)
+        return attempts[-1]
+
+    with pytest.raises(nokv.ConflictError):
+        db.transact(lambda tx: copy(tx, 1000))
+    assert len(attempts) == 100 and b"target" not in db
+    assert db.transact(lambda tx: copy(tx, 102)) == b"102"
+
+
+def test_threads_number_their_rows_without_gaps_or_duplicates(db):
+    def append(tx, thread):
+        tx[b"%d/%03d" % (thread, len(tx))] = b"%d" % len(tx)
+
+    in_threads(lambda thread: [db.transact(lambda tx: append(tx, thread)) for _ in range(15)])
+    assert sorted(map(int, db.values())) == list(range(60))
+
+
+def test_setdefault_and_pop_have_one_winner(db):
+    keys = [b"%03d" % n for n in range(200)]
+    chosen = in_threads(lambda thread: [db.setdefault(key, b"%d" % thread) for key in keys])
+    assert all(values == list(db.values()) for values in chosen)
+    popped = in_threads(lambda _: [key for key in keys if db.pop(key, None) is not None])
+    assert sorted(itertools.chain(*popped)) == keys
+
+
+def lets_another_thread_run(operation, repeats):
+    """Whether `operation` releases the GIL. With this switch interval, nothing else makes a thread give it up."""
+    gate, ran = threading.Lock(), []
+    gate.acquire()
+    interval = sys.getswitchinterval()
+    sys.setswitchinterval(1000)
+    other = threading.Thread(target=lambda: ran.append(gate.acquire()))
+    try:
+        other.start()
+        gate.release()
+        for _ in range(repeats):
+            operation()
+            if ran:
+                return True
+        return False
+    finally:
+        other.join()
+        sys.setswitchinterval(interval)
+
+
+def test_calls_that_can_wait_release_the_gil_and_reads_from_memory_keep_it(db):
+    db.update({b"small": b"v", b"large": bytes(100_000)})
+    snapshot, tx = db.snapshot(), db.transaction()
+    assert not lets_another_thread_run(lambda: (db[b"small"], db.get(b"absent"), b"large" in db), 5000)
+    for operation in [
+        lambda: db[b"large"],
+        lambda: snapshot[b"small"],
+        lambda: tx[b"small"],
+        lambda: db.set(b"key", b"v"),
+        db.scan,
+        db.sync,
+        db.compact,
+    ]:
+        assert lets_another_thread_run(operation, 1_000_000)
