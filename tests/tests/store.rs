@@ -216,6 +216,37 @@ fn a_failed_call_is_reported_and_loses_nothing() {
 }
 
 #[test]
+fn running_out_of_space_at_any_call_leaves_nothing_half_done() {
+    for call in 0.. {
+        let disk = MemFs::new();
+        drop(open(&disk).unwrap());
+        // A manifest with a second name is replaced by the first write, and so is CURRENT.
+        let entries = disk.list("db").unwrap();
+        let manifest = entries.iter().find(|entry| entry.name.starts_with("MANIFEST")).unwrap();
+        disk.link(&format!("db/{}", manifest.name), "db/shared").unwrap();
+        let fs = FaultFs::new(disk.clone());
+        let mut store = open(&fs).unwrap();
+        fs.fail_call(fs.calls() + call, false, IoErrorKind::NoSpace);
+        let first = store.set(b"first", b"1");
+        if fs.failures() == 0 {
+            assert!(call > 20);
+            break;
+        }
+        if first.is_err_and(|error| error.is_no_space()) {
+            for seed in 0..32 {
+                let image = disk.crash_clone(seed, CrashMode::Posix, CrashImage::Random);
+                assert_eq!(open(&image).unwrap().get(b"first").unwrap(), None, "call {call}");
+            }
+        }
+        // The next write cleans up. The store must open after a kill at any of its calls.
+        let killed = disk.clone();
+        disk.set_call_hook(Box::new(move |_, _, _| drop(open(&killed.kill_clone()).unwrap())));
+        assert!(matches!(store.set(b"second", b"2"), Ok(()) | Err(Error::ReadOnly(_))), "call {call}");
+        disk.clear_call_hook();
+    }
+}
+
+#[test]
 fn deletes_cure_a_full_storage() {
     // The limit is that of the file system, or that of the store.
     for (capacity, storage, value_bytes) in

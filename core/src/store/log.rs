@@ -130,7 +130,8 @@ impl<V: Vfs> Log<V> {
         finish_frame(&mut frame, 0);
         let file = self.file.take().ok_or(Error::Closed)?;
         append_synced(&file, &self.path, self.end.offset, &frame).map_err(|error| {
-            if error.is_no_space() { error } else { Error::OutcomeUnknown(error.to_string()) }
+            let is_final = error.is_no_space() || matches!(error, Error::OutcomeUnknown(_));
+            if is_final { error } else { Error::OutcomeUnknown(error.to_string()) }
         })?;
         self.file = Some(file);
         self.end.offset += frame.len() as u64;
@@ -151,10 +152,12 @@ impl<V: Vfs> Log<V> {
 /// Appends a frame to a log or manifest that ends at `end`. After an error the file must take no more frames.
 pub(super) fn append_synced(file: &dyn VfsFile, path: &str, end: u64, frame: &[u8]) -> Result<()> {
     file.write_at(frame, end).at("write", path)?;
-    file.sync().at("sync", path).inspect_err(|_| {
-        // A cache may go on showing bytes that it failed to write, and the next open would append behind them. The caller
-        // gets the error of the sync whether or not this works.
-        let _ = file.set_len(end);
+    file.sync().at("sync", path).map_err(|error| {
+        // A cache may go on showing bytes that it failed to write, and the next open would append behind them.
+        let is_removed = file.set_len(end).is_ok();
+        // A full storage promises that nothing was written, so the removal must be durable.
+        let is_unknown = error.is_no_space() && !(is_removed && file.sync().is_ok());
+        if is_unknown { Error::OutcomeUnknown(error.to_string()) } else { error }
     })
 }
 

@@ -301,8 +301,11 @@ impl<V: Vfs> Manifest<V> {
     fn write_current(&mut self, files: &Files<V>, manifest: u64) -> Result<()> {
         let mut next = Current { manifest, clean: None, ..self.current };
         current_file::write(&files.fs, &files.dir, &mut next).map_err(|error| {
-            // Without an atomic rename, even a full storage may have changed one slot.
-            let is_unknown = error.is_no_space() && !files.fs.capabilities().atomic_rename;
+            // CURRENT is certainly unchanged only if the temporary file ran out of space. Otherwise it may name the new
+            // manifest, which the next sweep would remove.
+            let is_before_rename = files.fs.capabilities().atomic_rename
+                && matches!(error, Error::Io { op: "unlink" | "create" | "write" | "sync", .. });
+            let is_unknown = error.is_no_space() && !is_before_rename;
             if is_unknown { Error::OutcomeUnknown(error.to_string()) } else { error }
         })?;
         self.current = next;
