@@ -43,8 +43,9 @@ impl Volume {
         let entries: usize = named.map(|entry| Entry::checkpoint_bytes_max(entry.path.len(), geometry)).sum();
         // A block has its erase count, and a place in a file's list or a HOLD op.
         let ops_bytes = 6 * geometry.blocks + entries + extra_bytes + FULL_RECORD_OPS_BYTES_MIN;
-        let records = (geometry.block_bytes - first_record_at(geometry) - CHUNK_BYTES)
-            / (FULL_RECORD_OPS_BYTES_MIN + FRAME_BYTES + geometry.unit_bytes);
+        // With its padding, no record is longer than a chunk.
+        let record_bytes = (FULL_RECORD_OPS_BYTES_MIN + FRAME_BYTES + geometry.unit_bytes).min(CHUNK_BYTES);
+        let records = (geometry.block_bytes - first_record_at(geometry) - CHUNK_BYTES) / record_bytes;
         ops_bytes.div_ceil(records * FULL_RECORD_OPS_BYTES_MIN)
     }
 

@@ -52,6 +52,16 @@ fn the_largest_checkpoint_fits_the_journal() {
     fill_with_names::<256>();
 }
 
+/// This geometry has the fewest names for its capacity. A store that ran out of them could not merge, and so not delete.
+#[test]
+fn the_journal_has_names_for_all_tables_of_a_full_store() {
+    let chip = Chip::<256>::blank(4096 * KIB);
+    let vfs = FlashVfs::mount(chip.clone()).unwrap();
+    vfs.create_dir_all("db/tables").unwrap();
+    (0..64).for_each(|number| put(&vfs, &format!("db/tables/{number:06}.sst"), &[1; 511]));
+    assert_eq!(FlashVfs::mount(chip).unwrap().list("db/tables").unwrap().len(), 64);
+}
+
 /// Rewrites a file of `hot_bytes` beside 200 KiB that never change.
 fn check_wear(hot_bytes: usize, rounds: usize, rounds_per_mount: usize) {
     let chip: Chip = Chip::blank(256 * KIB);
