@@ -250,6 +250,29 @@ pub trait VfsMap: Send + Sync + 'static {
     }
 }
 
+/// Splits a path into its directory and its last name. The directory of a plain name is empty, and a root has none.
+///
+/// On Windows the host's part of a path may also have backslashes, and a drive or a share as its root.
+pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
+    let is_separator = |c: char| c == '/' || (cfg!(windows) && c == '\\');
+    let path = path.trim_end_matches(is_separator);
+    if is_root(path) {
+        return None;
+    }
+    let Some((dir, name)) = path.rsplit_once(is_separator) else { return Some(("", path)) };
+    // A root keeps its separator: `C:` alone is the working directory on that drive.
+    Some((if is_root(dir) { path.get(..=dir.len())? } else { dir }, name))
+}
+
+/// Returns whether `path`, which has no closing separator, is a root.
+fn is_root(path: &str) -> bool {
+    #[cfg(all(windows, feature = "std"))]
+    return std::path::Path::new(path).parent().is_none()
+        && !(path.starts_with(r"\\?\") && path.contains('/'));
+    #[cfg(not(all(windows, feature = "std")))]
+    return path.is_empty();
+}
+
 /// `dir/name`.
 pub fn join(dir: &str, name: &str) -> String {
     let mut path = String::with_capacity(dir.len() + 1 + name.len());
@@ -259,4 +282,29 @@ pub fn join(dir: &str, name: &str) -> String {
     }
     path.push_str(name);
     path
+}
+
+#[cfg(test)]
+mod tests {
+    use super::split;
+
+    #[test]
+    fn paths_split_into_directory_and_name() {
+        assert_eq!(split("a/b/c/"), Some(("a/b", "c")));
+        assert_eq!(split("/a"), Some(("/", "a")));
+        assert_eq!(split("a"), Some(("", "a")));
+        assert_eq!((split("/"), split("")), (None, None));
+        assert_eq!(split(r"a\b"), Some(if cfg!(windows) { ("a", "b") } else { ("", r"a\b") }));
+    }
+
+    #[cfg(all(windows, feature = "std"))]
+    #[test]
+    fn drives_and_shares_are_roots() {
+        for root in [r"C:\", "C:/", r"\\host\share\", "//host/share/", r"\\?\C:\", r"\\?\UNC\host\share\"] {
+            assert_eq!(split(root), None, "{root}");
+            assert_eq!(split(&alloc::format!("{root}db")), Some((root, "db")));
+            let db = alloc::format!("{root}db");
+            assert_eq!(split(&super::join(&db, "wal")), Some((db.as_str(), "wal")));
+        }
+    }
 }

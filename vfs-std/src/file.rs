@@ -7,14 +7,12 @@
 
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsFile, VfsMap};
 
-use crate::error::from_io;
-use crate::fs::sync_data;
 use crate::nowait::NoWait;
+use crate::sys::{self, from_io};
 
 /// Zeros that are written at a time where the file system cannot reserve.
 const ZEROS: usize = 64 << 10;
@@ -36,6 +34,21 @@ const fn fail<T>(kind: IoErrorKind) -> IoResult<T> {
     Err(IoError::new(kind))
 }
 
+pub(crate) fn write_all(file: &File, mut bytes: &[u8], mut offset: u64) -> IoResult<()> {
+    while !bytes.is_empty() {
+        match sys::write_at(file, bytes, offset) {
+            Ok(0) => return fail(IoErrorKind::Other),
+            Ok(n) => {
+                bytes = &bytes[n..];
+                offset += n as u64;
+            }
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            Err(error) => return Err(from_io(error)),
+        }
+    }
+    Ok(())
+}
+
 impl StdFile {
     pub(crate) fn new(file: File, writable: bool, maps: bool) -> Self {
         Self { file: Arc::new(file), writable, maps, nowait: NoWait::default() }
@@ -52,7 +65,7 @@ impl StdFile {
     fn read_all(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
         let mut done = 0;
         while done < buf.len() {
-            match self.file.read_at(&mut buf[done..], offset + done as u64) {
+            match sys::read_at(&self.file, &mut buf[done..], offset + done as u64) {
                 Ok(0) => break,
                 Ok(n) => done += n,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -60,41 +73,6 @@ impl StdFile {
             }
         }
         Ok(done)
-    }
-
-    fn write_all(&self, mut bytes: &[u8], mut offset: u64) -> IoResult<()> {
-        while !bytes.is_empty() {
-            match self.file.write_at(bytes, offset) {
-                Ok(0) => return fail(IoErrorKind::Other),
-                Ok(n) => {
-                    bytes = &bytes[n..];
-                    offset += n as u64;
-                }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(from_io(error)),
-            }
-        }
-        Ok(())
-    }
-
-    /// Asks the system to reserve; `false` if it cannot.
-    #[cfg(target_os = "linux")]
-    fn reserve(&self, offset: u64, len: u64) -> IoResult<bool> {
-        use rustix::fs::{FallocateFlags, fallocate};
-        use rustix::io::Errno;
-        loop {
-            match fallocate(&*self.file, FallocateFlags::empty(), offset, len) {
-                Ok(()) => return Ok(true),
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => return Ok(false),
-                Err(errno) => return Err(crate::error::from_errno(errno)),
-            }
-        }
-    }
-
-    #[cfg(not(target_os = "linux"))]
-    fn reserve(&self, _offset: u64, _len: u64) -> IoResult<bool> {
-        Ok(false)
     }
 
     /// Reserves by writing zeros: behind the end, and over blocks before it that read as zeros, as those may be
@@ -107,14 +85,14 @@ impl StdFile {
             let n = (BLOCK as u64).min(end.min(old_len) - at) as usize;
             self.read_exact_at(&mut block[..n], at)?;
             if block[..n].iter().all(|b| *b == 0) {
-                self.write_all(&zeros[..n], at)?;
+                write_all(&self.file, &zeros[..n], at)?;
             }
             at += n as u64;
         }
         at = at.max(old_len);
         while at < end {
             let n = (ZEROS as u64).min(end - at) as usize;
-            self.write_all(&zeros[..n], at)?;
+            write_all(&self.file, &zeros[..n], at)?;
             at += n as u64;
         }
         Ok(())
@@ -142,7 +120,7 @@ impl VfsFile for StdFile {
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
         self.check_writable()?;
         match offset.checked_add(bytes.len() as u64) {
-            Some(end) if end <= MAX_LEN => self.write_all(bytes, offset),
+            Some(end) if end <= MAX_LEN => write_all(&self.file, bytes, offset),
             _ => fail(IoErrorKind::InvalidInput),
         }
     }
@@ -162,7 +140,7 @@ impl VfsFile for StdFile {
             return Ok(());
         }
         let old_len = self.len()?;
-        let result = match self.reserve(offset, len) {
+        let result = match sys::reserve(&self.file, offset, len) {
             Ok(true) => Ok(()),
             Ok(false) => self.write_zeros(offset, end, old_len),
             Err(error) => Err(error),
@@ -175,10 +153,9 @@ impl VfsFile for StdFile {
         result
     }
 
-    /// `fdatasync`: on Linux it covers a changed length and, as stores to a shared map mark their pages dirty,
-    /// everything that was stored through maps of the file.
+    /// `fdatasync` on Linux, `fcntl(F_FULLFSYNC)` on macOS, `FlushFileBuffers` on Windows.
     fn sync(&self) -> IoResult<()> {
-        sync_data(&self.file)
+        if self.writable { sys::sync_data(&self.file) } else { sys::sync_read_only(&self.file) }
     }
 
     fn size(&self) -> IoResult<u64> {

@@ -1,4 +1,4 @@
-//! [`StdLock`]: a lock file, held through `flock` and let go by the system when the process dies.
+//! [`StdLock`]: a lock file, held through `flock` or `LockFileEx` and released by the system when the process dies.
 //!
 //! The lock belongs to the open file, so it also keeps a second open in the same process out. The holder writes its
 //! process id into the file and removes it when it lets go; a holder that died leaves its id, which means
@@ -14,16 +14,13 @@
 //! [`probe`] asks whether the lock is held, and by whom, without writing anything: it shares the lock for an instant.
 //! Who takes the lock tells such an instant from a holder, which shares with nobody, and tries again.
 
-use std::fs::{File, OpenOptions};
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::fs::File;
 use std::time::Duration;
 
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 
-use crate::error::{from_errno, from_io};
-use crate::fs::NO_FOLLOW;
+use crate::file::write_all;
+use crate::sys::{self, Lock, Open};
 
 /// How often a lock file that is being replaced, or looked at by others, is tried again.
 const ATTEMPTS: u32 = 116;
@@ -47,40 +44,25 @@ impl StdLock {
     /// Takes the lock, or says who has it.
     pub(crate) fn take(path: &str) -> IoResult<Self> {
         for attempt in 0..ATTEMPTS {
-            let file = OpenOptions::new()
-                .read(true)
-                .write(true)
-                .create(true)
-                .truncate(false)
-                .custom_flags(NO_FOLLOW)
-                .open(path)
-                .map_err(from_io)?;
-            match try_lock(&file, FlockOperation::NonBlockingLockExclusive) {
-                Ok(()) => {}
-                Err(Errno::WOULDBLOCK) => {
-                    probe_open(&file)?;
-                    // Somebody only looked. The lock that the look took goes with the file.
-                    drop(file);
-                    // On a busy machine the looking thread may not run for a while.
-                    match attempt {
-                        ..YIELDS => std::thread::yield_now(),
-                        _ => std::thread::sleep(PAUSE * (attempt - YIELDS + 1)),
-                    }
-                    continue;
+            let file = sys::open(path, Open::WriteOrCreate)?;
+            if !sys::try_lock(&file, Lock::Exclusive)? {
+                probe_open(&file)?;
+                // Somebody only looked. The lock that the look took goes with the file.
+                drop(file);
+                // On a busy machine the looking thread may not run for a while.
+                match attempt {
+                    ..YIELDS => std::thread::yield_now(),
+                    _ => std::thread::sleep(PAUSE * (attempt - YIELDS + 1)),
                 }
-                Err(other) => return Err(from_errno(other)),
+                continue;
             }
             // The name may have been removed, or made anew, between opening and locking.
-            let ours = file.metadata().map_err(from_io)?;
-            match std::fs::symlink_metadata(path) {
-                Ok(there) if (there.dev(), there.ino()) == (ours.dev(), ours.ino()) => {
-                    // On a full disk the id stays unknown; the lock holds all the same.
-                    let _ = file
-                        .set_len(0)
-                        .and_then(|()| file.write_all_at(format!("{}\n", std::process::id()).as_bytes(), 0));
-                    return Ok(Self { file });
+            if sys::is_named(&file, path)? {
+                // On a full disk the id stays unknown; the lock holds all the same.
+                if file.set_len(0).is_ok() {
+                    let _ = write_all(&file, format!("{}\n", std::process::id()).as_bytes(), 0);
                 }
-                _ => {}
+                return Ok(Self { file });
             }
         }
         Err(IoError::new(IoErrorKind::WouldBlock))
@@ -90,7 +72,7 @@ impl StdLock {
 /// Says who holds the lock at `path`: [`IoErrorKind::WouldBlock`] with the process id; fine if nobody does, or if
 /// there is no such file.
 pub(crate) fn probe(path: &str) -> IoResult<()> {
-    match OpenOptions::new().read(true).custom_flags(NO_FOLLOW).open(path).map_err(from_io) {
+    match sys::open(path, Open::Read) {
         Ok(file) => probe_open(&file),
         Err(error) if error.kind == IoErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -99,44 +81,34 @@ pub(crate) fn probe(path: &str) -> IoResult<()> {
 
 /// The shared lock that this takes ends with `file`.
 fn probe_open(file: &File) -> IoResult<()> {
-    match try_lock(file, FlockOperation::NonBlockingLockShared) {
-        Ok(()) => Ok(()),
-        Err(Errno::WOULDBLOCK) => Err(IoError { kind: IoErrorKind::WouldBlock, code: holder(file) }),
-        Err(other) => Err(from_errno(other)),
-    }
-}
-
-fn try_lock(file: &File, operation: FlockOperation) -> Result<(), Errno> {
-    loop {
-        match flock(file, operation) {
-            Err(Errno::INTR) => {}
-            other => return other,
-        }
+    match sys::try_lock(file, Lock::Shared)? {
+        true => Ok(()),
+        false => Err(IoError { kind: IoErrorKind::WouldBlock, code: holder(file) }),
     }
 }
 
 /// The process id in a lock file; 0 if there is none.
 fn holder(file: &File) -> i32 {
     let mut buf = [0; NOTE_AT];
-    let n = file.read_at(&mut buf, 0).unwrap_or(0);
+    let n = sys::read_at(file, &mut buf, 0).unwrap_or(0);
     let text = core::str::from_utf8(&buf[..n]).unwrap_or("");
     text.trim().parse().unwrap_or(0)
 }
 
 /// Adds a note to the lock file at `path`, which this process holds. It goes away with the lock.
 pub(crate) fn set_note(path: &str, note: &str) -> IoResult<()> {
-    let file = OpenOptions::new().write(true).custom_flags(NO_FOLLOW).open(path).map_err(from_io)?;
+    let file = sys::open(path, Open::Write)?;
     let text = format!("{:<width$}\n{note}\n", std::process::id(), width = NOTE_AT - 1);
-    file.write_all_at(text.as_bytes(), 0).map_err(from_io)
+    write_all(&file, text.as_bytes(), 0)
 }
 
 /// The note of whoever holds the lock at `path`.
 pub(crate) fn note(path: &str) -> Option<String> {
-    let file = OpenOptions::new().read(true).custom_flags(NO_FOLLOW).open(path).ok()?;
+    let file = sys::open(path, Open::Read).ok()?;
     // What a process left that died means nothing.
     probe_open(&file).err()?;
     let mut buf = [0; NOTE_BYTES_MAX];
-    let n = file.read_at(&mut buf, NOTE_AT as u64).ok()?;
+    let n = sys::read_at(&file, &mut buf, NOTE_AT as u64).ok()?;
     let text = core::str::from_utf8(buf.get(..n)?).ok()?;
     text.lines().next().filter(|line| !line.is_empty()).map(str::to_owned)
 }
@@ -145,8 +117,8 @@ impl Drop for StdLock {
     fn drop(&mut self) {
         let _ = self.file.set_len(0);
         // Closing is not enough: a process that is just being started from another thread has a copy of the open
-        // file, and with it the lock, until it runs its program.
-        let _ = try_lock(&self.file, FlockOperation::Unlock);
+        // file, and with it the lock, until it runs its program. Windows may release the lock of a closed file late.
+        let _ = sys::unlock(&self.file);
     }
 }
 

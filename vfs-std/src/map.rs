@@ -25,7 +25,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsMap};
 
-use crate::error::{from_errno, from_io};
+use crate::sys::{from_errno, from_io};
 
 /// `f_type` of ext2, ext3, ext4 (one number), f2fs, tmpfs.
 const HONOURED: [u64; 3] = [0xef53, 0xf2f5_2010, 0x0102_1994];

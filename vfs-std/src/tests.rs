@@ -1,14 +1,13 @@
 //! What is particular to real files; the rest is in the law suite of the `tests` crate.
 
 use std::fs;
-use std::os::unix::fs::{MetadataExt, symlink};
 
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use tempfile::TempDir;
 
 use crate::StdFs;
 
-fn dir() -> (TempDir, String) {
+pub(crate) fn dir() -> (TempDir, String) {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_str().unwrap().to_owned();
     (dir, path)
@@ -27,7 +26,11 @@ fn zeros_stand_in_for_reserved_blocks() {
     assert_eq!(bytes.len(), 500_000);
     assert_eq!(bytes[5_000..5_004], *b"kept");
     assert_eq!(bytes.iter().filter(|b| **b != 0).count(), 4);
-    assert!(fs::metadata(&path).unwrap().blocks() * 512 >= 499_900, "the holes are filled");
+    #[cfg(unix)]
+    assert!(
+        std::os::unix::fs::MetadataExt::blocks(&fs::metadata(&path).unwrap()) * 512 >= 499_900,
+        "the holes are filled"
+    );
 }
 
 #[test]
@@ -44,7 +47,7 @@ fn a_lock_names_its_holder_until_it_is_let_go() {
     assert_eq!(fs::read(&path).unwrap(), b"");
     // A removed and remade lock file is not the one that is held.
     let held = StdFs::new().lock(&path).unwrap();
-    fs::remove_file(&path).unwrap();
+    StdFs::new().unlink(&path).unwrap();
     let other = StdFs::new().lock(&path).unwrap();
     drop(held);
     assert!(StdFs::new().lock(&path).is_err());
@@ -110,11 +113,23 @@ fn looks_at_a_lock_keep_nobody_out() {
 }
 
 #[test]
+fn a_file_that_is_open_only_for_reading_can_be_synced() {
+    let (_guard, dir) = dir();
+    let path = join(&dir, "a");
+    fs::write(&path, "written by another").unwrap();
+    StdFs::new().open(&path, OpenMode::Read).unwrap().sync().unwrap();
+}
+
+#[test]
+#[cfg_attr(windows, ignore = "creating a symbolic link needs a privilege, and Wine creates none")]
 fn symbolic_links_are_not_followed() {
     let (_guard, dir) = dir();
     let (target, link) = (join(&dir, "target"), join(&dir, "link"));
     fs::write(&target, "elsewhere").unwrap();
-    symlink(&target, &link).unwrap();
+    #[cfg(unix)]
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    #[cfg(windows)]
+    std::os::windows::fs::symlink_file(&target, &link).unwrap();
     let fs = StdFs::new();
     for mode in [OpenMode::Read, OpenMode::ReadWrite] {
         assert_eq!(fs.open(&link, mode).unwrap_err().kind, IoErrorKind::InvalidInput);

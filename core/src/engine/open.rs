@@ -300,14 +300,10 @@ pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     if !fs.capabilities().directory_sync {
         return Ok(());
     }
-    let mut below = dir.trim_end_matches('/');
+    let mut below = dir;
     let mut is_own = true;
-    while !matches!(below, "" | "." | "..") {
-        let parent = match below.rsplit_once('/') {
-            Some(("", _)) => "/",
-            Some((parent, _)) => parent,
-            None => "",
-        };
+    while let Some((parent, _)) = crate::vfs::split(below).filter(|parts| !matches!(parts, ("", "." | "..")))
+    {
         match fs.sync_dir(parent) {
             Ok(()) => {}
             // A directory further up that may be passed and not read was there before.
@@ -315,7 +311,7 @@ pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
             Err(error) => return Err(Error::io("sync", parent, error)),
         }
         is_own = false;
-        below = parent.trim_end_matches('/');
+        below = parent;
     }
     Ok(())
 }

@@ -105,10 +105,6 @@ fn current_beside<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
 
 /// The parent as the path spells it; `None` where it does not.
 fn parent_by_name(dir: &str) -> Option<&str> {
-    let dir = dir.trim_end_matches('/');
-    let (parent, name) = dir.rsplit_once('/').unwrap_or(("", dir));
-    (!matches!(name, "" | "." | "..")).then_some(match parent {
-        "" if dir.starts_with('/') => "/",
-        parent => parent,
-    })
+    let (parent, name) = crate::vfs::split(dir)?;
+    (!matches!(name, "." | "..")).then_some(parent)
 }

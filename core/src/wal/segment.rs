@@ -278,12 +278,8 @@ fn map_of<V: Vfs>(fs: &V, file: &V::File, len: u64) -> Option<Box<dyn VfsMap>> {
 /// Makes a directory and its name durable. Names of directories further up are the host's.
 pub(crate) fn make_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     fs.create_dir_all(dir).at("create_dir_all", dir)?;
-    let parent = match dir.trim_end_matches('/').rsplit_once('/') {
-        Some(("", _)) => "/",
-        Some((parent, _)) => parent,
-        // Not ".", which a file system that is a map of paths has no name for.
-        None => "",
-    };
+    // Not ".", which a file system that is a map of paths has no name for.
+    let parent = crate::vfs::split(dir).map_or("", |(parent, _)| parent);
     fs.sync_dir(parent).at("sync_dir", parent)
 }
 

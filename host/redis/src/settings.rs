@@ -298,7 +298,9 @@ pub const SETTINGS: &[Setting] = &[
             "File in `dir` that SAVE and BGSAVE write, and that a new database is filled from",
             |c| c.dump_file.clone(),
             |c, v| {
-                if v.is_empty() || Path::new(v).file_name() != Some(v.as_ref()) {
+                // On Windows, a colon would name a stream of another file.
+                let is_stream = cfg!(windows) && v.contains(':');
+                if v.is_empty() || is_stream || Path::new(v).file_name() != Some(v.as_ref()) {
                     return Err("dbfilename can't be a path, just a filename".to_owned());
                 }
                 c.dump_file = v.to_owned();

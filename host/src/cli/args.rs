@@ -89,6 +89,10 @@ pub struct Cli {
 
 /// The subcommands of `nokv`.
 #[derive(Debug, Subcommand)]
+#[cfg_attr(
+    windows,
+    allow(clippy::large_enum_variant, reason = "there is one value, and paths are larger here")
+)]
 pub enum Command {
     /// Print the value of a key
     ///

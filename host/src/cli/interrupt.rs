@@ -7,9 +7,6 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use signal_hook::consts::SIGINT;
-use signal_hook::flag::{register, register_conditional_shutdown};
-
 use super::store::Exit;
 
 /// State shared with the signal handlers.
@@ -25,13 +22,37 @@ static FLAGS: OnceLock<Flags> = OnceLock::new();
 fn flags() -> &'static Flags {
     FLAGS.get_or_init(|| {
         let flags = Flags { came: Arc::default(), is_final: Arc::new(AtomicBool::new(true)) };
-        let code = i32::from(Exit::Interrupted.code());
-        // The handlers run in registration order. If a registration fails, SIGINT still terminates the process.
-        let _ = register_conditional_shutdown(SIGINT, code, Arc::clone(&flags.is_final))
-            .and_then(|_| register(SIGINT, Arc::clone(&flags.is_final)))
-            .and_then(|_| register(SIGINT, Arc::clone(&flags.came)));
+        // If this fails, SIGINT still terminates the process.
+        let _ = install(&flags, i32::from(Exit::Interrupted.code()));
         flags
     })
+}
+
+#[cfg(unix)]
+fn install(flags: &Flags, code: i32) -> std::io::Result<()> {
+    use signal_hook::consts::SIGINT;
+    use signal_hook::flag::{register, register_conditional_shutdown};
+    // The handlers run in registration order.
+    register_conditional_shutdown(SIGINT, code, Arc::clone(&flags.is_final))?;
+    register(SIGINT, Arc::clone(&flags.is_final))?;
+    register(SIGINT, Arc::clone(&flags.came)).map(drop)
+}
+
+/// Listens for the console's event, because the C runtime only emulates SIGINT.
+#[cfg(windows)]
+fn install(flags: &Flags, code: i32) -> std::io::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    let mut events = runtime.block_on(async { tokio::signal::windows::ctrl_c() })?;
+    let (came, is_final) = (Arc::clone(&flags.came), Arc::clone(&flags.is_final));
+    let listen = move || {
+        while runtime.block_on(events.recv()).is_some() {
+            if is_final.swap(true, Ordering::SeqCst) {
+                std::process::exit(code);
+            }
+            came.store(true, Ordering::SeqCst);
+        }
+    };
+    std::thread::Builder::new().name("nokv-ctrl-c".to_owned()).spawn(listen).map(drop)
 }
 
 /// Catches the first SIGINT until dropped. Only one may exist at a time.

@@ -44,7 +44,11 @@ pub(super) enum Budget {
 impl Budget {
     /// Returns the budget of this process: the value of `--memory`, or the default.
     pub(super) fn new(flag: Option<u64>) -> Self {
-        flag.map_or_else(|| Self::of_system(Path::new("/")), Self::Given)
+        match flag {
+            Some(bytes) => Self::Given(bytes),
+            None if cfg!(unix) => Self::of_system(Path::new("/")),
+            None => Self::Machine(u64::MAX),
+        }
     }
 
     /// A quarter is left for the page cache, and for what no limit covers: table indexes, iterators and replicas.

@@ -43,6 +43,8 @@ mod regions;
 pub mod remote;
 pub mod screen;
 pub mod service;
+#[cfg(any(feature = "redis", feature = "cluster"))]
+mod signals;
 pub mod store;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -71,6 +73,17 @@ use store::{Access, Backend, Exit, Failure, Result, Store};
 
 /// Runs the command in the process's arguments, with the real file system and the standard streams.
 pub fn main() -> ExitCode {
+    // The main thread has 1 or 2 MiB of stack on Windows, and 8 MiB elsewhere.
+    if cfg!(windows)
+        && let Ok(thread) =
+            std::thread::Builder::new().name("main".to_owned()).stack_size(8 << 20).spawn(on_stdio)
+    {
+        return thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    }
+    on_stdio()
+}
+
+fn on_stdio() -> ExitCode {
     let stdout = io::stdout();
     let draw = !stdout.is_terminal();
     let mut out = BufWriter::with_capacity(256 << 10, stdout.lock());

@@ -18,11 +18,17 @@ pub(super) enum Name {
     Redis,
 }
 
+/// The program's file name, without `.exe` on Windows.
+fn program_name(path: &OsString) -> Option<&str> {
+    let name = Path::new(path).file_name()?.to_str()?;
+    Some(name.strip_suffix(std::env::consts::EXE_SUFFIX).unwrap_or(name))
+}
+
 impl Name {
     /// Reads the program name from `args[0]` and rewrites the arguments to the equivalent `nokv` command.
     pub(super) fn take(args: &mut Vec<OsString>) -> Self {
         let word = args.get(1).map(|word| word.to_string_lossy().into_owned()).unwrap_or_default();
-        let (name, command) = match args.first().and_then(|path| Path::new(path).file_name()?.to_str()) {
+        let (name, command) = match args.first().and_then(|path| program_name(path)) {
             Some("nokv-config") => (Self::Config(word), "config"),
             Some("nokv-redis") => (Self::Redis, "redis"),
             _ => return Self::Own,

@@ -5,11 +5,8 @@
 
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use clap::Args;
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
 
 mod process;
 pub(super) mod settings;
@@ -17,6 +14,7 @@ pub(super) mod settings;
 use super::Session;
 use super::memory::{self, Budget, Parts};
 use super::service::ServiceArgs;
+use super::signals;
 use super::store::{Access, Backend, Failure, Result, Store};
 use super::topology::{Scope, Topology};
 use crate::redis::{Bound, Config, SyncPolicy, TlsClients, conf_file};
@@ -276,27 +274,6 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
     }
 }
 
-/// Serves clients until one of `signals` arrives.
-pub(super) fn serve_until_signal(
-    bound: Bound,
-    backend: Arc<dyn crate::redis::store::backend::Backend>,
-    signals: &mut Signals,
-) -> std::result::Result<(), crate::redis::ServeError> {
-    let (stop, stopped) = tokio::sync::oneshot::channel();
-    let handle = signals.handle();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            if signals.forever().next().is_some() {
-                // The send fails if the server has already stopped.
-                let _ = stop.send(());
-            }
-        });
-        let served = bound.run(backend, stopped);
-        handle.close();
-        served
-    })
-}
-
 impl<B: Backend> Session<'_, B> {
     /// Sizes the database and the client buffers by the memory budget. Returns the limit for one request.
     fn divide_memory(&mut self, config: &mut Config) -> Result<usize> {
@@ -354,8 +331,7 @@ impl<B: Backend> Session<'_, B> {
         let version = env!("CARGO_PKG_VERSION");
         // Install the handlers before printing the startup line, because a script may signal the server as soon as it
         // sees it.
-        let mut signals = Signals::new([SIGINT, SIGTERM])
-            .map_err(|error| Failure::new(error.to_string(), "signals", "try again"))?;
+        let mut signals = signals::catch()?;
         let (tls, scheme) = match () {
             () if addresses.is_empty() => ("", "unix"),
             () if bound.is_encrypted() => (" --tls", "rediss"),
@@ -376,7 +352,7 @@ impl<B: Backend> Session<'_, B> {
         let pid_file = process::PidFile::write(pid_file.as_deref());
         process::notify_ready();
         let is_cluster = backend.is_shared();
-        let served = serve_until_signal(bound, backend, &mut signals);
+        let served = signals::until_stop(&mut signals, |stopped| bound.run(backend, stopped));
         drop(metrics);
         store.close()?;
         drop(pid_file);
@@ -416,10 +392,10 @@ mod tests {
             let lines: Vec<String> = lines.iter().map(|line| (*line).to_owned()).collect();
             let config = load(Some(&file), &lines).ok().flatten().expect("settings");
             assert_eq!(
-                [Some(&*config.dir), config.log_file.as_deref()],
-                expected.map(|path| Some(Path::new(path)))
+                [Some(config.dir), config.log_file],
+                expected.map(|path| std::path::absolute(path).ok())
             );
-            assert_eq!(config.acl_file.as_deref(), Some(Path::new("/etc/users")));
+            assert_eq!(config.acl_file, std::path::absolute("/etc/users").ok());
         }
     }
 }

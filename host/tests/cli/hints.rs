@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
+use std::process::{Child, Command, Output, Stdio};
 
 fn nokv(dir: &Path, args: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_nokv"));
@@ -22,6 +22,19 @@ fn ok(dir: &Path, args: &[&str]) -> String {
     text(&output.stdout)
 }
 
+/// Stops a server with SIGTERM. Windows cannot signal a single process, so there it gets `SHUTDOWN`.
+fn stop(server: &Child, greeting: &str) {
+    if cfg!(windows) {
+        let port = greeting.trim().rsplit(' ').next().expect("a port");
+        let mut client = std::net::TcpStream::connect(format!("127.0.0.1:{port}")).expect("it listens");
+        client.write_all(b"shutdown\r\n").expect("it reads");
+        // It ends or resets the connection.
+        let _ = client.read(&mut [0]);
+    } else {
+        assert!(Command::new("kill").arg(server.id().to_string()).status().expect("kill runs").success());
+    }
+}
+
 /// The message of a command that must fail.
 fn refused(dir: &Path, args: &[&str]) -> String {
     let output = nokv(dir, args);
@@ -33,9 +46,11 @@ fn refused(dir: &Path, args: &[&str]) -> String {
 fn a_printed_options_file_works_as_it_is() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let dir = dir.path();
+    // A name that TOML has to escape. Windows allows no quotes in names.
+    let odd = if cfg!(windows) { "my\\data" } else { "my \"data\"" };
     for (args, place) in [
         (&["options", "--toml"][..], "nokv-data"),
-        (&["options", "--toml", "--workdir", "my \"data\""], "my \"data\""),
+        (&["options", "--toml", "--workdir", odd], odd),
         (&["options", "--toml", "--workdir", "nokv-data"], "nokv-data"),
     ] {
         fs::write(dir.join("o.toml"), ok(dir, args)).expect("a writable directory");
@@ -140,7 +155,7 @@ fn beside_a_redis_server_commands_say_how_to_ask_it() {
         assert!(said.contains(&format!("use redis-cli -p {port} get KEY")), "{args:?}: {said}");
     }
 
-    assert!(Command::new("kill").arg(id.to_string()).status().expect("kill runs").success());
+    stop(&server, &greeting);
     let ended = server.wait_with_output().expect("it runs");
     assert_eq!(ended.status.code(), Some(0));
     assert_eq!(
@@ -171,7 +186,7 @@ fn append_only_files_of_redis_are_reported() {
         .expect("the binary runs");
     let mut greeting = String::new();
     BufReader::new(server.stdout.take().expect("a pipe")).read_line(&mut greeting).expect("a line");
-    assert!(Command::new("kill").arg(server.id().to_string()).status().expect("kill runs").success());
+    stop(&server, &greeting);
     let said = text(&server.wait_with_output().expect("it runs").stderr);
     assert!(said.starts_with("nokv: note: the append-only file of Redis is not read: "), "{said}");
     assert!(said.contains("appendonlydir, and the database starts empty: run `redis-cli save`"), "{said}");

@@ -171,6 +171,7 @@ fn ten_lines_deploy_a_secure_cluster_with_redis() {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "needs bash")]
 fn every_shell_example_of_the_pages_runs() {
     let (mut ran, mut failed) = (0, Vec::new());
     for (name, page) in pages() {

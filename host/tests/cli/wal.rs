@@ -287,7 +287,8 @@ fn the_directory_of_a_database_is_no_log_and_what_asks_for_one_is_told_where_it_
     for args in [&["wal", "dump", &db][..], &["wal", "verify", &db]] {
         let ended = nokv(args);
         assert_eq!((ended.code, ended.out.as_str()), (Some(2), ""), "{args:?}");
-        assert!(ended.err.contains(&format!("its log is in {db}/wal")), "{args:?}: {}", ended.err);
+        let hint = format!("its log is in {}", Path::new(&db).join("wal").display());
+        assert!(ended.err.contains(&hint), "{args:?}: {}", ended.err);
     }
     for log in [db.clone(), format!("{db}/"), format!("{db}/wal")] {
         let ended = nokv(&["wal", "append", &log, "--value", "x"]);

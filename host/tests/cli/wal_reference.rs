@@ -1,6 +1,5 @@
 //! Checks `nokv wal append` against the published walfs format. An independent reader, written from that specification,
 //! reads the command's output, also while the command is suspended.
-#![cfg(target_os = "linux")]
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -333,11 +332,13 @@ fn records_from(crc: &Crc, log: &Path, segment: u32) -> u64 {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs SIGSTOP and /proc")]
 fn the_header_and_what_it_claims_hold_at_every_instant_synced() {
     stopped_at_many_instants("synced", &["--segment-bytes", "65536", "--sync"], 150);
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs SIGSTOP and /proc")]
 fn the_header_and_what_it_claims_hold_at_every_instant() {
     stopped_at_many_instants("unsynced", &["--segment-bytes", "16384"], 60);
 }

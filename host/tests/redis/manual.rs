@@ -124,7 +124,8 @@ fn the_sample_configuration_has_every_setting() {
     for text in [text, &all] {
         let mut config = Config::default();
         nokv::redis::conf_file::read(text, &mut config).expect("a file that the server takes");
-        let default = Config { dir: "/var/lib/nokv".into(), ..Config::default() };
+        let default =
+            Config { dir: std::path::absolute("/var/lib/nokv").expect("a path"), ..Config::default() };
         let has_example = |name: &str| {
             name.starts_with("tls-") || ["nokv-options", "replicaof", "requirepass"].contains(&name)
         };

@@ -51,13 +51,15 @@ impl Server {
     fn client(&self) -> Client {
         let stream = TcpStream::connect(self.at).expect("a connection");
         stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
+        // Under Wine, a blocked write does not end when the server closes the connection.
+        stream.set_write_timeout(cfg!(windows).then_some(Duration::from_secs(20))).expect("a timeout");
         Client(stream)
     }
 
     /// Asks until the answer is this one.
     fn until(&self, command: &str, is_it: impl Fn(&str) -> bool) {
         let mut client = self.client();
-        let end = Instant::now() + Duration::from_secs(20);
+        let end = Instant::now() + Duration::from_secs(if cfg!(windows) { 120 } else { 20 });
         loop {
             let answer = client.ask(command);
             if is_it(&answer) {

@@ -1,11 +1,11 @@
 //! Files whose numbers lie: reading them allocates no more than a fixed amount above what the whole files need.
 
-use std::fs::{self, OpenOptions};
-use std::os::unix::fs::FileExt;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use nokv::core::formats::crc::crc32c;
-use nokv::{CfId, Db, IterOptions, Result};
+use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv::{CfId, Db, IterOptions, Result, StdFs};
 use nokv_harness::campaign::Scale;
 use nokv_harness::small_db::{fill, options, read_only};
 
@@ -76,12 +76,12 @@ impl Files {
     /// Writes `bytes` over the file, reads everything, puts the file back.
     fn with(&self, n: usize, at: u64, bytes: &[u8], whole: usize, what: &str) {
         let (path, original) = &self.files[n];
-        let file = OpenOptions::new().write(true).open(path).unwrap();
-        file.write_all_at(bytes, at).unwrap();
+        let file = StdFs::new().open(path.to_str().unwrap(), OpenMode::ReadWrite).unwrap();
+        file.write_at(bytes, at).unwrap();
         let (peak, _) = self.peak();
         file.set_len(original.len() as u64).unwrap();
         let end = original.len().min(at as usize + bytes.len());
-        file.write_all_at(original.get(at as usize..end).unwrap_or_default(), at.min(original.len() as u64))
+        file.write_at(original.get(at as usize..end).unwrap_or_default(), at.min(original.len() as u64))
             .unwrap();
         assert!(peak <= whole + BOUND, "{}, {what} at {at}: {peak} bytes, {whole} without", path.display());
     }

@@ -200,6 +200,12 @@ fn not_utf8() -> std::path::PathBuf {
     std::ffi::OsString::from_vec(vec![b'd', 0xff]).into()
 }
 
+#[cfg(windows)]
+fn not_utf8() -> std::path::PathBuf {
+    use std::os::windows::ffi::OsStringExt;
+    std::ffi::OsString::from_wide(&[0xd800]).into()
+}
+
 #[test]
 fn the_table_names_every_option_and_says_why_none_is_bad() {
     let have: BTreeSet<&str> = TABLE.iter().map(|(name, _)| *name).collect();

@@ -10,7 +10,6 @@ use nokv_harness::real;
 static TURN: Mutex<()> = Mutex::new(());
 
 /// The process that dies: the other tests run this program again, with this test alone.
-#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "the other tests run it"]
 fn child() -> std::process::ExitCode {
@@ -20,7 +19,6 @@ fn child() -> std::process::ExitCode {
 
 fn slice(run: fn(Scale) -> u64) -> u64 {
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    #[cfg(target_os = "linux")]
     real::process::child_is_test("child");
     run(Scale::Slice)
 }
@@ -28,16 +26,18 @@ fn slice(run: fn(Scale) -> u64) -> u64 {
 #[test]
 fn what_was_acknowledged_survives_sigkill() {
     let cases = slice(real::kills);
-    assert!(cases >= 12 || cfg!(not(target_os = "linux")), "{cases}");
+    assert!(cases >= 12, "{cases}");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs SIGSTOP")]
 fn what_was_acknowledged_is_in_the_files_of_a_stopped_process() {
     let cases = slice(real::images);
-    assert!(cases >= 60 || cfg!(not(target_os = "linux")), "{cases}");
+    assert!(cases >= 60, "{cases}");
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs to mount a tmpfs")]
 fn a_full_disk_is_clean_and_passes() {
     // 0 where nothing may be mounted: that is printed.
     let cases = slice(real::tmpfs_full);
@@ -45,7 +45,8 @@ fn a_full_disk_is_clean_and_passes() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs /proc")]
 fn kill_and_reopen_leave_nothing_behind() {
     let cases = slice(real::resources);
-    assert!(cases >= 10 || cfg!(not(target_os = "linux")), "{cases}");
+    assert!(cases >= 10, "{cases}");
 }

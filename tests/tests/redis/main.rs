@@ -7,13 +7,11 @@ mod blocking;
 mod crate_client;
 mod differential;
 // Processes that are killed and measured.
-#[cfg(target_os = "linux")]
 mod kill;
 #[cfg(target_os = "linux")]
 mod limits;
 
 /// The server as a process of its own: the other tests run this program again, with this test alone.
-#[cfg(target_os = "linux")]
 #[test]
 #[ignore = "the other tests run it"]
 fn child() -> std::process::ExitCode {

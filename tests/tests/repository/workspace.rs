@@ -89,6 +89,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "tests/tests/budget/counting.rs",
     "tests/tests/hostile/meter.rs",
     "vfs-std/src/map.rs",
+    "vfs-std/src/sys/windows/api.rs",
 ];
 
 pub(crate) fn root() -> PathBuf {
@@ -382,6 +383,35 @@ fn the_raft_crate_is_known_in_one_folder_only() {
         let code = code_of(&read(&file));
         let uses = ["use raft::", "use protobuf::", "use slog"].iter().any(|line| code.contains(line));
         assert!(is_allowed || !uses, "{} uses the Raft crate", file.display());
+    }
+}
+
+/// On macOS only `fcntl(F_FULLFSYNC)` flushes the drive's cache. `File::sync_all` and `File::sync_data` call it; these
+/// calls and flags of rustix and memmap2 do not.
+#[test]
+fn syncs_that_are_weak_on_macos_are_compiled_for_linux_only() {
+    const WEAK: [&str; 8] =
+        ["fsync", "fdatasync", "msync", "syncfs", "sync_file_range", "flush_range", "DSYNC", "MmapMut"];
+    let linux_only = [
+        ("vfs-std/src/map.rs", "vfs-std/src/lib.rs", "target_os = \"linux\"))]\nmod map;"),
+        (
+            "vfs-std/src/sys/unix/linux.rs",
+            "vfs-std/src/sys/unix/mod.rs",
+            "#[cfg(target_os = \"linux\")]\nmod linux;",
+        ),
+    ];
+    let mut found = BTreeSet::new();
+    for (folder, _, _) in PACKAGES.iter().filter(|(folder, _, _)| !folder.starts_with("tests")) {
+        for path in rust_files(&root().join(folder).join("src")) {
+            let code = code_of(&read(&path));
+            if WEAK.iter().any(|word| has_word(&code, word)) || code.contains("OFlags::SYNC") {
+                found.insert(path);
+            }
+        }
+    }
+    assert_eq!(found, linux_only.iter().map(|(file, _, _)| root().join(file)).collect());
+    for (file, parent, declaration) in linux_only {
+        assert!(read(&root().join(parent)).contains(declaration), "{file} is not for Linux only");
     }
 }
 

@@ -114,8 +114,10 @@ impl<V: Vfs> Side<V> {
 
     fn list(&self, dir: &str) -> Seen {
         seen(self.vfs.list(dir), |entries| {
+            // Wine also counts a deleted name in another directory while the file is open. The laws check the counts.
+            let links = |links| if cfg!(windows) { 1 } else { links };
             let mut names: Vec<_> =
-                entries.into_iter().map(|e| (e.name, e.size, e.is_dir, e.links)).collect();
+                entries.into_iter().map(|e| (e.name, e.size, e.is_dir, links(e.links))).collect();
             names.sort();
             Seen::Names(names)
         })
@@ -215,7 +217,15 @@ fn std_fs(dir: &str) -> StdFs {
     if maps { fs } else { StdFs::without_maps() }
 }
 
+fn config() -> ProptestConfig {
+    let config = ProptestConfig::default();
+    // Under Wine a case takes about a second.
+    if cfg!(windows) { ProptestConfig { cases: config.cases.min(32), ..config } } else { config }
+}
+
 proptest! {
+    #![proptest_config(config())]
+
     #[test]
     fn memory_and_files_agree(steps in proptest::collection::vec(step(), 1..120)) {
         let dir = tempfile::tempdir().unwrap();

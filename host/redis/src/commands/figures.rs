@@ -19,9 +19,9 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("redis_build_id:{}", env!("CARGO_PKG_VERSION")));
     line(out, format_args!("nokv_version:{}", env!("CARGO_PKG_VERSION")));
     line(out, format_args!("redis_mode:standalone"));
-    let release = std::fs::read_to_string("/proc/sys/kernel/osrelease");
+    let release = read_proc("/proc/sys/kernel/osrelease");
     let system = release
-        .map_or_else(|_| std::env::consts::OS.to_owned(), |release| format!("Linux {}", release.trim()));
+        .map_or_else(|| std::env::consts::OS.to_owned(), |release| format!("Linux {}", release.trim()));
     line(out, format_args!("os:{system} {}", std::env::consts::ARCH));
     line(out, format_args!("arch_bits:{}", usize::BITS));
     if cfg!(target_os = "linux") {
@@ -70,9 +70,14 @@ fn human(bytes: u64) -> String {
     if unit == 0 { format!("{bytes}B") } else { format!("{size:.2}{}", units[unit]) }
 }
 
+/// Reads a file below `/proc`. On Windows that would be an ordinary directory, which any user can create.
+fn read_proc(file: &str) -> Option<String> {
+    if cfg!(unix) { std::fs::read_to_string(file).ok() } else { None }
+}
+
 /// A number in a file of the system that has one on each line behind its name, in KiB.
 fn from_system(file: &str, name: &str) -> Option<u64> {
-    let text = std::fs::read_to_string(file).ok()?;
+    let text = read_proc(file)?;
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
@@ -184,7 +189,7 @@ pub(super) fn traffic(call: &Call<'_>, out: &mut String) {
 pub(super) fn cpu(_: &mut Call<'_>, out: &mut String) -> Answer<()> {
     // utime, stime, cutime and cstime are fields 14 to 17, in hundredths of a second; the name before may hold blanks.
     let seconds = |file: &str| -> Option<[f64; 4]> {
-        let text = std::fs::read_to_string(file).ok()?;
+        let text = read_proc(file)?;
         let mut fields = text.rsplit(')').next()?.split_whitespace().skip(11);
         let mut next = || Some(fields.next()?.parse::<f64>().ok()? / 100.0);
         Some([next()?, next()?, next()?, next()?])

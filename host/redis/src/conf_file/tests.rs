@@ -81,7 +81,7 @@ fn files_in_a_relative_directory_read_back() {
         let mut again = Config::default();
         assert_eq!(read(&text, &mut again), Ok(()));
         assert_eq!((&again.dir, &again.log_file), (&config.dir, &config.log_file));
-        assert_eq!(again.acl_file.as_deref(), Some(Path::new("/a/users")));
+        assert_eq!(again.acl_file, std::path::absolute("/a/users").ok());
     }
 }
 

@@ -74,7 +74,12 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let backend = Embedded::new(database(&MemFs::new())).expect("families");
         let mut config = Config { dir: dir.path().to_owned(), ..Config::default() };
-        let told = |config: &Config| warning(&backend, config).expect("an answer").unwrap_or_default();
+        let told = |config: &Config| {
+            warning(&backend, config)
+                .expect("an answer")
+                .unwrap_or_default()
+                .replace(std::path::MAIN_SEPARATOR, "/")
+        };
         write(&dir.path().join("dump.rdb"), 100);
         assert_eq!(told(&config), "");
 

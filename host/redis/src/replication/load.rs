@@ -66,7 +66,8 @@ pub(super) fn keep(arrived: &Path, path: &Path, skips: bool) -> Result<(), Strin
     let file =
         File::open(arrived).map_err(|error| format!("{} cannot be read: {error}", arrived.display()))?;
     check_snapshot(BufReader::new(file), skips)?;
-    let kept = File::open(arrived).and_then(|file| {
+    // Windows syncs a file only through a handle that can write.
+    let kept = File::options().write(true).open(arrived).and_then(|file| {
         file.sync_all()?;
         // ORDER: the bytes before the name.
         std::fs::rename(arrived, path)?;

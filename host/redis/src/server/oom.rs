@@ -32,7 +32,7 @@ fn wanted(config: &Config, before: i64) -> Option<i64> {
 /// The system refuses.
 pub fn apply(config: &Config) -> Result<(), String> {
     let mut kept = BEFORE.lock();
-    if kept.is_none() && wanted(config, 0).is_none() {
+    if cfg!(not(unix)) || (kept.is_none() && wanted(config, 0).is_none()) {
         return Ok(());
     }
     let now = fs::read_to_string(FILE).ok().and_then(|text| text.trim().parse::<i64>().ok());

@@ -7,9 +7,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use signal_hook::consts::{SIGINT, SIGTERM};
-use signal_hook::iterator::Signals;
-
 use super::store::Clusters;
 use super::{ClusterArgs, page, takes_cluster};
 use crate::cli::Session;
@@ -17,6 +14,7 @@ use crate::cli::args::{Cli, Command};
 use crate::cli::db::Files;
 use crate::cli::key_flags::KeyFlags;
 use crate::cli::memory::Budget;
+use crate::cli::signals::{self, Signals};
 use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cluster::local::{FILE, Local, node_count, read_nodes};
 use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
@@ -85,10 +83,6 @@ fn nodes_in(dir: &Path) -> Result<Vec<String>> {
     Ok(nodes)
 }
 
-pub(super) fn signals() -> Result<Signals> {
-    Signals::new([SIGINT, SIGTERM]).map_err(|error| Failure::new(error.to_string(), "signals", "try again"))
-}
-
 /// Waits until all nodes respond, and bootstraps a cluster if all of them are new. An existing cluster starts even if a
 /// minority of its nodes exits.
 fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &str) -> Result<()> {
@@ -137,7 +131,7 @@ impl<B: Backend> Session<'_, B> {
             return self.operate(&nodes_in(dir)?, command);
         }
         args.service.start_log()?;
-        let mut signals = signals()?;
+        let mut signals = signals::catch()?;
         let page = page::listener(&args.service)?;
         let location = || dir.display().to_string();
         let system = |error: std::io::Error| {
@@ -189,7 +183,7 @@ impl<B: Backend> Session<'_, B> {
         std::thread::scope(|scope| {
             let watcher = scope.spawn(|| watch(&mut local, &end));
             #[cfg(feature = "redis")]
-            let served = crate::cli::redis::serve_until_signal(bound, gateway, &mut signals);
+            let served = signals::until_stop(&mut signals, |stopped| bound.run(gateway, stopped));
             #[cfg(not(feature = "redis"))]
             let served: std::result::Result<(), std::convert::Infallible> = {
                 let _ = signals.forever().next();

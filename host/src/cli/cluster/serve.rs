@@ -11,7 +11,7 @@ use super::bootstrap::{self, Bootstrapper};
 #[cfg(feature = "redis")]
 use super::gateway::{self, Gateway};
 use super::launch::{self, Launch};
-use super::run::{POLL_INTERVAL, signals, split_list};
+use super::run::{POLL_INTERVAL, split_list};
 use super::{GatewayArgs, NodeArgs, PdArgs, ServeArgs, advertise, page};
 use crate::cli::Session;
 use crate::cli::args::Cli;
@@ -209,7 +209,7 @@ impl<B: Backend> Session<'_, B> {
             let next = "start nokv pd first, or check --pd-addr";
             contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
         }
-        let mut signals = signals()?;
+        let mut signals = crate::cli::signals::catch()?;
         let page = page::listener(&args.service)?;
         let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
         let mut must_stop = || signals.pending().next().is_some() || input.load(Ordering::Acquire);

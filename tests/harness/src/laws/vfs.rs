@@ -109,12 +109,18 @@ fn names<V: Vfs>(vfs: &V, dir: &str) {
     refused(vfs.rename(&missing, &join(dir, "b")), IoErrorKind::NotFound);
     refused(vfs.rename_noreplace(&missing, &join(dir, "b")), IoErrorKind::NotFound);
     refused(vfs.lock(&join(dir, "missing/lock")), IoErrorKind::NotFound);
-    // Case matters, and names are taken whole.
+    // Names are taken whole. Case is kept; it also matters, except in the usual file systems of Windows and macOS.
     put(vfs, &join(dir, "Ab"), b"upper");
-    put(vfs, &join(dir, "ab"), b"lower");
+    assert_eq!(entries(vfs, dir)[0].name, "Ab");
+    let ignores_case = cfg!(any(windows, target_os = "macos")) && vfs.size(&join(dir, "ab")).is_ok();
+    if ignores_case {
+        refused(vfs.create(&join(dir, "ab")), IoErrorKind::AlreadyExists);
+    } else {
+        put(vfs, &join(dir, "ab"), b"lower");
+    }
     put(vfs, &join(dir, "ab.tmp"), b"longer");
     assert_eq!(contents(vfs, &join(dir, "Ab")), b"upper");
-    assert_eq!(contents(vfs, &join(dir, "ab")), b"lower");
+    assert_eq!(contents(vfs, &join(dir, "ab")), if ignores_case { b"upper" } else { b"lower" });
     // A file is no directory.
     refused(vfs.open(&join(dir, "ab/c"), OpenMode::Read), IoErrorKind::InvalidInput);
     refused(vfs.list(&join(dir, "ab")), IoErrorKind::InvalidInput);

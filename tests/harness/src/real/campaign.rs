@@ -200,6 +200,9 @@ impl Campaign<'_> {
             ballast: Vec::new(),
         };
         let mut child = Process::start(&child_args.to_args(), &self.temp_dir.path().join("errors"));
+        if cfg!(windows) {
+            self.wait_for_start(&child, &record)?;
+        }
         for stop in 0..self.plan.stops {
             if let Some(error) = self.shared.failed() {
                 return Err(error);
@@ -214,10 +217,25 @@ impl Campaign<'_> {
         self.pause();
         if self.plan.stops == 0 {
             // Long enough to get anywhere: into recovery, or far behind it.
-            std::thread::sleep(Duration::from_micros(self.rng.below(60_000)));
+            let micros_max = if cfg!(windows) { 1_000_000 } else { 60_000 };
+            std::thread::sleep(Duration::from_micros(self.rng.below(micros_max)));
         }
         child.kill()?;
         self.after_kill(&record)
+    }
+
+    /// On Windows, starting and recovering take longer than a child lives. So its time counts from its start for one
+    /// child in three, which is killed during recovery, and from the end of recovery for the others.
+    fn wait_for_start(&mut self, child: &Process, record: &Record) -> Verdict<()> {
+        let has_begun = if self.rng.one_in(3) { Record::is_started } else { Record::is_open };
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while !has_begun(record).map_err(|e| e.to_string())? {
+            if Instant::now() > deadline || !child.said().is_empty() {
+                return Err(format!("the process does not start: {}", child.said()));
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(())
     }
 
     /// Lets the child run for a while.

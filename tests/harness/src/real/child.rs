@@ -109,9 +109,10 @@ impl Full {
 /// # Panics
 /// When the database gives an error that no call of a workload can meet.
 pub fn work(child_args: &ChildArgs) {
-    let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+    super::process::die_with_parent();
     let (seed, n) = (child_args.shape.seed, child_args.generation * 2);
     let record = Record::open(&child_args.record).expect("the record is there");
+    record.set_started().expect("the record can be written");
     let db = Db::open_on(file_system(seed, n), options(&child_args.dir, seed, n))
         .unwrap_or_else(|e| panic!("open: {e}"));
     if db.cf(EXTRA).is_none() {
@@ -267,7 +268,7 @@ impl Work<'_> {
             // A close on a full disk may fail; it loses nothing.
             let _ = self.db.close();
         }
-        let _ = rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::KILL);
+        super::process::kill_self();
     }
 
     /// A full disk stops no read, and is no failure.

@@ -93,7 +93,7 @@ pub fn run(seed: u64, count: u64) -> u64 {
 /// # Panics
 /// When a rule does not hold.
 pub fn supervise(mount: &Path, work: &Path, seed: u64) {
-    let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+    super::process::die_with_parent();
     let mut rng = Rng::new(mix(seed, 5));
     // What lives in so many keys is more than the disk holds: compaction and collection cannot keep it from being full.
     let shape = Shape { seed, threads: 1 + rng.below(3), keys: 6000, large: 12_000, large_one_in: 2 };

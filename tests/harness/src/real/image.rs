@@ -14,7 +14,7 @@ pub fn temp_dir(what: &str) -> TempDir {
     let mut builder = tempfile::Builder::new();
     builder.prefix(what);
     let memory = Path::new("/dev/shm");
-    let made = if memory.is_dir() { builder.tempdir_in(memory).ok() } else { None };
+    let made = if cfg!(unix) && memory.is_dir() { builder.tempdir_in(memory).ok() } else { None };
     made.unwrap_or_else(|| builder.tempdir().expect("a temporary directory"))
 }
 

@@ -2,17 +2,18 @@
 //! positional writes, so that it survives the death of the process that writes it.
 //!
 //! ```text
-//! word 0              1 once the database is open
+//! word 0              1 once the process runs, 2 once the database is open
 //! word 1              unlogged steps that a finished flush covers
 //! word 2 + t          the step that thread t is at, or was at last
 //! row t               one word a step: 0, or 1 + the seq that acknowledged it (1 where no seq is told)
 //! ```
 //! One thread writes a row. Steps count from the first one of the record on, which the process that reads it chose.
 
-use std::fs::{File, OpenOptions};
-use std::io::Result;
-use std::os::unix::fs::FileExt;
+use std::io::{Error, Result};
 use std::path::Path;
+
+use nokv::StdFs;
+use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
 
 /// Words before the rows.
 const HEAD: u64 = 64;
@@ -21,7 +22,7 @@ pub const STEPS_MAX: u64 = 1 << 20;
 
 /// An open record.
 #[derive(Debug)]
-pub struct Record(File);
+pub struct Record(<StdFs as Vfs>::File);
 
 /// How far one thread is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -38,9 +39,8 @@ impl Record {
     /// # Errors
     /// What the system gives.
     pub fn create(path: &Path) -> Result<Self> {
-        let mut options = OpenOptions::new();
-        let file = options.read(true).write(true).create(true).truncate(true).open(path)?;
-        Ok(Self(file))
+        std::fs::write(path, "")?;
+        Self::open(path)
     }
 
     /// One that is there.
@@ -48,23 +48,33 @@ impl Record {
     /// # Errors
     /// What the system gives.
     pub fn open(path: &Path) -> Result<Self> {
-        Ok(Self(OpenOptions::new().read(true).write(true).open(path)?))
+        StdFs::new().open(&path.to_string_lossy(), OpenMode::ReadWrite).map(Self).map_err(Error::other)
     }
 
     fn set(&self, word: u64, value: u64) -> Result<()> {
-        self.0.write_all_at(&value.to_le_bytes(), word * 8)
+        self.0.write_at(&value.to_le_bytes(), word * 8).map_err(Error::other)
     }
 
     fn words(&self, from: u64, count: usize) -> Result<Vec<u64>> {
         let mut bytes = vec![0; count * 8];
-        let mut done = 0;
-        while done < bytes.len() {
-            match self.0.read_at(&mut bytes[done..], from * 8 + done as u64)? {
-                0 => break,
-                n => done += n,
-            }
-        }
+        self.0.read_at(&mut bytes, from * 8).map_err(Error::other)?;
         Ok(bytes.as_chunks().0.iter().map(|word| u64::from_le_bytes(*word)).collect())
+    }
+
+    /// The process runs.
+    ///
+    /// # Errors
+    /// What the system gives.
+    pub fn set_started(&self) -> Result<()> {
+        self.set(0, 1)
+    }
+
+    /// Does the process run?
+    ///
+    /// # Errors
+    /// What the system gives.
+    pub fn is_started(&self) -> Result<bool> {
+        Ok(self.words(0, 1)?[0] >= 1)
     }
 
     /// The database is open.
@@ -72,7 +82,7 @@ impl Record {
     /// # Errors
     /// What the system gives.
     pub fn set_open(&self) -> Result<()> {
-        self.set(0, 1)
+        self.set(0, 2)
     }
 
     /// Is the database open?
@@ -80,7 +90,7 @@ impl Record {
     /// # Errors
     /// What the system gives.
     pub fn is_open(&self) -> Result<bool> {
-        Ok(self.words(0, 1)?[0] == 1)
+        Ok(self.words(0, 1)?[0] == 2)
     }
 
     /// A flush ended that covers the unlogged steps up to `step`.

@@ -114,7 +114,7 @@ fn threads_of_db() -> Vec<String> {
 /// When anything grows, or is not as it must be.
 pub fn resources(scale: Scale) -> u64 {
     let rounds = scale.pick(10, 100);
-    let seed = super::linux::seed();
+    let seed = super::entry::seed();
     let shape = Shape { seed, threads: 2, keys: 60, large: 6000, large_one_in: 8 };
     let temp_dir = temp_dir("nokv-real-loops-");
     let dir = temp_dir.path().join("db");
@@ -183,7 +183,7 @@ fn one(
         std::thread::sleep(Duration::from_millis(1 + rng.below(4)));
         child.stop()?;
         steps += model.follow(&record, first).map_err(|e| e.to_string())?;
-        let pid = child.id().as_raw_nonzero();
+        let pid = child.id();
         if model.created {
             figures.child_files = figures.child_files.max(entries(&format!("/proc/{pid}/fd")));
             figures.child_threads = figures.child_threads.max(entries(&format!("/proc/{pid}/task")));

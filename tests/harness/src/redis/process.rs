@@ -78,8 +78,9 @@ impl ServerProcess {
     ///
     /// # Panics
     /// When the system does not tell.
+    #[cfg(target_os = "linux")]
     pub fn resident_bytes(&self) -> u64 {
-        let path = format!("/proc/{}/status", self.process.id().as_raw_nonzero());
+        let path = format!("/proc/{}/status", self.process.id());
         let status = std::fs::read_to_string(path).expect("the process is there");
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the system tells");
         line.trim().trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
@@ -88,7 +89,7 @@ impl ServerProcess {
 
 /// The process, from the arguments behind `redis`; ends when it is killed, or by SHUTDOWN.
 pub fn serve(args: &[String]) -> ExitCode {
-    let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL));
+    crate::real::process::die_with_parent();
     match served(args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

@@ -1,4 +1,4 @@
-//! The test campaigns that use real processes on Linux, and the entry point of the child process.
+//! The test campaigns that use real processes, and the entry point of the child process.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use super::campaign::{Done, Plan, run};
 use super::child::{ChildArgs, work};
 use super::rng::mix;
-use super::{full, verify};
-use crate::campaign::Scale;
+use super::verify;
+use crate::campaign::{Scale, not_run};
 
-pub use super::resources::resources;
+const NEEDS_LINUX: &str = "it needs Linux";
 
 /// Kills of one database, one process after another.
 const KILLS_OF_ONE: u64 = 20;
@@ -29,8 +29,9 @@ pub fn child_main() -> Option<ExitCode> {
             ChildArgs::from_args(rest).iter().for_each(work);
             ExitCode::SUCCESS
         }
+        #[cfg(target_os = "linux")]
         Some(("full", [mount, work, seed])) => {
-            full::supervise(&PathBuf::from(mount), &PathBuf::from(work), seed.parse().unwrap_or(1));
+            super::full::supervise(&PathBuf::from(mount), &PathBuf::from(work), seed.parse().unwrap_or(1));
             ExitCode::SUCCESS
         }
         #[cfg(feature = "redis")]
@@ -63,7 +64,7 @@ fn campaigns(kind: u64, wanted: u64, cases: impl Fn(&Done) -> u64, plan: impl Fn
     all
 }
 
-/// Processes that are killed with `SIGKILL`. Gives their number.
+/// Processes that are killed with `SIGKILL` or `TerminateProcess`. Gives their number.
 ///
 /// # Panics
 /// When something acknowledged is gone, or anything else does not hold.
@@ -84,6 +85,9 @@ pub fn kills(scale: Scale) -> u64 {
 /// # Panics
 /// When something acknowledged is gone, or anything else does not hold.
 pub fn images(scale: Scale) -> u64 {
+    if cfg!(not(target_os = "linux")) {
+        return not_run(NEEDS_LINUX);
+    }
     let wanted = scale.pick(60, 50_000);
     let stops = scale.pick(30, STOPS_OF_ONE);
     let started = std::time::Instant::now();
@@ -114,6 +118,22 @@ pub fn images(scale: Scale) -> u64 {
 ///
 /// # Panics
 /// When something acknowledged is gone, or anything else does not hold.
+#[cfg(target_os = "linux")]
 pub fn tmpfs_full(scale: Scale) -> u64 {
-    full::run(seed(), scale.pick(2, 20))
+    super::full::run(seed(), scale.pick(2, 20))
+}
+
+#[cfg(target_os = "linux")]
+pub use super::resources::resources;
+
+/// Not run.
+#[cfg(not(target_os = "linux"))]
+pub fn tmpfs_full(_: Scale) -> u64 {
+    not_run(NEEDS_LINUX)
+}
+
+/// Not run.
+#[cfg(not(target_os = "linux"))]
+pub fn resources(_: Scale) -> u64 {
+    not_run(NEEDS_LINUX)
 }

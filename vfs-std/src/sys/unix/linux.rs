@@ -1,0 +1,45 @@
+//! Calls that only Linux has, or that are durable only there.
+//!
+//! Each sync is tried once: a second try after a failure could succeed without having written.
+
+use std::fs::File;
+
+use nokv_core::vfs::IoResult;
+use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with};
+use rustix::io::Errno;
+
+use super::from_errno;
+
+/// Syncs bytes and all metadata.
+pub(super) fn sync_all(file: &File) -> IoResult<()> {
+    rustix::fs::fsync(file).map_err(from_errno)
+}
+
+/// Syncs bytes and the metadata that reading them back needs, the length included. Stores to a shared map mark their
+/// pages dirty, so it covers those too.
+pub(crate) fn sync_data(file: &File) -> IoResult<()> {
+    rustix::fs::fdatasync(file).map_err(from_errno)
+}
+
+/// Syncs the file system that `dir` lies on.
+pub(super) fn sync_file_system(dir: &File) -> IoResult<()> {
+    rustix::fs::syncfs(dir).map_err(from_errno)
+}
+
+/// Reserves blocks and grows the file to cover them. Returns false if the file system cannot.
+pub(crate) fn reserve(file: &File, offset: u64, len: u64) -> IoResult<bool> {
+    match rustix::io::retry_on_intr(|| fallocate(file, FallocateFlags::empty(), offset, len)) {
+        Ok(()) => Ok(true),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(false),
+        Err(errno) => Err(from_errno(errno)),
+    }
+}
+
+/// Renames unless `to` exists. Returns false if the file system does not know the flag.
+pub(super) fn rename_noreplace(from: &str, to: &str) -> IoResult<bool> {
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        Ok(()) => Ok(true),
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
+        Err(errno) => Err(from_errno(errno)),
+    }
+}
