@@ -37,7 +37,9 @@ def main(program: str, path: str, *flags: str) -> None:
     if os.fork():
         os._exit(0)
     listen = ["--port", "0", "--unixsocket", socket_path(path, directory), "--unixsocketperm", "600"]
-    server = subprocess.Popen([program, "redis", "--workdir", path, *listen, *flags], pass_fds=[alive])
+    # The server must remain this process's child, whatever a configuration file says.
+    command = [program, "redis", "--workdir", path, "--daemonize", "no", *listen, *flags]
+    server = subprocess.Popen(command, pass_fds=[alive])
     os.close(alive)
 
     def stop_when_unused() -> None:

@@ -112,6 +112,16 @@ def test_the_server_outlives_its_starter_and_stops_when_the_last_user_is_killed(
     assert is_free(path)
 
 
+def test_a_configuration_file_cannot_detach_the_server_from_its_watchdog(python, path):
+    (path.parent / "redis.conf").write_text("daemonize yes\n")
+    user = python("print(nokv.serve(path, config='redis.conf').pid)\nsys.stdin.read()")
+    pid = int(user.stdout.readline())
+    with nokv.serve(path):
+        user.kill()
+        user.wait()
+        assert b"_watchdog.py" in Path(f"/proc/{parent_of(pid)}/cmdline").read_bytes()
+
+
 def test_a_killed_server_is_replaced_by_the_next_call(path, eventually):
     with nokv.serve(path) as first:
         ask(first, "SET", "key", "v")
