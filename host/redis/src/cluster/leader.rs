@@ -163,7 +163,9 @@ impl Runner {
             return Err(Stop::NeedsTransaction);
         }
         if let Some(wait) = session.wait {
-            return Err(Stop::Blocks(wait));
+            // `XREADGROUP` records its consumer before it blocks, and a blocked unit stores nothing here.
+            let is_read_only = keys.txn().changes().is_empty();
+            return Err(if is_read_only { Stop::Blocks(wait) } else { Stop::NeedsTransaction });
         }
         let has_failed = answer.is_err();
         let reply = answer.unwrap_or_else(|fail| {

@@ -65,3 +65,16 @@ fn a_flush_deletes_exactly_the_keys_that_its_transaction_has_counted() {
     });
     assert_eq!(counted + flush(), KEYS);
 }
+
+#[test]
+fn a_read_that_blocks_in_vain_creates_its_consumer() {
+    let world = World::start(1);
+    let server = world.server();
+    let mut redis = server.connect();
+    redis.ask("XADD jobs 1-0 f v");
+    assert_eq!(redis.ask("XGROUP CREATE jobs workers $"), "+OK");
+    for nth in 0..20 {
+        redis.ask(&format!("XREADGROUP GROUP workers w{nth} BLOCK 1 STREAMS jobs >"));
+        assert_eq!(redis.ask(&format!("XGROUP CREATECONSUMER jobs workers w{nth}")), ":0", "w{nth}");
+    }
+}
