@@ -3,7 +3,7 @@
 //! 1. A group's row counts its consumers and pending entries, a consumer's row its own; whoever changes one saves it.
 //! 2. `Group::lowest` is the id of the first pending entry: no walk begins before it, so what was acknowledged in front of it
 //!    costs nothing again. [`save`] finds the next one when it went.
-//! 3. An entry that `XNACK` has released has no owner in Redis. Here it belongs to the hidden consumer [`RELEASED`], so that
+//! 3. An entry that `XNACK` has released has no owner in Redis. Here it belongs to the hidden consumer `RELEASED`, so that
 //!    earlier releases, dumps and replicas need no new form.
 
 use nokv_core::formats::redis::stream::{
