@@ -17,7 +17,7 @@ fn keys(text: &str, flags: &str) -> String {
     let source = source::Source::new(std::io::Cursor::new(text.to_owned()), "x".into(), None).unwrap();
     let mut reader = match import::reader(&flags.import, source) {
         Ok(reader) => reader,
-        Err(failure) => return format!("{}: {}", failure.what, failure.next),
+        Err(failure) => return format!("{}: {}: {}", failure.place, failure.what, failure.next),
     };
     let mut keys = Vec::new();
     loop {
