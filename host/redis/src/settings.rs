@@ -70,7 +70,10 @@ impl Setting {
         match &self.how {
             How::Field { set, .. } => set(config, value),
             How::Noted { default, takes } => {
-                let value = takes.read(value)?;
+                let value = match self.name {
+                    noted::TLS_PROTOCOLS => noted::tls_protocols(value)?,
+                    _ => takes.read(value)?,
+                };
                 if value == *default {
                     config.noted.remove(self.name);
                 } else {

@@ -360,7 +360,12 @@ fn every_declared_dependency_is_used() {
         let sources = code_below(&["src"]);
         let tests = code_below(&["tests", "benches", "examples"]);
         // Examples in the docs are tests, too.
-        let docs: Vec<String> = rust_files(&base.join("src")).iter().map(|f| read(f)).collect();
+        let mut docs: Vec<String> = rust_files(&base.join("src")).iter().map(|f| read(f)).collect();
+        // This package compiles the examples of the manual.
+        if *folder == "tests/pages" {
+            let pages = std::fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
+            docs.extend(pages.filter(|page| page.is_file()).map(|page| read(&page)));
+        }
         for (name, only_tests) in dependencies(folder) {
             let in_sources = sources.iter().any(|code| names_crate(code, &name));
             let in_tests = tests.iter().any(|code| names_crate(code, &name))

@@ -33,7 +33,8 @@ pub fn write<'l>(libraries: impl Iterator<Item = &'l [u8]>) -> Vec<u8> {
 /// # Errors
 /// What Redis says of a wrong one.
 pub fn read(payload: &[u8]) -> Answer<Vec<Vec<u8>>> {
-    let body = super::body(payload).ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;
+    let body = nokv_redis_data::rdb::body(payload)
+        .ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;
     let mut reader = Reader::unpacking_up_to(body.bytes, CODE_BYTES_MAX);
     let mut libraries = Vec::new();
     while !reader.is_at_end() {

@@ -15,7 +15,7 @@ const LOGGED_MAX: usize = 4096;
 fn type_of(args: &[&[u8]]) -> Option<String> {
     match args {
         [name, _key, _ttl, payload, ..] if is(name, "restore") => {
-            nokv_redis_data::rdb::unsupported::of_payload(crate::rdb::body(payload)?)
+            nokv_redis_data::rdb::unsupported::of_payload(nokv_redis_data::rdb::body(payload)?)
         }
         [name, ..] => {
             unsupported_type(&std::str::from_utf8(name).ok()?.to_ascii_lowercase()).map(str::to_owned)

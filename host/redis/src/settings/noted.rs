@@ -23,8 +23,6 @@ pub enum Takes {
     Numbers(usize, i64, i64),
     /// The title of the process: names in braces that Redis knows.
     Title,
-    /// Versions of TLS, among them the oldest that this server accepts.
-    Protocols,
     /// This value alone, and why.
     Only(&'static str, &'static str),
 }
@@ -63,23 +61,25 @@ impl Takes {
                 let wrong = "template format is invalid or contains unknown variables";
                 is_known.then(|| text.to_owned()).ok_or_else(|| wrong.to_owned())
             }
-            Self::Protocols => {
-                let words = text
-                    .split_whitespace()
-                    .map(|word| one(word, &["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"]));
-                let words = words.collect::<Result<Vec<_>, _>>()?;
-                if !words.is_empty() && !words.contains(&"TLSv1.2") {
-                    return Err("the list must include TLSv1.2: this server always accepts TLS 1.2 and 1.3"
-                        .to_owned());
-                }
-                Ok(words.join(" "))
-            }
             Self::Only(value, why) => {
                 super::only(text, value).map_err(|what| format!("{what}: {why}"))?;
                 Ok((*value).to_owned())
             }
         }
     }
+}
+
+/// The setting that [`tls_protocols`] validates. [`Takes`] is released as an exhaustive enum, so it cannot get a variant.
+pub(super) const TLS_PROTOCOLS: &str = "tls-protocols";
+
+/// Validates a list of TLS versions, which must include the oldest that this server accepts.
+pub(super) fn tls_protocols(text: &str) -> Result<String, String> {
+    let words = text.split_whitespace().map(|word| one(word, &["TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3"]));
+    let words = words.collect::<Result<Vec<_>, _>>()?;
+    if !words.is_empty() && !words.contains(&"TLSv1.2") {
+        return Err("the list must include TLSv1.2: this server always accepts TLS 1.2 and 1.3".to_owned());
+    }
+    Ok(words.join(" "))
 }
 
 /// What a title may name.
@@ -112,7 +112,7 @@ const fn also(alias: &'static str, setting: Setting) -> Setting {
     Setting { alias, ..setting }
 }
 
-use Takes::{Memory, Number, Numbers, OneOf, Only, Protocols, Some as SomeOf, Text, Title, Truth};
+use Takes::{Memory, Number, Numbers, OneOf, Only, Some as SomeOf, Text, Title, Truth};
 
 const INT: i64 = i32::MAX as i64;
 const LONG: i64 = i64::MAX;
@@ -310,7 +310,7 @@ pub const NOTED: &[Setting] = &[
     at_start("tls-dh-params-file", "", Text),
     at_start("tls-key-file-pass", "", Only("", "the key must be in a file without a password")),
     noted("tls-prefer-server-ciphers", "no", Truth),
-    at_start("tls-protocols", "", Protocols),
+    at_start(TLS_PROTOCOLS, "", Text),
     at_start("tls-replication", "no", Only("no", "the link to a master would be unencrypted")),
     noted("tls-session-cache-size", "20480", Number(0, INT)),
     noted("tls-session-cache-timeout", "300", Number(0, INT)),

@@ -4,7 +4,7 @@ use nokv::redis::resp::request::{Limits, Parser, split_words};
 use nokv::redis::types::json;
 use nokv::redis::{Config, conf_file, rdb as dumps};
 use nokv_lua::{Args, Error, Host, Lua, Step};
-use nokv_redis_data::rdb::{Body, Dialect};
+use nokv_redis_data::rdb::{Body, Dialect, check, each};
 
 /// The requests in `bytes` when they arrive `piece` bytes at a time, and whether a protocol error follows them.
 fn requests(bytes: &[u8], piece: usize) -> (Vec<Vec<Vec<u8>>>, bool) {
@@ -44,8 +44,8 @@ pub fn rdb(bytes: &[u8]) {
     }
     for dialect in [Dialect::Redis, Dialect::Valkey] {
         let body = Body { dialect, bytes };
-        if dumps::check(body, |_| Ok(())).is_ok() {
-            assert!(dumps::each(body, |_| Ok(())).is_ok());
+        if check(body, |_| Ok(())).is_ok() {
+            assert!(each(body, |_| Ok(())).is_ok());
         }
     }
 }

@@ -297,7 +297,7 @@ fn many_ordinary_blocks_have_no_limit() {
 #[test]
 fn payloads_name_the_limit_of_their_compressed_strings() {
     let string = [&[0], &lzf(b"ab", (512 << 20) / 264 + 1)[..]].concat();
-    let fail = crate::rdb::check(Body { dialect: Dialect::Redis, bytes: &string }, |_| Ok(()))
+    let fail = nokv_redis_data::rdb::check(Body { dialect: Dialect::Redis, bytes: &string }, |_| Ok(()))
         .expect_err("too large");
     assert_eq!(fail.line(), "ERR Bad data format: compressed strings expand to more than 512 MiB");
     let library = [&[0xf5], &lzf(b"ab", (64 << 20) / 264 + 1)[..], &[10, 0]].concat();
