@@ -364,7 +364,9 @@ fn every_declared_dependency_is_used() {
         // This package compiles the examples of the manual.
         if *folder == "tests/pages" {
             let pages = std::fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
-            docs.extend(pages.filter(|page| page.is_file()).map(|page| read(&page)));
+            docs.extend(
+                pages.filter(|page| page.extension().is_some_and(|ext| ext == "md")).map(|page| read(&page)),
+            );
         }
         for (name, only_tests) in dependencies(folder) {
             let in_sources = sources.iter().any(|code| names_crate(code, &name));
