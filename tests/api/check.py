@@ -3,7 +3,7 @@
 DOCS is a directory with rustdoc's JSON files and `metadata.json`, as `.ci/api` writes it.
 
     check.py check DOCS              fail if a stored fact no longer holds, unless accepted.txt lists the break
-    check.py list DOCS               print the API, to store it for a new release
+    check.py list DOCS               print the API without hidden items, to store it for a new release
     check.py list DOCS --not-in NEW  print only the facts that the API in the directory NEW does not imply
 
 Not checked: behaviour, values of constants, macro rules, which feature enables an item, and the members of
@@ -24,9 +24,9 @@ from crates import UnreadableError, Workspace
 HERE = Path(__file__).parent
 
 
-def read_api(directory: Path) -> Api:
+def read_api(directory: Path, with_hidden: bool = True) -> Api:
     try:
-        return Api(Workspace(directory))
+        return Api(Workspace(directory, with_hidden))
     except (KeyError, TypeError, ValueError, OSError) as error:
         raise UnreadableError(f"cannot read rustdoc's output in {directory}: {error!r}") from error
 
@@ -71,7 +71,9 @@ def main() -> int:
         api = read_api(args.docs)
         if args.command == "check":
             return 0 if check(api) else 1
-        facts = missing_from(read_api(args.not_in), api.facts) if args.not_in else api.facts
+        facts = api.restricted_to(read_api(args.docs, with_hidden=False))
+        if args.not_in:
+            facts = missing_from(read_api(args.not_in), facts)
         print(listing.dump(facts), end="")
     except UnreadableError as error:
         print(f"API check: {error}", file=sys.stderr)

@@ -41,12 +41,19 @@ class Api:
         """Replaces each stored path with today's canonical path of the type that it leads to."""
         return PATH.sub(lambda path: self.renamed.get(path[0], path[0]), text)
 
+    def key(self, fact: Fact) -> tuple[str, str]:
+        """Returns the kind and the subject that a fact of another API has in this one."""
+        return fact.kind, fact.subject if fact.kind in PATH_KINDS else self.translate(fact.subject)
+
+    def restricted_to(self, other: "Api") -> set[Fact]:
+        """Returns this API's facts about the items that `other` has."""
+        return {fact._replace(detail=detail) for fact in other.facts for detail in self.details.get(self.key(fact), ())}
+
     def breaks(self, stored: Iterable[Fact]) -> set[Break]:
         return {found for fact in stored for found in self.breaks_of(fact)}
 
     def breaks_of(self, old: Fact) -> Iterator[Break]:
-        subject = old.subject if old.kind in PATH_KINDS else self.translate(old.subject)
-        details = self.details.get((old.kind, subject))
+        details = self.details.get(self.key(old))
         if not details:
             yield Break(f"gone {old.kind} {old.subject}", f"was: {old.detail}" if old.detail else "")
         elif old.kind in CLOSED_KINDS:

@@ -12,7 +12,14 @@ Json = Any
 FORMATS = (57,)
 
 # Packages that contain only tests.
-SKIPPED_PACKAGES = ("nokv-harness", "nokv-tests", "nokv-pages")
+SKIPPED_PACKAGES = (
+    "nokv-harness",
+    "nokv-pages",
+    "nokv-product-tests",
+    "nokv-redis-tests",
+    "nokv-test-features",
+    "nokv-tests",
+)
 
 
 class UnreadableError(Exception):
@@ -50,8 +57,12 @@ class Item:
     def inner(self) -> Json:
         return variant(self.json["inner"])[1]
 
+    @property
+    def is_included(self) -> bool:
+        return self.crate.workspace.with_hidden or {"other": "#[doc(hidden)]"} not in self.json["attrs"]
+
     def children(self, ids: list[int]) -> list["Item"]:
-        return [Item(self.crate, child) for child in ids]
+        return [item for child in ids if (item := Item(self.crate, child)).is_included]
 
 
 class Crate:
@@ -94,13 +105,14 @@ class Crate:
         for item in self.index.values():
             impl = item["inner"].get("impl") if isinstance(item["inner"], dict) else None
             if impl and item["crate_id"] == 0 and not impl["blanket_impl"]:
-                yield Item(self, item["id"])
+                yield from self.root.children([item["id"]])
 
 
 class Workspace:
     """All libraries in a directory that holds `metadata.json` (from `cargo metadata`) and rustdoc's output."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, with_hidden: bool = True) -> None:
+        self.with_hidden = with_hidden
         self.crates: dict[str, Crate] = {}
         for package in json.loads((directory / "metadata.json").read_bytes())["packages"]:
             for target in package["targets"]:

@@ -63,6 +63,8 @@ def exports(module: Item, globbing: tuple[Item, ...] = ()) -> dict[tuple[str, st
             known = str(use["id"]) in module.crate.paths
             path = foreign_path(module.crate, use["id"]) if known else use["source"]
             named["*" if use["is_glob"] else use["name"], "type"] = Foreign(path)
+        elif not found.is_included:
+            continue
         elif not use["is_glob"]:
             named[use["name"], namespace(found)] = found
         elif found not in globbing:

@@ -1,91 +1,12 @@
-//! `cargo run --release -p nokv-tests --example campaigns [--slice] [CAMPAIGN...]`: runs the campaigns whole and prints a table.
-//!
-//! Ends with 0 when all of them passed with as many cases as they promise, with 1 when one did not, with 2 for arguments
-//! that it does not know, and with 3 when nothing failed but a campaign could not be run here.
-//!
-//! `NOKV_CASE=campaign:name` runs that case alone. Built with the feature `planted`, `NOKV_PLANTED=BUG` plants one.
+//! `cargo run --release -p nokv-tests --example campaigns -- [--slice] [CAMPAIGN...]` runs the engine's campaigns.
 
-use std::process::ExitCode;
+use nokv_harness::{campaign, campaigns};
 
-use nokv_harness::campaign::{Campaign, Ended, Scale, picked, print};
-use nokv_harness::campaigns::CAMPAIGNS;
-
-fn main() -> ExitCode {
-    // The real processes of some campaigns are this program again.
+fn main() -> std::process::ExitCode {
+    // Some campaigns start this program again as a child process.
     #[cfg(not(shuttle))]
     if let Some(code) = nokv_harness::real::child_main() {
         return code;
     }
-    let mut scale = Scale::Full;
-    let mut wanted: Vec<&Campaign> = Vec::new();
-    for arg in std::env::args().skip(1) {
-        match CAMPAIGNS.iter().find(|campaign| campaign.name == arg) {
-            Some(campaign) => wanted.push(campaign),
-            None if arg == "--slice" => scale = Scale::Slice,
-            None => {
-                eprintln!(
-                    "campaigns [--slice] [CAMPAIGN...]   all campaigns, whole, if none is named; the campaigns:"
-                );
-                for campaign in CAMPAIGNS {
-                    eprintln!("  {:<12} {}", campaign.name, campaign.fault);
-                }
-                return ExitCode::from(2);
-            }
-        }
-    }
-    if let Some((name, _)) = picked() {
-        let Some(campaign) = CAMPAIGNS.iter().find(|campaign| campaign.name == name) else {
-            eprintln!("NOKV_CASE is campaign:name, and {name:?} is no campaign");
-            return ExitCode::from(2);
-        };
-        if wanted.iter().any(|other| other.name != name) {
-            eprintln!("NOKV_CASE picks a case of {name}: no other campaign has it");
-            return ExitCode::from(2);
-        }
-        wanted = vec![campaign];
-    }
-    if wanted.is_empty() {
-        wanted = CAMPAIGNS.iter().collect();
-    }
-    #[cfg(feature = "planted")]
-    if !plant() {
-        return ExitCode::from(2);
-    }
-    let mut outcomes = Vec::new();
-    for campaign in wanted {
-        let outcome = campaign.outcome(scale);
-        if let Ended::Failed(what) = &outcome.ended {
-            println!("\n{} FAILED: {what}\n", campaign.name);
-        }
-        outcomes.push(outcome);
-    }
-    println!();
-    if let Err(error) = print(&mut std::io::stdout(), &outcomes) {
-        eprintln!("{error}");
-        return ExitCode::FAILURE;
-    }
-    let mut code = 0;
-    for outcome in outcomes {
-        match outcome.ended {
-            Ended::Passed(_) => {}
-            Ended::Failed(_) => code = 1,
-            Ended::NotRun(why) => {
-                println!("{} was NOT run: {why}", outcome.campaign.name);
-                code = if code == 0 { 3 } else { code };
-            }
-        }
-    }
-    ExitCode::from(code)
-}
-
-/// Plants the bug that the environment names. Gives whether there is such a bug, or none is named.
-#[cfg(feature = "planted")]
-fn plant() -> bool {
-    let Ok(name) = std::env::var("NOKV_PLANTED") else { return true };
-    let bug = nokv_core::planted::ALL.iter().find(|bug| format!("{bug:?}") == name);
-    if bug.is_none() {
-        eprintln!("NOKV_PLANTED: there is no bug {name}");
-    }
-    nokv_core::planted::plant(bug.copied());
-    bug.is_some()
+    campaign::main(campaign::ENGINE_PROGRAM, campaigns::CAMPAIGNS)
 }

@@ -14,7 +14,9 @@ use nokv_core::table::CursorOptions;
 use nokv_core::vfs::{Capabilities, IoErrorKind, OpenMode};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, Result, Store, Vfs, VfsFile};
+use nokv_db::MemTableEngine;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
 
 const RAM: usize = 16 << 10;
@@ -75,14 +77,15 @@ fn filled(fs: &MemFs, rng: &mut u64) -> Model {
     model
 }
 
-fn open_engine(fs: &MemFs) -> Arc<Engine<MemFs, Skiplist>> {
+fn engine_on(fs: &MemFs) -> Arc<TestEngine> {
     let clock = Arc::new(ManualClock::new(1));
     let environment = Environment { clock, heat: Arc::new(NoHeat), signals: Arc::new(NoSignals) };
-    let options = EngineOptions { wal_segment_bytes: 256 << 10, ..EngineOptions::new((), 1) };
-    Engine::open(fs.clone(), "db", options, environment).unwrap()
+    let options =
+        EngineOptions { wal_segment_bytes: 256 << 10, ..EngineOptions::new(MemTableEngine::Skiplist, 1) };
+    open_engine(fs.clone(), "db", options, environment).unwrap()
 }
 
-fn engine_write(engine: &Engine<MemFs, Skiplist>, batch: &WriteBatch) {
+fn engine_write(engine: &TestEngine, batch: &WriteBatch) {
     let mut group = [Member { batch, disable_wal: false, outcome: None }];
     engine.log(&mut group);
     engine.apply(batch, &group[0].outcome.take().unwrap().unwrap());
@@ -90,7 +93,7 @@ fn engine_write(engine: &Engine<MemFs, Skiplist>, batch: &WriteBatch) {
 
 /// The engine finds no damage and reads `model`, also after it has merged everything.
 fn assert_engine_reads(fs: &MemFs, model: &Model) {
-    let engine = open_engine(&fs.kill_clone());
+    let engine = engine_on(&fs.kill_clone());
     for _ in 0..2 {
         assert_eq!(engine.check(&mut |_| ()).unwrap().problems, []);
         let mut scan = engine.scan(CfId::DEFAULT, b"", None, None, CursorOptions::COMPACTION).unwrap();
@@ -177,7 +180,7 @@ fn a_crash_at_any_call_loses_no_acknowledged_write() {
             );
         }
         fs.clear_call_hook();
-        let state = open_engine(&fs.kill_clone()).manifest_state();
+        let state = engine_on(&fs.kill_clone()).manifest_state();
         assert!(state.levels[6].tables.len() > 1, "the base was never split");
     }
 }
@@ -320,7 +323,7 @@ fn a_store_continues_after_plain_writes_of_the_engine_and_refuses_others() {
     for closes in [false, true] {
         let fs = MemFs::new();
         let mut model = filled(&fs, &mut 7);
-        let (engine, mut batch) = (open_engine(&fs), WriteBatch::new());
+        let (engine, mut batch) = (engine_on(&fs), WriteBatch::new());
         batch.put(CfId::DEFAULT, b"from", b"engine").unwrap();
         engine_write(&engine, &batch);
         if closes {
@@ -334,7 +337,7 @@ fn a_store_continues_after_plain_writes_of_the_engine_and_refuses_others() {
         drop(store);
         assert_engine_reads(&fs, &model);
 
-        let engine = open_engine(&fs);
+        let engine = engine_on(&fs);
         batch.put_expiring(CfId::DEFAULT, b"short", b"lived", 1000).unwrap();
         engine_write(&engine, &batch);
         if closes {
@@ -368,10 +371,10 @@ fn limits_are_errors_that_change_nothing() {
     }
     let mut store = open(&fs).unwrap();
     assert!(matches!(open(&fs), Err(Error::Locked { .. })));
-    assert_eq!(store.set(&[0; 129], b"").unwrap_err().kind(), nokv::ErrorKind::TooLarge);
+    assert_eq!(store.set(&[0; 129], b"").unwrap_err().kind(), nokv_db::ErrorKind::TooLarge);
     assert_eq!(
         store.batch(Batch::new().set(b"a", &[0; 1025])).unwrap_err().kind(),
-        nokv::ErrorKind::TooLarge
+        nokv_db::ErrorKind::TooLarge
     );
     let large: Change = (0..4).map(|n| (key(n), Some(vec![0; 1024]))).collect();
     assert!(matches!(write(&mut store, &large), Err(Error::BatchTooLarge { .. })));

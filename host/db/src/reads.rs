@@ -230,8 +230,3 @@ pub(crate) fn value_len(kind: Kind, stored: &[u8]) -> Result<u64> {
     }
     Ok(stored.len() as u64)
 }
-
-#[cfg(all(test, not(shuttle), any(feature = "skiplist", feature = "art")))]
-mod tests;
-#[cfg(all(test, not(shuttle), any(feature = "skiplist", feature = "art")))]
-mod tombstone_tests;

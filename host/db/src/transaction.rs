@@ -14,8 +14,6 @@ use super::{Db, Entry, Expiry, IterOptions, Snapshot, WriteOptions, expiry_of};
 mod iter;
 mod ranges;
 mod state;
-#[cfg(all(test, not(shuttle), any(feature = "skiplist", feature = "art")))]
-mod tests;
 
 pub use iter::{ScannedRow, TransactionIter};
 pub use ranges::ScannedRange;

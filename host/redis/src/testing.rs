@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 use super::config::Config;
@@ -15,13 +16,13 @@ use super::store::keyspace::Keyspace;
 use nokv_db::{Db, Options};
 
 /// The database on `fs`.
-pub fn database(fs: &MemFs) -> Db<MemFs> {
+pub fn database(fs: &MemFs) -> TestDb {
     database_with(fs, Options::new("db"))
 }
 
 /// The database on `fs`, with these options.
-pub fn database_with(fs: &MemFs, options: Options) -> Db<MemFs> {
-    Db::open_on(fs.clone(), options).expect("a database in memory")
+pub fn database_with(fs: &MemFs, options: Options) -> TestDb {
+    open_db(fs.clone(), options).expect("a database in memory")
 }
 
 /// The keys of a database on `fs`.
@@ -30,7 +31,7 @@ pub fn keyspace(fs: &MemFs) -> Keyspace {
 }
 
 /// The keys of a database.
-pub fn keyspace_with(db: Db<MemFs>) -> Keyspace {
+pub fn keyspace_with(db: TestDb) -> Keyspace {
     let backend = Embedded::new(db).expect("the families");
     let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
     while !keys.counts().are_known().expect("a count") {

@@ -21,7 +21,7 @@ use nokv_client::{Cluster, ClusterOptions, Job, Net, Unreachable};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Request, Response};
 
-use crate::rng::Rng;
+use crate::Rng;
 use crate::world::{Call, World};
 
 type Answer = Result<Response, Unreachable>;

@@ -15,12 +15,11 @@ pub mod history;
 mod node;
 mod old_build;
 mod replicas;
-mod rng;
 pub mod simulation;
 mod world;
 
 pub use clients::{Clients, SimNet};
 pub use deprecated::*;
 pub use faults::{Disk, Faults};
-pub use rng::Rng;
+pub use nokv_testkit::Rng;
 pub use world::{Call, Counts, World, WorldOptions};

@@ -127,6 +127,7 @@ impl Node {
         self.set_disk(Disk::Well);
         self.incarnation += 1;
         self.workers = SimWorkers::new(seed);
+        // Not the shared `TestDb`: `World::store` publicly returns a store on `MemFs`.
         let db: Db<MemFs, BuiltinIndex> =
             Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
         // Keep so little Raft log that a replica needs a snapshot after a short outage.

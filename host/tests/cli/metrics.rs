@@ -8,6 +8,7 @@ use nokv::metrics::{
     COUNTER_MAPS, Kind, METRICS, MetricsOptions, NOT_METRICS, ServeError, serve, serve_with,
 };
 use nokv::{Db, Options, StatsSnapshot};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 use serde_json::{Value as Json, json};
 
@@ -103,7 +104,7 @@ fn assert_well_formed(text: &str) {
 #[test]
 fn a_failed_disk_shows_in_health_and_metrics() {
     let fs = FaultFs::new(MemFs::new());
-    let db = Db::open_on(fs.clone(), Options::new("db")).expect("a database");
+    let db = open_db(fs.clone(), Options::new("db")).expect("a database");
     let server = serve(&db, "127.0.0.1:0").expect("a server");
     fs.add_rule(Rule::new(Op::Sync, nokv::core::vfs::IoErrorKind::Other).sticky());
     fs.add_rule(Rule::new(Op::Flush, nokv::core::vfs::IoErrorKind::Other).sticky());

@@ -7,8 +7,18 @@ use std::cell::{Cell, RefCell};
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
+
+mod program;
+
+pub use program::main;
+
+/// The Cargo flags that select the program with the engine's campaigns.
+pub const ENGINE_PROGRAM: &str = "-p nokv-tests --example campaigns";
+
+/// Those of the running program, for commands that replay a case.
+static PROGRAM: OnceLock<&str> = OnceLock::new();
 
 /// How much of a campaign runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -152,8 +162,9 @@ pub fn picked_of(campaign: &str) -> Option<String> {
 /// The command that runs one case again, alone.
 pub fn replay(campaign: &str, name: &str) -> String {
     format!(
-        "{}{CASE}='{campaign}:{name}' cargo run --release -p nokv-tests --example campaigns {campaign}",
-        seeds()
+        "{}{CASE}='{campaign}:{name}' cargo run --release {} {campaign}",
+        seeds(),
+        PROGRAM.get().unwrap_or(&ENGINE_PROGRAM)
     )
 }
 
@@ -163,7 +174,7 @@ pub fn replay_test() -> Option<String> {
     let (suite, _) = program.file_stem()?.to_str()?.rsplit_once('-')?;
     let thread = std::thread::current();
     let test = thread.name().filter(|name| *name != "main")?;
-    Some(format!("{}cargo test -p nokv-tests --test {suite} -- --exact {test}", seeds()))
+    Some(format!("{}cargo test-engine --test {suite} -- --exact {test}", seeds()))
 }
 
 /// What a case depends on beside its name.

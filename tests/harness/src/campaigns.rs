@@ -1,4 +1,4 @@
-//! The list of all test campaigns.
+//! The list of the engine's test campaigns.
 
 use crate::campaign::Campaign;
 
@@ -102,13 +102,6 @@ pub const CAMPAIGNS: &[Campaign] = &[
         unit: "inputs",
         floor: (60_000, 6_000_000),
         run: crate::hostile::suite::run_all,
-    },
-    Campaign {
-        name: "cluster",
-        fault: "stores, network and clocks of a cluster fail",
-        unit: "simulation runs",
-        floor: (20, 20_000),
-        run: crate::simulation::run_all,
     },
 ];
 

@@ -11,8 +11,9 @@ use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv::core::vfs::{OpenMode, Vfs, VfsFile, join};
-use nokv::{Db, Error, Options};
+use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile, join};
+use nokv_db::{Db, Error, Options};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 use crate::campaign::{Scale, run_cases, say, text_of};
@@ -68,7 +69,7 @@ impl Image {
     /// all that it proves.
     fn closed() -> Self {
         let fs = MemFs::new();
-        let db = Db::open_on(fs.clone(), options(DIR)).expect("open");
+        let db = open_db(fs.clone(), options(DIR)).expect("open");
         let mut content = fill_sized(&db, false, LEAST).expect("fill");
         db.set(b"last", b"write").expect("set");
         content.plain.insert((0, b"last".to_vec()), b"write".to_vec());
@@ -80,7 +81,7 @@ impl Image {
     fn killed() -> Self {
         let fs = MemFs::new();
         let lazy = Options { manifest_sync: false, ..options(DIR) };
-        let db = Db::open_on(fs.clone(), lazy).expect("open");
+        let db = open_db(fs.clone(), lazy).expect("open");
         let mut content = fill_sized(&db, true, LEAST).expect("fill");
         db.sync().expect("sync");
         // Says how far the log is durable.
@@ -108,7 +109,7 @@ impl Image {
 
     /// Opens `fs` for reading only and reads everything.
     fn answer(&self, fs: &MemFs) -> Answer {
-        let open = || Db::open_on(fs.clone(), read_only(DIR)).and_then(|db| read_sized(&db, LEAST));
+        let open = || open_db(fs.clone(), read_only(DIR)).and_then(|db| read_sized(&db, LEAST));
         let result = catch_unwind(AssertUnwindSafe(open));
         match result.unwrap_or_else(|panic| panic!("panicked: {}", text_of(panic))) {
             Ok(content) => match self.contents.iter().position(|c| *c == content) {

@@ -22,6 +22,7 @@ use crate::crash::track::{Op, Track, batch_of};
 use crate::crash::verify::compare;
 use crate::laws::index::Course;
 
+/// Not the shared `TestEngine`: the campaign needs an index that calls it between two inserts.
 type Db = Engine<MemFs, Watched>;
 
 thread_local! {

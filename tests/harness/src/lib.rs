@@ -1,4 +1,4 @@
-//! Test suites that span several crates of NoKV.
+//! Test campaigns and conformance tests of the engine.
 //!
 //! A build for the `shuttle` schedule checker contains only the race tests, because all other suites need real threads.
 #![forbid(unsafe_code)]
@@ -32,11 +32,7 @@ pub mod races;
 pub mod real;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod record_log;
-#[cfg(all(feature = "redis", not(shuttle)))]
-pub mod redis;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod serializable;
-#[cfg(not(shuttle))]
-pub mod simulation;
 #[cfg(not(shuttle))]
 pub mod small_db;

@@ -1,8 +1,9 @@
 //! Random transactions with range reads, from several threads, beside batches, range deletes, flushes and compactions.
-//! The checker is [`nokv_sim::history::serializable`].
+//! The checker is [`nokv_testkit::serializable`].
 
-use nokv::{CfId, Db, Options};
-use nokv_sim::history::serializable::{Client, check, state_of};
+use nokv_db::{CfId, Db, Options};
+use nokv_testkit::open_db;
+use nokv_testkit::serializable::{Client, check, state_of};
 use nokv_vfs_mem::MemFs;
 
 const THREADS: u64 = 4;
@@ -23,7 +24,7 @@ pub struct Counts {
 /// If it is not serializable.
 pub fn run(seed: u64) -> Counts {
     let options = Options { mem_table_bytes: 1 << 20, wal_segment_bytes: 1 << 20, ..Options::new("db") };
-    let db = &Db::open_on(MemFs::new(), options).expect("it opens");
+    let db = &open_db(MemFs::new(), options).expect("it opens");
     let work = |thread: u64| {
         let mut client = Client::new(db, seed * THREADS + thread, true);
         for step in 1..=STEPS {

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::core::vfs::join;
-use nokv::{
+use nokv_db::core::vfs::join;
+use nokv_db::{
     CfId, Compression, Db, Expiry, IterOptions, ManualClock, Options, Result, Version, Vfs, WriteBatch,
 };
+use nokv_testkit::TestDb;
 
 /// The time of its clock, in Unix milliseconds.
 pub const NOW_MS: u64 = 1_000_000;
@@ -91,7 +92,7 @@ fn large(i: u32, round: u8) -> Vec<u8> {
 ///
 /// # Errors
 /// None, on a file system that works.
-pub fn fill<V: Vfs>(db: &Db<V>, log_too: bool) -> Result<Content> {
+pub fn fill(db: &TestDb, log_too: bool) -> Result<Content> {
     fill_sized(db, log_too, USUAL)
 }
 
@@ -99,7 +100,7 @@ pub fn fill<V: Vfs>(db: &Db<V>, log_too: bool) -> Result<Content> {
 ///
 /// # Errors
 /// None, on a file system that works.
-pub fn fill_sized<V: Vfs>(db: &Db<V>, log_too: bool, size: Size) -> Result<Content> {
+pub fn fill_sized(db: &TestDb, log_too: bool, size: Size) -> Result<Content> {
     let mut content = Content::default();
     let extra = db.create_cf("extra")?;
     let cf = CfId::DEFAULT;
@@ -163,7 +164,7 @@ pub fn fill_sized<V: Vfs>(db: &Db<V>, log_too: bool, size: Size) -> Result<Conte
 ///
 /// # Panics
 /// If points and scans disagree.
-pub fn read<V: Vfs>(db: &Db<V>) -> Result<Content> {
+pub fn read(db: &TestDb) -> Result<Content> {
     read_sized(db, USUAL)
 }
 
@@ -174,7 +175,7 @@ pub fn read<V: Vfs>(db: &Db<V>) -> Result<Content> {
 ///
 /// # Panics
 /// If points and scans disagree.
-pub fn read_sized<V: Vfs>(db: &Db<V>, size: Size) -> Result<Content> {
+pub fn read_sized(db: &TestDb, size: Size) -> Result<Content> {
     let mut content = Content::default();
     // A repair that lost the name makes one up.
     let extra = db.cf("extra").or_else(|| db.cf("recovered-3"));

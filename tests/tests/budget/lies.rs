@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nokv::core::formats::crc::crc32c;
-use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
-use nokv::{CfId, Db, IterOptions, Result, StdFs};
+use nokv_db::core::formats::crc::crc32c;
+use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::{CfId, Db, IterOptions, Result, StdFs};
 use nokv_harness::campaign::Scale;
 use nokv_harness::small_db::{fill, options, read_only};
 

@@ -1,7 +1,7 @@
 //! A log that runs asks the allocator for nothing: neither an append nor a read, whichever way it reads.
 
-use nokv::StdFs;
-use nokv::core::wal::{Log, LogOptions, Next};
+use nokv_db::StdFs;
+use nokv_db::core::wal::{Log, LogOptions, Next};
 
 use crate::alone;
 use crate::counting::asked_by;

@@ -10,9 +10,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use counting::{asked_by, peak_of};
-use nokv::core::formats::KeyRef;
-use nokv::core::hotring::{HotRing, RingOptions, RotatingRing};
-use nokv::{CfId, Db, IterOptions, Options};
+use nokv_db::core::formats::KeyRef;
+use nokv_db::core::hotring::{HotRing, RingOptions, RotatingRing};
+use nokv_db::{CfId, Db, IterOptions, Options};
 
 /// The heap is that of the whole program: one test at a time.
 static ALONE: Mutex<()> = Mutex::new(());

@@ -6,16 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nokv::{CfId, Db, Error, IterOptions, Options, WriteBatch, WriteOptions};
 use nokv_core::clock::ManualClock;
 use nokv_core::engine::{Engine, EngineOptions, Environment, Member};
 use nokv_core::formats::{KeyRef, Version};
 use nokv_core::heat::{NoHeat, NoSignals};
+use nokv_db::MemTableEngine;
+use nokv_db::{CfId, Db, Error, IterOptions, Options, WriteBatch, WriteOptions};
 use nokv_harness::foreign::TreeIndex;
+use nokv_testkit::{TestEngine, open_db, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-fn open(fs: &MemFs) -> Arc<Engine<MemFs, TreeIndex>> {
-    let mut options = EngineOptions::new((), 7);
+fn open(fs: &MemFs) -> Arc<TestEngine> {
+    let mut options = EngineOptions::new(MemTableEngine::Skiplist, 7);
     options.memtable_bytes = 256 << 10;
     options.wal_segment_bytes = 256 << 10;
     options.value_threshold_bytes = 1000;
@@ -24,15 +26,11 @@ fn open(fs: &MemFs) -> Arc<Engine<MemFs, TreeIndex>> {
         heat: Arc::new(NoHeat),
         signals: Arc::new(NoSignals),
     };
-    Engine::open(fs.clone(), "db", options, environment).unwrap()
+    open_engine(fs.clone(), "db", options, environment).unwrap()
 }
 
 /// Writes without a sync; gives what is needed to sync.
-fn write(
-    engine: &Engine<MemFs, TreeIndex>,
-    key: &[u8],
-    value: &[u8],
-) -> nokv_core::engine::Ticket<TreeIndex> {
+fn write(engine: &TestEngine, key: &[u8], value: &[u8]) -> nokv_core::engine::Ticket<TreeIndex> {
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, key, value).unwrap();
     let (batch, _guard) = engine.prepare(&batch).unwrap();
@@ -101,7 +99,7 @@ fn small() -> Options {
 
 #[test]
 fn a_group_that_waits_for_a_flush_does_not_wait_for_itself() {
-    let db = Db::open_on(MemFs::new(), small()).unwrap();
+    let db = open_db(MemFs::new(), small()).unwrap();
     std::thread::scope(|scope| {
         for t in 0..8u32 {
             let db = &db;
@@ -125,7 +123,7 @@ fn a_group_that_waits_for_a_flush_does_not_wait_for_itself() {
 fn closing_beside_writers_and_background_calls_ends_them_and_leaves_a_clean_database() {
     for round in 0..10 {
         let fs = MemFs::new();
-        let db = Db::open_on(fs.clone(), small()).unwrap();
+        let db = open_db(fs.clone(), small()).unwrap();
         let written = std::thread::scope(|scope| {
             let writers: Vec<_> = (0..4u32)
                 .map(|t| {
@@ -161,7 +159,7 @@ fn closing_beside_writers_and_background_calls_ends_them_and_leaves_a_clean_data
             caller.join().unwrap();
             writers.into_iter().map(|w| w.join().unwrap()).sum::<u32>()
         });
-        let again = Db::open_on(fs.kill_clone(), small()).unwrap();
+        let again = open_db(fs.kill_clone(), small()).unwrap();
         assert!(again.open_report().clean);
         assert_eq!(again.iter(IterOptions::default()).unwrap().count(), written as usize);
         assert!(again.check_all().unwrap().is_clean());
@@ -171,7 +169,7 @@ fn closing_beside_writers_and_background_calls_ends_them_and_leaves_a_clean_data
 #[test]
 fn a_full_disk_is_told_to_writers_and_flushes_and_passes() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small()).unwrap();
+    let db = open_db(fs.clone(), small()).unwrap();
     db.set(b"before", b"1").unwrap();
     fs.set_capacity(fs.used() + (100 << 10));
     let mut refused = None;
@@ -203,6 +201,6 @@ fn a_full_disk_is_told_to_writers_and_flushes_and_passes() {
         std::thread::yield_now();
     }
     db.close().unwrap();
-    let db = Db::open_on(fs, small()).unwrap();
+    let db = open_db(fs, small()).unwrap();
     assert_eq!(db.iter(IterOptions::default()).unwrap().count(), stored as usize + 2);
 }

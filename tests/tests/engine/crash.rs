@@ -1,6 +1,7 @@
 //! Crash at every call of every workload, on one disk after another.
 #![cfg(feature = "skiplist")]
 
+use nokv_db::MemTableEngine;
 use nokv_harness::campaign::Scale;
 use nokv_harness::crash::drive::{Drive, tiny};
 use nokv_harness::crash::suite::{all, run_named};
@@ -78,7 +79,7 @@ fn the_same_workload_makes_the_same_calls() {
     for run in [workloads::writes, workloads::log, workloads::collection] {
         let trace = || {
             let fs = TracedFs::new(MemFs::new());
-            run(Drive::<_, Skiplist>::new(fs.clone(), tiny(()), Track::new()));
+            run(Drive::new(fs.clone(), tiny(MemTableEngine::Skiplist), Track::new()));
             fs.trace()
         };
         assert_eq!(trace(), trace());

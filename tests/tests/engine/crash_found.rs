@@ -6,20 +6,22 @@ use std::sync::{Arc, Mutex};
 use nokv_core::engine::{Engine, EngineOptions, GcStep};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::MemTableEngine;
 use nokv_harness::crash::drive::{DIR, environment, tiny, write};
 use nokv_harness::crash::track::Op;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-fn open(fs: &MemFs, dir: &str) -> Arc<Engine<MemFs, Skiplist>> {
-    Engine::open(fs.clone(), dir, tiny(()), environment()).unwrap()
+fn open(fs: &MemFs, dir: &str) -> Arc<TestEngine> {
+    open_engine(fs.clone(), dir, tiny(MemTableEngine::Skiplist), environment()).unwrap()
 }
 
 fn put(key: &str, len: usize) -> Op {
     Op::Put(0, key.as_bytes().to_vec(), vec![7; len].into())
 }
 
-fn len_of(engine: &Engine<MemFs, Skiplist>, key: &str) -> Option<usize> {
+fn len_of(engine: &TestEngine, key: &str) -> Option<usize> {
     let hit = engine.get(KeyRef::new(CfId(0), key.as_bytes()), Version::MAX).unwrap();
     hit.map(|hit| hit.value.len())
 }
@@ -49,10 +51,9 @@ fn a_pointer_was_replayed_when_the_whole_value_log_was_lost() {
     for bucket in image.list("db/vlog").unwrap() {
         image.unlink(&format!("db/vlog/{}/00001.vlog", bucket.name)).unwrap();
     }
-    let options = EngineOptions { read_only: true, ..tiny(()) };
+    let options = EngineOptions { read_only: true, ..tiny(MemTableEngine::Skiplist) };
     let calls = image.calls();
-    let looked: Arc<Engine<MemFs, Skiplist>> =
-        Engine::open(image.clone(), DIR, options, environment()).unwrap();
+    let looked: Arc<TestEngine> = open_engine(image.clone(), DIR, options, environment()).unwrap();
     assert_eq!(looked.published().0, 1);
     assert_eq!(image.calls(), calls);
     let again = open(&image, DIR);

@@ -25,7 +25,7 @@ fn a_failed_sync_is_for_good() {
 /// The header of a value-log segment went with a failed sync when the first value in it had no log record: the next
 /// process wrote the named values again and not the header, and a power cut took what it had synced.
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow: .ci/full slow"]
 fn a_header_before_unlogged_values_is_written_again() {
     assert!(syncs::run_named("lazy-unlogged", Scale::Full) > 500);
 }

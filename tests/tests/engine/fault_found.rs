@@ -9,14 +9,16 @@ use nokv_core::engine::{Engine, Member};
 use nokv_core::formats::CfId;
 use nokv_core::vfs::{Capabilities, IoErrorKind};
 use nokv_core::write::WriteBatch;
+use nokv_db::MemTableEngine;
 use nokv_harness::crash::USUAL;
 use nokv_harness::crash::drive::{DIR, environment, tiny, write};
 use nokv_harness::crash::track::Op;
 use nokv_harness::crash::verify::content_of;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op as Call, Rule};
 
-type Db = Arc<Engine<FaultFs<MemFs>, Skiplist>>;
+type Db = Arc<TestEngine>;
 
 fn put(engine: &Db, n: usize, len: usize) {
     let op = Op::Put(0, format!("key{n:03}").into_bytes(), vec![n as u8; len].into());
@@ -32,7 +34,8 @@ fn a_log_header_that_finds_no_space_closes_nothing() {
         for refused in 0..3 {
             let memory = MemFs::with_capabilities(Capabilities { maps: false, ..USUAL });
             let fs = FaultFs::new(memory.clone());
-            let engine: Db = Engine::open(fs.clone(), DIR, tiny(()), environment()).expect("open");
+            let engine: Db =
+                open_engine(fs.clone(), DIR, tiny(MemTableEngine::Skiplist), environment()).expect("open");
             (0..writes).for_each(|n| put(&engine, n, len));
             for _ in 0..=refused {
                 fs.add_rule(Rule::new(Call::Write, IoErrorKind::NoSpace).path("wal"));
@@ -44,8 +47,8 @@ fn a_log_header_that_finds_no_space_closes_nothing() {
             assert!(engine.failure().is_none(), "{:?}", engine.failure());
             engine.sync().expect("sync");
             let after = memory.crash_clone(1, CrashMode::Posix, CrashImage::None);
-            let again: Arc<Engine<MemFs, Skiplist>> =
-                Engine::open(after, DIR, tiny(()), environment()).expect("open");
+            let again: Arc<TestEngine> =
+                open_engine(after, DIR, tiny(MemTableEngine::Skiplist), environment()).expect("open");
             let found = content_of(&again, &BTreeSet::from([0])).expect("all is readable");
             assert_eq!(found.len(), writes + 1);
             put(&engine, 501, len);
@@ -59,7 +62,9 @@ fn a_log_header_that_finds_no_space_closes_nothing() {
 #[test]
 fn a_batch_to_a_family_that_was_never_made_is_refused_and_the_database_opens_again() {
     let memory = MemFs::with_capabilities(USUAL);
-    let engine: Db = Engine::open(FaultFs::new(memory.clone()), DIR, tiny(()), environment()).expect("open");
+    let engine: Db =
+        open_engine(FaultFs::new(memory.clone()), DIR, tiny(MemTableEngine::Skiplist), environment())
+            .expect("open");
     let made = engine.create_family("made").expect("a new name").0;
     let batch = |families: &[u32]| {
         let mut batch = WriteBatch::new();
@@ -89,8 +94,9 @@ fn a_batch_to_a_family_that_was_never_made_is_refused_and_the_database_opens_aga
     assert_eq!(again.family_max(), CfId(0));
     engine.sync().expect("sync");
     drop(engine);
-    let engine: Arc<Engine<MemFs, Skiplist>> =
-        Engine::open(memory.kill_clone(), DIR, tiny(()), environment()).expect("nothing is lost");
+    let engine: Arc<TestEngine> =
+        open_engine(memory.kill_clone(), DIR, tiny(MemTableEngine::Skiplist), environment())
+            .expect("nothing is lost");
     let found = content_of(&engine, &BTreeSet::from([0, 2, made])).expect("all is readable");
     assert_eq!(found.len(), 3);
     engine.close().expect("close");

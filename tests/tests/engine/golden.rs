@@ -7,8 +7,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nokv::{Db, Options, StdFs};
+use nokv_db::{Db, Options, StdFs};
 use nokv_harness::small_db::{Content, fill, options, read, read_only};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 fn golden(name: &str) -> PathBuf {
@@ -46,7 +47,7 @@ fn trimmed(path: &str, mut bytes: Vec<u8>) -> Vec<u8> {
 
 fn write_golden(name: &str, clean: bool) {
     let mem = MemFs::new();
-    let db = Db::open_on(mem.clone(), options("db")).unwrap();
+    let db = open_db(mem.clone(), options("db")).unwrap();
     let content = fill(&db, !clean).unwrap();
     let files = if clean {
         db.close().unwrap();
@@ -89,22 +90,22 @@ fn opens(name: &str, clean: bool) {
     copy(&golden(name), &path);
     let options = options(path.to_str().unwrap());
     let look = |options: Options| {
-        let db = Db::open_on(StdFs::new(), options).unwrap();
+        let db = open_db(StdFs::new(), options).unwrap();
         assert_eq!(db.open_report().clean, clean);
         assert_eq!(text(&read(&db).unwrap()), expected(name));
         let report = db.check_all().unwrap();
         assert!(report.is_clean(), "{:?}", report.problems);
         db
     };
-    assert!(nokv::repair::plan(&StdFs::new(), path.to_str().unwrap()).unwrap().is_empty());
+    assert!(nokv_db::repair::plan(&StdFs::new(), path.to_str().unwrap()).unwrap().is_empty());
     drop(look(read_only(path.to_str().unwrap())));
     let db = look(options.clone());
     // Taken on: written to, merged, reopened.
     db.set(b"new", b"write").unwrap();
     db.flush().unwrap();
-    db.compact_range(nokv::CfId::DEFAULT, None, None).unwrap();
+    db.compact_range(nokv_db::CfId::DEFAULT, None, None).unwrap();
     db.close().unwrap();
-    let db = Db::open_on(StdFs::new(), options).unwrap();
+    let db = open_db(StdFs::new(), options).unwrap();
     let mut content = read(&db).unwrap();
     assert_eq!(content.plain.remove(&(0, b"new".to_vec())), Some(b"write".to_vec()));
     assert_eq!(text(&content), expected(name));

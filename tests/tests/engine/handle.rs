@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use nokv::{
+use nokv_db::{
     CfId, Compression, CoreApi, Db, Error, Event, EventListener, IterOptions, Options, ReplacedRange, Seq,
     TableWriter, Version, WriteBatch, WriteOptions, split_internal_key,
 };
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 fn small(dir: &str) -> Options {
@@ -32,7 +33,7 @@ fn table(fs: &MemFs, path: &str, keys: std::ops::Range<u32>, value: &[u8]) {
 #[test]
 fn ingested_tables_are_newer_than_what_was_there_and_older_than_what_comes() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     for k in 0..100 {
         db.set(format!("{k:05}").as_bytes(), b"old").unwrap();
     }
@@ -41,7 +42,7 @@ fn ingested_tables_are_newer_than_what_was_there_and_older_than_what_comes() {
     let snapshot = db.snapshot().unwrap();
     db.ingest(&["a.sst", "b.sst"], None).unwrap();
     db.set(b"00060", b"new").unwrap();
-    let check = |db: &Db<MemFs>| {
+    let check = |db: &TestDb| {
         let get = |k: u32| db.get(format!("{k:05}").as_bytes()).unwrap().map(|v| v.to_vec());
         assert_eq!(get(10).unwrap(), b"old");
         assert_eq!(get(55).unwrap(), b"bulk");
@@ -54,7 +55,7 @@ fn ingested_tables_are_newer_than_what_was_there_and_older_than_what_comes() {
     assert_eq!(db.get_at(&snapshot, CfId::DEFAULT, b"00055", Version::MAX).unwrap().unwrap().value, b"old");
     assert!(db.get_at(&snapshot, CfId::DEFAULT, b"00200", Version::MAX).unwrap().is_none());
     drop(snapshot);
-    let killed = Db::open_on(fs.kill_clone(), small("db")).unwrap();
+    let killed = open_db(fs.kill_clone(), small("db")).unwrap();
     check(&killed);
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     check(&db);
@@ -68,7 +69,7 @@ fn ingested_tables_are_newer_than_what_was_there_and_older_than_what_comes() {
     assert_eq!(db.get(b"00025").unwrap().unwrap(), b"replaced");
     assert_eq!(db.iter(IterOptions::default()).unwrap().count(), 160);
     db.close().unwrap();
-    let db = Db::open_on(fs, small("db")).unwrap();
+    let db = open_db(fs, small("db")).unwrap();
     assert_eq!(db.iter(IterOptions::default()).unwrap().count(), 160);
     assert!(db.check_all().unwrap().is_clean());
 }
@@ -77,7 +78,7 @@ fn ingested_tables_are_newer_than_what_was_there_and_older_than_what_comes() {
 fn a_damaged_foreign_table_is_refused_and_changes_nothing() {
     use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     table(&fs, "a.sst", 0..100, b"bulk");
     let file = fs.open("a.sst", OpenMode::ReadWrite).unwrap();
     file.write_at(&[0xff], 200).unwrap();
@@ -90,34 +91,34 @@ fn a_damaged_foreign_table_is_refused_and_changes_nothing() {
 #[test]
 fn a_read_only_open_sees_unflushed_writes_and_writes_nothing() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     db.set(b"a", b"1").unwrap();
     let copy = fs.kill_clone();
     let calls = copy.calls();
     let mut options = small("db");
     options.read_only = true;
-    let reader = Db::open_on(copy.clone(), options.clone()).unwrap();
+    let reader = open_db(copy.clone(), options.clone()).unwrap();
     assert_eq!(reader.get(b"a").unwrap().unwrap(), b"1");
     assert!(matches!(reader.set(b"b", b"2"), Err(Error::ReadOnly(_))));
     assert!(matches!(reader.create_cf("x"), Err(Error::ReadOnly(_))));
     reader.close().unwrap();
     assert_eq!(copy.calls(), calls, "a read-only open changed the disk");
     options.work_dir = "nowhere".into();
-    assert!(matches!(Db::open_on(copy, options), Err(Error::Io { .. })));
+    assert!(matches!(open_db(copy, options), Err(Error::Io { .. })));
 }
 
 #[test]
 fn a_second_open_is_refused_until_the_first_is_closed() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
-    assert!(matches!(Db::open_on(fs.clone(), small("db")), Err(Error::Locked { .. })));
+    let db = open_db(fs.clone(), small("db")).unwrap();
+    assert!(matches!(open_db(fs.clone(), small("db")), Err(Error::Locked { .. })));
     drop(db);
-    Db::open_on(fs, small("db")).unwrap();
+    open_db(fs, small("db")).unwrap();
 }
 
 #[test]
 fn closing_one_clone_closes_all_and_is_idempotent() {
-    let db = Db::open_on(MemFs::new(), small("db")).unwrap();
+    let db = open_db(MemFs::new(), small("db")).unwrap();
     let other = db.clone();
     db.close().unwrap();
     db.close().unwrap();
@@ -132,7 +133,7 @@ fn closing_one_clone_closes_all_and_is_idempotent() {
 
 #[test]
 fn followers_see_every_logged_write_in_order() {
-    let db = Db::open_on(MemFs::new(), small("db")).unwrap();
+    let db = open_db(MemFs::new(), small("db")).unwrap();
     let mut seqs = Vec::new();
     for k in 0..10u8 {
         let mut batch = WriteBatch::new();
@@ -156,7 +157,7 @@ fn followers_see_every_logged_write_in_order() {
 #[test]
 fn families_come_and_go_and_numbers_are_not_used_again() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     let cats = db.create_cf("cats").unwrap();
     db.set_cf(cats, b"tom", b"1").unwrap();
     assert!(db.create_cf("cats").is_err());
@@ -170,14 +171,14 @@ fn families_come_and_go_and_numbers_are_not_used_again() {
     db.flush().unwrap();
     db.compact_range(again, None, None).unwrap();
     db.close().unwrap();
-    let db = Db::open_on(fs, small("db")).unwrap();
+    let db = open_db(fs, small("db")).unwrap();
     assert_eq!(db.cf("cats"), Some(again));
     assert!(db.internal_iter().unwrap().all(|e| split_internal_key(&e.unwrap().key).unwrap().cf != cats));
 }
 
 #[test]
 fn limits_are_typed_errors_and_write_nothing() {
-    let db = Db::open_on(MemFs::new(), small("db")).unwrap();
+    let db = open_db(MemFs::new(), small("db")).unwrap();
     assert_eq!(db.set(&[1; 65_536], b"v").unwrap_err(), Error::KeyTooLarge(65_536));
     db.set(&[1; 65_535], b"v").unwrap();
     let mut batch = WriteBatch::new();
@@ -200,7 +201,7 @@ fn limits_are_typed_errors_and_write_nothing() {
 
 #[test]
 fn transactions_that_race_lose_nothing() {
-    let db = Db::open_on(MemFs::new(), small("db")).unwrap();
+    let db = open_db(MemFs::new(), small("db")).unwrap();
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(|| {
@@ -227,7 +228,7 @@ fn transactions_that_race_lose_nothing() {
 #[test]
 fn many_writers_with_and_without_sync_lose_nothing() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     std::thread::scope(|scope| {
         for t in 0..8u32 {
             let db = &db;
@@ -244,7 +245,7 @@ fn many_writers_with_and_without_sync_lose_nothing() {
         }
     });
     assert_eq!(db.iter(IterOptions::default()).unwrap().count(), 4000);
-    let killed = Db::open_on(fs.kill_clone(), small("db")).unwrap();
+    let killed = open_db(fs.kill_clone(), small("db")).unwrap();
     assert_eq!(killed.iter(IterOptions::default()).unwrap().count(), 4000);
 }
 
@@ -266,7 +267,7 @@ fn listeners_hear_of_flushes_and_the_api_is_object_safe() {
     let count = Arc::new(Count::default());
     let mut options = small("db");
     options.listener = Some(count.clone());
-    let db = Db::open_on(MemFs::new(), options).unwrap();
+    let db = open_db(MemFs::new(), options).unwrap();
     let api: &dyn CoreApi = &db;
     api.set(b"k", b"v").unwrap();
     assert_eq!(api.get(b"k").unwrap().unwrap().value, b"v");

@@ -1,12 +1,13 @@
 //! What hostile bytes found in the engine, one test for each.
 
-use nokv::{CfId, Db, Error, WriteBatch};
 use nokv_core::formats::Seq;
 use nokv_core::formats::current::Current;
 use nokv_core::formats::manifest::{Edit, Group};
 use nokv_core::manifest::manifest_name;
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::{CfId, Db, Error, WriteBatch};
 use nokv_harness::small_db::options;
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 const DIR: &str = "db";
@@ -14,7 +15,7 @@ const DIR: &str = "db";
 /// A database that was not closed, whose `CURRENT` is changed and whose manifest gets another group.
 fn lie(edits: Vec<Edit>, change: impl Fn(&mut Current)) -> MemFs {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), options(DIR)).unwrap();
+    let db = open_db(fs.clone(), options(DIR)).unwrap();
     db.set(b"key", b"value").unwrap();
     drop(db);
     let path = format!("{DIR}/CURRENT");
@@ -46,15 +47,15 @@ fn lie(edits: Vec<Edit>, change: impl Fn(&mut Current)) -> MemFs {
 fn a_database_whose_seqs_are_used_up_takes_no_writes_and_is_read() {
     for last in [Seq::MAX, Seq(Seq::BATCH_START_MAX.0)] {
         let fs = lie(vec![Edit::LastSeq { seq: last }], |_| ());
-        let db = Db::open_on(fs.clone(), options(DIR)).unwrap();
+        let db = open_db(fs.clone(), options(DIR)).unwrap();
         assert_eq!(db.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
         assert!(matches!(db.set(b"more", b"value"), Err(Error::ReadOnly(_))));
         let mut batch = WriteBatch::new();
         batch.put(CfId::DEFAULT, b"more", b"value").unwrap();
-        let unlogged = nokv::WriteOptions { disable_wal: true, ..Default::default() };
+        let unlogged = nokv_db::WriteOptions { disable_wal: true, ..Default::default() };
         assert!(matches!(db.write(batch, &unlogged), Err(Error::ReadOnly(_))));
         db.close().unwrap();
-        let db = Db::open_on(fs, options(DIR)).unwrap();
+        let db = open_db(fs, options(DIR)).unwrap();
         assert_eq!(db.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
     }
 }
@@ -69,13 +70,13 @@ fn numbers_that_are_used_up_are_errors() {
         lie(vec![Edit::NextFileId { id: u64::MAX }], |_| ()),
     ];
     for (i, fs) in all.iter().enumerate() {
-        let opened = Db::open_on(fs.clone(), options(DIR));
+        let opened = open_db(fs.clone(), options(DIR));
         assert!(matches!(opened, Err(Error::Corrupt { .. })), "{i}: {:?}", opened.err());
     }
     let fs = lie(vec![], |_| ());
     fs.create_dir_all(&format!("{DIR}/tables")).unwrap();
     fs.create(&format!("{DIR}/tables/18446744073709551615.sst")).unwrap();
-    assert!(matches!(Db::open_on(fs, options(DIR)), Err(Error::Corrupt { .. })));
+    assert!(matches!(open_db(fs, options(DIR)), Err(Error::Corrupt { .. })));
 }
 
 /// An index in which each separator is a family of its own took a whole cache line for each.

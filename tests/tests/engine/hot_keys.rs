@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use nokv::core::hotring::HotKey;
-use nokv::{CfId, Db, Error, ManualClock, Options, Version, WriteBatch, WriteOptions};
 use nokv_core::vfs::Vfs;
+use nokv_db::core::hotring::HotKey;
+use nokv_db::{CfId, Db, Error, ManualClock, Options, Version, WriteBatch, WriteOptions};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 /// The window is two slots of a second.
@@ -29,15 +30,15 @@ fn clock() -> Arc<ManualClock> {
     Arc::new(ManualClock::new(1_700_000_000_000))
 }
 
-fn open(options: Options) -> Db<MemFs> {
-    Db::open_on(MemFs::new(), options).unwrap()
+fn open(options: Options) -> TestDb {
+    open_db(MemFs::new(), options).unwrap()
 }
 
 fn listed(keys: &[HotKey]) -> Vec<(&[u8], u64)> {
     keys.iter().map(|hot| (hot.key.user_key.as_slice(), hot.count)).collect()
 }
 
-fn limited(clock: &Arc<ManualClock>, limit: u32) -> Db<MemFs> {
+fn limited(clock: &Arc<ManualClock>, limit: u32) -> TestDb {
     open(Options { write_hot_key_limit: limit, ..options(clock) })
 }
 
@@ -173,22 +174,22 @@ fn a_database_without_rings_works_and_reports_none() {
     db.set(b"a", b"v").unwrap();
     assert_eq!(db.get(b"a").unwrap().unwrap(), b"v");
     db.hot_step();
-    assert_eq!(db.hot_report(), nokv::HotReport::default());
+    assert_eq!(db.hot_report(), nokv_db::HotReport::default());
 }
 
 #[test]
 fn a_restart_starts_with_empty_rings() {
     let (clock, fs) = (clock(), MemFs::new());
-    let db = Db::open_on(fs.clone(), options(&clock)).unwrap();
+    let db = open_db(fs.clone(), options(&clock)).unwrap();
     db.set(b"a", b"v").unwrap();
     db.close().unwrap();
     drop(db);
-    let reader = Db::open_on(fs.clone(), Options { read_only: true, ..options(&clock) }).unwrap();
+    let reader = open_db(fs.clone(), Options { read_only: true, ..options(&clock) }).unwrap();
     reader.get(b"a").unwrap();
     let report = reader.hot_report();
     assert_eq!(report.read.unwrap().ring.touches, 1);
     assert!(report.write.is_none() && report.value_log.is_none(), "nothing is written");
-    let db = Db::open_on(fs, options(&clock)).unwrap();
+    let db = open_db(fs, options(&clock)).unwrap();
     assert_eq!(db.hot_report().write.unwrap().ring.touches, 0);
 }
 
@@ -197,7 +198,7 @@ fn values_of_hot_keys_go_to_the_hot_buckets() {
     let clock = clock();
     let fs = MemFs::new();
     let o = Options { value_threshold_bytes: 64, value_log_hot_key_threshold: 3, ..options(&clock) };
-    let db = Db::open_on(fs.clone(), o).unwrap();
+    let db = open_db(fs.clone(), o).unwrap();
     let in_hot_bucket = || fs.list("db/vlog/bucket-000").map_or(0, |names| names.len());
     for n in 0..2u8 {
         db.set(b"hot", &[n; 100]).unwrap();
@@ -213,7 +214,7 @@ fn values_of_hot_keys_go_to_the_hot_buckets() {
     let ring = db.hot_report().value_log.unwrap();
     assert_eq!((listed(&ring.top)[0], ring.ring.nodes), ((b"hot".as_slice(), 3), 101));
     drop(db);
-    let db = Db::open_on(fs, options(&clock)).unwrap();
+    let db = open_db(fs, options(&clock)).unwrap();
     assert_eq!(db.get(b"hot").unwrap().unwrap(), [2; 100]);
 }
 

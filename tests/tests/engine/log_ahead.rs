@@ -3,11 +3,13 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
-use nokv::{CfId, Db, Event, EventListener, Options, Vfs, WriteBatch};
 use nokv_core::engine::{Engine, Environment, Member};
 use nokv_core::heat::Signals;
+use nokv_db::MemTableEngine;
+use nokv_db::{CfId, Db, Event, EventListener, Options, Vfs, WriteBatch};
 use nokv_harness::crash::drive::{environment, tiny};
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestEngine, open_db, open_engine};
 use nokv_vfs_mem::MemFs;
 
 #[derive(Default)]
@@ -19,7 +21,7 @@ impl Signals for Told {
     }
 }
 
-fn put(engine: &Engine<MemFs, Skiplist>, key: u32) {
+fn put(engine: &TestEngine, key: u32) {
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, &key.to_be_bytes(), &[7; 100]).unwrap();
     let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
@@ -31,10 +33,10 @@ fn put(engine: &Engine<MemFs, Skiplist>, key: u32) {
 #[test]
 fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
     let (fs, told) = (MemFs::new(), Arc::new(Told::default()));
-    let mut options = tiny(());
+    let mut options = tiny(MemTableEngine::Skiplist);
     (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
     let environment = Environment { signals: told.clone(), ..environment() };
-    let engine = Engine::<_, Skiplist>::open(fs.clone(), "db", options, environment).unwrap();
+    let engine = open_engine(fs.clone(), "db", options, environment).unwrap();
     let segments = || fs.list("db/wal").unwrap().len();
     for key in 0..10_000u32 {
         let before = segments();
@@ -50,9 +52,9 @@ fn a_host_that_takes_log_steps_when_it_is_told_spares_writers_all_segments() {
 #[test]
 fn a_log_step_that_a_writer_has_overtaken_makes_no_segment() {
     let fs = MemFs::new();
-    let mut options = tiny(());
+    let mut options = tiny(MemTableEngine::Skiplist);
     (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
-    let engine = Engine::<_, Skiplist>::open(fs.clone(), "db", options, environment()).unwrap();
+    let engine = open_engine(fs.clone(), "db", options, environment()).unwrap();
     let segments = || fs.list("db/wal").unwrap().len();
     let mut writes = (0..10_000).map(|key| put(&engine, key));
     let step = writes.find_map(|()| engine.next_log_work()).expect("a segment is due");
@@ -66,9 +68,9 @@ fn the_log_does_not_take_back_the_space_that_it_gave_to_a_flush() {
     const DISK_BYTES: u64 = 1 << 40;
     let fs = MemFs::new();
     fs.set_capacity(DISK_BYTES);
-    let mut options = tiny(());
+    let mut options = tiny(MemTableEngine::Skiplist);
     (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
-    let engine = Engine::<_, Skiplist>::open(fs.clone(), "db", options, environment()).unwrap();
+    let engine = open_engine(fs.clone(), "db", options, environment()).unwrap();
     let ahead = (0..10_000).find_map(|key| {
         put(&engine, key);
         engine.next_log_work()
@@ -114,7 +116,7 @@ fn segments_are_made_ahead_while_flushes_and_compactions_take_their_threads() {
         listener: Some(busy.clone()),
         ..Options::new("db")
     };
-    let db = Db::open_on(MemFs::new(), options).unwrap();
+    let db = open_db(MemFs::new(), options).unwrap();
     let held = busy.hold.write().unwrap();
     // A hundred segments, and too little to fill a memtable.
     let is_made_ahead = (0..25_000u32).any(|key| {

@@ -1,6 +1,6 @@
 //! Random operations on the database equal a naive model: on memory and on files, with each index.
 
-use nokv::{BuiltinIndex, MemTableEngine, Options};
+use nokv_db::{BuiltinIndex, MemTableEngine, Options};
 use nokv_harness::campaign::Scale;
 use nokv_harness::model::{Setup, run};
 use nokv_vfs_mem::MemFs;

@@ -3,20 +3,23 @@
 
 use std::sync::Arc;
 
-use nokv::core::formats::batch::Op;
-use nokv::core::formats::{KeyRef, Kind};
-use nokv::{CfId, Clock, Db, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions};
+use nokv_db::core::formats::batch::Op;
+use nokv_db::core::formats::{KeyRef, Kind};
+use nokv_db::{
+    CfId, Clock, Db, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions,
+};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 const CF: CfId = CfId::DEFAULT;
 
-fn open(clock: &Arc<ManualClock>) -> Db<MemFs> {
+fn open(clock: &Arc<ManualClock>) -> TestDb {
     let mut options = Options::new("db");
     options.clock = Some(clock.clone());
-    Db::open_on(MemFs::new(), options).unwrap()
+    open_db(MemFs::new(), options).unwrap()
 }
 
-fn put_expiring(db: &Db<MemFs>, version: Version, value: &[u8], expires_at: u64) {
+fn put_expiring(db: &TestDb, version: Version, value: &[u8], expires_at: u64) {
     let op = Op { kind: Kind::Put, key: KeyRef::new(CF, b"k"), version, meta: 0, expires_at, value };
     let mut batch = WriteBatch::new();
     batch.push(&op).unwrap();
@@ -58,7 +61,7 @@ fn a_purged_value_with_an_expiry_does_not_come_back() {
 fn a_delete_behind_the_end_of_a_range_delete_goes_once() {
     let mut options = Options::new("db");
     options.table_bytes = 4 << 10;
-    let db = Db::open_on(MemFs::new(), options).unwrap();
+    let db = open_db(MemFs::new(), options).unwrap();
     db.set(b"a1", b"old").unwrap();
     db.set(b"c", b"old").unwrap();
     db.flush().unwrap();

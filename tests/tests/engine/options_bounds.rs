@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nokv::{Db, Error, OPTION_FIELDS, Options};
+use nokv_db::{Db, Error, OPTION_FIELDS, Options};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 /// What must be refused.
@@ -102,9 +103,9 @@ const TABLE: &[(&str, &[Bad])] = &[
     ("bloom_bits_per_key", &[Set(|o| o.bloom_bits_per_key = 65)]),
     (
         "compression",
-        match nokv_core::table::is_available(nokv::Compression::Zstd) {
+        match nokv_core::table::is_available(nokv_db::Compression::Zstd) {
             true => &[Nothing("this build has every codec")],
-            false => &[Set(|o| o.compression = nokv::Compression::Zstd)],
+            false => &[Set(|o| o.compression = nokv_db::Compression::Zstd)],
         },
     ),
     ("block_cache_bytes", &[Nothing("0 = no cache")]),
@@ -225,7 +226,7 @@ fn an_open_with_a_bad_value_names_the_option_and_makes_nothing() {
             let mut options = Options::new("db");
             set(&mut options);
             let fs = MemFs::new();
-            match Db::open_on(fs.clone(), options) {
+            match open_db(fs.clone(), options) {
                 Err(Error::InvalidArgument(text)) if text.split(' ').next() == Some(*name) => {}
                 other => panic!("{name}, case {n}: {:?}", other.map(|_| "it opened")),
             }
@@ -278,7 +279,7 @@ fn defaults_and_zeros_that_mean_off_or_default_open() {
         ..Options::new("db")
     };
     for options in [Options::new("db"), zeros] {
-        let db = Db::open_on(MemFs::new(), options).unwrap();
+        let db = open_db(MemFs::new(), options).unwrap();
         db.set(b"k", &[1; 10_000]).unwrap();
         db.flush().unwrap();
         assert_eq!(db.get(b"k").unwrap().unwrap().len(), 10_000);

@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nokv::{Db, Options};
+use nokv_db::{Db, Options};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 fn options() -> Options {
@@ -33,7 +34,7 @@ fn a_power_cut_at_any_deletion_keeps_what_was_synced() {
     let fs = MemFs::new();
     let synced = Arc::new(AtomicU32::new(0));
     let images: Arc<Mutex<Vec<(u32, MemFs)>>> = Arc::default();
-    let db = Db::open_on(fs.clone(), options()).unwrap();
+    let db = open_db(fs.clone(), options()).unwrap();
     let (of, keep, promised) = (fs.clone(), images.clone(), synced.clone());
     fs.set_call_hook(Box::new(move |number, call, path| {
         // Before and behind each deletion, and at other calls now and then.
@@ -63,7 +64,7 @@ fn a_power_cut_at_any_deletion_keeps_what_was_synced() {
     let images = std::mem::take(&mut *images.lock().unwrap());
     assert!(images.len() > 100, "{} images", images.len());
     for (n, (floor, image)) in images.iter().enumerate() {
-        let db = Db::open_on(image.clone(), options()).unwrap_or_else(|e| panic!("image {n}: {e}"));
+        let db = open_db(image.clone(), options()).unwrap_or_else(|e| panic!("image {n}: {e}"));
         for k in 0..*floor {
             let found = db.get(&k.to_be_bytes()).unwrap();
             assert!(found.is_some_and(|found| found == value(k)), "image {n}: key {k} of {floor}");

@@ -1,8 +1,9 @@
 //! A database made under one set of options gives the same answers under quite different ones.
 #![cfg(all(feature = "skiplist", feature = "art"))]
 
-use nokv::{CfId, Db, IterOptions, OPTION_FIELDS, Options, Version};
+use nokv_db::{CfId, Db, IterOptions, OPTION_FIELDS, Options, Version};
 use nokv_harness::other_options::other_toml;
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 /// All options differ from the defaults, but for those that would end the test: it writes, in one place.
@@ -16,7 +17,7 @@ fn other() -> Options {
 
 type Answers = (Vec<(Vec<u8>, Vec<u8>)>, Vec<Option<Vec<u8>>>);
 
-fn answers(db: &Db<MemFs>) -> Answers {
+fn answers(db: &TestDb) -> Answers {
     let all = db.iter(IterOptions::default()).unwrap().map(|entry| {
         let entry = entry.unwrap();
         (entry.0, entry.1.to_vec())
@@ -28,7 +29,7 @@ fn answers(db: &Db<MemFs>) -> Answers {
     (all.collect(), versions.collect())
 }
 
-fn change(db: &Db<MemFs>, round: u32) {
+fn change(db: &TestDb, round: u32) {
     for k in 0..600u32 {
         let len = [3, 100, 700, 6000][(k % 4) as usize];
         db.set(&(k * 7 % 900).to_be_bytes(), &vec![(k + round) as u8; len]).unwrap();
@@ -55,7 +56,7 @@ fn a_reopening_with_every_option_changed_gives_the_same_answers() {
     let mut expected: Option<Answers> = None;
     for round in 0..6 {
         let options = if round % 2 == 0 { Options::new("db") } else { other() };
-        let db = Db::open_on(fs.clone(), options).unwrap();
+        let db = open_db(fs.clone(), options).unwrap();
         if let Some(expected) = &expected {
             assert!(answers(&db) == *expected, "round {round}: right after the open");
         }
@@ -70,5 +71,5 @@ fn a_reopening_with_every_option_changed_gives_the_same_answers() {
         expected = Some(answers(&db));
         db.close().unwrap();
     }
-    assert_eq!(Db::open_on(fs, other()).unwrap().check_all().unwrap().problems, []);
+    assert_eq!(open_db(fs, other()).unwrap().check_all().unwrap().problems, []);
 }

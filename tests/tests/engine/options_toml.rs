@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nokv::{Error, OPTION_FIELDS, OptionField, Options};
+use nokv_db::{Error, OPTION_FIELDS, OptionField, Options};
 use nokv_harness::other_options::{OTHER_VALUES, other_toml};
 
 fn parse(text: &str) -> Options {

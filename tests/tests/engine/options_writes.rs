@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use nokv::{CfId, Db, Error, Options, Vfs, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Db, Error, Options, Vfs, WriteBatch, WriteOptions};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 fn small() -> Options {
@@ -13,7 +14,7 @@ fn small() -> Options {
 #[test]
 fn a_batch_above_the_memtable_appends_nothing_to_the_value_log() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small()).unwrap();
+    let db = open_db(fs.clone(), small()).unwrap();
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, b"large", &[1; 10_000]).unwrap();
     for k in 0..80u32 {
@@ -28,7 +29,7 @@ fn a_batch_above_the_memtable_appends_nothing_to_the_value_log() {
 /// Only what the log and the memtable hold counts: the values themselves may be larger than a memtable.
 #[test]
 fn a_batch_of_large_values_counts_as_its_pointers() {
-    let db = Db::open_on(MemFs::new(), small()).unwrap();
+    let db = open_db(MemFs::new(), small()).unwrap();
     let mut batch = WriteBatch::new();
     for k in 0..30u32 {
         batch.put(CfId::DEFAULT, &k.to_be_bytes(), &[3; 10_000]).unwrap();
@@ -41,7 +42,7 @@ fn a_batch_of_large_values_counts_as_its_pointers() {
 fn a_writer_that_waits_for_others_writes_when_the_database_closes() {
     let fs = MemFs::new();
     let options = Options { write_batch_wait: Duration::from_secs(60), ..small() };
-    let db = Db::open_on(fs.clone(), options).unwrap();
+    let db = open_db(fs.clone(), options).unwrap();
     let begun = Instant::now();
     let written = std::thread::scope(|scope| {
         let writer = scope.spawn(|| db.set(b"k", b"v"));
@@ -52,14 +53,14 @@ fn a_writer_that_waits_for_others_writes_when_the_database_closes() {
         writer.join().unwrap()
     });
     assert!(begun.elapsed() < Duration::from_secs(60), "it waited to the end");
-    let found = Db::open_on(fs, small()).unwrap().get(b"k").unwrap();
+    let found = open_db(fs, small()).unwrap().get(b"k").unwrap();
     assert_eq!(found.is_some(), written.is_ok(), "{written:?}");
 }
 
 #[test]
 fn a_deadline_is_not_spent_on_waiting_for_others() {
     let options = Options { write_batch_wait: Duration::from_secs(60), ..small() };
-    let db = Db::open_on(MemFs::new(), options).unwrap();
+    let db = open_db(MemFs::new(), options).unwrap();
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, b"k", b"v").unwrap();
     let deadline = Some(Instant::now() + Duration::from_secs(2));
@@ -69,7 +70,7 @@ fn a_deadline_is_not_spent_on_waiting_for_others() {
 
 #[test]
 fn time_in_the_value_log_and_in_insertions_is_counted() {
-    let db = Db::open_on(MemFs::new(), small()).unwrap();
+    let db = open_db(MemFs::new(), small()).unwrap();
     for k in 0..1000u32 {
         db.set(&k.to_be_bytes(), &[1; 10]).unwrap();
     }

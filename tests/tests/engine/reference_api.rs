@@ -5,28 +5,29 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::{
+use nokv_db::{
     CfId, CoreApi, Db, Error, Expiry, IterOptions, Kind, ManualClock, MemTableEngine, Options, Version,
     split_internal_key,
 };
 use nokv_harness::small_db;
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
-fn open() -> Db<MemFs> {
-    Db::open_on(MemFs::new(), small_db::options("db")).expect("open")
+fn open() -> TestDb {
+    open_db(MemFs::new(), small_db::options("db")).expect("open")
 }
 
-fn value(db: &Db<MemFs>, key: &[u8]) -> Option<Vec<u8>> {
+fn value(db: &TestDb, key: &[u8]) -> Option<Vec<u8>> {
     db.get(key).expect("get").map(|v| v.to_vec())
 }
 
 #[test]
 fn open_makes_a_database_and_finds_it_again() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small_db::options("db")).expect("open");
+    let db = open_db(fs.clone(), small_db::options("db")).expect("open");
     db.set(b"hello", b"world").expect("set");
     db.close().expect("close");
-    let db = Db::open_on(fs, small_db::options("db")).expect("open again");
+    let db = open_db(fs, small_db::options("db")).expect("open again");
     assert_eq!(value(&db, b"hello").as_deref(), Some(&b"world"[..]));
 }
 
@@ -38,7 +39,7 @@ fn new_default_options_are_valid() {
 #[test]
 fn close_keeps_everything_and_ends_all_clones() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small_db::options("db")).expect("open");
+    let db = open_db(fs.clone(), small_db::options("db")).expect("open");
     let other = db.clone();
     db.set(b"k", b"v").expect("set");
     assert!(!other.is_closed());
@@ -47,7 +48,7 @@ fn close_keeps_everything_and_ends_all_clones() {
     assert!(matches!(other.set(b"k", b"w"), Err(Error::Closed)));
     assert!(matches!(other.get(b"k"), Err(Error::Closed)));
     assert!(db.close().is_ok(), "closing twice is fine");
-    let db = Db::open_on(fs, small_db::options("db")).expect("open again");
+    let db = open_db(fs, small_db::options("db")).expect("open again");
     assert!(db.open_report().clean);
     assert_eq!(value(&db, b"k").as_deref(), Some(&b"v"[..]));
 }
@@ -99,7 +100,7 @@ fn a_versioned_entry_is_read_at_its_version_and_later() {
 fn set_with_ttl_ends_at_its_millisecond() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let options = Options { clock: Some(clock.clone()), ..small_db::options("db") };
-    let db = Db::open_on(MemFs::new(), options).expect("open");
+    let db = open_db(MemFs::new(), options).expect("open");
     db.set_with_ttl(b"in", b"1", Expiry::In(Duration::from_millis(1500))).expect("set");
     db.set_with_ttl(b"at", b"2", Expiry::At(1_001_500)).expect("set");
     clock.set_unix_ms(1_001_499);
@@ -114,7 +115,7 @@ fn set_with_ttl_ends_at_its_millisecond() {
 fn an_entry_is_detached_and_says_everything() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let options = Options { clock: Some(clock), ..small_db::options("db") };
-    let db = Db::open_on(MemFs::new(), options).expect("open");
+    let db = open_db(MemFs::new(), options).expect("open");
     db.set_with_ttl(b"k", b"v", Expiry::At(2_000_000)).expect("set");
     let entry = db.get_entry(CfId::DEFAULT, b"k").expect("get").expect("there");
     db.set(b"k", b"other").expect("set");
@@ -241,7 +242,7 @@ fn mem_table_engines_have_the_originals_names() {
     for name in ["skiplist", "art"] {
         let engine: MemTableEngine = name.parse().expect("a name of the original");
         let options = Options { mem_table_engine: engine, ..small_db::options("db") };
-        let db = Db::open_on(MemFs::new(), options).expect("open");
+        let db = open_db(MemFs::new(), options).expect("open");
         db.set(b"k", name.as_bytes()).expect("set");
         assert_eq!(value(&db, b"k").as_deref(), Some(name.as_bytes()));
     }

@@ -2,15 +2,16 @@
 //! was applied the database opens, checks clean, and answers a subset of what it did: all that was not damaged.
 #![allow(missing_docs)]
 
-use nokv::{Db, Error, Options, repair};
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::{Db, Error, Options, repair};
 use nokv_harness::small_db::{Content, files, fill, options, read, read_only};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 const DIR: &str = "db";
 
-fn open(fs: &MemFs, options: Options) -> nokv::Result<Db<MemFs>> {
-    Db::open_on(fs.clone(), options)
+fn open(fs: &MemFs, options: Options) -> nokv_db::Result<TestDb> {
+    open_db(fs.clone(), options)
 }
 
 /// A database that was closed cleanly, or killed with writes in its log.

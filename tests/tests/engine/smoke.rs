@@ -1,7 +1,8 @@
 //! The handle, end to end: the first things that a user does.
 #![allow(missing_docs)]
 
-use nokv::{CfId, Db, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Db, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 use std::sync::Arc;
 
@@ -20,12 +21,12 @@ fn small(dir: &str) -> Options {
 #[test]
 fn set_get_reopen() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     for i in 0..20_000u32 {
         let key = format!("key{:08}", i * 7919 % 20_000);
         db.set(key.as_bytes(), format!("value{i}").repeat(3).as_bytes()).unwrap();
     }
-    let look = |db: &Db<MemFs>| {
+    let look = |db: &TestDb| {
         for i in (0..20_000u32).step_by(37) {
             let key = format!("key{:08}", i * 7919 % 20_000);
             let value = db.get(key.as_bytes()).unwrap().unwrap_or_else(|| panic!("{key}"));
@@ -47,7 +48,7 @@ fn set_get_reopen() {
     println!("{:#?}", db.stats());
     db.close().unwrap();
     assert!(db.get(b"x").is_err());
-    let db = Db::open_on(fs, small("db")).unwrap();
+    let db = open_db(fs, small("db")).unwrap();
     assert!(db.open_report().clean);
     look(&db);
     assert!(db.check_all().unwrap().is_clean());
@@ -56,7 +57,7 @@ fn set_get_reopen() {
 #[test]
 fn large_values_and_collection() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     for round in 0..4u8 {
         for i in 0..200u32 {
             db.set(format!("k{i}").as_bytes(), &vec![round; 5000]).unwrap();
@@ -81,10 +82,10 @@ fn large_values_and_collection() {
     for i in 0..200u32 {
         assert_eq!(db.get(format!("k{i}").as_bytes()).unwrap().unwrap(), vec![3; 5000]);
     }
-    assert_eq!(db.run_value_log_gc(0.9), Err(nokv::Error::NothingToCollect));
+    assert_eq!(db.run_value_log_gc(0.9), Err(nokv_db::Error::NothingToCollect));
     db.checkpoint("copy").unwrap();
     db.close().unwrap();
-    let copy = Db::open_on(fs, small("copy")).unwrap();
+    let copy = open_db(fs, small("copy")).unwrap();
     assert_eq!(copy.get(b"k7").unwrap().unwrap(), vec![3; 5000]);
     assert!(copy.check_all().unwrap().is_clean());
 }
@@ -92,12 +93,12 @@ fn large_values_and_collection() {
 #[test]
 fn kill_and_recover() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), small("db")).unwrap();
+    let db = open_db(fs.clone(), small("db")).unwrap();
     for i in 0..5000u32 {
         db.set(format!("k{i}").as_bytes(), &i.to_le_bytes()).unwrap();
     }
     let killed = fs.kill_clone();
-    let again = Db::open_on(killed, small("db")).unwrap();
+    let again = open_db(killed, small("db")).unwrap();
     for i in 0..5000u32 {
         assert_eq!(again.get(format!("k{i}").as_bytes()).unwrap().unwrap(), i.to_le_bytes());
     }
@@ -108,7 +109,7 @@ fn versions_ttl_batches() {
     let clock = Arc::new(ManualClock::new(1_000));
     let mut options = small("db");
     options.clock = Some(clock.clone());
-    let db = Db::open_on(MemFs::new(), options).unwrap();
+    let db = open_db(MemFs::new(), options).unwrap();
     let cf = CfId::DEFAULT;
     db.set_versioned_entry(cf, b"k", Version(5), b"five", 1).unwrap();
     db.set_versioned_entry(cf, b"k", Version(3), b"three", 255).unwrap();
@@ -125,7 +126,7 @@ fn versions_ttl_batches() {
     batch.put(cf, b"a", b"1").unwrap();
     batch.require_unchanged(cf, b"a", db.published_seq());
     db.write(batch.clone(), &WriteOptions { sync: Some(true), ..Default::default() }).unwrap();
-    assert_eq!(db.write(batch, &WriteOptions::default()), Err(nokv::Error::Conflict));
+    assert_eq!(db.write(batch, &WriteOptions::default()), Err(nokv_db::Error::Conflict));
     db.delete_range(cf, b"a", b"b").unwrap();
     assert!(db.get(b"a").unwrap().is_none());
     db.flush().unwrap();

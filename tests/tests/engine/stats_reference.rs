@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::stats::RegionStatsSnapshot;
-use nokv::{
+use nokv_db::stats::RegionStatsSnapshot;
+use nokv_db::{
     CfId, Db, IterOptions, Options, RaftPointer, RecordKind, RegionMetrics, WriteBatch, WriteOptions,
 };
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 use serde_json::Value;
 
@@ -58,7 +59,7 @@ struct Done {
     flushes: u64,
 }
 
-fn work(db: &Db<MemFs>) -> Done {
+fn work(db: &TestDb) -> Done {
     let mut done = Done::default();
     let mut set = |k: Vec<u8>, value: &[u8]| {
         db.set(&k, value).unwrap();
@@ -114,7 +115,7 @@ fn at<'a>(json: &'a Value, path: &str) -> &'a Value {
 
 #[test]
 fn every_name_is_there_with_what_the_workload_did() {
-    let db = Db::open_on(MemFs::new(), options()).unwrap();
+    let db = open_db(MemFs::new(), options()).unwrap();
     db.info().set_region_metrics(Arc::new(Regions));
     let done = work(&db);
     let wal = db.wal();
@@ -168,7 +169,7 @@ fn every_name_is_there_with_what_the_workload_did() {
     assert_eq!(number("value_log.heads.*.Offset"), live.engine.value_log_segments[0].size_bytes as f64);
 
     // The hottest keys, in order: each write and each read of the first five counted.
-    let hottest = |keys: &[nokv::stats::HotKeyStat]| {
+    let hottest = |keys: &[nokv_db::stats::HotKeyStat]| {
         keys.iter().take(5).map(|k| (k.key.clone(), k.count)).collect::<Vec<_>>()
     };
     let expected =

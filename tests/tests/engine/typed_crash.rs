@@ -11,12 +11,14 @@ use nokv_core::manifest::RaftPointer;
 use nokv_core::vfs::Capabilities;
 use nokv_core::wal::Position;
 use nokv_core::write::WriteBatch;
+use nokv_db::MemTableEngine;
 use nokv_harness::crash::USUAL;
 use nokv_harness::crash::drive::{DIR, environment, tiny};
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-type Store = Arc<Engine<MemFs, Skiplist>>;
+type Store = Arc<TestEngine>;
 
 const IMAGES: [CrashImage; 6] = [
     CrashImage::None,
@@ -56,9 +58,9 @@ struct Drive {
     places: BTreeMap<u64, Vec<Position>>,
 }
 
-fn options(watchdog: bool) -> EngineOptions<()> {
+fn options(watchdog: bool) -> EngineOptions<MemTableEngine> {
     let watchdog = WatchdogOptions { enabled: watchdog, max_batch: 1, ..WatchdogOptions::default() };
-    EngineOptions { watchdog, ..tiny(()) }
+    EngineOptions { watchdog, ..tiny(MemTableEngine::Skiplist) }
 }
 
 fn payload(group: u64, i: u32) -> Vec<u8> {
@@ -177,7 +179,7 @@ fn replay(engine: &Store, group: u64) -> Vec<u32> {
 }
 
 fn verify(image: &MemFs, books: &Books, watchdog: bool, what: &str) {
-    let engine = match Engine::open(image.clone(), DIR, options(watchdog), environment()) {
+    let engine = match open_engine(image.clone(), DIR, options(watchdog), environment()) {
         Ok(engine) => engine,
         Err(error) => panic!("{what}: {error}"),
     };
@@ -223,7 +225,7 @@ fn verify(image: &MemFs, books: &Books, watchdog: bool, what: &str) {
         assert_eq!(replay(&engine, *group), before, "{what}: rewritten after recovery");
     }
     let after = image.crash_clone(3, CrashMode::Hostile, CrashImage::None);
-    let again: Store = Engine::open(after, DIR, options(watchdog), environment()).unwrap();
+    let again: Store = open_engine(after, DIR, options(watchdog), environment()).unwrap();
     check(&again, &format!("{what}, went on"));
     let mut more = 0;
     again
@@ -257,7 +259,7 @@ fn crash_everywhere(watchdog: bool, maps: bool) {
         }
     };
     fs.set_call_hook(Box::new(hook));
-    let engine = Engine::open(fs.clone(), DIR, options(watchdog), environment()).unwrap();
+    let engine = open_engine(fs.clone(), DIR, options(watchdog), environment()).unwrap();
     books.lock().unwrap().created = true;
     let mut drive = Drive { engine, books: Arc::clone(&books), places: BTreeMap::new() };
     workload(&mut drive);
@@ -270,13 +272,13 @@ fn crash_everywhere(watchdog: bool, maps: bool) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow: .ci/full slow"]
 fn with_the_watchdog() {
     crash_everywhere(true, true);
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow: .ci/full slow"]
 fn without_the_watchdog() {
     crash_everywhere(false, false);
 }
@@ -284,14 +286,14 @@ fn without_the_watchdog() {
 #[test]
 fn a_flushed_batch_was_there_after_a_power_cut_and_its_raft_record_was_not() {
     let fs = MemFs::new();
-    let engine: Store = Engine::open(fs.clone(), DIR, options(true), environment()).unwrap();
+    let engine: Store = open_engine(fs.clone(), DIR, options(true), environment()).unwrap();
     let books = Arc::new(Mutex::new(Books::default()));
     let mut drive = Drive { engine, books, places: BTreeMap::new() };
     drive.append(2);
     drive.write();
     drive.engine.flush_all().unwrap();
     let image = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
-    let again: Store = Engine::open(image, DIR, options(true), environment()).unwrap();
+    let again: Store = open_engine(image, DIR, options(true), environment()).unwrap();
     assert!(again.get(KeyRef::new(CfId::DEFAULT, &key(0)), Version::MAX).unwrap().is_some());
     assert_eq!((replay(&again, 1), replay(&again, 2)), (vec![0], vec![0]));
 }

@@ -10,11 +10,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::{
+use nokv_core::vfs::{OpenMode, VfsFile};
+use nokv_db::{
     CfId, Db, ManualClock, Options, Position, RaftPointer, RecordCounts, RecordKind, RegionEpoch, RegionMeta,
     RegionPeer, RegionState, StdFs, TypedSection, Vfs, WriteBatch, WriteOptions,
 };
-use nokv_core::vfs::{OpenMode, VfsFile};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 fn golden() -> PathBuf {
@@ -60,7 +61,7 @@ fn pointer(group: u64, at: Position) -> RaftPointer {
     }
 }
 
-fn fill<V: Vfs>(db: &Db<V>) {
+fn fill(db: &TestDb) {
     let wal = db.wal();
     for region in regions() {
         db.set_region(&region).unwrap();
@@ -84,7 +85,7 @@ fn fill<V: Vfs>(db: &Db<V>) {
 /// Writes the files that a killed process leaves.
 fn write_golden() {
     let mem = MemFs::new();
-    let db = Db::open_on(mem.clone(), options("db")).unwrap();
+    let db = open_db(mem.clone(), options("db")).unwrap();
     fill(&db);
     db.sync().unwrap();
     let files = mem.kill_clone();
@@ -118,7 +119,7 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-fn replay<V: Vfs>(db: &Db<V>, group: u64) -> Vec<(RecordKind, Vec<u8>)> {
+fn replay(db: &TestDb, group: u64) -> Vec<(RecordKind, Vec<u8>)> {
     let mut found = Vec::new();
     db.wal()
         .replay_group(group, |kind, _, bytes| {
@@ -129,7 +130,7 @@ fn replay<V: Vfs>(db: &Db<V>, group: u64) -> Vec<(RecordKind, Vec<u8>)> {
     found
 }
 
-fn check<V: Vfs>(db: &Db<V>) {
+fn check(db: &TestDb) {
     assert_eq!(db.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
     assert_eq!(db.get(b"last").unwrap().as_deref(), Some(&b"write"[..]));
     assert_eq!(db.regions(), regions());
@@ -151,9 +152,9 @@ fn a_database_of_format_1_with_raft_groups_opens() {
     let path = dir.path().join("db");
     copy(&golden(), &path);
     let path = path.to_str().unwrap();
-    assert!(nokv::repair::plan(&StdFs::new(), path).unwrap().is_empty());
-    check(&Db::open_on(StdFs::new(), Options { read_only: true, ..options(path) }).unwrap());
-    let db = Db::open_on(StdFs::new(), options(path)).unwrap();
+    assert!(nokv_db::repair::plan(&StdFs::new(), path).unwrap().is_empty());
+    check(&open_db(StdFs::new(), Options { read_only: true, ..options(path) }).unwrap());
+    let db = open_db(StdFs::new(), options(path)).unwrap();
     check(&db);
     let counts = RecordCounts { entries: 2, raft_entries: 2, raft_states: 1, raft_snapshots: 2, other: 1 };
     assert_eq!(db.wal().record_counts(), counts);
@@ -161,14 +162,14 @@ fn a_database_of_format_1_with_raft_groups_opens() {
     db.wal().rewrite_forward(7).unwrap();
     db.flush().unwrap();
     db.close().unwrap();
-    check(&Db::open_on(StdFs::new(), options(path)).unwrap());
+    check(&open_db(StdFs::new(), options(path)).unwrap());
 }
 
 /// Every byte of the log and the manifest, flipped: the right answers, or an error that names file and offset.
 #[test]
 fn damage_of_a_database_with_raft_groups_is_noticed() {
     let mem = MemFs::new();
-    let db = Db::open_on(mem.clone(), options("db")).unwrap();
+    let db = open_db(mem.clone(), options("db")).unwrap();
     fill(&db);
     db.close().unwrap();
     let files = nokv_harness::small_db::files(&mem, "db");
@@ -181,7 +182,7 @@ fn damage_of_a_database_with_raft_groups_is_noticed() {
             let file = image.open(path, OpenMode::ReadWrite).unwrap();
             file.write_at(&[bytes[at] ^ (1 << (at % 8))], at as u64).unwrap();
             drop(file);
-            match Db::open_on(image, options("db")) {
+            match open_db(image, options("db")) {
                 Ok(db) => check(&db),
                 Err(error) => {
                     assert!(error.is_corrupt(), "{path} {at}: {error}");

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use nokv::{
+use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
+use nokv_db::{
     CfId, Db, Error, ManualClock, Options, Position, RaftPointer, RecordCounts, RecordKind, RegionEpoch,
     RegionMeta, RegionPeer, RegionState, TypedSection, WriteBatch, WriteOptions,
 };
-use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 const ENTRIES: RecordKind = RecordKind::RaftEntries;
@@ -28,8 +29,8 @@ fn options(dir: &str) -> Options {
     }
 }
 
-fn open(fs: &MemFs) -> Db<MemFs> {
-    Db::open_on(fs.clone(), options("db")).unwrap()
+fn open(fs: &MemFs) -> TestDb {
+    open_db(fs.clone(), options("db")).unwrap()
 }
 
 /// Record `i` of a group: some are long.
@@ -39,12 +40,12 @@ fn payload(group: u64, i: u32) -> Vec<u8> {
     bytes
 }
 
-fn append(db: &Db<MemFs>, group: u64, i: u32) -> Position {
+fn append(db: &TestDb, group: u64, i: u32) -> Position {
     db.wal().append_typed(ENTRIES, group, &payload(group, i), false).unwrap()
 }
 
 /// The numbers of a group's records, as replay gives them; each must be whole.
-fn replay(db: &Db<MemFs>, group: u64) -> Vec<u32> {
+fn replay(db: &TestDb, group: u64) -> Vec<u32> {
     let mut found = Vec::new();
     db.wal()
         .replay_group(group, |kind, _, bytes| {
@@ -67,12 +68,12 @@ fn numbers(range: std::ops::Range<u32>) -> Vec<u32> {
     range.collect()
 }
 
-fn segment_numbers(db: &Db<MemFs>) -> Vec<u32> {
+fn segment_numbers(db: &TestDb) -> Vec<u32> {
     db.wal().segments().iter().map(|s| s.number).collect()
 }
 
 /// Fills log segments with batches until the active one is `segment`.
-fn fill_to(db: &Db<MemFs>, segment: u32) {
+fn fill_to(db: &TestDb, segment: u32) {
     let mut i = 0u32;
     while db.wal().active_segment() < segment {
         db.set(format!("fill {i}").as_bytes(), &[7; 2000]).unwrap();
@@ -95,7 +96,7 @@ fn records_of_groups_are_replayed_in_order_over_rotation_flush_and_reopen() {
         }
     }
     assert!(db.wal().active_segment() >= 3);
-    let check = |db: &Db<MemFs>| {
+    let check = |db: &TestDb| {
         assert_eq!(replay(db, 1), numbers(0..60));
         assert_eq!(replay(db, 1 << 50), numbers(0..30));
         assert!(replay(db, 2).is_empty());
@@ -106,7 +107,7 @@ fn records_of_groups_are_replayed_in_order_over_rotation_flush_and_reopen() {
     assert_eq!((counts.raft_entries, counts.entries), (90, 60));
     db.close().unwrap();
     let read_only = Options { read_only: true, ..options("db") };
-    let db = Db::open_on(fs.clone(), read_only).unwrap();
+    let db = open_db(fs.clone(), read_only).unwrap();
     check(&db);
     assert_eq!(db.wal().record_counts(), counts, "of a read-only open");
     drop(db);
@@ -146,7 +147,7 @@ fn a_record_longer_than_a_segment_is_whole() {
     let db = open(&fs);
     let long: Vec<u8> = (0..900_000u32).map(|i| i as u8).collect();
     db.wal().append_typed(SNAPSHOT, 3, &long, true).unwrap();
-    let long_of = |db: &Db<MemFs>| {
+    let long_of = |db: &TestDb| {
         let mut found = Vec::new();
         db.wal()
             .replay_group(3, |_, _, bytes| {
@@ -171,8 +172,8 @@ fn records_take_no_seq_and_followers_do_not_see_them() {
     assert_eq!(db.published_seq(), seq);
     db.set(b"b", b"2").unwrap();
     append(&db, 1, 2);
-    let check = |db: &Db<MemFs>| {
-        let changes = db.changes_since(nokv::Seq(0)).unwrap();
+    let check = |db: &TestDb| {
+        let changes = db.changes_since(nokv_db::Seq(0)).unwrap();
         let keys: Vec<_> =
             changes.iter().flat_map(|(_, batch)| batch.iter().map(|op| op.key.user_key.to_vec())).collect();
         assert_eq!(keys, [b"a", b"b"]);
@@ -217,7 +218,7 @@ fn a_batch_and_records_are_one_log_record() {
 fn a_refused_batch_leaves_no_records() {
     let db = open(&MemFs::new());
     db.set(b"key", b"1").unwrap();
-    let since = nokv::Seq(0);
+    let since = nokv_db::Seq(0);
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, b"key", b"2").unwrap();
     batch.require_unchanged(CfId::DEFAULT, b"key", since);
@@ -357,7 +358,7 @@ fn a_group_that_is_removed_frees_the_log_and_may_start_anew() {
     assert_eq!((db.wal().raft_pointers(), replay(&db, 1)), (vec![], vec![]));
     assert_eq!(segment_numbers(&db)[0], 1, "the other group is still there");
     append(&db, 1, 7);
-    let check = |db: &Db<MemFs>| {
+    let check = |db: &TestDb| {
         assert_eq!((replay(db, 1), replay(db, 2)), (vec![7], vec![0, 1]));
     };
     check(&db);
@@ -385,7 +386,7 @@ fn rewriting_forward_frees_old_segments_and_keeps_the_records() {
     db.flush().unwrap();
     assert_eq!(db.wal().rewrite_forward(1).unwrap(), 2);
     append(&db, 1, 22);
-    let check = |db: &Db<MemFs>| {
+    let check = |db: &TestDb| {
         assert_eq!((replay(db, 1), replay(db, 2)), (numbers(20..23), numbers(0..20)));
     };
     check(&db);
@@ -524,7 +525,7 @@ fn a_checkpoint_is_in_no_group_and_a_repaired_log_neither() {
     db.set_region(&RegionMeta { id: 1, ..RegionMeta::default() }).unwrap();
     db.set(b"key", b"value").unwrap();
     db.checkpoint("copy").unwrap();
-    let copy = Db::open_on(fs.clone(), options("copy")).unwrap();
+    let copy = open_db(fs.clone(), options("copy")).unwrap();
     assert_eq!(copy.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
     assert_eq!((copy.wal().raft_pointers(), copy.regions(), replay(&copy, 1)), (vec![], vec![], vec![]));
     drop(copy);
@@ -541,11 +542,11 @@ fn a_checkpoint_is_in_no_group_and_a_repaired_log_neither() {
     let bytes = fs.contents(&path).unwrap();
     let used = bytes.iter().rposition(|b| *b != 0).unwrap();
     file.write_at(&[bytes[used - 30] ^ 1], used as u64 - 30).unwrap();
-    assert!(Db::open_on(fs.clone(), options("db")).err().unwrap().is_corrupt());
-    let plan = nokv::repair::plan(&fs, "db").unwrap();
+    assert!(open_db(fs.clone(), options("db")).err().unwrap().is_corrupt());
+    let plan = nokv_db::repair::plan(&fs, "db").unwrap();
     let lost: Vec<_> = plan.steps.iter().map(|s| s.lost.clone()).collect();
     assert!(lost.iter().any(|l| l.contains("raft")), "{lost:?}");
-    nokv::repair::apply(&fs, "db", &plan).unwrap();
+    nokv_db::repair::apply(&fs, "db", &plan).unwrap();
     let db = open(&fs);
     assert_eq!(db.get(b"later").unwrap().as_deref(), Some(&b"value"[..]));
     assert_eq!((db.wal().raft_pointers(), replay(&db, 1)), (vec![], vec![]));
@@ -584,7 +585,7 @@ fn regions_are_kept_and_only_go_on() {
 #[test]
 fn a_removal_of_a_group_that_failed_keeps_its_records() {
     let fs = FaultFs::new(MemFs::new());
-    let db = Db::open_on(fs.clone(), options("db")).unwrap();
+    let db = open_db(fs.clone(), options("db")).unwrap();
     for i in 0..40u32 {
         db.wal().append_typed(RecordKind::RaftEntries, 7, &[i as u8; 60_000], false).unwrap();
         db.set(&i.to_be_bytes(), &[7; 3000]).unwrap();
@@ -607,7 +608,7 @@ fn a_removal_of_a_group_that_failed_keeps_its_records() {
 
 #[test]
 fn changes_whose_values_were_collected_are_too_old_and_not_corrupt() {
-    let db = Db::open_on(
+    let db = open_db(
         MemFs::new(),
         Options { value_threshold_bytes: 1000, value_log_segment_bytes: 64 << 10, ..options("db") },
     )
@@ -626,7 +627,7 @@ fn changes_whose_values_were_collected_are_too_old_and_not_corrupt() {
     assert!(db.run_value_log_gc(0.5).unwrap().segments > 0);
     db.wait_idle().unwrap();
     db.set(b"new", &large).unwrap();
-    let text = db.changes_since(nokv::Seq(0)).unwrap_err().to_string();
+    let text = db.changes_since(nokv_db::Seq(0)).unwrap_err().to_string();
     assert!(text.contains("the log no longer contains seq 0"), "{text}");
     assert_eq!(db.changes_since(before).unwrap().len(), 1);
 }

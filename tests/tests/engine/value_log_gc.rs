@@ -5,15 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use nokv::{Db, Error, Options, Version, Vfs, WriteBatch};
 use nokv_core::engine::{Contradiction, Engine, Environment, GcReport, GcStep, GcTick, Member};
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::vlog::record_len;
 use nokv_core::heat::Signals;
 use nokv_core::table::TableOptions;
 use nokv_core::vfs::{OpenMode, VfsFile};
+use nokv_db::MemTableEngine;
+use nokv_db::{Db, Error, Options, Version, Vfs, WriteBatch};
 use nokv_harness::crash::drive::{environment, tiny};
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestDb, TestEngine, open_db, open_engine};
 use nokv_vfs_mem::MemFs;
 
 const KEYS: u32 = 400;
@@ -40,8 +42,8 @@ fn value(k: u32, round: u8) -> Vec<u8> {
 }
 
 /// A database of which most values died, all of it in tables.
-fn mostly_dead(fs: &MemFs, options: Options) -> Db<MemFs> {
-    let db = Db::open_on(fs.clone(), options).unwrap();
+fn mostly_dead(fs: &MemFs, options: Options) -> TestDb {
+    let db = open_db(fs.clone(), options).unwrap();
     for round in 0..3 {
         for k in 0..KEYS {
             if round == 0 || k % 4 != 0 {
@@ -50,12 +52,12 @@ fn mostly_dead(fs: &MemFs, options: Options) -> Db<MemFs> {
         }
     }
     db.flush().unwrap();
-    db.compact_range(nokv::CfId::DEFAULT, None, None).unwrap();
+    db.compact_range(nokv_db::CfId::DEFAULT, None, None).unwrap();
     db
 }
 
 /// Bytes of the value log, when the thread of compactions reads no segment any more that is to go.
-fn log_bytes(db: &Db<MemFs>) -> u64 {
+fn log_bytes(db: &TestDb) -> u64 {
     db.wait_idle().unwrap();
     // Work removes what nobody reads.
     db.set(b"work", b"").unwrap();
@@ -64,7 +66,7 @@ fn log_bytes(db: &Db<MemFs>) -> u64 {
     db.engine().value_log().segments().iter().map(|s| s.size).sum()
 }
 
-fn verify(db: &Db<MemFs>) {
+fn verify(db: &TestDb) {
     for k in 0..KEYS {
         let round = if k % 4 == 0 { 0 } else { 2 };
         assert!(db.get(&k.to_be_bytes()).unwrap().as_deref() == Some(&value(k, round)[..]), "{k}");
@@ -101,7 +103,7 @@ fn a_pass_has_one_job_a_bucket_and_so_many_at_once_and_keeps_every_value() {
     assert!(log_bytes(&db) < before);
     verify(&db);
     db.close().unwrap();
-    let db = Db::open_on(fs, options()).unwrap();
+    let db = open_db(fs, options()).unwrap();
     verify(&db);
     assert!(db.check_all().unwrap().is_clean());
 }
@@ -148,32 +150,32 @@ fn a_manual_collection_is_refused_while_all_its_buckets_are_collected() {
 
 /// An engine whose tables count values of 2001 bytes as `wrong` says. Segment 1 holds only such, all alive; most of
 /// what the later segments hold is dead.
-fn with_a_wrong_account(wrong: fn(usize, u32) -> u64) -> Arc<Engine<MemFs, Skiplist>> {
+fn with_a_wrong_account(wrong: fn(usize, u32) -> u64) -> Arc<TestEngine> {
     with_an_account(wrong, environment())
 }
 
-fn with_an_account(account: fn(usize, u32) -> u64, environment: Environment) -> Arc<Engine<MemFs, Skiplist>> {
-    let mut options = tiny(());
+fn with_an_account(account: fn(usize, u32) -> u64, environment: Environment) -> Arc<TestEngine> {
+    let mut options = tiny(MemTableEngine::Skiplist);
     options.table = TableOptions::new(account);
     options.value_threshold_bytes = 1000;
     options.value_log_buckets = 1;
     options.gc.sample_size_ratio = 1.0;
     options.gc.sample_from_head = true;
-    let engine = Engine::open(MemFs::new(), "db", options, environment).unwrap();
+    let engine = open_engine(MemFs::new(), "db", options, environment).unwrap();
     for round in 0..4u8 {
         for k in 0..40u32 {
             let (k, len) = if round == 0 { (k, 2001) } else { (1000 + k, 2000) };
             let mut batch = WriteBatch::new();
-            batch.put(nokv::CfId::DEFAULT, &k.to_be_bytes(), &vec![round; len]).unwrap();
+            batch.put(nokv_db::CfId::DEFAULT, &k.to_be_bytes(), &vec![round; len]).unwrap();
             write(&engine, &batch);
         }
     }
     engine.flush_all().unwrap();
-    while !engine.compact_range_step(nokv::CfId::DEFAULT, None, None).unwrap() {}
+    while !engine.compact_range_step(nokv_db::CfId::DEFAULT, None, None).unwrap() {}
     engine
 }
 
-fn write(engine: &Engine<MemFs, Skiplist>, batch: &WriteBatch) {
+fn write(engine: &TestEngine, batch: &WriteBatch) {
     let (batch, _guard) = engine.prepare(batch).unwrap();
     let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
     engine.log(core::slice::from_mut(&mut member));
@@ -181,7 +183,7 @@ fn write(engine: &Engine<MemFs, Skiplist>, batch: &WriteBatch) {
 }
 
 /// Collects all that a manual collection finds.
-fn collect(engine: &Engine<MemFs, Skiplist>) -> GcReport {
+fn collect(engine: &TestEngine) -> GcReport {
     let mut collection = engine.gc_start(0.3).unwrap();
     loop {
         match engine.gc_step(&mut collection).unwrap() {
@@ -195,7 +197,7 @@ fn collect(engine: &Engine<MemFs, Skiplist>) -> GcReport {
 /// A whole manual collection runs where a pass, which has chosen its segments, says that a memtable was sealed.
 #[derive(Default)]
 struct Between {
-    engine: OnceLock<Weak<Engine<MemFs, Skiplist>>>,
+    engine: OnceLock<Weak<TestEngine>>,
     is_armed: AtomicBool,
     freed: OnceLock<GcReport>,
 }
@@ -219,7 +221,7 @@ fn segments_that_another_collection_freed_meanwhile_are_not_refused() {
     between.engine.set(Arc::downgrade(&engine)).unwrap();
     // Of a range delete nobody knows what it hides: the pass seals the memtable.
     let mut batch = WriteBatch::new();
-    batch.delete_range(nokv::CfId::DEFAULT, b"x", b"y").unwrap();
+    batch.delete_range(nokv_db::CfId::DEFAULT, b"x", b"y").unwrap();
     write(&engine, &batch);
     between.is_armed.store(true, Ordering::Relaxed);
     let tick = engine.gc_tick().unwrap();
@@ -247,7 +249,7 @@ fn a_segment_whose_account_is_contradicted_is_left_alone_and_others_are_collecte
     assert!(matches!(engine.gc_start(0.9), Err(Error::NothingToCollect)));
     for k in 0..40u32 {
         let key = k.to_be_bytes();
-        let hit = engine.get(KeyRef::new(nokv::CfId::DEFAULT, &key), Version::MAX).unwrap();
+        let hit = engine.get(KeyRef::new(nokv_db::CfId::DEFAULT, &key), Version::MAX).unwrap();
         assert_eq!(hit.unwrap().value.to_vec(), vec![0; 2001], "{k}");
     }
 }
@@ -268,7 +270,7 @@ fn a_value_that_cannot_be_read_leaves_its_segment_alone_and_health_names_it() {
     let sampled = Options { value_log_gc_sample_from_head: true, ..options() };
     mostly_dead(&fs, sampled.clone()).close().unwrap();
     // The last byte of the first live value: key 0 was written first in its bucket.
-    let key = KeyRef::new(nokv::CfId::DEFAULT, &[0; 4]);
+    let key = KeyRef::new(nokv_db::CfId::DEFAULT, &[0; 4]);
     let bucket = (nokv_core::formats::key::key_hash(key) % 4) as u16;
     let path = format!("db/vlog/bucket-{bucket:03}/00001.vlog");
     let bytes = fs.contents(&path).unwrap();
@@ -278,7 +280,7 @@ fn a_value_that_cannot_be_read_leaves_its_segment_alone_and_health_names_it() {
         .max()
         .expect("a live value");
     fs.open(&path, OpenMode::ReadWrite).unwrap().write_at(&[9], at as u64 + 1999).unwrap();
-    let db = Db::open_on(fs.clone(), sampled).unwrap();
+    let db = open_db(fs.clone(), sampled).unwrap();
     assert!(db.health().value_log_refusals.is_empty());
     let report = db.run_value_log_gc(0.05).unwrap();
     assert!(report.refused == 1 && report.segments > 2, "{report:?}");

@@ -8,8 +8,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use nokv::{CfId, Db, IterOptions, Options, WriteBatch, WriteOptions};
 use nokv_core::formats::vlog::record_len;
+use nokv_db::{CfId, Db, IterOptions, Options, WriteBatch, WriteOptions};
 
 const VALUE_BYTES: usize = 4 << 10;
 const WRITERS: u64 = 2;

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::{
+use nokv_core::vfs::Vfs;
+use nokv_db::{
     Db, Event, EventListener, ManualClock, Options, Position, RaftPointer, RaftStatus, RecordKind, WalStatus,
 };
-use nokv_core::vfs::Vfs;
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 use std::sync::Mutex;
 use std::sync::mpsc::{Sender, channel};
@@ -24,21 +25,21 @@ fn options() -> Options {
     }
 }
 
-fn open_with(fs: &MemFs, options: Options) -> Db<MemFs> {
-    Db::open_on(fs.clone(), options).unwrap()
+fn open_with(fs: &MemFs, options: Options) -> TestDb {
+    open_db(fs.clone(), options).unwrap()
 }
 
-fn append(db: &Db<MemFs>, group: u64) -> Position {
+fn append(db: &TestDb, group: u64) -> Position {
     db.wal().append_typed(RecordKind::RaftEntries, group, b"entry", false).unwrap()
 }
 
-fn point(db: &Db<MemFs>, group: u64, at: Position) {
+fn point(db: &TestDb, group: u64, at: Position) {
     let pointer = RaftPointer { group, segment: at.segment, offset: at.offset, ..RaftPointer::default() };
     db.wal().set_raft_pointer(pointer).unwrap();
 }
 
 /// Fills segments, a raft record of group 1 in each, until `segment` is the active one; then all is in tables.
-fn fill_to(db: &Db<MemFs>, segment: u32) {
+fn fill_to(db: &TestDb, segment: u32) {
     append(db, 1);
     let mut i = 0u32;
     let mut active = db.wal().active_segment();
@@ -61,7 +62,7 @@ fn files(fs: &MemFs) -> Vec<u32> {
     numbers
 }
 
-fn first(db: &Db<MemFs>) -> u32 {
+fn first(db: &TestDb) -> u32 {
     db.wal().segments()[0].number
 }
 

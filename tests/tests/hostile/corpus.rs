@@ -1,37 +1,9 @@
-//! The corpus is small, in order, and reaches what it is for.
+//! The seeds of whole databases hold every kind of file.
 
 use std::collections::BTreeSet;
 
-use nokv_harness::hostile::corpus::{kept, name_of};
+use nokv_harness::hostile::image;
 use nokv_harness::hostile::seeds::seeds;
-use nokv_harness::hostile::{TARGETS, image};
-
-const FILE_BYTES_MAX: usize = 64 << 10;
-const BYTES_MAX: usize = 1_500_000;
-
-#[test]
-fn every_target_has_a_small_corpus_named_by_content() {
-    let mut sum = 0;
-    for target in TARGETS {
-        let files = kept(target);
-        assert!(!files.is_empty(), "{} has no corpus", target.name);
-        for (name, bytes) in files {
-            assert_eq!(name, name_of(&bytes), "a file of {}", target.name);
-            assert!(bytes.len() < FILE_BYTES_MAX, "{}/{name} is too large", target.name);
-            sum += bytes.len();
-        }
-    }
-    assert!(sum < BYTES_MAX, "the corpus has {sum} bytes");
-}
-
-#[test]
-fn seeds_are_the_same_each_time() {
-    for target in TARGETS {
-        let made = seeds(target.name);
-        assert!(!made.is_empty(), "{} has no seeds", target.name);
-        assert!(made == seeds(target.name), "seeds of {}", target.name);
-    }
-}
 
 #[test]
 fn an_image_gives_its_files_back() {

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use nokv::wal_tail::{FileTail, LogWatch, TailReader, Tailed};
 use nokv_core::Error;
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_core::wal::{Log, LogOptions, Position, Record};
+use nokv_db::wal_tail::{FileTail, LogWatch, TailReader, Tailed};
 use nokv_vfs_mem::MemFs;
 
 fn options() -> LogOptions {

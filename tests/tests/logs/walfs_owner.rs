@@ -1,10 +1,11 @@
 //! A database's own log is not opened for writing by anybody else, whatever its path is called.
 #![allow(missing_docs)]
 
-use nokv::{Db, Error, Vfs};
 use nokv_core::wal::{BatchLog, BatchLogConfig, Log, LogOptions, RecordLog, Section, SegmentFile};
 use nokv_core::wal::{Next, dump};
+use nokv_db::{Db, Error, Vfs};
 use nokv_harness::small_db::{files, options};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 fn image(fs: &MemFs) -> Vec<(String, Vec<u8>)> {
@@ -34,7 +35,7 @@ fn engines_log(fs: &MemFs, records: u64) {
 #[test]
 fn the_log_of_an_open_database_is_refused_and_stays_as_it_is() {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), options("db")).unwrap();
+    let db = open_db(fs.clone(), options("db")).unwrap();
     let before = image(&fs);
     // Also before its first record: the database would find a foreign one there.
     refused(Log::open(fs.clone(), "db/wal", LogOptions::default()), "without a record");
@@ -55,7 +56,7 @@ fn the_log_of_an_open_database_is_refused_and_stays_as_it_is() {
     assert_eq!(image(&fs), before);
     db.set(b"more", b"value").unwrap();
     db.close().unwrap();
-    let db = Db::open_on(fs, options("db")).unwrap();
+    let db = open_db(fs, options("db")).unwrap();
     assert!(db.get(b"key").unwrap().is_some() && db.get(b"more").unwrap().is_some());
 }
 
@@ -92,7 +93,7 @@ fn the_engines_log_is_still_there_to_be_read() {
 fn the_log_of_a_database_without_atomic_rename_is_refused() {
     let all = MemFs::new().capabilities();
     let fs = MemFs::with_capabilities(nokv_core::vfs::Capabilities { atomic_rename: false, ..all });
-    let db = Db::open_on(fs.clone(), options("db")).unwrap();
+    let db = open_db(fs.clone(), options("db")).unwrap();
     refused(Log::open(fs, "db/wal", LogOptions::default()), "without a record");
     db.close().unwrap();
 }
@@ -102,10 +103,10 @@ fn the_log_of_a_database_without_atomic_rename_is_refused() {
 fn a_link_or_a_relative_path_to_a_database_s_log_is_no_way_around() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_string();
-    let db = Db::open(nokv::Options::new(path("db"))).unwrap();
+    let db = Db::open(nokv_db::Options::new(path("db"))).unwrap();
     std::os::unix::fs::symlink(path("db/wal"), path("link")).unwrap();
     for name in ["link", "link/", "db/wal/.", "db/tables/../wal", "db/wal/../wal"] {
-        refused(Log::open(nokv::StdFs::new(), &path(name), LogOptions::default()), name);
+        refused(Log::open(nokv_db::StdFs::new(), &path(name), LogOptions::default()), name);
     }
     db.close().unwrap();
 }

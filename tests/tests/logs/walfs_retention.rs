@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use nokv::CleanerGuard;
 use nokv_core::Error;
 use nokv_core::clock::ManualClock;
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_core::wal::{Log, LogOptions, Next, Position, Retention};
+use nokv_db::CleanerGuard;
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 const POLICY: Retention = Retention { enabled: true, max_age_ms: 0, min_segments: 0, max_segments: 0 };

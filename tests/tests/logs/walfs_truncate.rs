@@ -181,7 +181,7 @@ fn a_reader_at_the_start_follows_into_a_log_that_starts_again() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow: .ci/full slow"]
 fn a_crash_at_any_step_leaves_the_old_log_or_the_new() {
     let kinds =
         [CrashImage::None, CrashImage::All, CrashImage::AllButOne, CrashImage::OneOnly, CrashImage::Random];

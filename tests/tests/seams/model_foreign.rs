@@ -1,9 +1,9 @@
 //! A file system and an index from outside of the project: they keep the laws, and the database on them equals the
-//! model.
+//! model. The foreign index needs its own instantiation of the engine.
 
-use nokv::BuiltinIndex;
 use nokv_core::MemIndex;
 use nokv_core::vfs::Vfs;
+use nokv_db::BuiltinIndex;
 use nokv_harness::campaign::Scale;
 use nokv_harness::foreign::{MapFs, TreeIndex};
 use nokv_harness::laws::index::check_index;
@@ -21,7 +21,7 @@ fn the_file_system_keeps_the_laws() {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow: .ci/full slow"]
 fn the_index_keeps_the_laws() {
     check_index(|| TreeIndex::new(&(), 1 << 20));
 }
@@ -47,7 +47,7 @@ fn foreign_file_system_and_index() {
 fn foreign_file_system() {
     let kill = Some(MapFs::kill_clone as fn(&MapFs) -> MapFs);
     let (fs, dir) = (MapFs::new(), "m".to_owned());
-    let index = |options: &nokv::Options| options.mem_table_engine;
+    let index = |options: &nokv_db::Options| options.mem_table_engine;
     run::<_, BuiltinIndex>(Setup {
         name: "foreign file system",
         fs,

@@ -72,3 +72,51 @@ impl ScannedRanges {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use nokv_core::splitmix;
+
+    use super::*;
+
+    const CF: CfId = CfId::DEFAULT;
+
+    fn covers(ranges: &ScannedRanges, cf: CfId, key: &[u8]) -> bool {
+        ranges
+            .0
+            .iter()
+            .any(|r| r.cf == cf && r.start.as_slice() <= key && r.end.as_deref().is_none_or(|end| key < end))
+    }
+
+    #[test]
+    fn the_read_set_covers_exactly_what_was_added() {
+        let mut state = 2;
+        let mut random = |below: u64| (splitmix::next(&mut state) % below) as u8;
+        for _ in 0..500 {
+            let (mut ranges, mut model) = (ScannedRanges::default(), [[false; 30]; 2]);
+            for _ in 0..8 {
+                let (cf, start) = (random(2), random(24));
+                let end = (random(12) > 0).then(|| [start + random(6)]);
+                ranges.add(CfId(cf.into()), &[start], end.as_ref().map(|end| &end[..]));
+                model[cf as usize][start as usize..end.map_or(30, |[end]| end as usize)].fill(true);
+            }
+            for (cf, model) in (0..).zip(model) {
+                assert_eq!(std::array::from_fn(|key| covers(&ranges, CfId(cf), &[key as u8])), model);
+            }
+            let are_apart =
+                |a: &ScannedRange, b: &ScannedRange| a.end.as_ref().is_some_and(|end| *end < b.start);
+            assert!(ranges.0.is_sorted_by(|a, b| a.cf < b.cf || (a.cf == b.cf && are_apart(a, b))));
+        }
+    }
+
+    #[test]
+    fn a_full_read_set_joins_close_neighbours_and_forgets_nothing() {
+        let mut ranges = ScannedRanges::default();
+        let keys =
+            (0..2 * RANGES_MAX).map(|n| format!("{}/{:05}", ["left", "right"][n % 2], n * 7919 % 10_000));
+        keys.clone().for_each(|key| ranges.add(CF, key.as_bytes(), Some(format!("{key}x").as_bytes())));
+        assert_eq!(ranges.0.len(), RANGES_MAX);
+        assert!(keys.into_iter().all(|key| covers(&ranges, CF, key.as_bytes())));
+        assert!(!covers(&ranges, CF, b"middle"));
+    }
+}

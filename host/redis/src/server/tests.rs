@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 use super::client::{ClientRef, Close};
@@ -144,7 +145,7 @@ fn messages_of_a_transaction_stand_in_their_place_among_its_events() {
 fn messages_of_a_transaction_that_is_refused_are_not_told() {
     let mut bench = Bench::new();
     let options = Options { max_batch_bytes: 50_000, ..Options::new("small") };
-    let db = Db::open_on(MemFs::new(), options).expect("a database");
+    let db = open_db(MemFs::new(), options).expect("a database");
     bench.server.keys =
         Keyspace::open(Arc::new(Embedded::new(db).expect("the families")), 1_000).expect("the keys");
     let listener = listening(&mut bench, "subscribe c");

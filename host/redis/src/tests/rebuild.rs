@@ -5,13 +5,14 @@ use crate::store::keyspace::Keyspace;
 use crate::testing::{Bench, database_with, keyspace_with};
 use nokv_core::formats::redis::{self, Kind};
 use nokv_db::{Db, Options};
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 const BATCH_BYTES: usize = 64 << 10;
 const COUNT: usize = 600;
 
 /// A database whose batches are small.
-fn small(fs: &MemFs) -> Db<MemFs> {
+fn small(fs: &MemFs) -> TestDb {
     database_with(fs, Options { mem_table_bytes: BATCH_BYTES, ..Options::new("db") })
 }
 

@@ -7,7 +7,7 @@ pub(crate) mod leases;
 pub mod lists;
 mod register;
 #[doc(hidden)]
-pub mod serializable;
+pub use nokv_testkit::serializable;
 
 pub use register::{Op, OpKind, is_linearizable};
 

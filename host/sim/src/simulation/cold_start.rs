@@ -6,7 +6,7 @@
 
 use nokv_proto::v1::StoreInfo;
 
-use crate::rng::Rng;
+use crate::Rng;
 use crate::world::World;
 
 /// The stores that are still down after a power failure.

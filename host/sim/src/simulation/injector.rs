@@ -8,7 +8,7 @@ use super::plan::{FAULTS, Part, Plan};
 use super::recorder::Recorder;
 use crate::clients::Clients;
 use crate::faults::Disk;
-use crate::rng::Rng;
+use crate::Rng;
 use crate::world::World;
 
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;

@@ -23,7 +23,7 @@ use self::recorder::Recorder;
 use crate::clients::Clients;
 use crate::faults::Faults;
 use crate::replicas;
-use crate::rng::Rng;
+use crate::Rng;
 use crate::world::{World, WorldOptions};
 
 mod checker;

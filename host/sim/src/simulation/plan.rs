@@ -1,7 +1,7 @@
 //! The configuration of a simulation run. Each seed enables a different subset of workloads and faults (swarm testing),
 //! because a fault that is always on hides bugs that occur only without it.
 
-use crate::rng::Rng;
+use crate::Rng;
 
 macro_rules! parts {
     ($($list:ident { $($(#[$doc:meta])* $name:ident,)* })*) => {

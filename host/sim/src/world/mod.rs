@@ -15,7 +15,7 @@ use nokv_vfs_mem::MemFs;
 
 use crate::faults::Faults;
 use crate::node::Node;
-use crate::rng::Rng;
+use crate::Rng;
 
 mod addresses;
 mod clocks;

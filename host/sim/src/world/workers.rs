@@ -2,7 +2,7 @@
 
 use nokv_raftstore::store::{Job, Workers};
 
-use crate::rng::Rng;
+use crate::Rng;
 
 /// The highest number of workers of a simulated store.
 const WORKERS_MAX: u64 = 4;

@@ -8,6 +8,7 @@ use nokv::{Db, Options};
 use nokv_client::{Bytes, put};
 use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::server::{Server, ServerOptions};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 
 use super::{cluster_of, with_network};
@@ -15,7 +16,7 @@ use crate::snapshots::until;
 
 fn start(fs: FaultFs<MemFs>, raft_workers: usize) -> Server {
     let options = Options { mem_table_bytes: 32 << 20, wal_segment_bytes: 1 << 20, ..Options::new("db") };
-    let db = Db::open_on(fs, options).expect("a database");
+    let db = open_db(fs, options).expect("a database");
     let mut options = ServerOptions { split_load: 0, ..ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1) };
     // Keeps the watchdog out of the test, however slow the machine is.
     options.raft.election_ticks = 2_000;

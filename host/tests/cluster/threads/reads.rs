@@ -16,6 +16,7 @@ use nokv_proto::v1::{Get, Request};
 use nokv_raftstore::limits::{CLIENT_BYTES, CLIENT_BYTES_MIN, CLIENT_BYTES_PER_READ, READS_AT_ONCE};
 use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::server::{Server, ServerOptions};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 
 use super::{cluster_of, with_network};
@@ -25,9 +26,9 @@ fn key(n: usize) -> Bytes {
     format!("\x01{n}").into()
 }
 
-fn start(fs: FaultFs<MemFs>, network_threads: usize, client_bytes: usize) -> (Db<FaultFs<MemFs>>, Server) {
+fn start(fs: FaultFs<MemFs>, network_threads: usize, client_bytes: usize) -> (TestDb, Server) {
     let options = Options { mem_table_bytes: 32 << 20, wal_segment_bytes: 4 << 20, ..Options::new("db") };
-    let db = Db::open_on(fs, options).expect("a database");
+    let db = open_db(fs, options).expect("a database");
     let options =
         ServerOptions { split_load: 0, client_bytes, ..ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1) };
     let threads = with_network(network_threads);

@@ -90,5 +90,5 @@ fn the_table_shows_what_was_not_run() {
 fn a_test_names_its_command() {
     let command = replay_test().expect("tests run on threads with their names");
     let test = "campaign::tests::a_test_names_its_command";
-    assert!(command.starts_with("cargo test -p nokv-tests --test ") && command.ends_with(test), "{command}");
+    assert!(command.starts_with("cargo test-engine --test ") && command.ends_with(test), "{command}");
 }

@@ -13,6 +13,8 @@ use nokv_core::formats::vlog::record_len;
 use nokv_core::heat::{NoHeat, NoSignals};
 use nokv_core::table::{Compression, TableBuilder, TableOptions};
 use nokv_core::vfs::Vfs;
+use nokv_db::MemTableEngine;
+use nokv_testkit::{AnyFs, TestEngine, open_engine};
 
 use super::track::{Content, Copy, Op, Track, batch_of};
 
@@ -103,20 +105,20 @@ fn changed<C>(options: EngineOptions<C>, opens: u32) -> EngineOptions<C> {
 }
 
 /// An engine under a workload. Every call panics on an error: no workload here meets one.
-pub struct Drive<V: Vfs, I: MemIndex> {
-    fs: V,
-    options: EngineOptions<I::Config>,
+pub struct Drive {
+    fs: AnyFs,
+    options: EngineOptions<MemTableEngine>,
     track: Track,
-    engine: Option<Arc<Engine<V, I>>>,
+    engine: Option<Arc<TestEngine>>,
     /// For values.
     counter: u64,
     opens: u32,
 }
 
-impl<V: Vfs, I: MemIndex> Drive<V, I> {
+impl Drive {
     /// Opens the database.
-    pub fn new(fs: V, options: EngineOptions<I::Config>, track: Track) -> Self {
-        let mut drive = Self { fs, options, track, engine: None, counter: 0, opens: 0 };
+    pub fn new(fs: impl Vfs, options: EngineOptions<MemTableEngine>, track: Track) -> Self {
+        let mut drive = Self { fs: AnyFs::new(fs), options, track, engine: None, counter: 0, opens: 0 };
         drive.open();
         drive.track.update(|mark| mark.created = true);
         drive
@@ -125,7 +127,7 @@ impl<V: Vfs, I: MemIndex> Drive<V, I> {
     fn open(&mut self) {
         let options = changed(self.options.clone(), self.opens);
         self.opens += 1;
-        let engine = Engine::open(self.fs.clone(), DIR, options, environment())
+        let engine = open_engine(self.fs.clone(), DIR, options, environment())
             .unwrap_or_else(|e| panic!("the workload's own open: {e}"));
         // What recovery delivered is durable; steps without a log record may be gone.
         self.track.cut(engine.published().0, engine.flushed_seq().0);
@@ -136,12 +138,12 @@ impl<V: Vfs, I: MemIndex> Drive<V, I> {
     ///
     /// # Panics
     /// While it is closed.
-    pub fn engine(&self) -> &Arc<Engine<V, I>> {
+    pub fn engine(&self) -> &Arc<TestEngine> {
         self.engine.as_ref().expect("open")
     }
 
     /// The file system.
-    pub const fn fs(&self) -> &V {
+    pub const fn fs(&self) -> &AnyFs {
         &self.fs
     }
 

@@ -14,6 +14,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nokv_core::MemIndex;
 use nokv_core::engine::{Engine, EngineOptions};
 use nokv_core::vfs::Capabilities;
+use nokv_db::MemTableEngine;
+use nokv_testkit::open_engine;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 pub mod drive;
@@ -42,7 +44,7 @@ const FAILURES_ENOUGH: usize = 20;
 const IMAGES_MIN: u64 = 1_600;
 
 /// A workload and the disk it runs on.
-pub struct Workload<I: MemIndex> {
+pub struct Workload {
     /// Its name in reports.
     pub name: &'static str,
     /// What the disk can do.
@@ -50,9 +52,9 @@ pub struct Workload<I: MemIndex> {
     /// How far the disk may go.
     pub mode: CrashMode,
     /// Options of the engine.
-    pub options: EngineOptions<I::Config>,
+    pub options: EngineOptions<MemTableEngine>,
     /// What is done. The database was just made.
-    pub run: fn(Drive<MemFs, I>),
+    pub run: fn(Drive),
 }
 
 /// The disk of a usual host.
@@ -107,8 +109,8 @@ struct Job {
 }
 
 /// Everything the checkers share.
-struct Checker<'a, I: MemIndex> {
-    workload: &'a Workload<I>,
+struct Checker<'a> {
+    workload: &'a Workload,
     kinds: &'static [(&'static str, Kind)],
     track: Track,
     only: Option<String>,
@@ -117,7 +119,7 @@ struct Checker<'a, I: MemIndex> {
     failed: Arc<AtomicUsize>,
 }
 
-impl<I: MemIndex> Checker<'_, I> {
+impl Checker<'_> {
     /// Is this case, or one below it, wanted?
     fn wants(&self, case: &str) -> bool {
         self.only.as_ref().is_none_or(|only| {
@@ -127,7 +129,7 @@ impl<I: MemIndex> Checker<'_, I> {
 
     fn check(&self, job: &Job, depth: usize) -> Option<Recovered> {
         let before = job.fs.kill_clone();
-        let question = Question::<I> {
+        let question = Question {
             options: &self.workload.options,
             track: &self.track,
             mark: &job.mark,
@@ -169,9 +171,8 @@ impl<I: MemIndex> Checker<'_, I> {
 
     /// Crashes during the recovery of `before`.
     fn deeper(&self, job: &Job, before: &MemFs, found: Recovered, depth: usize) {
-        let open = |fs: &MemFs| {
-            Engine::<MemFs, I>::open(fs.clone(), DIR, self.workload.options.clone(), environment()).map(drop)
-        };
+        let open =
+            |fs: &MemFs| open_engine(fs.clone(), DIR, self.workload.options.clone(), environment()).map(drop);
         let counted = before.kill_clone();
         if open(&counted).is_err() {
             return self.fail(job, "the second recovery of the same image fails");
@@ -256,7 +257,7 @@ fn only() -> Option<(String, String)> {
 ///
 /// # Panics
 /// When a rule does not hold of an image.
-pub fn run<I: MemIndex>(workload: &Workload<I>, scale: Scale) -> u64 {
+pub fn run(workload: &Workload, scale: Scale) -> u64 {
     let only = only();
     if only.as_ref().is_some_and(|(name, _)| name != workload.name) {
         return 0;

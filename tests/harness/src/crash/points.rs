@@ -16,7 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use nokv_core::compact::PickOptions;
 use nokv_core::engine::{Engine, EngineOptions, RecordKind, TypedSection};
 use nokv_core::vfs::{Capabilities, Vfs};
+use nokv_db::MemTableEngine;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::TestEngine;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::drive::{Drive, tiny};
@@ -70,7 +72,7 @@ fn payload(i: usize) -> Vec<u8> {
 struct Kind {
     capabilities: Capabilities,
     mode: CrashMode,
-    options: EngineOptions<()>,
+    options: EngineOptions<MemTableEngine>,
     /// Has it typed records? If not, it has batches without a log record.
     typed: bool,
 }
@@ -83,7 +85,7 @@ fn kind(seed: u64) -> Kind {
         _ => (PLAIN, CrashMode::Hostile),
     };
     let memtable_bytes = [96 << 10, 256 << 10, 640 << 10][(seed / 8 % 3) as usize];
-    let pick = PickOptions { l0_tables: 4, ..tiny(()).pick };
+    let pick = PickOptions { l0_tables: 4, ..tiny(MemTableEngine::Skiplist).pick };
     // Few tables and merges: it is the log that is looked at.
     let options = EngineOptions {
         memtable_bytes,
@@ -91,14 +93,14 @@ fn kind(seed: u64) -> Kind {
         table_bytes: 256 << 10,
         pick,
         manifest_sync: seed % 5 != 4,
-        ..tiny(())
+        ..tiny(MemTableEngine::Skiplist)
     };
     Kind { capabilities, mode, options, typed: seed % 3 == 1 }
 }
 
 /// A history under way.
-struct HistoryRunner<V: Vfs> {
-    drive: Drive<V, Skiplist>,
+struct HistoryRunner {
+    drive: Drive,
     book: SharedRecords,
     course: Course,
     /// Most bytes of a batch.
@@ -106,7 +108,7 @@ struct HistoryRunner<V: Vfs> {
     typed: bool,
 }
 
-impl<V: Vfs> HistoryRunner<V> {
+impl HistoryRunner {
     fn ops(&mut self, count: u64, len: u64) -> Vec<Op> {
         let course = &mut self.course;
         (0..count)
@@ -235,7 +237,7 @@ struct Checker {
 
 impl Checker {
     fn image(&self, image: &MemFs, mark: &Mark, records: &Records, origin: Origin, seed: u64) -> Verdict<()> {
-        let question = Question::<Skiplist> {
+        let question = Question {
             options: &self.kind.options,
             track: &self.track,
             mark,
@@ -252,7 +254,7 @@ impl Checker {
 }
 
 impl Records {
-    fn check(&self, engine: &Engine<MemFs, Skiplist>, found: Recovered, origin: Origin) -> Verdict<()> {
+    fn check(&self, engine: &TestEngine, found: Recovered, origin: Origin) -> Verdict<()> {
         let mut there = 0;
         let mut other = None;
         let replayed = engine.replay_group(GROUP, &mut |_, _, bytes: &[u8]| {

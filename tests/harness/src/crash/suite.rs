@@ -2,6 +2,7 @@
 
 use nokv_core::engine::EngineOptions;
 use nokv_core::vfs::Capabilities;
+use nokv_db::MemTableEngine;
 use nokv_index_skiplist::Skiplist;
 use nokv_vfs_mem::{CrashMode, MemFs};
 
@@ -17,20 +18,26 @@ pub(super) const WITHOUT_MAPS: Capabilities = Capabilities { maps: false, ..USUA
 /// A host that maps files, and can do nothing else.
 pub(super) const HOSTILE_WITH_MAPS: Capabilities = Capabilities { maps: true, ..PLAIN };
 
-fn usual(name: &'static str, f: fn(Drive<MemFs, Skiplist>)) -> Workload<Skiplist> {
-    Workload { name, capabilities: USUAL, mode: CrashMode::Posix, options: tiny(()), run: f }
+fn usual(name: &'static str, f: fn(Drive)) -> Workload {
+    Workload {
+        name,
+        capabilities: USUAL,
+        mode: CrashMode::Posix,
+        options: tiny(MemTableEngine::Skiplist),
+        run: f,
+    }
 }
 
-fn hostile(name: &'static str, f: fn(Drive<MemFs, Skiplist>)) -> Workload<Skiplist> {
+fn hostile(name: &'static str, f: fn(Drive)) -> Workload {
     Workload { capabilities: PLAIN, mode: CrashMode::Hostile, ..usual(name, f) }
 }
 
-fn hostile_with_maps(name: &'static str, f: fn(Drive<MemFs, Skiplist>)) -> Workload<Skiplist> {
+fn hostile_with_maps(name: &'static str, f: fn(Drive)) -> Workload {
     Workload { capabilities: HOSTILE_WITH_MAPS, ..hostile(name, f) }
 }
 
 /// The workloads with their disks.
-pub fn all() -> Vec<Workload<Skiplist>> {
+pub fn all() -> Vec<Workload> {
     vec![
         usual("writes", workloads::writes),
         hostile("writes-hostile", workloads::writes),
@@ -42,11 +49,11 @@ pub fn all() -> Vec<Workload<Skiplist>> {
         usual("numbers", workloads::numbers),
         usual("families", workloads::families),
         Workload {
-            options: EngineOptions { manifest_rewrite_bytes: 600, ..tiny(()) },
+            options: EngineOptions { manifest_rewrite_bytes: 600, ..tiny(MemTableEngine::Skiplist) },
             ..usual("log", workloads::log)
         },
         Workload {
-            options: EngineOptions { manifest_sync: false, ..tiny(()) },
+            options: EngineOptions { manifest_sync: false, ..tiny(MemTableEngine::Skiplist) },
             ..usual("log-lazy", workloads::log)
         },
         hostile_with_maps("log-hostile-maps", workloads::log),

@@ -9,6 +9,8 @@ use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::table::CursorOptions;
 use nokv_core::vfs::{IoErrorKind, Vfs, join};
 use nokv_core::{Error, Result};
+use nokv_db::MemTableEngine;
+use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::drive::{DIR, environment, write};
@@ -44,7 +46,7 @@ fn context<T>(what: &str, result: Result<T>) -> Verdict<T> {
 ///
 /// # Errors
 /// What reading gives; answers that differ.
-pub fn content_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, families: &BTreeSet<u32>) -> Verdict<Content> {
+pub fn content_of(engine: &TestEngine, families: &BTreeSet<u32>) -> Verdict<Content> {
     let mut content = Content::new();
     for cf in families {
         let mut scan = context("scan", engine.scan(CfId(*cf), &[], None, None, CursorOptions::SCAN))?;
@@ -82,11 +84,7 @@ fn text(key: &[u8]) -> String {
 ///
 /// # Errors
 /// The first difference.
-pub fn compare<V: Vfs, I: MemIndex>(
-    engine: &Engine<V, I>,
-    families: &BTreeSet<u32>,
-    expected: &Content,
-) -> Verdict<()> {
+pub fn compare(engine: &TestEngine, families: &BTreeSet<u32>, expected: &Content) -> Verdict<()> {
     let found = content_of(engine, families)?;
     let expected: Content = expected
         .iter()
@@ -109,7 +107,7 @@ pub fn compare<V: Vfs, I: MemIndex>(
     Err(format!("should not be there: {:?}", extra.map(|(cf, key)| (cf, text(key)))))
 }
 
-fn check<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> Verdict<()> {
+fn check(engine: &TestEngine) -> Verdict<()> {
     // A key that was never written is not found.
     let absent = context("get", engine.get(KeyRef::new(CfId(0), b"never written"), Version::MAX))?;
     if absent.is_some() {
@@ -119,14 +117,14 @@ fn check<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> Verdict<()> {
     if report.is_clean() { Ok(()) } else { Err(format!("check: {:?}", report.problems)) }
 }
 
-fn live_families<V: Vfs, I: MemIndex>(engine: &Engine<V, I>) -> BTreeSet<u32> {
+fn live_families(engine: &TestEngine) -> BTreeSet<u32> {
     engine.families().iter().map(|(_, cf)| cf.0).collect()
 }
 
 /// What `verify` is told beside the image.
-pub struct Question<'a, I: MemIndex> {
+pub struct Question<'a> {
     /// Options to open with.
-    pub options: &'a EngineOptions<I::Config>,
+    pub options: &'a EngineOptions<MemTableEngine>,
     /// The oracle.
     pub track: &'a Track,
     /// Where the workload was.
@@ -139,22 +137,22 @@ pub struct Question<'a, I: MemIndex> {
     pub mode: CrashMode,
 }
 
-impl<I: MemIndex> Question<'_, I> {
-    fn open(&self, fs: &MemFs, dir: &str) -> Result<Arc<Engine<MemFs, I>>> {
-        Engine::open(fs.clone(), dir, self.options.clone(), environment())
+impl Question<'_> {
+    fn open(&self, fs: &MemFs, dir: &str) -> Result<Arc<TestEngine>> {
+        open_engine(fs.clone(), dir, self.options.clone(), environment())
     }
 
     /// Opens the image and compares what is there with the oracle.
     ///
     /// # Errors
     /// The rule that does not hold.
-    pub fn recover(&self, fs: &MemFs) -> Verdict<(Arc<Engine<MemFs, I>>, Recovered)> {
+    pub fn recover(&self, fs: &MemFs) -> Verdict<(Arc<TestEngine>, Recovered)> {
         let engine = context("open", self.open(fs, DIR))?;
         let found = self.check_contents(&engine)?;
         Ok((engine, found))
     }
 
-    fn check_contents(&self, engine: &Engine<MemFs, I>) -> Verdict<Recovered> {
+    fn check_contents(&self, engine: &TestEngine) -> Verdict<Recovered> {
         let mark = self.mark;
         if engine.open_report().created && mark.created {
             return Err("the database is gone".to_owned());
@@ -244,7 +242,7 @@ impl<I: MemIndex> Question<'_, I> {
     fn go_on(
         &self,
         fs: &MemFs,
-        engine: &Arc<Engine<MemFs, I>>,
+        engine: &Arc<TestEngine>,
         families: &BTreeSet<u32>,
         state: &mut Content,
         ops: &[Op],
@@ -270,8 +268,7 @@ impl<I: MemIndex> Question<'_, I> {
     fn verify_read_only(&self, fs: &MemFs) -> Verdict<()> {
         let calls = fs.calls();
         let options = EngineOptions { read_only: true, ..self.options.clone() };
-        let engine: Arc<Engine<MemFs, I>> =
-            context("open", Engine::open(fs.clone(), DIR, options, environment()))?;
+        let engine: Arc<TestEngine> = context("open", open_engine(fs.clone(), DIR, options, environment()))?;
         self.check_contents(&engine)?;
         context("close", engine.close())?;
         if fs.calls() == calls { Ok(()) } else { Err("it wrote".to_owned()) }
@@ -280,8 +277,7 @@ impl<I: MemIndex> Question<'_, I> {
     /// A copy is whole, or it is no database.
     fn verify_copy(&self, fs: &MemFs, copy: &Copy) -> Verdict<()> {
         let options = EngineOptions { create_if_missing: false, ..self.options.clone() };
-        let opened: Result<Arc<Engine<MemFs, I>>> =
-            Engine::open(fs.clone(), &copy.dir, options, environment());
+        let opened: Result<Arc<TestEngine>> = open_engine(fs.clone(), &copy.dir, options, environment());
         let engine = match opened {
             Ok(engine) => engine,
             Err(error) if copy.done => return Err(format!("open: {error}")),
@@ -326,7 +322,7 @@ impl<I: MemIndex> Question<'_, I> {
 ///
 /// # Errors
 /// Some are there: which.
-pub fn strangers<V: Vfs, I: MemIndex>(fs: &V, dir: &str, engine: &Engine<V, I>) -> Verdict<()> {
+pub fn strangers<V: Vfs>(fs: &V, dir: &str, engine: &Engine<impl Vfs, impl MemIndex>) -> Verdict<()> {
     let state = engine.manifest_state();
     let list = |dir: &str| match fs.list(dir) {
         Ok(entries) => Ok(entries),

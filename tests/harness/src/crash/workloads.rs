@@ -17,7 +17,7 @@ fn del(cf: u32, n: usize) -> Op {
 
 /// Creation, synced and unsynced writes, batches across families, groups, values in both places, flush, a clean
 /// close, a death.
-pub fn writes<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn writes(mut d: Drive) {
     for i in 0..12 {
         let ops = vec![d.put(0, &key(i), 50), d.put(1, &key(i), 200), d.put(2, &key(i + 1), 1)];
         d.write(ops);
@@ -57,7 +57,7 @@ pub fn writes<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Small options for a tree of several levels.
-fn fill<V: Vfs, I: MemIndex>(d: &mut Drive<V, I>, round: usize, keys: std::ops::Range<usize>, len: usize) {
+fn fill(d: &mut Drive, round: usize, keys: std::ops::Range<usize>, len: usize) {
     let ops: Vec<_> = keys.map(|n| d.put(0, &key((n * 7 + round) % 60), len)).collect();
     for part in ops.chunks(4) {
         d.write(part.to_vec());
@@ -65,7 +65,7 @@ fn fill<V: Vfs, I: MemIndex>(d: &mut Drive<V, I>, round: usize, keys: std::ops::
 }
 
 /// Flushes, compactions through several levels, range deletes, deletes.
-pub fn levels<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn levels(mut d: Drive) {
     for round in 0..7 {
         fill(&mut d, round, 0..24, 900);
         if round % 3 == 1 {
@@ -91,7 +91,7 @@ pub fn levels<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Large values, overwritten, collected; deaths and clean closes between.
-pub fn collection<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn collection(mut d: Drive) {
     for round in 0..3 {
         for i in 0..10 {
             let ops = vec![d.put(0, &key(i), 6000 + round), d.put(1, &key(i * 2), 30)];
@@ -127,7 +127,7 @@ pub fn collection<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Collections that leave numbers in another order than seqs, and none of the last ones in use.
-pub fn numbers<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn numbers(mut d: Drive) {
     // A table of level 0 is rewritten in its place, below a newer one: a higher number, the same seqs.
     for i in 0..8 {
         let ops = vec![d.put(0, &key(i / 2), 7000)];
@@ -154,7 +154,7 @@ pub fn numbers<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Families come and go.
-pub fn families<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn families(mut d: Drive) {
     let a = d.create_family("first");
     for i in 0..4 {
         let ops = vec![d.put(a, &key(i), 300), d.put(0, &key(i), 300)];
@@ -187,7 +187,7 @@ pub fn families<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Much data through the log: segments rotate, batches span segments, the manifest is rewritten.
-pub fn log<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn log(mut d: Drive) {
     for round in 0..14 {
         let ops: Vec<_> = (0..16).map(|n| d.put(n as u32 % 3, &key(n), 2900)).collect();
         d.write(ops);
@@ -210,7 +210,7 @@ pub fn log<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Checkpoints: of tables alone, of values, with writes before and after.
-pub fn checkpoint<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn checkpoint(mut d: Drive) {
     for i in 0..10 {
         let ops = vec![d.put(0, &key(i), 4000), d.put(1, &key(i), 400)];
         d.write(ops);
@@ -233,7 +233,7 @@ pub fn checkpoint<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Bulk ingest, with and without a range that it replaces.
-pub fn ingest<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn ingest(mut d: Drive) {
     for i in 0..8 {
         let ops = vec![d.put(0, &key(i), 800), d.put(1, &key(i), 40)];
         d.write(ops);
@@ -257,7 +257,7 @@ pub fn ingest<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
 }
 
 /// Batches without log records between those that have one.
-pub fn unlogged<V: Vfs, I: MemIndex>(mut d: Drive<V, I>) {
+pub fn unlogged(mut d: Drive) {
     for round in 0..5 {
         for i in 0..6 {
             let ops = vec![d.put(0, &key(i + round), 600), d.put(1, &key(i), 4000 * (i % 2))];

@@ -95,7 +95,7 @@ fn fail(case: &Case) {
         Err(error) => assert!(case.call < case.first, "the first open: {error}"),
         Ok(engine) => {
             let mut looked = false;
-            let mut look = |engine: &Db<FaultFs<MemFs>>, outcomes: &Outcomes| {
+            let mut look = |engine: &Db, outcomes: &Outcomes| {
                 if fs.failures() > 0 && !looked {
                     looked = true;
                     reads(&fs, engine, outcomes);
@@ -113,7 +113,7 @@ fn fail(case: &Case) {
 }
 
 /// What the open database shows is what was acknowledged, or an error because a call failed.
-fn reads(fs: &FaultFs<MemFs>, engine: &Db<FaultFs<MemFs>>, outcomes: &Outcomes) {
+fn reads(fs: &FaultFs<MemFs>, engine: &Db, outcomes: &Outcomes) {
     let before = fs.failures();
     match content(engine) {
         Ok(found) => {
@@ -124,7 +124,7 @@ fn reads(fs: &FaultFs<MemFs>, engine: &Db<FaultFs<MemFs>>, outcomes: &Outcomes) 
 }
 
 /// What the open database must still do, and its close under the fault.
-fn after(fs: &FaultFs<MemFs>, engine: &Db<FaultFs<MemFs>>, case: &Case, outcomes: &mut Outcomes) {
+fn after(fs: &FaultFs<MemFs>, engine: &Db, case: &Case, outcomes: &mut Outcomes) {
     reads(fs, engine, outcomes);
     let failure = engine.failure();
     if let Some(cause) = &failure {

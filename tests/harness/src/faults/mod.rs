@@ -22,6 +22,7 @@ use nokv_core::engine::Engine;
 use nokv_core::error::Result;
 use nokv_core::vfs::Vfs;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use crate::crash::drive::{DIR, environment, write};
@@ -30,10 +31,10 @@ use crate::crash::verify::strangers;
 use outcomes::{Outcomes, content};
 use workloads::{Workload, op};
 
-type Db<V> = Arc<Engine<V, Skiplist>>;
+type Db = Arc<TestEngine>;
 
-fn open<V: Vfs>(fs: &V, work: &Workload) -> Result<Db<V>> {
-    Engine::open(fs.clone(), DIR, (work.options)(), environment())
+fn open<V: Vfs>(fs: &V, work: &Workload) -> Result<Db> {
+    open_engine(fs.clone(), DIR, (work.options)(), environment())
 }
 
 /// Opens a disk that fails no more; what it shows must be right, and the check clean.
@@ -43,7 +44,7 @@ fn opens(
     outcomes: &Outcomes,
     name: &str,
     right: &dyn Fn(&Content) -> bool,
-) -> (Db<MemFs>, Content) {
+) -> (Db, Content) {
     let engine = open(fs, work).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
     let found = content(&engine).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
     assert!(
@@ -79,14 +80,7 @@ fn reopens(fs: &MemFs, work: &Workload, outcomes: &Outcomes, seed: u64) {
 }
 
 /// Writes, closes, opens: all is there, and nothing that nobody names.
-fn goes_on(
-    fs: &MemFs,
-    work: &Workload,
-    outcomes: &Outcomes,
-    name: &str,
-    engine: Db<MemFs>,
-    mut found: Content,
-) {
+fn goes_on(fs: &MemFs, work: &Workload, outcomes: &Outcomes, name: &str, engine: Db, mut found: Content) {
     write(&engine, &[op(1)], true).unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));
     op(1).apply(&mut found);
     engine.close().unwrap_or_else(|e| panic!("{name}: {e}; {outcomes}"));

@@ -10,6 +10,7 @@ use nokv_core::formats::{KeyRef, Version};
 use nokv_core::table::CursorOptions;
 use nokv_core::vfs::Vfs;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::TestEngine;
 
 use crate::crash::track::{Content, Op};
 
@@ -182,7 +183,7 @@ impl fmt::Display for Outcomes {
 ///
 /// # Panics
 /// When they differ: that is no error, but a wrong answer.
-pub(super) fn content<V: Vfs>(engine: &Engine<V, Skiplist>) -> Result<Content> {
+pub(super) fn content(engine: &TestEngine) -> Result<Content> {
     let mut content = Content::new();
     for (_, cf) in engine.families().iter() {
         let mut scan = engine.scan(cf, &[], None, None, CursorOptions::SCAN)?;

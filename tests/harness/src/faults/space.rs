@@ -41,7 +41,7 @@ fn fill(case: &Case) {
         }
     };
     let mut looked = false;
-    let mut look = |engine: &Db<MemFs>, outcomes: &Outcomes| {
+    let mut look = |engine: &Db, outcomes: &Outcomes| {
         if fs.refusals() > 0 && !looked {
             looked = true;
             let found = content(engine).unwrap_or_else(|e| panic!("reads need no space: {e}; {outcomes}"));

@@ -36,7 +36,7 @@ fn fail(case: &Case) {
         counted.fetch_add(u64::from(is_sync(op)), Ordering::SeqCst);
     }));
     let mut looked = false;
-    let mut look = |engine: &Db<MemFs>, outcomes: &Outcomes| {
+    let mut look = |engine: &Db, outcomes: &Outcomes| {
         if syncs.load(Ordering::SeqCst) > case.skip && !looked {
             looked = true;
             reads(engine, case, outcomes);
@@ -77,7 +77,7 @@ fn is_sync(op: &str) -> bool {
 }
 
 /// What the open database shows is what was acknowledged; an error only where bytes were thrown away under it.
-fn reads(engine: &Db<MemFs>, case: &Case, outcomes: &Outcomes) {
+fn reads(engine: &Db, case: &Case, outcomes: &Outcomes) {
     match content(engine) {
         Ok(found) => {
             assert!(outcomes.is_shown(&found), "what is read is not what was acknowledged; {outcomes}")

@@ -5,6 +5,7 @@ use nokv_core::engine::{EngineOptions, GcStep};
 use nokv_core::error::{Error, Result};
 use nokv_core::formats::CfId;
 use nokv_core::vfs::{Capabilities, Vfs};
+use nokv_db::MemTableEngine;
 use nokv_vfs_mem::MemFs;
 
 use super::outcomes::{Outcome, Outcomes, content};
@@ -43,7 +44,7 @@ pub(super) enum Then {
 pub(super) struct Workload {
     pub(super) name: &'static str,
     pub(super) capabilities: Capabilities,
-    pub(super) options: fn() -> EngineOptions<()>,
+    pub(super) options: fn() -> EngineOptions<MemTableEngine>,
     batch: fn(usize) -> Vec<Op>,
     logged: fn(usize) -> bool,
     then: fn(usize) -> Then,
@@ -92,24 +93,28 @@ fn usual(i: usize) -> Then {
     }
 }
 
-fn lazy() -> EngineOptions<()> {
-    EngineOptions { manifest_sync: false, manifest_rewrite_bytes: 600, ..tiny(()) }
+fn lazy() -> EngineOptions<MemTableEngine> {
+    EngineOptions { manifest_sync: false, manifest_rewrite_bytes: 600, ..tiny(MemTableEngine::Skiplist) }
 }
 
 /// Other sizes than those of the first open.
-fn changed() -> EngineOptions<()> {
-    EngineOptions { wal_segment_bytes: 512 << 10, value_threshold_bytes: 500, ..tiny(()) }
+fn changed() -> EngineOptions<MemTableEngine> {
+    EngineOptions {
+        wal_segment_bytes: 512 << 10,
+        value_threshold_bytes: 500,
+        ..tiny(MemTableEngine::Skiplist)
+    }
 }
 
 /// Nothing seals a memtable but a flush, and tables are few.
-fn roomy() -> EngineOptions<()> {
-    EngineOptions { memtable_bytes: 1 << 20, table_bytes: 256 << 10, ..tiny(()) }
+fn roomy() -> EngineOptions<MemTableEngine> {
+    EngineOptions { memtable_bytes: 1 << 20, table_bytes: 256 << 10, ..tiny(MemTableEngine::Skiplist) }
 }
 
 const MIXED: Workload = Workload {
     name: "mixed",
     capabilities: USUAL,
-    options: || tiny(()),
+    options: || tiny(MemTableEngine::Skiplist),
     batch: |i| vec![op(i)],
     logged: |_| true,
     then: usual,
@@ -243,10 +248,10 @@ impl Workload {
     pub(super) fn run<V: Vfs>(
         &self,
         fs: &V,
-        engine: Db<V>,
+        engine: Db,
         outcomes: &mut Outcomes,
-        look: &mut dyn FnMut(&Db<V>, &Outcomes),
-    ) -> Option<Db<V>> {
+        look: &mut dyn FnMut(&Db, &Outcomes),
+    ) -> Option<Db> {
         let mut engine = engine;
         for i in 0..WRITES {
             let (ops, logged) = ((self.batch)(i), (self.logged)(i));
@@ -276,7 +281,7 @@ impl Workload {
     }
 
     /// Closes, also after errors, and opens; `None` if it cannot be opened or must not be.
-    fn reopen<V: Vfs>(&self, fs: &V, engine: Db<V>, i: usize, outcomes: &mut Outcomes) -> Option<Db<V>> {
+    fn reopen<V: Vfs>(&self, fs: &V, engine: Db, i: usize, outcomes: &mut Outcomes) -> Option<Db> {
         outcomes.reopened = Some(i);
         match engine.close() {
             Ok(()) => outcomes.flushed(),
@@ -303,7 +308,7 @@ impl Workload {
     }
 }
 
-fn follow<V: Vfs>(engine: &Db<V>, then: Then, i: usize, outcomes: &mut Outcomes) -> Result<()> {
+fn follow(engine: &Db, then: Then, i: usize, outcomes: &mut Outcomes) -> Result<()> {
     match then {
         Then::Nothing | Then::Reopen => {}
         Then::Sync => {
@@ -329,7 +334,7 @@ fn follow<V: Vfs>(engine: &Db<V>, then: Then, i: usize, outcomes: &mut Outcomes)
     Ok(())
 }
 
-fn collect<V: Vfs>(engine: &Db<V>) -> Result<()> {
+fn collect(engine: &Db) -> Result<()> {
     let mut collection = match engine.gc_start(0.2) {
         Err(Error::NothingToCollect) => return Ok(()),
         other => other?,

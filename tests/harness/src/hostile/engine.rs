@@ -9,7 +9,9 @@ use nokv_core::error::Error;
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::table::CursorOptions;
 use nokv_core::vfs::Vfs;
+use nokv_db::MemTableEngine;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::MemFs;
 
 use super::image;
@@ -24,16 +26,16 @@ const KEYS_MAX: usize = 4000;
 
 /// What scans show: family and key to value.
 pub type All = BTreeMap<(u32, Vec<u8>), Vec<u8>>;
-type Db = Arc<Engine<MemFs, Skiplist>>;
+type Db = Arc<TestEngine>;
 
 /// Options for small directories.
-pub fn options() -> EngineOptions<()> {
-    EngineOptions { value_threshold_bytes: 300, io_buffer_bytes: 4 << 10, ..tiny(()) }
+pub fn options() -> EngineOptions<MemTableEngine> {
+    EngineOptions { value_threshold_bytes: 300, io_buffer_bytes: 4 << 10, ..tiny(MemTableEngine::Skiplist) }
 }
 
 fn open_as(fs: &MemFs, read_only: bool) -> Result<Db> {
     let options = EngineOptions { read_only, create_if_missing: false, ..options() };
-    Engine::open(fs.clone(), DIR, options, environment())
+    open_engine(fs.clone(), DIR, options, environment())
 }
 
 /// Runs background work to its end.
@@ -43,7 +45,7 @@ fn open_as(fs: &MemFs, read_only: bool) -> Result<Db> {
 ///
 /// # Panics
 /// If it does not end.
-pub fn work<V: Vfs>(engine: &Engine<V, Skiplist>) -> Result<()> {
+pub fn work(engine: &TestEngine) -> Result<()> {
     for _ in 0..WORK_MAX {
         match engine.next_work(false).or_else(|| engine.next_collection()) {
             Some(work) => engine.run_work(work)?,
@@ -60,7 +62,7 @@ pub fn work<V: Vfs>(engine: &Engine<V, Skiplist>) -> Result<()> {
 ///
 /// # Panics
 /// If a scan does not end.
-pub fn all_of<V: Vfs>(engine: &Engine<V, Skiplist>) -> Result<All> {
+pub fn all_of(engine: &TestEngine) -> Result<All> {
     let mut all = All::new();
     let families: Vec<CfId> = engine.families().iter().map(|(_, cf)| cf).collect();
     for cf in families {

@@ -19,8 +19,6 @@ pub mod image;
 pub mod logs;
 pub mod mutate;
 pub mod ops;
-#[cfg(feature = "redis")]
-pub mod redis;
 pub mod seeds;
 pub mod suite;
 pub mod tables;
@@ -38,10 +36,12 @@ pub struct Bound {
 /// A decoder, or several that work on the same bytes.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Its name: that of its fuzz target and of its folder in the corpus.
+    /// Its name: that of its fuzz target and of its file in the corpus.
     pub name: &'static str,
     /// Takes any bytes.
     pub run: fn(&[u8]),
+    /// Builds valid inputs, given the name.
+    pub seeds: fn(&str) -> Vec<Vec<u8>>,
     /// How many bytes an input stands for, where that is more than it has.
     pub weight: fn(&[u8]) -> usize,
     /// The memory that it may hold.
@@ -54,18 +54,18 @@ pub struct Target {
 const LIGHT: Bound = Bound { fixed: 4 << 10, per_byte: 16 };
 
 const fn light(name: &'static str, run: fn(&[u8])) -> Target {
-    Target { name, run, weight: <[u8]>::len, bound: LIGHT, mutations: 3000 }
+    Target { name, run, seeds: seeds::seeds, weight: <[u8]>::len, bound: LIGHT, mutations: 3000 }
 }
 
 /// A target on a directory of files.
 const fn directory(name: &'static str, run: fn(&[u8]), bound: Bound, mutations: u64) -> Target {
-    Target { name, run, weight: image::weight, bound, mutations }
+    Target { name, run, seeds: seeds::seeds, weight: image::weight, bound, mutations }
 }
 
 const LOGS: Bound = Bound { fixed: 1 << 20, per_byte: 16 };
 const ENGINE: Bound = Bound { fixed: 4 << 20, per_byte: 16 };
 
-/// All of them.
+/// The engine's targets. `nokv-product-tests` has the others.
 pub const TARGETS: &[Target] = &[
     light("varint", formats::varint),
     light("names", formats::names),
@@ -106,47 +106,13 @@ pub const TARGETS: &[Target] = &[
     directory("open", engine::open, ENGINE, 250),
     directory("repair", engine::repair, ENGINE, 100),
     Target { bound: Bound { fixed: 256 << 10, per_byte: 256 }, ..light("options", text::options) },
-    #[cfg(feature = "cli")]
-    Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, ..light("deb822", text::deb822) },
-    #[cfg(feature = "cli")]
-    Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, ..light("tsv", text::tsv) },
-    #[cfg(feature = "cli")]
-    Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, ..light("jsonl", text::jsonl) },
-    #[cfg(feature = "cli")]
-    Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, ..light("arguments", text::arguments) },
-    #[cfg(feature = "redis")]
-    Target { bound: Bound { fixed: 64 << 10, per_byte: 64 }, mutations: 3000, ..light("resp", redis::resp) },
-    #[cfg(feature = "redis")]
-    Target { bound: Bound { fixed: 4 << 20, per_byte: 600 }, mutations: 2000, ..light("rdb", redis::rdb) },
-    #[cfg(feature = "redis")]
-    Target {
-        bound: Bound { fixed: 2 << 20, per_byte: 600 },
-        mutations: 300,
-        ..light("redis_conf", redis::redis_conf)
-    },
-    #[cfg(feature = "redis")]
-    Target {
-        bound: Bound { fixed: 256 << 20, per_byte: 600 },
-        mutations: 1000,
-        ..light("jsonpath", redis::jsonpath)
-    },
-    #[cfg(feature = "redis")]
-    Target { bound: Bound { fixed: 32 << 20, per_byte: 600 }, mutations: 500, ..light("lua", redis::lua) },
     Target { bound: Bound { fixed: 8 << 20, per_byte: 4096 }, mutations: 60, ..light("ops", ops::ops) },
 ];
 
-/// The target of that name.
+/// The one of `targets` with this name.
 ///
 /// # Panics
 /// If there is none.
-pub fn target(name: &str) -> &'static Target {
-    TARGETS.iter().find(|target| target.name == name).unwrap_or_else(|| panic!("no target {name}"))
-}
-
-/// Runs a target by its name: all that a fuzz target does.
-///
-/// # Panics
-/// When the target finds something, or there is none of that name.
-pub fn run(name: &str, bytes: &[u8]) {
-    (target(name).run)(bytes);
+pub fn find(targets: impl IntoIterator<Item = &'static Target>, name: &str) -> &'static Target {
+    targets.into_iter().find(|target| target.name == name).unwrap_or_else(|| panic!("no target {name}"))
 }

@@ -15,7 +15,10 @@ use nokv_core::error::Error;
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::read::scan::Scan;
 use nokv_core::table::CursorOptions;
+use nokv_db::BuiltinIndex;
+use nokv_db::MemTableEngine;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{AnyFs, TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::engine::{environment, work};
@@ -27,7 +30,7 @@ const OPS_MAX: usize = 250;
 /// Lengths of values: none, inline, just inline, in the value log.
 const LENGTHS: [usize; 8] = [0, 1, 30, 200, 299, 300, 900, 3100];
 
-type Db = Arc<Engine<MemFs, Skiplist>>;
+type Db = Arc<TestEngine>;
 
 /// Bytes that are used up.
 struct Input<'a>(&'a [u8]);
@@ -55,17 +58,17 @@ impl Input<'_> {
 
 /// An open scan and what it must show.
 struct Open {
-    scan: Scan<MemFs, Skiplist>,
+    scan: Scan<AnyFs, BuiltinIndex>,
     expected: Vec<(Vec<u8>, Arc<[u8]>)>,
     at: Option<usize>,
 }
 
 struct Run {
     fs: MemFs,
-    options: EngineOptions<()>,
+    options: EngineOptions<MemTableEngine>,
     engine: Option<Db>,
     content: Content,
-    snapshots: Vec<(Snapshot<MemFs, Skiplist>, Content)>,
+    snapshots: Vec<(Snapshot<AnyFs, BuiltinIndex>, Content)>,
     scans: Vec<Open>,
     counter: u64,
 }
@@ -73,7 +76,11 @@ struct Run {
 /// Runs what `bytes` say.
 pub fn ops(bytes: &[u8]) {
     let mut input = Input(bytes);
-    let options = EngineOptions { value_threshold_bytes: 300, io_buffer_bytes: 4 << 10, ..tiny(()) };
+    let options = EngineOptions {
+        value_threshold_bytes: 300,
+        io_buffer_bytes: 4 << 10,
+        ..tiny(MemTableEngine::Skiplist)
+    };
     let mut run = Run {
         fs: MemFs::new(),
         options,
@@ -106,7 +113,7 @@ enum Stop {
 
 impl Run {
     fn open(&mut self) {
-        let opened = Engine::open(self.fs.clone(), DIR, self.options.clone(), environment());
+        let opened = open_engine(self.fs.clone(), DIR, self.options.clone(), environment());
         self.engine = Some(opened.unwrap_or_else(|error| panic!("open: {error}")));
     }
 
@@ -253,12 +260,16 @@ impl Run {
         self.compare(None, &self.content.clone());
     }
 
-    fn scan(&self, family: u32, snapshot: Option<&Snapshot<MemFs, Skiplist>>) -> Scan<MemFs, Skiplist> {
+    fn scan(
+        &self,
+        family: u32,
+        snapshot: Option<&Snapshot<AnyFs, BuiltinIndex>>,
+    ) -> Scan<AnyFs, BuiltinIndex> {
         let scan = self.engine().scan(CfId(family), &[], None, snapshot, CursorOptions::SCAN);
         scan.unwrap_or_else(|error| panic!("scan: {error}"))
     }
 
-    fn compare(&self, snapshot: Option<&Snapshot<MemFs, Skiplist>>, content: &Content) {
+    fn compare(&self, snapshot: Option<&Snapshot<AnyFs, BuiltinIndex>>, content: &Content) {
         let engine = self.engine();
         for family in 0..3 {
             let mut scan = self.scan(family, snapshot);

@@ -20,6 +20,7 @@ use nokv_core::wal::record_log::Record as NewRecord;
 use nokv_core::wal::{BatchLog, BatchLogConfig, Journal, Log, LogOptions, RecordLog, Section, SyncMode};
 use nokv_core::write::WriteBatch;
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::open_engine;
 use nokv_vfs_mem::MemFs;
 
 use super::engine::{environment, options};
@@ -37,8 +38,6 @@ pub fn seeds(target: &str) -> Vec<Vec<u8>> {
         "varint" => vec![vec![0, 1, 0x7f, 0x80, 1, 0xff, 0xff, 3], [&[0xff; 9][..], &[1]].concat()],
         "names" => texts(&["000001.sst", "18446744073709551615.sst", "000000001.wal", "4294967295.wal"]),
         "batch" => sections().into_iter().map(|(_, bytes)| bytes).chain([batch()]).collect(),
-        #[cfg(feature = "redis")]
-        "resp" | "rdb" | "redis_conf" | "jsonpath" | "lua" => super::redis::seeds(target),
         "value_ptr" => {
             vec![ValuePtr { bucket: 1, segment: 2, offset: 3 << 33, value_len: 4 }.to_bytes().to_vec()]
         }
@@ -82,18 +81,7 @@ pub fn seeds(target: &str) -> Vec<Vec<u8>> {
         "batch_log" => vec![batch_log()],
         "manifest_files" => manifest_files(),
         "open" | "repair" => databases().iter().map(|files| image::encode(files)).collect(),
-        "options" => vec![nokv::Options::new("dir").to_toml().into_bytes(), OPTIONS.as_bytes().to_vec()],
-        "deb822" => {
-            texts(&["Package: a\nVersion: 1\n more\n\nPackage:\tb\n# c\nX: y\n", "\r\n\r\nPACKAGE: c\r\n"])
-        }
-        "tsv" => texts(&["a\tb\nc\\t\\x00\t\\\\d\n", "no tab\n", "\t\n"]),
-        "jsonl" => texts(&[
-            "{\"key\":\"a\",\"value\":\"b\"}\n\n{\"key_hex\":\"00ff\",\"value_hex\":\"\"}\n",
-            "{\"id\":\"x\\u00e9\",\"o\":[1,{\"a\":null}]}\n{\"id\":-1.5e3}\n",
-        ]),
-        "arguments" => {
-            texts(&["a\\x00\\t\\\\", "9090", "http://localhost:80/debug/vars", "[::1]:1", "ab\u{7f}é"])
-        }
+        "options" => vec![nokv_db::Options::new("dir").to_toml().into_bytes(), OPTIONS.as_bytes().to_vec()],
         "ops" => ops(),
         other => panic!("no seeds for {other}"),
     }
@@ -128,7 +116,7 @@ fn put(cf: u32, key: &str, value: &[u8]) -> Op {
 /// A database with everything: levels, range deletes, versions, a value log, a second family, a log, a raft group.
 fn database(fs: &MemFs, stop: Stop) -> Vec<File> {
     let options = EngineOptions { value_threshold_bytes: 300, ..options() };
-    let engine = Engine::<MemFs, Skiplist>::open(fs.clone(), DIR, options, environment()).expect("new");
+    let engine = open_engine(fs.clone(), DIR, options, environment()).expect("new");
     let extra = engine.create_family("extra").expect("family").0;
     for i in 0..24u8 {
         let ops = [put(0, &format!("key{i:02}"), &[i; 30]), put(extra, &format!("k{}", i % 5), &[i])];

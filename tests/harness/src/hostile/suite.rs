@@ -54,7 +54,7 @@ fn one(target: &Target, bytes: &[u8], meter: Meter, keep: Option<&PathBuf>) {
         Err(error) => format!("a file of these bytes ({error}): {}", hex(bytes)),
     };
     panic!(
-        "{}, input of {} bytes: {what}\nreplay: NOKV_HOSTILE={}:{place} cargo test -p nokv-tests --test hostile one_input",
+        "{}, input of {} bytes: {what}\nreplay: NOKV_HOSTILE={}:{place} cargo test-program --test fuzz one_input",
         target.name,
         bytes.len(),
         target.name,
@@ -84,14 +84,19 @@ pub fn run_target(target: &Target, scale: Scale, meter: Meter) -> u64 {
     inputs.len() as u64 + mutations
 }
 
-/// The campaign: all targets, two at a time, or the one that is picked by its name.
+/// The campaign of the engine's targets.
+pub fn run_all(scale: Scale) -> u64 {
+    run_targets(TARGETS, scale)
+}
+
+/// Runs `targets` two at a time, or the one that is picked by its name.
 ///
 /// # Panics
 /// When an input finds something.
-pub fn run_all(scale: Scale) -> u64 {
+pub fn run_targets(targets: &[Target], scale: Scale) -> u64 {
     let only = picked_of("hostile");
     let targets: Vec<_> =
-        TARGETS.iter().filter(|t| only.as_ref().is_none_or(|name| t.name == name)).collect();
+        targets.iter().filter(|t| only.as_ref().is_none_or(|name| t.name == name)).collect();
     let next = AtomicUsize::new(0);
     let take = || targets.get(next.fetch_add(1, Ordering::Relaxed));
     let work = || std::iter::from_fn(take).map(|target| run_target(target, scale, no_meter)).sum::<u64>();

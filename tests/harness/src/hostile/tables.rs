@@ -10,6 +10,7 @@ use nokv_core::formats::{CfId, KeyBuf, KeyRef};
 use nokv_core::table::{CursorOptions, Table, TableShared};
 use nokv_core::vfs::{Vfs, VfsFile};
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::{AnyFs, open_engine};
 use nokv_vfs_mem::MemFs;
 
 use super::engine::{all_of, environment, options, work};
@@ -126,7 +127,7 @@ fn base() -> MemFs {
     static BASE: OnceLock<MemFs> = OnceLock::new();
     let base = BASE.get_or_init(|| {
         let fs = MemFs::new();
-        let engine = Engine::<MemFs, Skiplist>::open(fs.clone(), DIR, options(), environment()).expect("new");
+        let engine = open_engine(fs.clone(), DIR, options(), environment()).expect("new");
         for i in 0..20u8 {
             let ops = [crate::crash::track::Op::Put(0, vec![b'k', i], Arc::from([i; 40]))];
             crate::crash::drive::write(&engine, &ops, true).expect("a write");
@@ -144,8 +145,7 @@ pub fn ingest(bytes: &[u8]) {
     for bytes in [bytes, &fixed] {
         let fs = base();
         fs.create(PATH).expect("a new file").write_at(bytes, 0).expect("room");
-        let engine = Engine::<MemFs, Skiplist>::open(fs.clone(), DIR, options(), environment())
-            .expect("a healthy database");
+        let engine = open_engine(fs.clone(), DIR, options(), environment()).expect("a healthy database");
         let before = all_of(&engine).expect("a healthy database");
         if engine.ingest(&[PATH], None).is_err() {
             let after = all_of(&engine).expect("a healthy database");
@@ -164,7 +164,7 @@ pub fn ingest(bytes: &[u8]) {
         assert_eq!(all_of(&engine).expect("a merged table"), after, "a merge changed an answer");
         engine.close().expect("close");
         drop(engine);
-        let engine = Engine::<MemFs, Skiplist>::open(fs, DIR, options(), environment()).expect("open again");
+        let engine = open_engine(fs, DIR, options(), environment()).expect("open again");
         assert_eq!(all_of(&engine).expect("read again"), after, "opening again changed an answer");
     }
 }

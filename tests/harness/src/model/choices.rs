@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::core::clock::ManualClock;
-use nokv::{Compression, MemTableEngine, Options};
+use nokv_db::core::clock::ManualClock;
+use nokv_db::{Compression, MemTableEngine, Options};
 
 use crate::laws::index::Course;
 

@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nokv::{CfId, Seq, Version};
+use nokv_db::{CfId, Seq, Version};
 
 /// What an operation on one key did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Operations on the database as a whole: flush, compaction, families, copies, reopening.
 
-use nokv::{Db, Error, MemIndex, Vfs};
+use nokv_db::{Db, Error, MemIndex, Vfs};
+use nokv_testkit::AnyFs;
 
 use super::choices::{self, pick};
 use super::run::Run;
@@ -32,7 +33,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             options.num_compactors,
         );
         let index = (self.setup.index)(&options);
-        let db = Db::open_with(self.setup.fs.clone(), index, options).expect("open");
+        let db = Db::open_with(AnyFs::new(self.setup.fs.clone()), index, options).expect("open");
         assert_eq!(
             db.published_seq(),
             self.model.seq(),
@@ -165,7 +166,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         assert_eq!(seq, self.model.seq());
         let options = choices::options(&mut self.options_course, &target, &self.clock);
         let index = (self.setup.index)(&options);
-        let copy = Db::<V, I>::open_with(self.setup.fs.clone(), index, options).expect("open the copy");
+        let copy = Db::<AnyFs, I>::open_with(AnyFs::new(self.setup.fs.clone()), index, options)
+            .expect("open the copy");
         assert_eq!(copy.published_seq(), seq);
         self.compare_copy(&copy);
         let report = copy.check_all().expect("check_all");

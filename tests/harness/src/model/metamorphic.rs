@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use nokv::{BuiltinIndex, Options};
+use nokv_db::{BuiltinIndex, Options};
 use nokv_vfs_mem::MemFs;
 
 use super::run::{Setup, run_and_count};

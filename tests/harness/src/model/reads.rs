@@ -1,16 +1,17 @@
 //! Operations that read.
 
-use nokv::{CfId, Entry, Iter, IterOptions, MemIndex, Version, Vfs};
+use nokv_db::{CfId, Entry, Iter, IterOptions, MemIndex, Version, Vfs};
+use nokv_testkit::AnyFs;
 
 use super::history::{Put, Read};
 use super::run::{Past, Run};
 use super::writes::short;
 
 /// An iterator that is kept over many operations, and what it is to show.
-pub(super) struct Held<V: Vfs, I: MemIndex> {
+pub(super) struct Held<I: MemIndex> {
     cf: CfId,
     read: Read,
-    iter: Iter<V, I>,
+    iter: Iter<AnyFs, I>,
     want: Vec<(Vec<u8>, Put)>,
     /// Where it stands; `None` when it stands on nothing.
     at: Option<usize>,
@@ -141,7 +142,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         all.filter(|(key, _)| starts(key)).take(limit).map(own).collect()
     }
 
-    fn iterator(&mut self, options: IterOptions) -> (Iter<V, I>, Read) {
+    fn iterator(&mut self, options: IterOptions) -> (Iter<AnyFs, I>, Read) {
         if !self.pasts.is_empty() && self.one_in(3) {
             let at = self.course.below(self.pasts.len() as u64) as usize;
             let past = &self.pasts[at];
@@ -207,7 +208,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         text
     }
 
-    fn move_held(&mut self, held: &mut Held<V, I>, options: &IterOptions, read: Read) {
+    fn move_held(&mut self, held: &mut Held<I>, options: &IterOptions, read: Read) {
         let count = held.want.len();
         let past_end = |at: usize| (at < count).then_some(at);
         let how = match self.course.below(9) {
@@ -312,7 +313,13 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         }
     }
 
-    fn compare_items(&self, iter: Iter<V, I>, options: &IterOptions, read: Read, want: Vec<(Vec<u8>, Put)>) {
+    fn compare_items(
+        &self,
+        iter: Iter<AnyFs, I>,
+        options: &IterOptions,
+        read: Read,
+        want: Vec<(Vec<u8>, Put)>,
+    ) {
         let mut want = want.into_iter();
         for item in iter {
             let (key, value) = item.expect("an item");
@@ -325,7 +332,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     }
 
     /// A copy of the database, opened: the same content at the model's present.
-    pub(super) fn compare_copy(&self, copy: &nokv::Db<V, I>) {
+    pub(super) fn compare_copy(&self, copy: &nokv_db::Db<AnyFs, I>) {
         for (cf, family) in
             self.model.families().into_iter().map(|cf| (cf, IterOptions { cf, ..Default::default() }))
         {

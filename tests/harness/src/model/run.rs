@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use nokv::core::clock::ManualClock;
-use nokv::core::formats::ValuePtr;
-use nokv::core::formats::vlog::record_len;
-use nokv::{CfId, Clock, Db, Kind, MemIndex, Options, Seq, Snapshot, Vfs};
+use nokv_db::core::clock::ManualClock;
+use nokv_db::core::formats::ValuePtr;
+use nokv_db::core::formats::vlog::record_len;
+use nokv_db::{CfId, Clock, Db, Kind, MemIndex, Options, Seq, Snapshot, Vfs};
+use nokv_testkit::AnyFs;
 
 use super::choices::{self, one_in};
 use super::history::{History, Read};
@@ -36,8 +37,8 @@ pub struct Setup<V, C> {
 }
 
 /// A snapshot and what the model needs to read there.
-pub(super) struct Past<V: Vfs, I: MemIndex> {
-    pub(super) snapshot: Snapshot<V, I>,
+pub(super) struct Past<I: MemIndex> {
+    pub(super) snapshot: Snapshot<AnyFs, I>,
     pub(super) at: Read,
 }
 
@@ -51,9 +52,9 @@ pub(super) struct Run<V: Vfs, I: MemIndex> {
     pub(super) keys: Vec<Vec<u8>>,
     pub(super) model: History,
     /// `None` only while it is reopened.
-    pub(super) db: Option<Db<V, I>>,
-    pub(super) pasts: Vec<Past<V, I>>,
-    pub(super) held: Vec<Held<V, I>>,
+    pub(super) db: Option<Db<AnyFs, I>>,
+    pub(super) pasts: Vec<Past<I>>,
+    pub(super) held: Vec<Held<I>>,
     /// Families that were made, by name.
     pub(super) made: Vec<(String, CfId)>,
     /// Writes without a log record since the last flush.
@@ -116,7 +117,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         run
     }
 
-    pub(super) fn db(&self) -> &Db<V, I> {
+    pub(super) fn db(&self) -> &Db<AnyFs, I> {
         self.db.as_ref().expect("it is open")
     }
 
@@ -261,10 +262,10 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     fn check(&mut self) {
         let report = self.db().check_all().expect("check_all");
         assert!(report.is_clean(), "{report:#?}");
-        let mut before: Option<(CfId, Vec<u8>, nokv::Version, Seq)> = None;
+        let mut before: Option<(CfId, Vec<u8>, nokv_db::Version, Seq)> = None;
         for entry in self.db().internal_iter().expect("internal_iter") {
             let entry = entry.expect("an entry");
-            let key = nokv::split_internal_key(&entry.key).expect("an internal key");
+            let key = nokv_db::split_internal_key(&entry.key).expect("an internal key");
             if let Some((cf, user_key, version, seq)) = &before {
                 let ordered =
                     (*cf, user_key.as_slice(), key.version, key.seq) < (key.cf, key.user_key, *version, *seq);
@@ -286,7 +287,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         for entry in self.db().internal_iter().expect("internal_iter").flatten() {
             if entry.kind == Kind::Pointer {
                 let ptr = ValuePtr::decode(&entry.value).expect("a pointer");
-                let key = nokv::split_internal_key(&entry.key).expect("an internal key");
+                let key = nokv_db::split_internal_key(&entry.key).expect("an internal key");
                 *want.entry((ptr.bucket, ptr.segment)).or_default() +=
                     record_len(key.user_key.len(), ptr.value_len);
             }
@@ -304,7 +305,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         if let Ok(entries) = self.db().internal_iter() {
             for entry in entries.flatten() {
                 if let Some(at) =
-                    nokv::split_internal_key(&entry.key).filter(|k| k.cf == cf && k.user_key == key)
+                    nokv_db::split_internal_key(&entry.key).filter(|k| k.cf == cf && k.user_key == key)
                 {
                     text += &format!(
                         "  {:?} seq {} version {} expires {}\n",

@@ -1,6 +1,7 @@
 //! Coverage counters of a model run. A run that never flushed or compacted would prove little.
 
-use nokv::{Db, MemIndex, Vfs};
+use nokv_db::{Db, MemIndex, Vfs};
+use nokv_testkit::AnyFs;
 
 /// Counts over all opens of a run.
 #[derive(Debug, Clone, Default)]
@@ -21,7 +22,7 @@ pub(super) struct Seen {
 
 impl Seen {
     /// Adds what an open database counted; before it goes.
-    pub(super) fn add<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) {
+    pub(super) fn add<I: MemIndex>(&mut self, db: &Db<AnyFs, I>) {
         let stats = db.stats();
         self.flushes += stats.counter("flushes");
         self.compactions += stats.counter("compactions");
@@ -31,7 +32,7 @@ impl Seen {
     }
 
     /// Counts the levels that hold tables now.
-    pub(super) fn look<V: Vfs, I: MemIndex>(&mut self, db: &Db<V, I>) {
+    pub(super) fn look<I: MemIndex>(&mut self, db: &Db<AnyFs, I>) {
         let in_use = db.stats().lsm.levels.iter().filter(|l| l.table_count + l.ingest_tables > 0).count();
         self.levels = self.levels.max(in_use);
     }

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::core::formats::batch::Op;
-use nokv::core::formats::{KeyRef, Kind};
-use nokv::{CfId, Error, Expiry, MemIndex, Seq, Version, Vfs, WriteBatch, WriteOptions};
+use nokv_db::core::formats::batch::Op;
+use nokv_db::core::formats::{KeyRef, Kind};
+use nokv_db::{CfId, Error, Expiry, MemIndex, Seq, Version, Vfs, WriteBatch, WriteOptions};
 
 use super::choices::{self, pick};
 use super::run::Run;

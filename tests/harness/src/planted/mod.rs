@@ -4,8 +4,8 @@
 //! The test `planted` uses this list. A probe is a campaign's ordinary code, narrowed to the smallest run that must
 //! detect the bug, and does not know which bug is planted. A bug that is not detected within the budget has escaped.
 
-use nokv::{BuiltinIndex, MemTableEngine};
 use nokv_core::planted::Bug;
+use nokv_db::{BuiltinIndex, MemTableEngine};
 use nokv_vfs_mem::MemFs;
 
 use crate::campaign::Scale;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nokv::{CfId, Db, Error, IterOptions, WriteBatch, WriteOptions};
 use nokv_core::vfs::IoErrorKind;
+use nokv_db::{CfId, Db, Error, IterOptions, WriteBatch, WriteOptions};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 use super::{below, join, on_thread, options};
@@ -21,7 +21,7 @@ fn pair(writer: u64, n: u64, value: &[u8]) -> WriteBatch {
     batch
 }
 
-fn read_pair<V: nokv::Vfs>(db: &Db<V>, writer: u64, n: u64) -> Option<Vec<u8>> {
+fn read_pair<V: nokv_db::Vfs>(db: &Db<V>, writer: u64, n: u64) -> Option<Vec<u8>> {
     let get = |side: &[u8]| db.get(&[side, &key(writer, n)].concat()).unwrap().map(|value| value.to_vec());
     let (a, b) = (get(b"a"), get(b"b"));
     assert_eq!(a, b, "half of batch {n} of writer {writer}");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nokv::{CfId, Db, Error, IterOptions};
+use nokv_db::{CfId, Db, Error, IterOptions};
 use nokv_vfs_mem::MemFs;
 
 use super::{below, join, on_thread, options};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use nokv::CfId;
 use nokv_core::formats::KeyRef;
 use nokv_core::hotring::{HotRing, RingOptions};
+use nokv_db::CfId;
 
 use super::{below, join, on_thread};
 

@@ -19,8 +19,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::{ManualClock, Options};
 use nokv_core::sync::model::thread::{JoinHandle, spawn};
+use nokv_db::{ManualClock, Options};
 use shuttle::rand::Rng;
 use shuttle::scheduler::{PctScheduler, RandomScheduler, Scheduler};
 use shuttle::{Config, Runner};
@@ -42,7 +42,7 @@ pub struct Race {
 pub const RACES: &[Race] = &[
     Race { name: "publish", body: publish::in_order },
     Race { name: "commit", body: commit::groups },
-    Race { name: "syncs", body: nokv::race_for_syncs },
+    Race { name: "syncs", body: nokv_db::race_for_syncs },
     Race { name: "commit-fails", body: commit::failures },
     Race { name: "shutdown", body: shutdown::beside_everything },
     Race { name: "last-handle", body: shutdown::by_the_last_handle },

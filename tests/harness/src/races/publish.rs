@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use nokv::Seq;
 use nokv_core::sync::model::{AtomicU64, Ordering};
 use nokv_core::write::publish::Publisher;
+use nokv_db::Seq;
 
 use super::{join, on_thread};
 

@@ -1,7 +1,7 @@
 //! Races between closing the database and all other operations.
 
-use nokv::{CfId, Db, Error, IterOptions};
 use nokv_core::sync::model::thread::yield_now;
+use nokv_db::{CfId, Db, Error, IterOptions};
 use nokv_vfs_mem::MemFs;
 
 use super::{below, join, on_thread, options};
@@ -46,7 +46,7 @@ pub(super) fn beside_everything() {
     let caller = {
         let db = db.clone();
         on_thread(move || {
-            let calls: [fn(&Db<MemFs>) -> nokv::Result<()>; 4] = [
+            let calls: [fn(&Db<MemFs>) -> nokv_db::Result<()>; 4] = [
                 |db| db.flush(),
                 |db| db.compact_range(CfId::DEFAULT, None, None),
                 |db| db.wait_idle(),

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use nokv::core::vfs::IoErrorKind;
-use nokv::{CfId, Db, Error, WriteOptions};
+use nokv_db::core::vfs::IoErrorKind;
+use nokv_db::{CfId, Db, Error, WriteOptions};
 
 use super::options::{file_system, options};
 use super::record::{Record, STEPS_MAX};
@@ -171,7 +171,7 @@ impl Work<'_> {
         }
     }
 
-    fn step(&self, step: &Step) -> nokv::Result<u64> {
+    fn step(&self, step: &Step) -> nokv_db::Result<u64> {
         let seed = self.child_args.shape.seed;
         match step {
             Step::Batch(ops, sync) => {
@@ -237,13 +237,13 @@ impl Work<'_> {
         }
     }
 
-    fn check(&self) -> nokv::Result<()> {
+    fn check(&self) -> nokv_db::Result<()> {
         let report = self.db.check_all()?;
         report.problems.into_iter().next().map_or(Ok(()), Err)
     }
 
-    fn scan(&self, cf: CfId) -> nokv::Result<()> {
-        for item in self.db.iter(nokv::IterOptions { cf, ..Default::default() })? {
+    fn scan(&self, cf: CfId) -> nokv_db::Result<()> {
+        for item in self.db.iter(nokv_db::IterOptions { cf, ..Default::default() })? {
             item?;
         }
         Ok(())

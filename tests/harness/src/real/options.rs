@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use nokv::{Compression, MemTableEngine, Options, StdFs};
+use nokv_db::{Compression, MemTableEngine, Options, StdFs};
 
 use super::rng::{Rng, mix};
 

@@ -12,8 +12,8 @@
 use std::io::{Error, Result};
 use std::path::Path;
 
-use nokv::StdFs;
-use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::StdFs;
+use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
 
 /// Words before the rows.
 const HEAD: u64 = 64;

@@ -12,7 +12,7 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use nokv::{CfId, Db, Options, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Db, Options, WriteBatch, WriteOptions};
 
 use super::child::ChildArgs;
 use super::image::{Image, temp_dir};
@@ -245,7 +245,7 @@ fn check_child(figures: &Round, options: &Options, (segments, log): (u64, u64)) 
 /// Children differ in their options. A table of the last level stays as a child cut it until something newer overlaps it: how
 /// many of those are left tells when the kill came, not whether anything grows.
 fn settle(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
-    let with_context = |what: &'static str| move |e: nokv::Error| format!("{what}: {e}");
+    let with_context = |what: &'static str| move |e: nokv_db::Error| format!("{what}: {e}");
     let options = Options { value_log_gc_interval: Duration::ZERO, ..options(dir, seed, 0) };
     let db = Db::open_on(file_system(seed, n), options).map_err(with_context("open"))?;
     // Two keys around all others come and go. Behind the first merge everything is in the last level; the second rewrites it.
@@ -264,7 +264,7 @@ fn settle(dir: &Path, seed: u64, n: u64) -> Result<(), String> {
     for _ in 0..200 {
         match db.run_value_log_gc(0.05) {
             Ok(_) => {}
-            Err(nokv::Error::NothingToCollect) => break,
+            Err(nokv_db::Error::NothingToCollect) => break,
             Err(error) => return Err(format!("collect: {error}")),
         }
     }

@@ -7,7 +7,7 @@
 //! - *private* ones, written by one thread with single calls. Their order is the thread's.
 //! - *unlogged* ones, written by one more thread without a log record. What is there of them is a prefix of its steps.
 
-use nokv::{CfId, WriteBatch};
+use nokv_db::{CfId, WriteBatch};
 
 use super::rng::{Rng, mix};
 
@@ -185,7 +185,7 @@ impl Shape {
 ///
 /// # Errors
 /// One that is above a limit.
-pub fn batch_of(ops: &[Op], seed: u64) -> nokv::Result<WriteBatch> {
+pub fn batch_of(ops: &[Op], seed: u64) -> nokv_db::Result<WriteBatch> {
     let mut batch = WriteBatch::new();
     for op in ops {
         match op {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use nokv::{CfId, Db, IterOptions, StdFs, Version, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Db, IterOptions, StdFs, Version, WriteBatch, WriteOptions};
 
 use super::child::is_full;
 use super::model::{Model, Resolved};
@@ -90,7 +90,7 @@ impl Question<'_> {
         self.model.shape.seed
     }
 
-    fn open(&self, n: u64) -> nokv::Result<(StdFs, Db)> {
+    fn open(&self, n: u64) -> nokv_db::Result<(StdFs, Db)> {
         let fs = file_system(self.seed(), n);
         let mut options = options(self.dir, self.seed(), n);
         // What was there must not be made anew.

@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::{Db, Error, HotReport, HotRingReport, ManualClock, Options};
 use nokv_core::vfs::Vfs;
+use nokv_db::{Db, Error, HotReport, HotRingReport, ManualClock, Options};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -54,7 +55,7 @@ fn base() -> Options {
 }
 
 struct Small {
-    db: Db<MemFs>,
+    db: TestDb,
     fs: MemFs,
     clock: Arc<ManualClock>,
 }
@@ -62,7 +63,7 @@ struct Small {
 impl Small {
     fn open(options: Options) -> Self {
         let (fs, clock) = (MemFs::new(), Arc::new(ManualClock::new(1_700_000_000_000)));
-        let db = Db::open_on(fs.clone(), Options { clock: Some(clock.clone()), ..options }).unwrap();
+        let db = open_db(fs.clone(), Options { clock: Some(clock.clone()), ..options }).unwrap();
         Self { db, fs, clock }
     }
 

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use nokv::{CfId, Db, Error, Options, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Db, Error, Options, WriteBatch, WriteOptions};
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -48,7 +49,7 @@ fn num_compactors() {
 }
 
 /// Flushes `count` tables with the same keys.
-fn flush(db: &Db<MemFs>, count: u8) {
+fn flush(db: &TestDb, count: u8) {
     for round in 0..count {
         for k in 0..20u8 {
             db.set(&[k], &[round; 50]).unwrap();
@@ -103,14 +104,14 @@ fn base_level(options: Options) -> u8 {
 }
 
 fn level_base_bytes() {
-    let none = nokv::Compression::None;
+    let none = nokv_db::Compression::None;
     let wide = base_level(Options { level_base_bytes: 64 << 20, compression: none, ..small() });
     let narrow = base_level(Options { level_base_bytes: 8 << 10, compression: none, ..small() });
     assert!(narrow < wide, "{narrow} and {wide}");
 }
 
 fn level_multiplier() {
-    let base = Options { level_base_bytes: 8 << 10, compression: nokv::Compression::None, ..small() };
+    let base = Options { level_base_bytes: 8 << 10, compression: nokv_db::Compression::None, ..small() };
     let steep = base_level(Options { level_multiplier: 100, ..base.clone() });
     let flat = base_level(Options { level_multiplier: 2, ..base });
     assert!(flat < steep, "{flat} and {steep}");
@@ -126,7 +127,7 @@ fn background_bytes_per_second() {
     assert!(waits(1 << 20) >= 1);
     // The limit does not hold a close up: this flush would take a minute.
     let options = Options { background_bytes_per_second: 64 << 10, mem_table_bytes: 16 << 20, ..small() };
-    let (_, db) = open(Options { compression: nokv::Compression::None, ..options });
+    let (_, db) = open(Options { compression: nokv_db::Compression::None, ..options });
     fill(&db, 4000, 1000);
     db.close().unwrap();
 }

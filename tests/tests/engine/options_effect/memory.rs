@@ -2,10 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use nokv::core::engine::SegmentStats;
-use nokv::{
+use nokv_db::core::engine::SegmentStats;
+use nokv_db::{
     BuiltinIndex, CfId, Db, Error, MemTableEngine, OptionField, Options, Vfs, WriteBatch, WriteOptions,
 };
+use nokv_testkit::open_db;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::Case;
@@ -34,12 +35,12 @@ fn work_dir() {
 
 fn read_only() {
     let noted = Noted::new();
-    let db = Db::open_on(noted.fs.clone(), small()).unwrap();
+    let db = open_db(noted.fs.clone(), small()).unwrap();
     db.set(b"k", b"v").unwrap();
     db.close().unwrap();
     drop(db);
     noted.forget();
-    let db = Db::open_on(noted.fs.clone(), Options { read_only: true, ..small() }).unwrap();
+    let db = open_db(noted.fs.clone(), Options { read_only: true, ..small() }).unwrap();
     assert_eq!(db.get(b"k").unwrap().unwrap(), b"v");
     assert!(matches!(db.set(b"k", b"w"), Err(Error::ReadOnly(_))));
     db.close().unwrap();
@@ -49,11 +50,11 @@ fn read_only() {
 
 fn create_if_missing() {
     let fs = MemFs::new();
-    let refused = Db::open_on(fs.clone(), Options { create_if_missing: false, ..small() });
+    let refused = open_db(fs.clone(), Options { create_if_missing: false, ..small() });
     assert!(refused.is_err());
     assert_eq!(fs.used(), 0);
-    drop(Db::open_on(fs.clone(), small()).unwrap());
-    Db::open_on(fs, Options { create_if_missing: false, ..small() }).unwrap();
+    drop(open_db(fs.clone(), small()).unwrap());
+    open_db(fs, Options { create_if_missing: false, ..small() }).unwrap();
 }
 
 fn mem_table_bytes() {
@@ -83,7 +84,7 @@ fn sealed_mem_tables_max() {
     for most in [1, 3] {
         let gate = Gate::new(&["create"], "tables/");
         let options = Options { sealed_mem_tables_max: most, ..small() };
-        let db = Db::open_on(gate.fs.clone(), options).unwrap();
+        let db = open_db(gate.fs.clone(), options).unwrap();
         gate.shut();
         let mut refused = 0;
         for k in 0..1_000_000u32 {
@@ -124,7 +125,7 @@ fn sync_writes() {
         db.sync().unwrap();
         db.set(b"k", b"v").unwrap();
         let after = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
-        let found = Db::open_on(after, small()).unwrap().get(b"k").unwrap();
+        let found = open_db(after, small()).unwrap().get(b"k").unwrap();
         assert_eq!(found.is_some(), on);
     }
 }
@@ -139,7 +140,7 @@ fn manifest_sync() {
             wal_segment_bytes: 4 << 20,
             ..small()
         };
-        let db = Db::open_on(noted.fs.clone(), options).unwrap();
+        let db = open_db(noted.fs.clone(), options).unwrap();
         noted.forget();
         for range in 0..20u32 {
             for k in 0..10 {
@@ -161,7 +162,7 @@ fn manifest_rewrite_threshold_bytes() {
         let noted = Noted::new();
         let options =
             Options { manifest_rewrite_threshold_bytes: bytes, level0_compaction_tables: 2, ..small() };
-        let db = Db::open_on(noted.fs.clone(), options).unwrap();
+        let db = open_db(noted.fs.clone(), options).unwrap();
         noted.forget();
         for round in 0..60u8 {
             db.set(b"k", &[round]).unwrap();

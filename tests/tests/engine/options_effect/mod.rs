@@ -18,7 +18,7 @@ mod writes;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use nokv::OPTION_FIELDS;
+use nokv_db::OPTION_FIELDS;
 
 /// The name of an option and what shows its effect.
 type Case = (&'static str, fn());

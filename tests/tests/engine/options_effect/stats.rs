@@ -1,6 +1,7 @@
 //! Effects of the options of statistics.
 
-use nokv::{Db, Options};
+use nokv_db::{Db, Options};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -12,7 +13,7 @@ pub const CASES: &[Case] = &[("compaction_value_alert_threshold", compaction_val
 fn compaction_value_alert_threshold() {
     for (threshold, alert) in [(0.5, true), (1.0, false), (0.0, false)] {
         let options = Options { compaction_value_alert_threshold: threshold, ..small() };
-        let db = Db::open_on(MemFs::new(), options).unwrap();
+        let db = open_db(MemFs::new(), options).unwrap();
         for k in 0..10u8 {
             db.set(&[k], &[1; 8 << 10]).unwrap();
         }

@@ -5,7 +5,8 @@
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use nokv::{Db, Options};
+use nokv_db::{Db, Options};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
 
 /// Options under which little data shows much, and nothing happens by time alone.
@@ -115,21 +116,21 @@ pub fn wait_until(holds: impl Fn() -> bool) {
 }
 
 /// A database on a file system whose calls, reads included, are counted.
-pub fn counted(options: Options) -> (FaultFs<MemFs>, Db<FaultFs<MemFs>>) {
+pub fn counted(options: Options) -> (FaultFs<MemFs>, TestDb) {
     let fs = FaultFs::new(MemFs::new());
-    let db = Db::open_on(fs.clone(), options).unwrap();
+    let db = open_db(fs.clone(), options).unwrap();
     (fs, db)
 }
 
 /// A database in memory.
-pub fn open(options: Options) -> (MemFs, Db<MemFs>) {
+pub fn open(options: Options) -> (MemFs, TestDb) {
     let fs = MemFs::new();
-    let db = Db::open_on(fs.clone(), options).unwrap();
+    let db = open_db(fs.clone(), options).unwrap();
     (fs, db)
 }
 
 /// Sets `count` keys, the numbers from 0, to values of `bytes` bytes.
-pub fn fill<V: nokv::Vfs>(db: &Db<V>, count: u32, bytes: usize) {
+pub fn fill(db: &TestDb, count: u32, bytes: usize) {
     for k in 0..count {
         db.set(&k.to_be_bytes(), &vec![k as u8; bytes]).unwrap();
     }

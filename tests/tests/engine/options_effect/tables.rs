@@ -1,6 +1,7 @@
 //! Effects of the options of tables and caches.
 
-use nokv::{CfId, Compression, Db, Options};
+use nokv_db::{CfId, Compression, Db, Options};
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -17,7 +18,7 @@ pub const CASES: &[Case] = &[
 ];
 
 /// A database of 2000 keys with values of 100 bytes, all in tables of one level.
-fn compacted(options: Options) -> Db<MemFs> {
+fn compacted(options: Options) -> TestDb {
     let (_, db) = open(Options { mem_table_bytes: 4 << 20, ..options });
     // Two tables that overlap: they are merged, not moved.
     for _ in 0..2 {
@@ -29,7 +30,7 @@ fn compacted(options: Options) -> Db<MemFs> {
 }
 
 /// Tables and their bytes.
-fn tables(db: &Db<MemFs>) -> (u64, u64) {
+fn tables(db: &TestDb) -> (u64, u64) {
     let levels = db.engine().stats().levels;
     (
         levels.iter().map(|l| l.tables + l.ingest_tables).sum(),
@@ -37,13 +38,13 @@ fn tables(db: &Db<MemFs>) -> (u64, u64) {
     )
 }
 
-fn misses(db: &Db<MemFs>) -> u64 {
+fn misses(db: &TestDb) -> u64 {
     let cache = db.engine().stats().cache;
     cache.level_0.misses + cache.deeper.misses
 }
 
 /// Blocks that the cache was asked for.
-fn blocks_asked(db: &Db<MemFs>) -> u64 {
+fn blocks_asked(db: &TestDb) -> u64 {
     let cache = db.engine().stats().cache;
     cache.level_0.hits + cache.deeper.hits + misses(db)
 }

@@ -7,8 +7,9 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nokv::{Db, Event, EventListener, Options};
 use nokv_core::engine::{Stall, Work};
+use nokv_db::{Db, Event, EventListener, Options};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -42,7 +43,7 @@ impl EventListener for Hold {
 /// A database whose compactions the case runs. Dropped in this order.
 struct Held {
     _release: Sender<()>,
-    db: Db<MemFs>,
+    db: TestDb,
 }
 
 impl Held {
@@ -57,7 +58,7 @@ impl Held {
             listener: Some(Arc::new(hold)),
             ..options
         };
-        let held = Self { db: Db::open_on(MemFs::new(), options).unwrap(), _release: release };
+        let held = Self { db: open_db(MemFs::new(), options).unwrap(), _release: release };
         (0..tables).for_each(|_| held.table(b"a"));
         was_first.recv_timeout(Duration::from_secs(60)).unwrap();
         held
@@ -70,7 +71,7 @@ impl Held {
     }
 
     /// The next compaction, claimed; small steps are run.
-    fn claim(&self) -> Option<Work<nokv::BuiltinIndex>> {
+    fn claim(&self) -> Option<Work<nokv_db::BuiltinIndex>> {
         loop {
             match self.db.engine().next_work(false)? {
                 work @ Work::Compact(_) => return Some(work),
@@ -79,7 +80,7 @@ impl Held {
         }
     }
 
-    fn run(&self, work: Work<nokv::BuiltinIndex>) {
+    fn run(&self, work: Work<nokv_db::BuiltinIndex>) {
         self.db.engine().run_work(work).unwrap();
     }
 
@@ -212,7 +213,7 @@ fn compaction_value_weight() {
             level0_compaction_tables: 4,
             ..small()
         };
-        let db = Db::open_on(MemFs::new(), options).unwrap();
+        let db = open_db(MemFs::new(), options).unwrap();
         fill(&db, 100, 1000);
         db.flush().unwrap();
         db.wait_idle().unwrap();

@@ -4,8 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use nokv::{Db, Options};
 use nokv_core::engine::{GcStats, GcTick};
+use nokv_db::{Db, Options};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -39,24 +40,24 @@ fn values() -> Options {
     }
 }
 
-fn open(options: Options) -> Db<MemFs> {
-    Db::open_on(MemFs::new(), options).unwrap()
+fn open(options: Options) -> TestDb {
+    open_db(MemFs::new(), options).unwrap()
 }
 
 /// A database of which most values died; one table in level 0, which gives a score, on top.
-fn mostly_dead(options: Options) -> Db<MemFs> {
+fn mostly_dead(options: Options) -> TestDb {
     let db = open(options);
     for _ in 0..3 {
         fill(&db, 400, 1000);
     }
-    db.compact_range(nokv::CfId::DEFAULT, None, None).unwrap();
+    db.compact_range(nokv_db::CfId::DEFAULT, None, None).unwrap();
     db.set(b"small", b"one").unwrap();
     db.flush().unwrap();
     db
 }
 
 /// Runs one pass, if one starts.
-fn pass(db: &Db<MemFs>) -> (GcTick, GcStats) {
+fn pass(db: &TestDb) -> (GcTick, GcStats) {
     let tick = db.engine().gc_tick().unwrap();
     while db.engine().has_collections() {
         match db.engine().next_collection() {
@@ -122,7 +123,7 @@ fn gc_interval() {
     for _ in 0..3 {
         fill(&db, 400, 1000);
     }
-    db.compact_range(nokv::CfId::DEFAULT, None, None).unwrap();
+    db.compact_range(nokv_db::CfId::DEFAULT, None, None).unwrap();
     let until = Instant::now() + Duration::from_secs(15);
     while db.engine().gc_stats().gc_runs == before {
         assert!(Instant::now() < until, "only one look");
@@ -142,7 +143,7 @@ fn gc_discard_ratio() {
     let db = open(Options { value_log_gc_discard_ratio: 0.99, ..values() });
     fill(&db, 400, 1000);
     fill(&db, 120, 1000);
-    db.compact_range(nokv::CfId::DEFAULT, None, None).unwrap();
+    db.compact_range(nokv_db::CfId::DEFAULT, None, None).unwrap();
     assert_eq!(pass(&db).0, GcTick::Nothing, "a fifth is dead");
 }
 
@@ -157,7 +158,7 @@ fn gc_parallelism() {
 }
 
 /// Level 0 wants no compaction by itself in these.
-fn loaded(change: impl Fn(&mut Options)) -> Db<MemFs> {
+fn loaded(change: impl Fn(&mut Options)) -> TestDb {
     let mut options = Options { value_log_gc_parallelism: 4, level0_compaction_tables: 4, ..values() };
     change(&mut options);
     let db = mostly_dead(options);
@@ -182,10 +183,10 @@ fn skipped(change: impl Fn(&mut Options)) {
 }
 
 /// A sealed memtable that cannot be flushed yet: a prepared write below it is not applied.
-fn with_backlog(db: &Db<MemFs>) {
+fn with_backlog(db: &TestDb) {
     use nokv_core::engine::Member;
-    let mut batch = nokv::WriteBatch::new();
-    batch.put(nokv::CfId::DEFAULT, b"waits", b"x").unwrap();
+    let mut batch = nokv_db::WriteBatch::new();
+    batch.put(nokv_db::CfId::DEFAULT, b"waits", b"x").unwrap();
     let (batch, guard) = db.engine().prepare(&batch).unwrap();
     let mut member = Member { batch: &batch, disable_wal: false, outcome: None };
     db.engine().log(core::slice::from_mut(&mut member));

@@ -4,7 +4,8 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nokv::{Db, Event, EventListener, Options, Position, RaftPointer, RecordKind};
+use nokv_db::{Db, Event, EventListener, Options, Position, RaftPointer, RecordKind};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -25,18 +26,18 @@ fn by_hand() -> Options {
     Options { wal_auto_gc_interval: Duration::ZERO, ..small() }
 }
 
-fn append(db: &Db<MemFs>, bytes: usize) -> Position {
+fn append(db: &TestDb, bytes: usize) -> Position {
     db.wal().append_typed(RecordKind::RaftEntries, 1, &vec![7; bytes], false).unwrap()
 }
 
-fn point(db: &Db<MemFs>, at: Position) {
+fn point(db: &TestDb, at: Position) {
     let pointer = RaftPointer { group: 1, segment: at.segment, offset: at.offset, ..RaftPointer::default() };
     db.wal().set_raft_pointer(pointer).unwrap();
 }
 
 /// A database whose log has `segments` segments with records of a raft group that needs the last one only.
-fn with_segments(options: Options, segments: u32) -> Db<MemFs> {
-    let db = Db::open_on(MemFs::new(), options).unwrap();
+fn with_segments(options: Options, segments: u32) -> TestDb {
+    let db = open_db(MemFs::new(), options).unwrap();
     while db.wal().active_segment() < segments {
         append(&db, 50_000);
     }
@@ -44,7 +45,7 @@ fn with_segments(options: Options, segments: u32) -> Db<MemFs> {
     db
 }
 
-fn count(db: &Db<MemFs>) -> usize {
+fn count(db: &TestDb) -> usize {
     db.wal().segments().len()
 }
 
@@ -103,7 +104,7 @@ fn wal_typed_record_warn_ratio() {
     for (ratio, warns) in [(0.0, false), (0.5, true), (0.51, false)] {
         let options =
             Options { wal_typed_record_warn_ratio: ratio, wal_typed_record_warn_segments: 0, ..by_hand() };
-        let db = Db::open_on(MemFs::new(), options).unwrap();
+        let db = open_db(MemFs::new(), options).unwrap();
         append(&db, 1);
         db.set(b"key", b"value").unwrap();
         let status = db.wal_status();
@@ -123,7 +124,7 @@ fn wal_typed_record_warn_segments() {
 
 fn raft_lag_warn_segments() {
     for (most, warns) in [(0, false), (2, true), (3, false)] {
-        let db = Db::open_on(MemFs::new(), Options { raft_lag_warn_segments: most, ..by_hand() }).unwrap();
+        let db = open_db(MemFs::new(), Options { raft_lag_warn_segments: most, ..by_hand() }).unwrap();
         while db.wal().active_segment() < 4 {
             append(&db, 50_000);
         }

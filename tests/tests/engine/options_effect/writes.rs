@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use nokv::{CfId, Db, Error, Options, Seq, Vfs, WriteBatch, WriteOptions, WriteSnapshot};
+use nokv_db::{CfId, Db, Error, Options, Seq, Vfs, WriteBatch, WriteOptions, WriteSnapshot};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 use super::Case;
@@ -27,7 +28,7 @@ fn batch(ops: u32, bytes: usize) -> WriteBatch {
 }
 
 /// It is refused as too large, above `limit`, and nothing is there.
-fn refused(fs: &MemFs, db: &Db<MemFs>, batch: WriteBatch, limit: u64) {
+fn refused(fs: &MemFs, db: &TestDb, batch: WriteBatch, limit: u64) {
     let before = db.write_snapshot().refused;
     match db.write(batch, &WriteOptions::default()) {
         Err(Error::BatchTooLarge { limit: told, .. }) => assert_eq!(told, limit),
@@ -64,7 +65,7 @@ fn queued(options: Options) -> WriteSnapshot {
 /// The same of writers of these keys, the first of which was written `before` times.
 pub(super) fn queued_behind(options: Options, before: u64, key: fn(u8) -> [u8; 1]) -> WriteSnapshot {
     let gate = Gate::new(&["store", "write_at"], "db/wal/");
-    let db = Db::open_on(gate.fs.clone(), options).unwrap();
+    let db = open_db(gate.fs.clone(), options).unwrap();
     (0..before).for_each(|_| db.set(&key(0), &[0; 1000]).unwrap());
     gate.shut();
     std::thread::scope(|scope| {

@@ -1,6 +1,7 @@
 //! Compactions, collections, back-pressure.
 
-use nokv::{CfId, Db, Options};
+use nokv_db::{CfId, Db, Options};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::Op;
 
 use super::{Slow, quiet};
@@ -39,7 +40,7 @@ fn tables_above_the_mark_make_score_and_backlog() {
     db.db.close().unwrap();
     // Read-only, so that nothing works the backlog off.
     let options = Options { level0_compaction_tables: 2, read_only: true, ..quiet() };
-    let db = Db::open_on(db.fs.clone(), options).unwrap();
+    let db = open_db(db.fs.clone(), options).unwrap();
     let stats = db.stats();
     assert_eq!((stats.compaction.backlog, stats.compaction.max_score), (1, 1.5));
     assert!(stats.engine.stall.debt_bytes > 0);
@@ -57,14 +58,14 @@ fn level_0_at_its_limit_throttles_writers_until_it_is_merged() {
     let low =
         Options { level0_compaction_tables: 4, num_level_zero_tables: 2, level0_stop_tables: 4, ..quiet() };
     // Read-only first, so that nothing is merged meanwhile.
-    let looking = Db::open_on(db.fs.clone(), Options { read_only: true, ..low.clone() }).unwrap();
+    let looking = open_db(db.fs.clone(), Options { read_only: true, ..low.clone() }).unwrap();
     let stats = looking.stats();
     assert!(stats.write.throttle_active);
     let stall = &stats.engine.stall;
     assert_eq!((&stall.state[..], stall.level0_tables, stall.level0_slowdown_tables), ("slow", 3, 2));
     assert_eq!(stall.delay_ns_per_kib, 16_000);
     drop(looking);
-    let db = Db::open_on(db.fs.clone(), low).unwrap();
+    let db = open_db(db.fs.clone(), low).unwrap();
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     let stats = db.stats();
     assert!(!stats.write.throttle_active);

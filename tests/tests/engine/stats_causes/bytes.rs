@@ -1,7 +1,7 @@
 //! What bytes are: live, dead, expired; amplification; density.
 
-use nokv::stats::{LevelBytes, SegmentBytes};
-use nokv::{CfId, Expiry, Options};
+use nokv_db::stats::{LevelBytes, SegmentBytes};
+use nokv_db::{CfId, Expiry, Options};
 
 use super::{NOW_MS, Slow, quiet};
 
@@ -92,7 +92,7 @@ fn density_is_the_share_of_separated_values_and_alerts_above_the_threshold() {
 
 #[test]
 fn writing_again_and_again_amplifies_writes() {
-    let db = Slow::open(Options { compression: nokv::Compression::None, ..quiet() });
+    let db = Slow::open(Options { compression: nokv_db::Compression::None, ..quiet() });
     assert_eq!(db.stats().engine.space.write_amplification, 0.0);
     db.fill(0..100, &[1; 1000]);
     let logged = db.stats().engine.space.write_amplification;
@@ -104,7 +104,7 @@ fn writing_again_and_again_amplifies_writes() {
 
 #[test]
 fn overwritten_data_amplifies_space_until_it_is_merged() {
-    let db = Slow::open(Options { compression: nokv::Compression::None, ..quiet() });
+    let db = Slow::open(Options { compression: nokv_db::Compression::None, ..quiet() });
     assert_eq!(db.stats().engine.space.space_amplification, 0.0);
     db.fill(0..200, &[1; 100]);
     db.db.compact_range(CfId::DEFAULT, None, None).unwrap();

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 
-use nokv::stats::StatsSnapshot;
+use nokv_db::stats::StatsSnapshot;
 use nokv_vfs_mem::Op;
 
 use super::{Slow, quiet};

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::stats::StatsSnapshot;
-use nokv::{Db, ManualClock, Options};
+use nokv_db::stats::StatsSnapshot;
+use nokv_db::{Db, ManualClock, Options};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 
 mod background;
@@ -20,7 +21,7 @@ const NOW_MS: u64 = 1_700_000_000_000;
 
 /// A database on a file system that can be slow.
 struct Slow {
-    db: Db<FaultFs<MemFs>>,
+    db: TestDb,
     fs: FaultFs<MemFs>,
     clock: Arc<ManualClock>,
 }
@@ -52,7 +53,7 @@ impl Slow {
         let clock = Arc::new(ManualClock::new(NOW_MS));
         let fs = FaultFs::new(inner);
         let options = Options { clock: Some(clock.clone()), ..options };
-        let db = Db::open_on(fs.clone(), options).unwrap();
+        let db = open_db(fs.clone(), options).unwrap();
         Self { db, fs, clock }
     }
 

@@ -4,10 +4,10 @@
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use nokv::stats::StatsSnapshot;
-use nokv::{CfId, Error, Options, RaftPointer, RecordKind, Vfs};
 use nokv_core::engine::GcTick;
 use nokv_core::vfs::Capabilities;
+use nokv_db::stats::StatsSnapshot;
+use nokv_db::{CfId, Error, Options, RaftPointer, RecordKind, Vfs};
 use nokv_vfs_mem::{MemFs, Op};
 
 use super::{Slow, quiet};
@@ -20,7 +20,7 @@ fn typed_records_are_counted_warned_of_and_removed_by_the_watchdog() {
     let first = wal.append_typed(RecordKind::RaftEntries, 1, b"entry", false).unwrap();
     wal.append_typed(RecordKind::RaftState, 1, b"state", false).unwrap();
     wal.append_typed(RecordKind::RaftSnapshot, 2, b"snapshot", false).unwrap();
-    let point = |group, at: nokv::Position| {
+    let point = |group, at: nokv_db::Position| {
         let pointer = RaftPointer { group, segment: at.segment, offset: at.offset, ..RaftPointer::default() };
         db.wal().set_raft_pointer(pointer).unwrap();
     };
@@ -266,7 +266,7 @@ fn hot_keys_and_their_rings_are_told() {
         slow.fill(4..5, b"value");
     }
     let hot = slow.stats().hot;
-    let listed = |keys: &[nokv::stats::HotKeyStat]| -> Vec<(Vec<u8>, u64)> {
+    let listed = |keys: &[nokv_db::stats::HotKeyStat]| -> Vec<(Vec<u8>, u64)> {
         keys.iter().map(|k| (k.key.clone(), k.count as u64)).collect()
     };
     assert_eq!(listed(&hot.read_keys), [(b"key00003".to_vec(), 3), (b"key00005".to_vec(), 2)]);

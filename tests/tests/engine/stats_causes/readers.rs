@@ -1,6 +1,6 @@
 //! Caches, iterators, snapshots, latencies of reads.
 
-use nokv::CfId;
+use nokv_db::CfId;
 use nokv_vfs_mem::Op;
 
 use super::{Slow, quiet};
@@ -41,7 +41,7 @@ fn an_iterator_takes_over_the_buffers_of_one_that_ended() {
     // Two at once: there is room for one of them.
     let (mut a, mut b) = (db.db.iter(Default::default()).unwrap(), db.db.iter(Default::default()).unwrap());
     assert_eq!((a.next().unwrap().unwrap(), b.next().unwrap().unwrap().0), {
-        let value = nokv::Value::owned(b"value".to_vec());
+        let value = nokv_db::Value::owned(b"value".to_vec());
         ((b"key00000".to_vec(), value), b"key00000".to_vec())
     });
     assert_eq!(db.stats().cache.iterator_reused, 2);
@@ -59,7 +59,7 @@ fn reads_and_writes_are_counted_by_family() {
             db.db.get_cf(cf, b"k").unwrap();
         }
     }
-    let mut batch = nokv::WriteBatch::new();
+    let mut batch = nokv_db::WriteBatch::new();
     batch.put(extra, b"a", b"1").unwrap();
     batch.put(CfId::DEFAULT, b"a", b"1").unwrap();
     batch.put(extra, b"b", b"1").unwrap();

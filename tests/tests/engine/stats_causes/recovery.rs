@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use nokv::stats::{RegionStatsSnapshot, StatsSnapshot};
-use nokv::{RegionMetrics, Vfs};
 use nokv_core::vfs::{OpenMode, VfsFile};
+use nokv_db::stats::{RegionStatsSnapshot, StatsSnapshot};
+use nokv_db::{RegionMetrics, Vfs};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::FaultFs;
 
 use super::{Slow, quiet};
@@ -47,7 +48,7 @@ fn a_torn_tail_is_told_with_its_bytes() {
 fn a_slow_open_is_told_with_its_time() {
     let db = Slow::open(quiet());
     db.fill(0..10, b"value");
-    let clock = Arc::new(nokv::ManualClock::new(super::NOW_MS));
+    let clock = Arc::new(nokv_db::ManualClock::new(super::NOW_MS));
     let fs = FaultFs::new(db.fs.inner().kill_clone());
     let slow = clock.clone();
     fs.observe(move |op, path| {
@@ -55,8 +56,8 @@ fn a_slow_open_is_told_with_its_time() {
             slow.advance_ms(17);
         }
     });
-    let options = nokv::Options { clock: Some(clock), ..quiet() };
-    let db = nokv::Db::open_on(fs, options).unwrap();
+    let options = nokv_db::Options { clock: Some(clock), ..quiet() };
+    let db = open_db(fs, options).unwrap();
     assert_eq!(db.stats().engine.recovery.duration_ms, 17);
 }
 

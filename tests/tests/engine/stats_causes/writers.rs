@@ -2,7 +2,7 @@
 
 use std::sync::mpsc;
 
-use nokv::{CfId, Options, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Options, WriteBatch, WriteOptions};
 use nokv_vfs_mem::Op;
 
 use super::{Slow, quiet};

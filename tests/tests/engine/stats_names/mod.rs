@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use nokv::stats::{HotKeyStat, LsmLevelStats, RingSnapshot, StatsSnapshot};
-use nokv::{Db, Options};
+use nokv_db::stats::{HotKeyStat, LsmLevelStats, RingSnapshot, StatsSnapshot};
+use nokv_db::{Db, Options};
+use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 use serde_json::Value;
 
@@ -86,7 +87,7 @@ fn numbers(json: &Value, visit: &mut impl FnMut(&Value)) {
 
 #[test]
 fn a_fresh_database_says_0_and_never_null() {
-    let db = Db::open_on(MemFs::new(), Options::new("db")).unwrap();
+    let db = open_db(MemFs::new(), Options::new("db")).unwrap();
     let json = serde_json::to_value(db.stats()).unwrap();
     numbers(&json, &mut |leaf| assert!(!leaf.is_null(), "{json:#}"));
     for name in ["entries", "flush", "region", "write", "cache", "transport", "redis", "raft"] {
@@ -238,7 +239,7 @@ fn definitions() -> BTreeMap<String, String> {
 /// The JSON path of each statistic, and of each key that a live database has in the `KEYED` maps.
 fn reported_names() -> BTreeSet<String> {
     let mut names = paths(&serde_json::to_value(full_with_engine()).unwrap());
-    let db = Db::open_on(MemFs::new(), Options::new("db")).unwrap();
+    let db = open_db(MemFs::new(), Options::new("db")).unwrap();
     let live = serde_json::to_value(db.stats()).unwrap();
     for path in KEYED {
         let map = path.split('.').fold(&live, |json, name| &json[name]);

@@ -1,7 +1,7 @@
 //! CPU prefetching ahead of reads has no observable effect.
 
-use nokv::CfId;
-use nokv::core::formats::KeyRef;
+use nokv_db::CfId;
+use nokv_db::core::formats::KeyRef;
 use nokv_vfs_mem::MemFs;
 
 use super::{open, options};

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 
-use nokv::core::engine::Member;
-use nokv::{CfId, Compression, Db, Error, Options, TableWriter, WriteBatch};
+use nokv_db::core::engine::Member;
+use nokv_db::{CfId, Compression, Db, Error, Options, TableWriter, WriteBatch};
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::{LONG, open, options};
@@ -160,7 +161,7 @@ fn an_ingest_is_told_at_once_also_behind_a_writer_that_waits() {
             let _ = may_go_on.lock().unwrap().recv_timeout(LONG);
         }
     }));
-    let run = |what: fn(&Db<MemFs>)| {
+    let run = |what: fn(&TestDb)| {
         let db = db.clone();
         std::thread::spawn(move || what(&db))
     };

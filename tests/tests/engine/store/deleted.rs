@@ -5,7 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nokv::{CfId, Db, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Db, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::MemFs;
 
 use super::{Rng, open, options};
@@ -21,7 +22,7 @@ fn large_memtable(clock: &Arc<ManualClock>) -> Options {
 }
 
 /// Runs `step` `MANY` times with background work in between, and returns the database.
-fn after(step: impl Fn(&Db<MemFs>, u64)) -> (Db<MemFs>, Arc<ManualClock>) {
+fn after(step: impl Fn(&TestDb, u64)) -> (TestDb, Arc<ManualClock>) {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), large_memtable(&clock));
     db.set(b"a first key", b"1").unwrap();
@@ -39,7 +40,7 @@ fn after(step: impl Fn(&Db<MemFs>, u64)) -> (Db<MemFs>, Arc<ManualClock>) {
 }
 
 /// Scans from `lower`. Returns the keys found and the number of keys skipped.
-fn scan(db: &Db<MemFs>, lower: &str) -> (Vec<String>, u64) {
+fn scan(db: &TestDb, lower: &str) -> (Vec<String>, u64) {
     let before = db.stats().counter("skipped_keys");
     let options = IterOptions { lower: Some(lower.into()), ..IterOptions::default() };
     let keys = db.iter(options).unwrap().map(|item| String::from_utf8(item.unwrap().0).unwrap()).collect();
@@ -188,7 +189,7 @@ fn answers_are_those_of_a_map() {
     let clock = Arc::new(ManualClock::new(1_000_000));
     let db = open(&MemFs::new(), large_memtable(&clock));
     let (mut rng, mut model) = (Rng::new(11), BTreeMap::new());
-    let all = |db: &Db<MemFs>| -> BTreeMap<Vec<u8>, Vec<u8>> {
+    let all = |db: &TestDb| -> BTreeMap<Vec<u8>, Vec<u8>> {
         let items = db.iter(IterOptions::default()).unwrap().map(Result::unwrap);
         items.map(|(key, value)| (key, value.to_vec())).collect()
     };

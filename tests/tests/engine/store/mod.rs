@@ -14,7 +14,8 @@ mod versions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv::{Db, ManualClock, Options};
+use nokv_db::{Db, ManualClock, Options};
+use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 /// Small memtables and files, so that little data triggers flushes and compactions, and no background threads.
@@ -34,8 +35,8 @@ pub(crate) fn options() -> Options {
     }
 }
 
-pub(crate) fn open(fs: &MemFs, options: Options) -> Db<MemFs> {
-    Db::open_on(fs.clone(), options).expect("a database")
+pub(crate) fn open(fs: &MemFs, options: Options) -> TestDb {
+    open_db(fs.clone(), options).expect("a database")
 }
 
 /// A duration that no test should reach.

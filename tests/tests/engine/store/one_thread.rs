@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nokv::stats::LsmLevelStats;
-use nokv::{
+use nokv_db::stats::LsmLevelStats;
+use nokv_db::{
     CfId, Compression, Db, Error, IterOptions, ManualClock, Options, RecordKind, TableWriter, Version,
     WriteBatch, WriteOptions,
 };
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::{Rng, open, options};
@@ -23,7 +24,7 @@ struct Run {
 }
 
 fn files(fs: &MemFs, dir: &str, found: &mut BTreeMap<String, Vec<u8>>) {
-    use nokv::Vfs;
+    use nokv_db::Vfs;
     for entry in fs.list(dir).unwrap() {
         let path = format!("{dir}/{}", entry.name);
         if entry.is_dir {
@@ -79,7 +80,7 @@ fn run(seed: u64) -> Run {
     Run { calls, answers, files: found }
 }
 
-fn call(fs: &MemFs, db: &Db<MemFs>, rng: &mut Rng, step: u64) -> String {
+fn call(fs: &MemFs, db: &TestDb, rng: &mut Rng, step: u64) -> String {
     let key = format!("key {:03}", rng.below(300)).into_bytes();
     let len = if rng.below(10) == 0 { 3000 } else { 50 + rng.below(300) };
     let value = vec![step as u8; len as usize];
@@ -219,7 +220,7 @@ fn what_is_due_at_intervals_is_due_by_the_clock_that_was_given() {
     }
     db.flush().unwrap();
     wal.release_typed_before(wal.end().unwrap()).unwrap();
-    let state = |db: &Db<MemFs>| {
+    let state = |db: &TestDb| {
         db.run_background_work().unwrap();
         (db.wal_status().auto_gc_runs > 0, db.stats().value_log.gc.gc_runs > 0)
     };

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nokv::{CfId, Db, Options, Position, RaftPointer, RecordKind, WriteBatch};
+use nokv_db::{CfId, Db, Options, Position, RaftPointer, RecordKind, WriteBatch};
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::{Rng, open, options};
@@ -27,14 +28,14 @@ fn row(group: u64, index: u64) -> Vec<u8> {
     format!("{group}/{index}").into_bytes()
 }
 
-fn apply(db: &Db<MemFs>, group: u64, index: u64) {
+fn apply(db: &TestDb, group: u64, index: u64) {
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, &row(group, index), &[1; 200]).unwrap();
     db.apply(batch).unwrap();
 }
 
 /// Replays a group from the WAL. Returns its entry indexes and its votes.
-fn replay(db: &Db<MemFs>, group: u64) -> (Vec<u64>, Vec<u64>) {
+fn replay(db: &TestDb, group: u64) -> (Vec<u64>, Vec<u64>) {
     let (mut entries, mut votes) = (Vec::new(), Vec::new());
     let take = |kind, _, bytes: &[u8]| {
         let number = u64::from_le_bytes(bytes[..8].try_into().unwrap());
@@ -45,7 +46,7 @@ fn replay(db: &Db<MemFs>, group: u64) -> (Vec<u64>, Vec<u64>) {
     (entries, votes)
 }
 
-fn power_cut(fs: &MemFs) -> Db<MemFs> {
+fn power_cut(fs: &MemFs) -> TestDb {
     open(&fs.crash_clone(1, CrashMode::Posix, CrashImage::None), options())
 }
 
@@ -116,7 +117,7 @@ fn a_vote_in_parts_is_carried_on_whole() {
     let db = open(&fs, small);
     let long: Vec<u8> = (0..700_000u32).map(|i| i as u8).collect();
     let sections = [(8, &b"8"[..]), (7, b"old"), (7, &long), (9, b"9")]
-        .map(|(group, bytes)| nokv::TypedSection { kind: STATE, group, bytes });
+        .map(|(group, bytes)| nokv_db::TypedSection { kind: STATE, group, bytes });
     db.wal().append_sections(&sections, false).unwrap();
     db.wal().set_raft_pointer(pointer(7, db.wal().end().unwrap(), 0)).unwrap();
     let mut found = Vec::new();
@@ -160,7 +161,7 @@ struct Group {
 
 type Books = BTreeMap<u64, Group>;
 
-fn step(db: &Db<MemFs>, rng: &mut Rng, books: &Mutex<Books>) {
+fn step(db: &TestDb, rng: &mut Rng, books: &Mutex<Books>) {
     let wal = db.wal();
     let id = 1 + rng.below(3);
     let group = books.lock().unwrap().entry(id).or_default().clone();
@@ -205,7 +206,7 @@ fn step(db: &Db<MemFs>, rng: &mut Rng, books: &Mutex<Books>) {
     }
 }
 
-fn verify(db: &Db<MemFs>, books: &Books, what: &str) {
+fn verify(db: &TestDb, books: &Books, what: &str) {
     let pointers = db.wal().raft_pointers();
     for (id, group) in books {
         let (entries, votes) = replay(db, *id);
@@ -221,7 +222,7 @@ fn verify(db: &Db<MemFs>, books: &Books, what: &str) {
 }
 
 #[test]
-#[ignore = "slow: .ci/run runs it"]
+#[ignore = "slow: .ci/full slow"]
 fn at_no_moment_is_an_entry_or_a_vote_gone() {
     for seed in 0..6 {
         let watched = Options { enable_wal_watchdog: seed % 2 == 0, ..options() };

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use nokv::{Error, RegionEpoch, RegionMeta};
+use nokv_db::{Error, RegionEpoch, RegionMeta};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::{open, options};

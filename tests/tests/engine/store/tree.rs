@@ -1,13 +1,14 @@
 //! Size estimates and split keys of the LSM tree, and the handling of a tree that violates its invariants.
 
-use nokv::core::formats::manifest::{Edit, Group};
-use nokv::core::vfs::{OpenMode, Vfs, VfsFile};
-use nokv::{CfId, Db, Error, Options};
+use nokv_db::core::formats::manifest::{Edit, Group};
+use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
+use nokv_db::{CfId, Db, Error, Options};
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::MemFs;
 
 use super::{open, options};
 
-fn fill(db: &Db<MemFs>, keys: std::ops::Range<u32>) {
+fn fill(db: &TestDb, keys: std::ops::Range<u32>) {
     for key in keys {
         db.set(&key.to_be_bytes(), &[7; 200]).expect("a write");
     }

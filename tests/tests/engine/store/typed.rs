@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nokv::{
+use nokv_db::{
     CfId, Db, Error, IterOptions, Options, Position, RaftPointer, RecordKind, TypedSection, WriteBatch,
     WriteOptions,
 };
+use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::{open, options};
@@ -15,7 +16,7 @@ const ENTRIES: RecordKind = RecordKind::RaftEntries;
 
 type Found = Vec<(u64, RecordKind, Position, Vec<u8>)>;
 
-fn replay_all(db: &Db<MemFs>) -> Found {
+fn replay_all(db: &TestDb) -> Found {
     let mut found = Found::new();
     let take = |group, kind, at, bytes: &[u8]| {
         found.push((group, kind, at, bytes.to_vec()));
@@ -26,7 +27,7 @@ fn replay_all(db: &Db<MemFs>) -> Found {
 }
 
 /// Checks that replaying all groups returns each group's own replay, in WAL order.
-fn check_replay(db: &Db<MemFs>, groups: std::ops::Range<u64>) -> Found {
+fn check_replay(db: &TestDb, groups: std::ops::Range<u64>) -> Found {
     let all = replay_all(db);
     assert!(all.is_sorted_by_key(|(_, _, at, _)| *at));
     for group in groups {
@@ -42,12 +43,12 @@ fn check_replay(db: &Db<MemFs>, groups: std::ops::Range<u64>) -> Found {
     all
 }
 
-fn append(db: &Db<MemFs>, group: u64, bytes: &[u8]) -> Position {
+fn append(db: &TestDb, group: u64, bytes: &[u8]) -> Position {
     db.wal().append_typed(ENTRIES, group, bytes, false).unwrap()
 }
 
 /// Appends records of `group` until `segment` is the active WAL segment.
-fn fill_to(db: &Db<MemFs>, group: u64, segment: u32) {
+fn fill_to(db: &TestDb, group: u64, segment: u32) {
     while db.wal().active_segment() < segment {
         append(db, group, &[group as u8; 20_000]);
     }
@@ -92,7 +93,7 @@ fn one_pass_over_the_log_gives_the_records_of_all_groups() {
     assert_eq!(error, Error::Conflict, "an error of the visitor ends it");
 }
 
-fn first_segment(db: &Db<MemFs>) -> u32 {
+fn first_segment(db: &TestDb) -> u32 {
     db.wal().segments()[0].number
 }
 
@@ -134,7 +135,7 @@ fn released_records_hold_the_log_no_longer_and_pointers_do() {
     assert_eq!(first_segment(&db), wal.active_segment());
 }
 
-fn point(db: &Db<MemFs>, group: u64, at: Position) {
+fn point(db: &TestDb, group: u64, at: Position) {
     let pointer = RaftPointer { group, segment: at.segment, offset: at.offset, ..RaftPointer::default() };
     db.wal().set_raft_pointer(pointer).unwrap();
 }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use nokv::core::formats::batch::Op;
-use nokv::{
+use nokv_db::core::formats::batch::Op;
+use nokv_db::{
     CfId, Compression, Db, Entry, IterOptions, Kind, ManualClock, Options, Snapshot, StoredVersion,
     TableWriter, Version, WriteBatch,
 };
+use nokv_testkit::{AnyFs, TestDb};
 use nokv_vfs_mem::MemFs;
 
 use super::{Rng, open, options};
@@ -16,7 +17,7 @@ const CF: CfId = CfId::WRITE;
 const KEYS: u64 = 12;
 const VERSIONS: u64 = 6;
 
-type Held = (Snapshot<MemFs, nokv::BuiltinIndex>, Vec<StoredVersion>);
+type Held = (Snapshot<AnyFs, nokv_db::BuiltinIndex>, Vec<StoredVersion>);
 
 fn key(n: u64) -> Vec<u8> {
     format!("key {n:02}").into_bytes()
@@ -27,7 +28,7 @@ fn version(n: u64) -> Version {
     if n == VERSIONS { Version::MAX } else { Version(n * 10) }
 }
 
-fn write(fs: &MemFs, db: &Db<MemFs>, rng: &mut Rng, clock: &ManualClock, step: u64) {
+fn write(fs: &MemFs, db: &TestDb, rng: &mut Rng, clock: &ManualClock, step: u64) {
     let (at, v) = (key(rng.below(KEYS)), version(rng.below(VERSIONS + 1)));
     let mut batch = WriteBatch::new();
     match rng.below(40) {
@@ -36,7 +37,7 @@ fn write(fs: &MemFs, db: &Db<MemFs>, rng: &mut Rng, clock: &ManualClock, step: u
             let expires_at = if rng.below(5) == 0 { db.engine().now_ms() + rng.below(100) } else { 0 };
             let value = vec![step as u8; len];
             let op = Op {
-                key: nokv::core::formats::KeyRef::new(CF, &at),
+                key: nokv_db::core::formats::KeyRef::new(CF, &at),
                 kind: Kind::Put,
                 version: v,
                 meta: step as u8,
@@ -66,7 +67,7 @@ fn write(fs: &MemFs, db: &Db<MemFs>, rng: &mut Rng, clock: &ManualClock, step: u
 }
 
 /// The expected result: every key and version that [`Db::get_at`] finds.
-fn by_points(db: &Db<MemFs>, snapshot: &Held) -> Vec<StoredVersion> {
+fn by_points(db: &TestDb, snapshot: &Held) -> Vec<StoredVersion> {
     let versions: BTreeSet<_> = (0..=VERSIONS).map(version).chain([Version(15)]).collect();
     let mut found = Vec::new();
     for key in (0..KEYS).map(key) {
@@ -80,11 +81,11 @@ fn by_points(db: &Db<MemFs>, snapshot: &Held) -> Vec<StoredVersion> {
     found
 }
 
-fn all(db: &Db<MemFs>, held: &Held, lower: &[u8], upper: Option<&[u8]>) -> Vec<StoredVersion> {
-    db.versions(&held.0, CF, lower, upper).unwrap().collect::<nokv::Result<_>>().unwrap()
+fn all(db: &TestDb, held: &Held, lower: &[u8], upper: Option<&[u8]>) -> Vec<StoredVersion> {
+    db.versions(&held.0, CF, lower, upper).unwrap().collect::<nokv_db::Result<_>>().unwrap()
 }
 
-fn check(db: &Db<MemFs>, held: &Held, rng: &mut Rng) {
+fn check(db: &TestDb, held: &Held, rng: &mut Rng) {
     let (found, want) = (all(db, held, b"", None), by_points(db, held));
     assert_eq!(found, want);
     let (lower, upper) = (key(rng.below(KEYS)), key(rng.below(KEYS)));
@@ -149,13 +150,13 @@ fn another_database_gets_the_same_versions() {
     let (from, to) = (open(&fs, options()), open(&MemFs::new(), options()));
     let mut rng = Rng::new(3);
     (0..300).for_each(|step| write(&fs, &from, &mut rng, &clock, step));
-    let copy_of = |db: &Db<MemFs>| all(db, &(db.snapshot().unwrap(), Vec::new()), b"", None);
+    let copy_of = |db: &TestDb| all(db, &(db.snapshot().unwrap(), Vec::new()), b"", None);
     let copy = copy_of(&from);
     assert!(copy.len() > 10);
     let mut batch = WriteBatch::new();
     for v in &copy {
         let op = Op {
-            key: nokv::core::formats::KeyRef::new(CF, &v.key),
+            key: nokv_db::core::formats::KeyRef::new(CF, &v.key),
             kind: Kind::Put,
             version: v.version,
             meta: v.meta,

@@ -1,6 +1,7 @@
 //! The non-blocking backend and the snapshot backend.
 
 use nokv_db::Options;
+use nokv_testkit::{AnyFs, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
 
 use super::*;
@@ -10,7 +11,7 @@ use crate::store::changes::Put;
 const TABLE: Table = Table::Keys(3);
 
 /// A backend on a file system that counts its calls and serves no read from memory.
-fn open() -> (Embedded<FaultFs<MemFs>, nokv_db::BuiltinIndex>, FaultFs<MemFs>) {
+fn open() -> (Embedded<AnyFs, nokv_db::BuiltinIndex>, FaultFs<MemFs>) {
     let fs = FaultFs::new(MemFs::new());
     let options = Options {
         background_threads: false,
@@ -19,7 +20,7 @@ fn open() -> (Embedded<FaultFs<MemFs>, nokv_db::BuiltinIndex>, FaultFs<MemFs>) {
         wal_segment_bytes: 4 << 20,
         ..Options::new("db")
     };
-    (Embedded::new(Db::open_on(fs.clone(), options).unwrap()).unwrap(), fs)
+    (Embedded::new(open_db(fs.clone(), options).unwrap()).unwrap(), fs)
 }
 
 fn puts(keys: impl IntoIterator<Item = impl AsRef<[u8]>>, value: &[u8], expires_at: u64) -> Changes {

@@ -1,0 +1,35 @@
+# shellcheck shell=bash
+# Shared by `.ci/run` and `.ci/full`, which source it from the root of the repository.
+
+export CARGO_TERM_COLOR="${CARGO_TERM_COLOR:-never}"
+no_std_packages=(-p nokv-formats -p nokv-core -p nokv-flash -p nokv-index-skiplist -p nokv-index-art -p nokv-vfs-mem)
+timings=$(mktemp)
+trap 'rm "$timings"' EXIT
+
+# step NAME COMMAND...: runs the command, and records its elapsed and CPU time.
+step() {
+  local name=$1 start=$SECONDS
+  local TIMEFORMAT="%0R %0U %0S $name"
+  shift
+  printf '\n== %s: %s\n' "$name" "$*"
+  if (time "$@" 2>&3) 3>&2 2>>"$timings"; then
+    printf '== %s: ok, %d s\n' "$name" $((SECONDS - start))
+  else
+    local code=$?
+    printf '== %s: FAILED with %d after %d s\n' "$name" "$code" $((SECONDS - start)) >&2
+    exit 1
+  fi
+}
+
+have_target() { [ -d "$(rustc --print sysroot)/lib/rustlib/$1/lib" ]; }
+
+add_target() { have_target "$1" || rustup target add "$1"; }
+
+add_clippy() { cargo clippy --version >/dev/null 2>&1 || rustup component add clippy; }
+
+bare_metal() { add_target "$1" && cargo build --locked --no-default-features --target "$1" "${no_std_packages[@]}"; }
+
+summary() {
+  printf '\nAll checks passed in %d s.\n\nelapsed    CPU\n' $SECONDS
+  awk '{ elapsed = $1; cpu = $2 + $3; $1 = $2 = $3 = ""; printf "%5d s %4d s%s\n", elapsed, cpu, $0 }' "$timings"
+}

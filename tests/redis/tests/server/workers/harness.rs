@@ -1,0 +1,338 @@
+//! A server without a block cache, on a file system at which workers can be held.
+
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use nokv_db::{Db, Options};
+use nokv_redis::store::embedded::Embedded;
+use nokv_redis::{Bound, Config, ServeError, conf_file};
+use nokv_testkit::{TestDb, open_db};
+use nokv_vfs_mem::{FaultFs, MemFs, Op};
+use tracing::span::{Attributes, Id, Record};
+
+/// Only a failing test waits this long.
+const TIMEOUT: Duration = Duration::from_secs(30);
+const WORKER: &str = "nokv-redis-work";
+const CONNECTION_THREAD: &str = "connections";
+
+#[derive(Default)]
+struct GateState {
+    /// Workers wait at calls of these kinds, except for the next `passes` calls.
+    closed_for: &'static [Op],
+    passes: usize,
+    held: usize,
+    worker_reads: usize,
+    connection_reads: usize,
+}
+
+#[derive(Default)]
+struct Gate {
+    state: Mutex<GateState>,
+    changed: Condvar,
+}
+
+impl Gate {
+    fn state(&self) -> MutexGuard<'_, GateState> {
+        self.state.lock().expect("no panic")
+    }
+
+    fn observe(&self, op: Op) {
+        let (thread, mut state) = (std::thread::current(), self.state());
+        state.connection_reads += usize::from(op == Op::Read && thread.name() == Some(CONNECTION_THREAD));
+        if thread.name() != Some(WORKER) {
+            return;
+        }
+        state.worker_reads += usize::from(op == Op::Read);
+        state.held += 1;
+        self.changed.notify_all();
+        let must_wait = |state: &mut GateState| state.closed_for.contains(&op) && state.passes == 0;
+        state = self.changed.wait_while(state, must_wait).expect("no panic");
+        state.passes = state.passes.saturating_sub(usize::from(state.closed_for.contains(&op)));
+        state.held -= 1;
+        self.changed.notify_all();
+    }
+}
+
+/// Collects what the connection thread logs.
+#[derive(Clone, Default)]
+struct Log(Arc<Mutex<String>>);
+
+impl tracing::Subscriber for Log {
+    fn enabled(&self, _: &tracing::Metadata<'_>) -> bool {
+        true
+    }
+    fn new_span(&self, _: &Attributes<'_>) -> Id {
+        Id::from_u64(1)
+    }
+    fn record(&self, _: &Id, _: &Record<'_>) {}
+    fn record_follows_from(&self, _: &Id, _: &Id) {}
+    fn event(&self, event: &tracing::Event<'_>) {
+        self.0.lock().expect("no panic").push_str(&format!("{event:?}\n"));
+    }
+    fn enter(&self, _: &Id) {}
+    fn exit(&self, _: &Id) {}
+}
+
+pub struct Server {
+    pub at: SocketAddr,
+    pub db: TestDb,
+    gate: Arc<Gate>,
+    log: Log,
+    stop: Option<tokio::sync::oneshot::Sender<()>>,
+    thread: Option<JoinHandle<Result<(), ServeError>>>,
+    _dir: tempfile::TempDir,
+}
+
+impl Server {
+    pub fn start(conf: &str) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut config = Config { port: 0, dir: dir.path().to_owned(), ..Config::default() };
+        conf_file::read(format!("busy-reply-threshold 0\n{conf}"), &mut config).expect("settings");
+        let (fs, gate, log) = (FaultFs::new(MemFs::new()), Arc::<Gate>::default(), Log::default());
+        let observer = gate.clone();
+        fs.observe(move |op, _| observer.observe(op));
+        // Without background threads no compaction changes the number of reads.
+        let options = Options {
+            block_cache_bytes: 0,
+            background_threads: false,
+            mem_table_bytes: 8 << 20,
+            wal_segment_bytes: 16 << 20,
+            ..Options::new("db")
+        };
+        let db = open_db(fs, options).expect("a database");
+        let backend = Arc::new(Embedded::new(db.clone()).expect("families"));
+        let bound = Bound::bind(config).expect("a port");
+        let at = bound.local_addrs()[0];
+        let ((stop, stopped), subscriber) = (tokio::sync::oneshot::channel(), log.clone());
+        let run = move || tracing::subscriber::with_default(subscriber, || bound.run(backend, stopped));
+        let thread = std::thread::Builder::new().name(CONNECTION_THREAD.to_owned()).spawn(run);
+        Self { at, db, gate, log, stop: Some(stop), thread: Some(thread.expect("a thread")), _dir: dir }
+    }
+
+    /// Runs commands, and moves all data to disk.
+    pub fn store_cold(&self, commands: &[&str]) {
+        self.store(commands);
+        self.db.flush().expect("a flush");
+    }
+
+    /// Runs commands. What they write stays in memory.
+    pub fn store(&self, commands: &[&str]) {
+        let mut client = self.client();
+        for command in commands {
+            let reply = client.ask(command);
+            assert!(!reply.starts_with('-'), "{command}: {reply}");
+        }
+    }
+
+    pub fn client(&self) -> Client {
+        let stream = TcpStream::connect(self.at).expect("a connection");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        stream.set_nodelay(true).expect("an option");
+        Client(BufReader::new(stream))
+    }
+
+    pub fn ask(&self, command: &str) -> String {
+        self.client().ask(command)
+    }
+
+    /// Asks until the reply contains `part`.
+    pub fn until(&self, command: &str, part: &str) {
+        let (mut client, end) = (self.client(), Instant::now() + TIMEOUT);
+        loop {
+            let reply = client.ask(command);
+            if reply.contains(part) {
+                return;
+            }
+            assert!(Instant::now() < end, "{command}: {reply}");
+            std::thread::yield_now();
+        }
+    }
+
+    /// Sends a command on a new connection, and checks that the server admits it and does not answer it.
+    #[track_caller]
+    pub fn pending(&self, command: &str) -> Client {
+        let mut client = self.client();
+        let id = client.ask("CLIENT ID");
+        client.send(command);
+        let name = command.split(' ').next().expect("a name").to_lowercase();
+        self.until(&format!("CLIENT LIST ID {id}"), &format!("cmd={name}"));
+        assert_eq!(self.ask("PING"), "PONG");
+        assert!(client.is_silent(), "{command:.60} was answered");
+        client
+    }
+
+    /// From now on workers wait at these calls.
+    pub fn close(&self, ops: &'static [Op]) {
+        let mut state = self.gate.state();
+        (state.closed_for, state.passes, state.connection_reads) = (ops, 0, 0);
+    }
+
+    /// Sends a command on a new connection, and holds its worker at its first read.
+    pub fn hold(&self, command: &str) -> Client {
+        let mut client = self.client();
+        self.hold_on(&mut client, command);
+        client
+    }
+
+    pub fn hold_on(&self, client: &mut Client, command: &str) {
+        self.close(&[Op::Read]);
+        client.send(command);
+        self.until_held(1);
+    }
+
+    pub fn until_held(&self, workers: usize) {
+        let is_early = |state: &mut GateState| state.held < workers || state.passes > 0;
+        let waited = self.gate.changed.wait_timeout_while(self.gate.state(), TIMEOUT, is_early);
+        let is_late = waited.expect("no panic").1.timed_out();
+        assert!(!is_late, "fewer than {workers} workers are held");
+    }
+
+    /// Lets so many calls pass, and waits until a worker is held again.
+    pub fn pass(&self, calls: usize) {
+        self.gate.state().passes = calls;
+        self.gate.changed.notify_all();
+        self.until_held(1);
+    }
+
+    /// Lets all workers go on. The connection thread must not have read the disk since [`Server::close`].
+    #[track_caller]
+    pub fn open(&self) {
+        let reads = self.release();
+        assert_eq!(reads, 0, "the connection thread has read the disk");
+    }
+
+    /// As [`Server::open`], but returns the reads of the connection thread.
+    pub fn release(&self) -> usize {
+        let mut state = self.gate.state();
+        state.closed_for = &[];
+        self.gate.changed.notify_all();
+        state.connection_reads
+    }
+
+    pub fn worker_reads(&self) -> usize {
+        self.gate.state().worker_reads
+    }
+
+    /// The reads that a worker needs for a command, once the tables are open.
+    pub fn reads_of(&self, command: &str) -> usize {
+        self.ask(command);
+        let before = self.worker_reads();
+        self.ask(command);
+        self.worker_reads() - before
+    }
+
+    pub fn log(&self) -> String {
+        self.log.0.lock().expect("no panic").clone()
+    }
+
+    /// Starts a replica, and waits until it follows.
+    pub fn replica(&self) -> Self {
+        let replica = self.new_replica();
+        replica.until("INFO replication", "master_link_status:up");
+        replica
+    }
+
+    pub fn new_replica(&self) -> Self {
+        Self::start(&format!("replicaof 127.0.0.1 {}", self.at.port()))
+    }
+
+    /// Waits until the replica has applied everything, and compares their data.
+    #[track_caller]
+    pub fn assert_equals_replica(&self, replica: &Self) {
+        self.store(&["SET last-write 1"]);
+        replica.until("INFO replication", "master_link_status:up");
+        replica.until("EXISTS last-write", "1");
+        assert!(self.contents() == replica.contents(), "the replica differs");
+        assert!(
+            replica.log().matches("follows its master").count() == 1,
+            "the replica has synchronized again"
+        );
+    }
+
+    /// The keys of databases 0 and 1 with their expiries and values. Checks `DBSIZE`.
+    pub fn contents(&self) -> Vec<String> {
+        let (mut client, mut all) = (self.client(), Vec::new());
+        for db in 0..2 {
+            client.ask(&format!("SELECT {db}"));
+            let keys = client.ask("KEYS *");
+            assert_eq!(client.ask("DBSIZE"), keys.split_whitespace().count().to_string(), "{keys}");
+            for key in keys.split_whitespace() {
+                let read = match &client.ask(&format!("TYPE {key}"))[..] {
+                    "string" => format!("GET {key}"),
+                    "list" => format!("LRANGE {key} 0 -1"),
+                    "set" => format!("SMEMBERS {key}"),
+                    "hash" => format!("HGETALL {key}"),
+                    "zset" => format!("ZRANGE {key} 0 -1 WITHSCORES"),
+                    "stream" => format!("XRANGE {key} - +"),
+                    "ReJSON-RL" => format!("JSON.GET {key}"),
+                    _ => format!("BF.CARD {key}"),
+                };
+                let expiry = client.ask(&format!("PEXPIRETIME {key}"));
+                all.push(format!("{db} {read} {expiry} {}", client.ask(&read)));
+            }
+        }
+        all
+    }
+
+    /// Waits until the server has stopped by itself.
+    pub fn join(&mut self) {
+        if let Some(thread) = self.thread.take() {
+            thread.join().expect("no panic").expect("a clean stop");
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.release();
+        self.stop = None;
+        if !std::thread::panicking() {
+            self.join();
+        }
+    }
+}
+
+pub struct Client(BufReader<TcpStream>);
+
+impl Client {
+    pub fn send(&mut self, commands: &str) {
+        self.0.get_mut().write_all(format!("{commands}\r\n").as_bytes()).expect("a request");
+    }
+
+    /// A whole reply, with blanks between its parts.
+    pub fn reply(&mut self) -> String {
+        let mut line = String::new();
+        self.0.read_line(&mut line).expect("a reply");
+        let line = line.trim_end();
+        let (mark, rest) = line.split_at_checked(1).expect("the connection is open");
+        match (mark, rest.parse::<usize>()) {
+            ("$" | "=", Ok(len)) => {
+                let mut bytes = vec![0; len + 2];
+                self.0.read_exact(&mut bytes).expect("a bulk");
+                String::from_utf8_lossy(&bytes[..len]).into_owned()
+            }
+            ("*" | "~" | ">" | "%", Ok(count)) => {
+                let parts = if mark == "%" { 2 * count } else { count };
+                (0..parts).map(|_| self.reply()).collect::<Vec<_>>().join(" ")
+            }
+            ("$" | "*" | "_", _) => "nil".to_owned(),
+            (":" | "+", _) => rest.to_owned(),
+            _ => line.to_owned(),
+        }
+    }
+
+    pub fn ask(&mut self, command: &str) -> String {
+        self.send(command);
+        self.reply()
+    }
+
+    fn is_silent(&mut self) -> bool {
+        self.0.get_ref().set_nonblocking(true).expect("an option");
+        let is_silent = self.0.fill_buf().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        self.0.get_ref().set_nonblocking(false).expect("an option");
+        is_silent
+    }
+}
