@@ -1,6 +1,7 @@
 //! For tests: a server on a file system in memory, commands as text, replies as text.
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
@@ -9,7 +10,7 @@ use super::config::Config;
 use super::notify;
 use super::resp::reply::Protocol;
 use super::server::client::{Client, ClientRef};
-use super::server::exec::{Clock, Server};
+use super::server::exec::{Clock, Server, now_ms};
 use super::server::state::State;
 use super::store::embedded::Embedded;
 use super::store::keyspace::Keyspace;
@@ -46,8 +47,8 @@ pub struct Bench {
     pub server: Server,
     /// The client of [`Bench::run`].
     pub client: ClientRef,
-    /// Milliseconds by which its clock is ahead.
-    ahead_ms: i64,
+    /// The time that commands see. It advances only when the test says so.
+    unix_ms: u64,
 }
 
 impl Bench {
@@ -59,15 +60,30 @@ impl Bench {
     /// A server on these keys.
     pub fn on(keys: Keyspace) -> Self {
         let state = State::new(Config::default()).expect("settings that do");
-        let mut server = Server { keys, state, clock: Clock::now() };
+        let unix_ms = now_ms();
+        let mut server = Server { keys, state, clock: Clock::stopped_at(unix_ms) };
         let client = connect(&mut server);
-        Self { server, client, ahead_ms: 0 }
+        Self { server, client, unix_ms }
     }
 
     /// Time passes.
     pub fn pass(&mut self, ms: u64) {
-        self.ahead_ms = self.ahead_ms.saturating_add_unsigned(ms);
-        self.server.clock = Clock::now().ahead_by(self.ahead_ms);
+        self.unix_ms += ms;
+        self.server.clock = Clock::stopped_at(self.unix_ms);
+    }
+
+    /// Advances the clock to the system time, which the commands of a master use.
+    pub fn pass_to_system_time(&mut self) {
+        self.pass(now_ms().saturating_sub(self.unix_ms));
+    }
+
+    /// Waits until the size of the data is known. A background thread measures it.
+    pub fn wait_for_size(&mut self) {
+        let deadline = Instant::now() + Duration::from_secs(120);
+        while self.server.keys.size().is_none() {
+            assert!(Instant::now() < deadline, "the data is never measured");
+            std::thread::yield_now();
+        }
     }
 
     /// A client that is told the events of these classes in database 0.
@@ -96,9 +112,14 @@ impl Bench {
     pub fn run_as(&mut self, client: &ClientRef, command: &str) -> String {
         let words = words(command);
         let args: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        self.server.clock = Clock::now().ahead_by(self.ahead_ms);
+        self.server.clock = Clock::stopped_at(self.unix_ms);
+        let was_unlimited = self.server.state.config.eviction.bytes_max == 0;
         self.server.request(client, &args);
         while self.server.go_on(client) {}
+        // `maxmemory` has no effect until the data is measured.
+        if was_unlimited && self.server.state.config.eviction.bytes_max != 0 {
+            self.wait_for_size();
+        }
         replies(client)
     }
 

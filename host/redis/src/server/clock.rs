@@ -27,6 +27,12 @@ impl Clock {
         Self { of_store: backend.unix_ms(), ..Self::now() }
     }
 
+    /// A clock whose Unix time does not advance.
+    #[cfg(test)]
+    pub(crate) fn stopped_at(unix_ms: u64) -> Self {
+        Self { of_store: Some(unix_ms), ..Self::now() }
+    }
+
     /// A transaction has begun at this time.
     pub(super) fn follow(&mut self, unix_ms: u64) {
         self.of_store = self.of_store.and(Some(unix_ms));

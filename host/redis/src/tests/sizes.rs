@@ -23,6 +23,7 @@ fn both(bench: &mut Bench) -> (u64, u64) {
 fn what_commands_add_up_is_what_is_there() {
     let mut bench = Bench::new();
     bench.server.keys.need_size().expect("a thread");
+    bench.wait_for_size();
     assert_eq!(both(&mut bench), (0, 0));
     let mut sizes = Vec::new();
     for commands in [
@@ -60,6 +61,7 @@ fn what_commands_add_up_is_what_is_there() {
 fn strings_and_elements_count_their_bytes_and_32() {
     let mut bench = Bench::new();
     bench.server.keys.need_size().expect("a thread");
+    bench.wait_for_size();
     bench.run("SET key value");
     assert_eq!(both(&mut bench).0, 3 + 32 + 5);
     bench.run("DEL key");
@@ -75,6 +77,7 @@ fn a_clean_stop_hands_the_sums_on() {
     let database = database(&fs);
     let mut bench = Bench::on(keyspace_with(database.clone()));
     bench.server.keys.need_size().expect("a thread");
+    bench.wait_for_size();
     bench.run("SET key value");
     bench.server.finish();
     let mut again = keyspace_with(database.clone());

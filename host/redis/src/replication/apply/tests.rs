@@ -90,6 +90,7 @@ fn keys_expire_when_the_master_says_so() {
     let (mut bench, mut master) = replica();
     let bytes = stream(&["SET n 5 PXAT 1000", "INCR n", "SET old 1 PX 100000"]);
     master.apply(&mut bench.server, &bytes).expect("a good stream");
+    bench.pass_to_system_time();
     assert_eq!(bench.run("GET n"), "nil");
     assert_eq!(bench.run("DBSIZE"), ":2");
     let left: u64 = bench.run("PTTL old").trim_start_matches(':').parse().expect("a time");
@@ -170,6 +171,7 @@ fn times_to_live_count_from_now_in_transactions_too() {
     let (mut bench, mut master) = replica();
     let commands = ["MULTI", "SET k v", "EXPIRE k 100", "EXEC", "SET old v PXAT 1000", "EXPIRE old 100"];
     master.apply(&mut bench.server, &stream(&commands)).expect("a good stream");
+    bench.pass_to_system_time();
     for key in ["k", "old"] {
         let left: u64 = bench.run(&format!("PTTL {key}")).trim_start_matches(':').parse().expect("a time");
         assert!((1..=100_000).contains(&left), "{key}: {left}");
@@ -185,6 +187,7 @@ fn times_to_live_count_from_now_in_scripts_too() {
     let mut bytes = Vec::new();
     push_command(&mut bytes, &[b"EVAL", script.as_bytes(), b"0"]);
     master.apply(&mut bench.server, &bytes).expect("a good stream");
+    bench.pass_to_system_time();
     for key in ["k", "l"] {
         let left: u64 = bench.run(&format!("PTTL {key}")).trim_start_matches(':').parse().expect("a time");
         assert!((1..=100_000).contains(&left), "{key}: {left}");
@@ -334,6 +337,7 @@ fn pending_entries_keep_their_times() {
         &claim("2-1", far),
     ]);
     master.apply(&mut bench.server, &bytes).expect("a good stream");
+    bench.pass_to_system_time();
     assert_eq!(bench.run("REPLICAOF NO ONE"), "+OK");
     let idle = |bench: &mut Bench, id: &str| -> u64 {
         let pending = bench.run(&format!("XPENDING s g {id} {id} 1"));
