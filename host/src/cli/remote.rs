@@ -175,7 +175,11 @@ mod tests {
 
     #[test]
     fn a_port_that_nobody_listens_at_is_an_error_with_the_address() {
-        let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let free = listener.local_addr().unwrap();
+        // An accepted connection keeps the port from being assigned to another test.
+        let _reserved = (std::net::TcpStream::connect(free).unwrap(), listener.accept().unwrap());
+        drop(listener);
         let failure = Endpoint::parse(&free.to_string()).unwrap().ask().unwrap_err();
         assert!(failure.to_string().contains(&free.to_string()), "{failure}");
         assert!(failure.what.contains("no answer"), "{failure}");

@@ -6,7 +6,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, fs};
@@ -131,10 +130,8 @@ fn run(lines: &[String]) -> Result<String, String> {
     let program = Path::new(env!("CARGO_BIN_EXE_nokv"));
     let path =
         format!("{}:{}", program.parent().expect("its folder").display(), env::var("PATH").expect("PATH"));
-    let free: Vec<TcpListener> = PORTS.map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).into();
     let ports: Vec<(&str, u16)> =
-        PORTS.into_iter().zip(free.iter().map(|l| l.local_addr().expect("an address").port())).collect();
-    drop(free);
+        PORTS.into_iter().map(|port| (port, crate::ports::reserve_address().port())).collect();
     let dir = tempfile::tempdir().expect("a directory");
     let output = Command::new("timeout")
         .args(["120", "bash", "-c", &script(lines, &ports)])

@@ -12,6 +12,7 @@ mod kills;
 mod nodes;
 mod operate;
 mod page;
+mod ports;
 mod process;
 #[cfg(target_os = "linux")]
 mod real;

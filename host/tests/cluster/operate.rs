@@ -1,7 +1,7 @@
 //! Routine operations on manually started nodes: one joins, one is drained, one dies, and no data is lost.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -44,8 +44,7 @@ impl Drop for Node {
 }
 
 fn free_address() -> String {
-    let free = TcpListener::bind("127.0.0.1:0").expect("a port");
-    free.local_addr().expect("its address").to_string()
+    crate::ports::reserve_address().to_string()
 }
 
 /// Three nodes that know each other, made a cluster; and the address where the first one serves its metrics.

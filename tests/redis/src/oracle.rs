@@ -27,8 +27,14 @@ impl RealRedis {
     /// If it does not start.
     pub fn start() -> Option<Self> {
         let dir = tempfile::tempdir().expect("a directory");
-        // A port that was free a moment ago.
-        let port = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok()?.local_addr().ok()?.port();
+        let free = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok()?;
+        let port = free.local_addr().ok()?.port();
+        // Linux assigns a port in `TIME_WAIT` to no other socket, but the server can bind it by number.
+        if cfg!(target_os = "linux") {
+            let _client = std::net::TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a connection");
+            drop(free.accept().expect("a connection"));
+        }
+        drop(free);
         let child = Command::new("redis-server")
             .args(["--port", &port.to_string(), "--save", "", "--appendonly", "no", "--daemonize", "no"])
             .args(["--bind", "127.0.0.1", "--enable-debug-command", "yes", "--dir"])

@@ -388,9 +388,14 @@ mod tests {
 
     #[test]
     fn a_cluster_that_nobody_listens_for_is_given_up_early() {
-        let free = || TcpListener::bind("127.0.0.1:0").expect("a port");
-        let (one, two) = (free().local_addr().expect("its address"), free());
-        let (one, at_two) = (one.to_string(), two.local_addr().expect("its address").to_string());
+        let two = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let at_two = two.local_addr().expect("its address").to_string();
+        let closed = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let one = closed.local_addr().expect("its address").to_string();
+        // An accepted connection keeps the port from being assigned to another test.
+        let _near = std::net::TcpStream::connect(&one).expect("a connection");
+        let _far = closed.accept().expect("a connection");
+        drop(closed);
         let open = |addresses: &str| {
             let clusters = Clusters { refused_for: Duration::from_millis(1), ..Clusters::new(false) };
             clusters.open(Path::new(addresses), Access::Read).map(|store| store.addresses.clone())

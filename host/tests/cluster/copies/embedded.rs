@@ -1,7 +1,7 @@
 //! Promotion of an embedded database to a cluster, and export in the other direction.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
 use nokv::cluster::backup::{BackupError, export, promote_on};
@@ -24,7 +24,7 @@ impl Drop for Killed {
 
 /// What a Redis server on a directory or a cluster answers to commands, which `;` separates.
 fn redis(flag: &str, place: &str, commands: &str) -> String {
-    let at = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let at = crate::ports::reserve_address().to_string();
     let args = ["redis", flag, place, "--addr", &at];
     let _server =
         Killed(Command::new(NOKV).args(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());

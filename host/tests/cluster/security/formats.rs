@@ -3,7 +3,6 @@
 
 use std::fs::{self, File};
 use std::io::Write;
-use std::net::TcpListener;
 use std::process::{Child, Stdio};
 
 use super::*;
@@ -58,8 +57,7 @@ struct Redis<'a> {
 impl<'a> Redis<'a> {
     /// Returns the server, or what it printed before it exited.
     fn start(certs: &'a CertDir, name: &str, ca: &str) -> Result<Self, String> {
-        let port =
-            TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port").port();
+        let port = crate::ports::reserve_address().port();
         let files =
             format!("--tls-cert-file {name}.pem --tls-key-file {name}.key --tls-ca-cert-file {ca}.pem");
         let log = File::create(certs.path("log")).expect("a file");

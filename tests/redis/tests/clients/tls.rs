@@ -71,10 +71,15 @@ impl CertDir {
         Self { dir, ours, other, server }
     }
 
-    /// Settings with a port that was free a moment ago.
+    /// Settings with a reserved port.
     fn config(&self, more: &str) -> Config {
         let free = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a port");
         let port = free.local_addr().expect("it has one").port();
+        // Linux assigns a port in `TIME_WAIT` to no other socket, but the server can bind it by number.
+        if cfg!(target_os = "linux") {
+            let _client = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).expect("a connection");
+            drop(free.accept().expect("a connection"));
+        }
         let mut config = Config { port: 0, ..Config::default() };
         let text = format!(
             "tls-port {port}\ntls-cert-file \"{}\"\ntls-key-file \"{}\"\ntls-ca-cert-file \"{}\"\n{more}",

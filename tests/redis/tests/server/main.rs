@@ -3,6 +3,8 @@
 
 mod durable;
 mod manual;
+#[path = "../cluster/ports.rs"]
+mod ports;
 mod replication;
 mod server;
 mod workers;

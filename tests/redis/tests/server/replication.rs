@@ -35,8 +35,7 @@ impl Drop for Redis {
 impl Redis {
     /// `None` if this machine has none.
     fn start(dir: &Path, more: &[&str]) -> Option<Self> {
-        // Free now, and hardly taken by the time that the server has it.
-        let at = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address");
+        let at = crate::ports::reserve_address();
         let started = Command::new("redis-server")
             .args(["--port", &at.port().to_string(), "--bind", "127.0.0.1", "--save", "", "--dir"])
             .arg(dir)
