@@ -213,7 +213,7 @@ mod tests {
             let was_notified = std::thread::scope(|scope| {
                 let waiting = scope.spawn(|| {
                     while let Some(epoch) = signals.epoch_unless(&stop) {
-                        if !signals.wait_change(epoch, Some(Instant::now() + Duration::from_secs(20))) {
+                        if !signals.wait_change(epoch, Some(Instant::now() + Duration::from_secs(120))) {
                             return false;
                         }
                     }

@@ -6,7 +6,7 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nokv::{Db, Options};
 use serde_json::Value as Json;
@@ -371,12 +371,13 @@ fn looks_beside_a_process_that_changes_its_files_all_the_time_never_fail() {
         Options { mem_table_bytes: 64 << 10, wal_segment_bytes: 256 << 10, ..Options::new(dir.path()) };
     let db = Db::open(options).expect("a database");
     db.set(b"first", b"value").expect("a write");
-    let done = AtomicBool::new(false);
+    let (done, written) = (AtomicBool::new(false), AtomicU64::new(0));
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             let mut i = 0u64;
             while !done.load(Ordering::Relaxed) {
                 i += 1;
+                written.store(i, Ordering::Relaxed);
                 let key = (i.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 5_000).to_be_bytes();
                 let value = vec![b'v'; if i.is_multiple_of(20) { 6_000 } else { 200 }];
                 db.set(&key, &value).expect("a write");
@@ -390,7 +391,7 @@ fn looks_beside_a_process_that_changes_its_files_all_the_time_never_fail() {
         let mut failed = Vec::new();
         // Until files changed under the looks often enough.
         for round in 0..500 {
-            if round >= 5 && db.stats().flush.completed > 3 {
+            if round >= 5 && written.load(Ordering::Relaxed) > 1_000 && db.stats().flush.completed > 3 {
                 break;
             }
             for tool in ["stats", "manifest", "vlog", "regions"] {

@@ -25,11 +25,11 @@ impl State {
         u64::try_from(self.from.elapsed().as_millis()).unwrap_or(u64::MAX).saturating_add(1)
     }
 
-    /// Returns the start of the current wait if it has lasted at least [`NOTE_AFTER`].
-    fn slow(&self) -> Option<u64> {
+    /// Returns the start of the current wait if it has lasted at least [`NOTE_AFTER`] at the time `now`.
+    fn slow(&self, now: u64) -> Option<u64> {
         let since = self.since.load(Ordering::Relaxed);
         let quiet = u64::try_from(NOTE_AFTER.as_millis()).unwrap_or(u64::MAX);
-        (since != 0 && self.now().saturating_sub(since) >= quiet).then_some(since)
+        (since != 0 && now.saturating_sub(since) >= quiet).then_some(since)
     }
 }
 
@@ -47,7 +47,7 @@ impl Waiting {
         std::thread::spawn(move || {
             let mut said = 0;
             while let Some(state) = watched.upgrade() {
-                if let Some(since) = state.slow().filter(|since| *since != said) {
+                if let Some(since) = state.slow(state.now()).filter(|since| *since != said) {
                     said = since;
                     // Failing to print a note is not an error.
                     let _ = writeln!(
@@ -83,11 +83,12 @@ mod tests {
     fn only_a_long_wait_is_worth_a_note() {
         let ago = |time| Instant::now().checked_sub(time).expect("the machine runs for longer");
         let state = State { from: ago(2 * NOTE_AFTER), since: AtomicU64::new(0) };
-        assert_eq!(state.slow(), None);
+        let now = state.now();
+        assert_eq!(state.slow(now), None);
         state.since.store(1, Ordering::Relaxed);
-        assert_eq!(state.slow(), Some(1));
-        state.since.store(state.now(), Ordering::Relaxed);
-        assert_eq!(state.slow(), None);
+        assert_eq!(state.slow(now), Some(1));
+        state.since.store(now, Ordering::Relaxed);
+        assert_eq!(state.slow(now), None);
         drop(Wait(&state));
         assert_eq!(state.since.load(Ordering::Relaxed), 0);
     }

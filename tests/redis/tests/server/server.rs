@@ -12,6 +12,11 @@ use nokv_redis::{Bound, Config, ServeError, conf_file};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
+/// Turns a hang into a failure.
+const TIMEOUT: Duration = Duration::from_secs(300);
+/// The pause between polls, which leaves the processor to the server.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
 struct Server {
     at: SocketAddr,
     db: TestDb,
@@ -51,7 +56,7 @@ struct Client(TcpStream);
 impl Server {
     fn client(&self) -> Client {
         let stream = TcpStream::connect(self.at).expect("a connection");
-        stream.set_read_timeout(Some(Duration::from_secs(20))).expect("a timeout");
+        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         // Under Wine, a blocked write does not end when the server closes the connection.
         stream.set_write_timeout(cfg!(windows).then_some(Duration::from_secs(20))).expect("a timeout");
         Client(stream)
@@ -60,14 +65,14 @@ impl Server {
     /// Asks until the answer is this one.
     fn until(&self, command: &str, is_it: impl Fn(&str) -> bool) {
         let mut client = self.client();
-        let end = Instant::now() + Duration::from_secs(if cfg!(windows) { 120 } else { 20 });
+        let end = Instant::now() + TIMEOUT;
         loop {
             let answer = client.ask(command);
             if is_it(&answer) {
                 return;
             }
             assert!(Instant::now() < end, "{command}: {answer}");
-            std::thread::yield_now();
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -248,7 +253,8 @@ fn a_streamed_reply_waits_for_its_reader_and_arrives_whole() {
     let server = server("");
     let mut client = server.client();
     let fill = "eval \"for i = 1, 1024 do redis.call('rpush', 'l', ('x'):rep(40000)) end return 1\" 0";
-    (0..4).for_each(|_| assert_eq!(client.ask(fill), "1"));
+    // 195 MiB: more than 128 MiB stay unread even if the kernel grows the socket buffers to 36 MiB.
+    (0..5).for_each(|_| assert_eq!(client.ask(fill), "1"));
     client.send("lrange l 0 -1\r\n");
     server.until("info clients", |info| {
         let line = info.lines().find_map(|line| line.strip_prefix("client_recent_max_output_buffer:"));
@@ -256,8 +262,8 @@ fn a_streamed_reply_waits_for_its_reader_and_arrives_whole() {
         assert!(unread < 130 << 20, "{unread}");
         unread > 128 << 20
     });
-    assert_eq!(client.line(), "*4096");
-    (0..4096).for_each(|_| assert_eq!(client.reply().len(), 40_000));
+    assert_eq!(client.line(), "*5120");
+    (0..5120).for_each(|_| assert_eq!(client.reply().len(), 40_000));
     assert_eq!(client.ask("ping"), "PONG");
 }
 
@@ -265,7 +271,7 @@ fn a_streamed_reply_waits_for_its_reader_and_arrives_whole() {
 fn a_client_may_send_all_of_its_requests_before_it_reads() {
     let server = server("");
     let mut client = server.client();
-    client.0.set_write_timeout(Some(Duration::from_secs(20))).expect("a timeout");
+    client.0.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
     let value = "x".repeat(50_000);
     let set = format!("*3\r\n$3\r\nset\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
     // More than the sockets hold, both ways.
@@ -502,10 +508,10 @@ fn the_statistics_have_the_counters_and_the_end_is_clean() {
     let mut client = server.client();
     assert_eq!(client.ask("set a 1"), "OK");
     assert!(client.ask("nonsense").starts_with("-ERR unknown"));
-    let end = Instant::now() + Duration::from_secs(20);
+    let end = Instant::now() + TIMEOUT;
     while server.db.stats().redis.errors_total == 0 {
         assert!(Instant::now() < end);
-        std::thread::yield_now();
+        std::thread::sleep(POLL_INTERVAL);
     }
     let stats = server.db.stats().redis;
     assert_eq!((stats.commands_total, stats.connections_active), (1, 1));

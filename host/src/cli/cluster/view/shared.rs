@@ -46,6 +46,8 @@ mod tests {
     fn concurrent_callers_share_a_run_and_later_ones_get_a_new_one() {
         let (shared, runs) = (Shared::default(), Cell::new(0));
         let job = async || {
+            // Every caller starts before the run ends, even if the timer is due at its first poll.
+            tokio::task::yield_now().await;
             tokio::time::sleep(Duration::from_millis(1)).await;
             runs.set(runs.get() + 1);
             runs.get()

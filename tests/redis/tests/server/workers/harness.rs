@@ -14,7 +14,7 @@ use nokv_vfs_mem::{FaultFs, MemFs, Op};
 use tracing::span::{Attributes, Id, Record};
 
 /// Only a failing test waits this long.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const WORKER: &str = "nokv-redis-work";
 const CONNECTION_THREAD: &str = "connections";
 
