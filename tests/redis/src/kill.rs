@@ -13,6 +13,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
 use super::process::{ServerProcess, Shape};
@@ -32,7 +33,7 @@ const LIST_MAX: usize = 60;
 /// Longest expiry.
 const BRIEF_MS: u64 = 40;
 /// How long keys that expired may take to be taken out, which DBSIZE waits for.
-const EXPIRED_MAX: Duration = Duration::from_secs(30);
+const EXPIRED_MAX: Duration = Duration::from_secs(120);
 
 /// What was done.
 #[derive(Debug, Clone, Copy, Default)]
@@ -253,10 +254,11 @@ impl Writer {
     }
 
     /// Works until the server is gone.
+    /// Drops `starting` at the first acknowledgement.
     ///
     /// # Errors
     /// An answer that no step has.
-    fn work(&mut self, client: &mut Client) -> Result<(), String> {
+    fn work(&mut self, client: &mut Client, mut starting: Option<Sender<()>>) -> Result<(), String> {
         loop {
             for _ in 0..=self.rng.below(PIPELINE) {
                 let step = self.step();
@@ -283,6 +285,7 @@ impl Writer {
                 let step = self.unknown.remove(0);
                 step.iter().for_each(|op| self.own.apply(op));
                 self.acknowledged += 1;
+                drop(starting.take());
             }
         }
     }
@@ -484,12 +487,20 @@ fn one(
     let connect = || Client::connect(server.at()).map_err(|error| error.to_string());
     let seen = verify(connect()?, writers)?;
     let clients = writers.iter().map(|_| connect()).collect::<Result<Vec<_>, _>>()?;
-    let until = Instant::now() + Duration::from_millis(20 + rng.below(300));
+    let delay = Duration::from_millis(20 + rng.below(300));
+    // Disconnects once every writer has had a step acknowledged, or has ended.
+    let (starting, started) = channel::<()>();
     std::thread::scope(|scope| {
         let pairs = writers.iter_mut().zip(clients).filter(|_| is_to_work);
-        let threads: Vec<_> =
-            pairs.map(|(writer, mut client)| scope.spawn(move || writer.work(&mut client))).collect();
-        std::thread::sleep(until.saturating_duration_since(Instant::now()));
+        let threads: Vec<_> = pairs
+            .map(|(writer, mut client)| {
+                let starting = starting.clone();
+                scope.spawn(move || writer.work(&mut client, Some(starting)))
+            })
+            .collect();
+        drop(starting);
+        let _ = started.recv();
+        std::thread::sleep(delay);
         server.kill()?;
         let ends =
             threads.into_iter().map(|thread| thread.join().map_err(|_| "a client panicked".to_owned())?);

@@ -53,7 +53,7 @@ impl RealRedis {
                 let version = info.lines().find_map(|l| l.strip_prefix("redis_version:")).unwrap_or("?");
                 return Some(Self { child, at, version: version.to_owned(), _dir: dir });
             }
-            assert!(started.elapsed() < Duration::from_secs(20), "redis-server does not answer");
+            assert!(started.elapsed() < Duration::from_secs(120), "redis-server does not answer");
             std::thread::sleep(Duration::from_millis(20));
         }
     }

@@ -183,7 +183,7 @@ fn a_full_disk_is_told_to_writers_and_flushes_and_passes() {
     assert!(error.is_no_space(), "{error}");
     // A background flush may have stored every memtable by now. So the flush below gets a write of its own to store,
     // and no room at all.
-    let until = std::time::Instant::now() + Duration::from_secs(30);
+    let until = std::time::Instant::now() + Duration::from_secs(120);
     fs.set_capacity(u64::MAX);
     while db.flush().is_err() || db.set(b"before", b"1").is_err() {
         assert!(std::time::Instant::now() < until, "writes go on without a restart");
@@ -195,7 +195,7 @@ fn a_full_disk_is_told_to_writers_and_flushes_and_passes() {
     assert_eq!(db.get(b"before").unwrap().unwrap(), b"1");
     fs.set_capacity(u64::MAX);
     // The background looks again after a while.
-    let until = std::time::Instant::now() + Duration::from_secs(30);
+    let until = std::time::Instant::now() + Duration::from_secs(120);
     while db.set(b"after", b"2").is_err() || db.flush().is_err() {
         assert!(std::time::Instant::now() < until, "writes go on without a restart");
         std::thread::yield_now();

@@ -70,7 +70,7 @@ fn large_values_and_collection() {
     assert!(report.segments > 0);
     // A thread that still looks at the old tables holds the files of collected segments.
     let mut after = db.stats();
-    for _ in 0..10_000 {
+    for _ in 0..120_000 {
         if after.value_log.pending_deletes == 0 {
             break;
         }

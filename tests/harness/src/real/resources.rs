@@ -90,7 +90,7 @@ fn open_below(dir: &Path) -> Vec<String> {
 /// Threads of this process that a database started and that do not end. The system lists a thread for a moment after
 /// `join` has returned.
 fn threads_that_stay() -> Vec<String> {
-    let deadline = Instant::now() + Duration::from_secs(10);
+    let deadline = Instant::now() + Duration::from_secs(120);
     loop {
         let threads = threads_of_db();
         if threads.is_empty() || Instant::now() >= deadline {

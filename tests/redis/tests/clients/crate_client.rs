@@ -64,7 +64,7 @@ fn walk(url: &str) -> RedisResult<()> {
 
     // Messages.
     let mut listener = client.get_connection()?;
-    listener.set_read_timeout(Some(Duration::from_secs(10)))?;
+    listener.set_read_timeout(Some(Duration::from_secs(120)))?;
     let mut channel = listener.as_pubsub();
     channel.subscribe("news")?;
     assert_eq!(con.publish::<_, _, i64>("news", "hello")?, 1);

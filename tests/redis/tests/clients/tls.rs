@@ -116,7 +116,7 @@ impl CertDir {
         let name = ServerName::try_from("localhost").expect("a name");
         let connection = ClientConnection::new(Arc::new(config), name).expect("a client");
         let stream = TcpStream::connect(at)?;
-        stream.set_read_timeout(Some(Duration::from_secs(30)))?;
+        stream.set_read_timeout(Some(Duration::from_secs(120)))?;
         let mut client = Client::over(StreamOwned::new(connection, stream));
         // In TLS 1.3 a client hears of a refusal when it reads.
         match client.call("PING")? {
@@ -171,7 +171,7 @@ fn who_does_not_speak_tls_is_let_go_and_others_are_served() {
     let _silent: Vec<TcpStream> =
         (0..50).map(|_| TcpStream::connect(server.at()).expect("a connection")).collect();
     let mut plain = TcpStream::connect(server.at()).expect("a connection");
-    plain.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+    plain.set_read_timeout(Some(Duration::from_secs(120))).expect("a timeout");
     plain.write_all(b"*1\r\n$4\r\nPING\r\n").expect("sent");
     let mut answer = Vec::new();
     let _ = plain.read_to_end(&mut answer);

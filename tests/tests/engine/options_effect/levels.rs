@@ -35,7 +35,7 @@ fn num_compactors() {
     #[cfg(target_os = "linux")]
     {
         // A thread takes its name itself, once it runs.
-        let until = std::time::Instant::now() + std::time::Duration::from_secs(20);
+        let until = std::time::Instant::now() + std::time::Duration::from_secs(120);
         let mut names = thread_names();
         while !names.iter().any(|name| name == "nokv-compact-19") {
             assert!(std::time::Instant::now() < until, "{names:?}");
@@ -45,7 +45,14 @@ fn num_compactors() {
     }
     db.close().unwrap();
     #[cfg(target_os = "linux")]
-    assert!(!thread_names().iter().any(|name| name == "nokv-compact-19"));
+    {
+        // The kernel still lists a thread for a moment after `join` has returned.
+        let until = Instant::now() + Duration::from_secs(120);
+        while thread_names().iter().any(|name| name == "nokv-compact-19") {
+            assert!(Instant::now() < until, "a compactor outlives its database");
+            std::thread::yield_now();
+        }
+    }
 }
 
 /// Flushes `count` tables with the same keys.

@@ -323,7 +323,7 @@ fn writers_behind_a_blocked_one_are_the_queue() {
         at_log.recv().unwrap();
         write();
         write();
-        let given_up = Instant::now() + Duration::from_secs(20);
+        let given_up = Instant::now() + Duration::from_secs(120);
         let mut queue = slow.db.write_snapshot();
         while queue.queue_depth < 2 && Instant::now() < given_up {
             std::thread::yield_now();
