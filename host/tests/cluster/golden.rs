@@ -1,13 +1,16 @@
-//! Directories and backups that commit 2c43f6e2 wrote open with all their content. Their README says how they were made.
+//! Directories and backups that releases wrote open with all their content. Their READMEs say how they were made.
 
 use std::path::Path;
 use std::process::Command;
 
+use serde_json::{Value as Json, json};
+
 use crate::nodes::Nodes;
+use crate::process::ok;
 use crate::recovery::{files, start_alone};
 use crate::redis::world::Server;
 
-const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden/2c43f6e2");
+const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
 
 fn unpack(name: &str, dir: &Path) {
     let status =
@@ -22,8 +25,13 @@ fn compare(server: &Server, expected: &Path) {
     for line in text.lines() {
         let (command, expected) = line.split_once('\t').expect("a command and its reply");
         let found = redis.ask(command);
-        let number = |reply: &str| reply[1..].parse::<i64>().unwrap_or_else(|_| panic!("{command}: {reply}"));
-        if command.starts_with("PEXPIRETIME") && number(expected) > 0 {
+        let number = |reply: &str| {
+            reply
+                .trim_matches(['[', ':', ']'])
+                .parse::<i64>()
+                .unwrap_or_else(|_| panic!("{command}: {reply}"))
+        };
+        if matches!(command.split(' ').next(), Some("PEXPIRETIME" | "HPEXPIRETIME")) && number(expected) > 0 {
             assert!(number(&found).abs_diff(number(expected)) <= 1000, "{command}: {found}, not {expected}");
             deadlines += 1;
         } else if command.starts_with("KEYS") {
@@ -42,10 +50,10 @@ fn sorted(list: &str) -> Vec<&str> {
     words
 }
 
-#[test]
-fn a_killed_cluster_opens_at_other_addresses() {
-    let mut nodes = Nodes::new("127.0.0.91");
-    unpack("cluster", nodes.dir.path());
+/// Starts the three nodes of an archive at other addresses, and checks their content.
+fn open_cluster(host: &str, archive: &str) -> Nodes {
+    let mut nodes = Nodes::new(host);
+    unpack(archive, nodes.dir.path());
     for id in [3, 1, 2] {
         nodes.start_with(id, &format!("--addr @{id} --join @1"));
     }
@@ -54,55 +62,127 @@ fn a_killed_cluster_opens_at_other_addresses() {
     let starts: Vec<_> =
         regions["regions"].as_array().expect("regions").iter().map(|r| &r["start"]).collect();
     assert_eq!(starts, ["control", "", "hash:m", "plain:3", "t"]);
-    assert_eq!(nodes.ok("get --pd-addr @2 plain:4"), "value-4\n");
-    compare(&Server::start("--pd-addr", &nodes.expand("@1,@2,@3")), &nodes.dir.path().join("expected.txt"));
+    compare_cluster(&nodes, "@1,@2,@3", "expected.txt");
+    nodes
+}
+
+fn compare_cluster(nodes: &Nodes, at: &str, expected: &str) {
+    let plain = [0, 1, 2, 3, 4, 5].map(|n| format!("plain:{n}\tvalue-{n}\n")).concat();
+    assert_eq!(nodes.ok(&format!("scan --prefix plain: --pd-addr {at}")), plain);
+    compare(&Server::start("--pd-addr", &nodes.expand(at)), &nodes.dir.path().join(expected));
+}
+
+#[test]
+fn a_killed_cluster_opens_at_other_addresses() {
+    open_cluster("127.0.0.91", "2c43f6e2/cluster");
+}
+
+#[test]
+fn a_killed_cluster_of_version_4_opens() {
+    open_cluster("127.0.0.94", "adea1254/cluster-4");
+}
+
+#[test]
+fn a_killed_cluster_of_version_5_opens_with_its_settings() {
+    let all = open_cluster("127.0.0.95", "adea1254/cluster-5").json("cluster settings --pd-addr @1");
+    let rows = all["settings"].as_array().expect("settings");
+    for (name, value) in
+        [("gc-lifetime", 7_200_000), ("split-size", 1 << 30), ("split-load", 0), ("snapshot-rate", 50 << 20)]
+    {
+        let row = rows.iter().find(|row| row["name"] == name).expect(name);
+        assert_eq!(json!([row["value"], row["source"]]), json!([value, "set"]), "{name}");
+    }
+}
+
+/// Restores the backups of an archive into a new cluster, and checks its content.
+fn restore(host: &str, archive: &str, flags: &str, expected: &str) {
+    let mut nodes = Nodes::new(host);
+    unpack(archive, nodes.dir.path());
+    start_alone(&mut nodes, 1);
+    let backups = nodes.dir.path().join("backups");
+    nodes.ok(&format!("cluster restore {} {flags} --pd-addr @1", backups.display()));
+    compare_cluster(&nodes, "@1", expected);
 }
 
 #[test]
 fn full_and_incremental_backups_of_both_formats_are_restored() {
     for (format, number) in [(1, 1), (1, 2), (2, 1), (2, 2)] {
-        let mut nodes = Nodes::new("127.0.0.92");
-        unpack(&format!("backup-format-{format}"), nodes.dir.path());
-        nodes.start(1, "");
-        nodes.ok("cluster init --pd-addr @1");
-        nodes.ok("cluster status --wait --pd-addr @1");
-        let backups = nodes.dir.path().join("backups");
-        nodes.ok(&format!("cluster restore {} --number {number} --pd-addr @1", backups.display()));
-        let expected = nodes.dir.path().join(format!("expected-{number}.txt"));
-        compare(&Server::start("--pd-addr", &nodes.expand("@1")), &expected);
+        let archive = format!("2c43f6e2/backup-format-{format}");
+        restore("127.0.0.92", &archive, &format!("--number {number}"), &format!("expected-{number}.txt"));
     }
+}
+
+#[test]
+fn a_resumed_backup_is_restored() {
+    restore("127.0.0.96", "adea1254/backup-format-12", "--number 1", "expected.txt");
+}
+
+#[test]
+fn a_continuous_backup_from_s3_is_restored_to_three_points_in_time() {
+    let (archive, dir) = ("adea1254/s3-backups", tempfile::tempdir().expect("a directory"));
+    unpack(archive, dir.path());
+    ok(&["cluster", "backups", "--verify", dir.path().join("backups").to_str().expect("UTF-8")]);
+    let timestamp = std::fs::read_to_string(dir.path().join("timestamp-1.txt")).expect("a file");
+    restore("127.0.0.97", archive, &format!("--at {timestamp}"), "expected-1.txt");
+    restore("127.0.0.97", archive, "--number 2", "expected-2.txt");
+    restore("127.0.0.97", archive, "--at latest", "expected-3.txt");
+}
+
+#[test]
+fn a_checkpoint_from_s3_is_restored() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("adea1254/s3-checkpoint", dir.path());
+    let [objects, db] = ["objects", "db"].map(|name| dir.path().join(name).display().to_string());
+    ok(&["restore", &objects, "--workdir", &db]);
+    compare(&Server::start("--workdir", &db), &dir.path().join("expected.txt"));
+}
+
+/// Recovers a cluster from some nodes of an archive, checks its content, and returns the report.
+fn recover(host: &str, archive: &str, survivors: &[usize]) -> Json {
+    let mut nodes = Nodes::new(host);
+    unpack(archive, nodes.dir.path());
+    let dirs: Vec<String> = survivors.iter().map(|id| nodes.workdir(*id).display().to_string()).collect();
+    let (before, out) = (files(dirs[0].as_ref()), nodes.dir.path().join("out").display().to_string());
+    assert_eq!(nodes.ok(&format!("get plain:4 --workdir {}", dirs[0])), "value-4\n");
+    let report = nodes.json(&format!("cluster recover {} --backup {out}", dirs.join(" ")));
+    assert!(files(dirs[0].as_ref()) == before, "the survivor has changed");
+    start_alone(&mut nodes, 4);
+    nodes.ok(&format!("cluster restore {out} --pd-addr @4"));
+    compare_cluster(&nodes, "@4", "expected.txt");
+    report
 }
 
 #[test]
 fn the_nodes_of_a_killed_cluster_are_recovered() {
     for survivors in [&[2][..], &[1, 3]] {
-        let mut nodes = Nodes::new("127.0.0.135");
-        unpack("cluster", nodes.dir.path());
-        let dirs: Vec<String> = survivors.iter().map(|id| nodes.workdir(*id).display().to_string()).collect();
-        let (before, out) = (files(dirs[0].as_ref()), nodes.dir.path().join("out").display().to_string());
-        assert_eq!(nodes.ok(&format!("get plain:4 --workdir {}", dirs[0])), "value-4\n");
-        let report = nodes.json(&format!("cluster recover {} --backup {out}", dirs.join(" ")));
-        assert!(files(dirs[0].as_ref()) == before, "the survivor has changed");
+        let report = recover("127.0.0.135", "2c43f6e2/cluster", survivors);
         // That release did not record the parts of a transaction.
-        assert_eq!(report["unchecked_ranges"], serde_json::json!([{"start": "", "end": ""}]));
-        start_alone(&mut nodes, 4);
-        nodes.ok(&format!("cluster restore {out} --pd-addr @4"));
-        compare(&Server::start("--pd-addr", &nodes.expand("@4")), &nodes.dir.path().join("expected.txt"));
+        assert_eq!(report["unchecked_ranges"], json!([{"start": "", "end": ""}]));
+    }
+}
+
+#[test]
+fn the_nodes_of_version_5_are_recovered_with_all_transactions_checked() {
+    let report = recover("127.0.0.98", "adea1254/cluster-5", &[1, 3]);
+    for list in ["missing_ranges", "unchecked_ranges", "unchecked_transactions", "partial"] {
+        assert_eq!(report[list], json!([]), "{list}");
     }
 }
 
 #[test]
 fn a_killed_redis_server_has_every_type() {
-    let dir = tempfile::tempdir().expect("a directory");
-    unpack("redis", dir.path());
-    let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
-    compare(&server, &dir.path().join("expected.txt"));
+    for archive in ["2c43f6e2/redis", "adea1254/redis"] {
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(archive, dir.path());
+        let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
+        compare(&server, &dir.path().join("expected.txt"));
+    }
 }
 
 #[test]
 fn a_cluster_with_two_voters_ends_with_one_and_survives_the_other_node() {
     let mut nodes = Nodes::new("127.0.0.93");
-    unpack("two-voters", nodes.dir.path());
+    unpack("2c43f6e2/two-voters", nodes.dir.path());
     (1..=2).for_each(|id| nodes.start(id, "--peer 1=@1 --peer 2=@2"));
     nodes.await_roles("@1,@2", &[1], &[2]);
     nodes.kill(2);

@@ -142,12 +142,11 @@ def expire_while_down(redis):
         redis(line)
 
 
-def cluster(name, *flags):
-    """Three nodes, four regions of data, a Redis server, and a full and an incremental backup in NAME."""
-    os.mkdir(name)
+def start_cluster(home, *flags):
+    """Starts three nodes with four regions of data, and a Redis server. Returns the flag that names the cluster."""
     for n in (1, 2, 3):
         peers = [f"--peer={other}={HOST}:{20160 + other}" for other in (1, 2, 3) if other != n]
-        start(20160 + n, "serve", "--workdir", f"{name}-nodes/n{n}", "--store-id", n, *peers, *flags)
+        start(20160 + n, "serve", "--workdir", f"{home}/n{n}", "--store-id", n, *peers, *flags)
     at = f"--pd-addr={HOST}:20161,{HOST}:20162,{HOST}:20163"
     nokv("cluster", "init", at)
     nokv("cluster", "status", "--wait", at)
@@ -156,6 +155,13 @@ def cluster(name, *flags):
     for n in range(6):
         nokv("set", f"plain:{n}", f"value-{n}", at)
     start(6380, "redis", at)
+    return at
+
+
+def cluster(name, *flags):
+    """Three nodes, four regions of data, a Redis server, and a full and an incremental backup in NAME."""
+    os.mkdir(name)
+    at = start_cluster(f"{name}-nodes", *flags)
     redis = Redis(6380)
     fill(redis)
     record(redis, f"{name}/expected-1.txt")
@@ -200,17 +206,22 @@ def directory():
     kill_all()
 
 
-with tempfile.TemporaryDirectory() as work:
-    os.chdir(work)
-    try:
-        cluster("backup-format-2")
-        cluster("backup-format-1", "--level", 2)
-        two_voters()
-        directory()
-    finally:
-        kill_all()
-    os.rename("backup-format-2-nodes", "cluster")
-    os.link("backup-format-2/expected-2.txt", "cluster/expected.txt")
-    for name in ("cluster", "backup-format-1", "backup-format-2", "two-voters", "redis"):
-        flags = "--sparse --hole-detection=raw --sort=name --owner=0 --group=0 --numeric-owner"
-        subprocess.run(["tar", *flags.split(), "-C", name, "-czf", f"{HERE}/{name}.tar.gz", "."], check=True)
+def pack(name, into):
+    flags = "--sparse --hole-detection=raw --sort=name --owner=0 --group=0 --numeric-owner"
+    subprocess.run(["tar", *flags.split(), "-C", name, "-czf", f"{into}/{name}.tar.gz", "."], check=True)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as work:
+        os.chdir(work)
+        try:
+            cluster("backup-format-2")
+            cluster("backup-format-1", "--level", 2)
+            two_voters()
+            directory()
+        finally:
+            kill_all()
+        os.rename("backup-format-2-nodes", "cluster")
+        os.link("backup-format-2/expected-2.txt", "cluster/expected.txt")
+        for name in ("cluster", "backup-format-1", "backup-format-2", "two-voters", "redis"):
+            pack(name, HERE)

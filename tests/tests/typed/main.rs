@@ -4,6 +4,7 @@ mod catalog;
 mod golden;
 mod keys;
 mod ranges;
+mod released;
 mod values;
 mod views;
 
