@@ -1,7 +1,7 @@
-//! What the Redis front needs of a store: ordered tables, reads, and one write primitive that is atomic over any keys
-//! and refuses to write over what changed since it was read.
+//! The storage interface of the Redis layer: ordered tables, reads, and an atomic multi-key commit with
+//! optimistic conflict detection.
 //!
-//! The embedded database is one ([`super::embedded`]); a cluster is another.
+//! It is implemented by the embedded database ([`super::embedded`]) and by the cluster.
 
 use std::sync::Arc;
 
@@ -13,51 +13,51 @@ use super::ranks::RankIndex;
 use crate::cluster::Cluster;
 use nokv_db::stats::RedisMetrics;
 
-/// A table of the front: see `nokv_core::formats::redis` for what stands in it.
+/// A logical table of the Redis layer. `nokv_core::formats::redis` defines the row formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
-    /// Keys of a space: strings, and heads of collections.
+    /// The Redis keys of one space: string values and collection heads.
     Keys(u8),
     /// Elements of collections.
     Elements,
     /// Members of sorted sets in the order of their scores.
     Scores,
-    /// Keys in the order of their expiry.
+    /// The expiry index: keys ordered by expiry time.
     Expiries,
-    /// What the front notes for itself.
+    /// Internal metadata.
     System,
 }
 
-/// What is stored under a key.
+/// A stored entry.
 #[derive(Debug, Clone)]
 pub struct Stored {
     /// The value.
     pub value: Value,
-    /// The entry's byte: the type, for keys.
+    /// The entry's meta byte. For a Redis key, it is the data type.
     pub kind: u8,
     /// When it expires, in Unix milliseconds; 0 = never.
     pub expires_at: u64,
 }
 
 impl Stored {
-    /// All but the value.
+    /// Returns the entry's metadata.
     pub fn measure(&self) -> Measure {
         Measure { kind: self.kind, expires_at: self.expires_at, len: self.value.len() as u64 }
     }
 }
 
-/// What is stored under a key, but for the value.
+/// The metadata of a stored entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Measure {
-    /// The entry's byte: the type, for keys.
+    /// The entry's meta byte. For a Redis key, it is the data type.
     pub kind: u8,
     /// When it expires, in Unix milliseconds; 0 = never.
     pub expires_at: u64,
-    /// Bytes of the value.
+    /// Value length in bytes.
     pub len: u64,
 }
 
-/// "Nobody wrote `key` after `since`."
+/// A commit precondition: `key` has not been written after sequence number `since`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unchanged {
     /// Its table.
@@ -68,25 +68,25 @@ pub struct Unchanged {
     pub since: u64,
 }
 
-/// Conditions of a commit.
+/// The preconditions of a commit.
 #[derive(Debug, Clone, Default)]
 pub struct Conditions {
-    /// Of each: table, end of its key in `keys`, seq.
+    /// For each condition: the table, the end offset of its key in `keys`, and the sequence number.
     list: Vec<(Table, usize, u64)>,
     keys: Vec<u8>,
 }
 
 impl Conditions {
-    /// None.
+    /// No preconditions.
     pub const NONE: Self = Self { list: Vec::new(), keys: Vec::new() };
 
-    /// Adds that nobody wrote `key` after `since`.
+    /// Requires that `key` has not been written after `since`.
     pub fn push(&mut self, table: Table, key: &[u8], since: u64) {
         self.keys.extend_from_slice(key);
         self.list.push((table, self.keys.len(), since));
     }
 
-    /// Table, key and seq of each.
+    /// Iterates over the conditions as `(table, key, since)`.
     pub fn iter(&self) -> impl Iterator<Item = (Table, &[u8], u64)> {
         let mut start = 0;
         self.list.iter().map(move |(table, end, since)| {
@@ -96,12 +96,12 @@ impl Conditions {
         })
     }
 
-    /// What they take in memory.
+    /// Memory usage in bytes.
     pub(super) const fn memory(&self) -> usize {
         self.keys.len() + self.list.len() * size_of::<(Table, usize, u64)>()
     }
 
-    /// Forgets all, and keeps its memory.
+    /// Removes all conditions but keeps the allocations.
     pub fn clear(&mut self) {
         self.list.clear();
         self.keys.clear();
@@ -111,18 +111,18 @@ impl Conditions {
 /// Why a commit wrote nothing.
 #[derive(Debug, Clone)]
 pub enum CommitError {
-    /// Something that was read has changed: read again.
+    /// A precondition failed. The transaction can be retried.
     Conflict,
-    /// The store cannot, or says why not.
+    /// The backend failed or rejected the write.
     Store(Error),
 }
 
 /// A store of ordered tables.
 pub trait Backend: Send + Sync {
-    /// The seq up to which reads see writes.
+    /// The sequence number of the latest write visible to reads.
     fn seq(&self) -> u64;
 
-    /// From now on, reads see all that was written before this call. Gives their seq.
+    /// Makes all earlier writes visible to subsequent reads. Returns the read sequence number.
     fn begin(&self) -> u64 {
         self.seq()
     }
@@ -132,51 +132,54 @@ pub trait Backend: Send + Sync {
         self.begin();
     }
 
-    /// These keys are about to be read or written. A store in this process may fetch their memory together.
+    /// Hints that these keys are about to be read or written, so that the backend can prefetch them in one batch.
     fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
 
-    /// The number under which a new collection of `key` is stored, given an unused one. A cluster keeps its rows near that key.
+    /// Maps an unused number to the collection number for a new collection at `key`. A cluster uses this to
+    /// co-locate the collection's rows with the key.
     fn place_collection(&self, number: u64, _key: &[u8]) -> u64 {
         number
     }
 
-    /// Would a new collection of `key` be in a better place than this one?
+    /// Returns whether the collection is not co-located with `key`, although a new one would be.
     fn is_away(&self, _number: u64, _key: &[u8]) -> bool {
         false
     }
 
-    /// Can it store this key of an element or a score? If not, a commit fails with [`Error::KeyTooLarge`]. All fit under a number
-    /// that did not come from [`Backend::place_collection`].
+    /// Returns whether this element or score key is short enough to store. If not, a commit fails with
+    /// [`Error::KeyTooLarge`]. Keys always fit if their collection number did not come from
+    /// [`Backend::place_collection`].
     fn fits(&self, _row: &[u8]) -> bool {
         true
     }
 
-    /// Are there other servers that write to it?
+    /// Returns whether other servers also write to this backend.
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// What it offers as a cluster, if it is one.
+    /// Returns the cluster interface, if this backend is a cluster.
     fn cluster(self: Arc<Self>) -> Option<Arc<dyn Cluster>> {
         None
     }
 
-    /// May hashes with field expiries be stored? A cluster says no while an older release could meet them.
+    /// Returns whether hashes with field expiries may be stored. False on a cluster while an older release could
+    /// read them.
     ///
     /// # Errors
-    /// It cannot tell now.
+    /// The backend cannot determine this at the moment.
     #[doc(hidden)]
     fn takes_field_expiry(&self) -> Result<bool> {
         Ok(true)
     }
 
-    /// Does a range delete cost the same whatever is in the range? Where it does not, large collections go in steps.
+    /// Returns whether range deletes have constant cost. If not, large collections are deleted incrementally.
     fn has_range_deletes(&self) -> bool {
         true
     }
 
-    /// Collection numbers that were never used, at least one, if the store has a source of them. Otherwise they come from
-    /// a counter in [`Table::System`].
+    /// Allocates at least one unused collection number, if the backend has its own allocator. Otherwise numbers
+    /// come from a counter in [`Table::System`].
     ///
     /// # Errors
     /// The store's error.
@@ -185,23 +188,23 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
-    /// Its own index of ranks in collections, if it keeps one.
+    /// Returns the backend's own rank index, if it has one.
     #[doc(hidden)]
     fn rank_index(&self) -> Option<&dyn RankIndex> {
         None
     }
 
-    /// The time in milliseconds, if it has a clock of its own. Expiries are stored by that clock.
+    /// The current time in milliseconds, if the backend has its own clock. Stored expiry times use that clock.
     fn unix_ms(&self) -> Option<u64> {
         None
     }
 
-    /// The time at the last [`Backend::begin`]. Its transaction judges expiry by exactly this time.
+    /// The time of the last [`Backend::begin`]. The transaction checks all expiries against this time.
     fn snapshot_ms(&self) -> Option<u64> {
         self.unix_ms()
     }
 
-    /// Wall time minus the time of its own clock.
+    /// Wall time minus the time of the backend's clock.
     fn clock_offset_ms(&self) -> i64 {
         0
     }
@@ -211,39 +214,40 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// The entry of `key`, also one that expired: whoever reads knows what time it is. See [`Backend::keep_expired_from`].
+    /// Reads the entry of `key`, even if it has expired; the caller checks the expiry. See
+    /// [`Backend::keep_expired_from`].
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>>;
 
-    /// When the entry of `key` expires, in Unix milliseconds (0 = never), if there is one. Its value is not looked at.
+    /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the value.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>>;
 
-    /// [`Backend::expiry_of`] is about to be called for these keys. A store that has to ask others can ask for all at once.
+    /// Hints that [`Backend::expiry_of`] will be called for these keys, so that a remote backend can batch the reads.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn read_expiries_ahead(&self, _table: Table, _keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
         Ok(())
     }
 
-    /// As [`Backend::get`], of an entry whose value nobody looks at: a store may leave it where it is.
+    /// As [`Backend::get`], but returns only metadata, so the backend need not load the value.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn measure(&self, table: Table, key: &[u8]) -> Result<Option<Measure>> {
         Ok(self.get(table, key)?.as_ref().map(Stored::measure))
     }
 
-    /// A cursor over the entries of `lower..upper` (no `upper`: to the end), at one moment, with those that expired. It
-    /// stands before the first one, or before the last one if it goes backwards.
+    /// Opens a cursor over a consistent view of `lower..upper` (`None` is unbounded), including expired entries.
+    /// The first `advance` moves to the first entry, or to the last if `reverse` is set.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn scan(
         &self,
         table: Table,
@@ -252,71 +256,75 @@ pub trait Backend: Send + Sync {
         reverse: bool,
     ) -> Result<Box<dyn Cursor>>;
 
-    /// As [`Backend::scan`], forwards, for those who do not look at values: a store may leave them out.
+    /// A key-only forward [`Backend::scan`]: the backend may omit values.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
         self.scan(table, lower, upper, false)
     }
 
-    /// Is there certainly no entry of `key`, not even one that expired? A store that would have to ask others says no.
+    /// Returns true only if `key` has no entry, not even an expired one. A backend that would need a remote read
+    /// returns false.
     fn lacks(&self, _table: Table, _key: &[u8]) -> bool {
         false
     }
 
-    /// Writes all of `changes` or nothing, provided that `unchanged` holds. Gives the seq of the last write. What it
-    /// acknowledges survives the death of the process, and power loss after the next [`Backend::sync`].
+    /// Atomically writes `changes` if all conditions in `unchanged` hold. Returns the sequence number of the last
+    /// write. An acknowledged commit survives a process crash, and a power failure after the next
+    /// [`Backend::sync`].
     ///
     /// # Errors
     /// [`CommitError`].
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError>;
 
-    /// Does `condition` hold?
+    /// Returns whether `condition` holds.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn is_unchanged(&self, condition: &Unchanged) -> Result<bool>;
 
-    /// Makes everything durable that was committed before the call; gives the seq up to which it is.
+    /// Makes all earlier commits durable. Returns the last durable sequence number.
     ///
     /// # Errors
-    /// What the store met; it takes no more writes then.
+    /// The sync failed. The backend rejects all further writes.
     fn sync(&self) -> Result<u64>;
 
-    /// Entries that expire at this time or later stay until they are deleted; those that expire before may go at any time
-    /// after. All may go that expired before the first call.
+    /// Retains entries that expire at or after `unix_ms` until they are deleted explicitly. Entries with an
+    /// earlier expiry may be dropped once they have expired, as may all entries that expired before the first
+    /// call.
     fn keep_expired_from(&self, unix_ms: u64);
 
-    /// Why it takes no writes, if it does not.
+    /// The reason why the backend rejects writes, if it does.
     fn failure(&self) -> Option<String>;
 
-    /// Most files and connections that it has open at a time.
+    /// Maximum number of files and connections that the backend keeps open.
     fn files_max(&self) -> usize {
         64
     }
 
-    /// What one commit may write; more is [`Error::BatchTooLarge`], and nothing is written.
+    /// The size limit of a commit. A larger one fails with [`Error::BatchTooLarge`] and writes nothing.
     fn batch_limit(&self) -> BatchLimit {
         BatchLimit::NONE
     }
 
-    /// The longest value that it stores, if that is less than a Redis string may have.
+    /// The maximum value length, if it is below Redis's string limit.
     fn value_bytes_max(&self) -> Option<usize> {
         None
     }
 
-    /// All tables as they are now, for as long as the view lives; it holds up nobody. `None` where the store has none.
+    /// Returns a point-in-time view of all tables that does not block writers, or `None` if unsupported.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn view(&self) -> Result<Option<Box<dyn View>>> {
         Ok(None)
     }
 
-    /// The same live store, for one thread that must not wait. Its reads and cursors fail with [`Error::WouldBlock`] instead
-    /// of waiting for the disk, and once they have done a small amount of work since its last [`Backend::begin`].
-    /// [`Backend::commit`] is not limited. `None` where the store cannot tell whether a read would wait.
+    /// The same live store, for one thread that must not wait. Its reads and cursors fail with
+    /// [`Error::WouldBlock`] instead of waiting for the disk, and once they have done a small amount of work
+    /// since its last [`Backend::begin`]. [`Backend::commit`] is not limited. `None` where the store cannot tell
+    /// whether a read would wait.
     fn nonblocking(&self) -> Option<Arc<dyn Backend>> {
         None
     }
@@ -331,10 +339,10 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
-    /// Copies the whole store, as it is by now, into a directory that is new or empty. Writers go on.
+    /// Writes a checkpoint of the whole store to a new or empty directory, while writes continue.
     ///
     /// # Errors
-    /// What the store met; [`Error::InvalidArgument`] if the directory holds something, or if the store cannot.
+    /// A storage error, or [`Error::InvalidArgument`] if the directory is not empty or checkpoints are unsupported.
     fn checkpoint(&self, _target: &str) -> Result<u64> {
         Err(Error::InvalidArgument(
             "this backend does not support checkpoints; back up a cluster with nokv cluster backup"
@@ -342,30 +350,30 @@ pub trait Backend: Send + Sync {
         ))
     }
 
-    /// Shows the front's counters among the store's statistics.
+    /// Adds the Redis layer's metrics to the backend's statistics.
     fn attach(&self, _metrics: Arc<dyn RedisMetrics>) {}
 
-    /// Bytes of memory and of disk that it takes, as far as it counts them.
+    /// Returns memory and disk usage, where the backend tracks them.
     fn space(&self) -> Space {
         Space::default()
     }
 }
 
-/// What one commit may write.
+/// The size limit of a commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchLimit {
-    /// Bytes of keys and values, and some for each write.
+    /// Maximum bytes of keys and values, including a per-write overhead.
     pub bytes: u64,
-    /// Writes.
+    /// Maximum number of writes.
     pub writes: u64,
 }
 
 impl BatchLimit {
-    /// Anything.
+    /// No limit.
     pub const NONE: Self = Self { bytes: u64::MAX, writes: u64::MAX };
 }
 
-/// What a store takes.
+/// Memory and disk usage of a backend.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Space {
     /// Bytes of memory.
@@ -374,52 +382,52 @@ pub struct Space {
     pub disk: Option<u64>,
 }
 
-/// All tables at one moment.
+/// A point-in-time view of all tables.
 pub trait View: Send {
-    /// As [`Backend::scan`], forwards, at that moment.
+    /// A forward [`Backend::scan`] of this view.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn scan(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>>;
 }
 
-/// Walks entries in key order.
+/// Iterates over entries in key order.
 pub trait Cursor: Send {
-    /// To the next entry; false at the end.
+    /// Moves to the next entry. Returns false at the end.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn advance(&mut self) -> Result<bool>;
 
-    /// The key that it stands on; empty before the first step.
+    /// The current key. Empty before the first `advance`.
     fn key(&self) -> &[u8];
 
-    /// The entry that it stands on.
+    /// Reads the current entry.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn entry(&self) -> Result<Stored>;
 
-    /// When the entry that it stands on expires, in Unix milliseconds; 0 = never.
+    /// The current entry's expiry time in Unix milliseconds; 0 = never.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn expires_at(&self) -> Result<u64> {
         self.entry().map(|entry| entry.expires_at)
     }
 
-    /// The entry that it stands on, whose value nobody looks at.
+    /// The current entry's metadata.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn measure(&self) -> Result<Measure> {
         self.entry().map(|entry| entry.measure())
     }
 
-    /// Shows the value of the entry that it stands on, without a copy where the store can.
+    /// Calls `look` with the current value, without copying it if possible.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn with_value(&self, look: &mut dyn FnMut(&[u8])) -> Result<()> {
         self.entry().map(|entry| look(&entry.value))
     }

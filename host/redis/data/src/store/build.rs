@@ -1,33 +1,33 @@
-//! Collections that are written as a whole and may be larger than one batch: results of `SUNIONSTORE` and its like.
+//! Bulk construction of collections that may exceed one write batch, such as the result of `SUNIONSTORE`.
 //!
-//! Elements without a head are invisible, so they may be written ahead of the command that they belong to. A `building`
-//! record tells of them until the head is there:
+//! Elements without a head are invisible, so they can be written in pieces before the command commits. A
+//! `building` record tracks them until the head is written:
 //!
 //! ```text
-//! a. record and first piece   one batch, as soon as more than a piece is at hand
+//! a. record and first piece   one batch, once more than one piece is buffered
 //! b. further pieces           one batch each
-//! c. commit of the command    the rest of the elements, the head, the end of the record, what else the command does
+//! c. the command's commit     remaining elements, head, deletion of the record, the command's other writes
 //!
-//! crash before a     nothing
-//! crash from a to c  record and elements, no head: Keyspace::open removes both
-//! crash after c      the collection, no record
+//! crash before a     nothing was written
+//! crash from a to c  record and elements but no head: Keyspace::open removes both
+//! crash after c      complete collection, no record
 //! ```
-//! A command that fails, or meets a conflict, leaves what a crash before c does. So does one whose builder is dropped
-//! while the rest of its transaction commits. `Builds::sweep` removes it when the next transaction begins:
+//! A command that fails or conflicts leaves the same state as a crash before c. So does dropping the builder and
+//! committing the rest of the transaction. `Builds::sweep` cleans up when the next transaction begins:
 //!
 //! ```text
-//! d. elements and record go   one batch of range deletes, if the record is still there: if not, c did happen
+//! d. delete elements and record   one batch of range deletes; skipped if the record is gone, since c committed
 //!
-//! crash before d     as between a and c
-//! crash after d      nothing
+//! crash before d     same as between a and c
+//! crash after d      nothing is left
 //! ```
-//! In a store without range deletes, d is many batches, and the last one has the record; there, a collection that is deleted gets
-//! such a record, too, and goes like that.
+//! On a backend without range deletes, d takes many batches and the last one deletes the record. Such a backend
+//! also deletes large collections this way, by writing a record for them.
 //!
-//! 1. What fits in a piece is written by the command's commit alone.
-//! 2. Nothing is written ahead under a range that the transaction deletes: that would delete it, too.
-//! 3. Another server that starts takes a record for one that was left. It writes it anew before it removes anything, and c holds
-//!    only if nobody did.
+//! 1. A collection that fits in one piece is written entirely by the command's commit.
+//! 2. Nothing is written ahead into a range that the transaction deletes, because the commit would delete it too.
+//! 3. Another server treats every record as abandoned when it starts. It rewrites the record before deleting
+//!    anything, and c commits only if the record is unchanged.
 
 use nokv_core::Result;
 use nokv_core::formats::redis::{self, Kind};
@@ -38,38 +38,38 @@ use super::field_expiry::{BY_TIME_VALUE, by_field, by_time};
 use super::keyspace::{Collection, Keyspace};
 use crate::fail::Answer;
 
-/// Bytes that are written at once, but for stores whose batches are small.
+/// Piece size in bytes, unless the backend's batch limit requires less.
 const PIECE_BYTES: u64 = 1 << 20;
-/// What a write takes beside its key and value, at most.
+/// Upper bound on the overhead of a write, in addition to its key and value.
 const WRITE_BYTES: u64 = 32;
-/// Bytes of keys that one step removes in a store without range deletes, with some for each write.
+/// Key bytes, including per-write overhead, that one sweep step deletes on a backend without range deletes.
 const STEP_BYTES: usize = 256 << 10;
 
-/// Number and space of a collection.
+/// Space and collection number.
 type Which = (u8, u64);
 
 /// Collections that were written ahead and have no committed head.
 #[derive(Debug)]
 pub(super) struct Builds {
-    /// Of this transaction, without a head yet.
+    /// Collections of the current transaction that have no head.
     open: Vec<Which>,
-    /// Of this transaction, with a head in it.
+    /// Collections whose head the current transaction writes.
     finished: Vec<Which>,
-    /// Of transactions that ended without them.
+    /// Orphans of earlier transactions, waiting to be swept.
     left: Vec<Which>,
     piece_bytes: u64,
 }
 
 impl Builds {
-    /// For a store whose batches are limited.
+    /// Derives the piece size from the backend's batch limit.
     pub(super) fn new(limit: BatchLimit) -> Self {
-        // What is left of a piece joins the command's own changes: both fit.
+        // The last partial piece shares a batch with the command's other writes, so leave space for both.
         let by_writes = (limit.writes / 4).saturating_mul(WRITE_BYTES);
         let piece_bytes = PIECE_BYTES.min(limit.bytes / 4).min(by_writes);
         Self { open: Vec::new(), finished: Vec::new(), left: Vec::new(), piece_bytes }
     }
 
-    /// Bytes that are written at once.
+    /// Piece size in bytes.
     pub(super) const fn piece_bytes(&self) -> u64 {
         self.piece_bytes
     }
@@ -86,30 +86,30 @@ impl Builds {
         self.left.append(&mut self.finished);
     }
 
-    /// This transaction deletes a collection; its elements go later.
+    /// Records that the transaction deletes a collection. Its elements are swept later.
     pub(super) fn dropped(&mut self, space: u8, collection: u64) {
         self.open.push((space, collection));
     }
 
-    /// An earlier process left this one.
+    /// Records an orphan left by an earlier process.
     pub(super) fn found(&mut self, space: u8, collection: u64) {
         self.left.push((space, collection));
     }
 
-    /// Takes over what another keyspace was to remove.
+    /// Takes over the orphans of another keyspace.
     pub(super) fn take_leftovers(&mut self, other: &mut Self) {
         self.left.append(&mut other.left);
     }
 
-    /// They are in the hands of another server.
+    /// Forgets the orphans, because another server is handling them.
     pub(super) fn forget_found(&mut self) {
         self.left.clear();
     }
 
-    /// Removes what was left, or a part of it.
+    /// Deletes some or all orphaned elements.
     ///
     /// # Errors
-    /// What the store met: the rest stays for the next time.
+    /// A storage operation failed. The next sweep handles the remaining orphans.
     pub(super) fn sweep(&mut self, backend: &dyn Backend) -> Result<()> {
         if !backend.has_range_deletes() {
             return self.sweep_some(backend);
@@ -136,7 +136,7 @@ impl Builds {
         Ok(())
     }
 
-    /// One step of that, where each element is deleted by itself.
+    /// One sweep step using point deletes.
     fn sweep_some(&mut self, backend: &dyn Backend) -> Result<()> {
         let Some((space, collection)) = self.left.last().copied() else { return Ok(()) };
         let name = record_name(collection);
@@ -158,7 +158,7 @@ impl Builds {
             if room > 0 {
                 changes.delete(Table::System, &name);
             }
-            // A commit whose answer was lost may have made a whole collection of it meanwhile.
+            // A commit whose response was lost may have completed the collection in the meantime.
             let mut unchanged = Conditions::NONE;
             unchanged.push(Table::System, &name, since);
             match backend.commit(&changes, &unchanged) {
@@ -178,15 +178,16 @@ pub(super) fn record_name(collection: u64) -> Vec<u8> {
     [redis::SYSTEM_BUILDING, &collection.to_be_bytes()].concat()
 }
 
-/// A collection that is being written. Its key gets it by [`Build::finish`]; dropped, it leaves nothing behind.
+/// A collection builder. [`Build::finish`] stores the result under its key. If the builder is dropped instead,
+/// its elements are cleaned up.
 #[derive(Debug)]
 pub struct Build<'k> {
-    /// The collection. Set its expiry, flags and ends as it should have them; elements and lengths are counted here.
+    /// The collection. The caller sets its expiry, flags and ends; the builder tracks element count and lengths.
     pub collection: Collection<'k>,
     pending: Changes,
-    /// What it takes in a batch, at most.
+    /// Upper bound on the batch size of `pending`.
     pending_bytes: u64,
-    /// Something was written ahead; the seq of the first piece.
+    /// The sequence number of the first piece, once it has been written.
     ahead: Option<u64>,
 }
 
@@ -194,7 +195,7 @@ impl Build<'_> {
     /// Adds an element, which must be a new one.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn element(&mut self, keys: &mut Keyspace, part: &[u8], value: Vec<u8>) -> Answer<()> {
         if self.collection.kind == Kind::List {
             self.collection.note_length(value.len());
@@ -209,7 +210,7 @@ impl Build<'_> {
     /// Adds a member of a sorted set, which must be a new one.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn scored(&mut self, keys: &mut Keyspace, member: &[u8], score: f64) -> Answer<()> {
         self.collection.note_length(member.len());
         let bits = redis::score_to_bits(score);
@@ -221,7 +222,7 @@ impl Build<'_> {
         Ok(self.put(keys, Table::Elements, &key, (score + 0.0).to_le_bytes().to_vec())?)
     }
 
-    /// Gives a field that was added its expiry, which may have passed.
+    /// Sets the expiry of a field that was already added. The time may be in the past.
     pub(crate) fn field_expiry(&mut self, keys: &mut Keyspace, field: &[u8], time: u64) -> Answer<()> {
         if !self.collection.head.has(redis::Head::EXPIRING_FIELDS) {
             keys.allow_field_expiry()?;
@@ -233,19 +234,19 @@ impl Build<'_> {
         Ok(self.put(keys, Table::Scores, &key, time.to_le_bytes().to_vec())?)
     }
 
-    /// Adds a part of a stream as it is to be stored; whoever does keeps the head right.
+    /// Adds an encoded stream row. The caller must update the head.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn part(&mut self, keys: &mut Keyspace, part: &[u8], value: Vec<u8>) -> Answer<()> {
         let key = self.collection.element(part);
         Ok(self.put(keys, Table::Elements, &key, value)?)
     }
 
-    /// Adds an entry of the collection as it is to be stored; whoever does keeps the head right.
+    /// Adds an encoded row of the collection. The caller must update the head.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub(super) fn put(
         &mut self,
         keys: &mut Keyspace,
@@ -254,7 +255,7 @@ impl Build<'_> {
         value: Vec<u8>,
     ) -> Result<()> {
         if !keys.txn().backend().fits(key) {
-            // The commit moves the collection to where it fits.
+            // The commit will rebuild the collection under a number for which the key fits.
             keys.txn().set(table, key, value);
             return Ok(());
         }
@@ -278,7 +279,7 @@ impl Build<'_> {
             let (space, collection) = (self.collection.space(), self.collection.head.collection);
             let record = Put { value: vec![space], kind: 0, expires_at: 0 };
             self.pending.put(Table::System, &record_name(collection), record);
-            // Before the write: it may be there even if it seems to fail.
+            // Register first: a write that reports an error may still have been applied.
             keys.builds().open.push((space, collection));
         }
         // ORDER: the record is in the first piece.
@@ -289,7 +290,7 @@ impl Build<'_> {
         Ok(())
     }
 
-    /// What was not written goes into the transaction.
+    /// Moves the buffered writes into the transaction.
     fn move_to(&mut self, keys: &mut Keyspace) {
         self.pending_bytes = 0;
         for (table, writes) in self.pending.take() {
@@ -304,16 +305,16 @@ impl Build<'_> {
 }
 
 impl<'k> Build<'k> {
-    /// Of a collection whose number is new.
+    /// Starts a builder. The collection's number must be unused.
     pub(super) fn of(collection: Collection<'k>) -> Self {
         Self { collection, pending: Changes::default(), pending_bytes: 0, ahead: None }
     }
 
-    /// Gives the key its collection, within the transaction. What the key held must have been removed; an empty
-    /// collection leaves the key without one.
+    /// Stores the collection under its key, in the transaction. The key's old value must already be removed. An
+    /// empty collection creates no key.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn finish(mut self, keys: &mut Keyspace) -> Answer<Collection<'k>> {
         self.end(keys);
         keys.save(&self.collection)?;
@@ -321,13 +322,13 @@ impl<'k> Build<'k> {
         Ok(self.collection)
     }
 
-    /// All elements are there: the transaction gets the rest of them, and the end of the record. The head is next.
+    /// Adds the remaining elements and the deletion of the record to the transaction. The caller writes the head.
     pub(super) fn end(&mut self, keys: &mut Keyspace) {
         self.move_to(keys);
         if let Some(since) = self.ahead {
             let which = (self.collection.space(), self.collection.head.collection);
             let name = record_name(which.1);
-            // ORDER: the record ends in the batch that has the head.
+            // ORDER: the record is deleted in the batch that writes the head.
             keys.txn().delete(Table::System, &name);
             keys.txn().require(Unchanged { table: Table::System, key: name, since });
             let builds = keys.builds();
@@ -338,7 +339,7 @@ impl<'k> Build<'k> {
 }
 
 impl Keyspace {
-    /// Do elements without a head wait for [`Keyspace::begin`] to remove them?
+    /// Returns whether orphaned elements are waiting for [`Keyspace::begin`] to sweep them.
     #[doc(hidden)]
     pub const fn has_leftovers(&mut self) -> bool {
         !self.builds().left.is_empty()

@@ -1,9 +1,11 @@
-//! Exact numbers of keys.
+//! Exact key counts.
 //!
-//! A clean stop stores them with the seq of the write before; they hold if no write came after it. Otherwise the keys
-//! are counted by a thread, as of the start, while changes since then are added up here. A key without an expiry counts by
-//! its entry, any other by its row in `redis.expiries`: the store may drop an entry that expired at any time, and then the row
-//! still says that the key has not been counted out.
+//! A clean shutdown stores the counts with the sequence number of the preceding write. They are valid if nothing
+//! was written afterwards. Otherwise a background thread counts the keys as of startup, while later changes
+//! accumulate here.
+//!
+//! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. The engine
+//! may drop an expired entry at any time; the row then shows that the key has not yet been subtracted.
 
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::sync::{Arc, Weak};
@@ -18,36 +20,36 @@ use super::field_expiry::INDEX_VALUE;
 use super::txn::Txn;
 use crate::fail::{Answer, Fail};
 
-/// How long a start waits for the count, at most.
+/// Maximum time that startup waits for the count.
 const BEFORE_SERVING: Duration = Duration::from_millis(100);
 
-/// What was counted.
+/// The result of the background count.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Counted {
     /// Keys by space.
     keys: [i64; SPACES],
-    /// Keys of space 0 have an expiry and no row: another program wrote them.
+    /// Whether space 0 has keys with an expiry but no expiry index row, written by another program.
     has_strays: bool,
 }
 
-/// Numbers of keys by space.
+/// Key counts by space.
 pub struct Counts {
-    /// Keys, or how many more there are than when the count began.
+    /// The key counts or, while the background count runs, the deltas since it began.
     keys: [i64; SPACES],
-    /// Counts that began at the start, for spaces that were not emptied since.
+    /// Receives the background count. It applies only to spaces that were not flushed since startup.
     counting: Option<Receiver<Answer<Counted>>>,
     adds_count: [bool; SPACES],
     has_strays: bool,
     failed: Option<Fail>,
-    /// This is a copy of counts that were not known yet.
+    /// Whether this is a copy taken before the background count finished.
     is_pending: bool,
 }
 
 impl Counts {
-    /// The stored counts, or a thread that counts.
+    /// Loads the stored counts if they are valid, or starts a background count.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn open(txn: &mut Txn) -> Answer<Self> {
         if txn.backend().is_shared() {
             return Ok(Self::unkept());
@@ -55,7 +57,7 @@ impl Counts {
         let stored = txn.get(Table::System, SYSTEM_COUNTS)?;
         if let Some(stored) = stored {
             let counts = redis::Counts::decode(&stored.value)?;
-            // The counts themselves are the write after the one that they name.
+            // Storing the counts consumed one more sequence number.
             if counts.seq + 1 == txn.backend().seq() {
                 let keys = counts.keys.map(|n| i64::try_from(n).unwrap_or(i64::MAX));
                 return Ok(Self {
@@ -74,11 +76,11 @@ impl Counts {
             keys.push(backend.scan_keys(Table::Keys(space), &[], None)?);
         }
         let rows = backend.scan(Table::Expiries, &[], None, false)?;
-        // Not the store itself: it may be closed before the count ends.
+        // Hold a weak reference, so that the backend can be closed before the count ends.
         let backend = Arc::downgrade(backend);
         let (sender, counting) = channel();
         let count = move || {
-            // Whoever asked may be gone.
+            // The receiver may have been dropped.
             let _ = sender.send(count(keys, rows, &backend));
         };
         std::thread::Builder::new()
@@ -86,12 +88,12 @@ impl Counts {
             .spawn(count)
             .map_err(|error| Fail::text(format!("ERR the keys cannot be counted: {error}")))?;
         let mut counts = Self::counting(counting);
-        // Few keys are counted before anybody asks.
+        // Let the count of a small database finish before the first request.
         counts.wait(BEFORE_SERVING);
         Ok(counts)
     }
 
-    /// Of a store that others write, too: no server can keep its numbers.
+    /// Disabled counts for a shared backend, where no single server sees all writes.
     pub(super) const fn unkept() -> Self {
         let failed = Some(Fail::of("ERR the keys of a shared store are not counted here"));
         Self {
@@ -104,7 +106,7 @@ impl Counts {
         }
     }
 
-    /// Waits for the count, but not for long. An error is told to those who ask.
+    /// Waits up to `most` for the count. An error is saved for later callers.
     fn wait(&mut self, most: Duration) {
         let counted = self.counting.as_ref().and_then(|counting| counting.recv_timeout(most).ok());
         if let Some(counted) = counted {
@@ -123,7 +125,7 @@ impl Counts {
         }
     }
 
-    /// Counts that are known when the test says so.
+    /// For tests: counts that stay pending until a result is sent.
     #[doc(hidden)]
     pub fn known_later() -> (Self, std::sync::mpsc::Sender<Answer<Counted>>) {
         let (sender, counting) = channel();
@@ -136,7 +138,7 @@ impl Counts {
         Self { counting: None, failed: self.failed.clone(), is_pending, ..*self }
     }
 
-    /// What a commit changed.
+    /// Applies the deltas of a commit.
     pub fn apply(&mut self, changes: &CountChanges) {
         for space in 0..SPACES {
             if changes.zeroed[space] {
@@ -147,20 +149,20 @@ impl Counts {
         }
     }
 
-    /// Keys of a space; `None` while the count goes on.
+    /// The number of keys in a space, or `None` while the background count runs.
     ///
     /// # Errors
-    /// What the store met while it was counted.
+    /// The background count failed, or the backend is shared.
     pub fn of(&mut self, space: u8) -> Answer<Option<i64>> {
         Ok(self.are_known()?.then(|| self.keys[usize::from(space) % SPACES]))
     }
 
-    /// May keys of space 0 have an expiry and no row?
+    /// Returns whether space 0 may have keys with an expiry but no expiry index row.
     pub fn may_have_strays(&mut self) -> bool {
         self.has_strays || matches!(self.are_known(), Ok(false))
     }
 
-    /// Are they known by now?
+    /// Returns whether the counts are available.
     ///
     /// # Errors
     /// As [`Counts::of`].
@@ -195,14 +197,15 @@ impl Counts {
         }
     }
 
-    /// What a clean stop stores, if the counts are known. Those beside keys of other programs are counted again.
+    /// Encodes the counts for a clean shutdown. Returns `None`, forcing a recount, if they are unknown or another
+    /// program wrote keys with an expiry.
     pub fn to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
         if self.has_strays || !matches!(self.are_known(), Ok(true)) {
             return None;
         }
         let mut keys = [0; SPACES];
         for (to, from) in keys.iter_mut().zip(self.keys) {
-            // One that is wrong is not handed on.
+            // Do not persist a negative total: it is wrong.
             *to = u64::try_from(from).ok()?;
         }
         Some(redis::Counts { seq, keys }.to_bytes())
@@ -223,7 +226,7 @@ fn count(
             } else if space == 0 && !counted.has_strays {
                 let row = redis::expiry_key(0, expires_at, cursor.key());
                 let backend = backend.upgrade().ok_or(Fail::Store(Error::Closed))?;
-                // A row that was deleted since the start looks the same: that costs time, and is no harm.
+                // A row deleted since startup gives a false positive, which only costs time.
                 counted.has_strays = backend.expiry_of(Table::Expiries, &row)?.is_none();
             }
         }

@@ -1,4 +1,4 @@
-//! What is to be told after a commit: events for listeners, keys that changed, counts.
+//! Side effects to publish after a commit: notifications, modified keys, replicated commands and count deltas.
 
 use nokv_core::formats::redis::SPACES;
 
@@ -36,13 +36,13 @@ impl Class {
     /// `n`
     pub const NEW: Self = Self(1 << 14);
 
-    /// Any of the other's bits?
+    /// Returns whether the two sets have a class in common.
     pub const fn meets(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
 
-/// An event of a key.
+/// A keyspace event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// Its class.
@@ -55,23 +55,23 @@ pub struct Event {
     pub key: Vec<u8>,
 }
 
-/// Whom a message is for.
+/// The audience of a Pub/Sub message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Listeners {
-    /// Those of a channel, and those of patterns that it meets.
+    /// Subscribers of the channel and of matching patterns.
     Channels,
-    /// Those of a shard channel.
+    /// Subscribers of the shard channel.
     Shards,
 }
 
-/// What listeners are told.
+/// A notification for subscribers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
-    /// Something happened to a key.
+    /// A keyspace event.
     Event(Event),
     /// PUBLISH or SPUBLISH.
     Message {
-        /// To whom.
+        /// The audience.
         to: Listeners,
         /// The channel.
         channel: Vec<u8>,
@@ -80,26 +80,26 @@ pub enum Notice {
     },
 }
 
-/// By how much the numbers of keys change.
+/// Per-space deltas of key counts and data sizes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CountChanges {
-    /// Emptied before `by`.
+    /// Whether the space was flushed before the deltas apply.
     pub zeroed: [bool; SPACES],
-    /// Keys more or fewer.
+    /// Key count deltas.
     pub by: [i64; SPACES],
-    /// Bytes more or fewer.
+    /// Data size deltas, in bytes.
     pub bytes: [i64; SPACES],
 }
 
 impl CountChanges {
-    /// The space is empty now.
+    /// Records that a space was flushed.
     pub fn zero(&mut self, space: u8) {
         self.zeroed[usize::from(space) % SPACES] = true;
         self.by[usize::from(space) % SPACES] = 0;
         self.bytes[usize::from(space) % SPACES] = 0;
     }
 
-    /// A space holds so many bytes more, and no longer so many others.
+    /// Adds `more` bytes to the size of a space and subtracts `fewer`.
     pub fn weigh(&mut self, space: u8, more: u64, fewer: u64) {
         self.bytes[usize::from(space) % SPACES] += more as i64 - fewer as i64;
     }
@@ -119,10 +119,10 @@ impl std::ops::IndexMut<usize> for CountChanges {
     }
 }
 
-/// A command that has the same effect wherever it runs: what replicas are told.
+/// A deterministic command to propagate to replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
-    /// Those of one number are atomic together.
+    /// Commands with the same unit number are applied atomically.
     pub unit: u64,
     /// Database.
     pub db: u8,
@@ -130,27 +130,27 @@ pub struct Said {
     pub args: Vec<Vec<u8>>,
 }
 
-/// What replicas are to be told.
+/// Commands to propagate to replicas.
 #[derive(Debug, Default)]
 pub struct Stream {
-    /// There are replicas, or may be soon.
+    /// Whether propagation is enabled: replicas are attached, or may be soon.
     pub is_on: bool,
     /// Commands, in order.
     pub said: Vec<Said>,
-    /// Keys that commands have written so far.
+    /// Number of key writes made by commands so far.
     pub writes: u64,
     unit: u64,
-    /// How many commands are within each other now: EXEC, and the one that it runs.
+    /// Command nesting depth, for example 2 for a command inside `EXEC`.
     depth: u32,
-    /// The last command has not ended: what it does next belongs to what it has done.
+    /// Whether the last command is suspended. It resumes in the same unit.
     pub is_paused: bool,
-    /// What replicas run in place of the current command, if its handler has said so.
+    /// Commands to propagate instead of the current one, if its handler rewrote it.
     #[doc(hidden)]
     pub replacement: Option<Vec<Vec<Vec<u8>>>>,
 }
 
 impl Stream {
-    /// A command begins, perhaps within another one, or goes on.
+    /// Called when a command, possibly nested, starts or resumes.
     pub const fn enter(&mut self) {
         if self.depth == 0 && !std::mem::replace(&mut self.is_paused, false) {
             self.unit += 1;
@@ -158,12 +158,12 @@ impl Stream {
         self.depth += 1;
     }
 
-    /// It is done.
+    /// Called when a command returns.
     pub const fn leave(&mut self) {
         self.depth = self.depth.saturating_sub(1);
     }
 
-    /// Replicas are to run this.
+    /// Queues a command for replicas.
     pub fn say(&mut self, db: u8, args: Vec<Vec<u8>>) {
         if self.depth == 0 {
             self.unit += 1;
@@ -172,39 +172,39 @@ impl Stream {
     }
 }
 
-/// All of them.
+/// The side effects of a transaction.
 #[derive(Debug, Default)]
 pub struct Effects {
-    /// What replicas are to be told.
+    /// Commands to propagate to replicas.
     pub stream: Stream,
-    /// Events of the classes that somebody listens to, and messages, in order.
+    /// Keyspace events of the enabled classes, and Pub/Sub messages, in order.
     pub notices: Vec<Notice>,
-    /// Keys that were written, if somebody waits for keys, or caches them.
+    /// Modified keys. Recorded only if `is_watched` is set.
     pub touched: Vec<(u8, Vec<u8>)>,
-    /// Databases that changed places; one that was emptied stands here with itself.
+    /// Pairs of swapped databases. A flushed database is paired with itself.
     pub swapped: Vec<(u8, u8)>,
-    /// All keys of a database went.
+    /// Whether a database was flushed.
     pub is_flushed: bool,
-    /// Places in `touched` of keys that expired.
+    /// Indexes into `touched` of the keys that expired.
     pub overdue: Vec<usize>,
     /// Keys that a client may cache from now on, each with the length of `touched` when it was read.
     pub read: Vec<(usize, Vec<u8>)>,
-    /// Changes of counts.
+    /// Key count and data size deltas.
     pub counts: CountChanges,
-    /// Keys that expired.
+    /// Number of expired keys.
     pub expired: u64,
-    /// Keys that went to make room.
+    /// Number of evicted keys.
     pub evicted: u64,
-    /// Collections whose elements the store clears away later, in the background.
+    /// Number of collections whose elements are reclaimed in the background.
     pub freed_lazily: u64,
-    /// Classes of events that somebody listens to.
+    /// The event classes to record.
     pub listened: Class,
-    /// Somebody waits for keys, or caches them.
+    /// Whether any client is blocked on keys or uses client-side caching.
     pub is_watched: bool,
 }
 
 impl Effects {
-    /// Forgets everything but who listens.
+    /// Discards the recorded effects but keeps the listener settings.
     pub fn clear(&mut self) {
         self.notices.clear();
         self.touched.clear();
@@ -221,7 +221,7 @@ impl Effects {
         self.freed_lazily = 0;
     }
 
-    /// A key was written.
+    /// Records a write to a key.
     pub fn touch(&mut self, db: u8, key: &[u8]) {
         self.stream.writes += 1;
         if self.is_watched {
@@ -229,7 +229,7 @@ impl Effects {
         }
     }
 
-    /// A key is gone because its time had come.
+    /// Records that a key expired, and propagates a `DEL`.
     pub fn gone(&mut self, db: u8, key: &[u8]) {
         self.expire(db, key);
         if self.stream.is_on {
@@ -243,18 +243,18 @@ impl Effects {
             self.overdue.push(self.touched.len());
         }
         self.touch(db, key);
-        // No command did it.
+        // Expiry does not count as a write by the running command.
         self.stream.writes -= 1;
     }
 
-    /// Something happened to a key.
+    /// Records a keyspace event if its class is enabled.
     pub fn event(&mut self, class: Class, name: &'static str, db: u8, key: &[u8]) {
         if self.listened.meets(class) {
             self.notices.push(Notice::Event(Event { class, name, db, key: key.to_vec() }));
         }
     }
 
-    /// Something was published.
+    /// Records a published message.
     pub fn message(&mut self, to: Listeners, channel: &[u8], message: &[u8]) {
         self.notices.push(Notice::Message { to, channel: channel.to_vec(), message: message.to_vec() });
     }

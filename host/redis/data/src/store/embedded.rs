@@ -1,7 +1,7 @@
 //! The embedded database as a [`Backend`].
 //!
-//! Keys of space 0 are the plain keys of the family `default`: what other programs stored there are strings to the
-//! front, and its strings are plain values to them.
+//! Space 0 maps directly to the `default` column family. Values that other programs store there appear as Redis
+//! strings, and vice versa.
 
 use std::sync::Arc;
 
@@ -28,18 +28,18 @@ mod tests;
 use cursor::Walk;
 use layout::{ColumnFamilies, TableLocation};
 
-/// A batch of more bytes leaves no memory for the next one.
+/// The buffer of a larger batch is not reused.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// The rows and the bytes of values that the non-blocking backend reads between two calls of [`Backend::begin`]. From
 /// memory, each takes under a millisecond.
 const NONBLOCKING_ROWS_MAX: u64 = 2000;
 const NONBLOCKING_VALUE_BYTES_MAX: u64 = 1 << 20;
 
-/// A database with the front's families.
+/// An embedded database with the column families of the Redis layer.
 pub struct Embedded<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     places: ColumnFamilies,
-    /// Memory for the next commit.
+    /// Buffer reused by the next commit.
     batch: Mutex<WriteBatch>,
     reads: Reads<V, I>,
 }
@@ -55,10 +55,10 @@ enum Reads<V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Embedded<V, I> {
-    /// Makes the families that are missing.
+    /// Wraps `db` and creates any missing column families.
     ///
     /// # Errors
-    /// What the database met.
+    /// A column family could not be created.
     pub fn new(db: Db<V, I>) -> Result<Self> {
         let places = ColumnFamilies::open(&db)?;
         Ok(Self { db, places, batch: Mutex::default(), reads: Reads::Blocking })
@@ -113,7 +113,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.seq()
     }
 
-    /// The transaction goes on, so a budget is not refilled.
+    /// The transaction continues, so the read budget is not refilled.
     fn catch_up(&self) {
         self.renew_snapshot();
     }
@@ -147,7 +147,8 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
-        // A key that a snapshot lacks may have been written since. For an element, the condition on its head tells.
+        // A key missing from a snapshot may have been written since. For an element, the precondition on its head
+        // detects that.
         let is_element = matches!(table, Table::Elements | Table::Scores);
         (is_element || !matches!(self.reads, Reads::At(_))) && matches!(self.expiry_of(table, key), Ok(None))
     }
@@ -239,7 +240,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn files_max(&self) -> usize {
-        /// The log, the value log, and what compactions and readers have open.
+        /// Allowance for the WAL, the value log, compactions and readers.
         const OTHERS: usize = 128;
         self.db.options().open_files_max + OTHERS
     }
@@ -266,7 +267,7 @@ struct Frozen<V: Vfs, I: MemIndex> {
 impl<V: Vfs, I: MemIndex> View for Frozen<V, I> {
     fn scan(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
         let place = self.places.of(table);
-        // All of it is read once: the block cache stays as it is.
+        // A one-time full scan should not pollute the block cache.
         let options = IterOptions { no_cache: true, ..place.range(lower, upper) };
         let iter = self.db.iter_at(&self.at, options)?.with_expired();
         Ok(Walk::boxed(iter, place, false))

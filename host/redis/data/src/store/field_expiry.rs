@@ -16,12 +16,12 @@
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::{COLLECTION_PREFIX_BYTES, Head, Kind};
 
-/// The latest expiry of a field that Redis takes, in Unix milliseconds.
+/// The latest expiry of a field that Redis accepts, in Unix milliseconds.
 pub const TIME_MAX: u64 = (1 << 46) - 1;
 /// The value of an index row.
 pub const INDEX_VALUE: &[u8] = b"f";
 
-/// The value of a row by time. It tells the row from that of a sorted set, which is empty.
+/// The value of a by-time row. It distinguishes the row from a sorted set's, whose value is empty.
 pub(crate) const BY_TIME_VALUE: &[u8] = &[1];
 /// The resume row. All rows by time sort before it.
 pub(crate) const RESUME: &[u8] = &[0xfe];
@@ -45,7 +45,7 @@ pub(crate) fn time_of(value: &[u8]) -> Result<u64, Malformed> {
     value.try_into().map(u64::from_le_bytes).map_err(|_| Malformed::new(0, "expiry of a field"))
 }
 
-/// The time before which no field of this head expires, if one has an expiry.
+/// A lower bound on the field expiry times of a hash, if it has any.
 pub const fn first(head: &Head) -> Option<u64> {
     match head.ends {
         Some((first, _)) if head.has(Head::EXPIRING_FIELDS) => Some(first),
@@ -53,7 +53,7 @@ pub const fn first(head: &Head) -> Option<u64> {
     }
 }
 
-/// As [`first`], of any key with this type byte and value.
+/// As [`first`], given the type byte and value of any key.
 pub fn first_of(kind: u8, value: &[u8]) -> Option<u64> {
     if kind == Kind::Hash as u8 { first(&Head::decode(value).ok()?) } else { None }
 }

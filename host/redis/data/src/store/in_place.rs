@@ -1,16 +1,16 @@
-//! Short strings that a command changed in place, such as APPEND: Redis leaves them as they are, and OBJECT ENCODING says `raw`,
-//! until they are set anew or the server starts again.
+//! Tracks short strings that were modified in place, for example by `APPEND`. In Redis, `OBJECT ENCODING` reports
+//! them as `raw` until they are overwritten or the server restarts.
 //!
-//! A table of fixed size: a string that takes the place of another one is the one that is known. Longer strings are `raw` anyway.
+//! The table has a fixed size, and the newer string wins a collision. Longer strings are always `raw`.
 
 use std::hash::{BuildHasher, RandomState};
 
-/// Longer strings are not noted.
+/// Longer strings are not tracked.
 const BYTES_MAX: usize = 44;
-/// Strings that are known, at most.
+/// Maximum number of tracked strings.
 const SLOTS: usize = 1024;
 
-/// The table. It takes no memory before its first string.
+/// A direct-mapped table of strings modified in place, allocated on first use.
 #[derive(Default, Clone)]
 pub struct InPlace {
     /// Hashes of space, key and value, by the hash of space and key; 0 is free.
@@ -23,12 +23,12 @@ impl InPlace {
         self.hasher.hash_one((space, key)) as usize % SLOTS
     }
 
-    /// What is noted of a string, if it is short.
+    /// The fingerprint of a string, if it is short enough to track.
     pub fn tag(&self, space: u8, key: &[u8], value: &[u8]) -> Option<u64> {
         (value.len() <= BYTES_MAX).then(|| self.hasher.hash_one((space, key, value)) | 1)
     }
 
-    /// The string with this tag was made in place.
+    /// Records that the string with this tag was modified in place.
     pub fn note(&mut self, space: u8, key: &[u8], tag: Option<u64>) {
         if let Some(tag) = tag {
             self.slots.resize(SLOTS, 0);
@@ -37,7 +37,7 @@ impl InPlace {
         }
     }
 
-    /// Takes over what a clone knows of a key.
+    /// Copies the slot of `key` from a clone of this table.
     pub fn copy_from(&mut self, clone: &Self, space: u8, key: &[u8]) {
         match clone.slots.get(clone.place(space, key)) {
             Some(tag @ 1..) => self.note(space, key, Some(*tag)),
@@ -45,7 +45,7 @@ impl InPlace {
         }
     }
 
-    /// A key is set anew.
+    /// Clears the slot of a key that is overwritten.
     pub fn forget(&mut self, space: u8, key: &[u8]) {
         if !self.slots.is_empty() {
             let at = self.place(space, key);
@@ -53,7 +53,7 @@ impl InPlace {
         }
     }
 
-    /// Was this value made in place?
+    /// Returns whether this value resulted from an in-place modification.
     pub fn has(&self, space: u8, key: &[u8], value: &[u8]) -> bool {
         let noted = self.slots.get(self.place(space, key)).copied();
         noted.is_some() && noted == self.tag(space, key, value)

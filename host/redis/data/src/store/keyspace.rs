@@ -1,11 +1,11 @@
-//! Keys with types, expiry and counts, on a transaction.
+//! The Redis keyspace on top of a transaction: typed keys, expiry and key counts.
 //!
-//! 1. Every change of a key goes through [`Keyspace::put`], [`Keyspace::save`], [`Keyspace::remove`] or the flushes:
-//!    they keep `redis.expiries`, the counts and the effects right.
-//! 2. Whoever changes a collection saves its head, also when the head stays the same.
-//! 3. Effects hold what is to be told once the transaction has committed; a transaction that fails has none.
-//! 4. What a transaction reads is of one time, [`Keyspace::now`]: a key that expired by then is not there. What becomes of
-//!    it is in `keyspace/expiry.rs`.
+//! 1. Every change to a key goes through [`Keyspace::put`], [`Keyspace::save`], [`Keyspace::remove`] or a flush.
+//!    These maintain `redis.expiries`, the counts and the effects.
+//! 2. Every change to a collection must save its head, even if the head is unchanged.
+//! 3. Effects are published after the commit. A failed transaction has none.
+//! 4. A transaction reads at a single time, [`Keyspace::now`]. Keys that expired by then are invisible;
+//!    `keyspace/expiry.rs` deletes them.
 
 use std::sync::Arc;
 
@@ -45,19 +45,19 @@ mod room;
 pub use held::{Collection, Found, Slot, part_of};
 pub(in crate::store) use held::{Elements, has_scores, state_of, weight_of_head};
 
-/// Elements that are deleted one by one when their collection goes; more are a range.
+/// Collections with up to this many elements are removed by point deletes, and larger ones by a range delete.
 const SINGLE_DELETES_MAX: usize = 32;
 
 fn shifted(ms: u64, by_ms: i64) -> u64 {
     if ms == 0 { 0 } else { ms.saturating_add_signed(by_ms).max(1) }
 }
 
-/// The keys of all databases, and the transaction on them that is under way.
+/// The keys of all databases, and the current transaction on them.
 pub struct Keyspace {
     txn: Txn,
     now: u64,
     effects: Effects,
-    /// Which space each database has, as committed and in the transaction.
+    /// The database-to-space mapping: committed, and as the transaction sees it.
     spaces: [u8; SPACES],
     spaces_now: [u8; SPACES],
     numbers: Numbers,
@@ -66,29 +66,29 @@ pub struct Keyspace {
     uses: Uses,
     /// Strings that commands changed in place.
     in_place: InPlace,
-    /// Finding keys does not count as a use of them.
+    /// If set, lookups do not update LRU/LFU statistics.
     spares_uses: bool,
-    /// Whom eviction looks at next.
+    /// Position of the eviction scan.
     hand: Hand,
-    /// Which rows of `redis.expiries` are next.
+    /// Position of the expiry scan in `redis.expiries`.
     due: Due,
-    /// A write command runs: keys that expired and that it looks up are taken out.
+    /// Set during a write command, whose lookups delete expired keys.
     takes_expired: bool,
-    /// Keys that expired and that reads met, with their spaces.
+    /// Expired keys that reads encountered, with their spaces.
     met: Vec<(u8, Vec<u8>)>,
-    /// Expiries that a replica's own clients gave, by time, if it is one.
+    /// On a replica: the expiries set by its own clients, ordered by time.
     own: Option<Own>,
-    /// A key that was removed to be stored anew: it is no new one then.
+    /// A key that was removed only to be overwritten, so it gets no `new` event.
     replaced: Option<(u8, Vec<u8>)>,
-    /// What was written ahead of a head.
+    /// Collections whose elements were written ahead of their heads.
     builds: Builds,
-    /// Ranks in large collections.
+    /// Rank indexes of large collections.
     ranks: Ranks,
-    /// What random keys are picked by. Made at the first pick or fork.
+    /// Key samples for `RANDOMKEY`. Created by the first pick or fork.
     surveys: Option<Arc<Surveys>>,
-    /// Where in a master's history the next change is: it is written with it.
+    /// The position in the master's replication stream, stored atomically with the next write.
     followed: Option<Vec<u8>>,
-    /// What the request under way may take, and how much of `effects` it has been charged for.
+    /// The current request's budget, and how much of `effects` has been charged to it.
     budget: Budget,
     counted: Counted,
     /// Other servers write to the backend too, and each read may take a round trip.
@@ -98,12 +98,12 @@ pub struct Keyspace {
 }
 
 impl Keyspace {
-    /// Reads what the front noted for itself and starts to count the keys, if it has to.
+    /// Loads the stored metadata and starts counting keys if necessary.
     ///
     /// # Errors
-    /// What the store met; what is noted makes no sense.
+    /// A storage operation failed, or the metadata is corrupt.
     pub fn open(backend: Arc<dyn Backend>, now: u64) -> Answer<Self> {
-        // ORDER: before anything is looked at. What expires from now on stays until it is taken out.
+        // ORDER: before any read. From here on the engine retains expired entries until they are deleted.
         backend.keep_expired_from(0);
         let mut txn = Txn::new(backend);
         let spaces = match txn.get(Table::System, redis::SYSTEM_SPACES)? {
@@ -117,7 +117,8 @@ impl Keyspace {
         Ok(keyspace)
     }
 
-    /// For a few commands: it reads nothing ahead and builds no caches. [`Keyspace::next_due`] tells of its own expiries only.
+    /// A short-lived keyspace that loads no metadata and builds no caches. [`Keyspace::next_due`] reports only
+    /// the expiries set through it.
     #[doc(hidden)]
     pub fn transient(backend: Arc<dyn Backend>, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) -> Self {
         let (numbers, due, ranks) = (Numbers::reserved(numbers), Due::from(u64::MAX), Ranks::none());
@@ -155,7 +156,7 @@ impl Keyspace {
         }
     }
 
-    /// A forwarded command named a key. `used_at` is its time, if it counts as a use.
+    /// Records that a forwarded command accessed a key. `used_at` is the access time, if it counts for LRU/LFU.
     #[doc(hidden)]
     pub fn used_elsewhere(&mut self, space: u8, key: &[u8], used_at: Option<u64>, writes: bool) {
         if let Some(now) = used_at.filter(|_| writes || !self.uses.ignores_reads) {
@@ -166,18 +167,18 @@ impl Keyspace {
         }
     }
 
-    /// The time of this transaction, in milliseconds of the store's clock. That is Unix time, but for the offset of a cluster.
+    /// The transaction's time in milliseconds on the backend's clock: Unix time, apart from a cluster's clock offset.
     pub const fn now(&self) -> u64 {
         self.now
     }
 
-    /// A Unix time that a client gave, by the store's clock. 0 stays 0, and no other time becomes 0.
+    /// Converts a client's Unix time to the backend's clock. Only 0 maps to 0.
     #[doc(hidden)]
     pub fn store_time(&self, unix_ms: u64) -> u64 {
         shifted(unix_ms, self.txn.backend().clock_offset_ms().saturating_neg())
     }
 
-    /// The Unix time of a time of the store's clock, to show it to a client.
+    /// Converts a time on the backend's clock to Unix time, for a reply.
     #[doc(hidden)]
     pub fn wall_time(&self, store_ms: u64) -> u64 {
         shifted(store_ms, self.txn.backend().clock_offset_ms())
@@ -188,32 +189,32 @@ impl Keyspace {
         &mut self.txn
     }
 
-    /// The transaction, to look at.
+    /// The transaction, read-only.
     pub const fn txn_ref(&self) -> &Txn {
         &self.txn
     }
 
-    /// What is to be told.
+    /// The side effects to publish after the commit.
     pub const fn effects(&mut self) -> &mut Effects {
         &mut self.effects
     }
 
-    /// Collections that are written ahead.
+    /// Collections whose elements were written ahead of their heads.
     pub(super) const fn builds(&mut self) -> &mut Builds {
         &mut self.builds
     }
 
-    /// Ranks in large collections, and the transaction.
+    /// Borrows the rank indexes and the transaction together.
     pub(super) const fn ranks_and_txn(&mut self) -> (&mut Ranks, &mut Txn) {
         (&mut self.ranks, &mut self.txn)
     }
 
-    /// The collection number that is handed out next, or a lower one.
+    /// A lower bound on the next collection number.
     pub(super) const fn next_number(&self) -> u64 {
         self.numbers.next()
     }
 
-    /// Exact numbers of keys, and who waits for them.
+    /// The exact key counts.
     pub const fn counts(&mut self) -> &mut Counts {
         &mut self.counts
     }
@@ -223,11 +224,11 @@ impl Keyspace {
         self.spaces
     }
 
-    /// Notes the numbers of keys, for whoever opens the store next, and lets it drop what expires, unless a master says when that
-    /// is. Nothing may be written after.
+    /// Persists the key counts for the next open, and lets the engine drop expired entries unless a master
+    /// controls expiry. Nothing may be written afterwards.
     ///
     /// # Errors
-    /// What the store met: the next one counts them.
+    /// The commit failed. The next open recounts the keys.
     pub fn close(&mut self, now: u64) -> std::result::Result<(), CommitError> {
         let seq = self.txn.backend().seq();
         let mut result = Ok(());
@@ -248,12 +249,12 @@ impl Keyspace {
         self.spaces_now[usize::from(db) % SPACES]
     }
 
-    /// The database that has a space.
+    /// The database that is mapped to `space`.
     pub(super) fn db_of(&self, space: u8) -> u8 {
         self.spaces_now.iter().position(|s| *s == space).unwrap_or(0) as u8
     }
 
-    /// Starts a transaction at `now`, unless the store has a clock. What another one left uncommitted is forgotten.
+    /// Starts a transaction at `now`, or at the backend's time if it has a clock. Discards uncommitted changes.
     pub fn begin(&mut self, now: u64) {
         self.effects.clear();
         self.spaces_now = self.spaces;
@@ -261,23 +262,23 @@ impl Keyspace {
         self.met.clear();
         self.due.not_committed();
         self.builds.abandoned();
-        // What cannot be removed now is tried again by the next transaction.
+        // The next transaction retries a failed sweep.
         if self.has_leftovers() && self.origin.is_none() && self.txn.is_blocking() {
             let _ = self.sweep();
         }
         self.ranks.begin();
         self.txn.begin();
         self.now = self.txn.backend().snapshot_ms().unwrap_or(now);
-        // Nothing was written under a number that is none.
+        // Clear an earlier allocation failure. Nothing was written under the invalid number.
         let _ = self.numbers.check();
     }
 
-    /// The next commit that changes something notes this place in a master's history, too; `None`: it does not.
+    /// Sets the replication position that non-empty commits store along with their writes. `None` stores none.
     pub fn follow(&mut self, place: Option<Vec<u8>>) {
         self.followed = place;
     }
 
-    /// A command starts within the transaction.
+    /// Starts a command within the transaction.
     pub fn starts(&mut self, writes: bool) {
         self.takes_expired = writes;
         self.budget.start_command();
@@ -285,21 +286,21 @@ impl Keyspace {
         self.spares_uses = false;
     }
 
-    /// As [`Keyspace::starts`], of a command that sees the keys as of another time than those before it.
+    /// As [`Keyspace::starts`], but also sets the time against which expiries are checked.
     pub fn starts_at(&mut self, now: u64, writes: bool) {
         self.now = now;
         self.starts(writes);
     }
 
-    /// Commits. The effects are to be told then.
+    /// Commits the transaction. The caller then publishes the effects.
     ///
     /// # Errors
-    /// [`CommitError`]: nothing was written, and nothing is to be told.
+    /// [`CommitError`]: nothing was written, and the effects are discarded.
     pub fn commit(&mut self) -> std::result::Result<u64, CommitError> {
         self.commit_by(Self::commit_rebuilt)
     }
 
-    /// As [`Keyspace::commit`], but refuses what does not fit a batch: for changes that can be taken apart instead.
+    /// As [`Keyspace::commit`], but fails if the changes exceed one batch. For callers that can split them instead.
     ///
     /// # Errors
     /// As [`Keyspace::commit`].
@@ -347,12 +348,12 @@ impl Keyspace {
     /// Looks a key up.
     ///
     /// # Errors
-    /// What the store met; a key that is too long.
+    /// A storage operation failed, or the key is too long.
     pub fn slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
         Ok(Slot { db, key, found: self.find(db, key)? })
     }
 
-    /// What a key holds.
+    /// Returns the value of a key, unless it is missing or expired.
     ///
     /// # Errors
     /// As [`Keyspace::slot`].
@@ -375,7 +376,7 @@ impl Keyspace {
         Ok(Some(found))
     }
 
-    /// What is stored of a key, though its time may have come: for DEBUG.
+    /// Returns the stored value of a key even if it has expired, for `DEBUG`.
     ///
     /// # Errors
     /// As [`Keyspace::find`].
@@ -386,20 +387,20 @@ impl Keyspace {
         self.txn.get(Table::Keys(self.space(db)), key)?.map(found).transpose()
     }
 
-    /// Has this time come? 0 never does.
+    /// Returns whether an expiry time has been reached. 0 means never.
     const fn is_over(&self, expires_at: u64) -> bool {
         expires_at != 0 && expires_at <= self.now
     }
 
-    /// Does a key hold anything? Looks at no value, and takes nothing out.
+    /// Returns whether a key exists. Neither reads the value nor deletes an expired key.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn holds(&mut self, db: u8, key: &[u8]) -> Answer<bool> {
         Ok(self.expiry_of(db, key)?.is_some())
     }
 
-    /// A key that holds a string, or nothing.
+    /// Looks up a key that must be a string or missing.
     ///
     /// # Errors
     /// As [`Keyspace::slot`]; [`Fail::WRONG_TYPE`].
@@ -414,15 +415,15 @@ impl Keyspace {
     /// Sets a key to a string. `expires_at` is in Unix milliseconds, 0 for never.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn put(&mut self, slot: Slot<'_>, value: Vec<u8>, expires_at: u64) -> Answer<()> {
         self.put_as(slot, Kind::String, value, expires_at)
     }
 
-    /// As [`Keyspace::put`], of a string that is not set anew but changed in place: see [`Keyspace::is_in_place`].
+    /// As [`Keyspace::put`], for a string that is modified in place. See [`Keyspace::is_in_place`].
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn put_in_place(&mut self, slot: Slot<'_>, value: Vec<u8>, expires_at: u64) -> Answer<()> {
         let (space, key) = (self.space(slot.db), slot.key);
         let tag = self.in_place.tag(space, key, &value);
@@ -431,16 +432,16 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Was this string of a key changed in place by the last command that wrote it? It is known of short ones that were
-    /// written lately.
+    /// Returns whether the last write modified this string in place. Only short, recently written strings are
+    /// tracked.
     pub fn is_in_place(&self, db: u8, key: &[u8], value: &[u8]) -> bool {
         self.in_place.has(self.space(db), key, value)
     }
 
-    /// As [`Keyspace::put`], of another type without elements.
+    /// As [`Keyspace::put`], for any type that is stored as a single entry.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn put_as(&mut self, slot: Slot<'_>, kind: Kind, value: Vec<u8>, expires_at: u64) -> Answer<()> {
         let space = self.space(slot.db);
         self.in_place.forget(space, slot.key);
@@ -454,7 +455,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// The collection of a key; `None` if the key holds nothing.
+    /// Looks up a collection. Returns `None` if the key does not exist.
     ///
     /// # Errors
     /// As [`Keyspace::slot`]; [`Fail::WRONG_TYPE`].
@@ -466,10 +467,10 @@ impl Keyspace {
         self.collection_of(db, key, &found).map(Some)
     }
 
-    /// The collection that was found under a key.
+    /// Decodes the collection from a lookup result.
     ///
     /// # Errors
-    /// The stored head is damaged.
+    /// The stored head is corrupt.
     pub fn collection_of<'k>(&self, db: u8, key: &'k [u8], found: &Found) -> Answer<Collection<'k>> {
         let head = Head::decode(&found.value)?;
         Ok(Collection {
@@ -485,7 +486,7 @@ impl Keyspace {
         })
     }
 
-    /// The collection of a key, a new one if the key holds nothing.
+    /// Looks up a collection, or creates an empty one if the key does not exist.
     ///
     /// # Errors
     /// As [`Keyspace::collection`].
@@ -496,8 +497,8 @@ impl Keyspace {
         }
     }
 
-    /// A collection that is not there yet. What the key holds is replaced when it is saved, if whoever asks has
-    /// removed it; see [`Keyspace::remove`].
+    /// Creates an empty, unsaved collection. The caller must remove any old value of the key before saving it;
+    /// see [`Keyspace::remove`].
     pub fn new_collection<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Collection<'k> {
         let number = self.take_number();
         let number = self.txn.backend().place_collection(number, key);
@@ -506,22 +507,22 @@ impl Keyspace {
         Collection { db, key, kind, expires_at: 0, head, stream, exists: false, space, elements }
     }
 
-    /// Stores the head; an empty collection goes away with its key, unless it is a stream.
+    /// Writes the head. If the collection is empty and not a stream, deletes the key instead.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn save(&mut self, collection: &Collection<'_>) -> Answer<()> {
         self.save_unseen(collection)?;
         self.effects.touch(collection.db, collection.key);
         Ok(())
     }
 
-    /// As [`Keyspace::save`], of a change that neither wakes blocked clients nor invalidates client caches.
+    /// As [`Keyspace::save`], for a change that neither wakes blocked clients nor invalidates client caches.
     ///
     /// # Errors
     /// As [`Keyspace::save`].
     pub fn save_unseen(&mut self, collection: &Collection<'_>) -> Answer<()> {
-        // Replicas are told of it all the same.
+        // The change is still propagated to replicas.
         self.effects.stream.writes += 1;
         let Collection { db, key, kind, expires_at, exists, space, elements, .. } = collection;
         let head = collection.stored_head();
@@ -553,27 +554,27 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Removes a key with all that it holds; false if it holds nothing.
+    /// Deletes a key and its elements. Returns false if it does not exist.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn remove(&mut self, slot: &Slot<'_>) -> Answer<bool> {
         let Some(found) = &slot.found else { return Ok(false) };
         self.remove_found(slot.db, slot.key, found)?;
         Ok(true)
     }
 
-    /// As [`Keyspace::remove`], of a key that is stored anew by the same command.
+    /// As [`Keyspace::remove`], for a key that the same command then overwrites.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn replace(&mut self, slot: &Slot<'_>) -> Answer<bool> {
         let was_there = self.remove(slot)?;
         self.replaced = was_there.then(|| (slot.db, slot.key.to_vec()));
         Ok(was_there)
     }
 
-    /// A key is there that was not, with a value of this weight.
+    /// Accounts for a new key whose value counts as `weight` bytes.
     fn added(&mut self, db: u8, key: &[u8], weight: u64) {
         let space = self.space(db);
         self.used(space, key);
@@ -594,10 +595,10 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Gives a key another expiry (0: none), which is in the future.
+    /// Sets a key's expiry to a future time, or clears it if `expires_at` is 0.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn set_expiry(&mut self, slot: Slot<'_>, expires_at: u64) -> Answer<()> {
         let Some(found) = slot.found else { return Ok(()) };
         let space = self.space(slot.db);
@@ -607,10 +608,10 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Moves what `from` holds to the key `to` of the same database, which holds nothing (any more).
+    /// Renames `from` to `to` within its database. `to` must not exist.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn rename(&mut self, from: Slot<'_>, to: &[u8]) -> Answer<()> {
         let Some(found) = from.found else { return Ok(()) };
         let space = self.space(from.db);
@@ -625,7 +626,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Writes the entry of a key and that of its expiry.
+    /// Writes a key's entry and its expiry index rows.
     fn write(&mut self, db: u8, key: &[u8], of: (Kind, u64), value: Vec<u8>, expires_at: u64) {
         let space = self.space(db);
         if expires_at != 0 {
@@ -637,7 +638,7 @@ impl Keyspace {
         self.effects.touch(db, key);
     }
 
-    /// What a key held goes: its expiry, and its elements if `with_elements`.
+    /// Deletes the expiry index rows of a key's old value, and its elements if `with_elements` is set.
     fn leave(&mut self, space: u8, key: &[u8], found: &Found, with_elements: bool) -> Answer<()> {
         if found.expires_at != 0 {
             self.delete_row(space, key, found.expires_at)?;
@@ -681,7 +682,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// A number that no collection has had. What is written under it has to be checked before: see [`Numbers`].
+    /// Allocates a collection number. Check that the allocation succeeded before writing under it; see [`Numbers`].
     pub(super) fn take_number(&mut self) -> u64 {
         self.numbers.take(self.txn.backend().as_ref())
     }
@@ -698,7 +699,7 @@ impl Keyspace {
     /// Removes all keys of a database.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn flush(&mut self, db: u8) -> Answer<()> {
         let space = self.space(db);
         self.txn.delete_range(Table::Keys(space), &[], None);
@@ -724,14 +725,14 @@ impl Keyspace {
         }
     }
 
-    /// Two databases change places.
+    /// Swaps two databases.
     pub fn swap(&mut self, a: u8, b: u8) {
         self.spaces_now.swap(usize::from(a), usize::from(b));
         self.txn.set(Table::System, redis::SYSTEM_SPACES, self.spaces_now.to_vec());
         self.effects.swapped.push((a, b));
     }
 
-    /// Removes elements that a process which ended left without a head.
+    /// Removes the orphaned elements that an earlier process left without a head.
     fn remove_unfinished(&mut self) -> Answer<()> {
         let mut cursor = self.txn.scan(Table::System, redis::SYSTEM_BUILDING, None, false)?;
         let mut left = Vec::new();
@@ -746,7 +747,7 @@ impl Keyspace {
                 self.drop_elements(space, true, collection)?;
                 self.txn.delete(Table::System, &name);
             } else {
-                // Another server may be at it: it begins again if the record was written anew.
+                // Another server may still be building it. Rewriting the record makes that server retry.
                 self.txn.require(Unchanged { table: Table::System, key: name.clone(), since });
                 self.txn.set(Table::System, &name, vec![space]);
                 self.builds.found(space, collection);
@@ -755,7 +756,7 @@ impl Keyspace {
         match self.txn.commit() {
             Ok(_) => self.txn.begin(),
             Err(CommitError::Store(error)) => return Err(error.into()),
-            // The other server was faster, and needs no help.
+            // Another server changed a record first, so leave the cleanup to it.
             Err(CommitError::Conflict) if self.txn.backend().is_shared() => {
                 self.builds.forget_found();
                 self.txn.begin();
@@ -765,10 +766,10 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Takes over what another server of the same store changed for all.
+    /// Reloads the database-to-space mapping, which another server on the same backend may have changed.
     ///
     /// # Errors
-    /// What the store met; what is noted makes no sense.
+    /// A storage operation failed, or the metadata is corrupt.
     pub fn refresh(&mut self) -> Answer<()> {
         self.txn.begin();
         if let Some(stored) = self.txn.get(Table::System, redis::SYSTEM_SPACES)? {
@@ -778,10 +779,10 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Moves a cursor over the keys of a database to the next one that did not expire; notes those that did.
+    /// Advances a key cursor to the next live key. Records the expired keys that it skips.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn next_live(&mut self, db: u8, cursor: &mut dyn Cursor) -> Result<bool> {
         while cursor.advance()? {
             if !self.is_over(cursor.expires_at()?) {
@@ -792,10 +793,11 @@ impl Keyspace {
         Ok(false)
     }
 
-    /// A cursor over the keys of a database from `from` on, with those that expired: for [`Keyspace::next_live`].
+    /// A cursor over the keys of a database from `from` on, including expired ones. Use it with
+    /// [`Keyspace::next_live`].
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn all_keys(&self, db: u8, from: &[u8]) -> Result<Box<dyn Cursor>> {
         self.txn.scan(Table::Keys(self.space(db)), from, None, false)
     }
@@ -803,7 +805,7 @@ impl Keyspace {
     /// A cursor over the keys of a database from `from` on.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn keys(&self, db: u8, from: &[u8]) -> Result<Box<dyn Cursor>> {
         let all = self.txn.scan(Table::Keys(self.space(db)), from, None, false)?;
         Ok(Box::new(Live { all, now: self.now }))
@@ -822,7 +824,7 @@ impl Keyspace {
         Ok(Box::new(Live { all: self.all_keys_with(db, prefix, prefix)?, now: self.now }))
     }
 
-    /// Notes an event for those who listen.
+    /// Records a keyspace event if its class is enabled.
     pub fn event(&mut self, class: Class, event: &'static str, db: u8, key: &[u8]) {
         self.effects.event(class, event, db, key);
     }
@@ -835,7 +837,7 @@ fn collection_number(found: &Found) -> Answer<u64> {
     Ok(Head::decode(&found.value)?.collection)
 }
 
-/// Keys that have not expired.
+/// A cursor that skips expired keys.
 struct Live {
     all: Box<dyn Cursor>,
     now: u64,
@@ -865,13 +867,13 @@ impl Cursor for Live {
     }
 }
 
-/// What an entry of the store holds.
+/// Decodes the entry of a key.
 fn found(stored: Stored) -> Answer<Found> {
     let kind = Kind::from_byte(stored.kind)
         .ok_or_else(|| Fail::text(format!("ERR storage: a key of unknown type {}", stored.kind)))?;
     let weight = match kind {
         kind if kind.is_single() => stored.value.len() as u64,
-        // A head that makes no sense is told where it is needed.
+        // A corrupt head is reported later, when it is used.
         _ => Head::decode(&stored.value).map_or(0, |head| weight_of_head(&head)),
     };
     Ok(Found { kind, expires_at: stored.expires_at, value: stored.value, weight })

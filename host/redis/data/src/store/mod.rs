@@ -1,8 +1,8 @@
-//! The store of the Redis front: tables, transactions, keys with types and expiry.
+//! The Redis storage layer: tables, transactions, and typed keys with expiry.
 //!
 //! ```text
 //! keyspace   keys with types, expiry, counts; what a command or a transaction changes
-//!   prefetch names the keys that come next
+//!   prefetch read-ahead hints for upcoming keys
 //!   txn      reads see own writes; commits if nothing changed meanwhile
 //!     backend  ordered tables with one atomic write: the embedded database
 //! ```

@@ -1,10 +1,10 @@
-//! Numbers of collections. No two servers of one store hand out the same one.
+//! Allocation of collection numbers, unique across all servers that share a backend.
 //!
-//! The row `next` of [`Table::System`] names the first number that nobody has reserved. A server reserves a block of them at a
-//! time, by a commit that holds only if the row is still as it was read.
+//! The `next` row of [`Table::System`] holds the first unreserved number. A server reserves a block at a time
+//! with a compare-and-swap on that row.
 //!
-//! A crash after that commit leaves a hole in the numbers, which means nothing. If it fails, the number that is handed out is none,
-//! and nothing may be written under it: see [`Numbers::check`].
+//! A crash after a reservation leaves a harmless gap. If the reservation fails, the returned number is invalid
+//! and nothing may be written under it; see [`Numbers::check`].
 
 use nokv_core::formats::redis::{SYSTEM_NEXT, decode_next};
 use nokv_core::{Error, Result};
@@ -16,20 +16,20 @@ use super::changes::{Changes, Put};
 const BLOCK: u64 = 1024;
 /// Numbers that a fork gets.
 const LENT: u64 = 2;
-/// Reservations that are tried, if others come between.
+/// Maximum reservation attempts under contention.
 const TRIES: usize = 100;
 
-/// Those that this server has reserved.
+/// The range of numbers that this server has reserved.
 #[derive(Debug, Default)]
 pub(super) struct Numbers {
     next: u64,
     end: u64,
-    /// Why the last number is none.
+    /// The error of a failed reservation, until `check` reports it.
     failure: Option<Error>,
 }
 
 impl Numbers {
-    /// With these, which the caller has reserved.
+    /// Uses a range that the caller has reserved.
     pub(super) const fn reserved(numbers: std::ops::Range<u64>) -> Self {
         Self { next: numbers.start, end: numbers.end, failure: None }
     }
@@ -51,12 +51,12 @@ impl Numbers {
         }
     }
 
-    /// The number that is handed out next, or a lower one.
+    /// A lower bound on the next collection number.
     pub(super) const fn next(&self) -> u64 {
         self.next
     }
 
-    /// A number that no collection has had.
+    /// Allocates an unused number. On failure, returns 0 and saves the error for `check`.
     pub(super) fn take(&mut self, backend: &dyn Backend) -> u64 {
         if self.next == self.end
             && let Err(error) = self.reserve(backend)
@@ -68,10 +68,10 @@ impl Numbers {
         self.next - 1
     }
 
-    /// Were all numbers since the last call real ones?
+    /// Checks that all allocations since the last call succeeded.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub(super) fn check(&mut self) -> Result<()> {
         self.failure.take().map_or(Ok(()), Err)
     }

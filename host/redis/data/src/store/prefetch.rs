@@ -1,4 +1,4 @@
-//! Tells the store which keys and members come next. No transaction notes any of it.
+//! Prefetch hints for upcoming keys and members. They do not enter any transaction's read set.
 
 use nokv_core::formats::redis::{self, Head, Kind};
 
@@ -6,7 +6,7 @@ use super::backend::Table;
 use super::keyspace::Keyspace;
 
 impl Keyspace {
-    /// Commands are about to look these keys up.
+    /// Hints that commands are about to look up these keys.
     #[doc(hidden)]
     pub fn prefetch(&self, db: u8, keys: &[&[u8]]) {
         self.txn_ref().backend().prefetch(Table::Keys(self.space(db)), keys);
@@ -16,7 +16,7 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn prefetch_members(&self, db: u8, key: &[u8], members: &[&[u8]]) {
         let (backend, space) = (self.txn_ref().backend(), self.space(db));
-        // The type first: a string may be huge, and nobody has asked yet whether the client may read it.
+        // Check the type first: a string may be huge, and the client's permissions have not been checked yet.
         if let Ok(Some(found)) = backend.measure(Table::Keys(space), key)
             && [Kind::Set, Kind::Hash, Kind::SortedSet].map(|kind| kind as u8).contains(&found.kind)
             && let Ok(Some(stored)) = backend.get(Table::Keys(space), key)
@@ -28,7 +28,7 @@ impl Keyspace {
     }
 }
 
-/// Shows `look` the `names`, each behind `prefix`.
+/// Calls `look` with `prefix` prepended to each of `names`.
 pub(super) fn with_prefix(prefix: &[u8], names: &[&[u8]], look: impl FnOnce(&[&[u8]])) {
     let mut all = Vec::with_capacity(names.iter().map(|name| prefix.len() + name.len()).sum());
     names.iter().flat_map(|name| [prefix, name]).for_each(|part| all.extend_from_slice(part));

@@ -1,24 +1,25 @@
-//! Ranks in large collections: how many entries stand before a key, and which entry stands at a rank, without a walk
-//! from an end. It is a cache: everything else works without it.
+//! In-memory rank indexes for large collections. They map a key to its rank and back without scanning from one
+//! end. They are only a cache: everything works without them.
 //!
-//! An index covers the keys of one collection in one table. It cuts them into runs by fences, and counts each run:
+//! An index covers one collection in one table. Fence keys divide it into runs, each with an entry count:
 //!
 //! ```text
 //! blocks      [        37 entries         ] [      50 entries      ]    up to 64 runs each
-//! runs        ""  12 | "c" 15 | "fa"  10    "h"   9 | "k"  ...          a fence is not above its run's first key
+//! runs        ""  12 | "c" 15 | "fa"  10    "h"   9 | "k"  ...          fence <= first key of its run
 //! ```
-//! A rank is a sum over blocks, one over runs, and a walk within a run.
+//! Computing a rank takes a sum over blocks, a sum over runs, and a scan within one run.
 //!
-//! 1. An index is right for the store at the seq `as_of`. It is used only if nobody wrote the head's key since: whoever
-//!    changes a collection writes its head. So it is made only under the key at which the store has that head.
-//! 2. Whoever changes an entry says whether it stood there before the transaction ([`Ranks::note`], before the first
-//!    change). At the commit the notes and the changes give by how much each run grew. The commit requires that the head
-//!    was not written since `as_of`. An index goes if an entry that changed has no note, or if its total is not the
-//!    count of the head then. A transaction that does not commit changes nothing.
-//! 3. An index counts what is stored. A transaction that changes the collection adds its own changes to these counts
-//!    (`own.rs`). It walks if it has deleted a range of the collection, or changed a large share of it.
-//! 4. All of them together take `Sizes::bytes_max`; the one that was used longest ago goes first.
-//! 5. A backend may keep an index of its own (`stored.rs`), which is then used instead.
+//! 1. An index reflects the store at sequence number `as_of`. Every change to a collection writes its head, so
+//!    the index is valid if the head's key is unchanged since then. It is therefore built only for the key under
+//!    which the head is committed.
+//! 2. Before first changing an entry, a transaction records whether it existed ([`Ranks::note`]). On commit,
+//!    these notes and the writes yield the delta of each run. The commit requires that the head is unchanged
+//!    since `as_of`. An index is dropped if a changed entry has no note, or if its total differs from the head's
+//!    count. An aborted transaction changes no counts.
+//! 3. An index counts committed entries, and a transaction adjusts for its own writes (`own.rs`). It falls back
+//!    to a scan if it has range-deleted part of the collection or changed a large share of it.
+//! 4. All indexes together are limited to `Sizes::bytes_max`, with LRU eviction.
+//! 5. If the backend has its own index (`stored.rs`), that is used instead.
 
 mod fences;
 mod lookup;
@@ -43,7 +44,7 @@ use super::writes::Writes;
 
 /// A space and a key in it.
 type Name = (u8, Vec<u8>);
-/// Did an entry stand in the store before the transaction?
+/// For each changed entry, whether it existed before the transaction.
 type Notes = HashMap<Vec<u8>, bool>;
 
 #[derive(Debug)]
@@ -52,18 +53,18 @@ struct Index {
     prefix: [u8; COLLECTION_PREFIX_BYTES],
     end: Vec<u8>,
     as_of: u64,
-    /// When it was used last.
+    /// Logical time of the last use, for LRU eviction.
     used: u64,
     fences: Fences,
 }
 
-/// The indexes, and what the transaction under way noted for them.
+/// The rank index cache, and the current transaction's notes for updating it.
 #[derive(Debug)]
 pub struct Ranks {
     by_key: HashMap<Name, Index>,
-    /// What has an index.
+    /// Table and prefix of each indexed collection.
     covered: HashSet<(Table, [u8; COLLECTION_PREFIX_BYTES])>,
-    /// Entries that the transaction changed: did they stand there before it?
+    /// For each changed entry, whether it existed before the transaction.
     notes: HashMap<Table, Notes>,
     uses: u64,
     bytes: usize,
@@ -82,18 +83,18 @@ impl Ranks {
         }
     }
 
-    /// Ones that make no index.
+    /// A cache that never builds an index.
     pub(super) fn none() -> Self {
         Self { sizes: Sizes { entries_min: u64::MAX, ..SIZES }, ..Self::new() }
     }
 
-    /// Does a key have an index?
+    /// Returns whether a key has an index.
     pub(super) fn has(&self, space: u8, key: &[u8]) -> bool {
         !self.by_key.is_empty() && self.by_key.contains_key(&(space, key.to_vec()))
     }
 
-    /// The transaction is about to change this entry for the first time: does it stand there now? Later notes of an entry
-    /// that has one change nothing. Without a note an index is only lost.
+    /// Records whether an entry exists (`stands`) before the transaction first changes it. Later notes for the
+    /// entry are ignored. A missing note is safe: the index is dropped.
     pub fn note(&mut self, table: Table, key: &[u8], stands: bool) {
         if self.covered.is_empty() {
             return;
@@ -104,19 +105,20 @@ impl Ranks {
         }
     }
 
-    /// Notes a change only if it is the entry's first: later, `stands` tells of the transaction and not of the store.
+    /// Records only an entry's first change. After that, `stands` describes uncommitted state.
     fn note_first(&mut self, changes: &Changes, table: Table, key: &[u8], stands: bool) {
         if !self.covered.is_empty() && !changes.has_written(table, key) {
             self.note(table, key, stands);
         }
     }
 
-    /// A transaction begins.
+    /// Clears the notes for a new transaction.
     pub(super) fn begin(&mut self) {
         self.notes.values_mut().for_each(HashMap::clear);
     }
 
-    /// Before a commit: it requires that the heads of indexes that it goes on with are as they were. Gives these.
+    /// Before a commit, requires that the head of each affected index is unchanged. Returns the keys of those
+    /// indexes.
     pub(super) fn prepare(&self, txn: &mut Txn) -> Vec<Name> {
         let mut touched = Vec::new();
         if self.by_key.is_empty() {
@@ -155,12 +157,12 @@ impl Ranks {
         }
     }
 
-    /// The commit did not happen.
+    /// Drops the affected indexes after a failed commit.
     pub(super) fn not_committed(&mut self, touched: &[Name]) {
         touched.iter().for_each(|name| self.remove(name));
     }
 
-    /// The commit happened, and its last write was `seq`.
+    /// Updates the affected indexes after a commit whose last write was `seq`.
     pub(super) fn committed(&mut self, touched: &[Name], changes: &Changes, seq: u64) {
         for name in touched {
             let Some(index) = self.by_key.get_mut(name) else { continue };
@@ -181,7 +183,7 @@ impl Ranks {
         }
     }
 
-    /// The index of a collection with so many `stored` entries, if it has one that is right now.
+    /// Finds a valid index for a collection with `stored` committed entries. Drops a stale one.
     fn valid(
         &mut self,
         backend: &dyn Backend,
@@ -201,7 +203,7 @@ impl Ranks {
         Ok(None)
     }
 
-    /// Makes an index with one walk. `None` if it would take too much memory, or the collection changes meanwhile.
+    /// Builds an index in one scan. Returns `None` if it would be too large or the collection changed concurrently.
     fn make(
         &mut self,
         backend: &dyn Backend,
@@ -227,7 +229,7 @@ impl Ranks {
         Ok(Some(name))
     }
 
-    /// The index of a collection, and what the transaction changes of its counts; makes it if it is missing and worth it.
+    /// Returns a collection's index and the transaction's adjustments to it. Builds a missing index if worthwhile.
     fn of<'t>(&mut self, txn: &'t Txn, table: Table, of: &Collection<'_>) -> Result<Option<(Name, Own<'t>)>> {
         if of.head.count < self.sizes.entries_min || !of.exists {
             return Ok(None);
@@ -251,7 +253,7 @@ impl Ranks {
         Ok(name.map(|name| (name, own)))
     }
 
-    /// Cuts a run that has grown; gives the place of the key or rank that `find` looks up.
+    /// Returns the run that `find` selects, after splitting it if it has grown too large.
     fn settle(
         &mut self,
         backend: &dyn Backend,
@@ -271,7 +273,7 @@ impl Ranks {
             let entries = index.fences.run(at).entries;
             let runs = runs_of(cursor.as_mut(), fence, run, usize::MAX)?.unwrap_or_default();
             if runs.iter().map(|run| run.entries).sum::<u64>() != entries {
-                // Someone else wrote since it was found valid.
+                // A concurrent write happened after the index was validated.
                 self.remove(name);
                 return Ok(None);
             }
@@ -283,9 +285,9 @@ impl Ranks {
     }
 }
 
-/// May a transaction that changed so many entries of a collection make its index?
+/// Returns whether a transaction that changed `changed` entries of a collection may build its index.
 fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
-    // During so long a walk another server may write. The commit would fail, and each new try would walk again.
+    // Another server may write during the long scan. The commit would conflict, and every retry would scan again.
     if changed > 0 && txn.backend().is_shared() {
         return Ok(false);
     }
@@ -299,7 +301,7 @@ fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
     Ok(head.is_some_and(|head| head.collection == of.head.collection))
 }
 
-/// Does a deleted range meet `lower..end`?
+/// Returns whether a range delete overlaps `lower..end`.
 fn overlaps(changes: &Changes, table: Table, lower: &[u8], end: &[u8]) -> bool {
     !changes.ranges_in(table, lower, Some(end)).is_empty()
 }
@@ -313,7 +315,7 @@ impl Index {
         (lower, upper)
     }
 
-    /// Goes on to the state after a commit; false if it cannot.
+    /// Applies a commit to the index. Returns false if the index must be dropped.
     fn follow(&mut self, name: &Name, notes: Option<&Notes>, changes: &Changes, seq: u64) -> bool {
         let head = match changes.get(Table::Keys(name.0), &name.1) {
             Some(Some(put)) => Head::decode(&put.value),
@@ -356,14 +358,14 @@ impl Keyspace {
         self.ranks_and_txn().0.uses
     }
 
-    /// Sets an entry of a collection, for whoever knows whether it stands there already.
+    /// Writes an entry of a collection. `stands` says whether it already exists.
     pub fn put_entry(&mut self, table: Table, key: &[u8], value: Vec<u8>, stands: bool) {
         let (ranks, txn) = self.ranks_and_txn();
         ranks.note_first(txn.changes(), table, key, stands);
         txn.set(table, key, value);
     }
 
-    /// Removes an entry of a collection that stands there.
+    /// Deletes an existing entry of a collection.
     pub fn delete_entry(&mut self, table: Table, key: &[u8]) {
         let (ranks, txn) = self.ranks_and_txn();
         ranks.note_first(txn.changes(), table, key, true);

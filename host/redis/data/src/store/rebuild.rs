@@ -1,15 +1,17 @@
-//! Transactions that change more than one batch takes: SPOP of a million members, RPUSH of as many.
+//! Commits transactions that exceed one write batch, such as `SPOP` or `RPUSH` of a million elements.
 //!
-//! The collection with the most changes is built anew under another number, ahead of its head ([`super::build`]): the
-//! transaction is left with the new head and one range delete of what was there. So it fits, and is atomic as before.
+//! The collection with the most changes is copied to a new collection number ahead of the commit
+//! ([`super::build`]). The transaction is left with the new head and a range delete of the old elements, so it
+//! fits and stays atomic.
 //!
-//! 1. An embedded database rebuilds what it refused as too large, and on a worker what is mostly new anyway. All else is written
-//!    as it is.
-//! 2. Whoever changes a collection saved its head, so the heads in a transaction name the collections that it changes.
-//! 3. What is left when no collection has many changes does not fit: the transaction fails as a whole. So does one that
-//!    empties the database before: nothing can be written ahead under the range that it deletes.
+//! 1. An embedded database rebuilds after a batch is rejected as too large. On a worker it also rebuilds
+//!    collections that are mostly new anyway. Everything else is committed unchanged.
+//! 2. Every change to a collection saves its head, so the heads in a transaction identify the changed collections.
+//! 3. If the batch is still too large and no collection has many changes, the whole transaction fails. It also
+//!    fails if it flushed the database first, because nothing can be written ahead into a range that it deletes.
 //!
-//! A cluster moves collections in the same way: a small one to its key, and one with a name too long for that place away from it.
+//! A cluster uses the same mechanism to co-locate a small collection with its key, and to move a collection away
+//! when an element name is too long for a co-located row.
 
 use std::cmp::Reverse;
 
@@ -22,9 +24,9 @@ use super::build::Build;
 use super::changes::{Changes, Put};
 use super::keyspace::{Collection, Elements, Keyspace, has_scores, part_of, state_of, weight_of_head};
 
-/// What a write counts beside its bytes.
+/// Overhead of a write, in addition to its key and value.
 const WRITE_BYTES: usize = 16;
-/// Collections that one commit moves to their keys, and the elements and bytes of each.
+/// Maximum collections that one commit co-locates with their keys, and the maximum elements and bytes of each.
 const MOVED_MAX: usize = 4;
 const MOVED_ELEMENTS_MAX: u64 = 1000;
 const MOVED_BYTES_MAX: u64 = 256 << 10;
@@ -43,7 +45,7 @@ struct Changed {
 }
 
 impl Changed {
-    /// Where its elements stand: first key, and the first behind.
+    /// The half-open key range of its elements.
     fn bounds(&self) -> (Vec<u8>, Vec<u8>) {
         let at = |number| redis::collection_prefix(self.space, number).to_vec();
         (at(self.head.collection), at(self.head.collection + 1))
@@ -58,7 +60,7 @@ impl Changed {
         rows.map(|(key, put)| measure(key, put.as_ref())).sum()
     }
 
-    /// Is it cheap to move, by its head? That of a Bloom filter does not tell.
+    /// Returns whether the head shows that the collection is cheap to move. A Bloom filter's head cannot show this.
     fn is_small(&self) -> bool {
         self.kind != Kind::Bloom
             && self.head.count <= MOVED_ELEMENTS_MAX
@@ -68,7 +70,7 @@ impl Changed {
 }
 
 impl Keyspace {
-    /// Commits the transaction, with collections rebuilt as far as it does not fit.
+    /// Commits the transaction, rebuilding collections until it fits.
     pub(super) fn commit_rebuilt(&mut self) -> std::result::Result<u64, CommitError> {
         let mut has_misfit = false;
         loop {
@@ -85,8 +87,8 @@ impl Keyspace {
         }
     }
 
-    /// Rebuilds large collections of which the transaction changes at least half, so that its commit is short. Other writers
-    /// wait for a commit, but not for this.
+    /// Rebuilds large collections of which the transaction changes at least half, so that its commit is short.
+    /// Other writers wait for a commit, but not for this.
     ///
     /// # Errors
     /// The backend's error. The transaction must not commit then.
@@ -116,14 +118,14 @@ impl Keyspace {
         (bytes as u64 > piece_bytes).then_some(most)
     }
 
-    /// A collection that gets a row which the store cannot keep in its place.
+    /// Finds a collection with a new row whose key is too long for its current placement.
     fn misfit(&self) -> Option<Changed> {
         let (changes, backend) = (self.txn_ref().changes(), self.txn_ref().backend());
         changed(changes)
             .find(|of| of.sum(changes, |key, put| usize::from(put.is_some() && !backend.fits(key))) > 0)
     }
 
-    /// Moves small collections that the transaction changes to their keys.
+    /// Co-locates the small collections that the transaction changes with their keys.
     pub(super) fn bring_home(&mut self) -> Result<()> {
         let (changes, backend) = (self.txn_ref().changes(), self.txn_ref().backend());
         if !backend.is_shared() {
@@ -135,14 +137,14 @@ impl Keyspace {
             if of.kind == Kind::Stream && !self.has_few_rows(&of)? {
                 continue;
             }
-            // Full disks give no number, and the command needs no move.
+            // Allocation fails when disks are full. The move is optional, so skip it.
             let Ok(number) = self.new_number() else { break };
             self.rebuild(&of, number, true)?;
         }
         Ok(())
     }
 
-    /// Is it cheap to move, by its rows? The head of a stream does not count consumers and pending entries.
+    /// Scans the rows to check that a stream is cheap to move. Its head does not count consumers and pending entries.
     fn has_few_rows(&self, of: &Changed) -> Result<bool> {
         let (lower, upper) = of.bounds();
         let mut cursor = self.txn_ref().scan(Table::Elements, &lower, Some(&upper), false)?;
@@ -164,7 +166,7 @@ impl Keyspace {
         self.check_numbers().map(|()| number)
     }
 
-    /// Gives a key what its collection holds now, under another number.
+    /// Copies a collection, including uncommitted changes, to a new number and points its key at the copy.
     fn rebuild(&mut self, old: &Changed, number: u64, near_key: bool) -> Result<()> {
         let mut head = Head { collection: number, ..old.head };
         if near_key {
@@ -196,7 +198,7 @@ impl Keyspace {
                 build.put(self, *table, &key, cursor.entry()?.value.into_vec())?;
             }
         }
-        // The key stays as it is but for the number: effects and counts know of it already.
+        // Only the collection number changes. Effects and counts are already recorded.
         build.end(self);
         let value = build.collection.to_value();
         let put = Put { value, kind: old.kind as u8, expires_at: old.expires_at };

@@ -1,14 +1,14 @@
-//! Bytes of live data: what `maxmemory` limits.
+//! The logical size of live data, which `maxmemory` limits.
 //!
 //! ```text
-//! key        its name, and 32
-//! string     its bytes
-//! collection the bytes of its elements, and 32 for each: as its head has them
+//! key         name length + 32
+//! string      value length
+//! collection  element bytes + 32 per element, according to its head
 //! ```
-//! 1. Every change of a key adds its difference, whether anybody asks or not.
-//! 2. A clean stop stores the sums, right before the numbers of keys. Otherwise a thread measures the keys as soon as somebody
-//!    needs the sums, as of that moment, while changes since then are added up here.
-//! 3. Nothing is read from the value log for it.
+//! 1. Every change to a key records its delta, even if the totals are not needed.
+//! 2. A clean shutdown stores the totals immediately before the key counts. Otherwise a background thread
+//!    measures the keys when the totals are first needed, while later changes accumulate here.
+//! 3. Measuring never reads the value log.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -22,17 +22,17 @@ use super::keyspace::weight_of_head;
 use super::txn::Txn;
 use crate::fail::{Answer, Fail};
 
-/// What a key or an element counts beside its bytes: about what the store adds.
+/// Accounted overhead per key or element, which approximates the engine's.
 pub const ENTRY_BYTES: u64 = 32;
-/// How long whoever asks for the sums waits for them, at most.
+/// Maximum time that the first caller waits for the measurement.
 const BEFORE_SERVING: Duration = Duration::from_millis(100);
 
-/// What the name of a key counts.
+/// The accounted size of a key name.
 pub const fn of_key(key: &[u8]) -> u64 {
     key.len() as u64 + ENTRY_BYTES
 }
 
-/// What a stored key counts with all that it holds.
+/// The accounted size of a key, including its value or elements.
 #[doc(hidden)]
 pub fn of_entry(key: &[u8], stored: &Stored) -> u64 {
     let is_collection = Kind::from_byte(stored.kind).is_some_and(|kind| !kind.is_single());
@@ -40,11 +40,11 @@ pub fn of_entry(key: &[u8], stored: &Stored) -> u64 {
     of_key(key) + head.map_or(stored.value.len() as u64, |head| weight_of_head(&head))
 }
 
-/// What the sums are worth.
+/// Whether the totals are available.
 enum State {
-    /// Nobody needed them.
+    /// The totals have not been requested.
     Unknown,
-    /// They are being measured.
+    /// A background thread is measuring them.
     Measuring(Receiver<Answer<[i64; SPACES]>>),
     Known,
     Failed,
@@ -52,21 +52,21 @@ enum State {
 
 /// Bytes by space.
 pub struct Sizes {
-    /// Bytes, or how many more there are than when the measuring began.
+    /// The totals or, during measurement, the deltas since it began.
     bytes: [i64; SPACES],
-    /// Spaces that were not emptied since.
+    /// Spaces that were not flushed since the measurement began.
     adds: [bool; SPACES],
     state: State,
 }
 
 impl Sizes {
-    /// Nobody has needed them.
+    /// The totals have not been requested.
     pub(super) const UNKNOWN: Self = Self { bytes: [0; SPACES], adds: [true; SPACES], state: State::Unknown };
 
-    /// The stored sums, if they still hold.
+    /// Loads the stored totals if they are still valid.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn open(txn: &mut Txn) -> Answer<Self> {
         let unknown = Self::UNKNOWN;
         let (Some(sizes), Some(counts)) =
@@ -75,7 +75,7 @@ impl Sizes {
             return Ok(unknown);
         };
         let (sizes, counts) = (redis::Counts::decode(&sizes.value)?, redis::Counts::decode(&counts.value)?);
-        // The last two writes of all are these two.
+        // They are valid only if the sizes and the counts were the last two writes.
         if sizes.seq + 1 != counts.seq || counts.seq + 1 != txn.backend().seq() {
             return Ok(unknown);
         }
@@ -83,10 +83,10 @@ impl Sizes {
         Ok(Self { bytes, state: State::Known, ..unknown })
     }
 
-    /// Somebody needs the sums from now on.
+    /// Starts measuring the data size, unless it is known or already being measured.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn need(&mut self, backend: &Arc<dyn Backend>) -> Answer<()> {
         if !matches!(self.state, State::Unknown | State::Failed) {
             return Ok(());
@@ -97,7 +97,7 @@ impl Sizes {
         }
         let (sender, measuring) = channel();
         let measure = move || {
-            // Whoever asked may be gone.
+            // The receiver may have been dropped.
             let _ = sender.send(measure(spaces));
         };
         std::thread::Builder::new()
@@ -105,7 +105,7 @@ impl Sizes {
             .spawn(measure)
             .map_err(|error| Fail::text(format!("ERR the data cannot be measured: {error}")))?;
         (self.bytes, self.adds) = ([0; SPACES], [true; SPACES]);
-        // Little data is measured at once.
+        // A small database finishes within this wait.
         self.state = match measuring.recv_timeout(BEFORE_SERVING) {
             Ok(measured) => self.measured(measured),
             Err(_) => State::Measuring(measuring),
@@ -137,12 +137,12 @@ impl Sizes {
         }
     }
 
-    /// Did anybody need them?
+    /// Returns whether the totals have been requested.
     pub const fn are_needed(&self) -> bool {
         !matches!(self.state, State::Unknown)
     }
 
-    /// What a commit changed.
+    /// Applies the deltas of a commit.
     pub fn apply(&mut self, changes: &CountChanges) {
         for space in 0..SPACES {
             if changes.zeroed[space] {
@@ -166,12 +166,12 @@ impl Sizes {
         is_known.then(|| u64::try_from(self.bytes.iter().sum::<i64>()).unwrap_or(0))
     }
 
-    /// What a clean stop stores, if the sums are known.
+    /// Encodes the data sizes for a clean shutdown, if they are known.
     pub fn to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
         self.total()?;
         let mut keys = [0; SPACES];
         for (to, from) in keys.iter_mut().zip(self.bytes) {
-            // One that is wrong is not handed on.
+            // Do not persist a negative total: it is wrong.
             *to = u64::try_from(from).ok()?;
         }
         Some(redis::Counts { seq, keys }.to_bytes())

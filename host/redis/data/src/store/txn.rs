@@ -1,8 +1,8 @@
-//! A transaction on a [`Backend`]: reads see its own writes, and it commits only if no key that it read in
-//! [`Table::Keys`] was written meanwhile.
+//! An optimistic transaction on a [`Backend`]. Reads see its own writes, and it commits only if no key that it
+//! read from [`Table::Keys`] was written in the meantime.
 //!
-//! 1. Whoever changes a collection writes its head too. So the keys alone tell whether something changed, and reads of
-//!    elements need no precondition.
+//! 1. Every change to a collection also writes its head. Conflicts are therefore detected on keys alone, and
+//!    element reads need no precondition.
 //! 2. Nothing is written before [`Txn::commit`], except by [`Txn::spill`].
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use super::writes::Walk;
 /// A transaction. It can be used again after [`Txn::begin`].
 pub struct Txn {
     backend: Arc<dyn Backend>,
-    /// The same store with the other answer to [`Txn::is_blocking`], once somebody has asked for it.
+    /// The backend in the opposite [`Txn::is_blocking`] mode, created on first use.
     other: Option<Arc<dyn Backend>>,
     is_blocking: bool,
     changes: Changes,
@@ -28,7 +28,7 @@ pub struct Txn {
 }
 
 impl Txn {
-    /// A transaction that reads from now on.
+    /// Begins a transaction.
     pub fn new(backend: Arc<dyn Backend>) -> Self {
         let since = backend.begin();
         let (changes, read) = (Changes::default(), Conditions::NONE);
@@ -57,15 +57,15 @@ impl Txn {
         &self.read
     }
 
-    /// Forgets everything and starts again, now.
+    /// Discards all reads and writes and begins a new transaction.
     pub fn begin(&mut self) {
         self.changes.clear();
         self.read.clear();
         self.since = self.backend.begin();
     }
 
-    /// From now on, does the store see that a key was written which came and went in one transaction? Whoever watches it must
-    /// know.
+    /// Sets whether a key created and deleted within one transaction still writes a tombstone. `WATCH` needs it
+    /// to detect the change.
     pub const fn leave_traces(&mut self, leaves: bool) {
         self.leaves_traces = leaves;
     }
@@ -80,18 +80,18 @@ impl Txn {
         self.since
     }
 
-    /// What it is to write.
+    /// The buffered writes.
     pub const fn changes(&self) -> &Changes {
         &self.changes
     }
 
-    /// What its writes and preconditions take in memory, about.
+    /// Approximate memory usage of the writes and preconditions.
     #[doc(hidden)]
     pub fn memory(&self) -> usize {
         self.changes.memory() + self.read.memory()
     }
 
-    /// Commits only if this holds, too.
+    /// Adds a commit precondition.
     pub fn require(&mut self, condition: Unchanged) {
         self.read.push(condition.table, &condition.key, condition.since);
     }
@@ -99,7 +99,7 @@ impl Txn {
     /// The entry of `key`.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         if let Some(own) = self.changes.get(table, key) {
             return Ok(own.map(stored));
@@ -110,10 +110,10 @@ impl Txn {
         self.backend.get(table, key)
     }
 
-    /// When the entry of `key` expires (0 = never), if there is one. Its value is not looked at.
+    /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the value.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn expiry_of(&mut self, table: Table, key: &[u8]) -> Result<Option<u64>> {
         if let Some(own) = self.changes.get(table, key) {
             return Ok(own.map(|put| put.expires_at));
@@ -124,10 +124,10 @@ impl Txn {
         self.backend.expiry_of(table, key)
     }
 
-    /// The entry of `key`, if there is one, whose value is not looked at.
+    /// Returns the metadata of `key`, if it exists, without loading the stored value.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn measure(&mut self, table: Table, key: &[u8]) -> Result<Option<Measure>> {
         if let Some(own) = self.changes.get(table, key) {
             return Ok(own.map(|put| stored(put).measure()));
@@ -148,8 +148,8 @@ impl Txn {
         self.changes.put(table, key, Put { value, kind: 0, expires_at: 0 });
     }
 
-    /// Removes `key`. What only this transaction put there leaves nothing: many commands that came together, which fill and
-    /// empty a queue, write no deletes that later reads step over.
+    /// Deletes `key`. If only this transaction created it, the put is discarded instead. Batched commands that
+    /// fill and drain a queue thus leave no tombstones for later scans to skip.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
         let leaves_trace = self.leaves_traces && !matches!(table, Table::Elements | Table::Scores);
         if !leaves_trace && self.changes.has_put(table, key) && self.backend.lacks(table, key) {
@@ -167,7 +167,7 @@ impl Txn {
     /// A cursor over `lower..upper` with the transaction's own writes so far.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn scan(
         &self,
         table: Table,
@@ -183,10 +183,10 @@ impl Txn {
         Ok(self.merged(stored, own, (table, lower, upper), reverse))
     }
 
-    /// Removes `lower..upper`; gives a cursor over what stood there, with the transaction's own writes so far.
+    /// Deletes `lower..upper` and returns a cursor over its previous contents, including uncommitted writes.
     ///
     /// # Errors
-    /// What the store met: nothing is removed then.
+    /// The cursor could not be opened. Nothing is deleted.
     pub fn take_range(&mut self, table: Table, lower: &[u8], upper: &[u8]) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan(table, lower, Some(upper), false)?;
         let own = Walk::over(self.changes.drain(table, lower, upper));
@@ -195,7 +195,7 @@ impl Txn {
         Ok(cursor)
     }
 
-    /// Stored entries under the transaction's own.
+    /// A cursor that overlays the transaction's writes on the stored entries.
     fn merged(
         &self,
         stored: Box<dyn Cursor>,
@@ -207,7 +207,7 @@ impl Txn {
         Box::new(Merged { stored, own, hidden, table, reverse, state: State::Fresh, current: None })
     }
 
-    /// Commits; gives the seq of the last write, or of the last one before it if it had none.
+    /// Commits. Returns the sequence number of the last write, or the backend's current one if nothing was written.
     ///
     /// # Errors
     /// [`CommitError`]: nothing was written.
@@ -218,16 +218,16 @@ impl Txn {
         Ok(self.backend.seq())
     }
 
-    /// Writes what stands in it now, without preconditions: only for what nothing names yet, such as elements of a
-    /// collection that has no head.
+    /// Writes `changes` immediately, without preconditions. Only for unreferenced data, such as the elements of a
+    /// collection that has no head yet.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn spill(&mut self, changes: &Changes) -> Result<()> {
         self.write_ahead(changes).map(|_| ())
     }
 
-    /// The same; gives the seq of the last write.
+    /// As `spill`, but returns the sequence number of the last write.
     pub(super) fn write_ahead(&mut self, changes: &Changes) -> Result<u64> {
         match self.backend.commit(changes, &Conditions::NONE) {
             Ok(seq) => Ok(seq),
@@ -244,14 +244,14 @@ fn stored(put: &Put) -> Stored {
 #[derive(PartialEq, Eq)]
 enum State {
     Fresh,
-    /// The stored cursor stands on an entry that was not yet given.
+    /// The stored cursor is on an entry that has not been consumed.
     Stands,
-    /// It was given.
+    /// The stored cursor's entry has been consumed.
     Given,
     Ended,
 }
 
-/// Stored entries under the transaction's own.
+/// A cursor that overlays the transaction's writes on the stored entries.
 struct Merged {
     stored: Box<dyn Cursor>,
     own: Walk,
@@ -259,12 +259,12 @@ struct Merged {
     table: Table,
     reverse: bool,
     state: State,
-    /// Its own entry that it stands on; otherwise it stands on the stored one.
+    /// The current entry if it is a buffered write. Otherwise the current entry is the stored cursor's.
     current: Option<(Vec<u8>, Put)>,
 }
 
 impl Merged {
-    /// Moves the stored cursor to an entry that no range hides.
+    /// Advances the stored cursor to the next entry that no range delete covers.
     fn advance_stored(&mut self) -> Result<()> {
         loop {
             if !self.stored.advance()? {
@@ -301,7 +301,7 @@ impl Cursor for Merged {
                     return Ok(true);
                 }
                 if order.is_eq() {
-                    // Its own hides the stored one.
+                    // The buffered write shadows the stored entry.
                     self.state = State::Given;
                 }
             }

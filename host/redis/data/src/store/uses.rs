@@ -1,53 +1,53 @@
-//! When keys were used last, or how often: what the policies `*-lru` and `*-lfu` go by.
+//! Access recency and frequency of keys, for the `*-lru` and `*-lfu` eviction policies.
 //!
-//! A table of sets of eight keys. It doubles whenever half of it is used, up to 32 MiB for four million keys. A key that finds
-//! its set full takes the place of the coldest one. So a key that is not there is colder than those that are.
+//! The table is 8-way set-associative. It doubles when half full, up to 32 MiB for four million keys. Inserting
+//! into a full set replaces its coldest key, so an untracked key counts as colder than any tracked one.
 //!
 //! ```text
 //! slot     := tag (36 bits of a hash), use (28 bits); 0 is free
-//! use, LRU := time of the last use, in 64 ms since a base
-//! use, LFU := minute of the last look (20 bits), counter (8 bits)
+//! use, LRU := last access time, in 64 ms ticks since a base time
+//! use, LFU := minute of the last update (20 bits), counter (8 bits)
 //! ```
-//! The counter rises the more rarely the higher it is, and falls with time, as in Redis: 255 stands for millions of uses.
+//! As in Redis, the counter is logarithmic and decays over time: 255 represents millions of accesses.
 
 use std::hash::{BuildHasher, RandomState};
 
-/// Keys of a set.
+/// Slots per set.
 const WAYS: usize = 8;
 /// Both are powers of two.
 const SETS_MIN: usize = 1 << 10;
 const SETS_MAX: usize = 1 << 19;
-/// Keys whose uses pass between the server and one fork.
+/// Maximum keys whose statistics are copied to or from a fork.
 const EXCERPT_MAX: usize = 4096;
 const USE_BITS: u32 = 28;
 const USE_MAX: u64 = (1 << USE_BITS) - 1;
 /// A unit of time is 64 ms.
 const TICK_BITS: u32 = 6;
 const COUNTER_BITS: u32 = 8;
-/// The counter of a new key, which needs time to gather uses.
+/// The initial counter, which gives a new key time to accumulate accesses.
 const COUNTER_NEW: u8 = 5;
 const MINUTE_MS: u64 = 60_000;
-/// The coldness of a key that is not there: more than any other.
+/// The coldness of an untracked key, higher than that of any tracked key.
 pub const COLDEST: u64 = 1 << 32;
 
-/// What is noted.
+/// Which access statistic is tracked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Noted {
     /// Nothing.
     #[default]
     Nothing,
-    /// The time of the last use.
+    /// Last access time (LRU).
     Times,
-    /// How often: `lfu-log-factor` and `lfu-decay-time`.
+    /// Access frequency (LFU), with `lfu-log-factor` and `lfu-decay-time`.
     Counts {
-        /// How rarely the counter rises.
+        /// The higher the factor, the more slowly the counter grows.
         log_factor: u32,
-        /// Minutes after which it falls by one; 0 for never.
+        /// Minutes per counter decrement; 0 disables decay.
         decay_minutes: u32,
     },
 }
 
-/// The table.
+/// The table of access statistics.
 #[derive(Default)]
 pub struct Uses {
     noted: Noted,
@@ -55,17 +55,17 @@ pub struct Uses {
     used: usize,
     /// Time 0 of the slots, in Unix milliseconds.
     since_ms: u64,
-    /// When it began.
+    /// When tracking began.
     started_ms: u64,
     hasher: RandomState,
-    /// Chance, for the counters.
+    /// RNG state for probabilistic counter increments.
     chance: u64,
     /// Only writes count as uses.
     pub(super) ignores_reads: bool,
 }
 
 impl Uses {
-    /// Notes this from now on. What was noted of another kind is forgotten.
+    /// Sets the tracking mode. Switching to a different statistic clears the table.
     pub fn note(&mut self, noted: Noted, now_ms: u64) {
         let is_same = std::mem::discriminant(&noted) == std::mem::discriminant(&self.noted);
         self.noted = noted;
@@ -74,10 +74,10 @@ impl Uses {
         }
         (self.slots, self.used) = (Vec::new(), 0);
         if noted != Noted::Nothing {
-            // The system gives memory as it is written to.
+            // The OS commits the reserved pages only when they are written.
             self.slots.reserve_exact(SETS_MAX * WAYS);
             self.slots.resize(SETS_MIN * WAYS, 0);
-            // Times before the start can be noted, too.
+            // Put the base time in the past, so that access times before startup can be represented.
             self.since_ms = now_ms.saturating_sub((USE_MAX / 4) << TICK_BITS);
             self.started_ms = now_ms;
             self.chance = self.hasher.hash_one(now_ms) | 1;
@@ -105,7 +105,7 @@ impl Uses {
         excerpt
     }
 
-    /// Takes over what a fork has noted.
+    /// Merges a fork's statistics into this table.
     pub(super) fn merge(&mut self, excerpt: &Self, now_ms: u64) {
         if (self.noted, self.since_ms) != (excerpt.noted, excerpt.since_ms) {
             return;
@@ -116,7 +116,7 @@ impl Uses {
         }
     }
 
-    /// What is noted?
+    /// The tracking mode.
     pub const fn noted(&self) -> Noted {
         self.noted
     }
@@ -125,7 +125,7 @@ impl Uses {
         self.hasher.hash_one((space, key)) >> USE_BITS
     }
 
-    /// Where the set of a tag begins.
+    /// The index of the first slot in the tag's set.
     const fn set_of(&self, tag: u64) -> usize {
         WAYS * (tag as usize & (self.slots.len() / WAYS - 1))
     }
@@ -135,7 +135,7 @@ impl Uses {
         (set..set + WAYS).find(|at| self.slots[*at] >> USE_BITS == tag && self.slots[*at] != 0)
     }
 
-    /// A key was used.
+    /// Records an access to a key.
     pub fn touch(&mut self, space: u8, key: &[u8], now_ms: u64) {
         if self.noted == Noted::Nothing {
             return;
@@ -153,7 +153,7 @@ impl Uses {
         self.set(tag, at, value, now_ms);
     }
 
-    /// Notes that a key was used last so many seconds ago.
+    /// Sets the LRU idle time of a key.
     pub fn set_idle(&mut self, space: u8, key: &[u8], seconds: u64, now_ms: u64) {
         if self.noted == Noted::Times {
             let value = self.ticks(now_ms.saturating_sub(seconds.saturating_mul(1000)));
@@ -162,7 +162,7 @@ impl Uses {
         }
     }
 
-    /// Notes the counter of a key.
+    /// Sets the LFU counter of a key.
     pub fn set_counter(&mut self, space: u8, key: &[u8], counter: u8, now_ms: u64) {
         if matches!(self.noted, Noted::Counts { .. }) {
             let tag = self.tag(space, key);
@@ -190,7 +190,7 @@ impl Uses {
         }
     }
 
-    /// Twice as many sets: each shares its keys with a new one. That takes some milliseconds for millions of keys.
+    /// Doubles the table by splitting each set. This takes a few milliseconds for millions of keys.
     fn grow(&mut self) {
         let half = self.slots.len();
         self.slots.resize(2 * half, 0);
@@ -203,11 +203,11 @@ impl Uses {
         }
     }
 
-    /// A time as a slot has it; 0 is that of a free one.
+    /// Converts a time to ticks. 0 is reserved for free slots.
     fn ticks(&mut self, ms: u64) -> u64 {
         let ticks = ms.saturating_sub(self.since_ms) >> TICK_BITS;
         if ticks > USE_MAX {
-            // Half a year has passed: all times move back, and the oldest ones become one.
+            // Ticks overflow after about half a year. Rebase all times, clamping the oldest.
             let back = USE_MAX / 2;
             self.since_ms += back << TICK_BITS;
             for slot in self.slots.iter_mut().filter(|slot| **slot != 0) {
@@ -218,7 +218,7 @@ impl Uses {
         ticks.max(1)
     }
 
-    /// The counter of a use as it has fallen until now.
+    /// A slot's LFU counter, decayed to `now_ms`.
     fn counter(&self, value: u64, now_ms: u64) -> u8 {
         let Noted::Counts { decay_minutes, .. } = self.noted else { return 0 };
         let minutes = (now_ms / MINUTE_MS).wrapping_sub(value >> COUNTER_BITS) & (USE_MAX >> COUNTER_BITS);
@@ -244,7 +244,7 @@ impl Uses {
         }
     }
 
-    /// The higher, the better may a key go. One that is twice as high was not used for twice as long, or half as often.
+    /// A key's eviction priority. Twice the value means idle for twice as long, or accessed half as often.
     pub fn coldness(&self, space: u8, key: &[u8], now_ms: u64) -> u64 {
         if self.noted == Noted::Nothing {
             return 0;
@@ -253,7 +253,7 @@ impl Uses {
         at.map_or(COLDEST, |at| self.coldness_of(self.slots[at] & USE_MAX, now_ms))
     }
 
-    /// Seconds since a key was used, or since times are noted; 0 if they are not.
+    /// Seconds since the last access, or since tracking began for an untracked key. 0 unless in LRU mode.
     pub fn idle_seconds(&self, space: u8, key: &[u8], now_ms: u64) -> u64 {
         if self.noted != Noted::Times {
             return 0;
@@ -263,7 +263,7 @@ impl Uses {
         now_ms.saturating_sub(used) / 1000
     }
 
-    /// The counter of a key, if they are noted.
+    /// The LFU counter of a key, or `None` unless in LFU mode.
     pub fn counter_of(&self, space: u8, key: &[u8], now_ms: u64) -> Option<u8> {
         let is_counted = matches!(self.noted, Noted::Counts { .. });
         let at = is_counted.then(|| self.find(self.tag(space, key)))?;
@@ -271,7 +271,7 @@ impl Uses {
     }
 }
 
-/// A counter with the minute as of which it holds.
+/// Packs a counter with the current minute.
 const fn counted(counter: u8, now_ms: u64) -> u64 {
     ((now_ms / MINUTE_MS) << COUNTER_BITS | counter as u64) & USE_MAX
 }

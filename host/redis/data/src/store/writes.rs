@@ -1,4 +1,4 @@
-//! Single writes of a table in key order: a sorted list while they are few, as those of a command are, a tree of more.
+//! A table's buffered point writes in key order: a sorted vector for the few of a typical command, a B-tree for more.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -9,10 +9,10 @@ use super::changes::Put;
 
 mod walk;
 
-/// So many stand in the list.
+/// Maximum number of writes in the sorted vector before switching to the tree.
 const FEW: usize = 32;
 
-/// What a write takes in memory beside its key and value.
+/// Overhead of a write, in addition to its key and value.
 const WRITE_BYTES: usize = 160;
 
 type Write = (Vec<u8>, Option<Put>);
@@ -22,28 +22,28 @@ fn memory_of(key: &[u8], put: Option<&Put>) -> usize {
     WRITE_BYTES + key.len() + put.map_or(0, |put| put.value.len())
 }
 
-/// Single writes of a table; `None` is a delete.
+/// Point writes of a table; `None` is a delete.
 #[derive(Debug, Default)]
 pub struct Writes {
     few: Vec<Write>,
-    /// All of them, once they were more.
+    /// Holds all writes once the vector has overflowed.
     many: SharedTree,
     /// The sum of [`memory_of`] over all of them.
     memory: usize,
 }
 
 impl Writes {
-    /// How many.
+    /// The number of writes.
     pub fn len(&self) -> usize {
         self.few.len() + self.many.len()
     }
 
-    /// None?
+    /// Returns whether there are no writes.
     pub fn is_empty(&self) -> bool {
         self.few.is_empty() && self.many.is_empty()
     }
 
-    /// What they take in memory, about.
+    /// Approximate memory usage in bytes.
     pub(super) const fn memory(&self) -> usize {
         self.memory
     }
@@ -83,7 +83,7 @@ impl Writes {
         self.many.get(key)
     }
 
-    /// Forgets the write of a key.
+    /// Discards the buffered point write of `key`.
     pub fn remove(&mut self, key: &[u8]) {
         let old = if self.many.is_empty() {
             self.place(key).ok().map(|at| self.few.remove(at).1)
@@ -93,7 +93,7 @@ impl Writes {
         self.memory -= old.map_or(0, |old| memory_of(key, old.as_ref()));
     }
 
-    /// Forgets those whose key is none to keep.
+    /// Keeps only the writes whose key satisfies `keeps`.
     pub fn retain(&mut self, keeps: impl Fn(&[u8]) -> bool) {
         let mut keeps = |key: &[u8], put: &Option<Put>| {
             let is_kept = keeps(key);
@@ -104,13 +104,13 @@ impl Writes {
         self.many.edit().retain(|key, put| keeps(key, put));
     }
 
-    /// Forgets those in `lower..upper`, without a pass over the others.
+    /// Discards the writes in `lower..upper` without visiting the others.
     pub(super) fn remove_range(&mut self, lower: &[u8], upper: Option<&[u8]>) {
         let keys: Vec<_> = self.range(lower, upper).map(|(key, _)| key.clone()).collect();
         keys.iter().for_each(|key| self.remove(key));
     }
 
-    /// Forgets all; the list keeps its memory.
+    /// Discards all writes but keeps the vector's allocation.
     pub fn clear(&mut self) {
         self.few.clear();
         self.memory = 0;
@@ -119,13 +119,13 @@ impl Writes {
         }
     }
 
-    /// All of them, in order.
+    /// Iterates over all writes in key order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Option<Put>)> {
         // One of the two is empty.
         self.few.iter().map(|(key, put)| (key, put)).chain(self.many.iter())
     }
 
-    /// Takes those in `lower..upper` out, in order.
+    /// Removes and returns the point writes in `lower..upper`, in key order.
     pub fn drain(&mut self, lower: &[u8], upper: &[u8]) -> Vec<Write> {
         let taken = self.split_off(lower, upper);
         self.memory -= taken.iter().map(|(key, put)| memory_of(key, put.as_ref())).sum::<usize>();
@@ -147,7 +147,7 @@ impl Writes {
         taken.into_iter().collect()
     }
 
-    /// Those in `lower..upper` as they are now, for a cursor.
+    /// A snapshot of the point writes in `lower..upper`, for a cursor.
     pub(super) fn walk(&self, lower: &[u8], upper: Option<&[u8]>, reverse: bool) -> Walk {
         if !self.many.is_empty() && upper.is_none_or(|upper| lower < upper) {
             return self.many.walk(lower, upper, reverse);
@@ -156,7 +156,7 @@ impl Writes {
         Walk::over(if reverse { few.rev().collect() } else { few.collect() })
     }
 
-    /// Those in `lower..upper`, in order.
+    /// Iterates over the point writes in `lower..upper`, in key order.
     pub fn range<'a>(
         &'a self,
         lower: &[u8],

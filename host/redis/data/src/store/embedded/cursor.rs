@@ -12,7 +12,7 @@ pub(super) struct Walk<V: Vfs, I: MemIndex> {
     is_fresh: bool,
     /// The error of a failed step. It leaves the iterator invalid, which must not pass for the end of the range.
     failure: Option<Error>,
-    /// Bytes of each stored key that are not the front's.
+    /// Length of the table prefix to strip from each stored key.
     skip: usize,
 }
 

@@ -9,7 +9,7 @@ use nokv_db::{Db, IterOptions};
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
 
-/// The families of the front.
+/// The column families of the Redis layer.
 #[derive(Clone, Copy)]
 pub(super) struct ColumnFamilies {
     keys: CfId,
@@ -19,7 +19,7 @@ pub(super) struct ColumnFamilies {
     system: CfId,
 }
 
-/// A family, and the byte before its keys if it is shared.
+/// A table's column family, and its key prefix if the family is shared.
 #[derive(Clone, Copy)]
 pub(super) struct TableLocation {
     pub(super) cf: CfId,
@@ -62,7 +62,7 @@ impl ColumnFamilies {
             match (&range.upper, &end) {
                 (Some(upper), _) => batch.delete_range(place.cf, lower, place.key(upper, &mut high))?,
                 (None, Some(end)) => batch.delete_range(place.cf, lower, end)?,
-                // No key of the front is as long as this one.
+                // This bound is longer than any Redis key, so it sorts after all of them.
                 (None, None) => batch.delete_range(place.cf, lower, &[0xff; redis::NAME_BYTES_MAX + 1])?,
             }
         }
@@ -96,7 +96,7 @@ impl ColumnFamilies {
 }
 
 impl TableLocation {
-    /// `key` as it is stored; `scratch` holds it where it is not stored as it is.
+    /// Returns the stored form of `key`, built in `scratch` if it needs a prefix.
     pub(super) fn key<'a>(&self, key: &'a [u8], scratch: &'a mut Vec<u8>) -> &'a [u8] {
         match self.prefix {
             None => key,
@@ -119,7 +119,7 @@ impl TableLocation {
         }
     }
 
-    /// The end of its keys, if they are not the family's last.
+    /// The table's exclusive upper bound, if it shares its column family.
     fn end(&self) -> Option<Vec<u8>> {
         self.prefix.map(|byte| vec![byte + 1])
     }

@@ -1,4 +1,4 @@
-//! Charges what a transaction holds to the [`Budget`] of its request.
+//! Charges a transaction's memory to the [`Budget`] of its request.
 
 use std::collections::BTreeSet;
 
@@ -9,10 +9,11 @@ use crate::store::backend::Table;
 use crate::store::effects::{Effects, Notice};
 use crate::store::txn::Txn;
 
-/// What an open cursor takes, about.
+/// Approximate memory usage of an open cursor.
 const CURSOR_BYTES: usize = 4 << 10;
 
-/// How many entries of each list of [`Effects`] have been counted, and their bytes. The lists only grow until the commit.
+/// How many entries of each list of [`Effects`] have been counted, and their bytes. The lists only grow until the
+/// commit.
 #[derive(Default)]
 pub(super) struct Counted {
     notices: usize,
@@ -22,7 +23,7 @@ pub(super) struct Counted {
     bytes: usize,
 }
 
-/// Bytes of the entries from `counted` on, which then count as seen.
+/// Returns the size of the entries from index `counted` on, and advances `counted` past them.
 fn new_bytes<T>(list: &[T], counted: &mut usize, bytes: impl Fn(&T) -> usize) -> usize {
     let new = list.get(std::mem::replace(counted, list.len())..).unwrap_or_default();
     new.iter().map(|entry| ITEM_BYTES + bytes(entry)).sum()
@@ -44,7 +45,7 @@ impl Counted {
 }
 
 impl Keyspace {
-    /// A request starts.
+    /// Sets the budget at the start of a request.
     #[doc(hidden)]
     pub fn set_budget(&mut self, budget: Budget) {
         (self.budget, self.counted) = (budget, Counted::default());
@@ -64,8 +65,8 @@ impl Keyspace {
         &self.budget
     }
 
-    /// Charges all that waits for the commit: writes, preconditions, messages, and commands for replicas. Scripts and `EXEC` call
-    /// it after each command.
+    /// Charges all that waits for the commit: writes, preconditions, messages, and commands for replicas. Scripts
+    /// and `EXEC` call it after each command.
     #[doc(hidden)]
     pub fn charge_pending(&mut self) -> Answer<()> {
         self.budget.note_value(self.txn.changes().largest_value());

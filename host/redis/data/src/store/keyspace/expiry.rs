@@ -1,16 +1,18 @@
-//! Keys whose time has come.
+//! Key expiry.
 //!
-//! 1. A key with an expiry has a row in `redis.expiries`; key and row are written and deleted in one batch. A space has as
-//!    many keys as it has entries without an expiry, and rows: what expired counts until it is taken out.
-//! 2. It is taken out by the first write command that looks the key up, before the command does anything with the key, and
-//!    by [`Keyspace::expire_due`] in the order of time. Reads write nothing: they note what they met ([`Keyspace::take_met`]),
-//!    and it is taken out in a transaction of its own behind them.
-//!    A replica takes out what its own clients gave an expiry, and leaves all else to its master.
-//! 3. The store keeps what expired until it is taken out ([`Backend::keep_expired_from`]). What it dropped before the front
-//!    was opened has a row alone. If such a key is made anew before the row is taken out, both count, and nothing is told
-//!    when the row goes: the key is there.
-//! 4. A key of database 0 that another program gave an expiry has no row. It does not count, and goes without an event.
-//! 5. A hash whose fields expire may have one more row, which counts as no key: see `fields.rs`.
+//! 1. A key with an expiry has a row in `redis.expiries`. Key and row are written and deleted in the same batch.
+//!    The key count of a space is its entries without an expiry plus its rows, so an expired key counts until it
+//!    is deleted.
+//! 2. An expired key is deleted lazily, when a write command looks it up, or actively in time order by
+//!    [`Keyspace::expire_due`]. Reads never write: they record the expired keys that they encounter
+//!    ([`Keyspace::take_met`]), and a separate transaction deletes those afterwards. A replica deletes only keys
+//!    whose expiry its own clients set, and leaves the rest to its master.
+//! 3. The engine retains expired entries until they are deleted ([`Backend::keep_expired_from`]). An entry that
+//!    it dropped before the keyspace was opened leaves only its row. If that key is recreated before the row is
+//!    deleted, both are counted, and deleting the row emits no event because the key exists.
+//! 4. A key in database 0 whose expiry another program set has no row. It is not counted and expires without an
+//!    event.
+//! 5. A hash with field expiries may have one more row, which does not count as a key; see `fields.rs`.
 //!
 //! [`Backend::keep_expired_from`]: super::super::backend::Backend::keep_expired_from
 
@@ -24,24 +26,24 @@ use super::super::field_expiry::INDEX_VALUE;
 use super::Keyspace;
 use crate::fail::Answer;
 
-/// So many keys are noted that expired and that reads met. Others go in their time.
+/// Maximum number of expired keys that reads record for deletion. Active expiry handles the rest.
 const MET_MAX: usize = 1024;
-/// So many expiries of its own a replica knows. Other keys are hidden when their time has come, and stay.
+/// Maximum number of locally set expiries that a replica tracks. Further keys are hidden on expiry but not deleted.
 pub(super) const OWN_MAX: usize = 1 << 16;
 
 /// Time, space and key.
 pub(super) type Own = BTreeSet<(u64, u8, Vec<u8>)>;
 
-/// Where the first row of each space stands, or a place before it.
+/// Position of the expiry scan: a lower bound on the first index row of each space.
 #[derive(Debug)]
 pub(super) struct Due {
     /// Time and key.
     next: [(u64, Vec<u8>); SPACES],
-    /// The first time of all.
+    /// The earliest time in `next`.
     first: u64,
-    /// Where each space stood before the open transaction moved it: space, time and key.
+    /// Undo log of the current transaction: the previous positions, as space, time and key.
     moved_from: Vec<(u8, u64, Vec<u8>)>,
-    /// What the store was told to keep.
+    /// The time last passed to `Backend::keep_expired_from`.
     kept_from: u64,
     /// While a fork continues the scan: the rows that were added here since.
     added: Option<Box<Self>>,
@@ -72,7 +74,7 @@ impl Due {
         self.add_all(&added);
     }
 
-    /// The first rows of `other` exist from now on.
+    /// Lowers each position to that of `other`, if it is earlier.
     pub(super) fn add_all(&mut self, other: &Self) {
         for (space, (time, key)) in (0..).zip(&other.next) {
             self.add(space, *time, key);
@@ -84,7 +86,7 @@ impl Due {
         (0..).zip(self.next.iter().map(|(time, _)| *time))
     }
 
-    /// A row is there from now on.
+    /// Accounts for a new index row.
     pub(super) fn add(&mut self, space: u8, time: u64, key: &[u8]) {
         if let Some(added) = &mut self.added {
             added.add(space, time, key);
@@ -96,27 +98,27 @@ impl Due {
         }
     }
 
-    /// Where the first row of a space may stand.
+    /// The index key at which the scan of a space resumes.
     pub(super) fn place(&self, space: u8) -> Vec<u8> {
         let (time, key) = &self.next[usize::from(space) % SPACES];
         redis::expiry_key(space, *time, key)
     }
 
-    /// There is nothing before this place.
+    /// Advances the position of a space. No row may exist before `next`.
     pub(super) fn move_to(&mut self, space: u8, next: (u64, Vec<u8>)) {
         let (time, key) = std::mem::replace(&mut self.next[usize::from(space) % SPACES], next);
         self.moved_from.push((space, time, key));
         self.first = self.next.iter().map(|(time, _)| *time).min().unwrap_or(u64::MAX);
     }
 
-    /// Keys were to go in a transaction that did not commit: what was due still is.
+    /// Rolls back the positions after a transaction that did not commit.
     pub(super) fn not_committed(&mut self) {
         while let Some((space, time, key)) = self.moved_from.pop() {
             self.add(space, time, &key);
         }
     }
 
-    /// The transaction committed; gives what the store is to keep from now on, if it does not know.
+    /// Confirms the positions after a commit. Returns the time for `Backend::keep_expired_from`, if it changed.
     pub(super) fn committed(&mut self) -> Option<u64> {
         self.moved_from.clear();
         let before = std::mem::replace(&mut self.kept_from, self.first);
@@ -125,10 +127,10 @@ impl Due {
 }
 
 impl Keyspace {
-    /// When a key expires (0: never), if it holds anything.
+    /// The expiry time of a key (0 = never), or `None` if it is missing or expired.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn expiry_of(&mut self, db: u8, key: &[u8]) -> Answer<Option<u64>> {
         let table = Table::Keys(self.space(db));
         Ok(self.txn.expiry_of(table, key)?.filter(|expires_at| !self.is_over(*expires_at)))
@@ -146,17 +148,17 @@ impl Keyspace {
         due.map(|(space, _)| (space, self.due.place(space))).collect()
     }
 
-    /// Somebody else may have added a row of this time, or a later one.
+    /// Rewinds the expiry scan, because another writer may have added a row at or after `time`.
     #[doc(hidden)]
     pub fn expect_expiry(&mut self, space: u8, time: u64) {
         self.due.add(space, time, &[]);
     }
 
-    /// Takes up to `limit` keys out whose time has come, within the transaction; gives their number. With fewer than
-    /// `limit`, all that are due at `now` are out.
+    /// Deletes up to `limit` expired keys in the transaction and returns their number. A result below `limit`
+    /// means that no key is still due at `now`.
     ///
     /// # Errors
-    /// Returns the store's error. The caller abandons the transaction then, so all keys that were due still are.
+    /// A storage operation failed. The caller must abandon the transaction, and the keys remain due.
     pub fn expire_due(&mut self, limit: usize) -> Answer<usize> {
         let mut done = 0;
         for space in 0..SPACES as u8 {
@@ -170,7 +172,7 @@ impl Keyspace {
     fn expire_due_of(&mut self, space: u8, limit: usize) -> Answer<usize> {
         let mut due = Vec::new();
         let mut next = (u64::MAX, Vec::new());
-        // Not from the first one that there ever was: what went before is deleted, and would be walked over.
+        // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
         let from = self.due.place(space);
         let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
         while cursor.advance()? {
@@ -185,7 +187,7 @@ impl Keyspace {
         self.txn
             .backend()
             .read_expiries_ahead(Table::Keys(space), &mut due.iter().map(|(_, key, _)| &key[..]))?;
-        // ORDER: a hash whose fields go adds its next row, which may stand before this position.
+        // ORDER: advance first. Expiring hash fields adds the hash's next row, which may sort before this position.
         self.due.move_to(space, next);
         for (time, key, row) in &due {
             if row[..] == *INDEX_VALUE {
@@ -197,18 +199,18 @@ impl Keyspace {
         Ok(if self.due.next[usize::from(space)].0 <= self.now { limit } else { due.len() })
     }
 
-    /// Takes a key out if its time has come.
+    /// Deletes a key if it has expired, or otherwise some of its expired hash fields.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn expire_key(&mut self, db: u8, key: &[u8]) -> Answer<()> {
         self.expire_in(self.space(db), key)
     }
 
-    /// As [`Keyspace::expire_key`], of a space.
+    /// As [`Keyspace::expire_key`], given a space instead of a database.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn expire_in(&mut self, space: u8, key: &[u8]) -> Answer<()> {
         match self.txn.expiry_of(Table::Keys(space), key)? {
             Some(time) if self.is_over(time) => self.take_expired(space, key, time),
@@ -217,19 +219,19 @@ impl Keyspace {
         }
     }
 
-    /// A read met a key that expired.
+    /// Records an expired key that a read encountered.
     pub(super) fn meet(&mut self, db: u8, key: &[u8]) {
         if self.met.len() < MET_MAX {
             self.met.push((self.space(db), key.to_vec()));
         }
     }
 
-    /// The keys that expired and that reads of this transaction met, by space.
+    /// Takes the expired keys that this transaction's reads encountered, with their spaces.
     pub fn take_met(&mut self) -> Vec<(u8, Vec<u8>)> {
         std::mem::take(&mut self.met)
     }
 
-    /// Takes a key out that was found, and whose time has come.
+    /// Deletes a key that a lookup found to be expired.
     pub(super) fn take_expired(&mut self, space: u8, key: &[u8], time: u64) -> Answer<()> {
         match self.txn.get(Table::Expiries, &redis::expiry_key(space, time, key))? {
             Some(row) => self.take_row(space, time, key, &row.value),
@@ -241,7 +243,7 @@ impl Keyspace {
         }
     }
 
-    /// Takes out what a row is about.
+    /// Deletes an expiry index row, and the key and elements that it refers to.
     fn take_row(&mut self, space: u8, time: u64, key: &[u8], row: &[u8]) -> Answer<()> {
         let (kind, collection) = redis::split_expiry_value(row)?;
         let table = Table::Keys(space);
@@ -258,7 +260,7 @@ impl Keyspace {
         }
         self.effects.counts[usize::from(space)] -= 1;
         self.effects.expired += 1;
-        // Otherwise it was made anew.
+        // A different expiry means that the key was recreated.
         if stored.is_none_or(|stored| stored == time) {
             let db = self.db_of(space);
             self.effects.gone(db, key);
@@ -267,18 +269,18 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Are there expiries that no master knows of? A replica notes those that are set at a time: its master's commands run
-    /// before all times.
+    /// Enables or disables tracking of the expiries that a replica's own clients set. The master's commands run
+    /// at time 0, which distinguishes them.
     pub fn note_own(&mut self, is_replica: bool) {
         if is_replica != self.own.is_some() {
             self.own = is_replica.then(Own::new);
         }
     }
 
-    /// As [`Keyspace::expire_due`], of a replica: what its own clients gave an expiry.
+    /// As [`Keyspace::expire_due`], for the expiries that a replica's own clients set.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn expire_own(&mut self, limit: usize) -> Answer<usize> {
         for done in 0..limit {
             let first = self
@@ -297,12 +299,12 @@ impl Keyspace {
         Ok(limit)
     }
 
-    /// When the first of them is due.
+    /// The earliest expiry that a replica's own clients set.
     pub fn next_own(&self) -> Option<u64> {
         self.own.as_ref()?.first().map(|own| own.0)
     }
 
-    /// Adds the row of a key.
+    /// Adds a key's expiry index row.
     pub(super) fn add_row(&mut self, space: u8, key: &[u8], (kind, collection): (Kind, u64), time: u64) {
         let at = redis::expiry_key(space, time, key);
         self.txn.set(Table::Expiries, &at, redis::expiry_value(kind, collection).to_vec());
@@ -312,11 +314,11 @@ impl Keyspace {
         }
     }
 
-    /// Deletes the row of a key that goes, or gets another one.
+    /// Deletes the expiry index row of a key that is being removed or rewritten.
     pub(super) fn delete_row(&mut self, space: u8, key: &[u8], time: u64) -> Answer<()> {
         let at = redis::expiry_key(space, time, key);
         if space == 0 && self.counts.may_have_strays() && self.txn.get(Table::Expiries, &at)?.is_none() {
-            // Another program's: it counts from now on.
+            // Another program wrote this key, so it has not been counted yet.
             self.effects.counts[0] += 1;
         }
         self.txn.delete(Table::Expiries, &at);

@@ -1,8 +1,8 @@
 //! Hash fields that expire. [`field_expiry`] defines their rows.
 //!
-//! 1. A field whose time has come is hidden at once, and a hash of only such fields is no key. They count in the head
+//! 1. An expired field is hidden at once, as is a hash with only expired fields. Such fields count in the head
 //!    until they are deleted.
-//! 2. They are deleted like expired keys (see `expiry.rs`), but a bounded number at a time. So a write command can meet
+//! 2. They are deleted like expired keys (see `expiry.rs`), but a bounded number at a time. So a write command can see
 //!    expired fields too.
 //! 3. Replicas get `HDEL` or `DEL` for them. A writable replica deletes only fields whose time its own clients set.
 
@@ -20,10 +20,10 @@ use crate::store::field_expiry::{
 };
 use crate::store::prefetch::with_prefix;
 
-/// The expired fields that a write command deletes on its way, and those of one step in the background.
+/// Maximum number of expired fields deleted by a write command's lookup, and by one background step.
 const LOOKUP_FIELDS_MAX: usize = 64;
 const STEP_FIELDS_MAX: usize = 1024;
-/// A step ends after names of this many bytes. A transaction takes no further step once its changes are this large.
+/// Maximum bytes of field names per step. A transaction starts no further step once its changes are this large.
 const STEP_BYTES: usize = 64 << 10;
 
 const UNSUPPORTED: Fail = Fail::of(
@@ -62,7 +62,7 @@ impl Keyspace {
         Ok(self.is_over(time))
     }
 
-    /// On a cluster, fetches the expiries of these fields in one round.
+    /// On a cluster, fetches the expiries of these fields in one round trip.
     pub(crate) fn prefetch_field_expiries<'f>(
         &self,
         of: &Collection<'_>,
@@ -98,7 +98,7 @@ impl Keyspace {
         self.count_field_expiry(of, new);
     }
 
-    /// Counts a field that has got an expiry.
+    /// Accounts for a new field expiry in the head.
     pub(in crate::store) fn count_field_expiry(&mut self, of: &mut Collection<'_>, time: u64) {
         let (first, fields) = of.head.ends.unwrap_or((time, 0));
         of.head.ends = Some((first.min(time), fields + 1));
@@ -136,7 +136,7 @@ impl Keyspace {
         )?)
     }
 
-    /// As [`Keyspace::save`], of a hash whose fields may have lost expiries.
+    /// As [`Keyspace::save`], for a hash whose fields may have lost expiries.
     pub(crate) fn save_hash(&mut self, of: &mut Collection<'_>) -> Answer<()> {
         self.renew_first(of)?;
         self.save(of)
@@ -173,7 +173,7 @@ impl Keyspace {
             && !self.fields_by_time(of, self.now + 1..=u64::MAX)?.advance()?)
     }
 
-    /// What a command sees of a key that was found. A write command deletes expired fields first.
+    /// Applies field expiry to a lookup result. A write command deletes expired fields first.
     pub(super) fn without_expired_fields(
         &mut self,
         db: u8,
@@ -291,7 +291,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Tells replicas, caching clients and listeners that fields have expired.
+    /// Notifies replicas, caching clients and subscribers that fields have expired.
     pub(crate) fn report_expired_fields(
         &mut self,
         of: &Collection<'_>,
@@ -337,7 +337,7 @@ impl Keyspace {
     }
 }
 
-/// The time of the index row of what a key holds.
+/// The time of a value's field expiry index row, if it has one.
 pub(super) fn index_time_of(found: &Found) -> Option<u64> {
     field_expiry::index_time(field_expiry::first_of(found.kind as u8, &found.value), found.expires_at)
 }

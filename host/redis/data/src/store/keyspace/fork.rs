@@ -16,7 +16,7 @@ use crate::store::backend::{Backend, Table, Unchanged};
 use crate::store::effects::CountChanges;
 use crate::store::txn::Txn;
 
-/// What a fork owes to the keyspace that it came from.
+/// The state needed to merge a fork back into its parent keyspace.
 #[derive(Default)]
 pub(super) struct Origin {
     /// The declared keys.
@@ -25,7 +25,7 @@ pub(super) struct Origin {
     spaces: [u8; SPACES],
     /// How its commits changed the numbers of keys and bytes.
     pub(super) committed: Vec<CountChanges>,
-    /// It has the position of the expiry scan, and the leftovers: see [`Keyspace::fork_for_cleanup`].
+    /// Whether the fork owns the expiry scan and the orphans to sweep; see [`Keyspace::fork_for_cleanup`].
     is_for_cleanup: bool,
 }
 
@@ -111,7 +111,7 @@ impl Keyspace {
         self.is_remote
     }
 
-    /// Removes elements that have no head any more, or a part of them.
+    /// Deletes some or all orphaned elements.
     ///
     /// # Errors
     /// The backend's error. The rest is removed later.

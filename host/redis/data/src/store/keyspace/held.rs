@@ -1,4 +1,4 @@
-//! What a key holds, as it was looked up.
+//! Results of key lookups.
 
 use std::cell::Cell;
 
@@ -11,7 +11,7 @@ use super::super::backend::Table;
 use super::super::field_expiry;
 use super::super::sizes::ENTRY_BYTES;
 
-/// What a key holds.
+/// The value and metadata of an existing key.
 #[derive(Debug, Clone)]
 pub struct Found {
     /// Its type.
@@ -20,18 +20,18 @@ pub struct Found {
     pub expires_at: u64,
     /// The string, or the stored head.
     pub value: Value,
-    /// What it counts in [`super::super::sizes`], without the key.
+    /// Its size as accounted in [`super::super::sizes`], excluding the key.
     pub weight: u64,
 }
 
-/// A key that was looked up, for whoever is to change it.
+/// A key and its lookup result, which the write methods take.
 #[derive(Debug)]
 pub struct Slot<'k> {
     /// The database.
     pub db: u8,
     /// The key.
     pub key: &'k [u8],
-    /// What it holds.
+    /// The current value, if the key exists.
     pub found: Option<Found>,
 }
 
@@ -53,33 +53,33 @@ pub struct Collection<'k> {
     pub kind: Kind,
     /// Unix milliseconds, 0 = never.
     pub expires_at: u64,
-    /// The head. Whoever changes elements keeps `count` and `longest` right.
+    /// The head. Code that changes elements must update `count` and `longest`.
     pub head: Head,
-    /// Of a stream: what stands behind the head.
+    /// For a stream: the state stored after the head.
     pub stream: State,
-    /// It is stored.
+    /// Whether the key already exists.
     pub exists: bool,
     pub(in crate::store) space: u8,
     pub(in crate::store) elements: Elements,
 }
 
-/// What is known of the bytes of a collection's elements.
+/// Size and expiry bookkeeping for a collection's elements.
 #[derive(Debug, Clone, Default)]
 pub(in crate::store) struct Elements {
-    /// How many there were when it was looked up, and how many were written since.
+    /// The element count at lookup, plus the elements written since.
     count: u64,
     /// Their bytes.
     bytes: u64,
-    /// What the collection counts as it stands in the transaction.
+    /// The collection's accounted size, as last loaded or saved.
     pub(in crate::store) weight: Cell<u64>,
-    /// Of a hash: the first field expiry of its head as it stands in the transaction.
+    /// For a hash: the head's first field expiry, as last loaded or saved.
     pub(super) first_expiry: Cell<Option<u64>>,
-    /// Of a hash: a field has lost the expiry that the head names as the first.
+    /// For a hash: whether the head's first field expiry must be recomputed.
     pub(super) is_first_stale: bool,
 }
 
 impl Elements {
-    /// Those of a stored head.
+    /// Initializes the bookkeeping from a stored head.
     pub(in crate::store) const fn of(head: &Head) -> Self {
         let bytes = bytes_of(head);
         Self {
@@ -92,7 +92,7 @@ impl Elements {
     }
 }
 
-/// The bytes of a collection's elements, as its head knows them. One of an earlier version knows the longest element.
+/// Total element bytes. For a head that lacks the total, such as an older one, estimates it from the longest element.
 const fn bytes_of(head: &Head) -> u64 {
     match head.bytes {
         Some(bytes) => bytes,
@@ -104,26 +104,26 @@ const fn weight_of(bytes: u64, count: u64) -> u64 {
     bytes.saturating_add(count.saturating_mul(ENTRY_BYTES))
 }
 
-/// What a key counts that holds this head, without the key.
+/// The accounted size of a collection, excluding its key.
 pub(in crate::store) const fn weight_of_head(head: &Head) -> u64 {
     weight_of(bytes_of(head), head.count)
 }
 
-/// Has the collection rows in [`Table::Scores`]?
+/// Returns whether the collection has rows in [`Table::Scores`].
 pub(in crate::store) const fn has_scores(kind: Kind, head: &Head) -> bool {
     matches!(kind, Kind::SortedSet) || field_expiry::first(head).is_some()
 }
 
-/// What stands behind the stored head of a collection of this type.
+/// Decodes the stream state stored after the head. Other types get the default.
 ///
 /// # Errors
-/// It is damaged.
+/// The stored head is corrupt.
 pub(in crate::store) fn state_of(kind: Kind, value: &[u8]) -> Result<State, Malformed> {
     if kind == Kind::Stream { State::of_value(value) } else { Ok(State::default()) }
 }
 
 impl Collection<'_> {
-    /// The value of its key.
+    /// Encodes the value stored under the collection's key.
     pub(in crate::store) fn to_value(&self) -> Vec<u8> {
         let mut value = Vec::with_capacity(if self.kind == Kind::Stream { 96 } else { 40 });
         self.stored_head().encode(&mut value);
@@ -144,8 +144,8 @@ impl Collection<'_> {
             .concat()
     }
 
-    /// Where its elements stand in a table: the first key that one may have, and the first behind all. What was taken from
-    /// the ends is not within.
+    /// The half-open key range of the elements in `table`. It excludes the tombstones of elements popped from the
+    /// ends.
     pub fn bounds(&self, table: Table) -> (Vec<u8>, Vec<u8>) {
         let is_by_ends =
             matches!((self.kind, table), (Kind::List, Table::Elements) | (Kind::SortedSet, Table::Scores));
@@ -158,7 +158,7 @@ impl Collection<'_> {
         }
     }
 
-    /// Notes the score of a member that is about to be added.
+    /// Extends the score bounds for a member that is about to be added.
     pub fn note_score(&mut self, bits: u64) {
         self.head.ends = match self.head.ends {
             Some((first, last)) => Some((first.min(bits), last.max(bits))),
@@ -166,7 +166,7 @@ impl Collection<'_> {
         };
     }
 
-    /// The first key behind all its elements.
+    /// The exclusive upper bound of the collection's element keys.
     pub fn end(&self) -> Vec<u8> {
         collection_end(self.space, self.head.collection)
     }
@@ -176,23 +176,23 @@ impl Collection<'_> {
         self.space
     }
 
-    /// Notes the length of an element that is about to be written.
+    /// Records the length of an element that is about to be written.
     pub fn note_length(&mut self, bytes: usize) {
         self.head.longest = self.head.longest.max(u32::try_from(bytes).unwrap_or(u32::MAX));
         self.elements.count += 1;
         self.elements.bytes = self.elements.bytes.saturating_add(bytes as u64);
     }
 
-    /// As [`Collection::note_length`], of a field and its value: the longer one counts as the length.
+    /// As [`Collection::note_length`], for a field and its value: the longer one counts as the length.
     pub fn note_pair(&mut self, field: usize, value: usize) {
         self.note_length(field.max(value));
         self.elements.bytes = self.elements.bytes.saturating_add(field.min(value) as u64);
     }
 
-    /// The head as it is to be stored. Elements that went, or were replaced, count as much as the others do on average:
-    /// nobody looks them up for that.
+    /// The head to store. Removed and overwritten elements are assumed to have the average size, to avoid reading
+    /// them.
     pub(in crate::store) fn stored_head(&self) -> Head {
-        // The bytes of a stream are known by its longest entry: behind its head stands something else.
+        // A stream stores its state in place of the byte total, so its size is estimated from its longest entry.
         if self.kind == Kind::Stream {
             return Head { bytes: None, ..self.head };
         }
@@ -206,12 +206,12 @@ impl Collection<'_> {
     }
 }
 
-/// The first key behind all elements of a collection.
+/// The exclusive upper bound of the collection's element keys.
 pub(super) fn collection_end(space: u8, collection: u64) -> Vec<u8> {
     redis::collection_prefix(space, collection + 1).to_vec()
 }
 
-/// The part of an element's key behind the collection's.
+/// Strips the collection prefix from an element key.
 pub fn part_of(key: &[u8]) -> &[u8] {
     key.get(redis::COLLECTION_PREFIX_BYTES..).unwrap_or_default()
 }

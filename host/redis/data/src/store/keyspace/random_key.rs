@@ -1,13 +1,14 @@
-//! Random keys, each as likely as any other, from a store that only knows their order.
+//! Uniform random key selection over an ordered store.
 //!
-//! A *survey* walks the keys of a space and keeps every `stride`-th as a fence. A pick draws a fence and an offset below
-//! twice the stride, and draws again if the next fence comes first. So it is uniform while no run between two fences has
-//! more than doubled, however many keys were deleted.
+//! A *survey* walks the keys of a space and keeps every `stride`-th as a fence. A pick draws a fence and an
+//! offset below twice the stride, and draws again if the next fence comes first. So it is uniform while no run
+//! between two fences has more than doubled, however many keys were deleted.
 //!
 //! 1. Each pick advances the next survey: by a few keys, by some for each write since the last pick, and by at most
 //!    [`SURVEYED_MAX`]. Writers do nothing for it.
-//! 2. Fences only guide a pick. The key is read in the transaction, so outdated fences cost uniformity, not correctness.
-//! 3. Until the first survey is complete, a pick starts at a random name, which favors keys behind large gaps.
+//! 2. Fences only guide a pick. The key is read in the transaction, so outdated fences cost uniformity, not
+//!    correctness.
+//! 3. Until the first survey is complete, a pick starts at a random name, which favors keys after large gaps.
 
 use std::sync::Arc;
 
@@ -21,18 +22,18 @@ use crate::types::random::below;
 
 /// The stride of a survey, until its fences take too much memory.
 const STRIDE_MIN: u64 = 32;
-/// Bytes of the fences of one survey. Beyond them, every other fence is dropped.
+/// Memory limit for the fences of one survey. Above it, every other fence is dropped.
 const FENCE_BYTES_MAX: usize = 1 << 20;
-/// Keys that a pick surveys at least, and on a cluster, where they come in one round trip.
+/// Minimum keys surveyed per pick: locally, and on a cluster, where they arrive in one round trip.
 const SURVEYED_MIN: u64 = 64;
 const SURVEYED_MIN_REMOTE: u64 = 1024;
-/// Keys that a pick surveys at most.
+/// Maximum keys surveyed per pick.
 const SURVEYED_MAX: u64 = 1 << 16;
 /// Keys that are surveyed for each write.
 const SURVEYED_PER_WRITE: u64 = 16;
-/// Draws of one pick. Half of them succeed.
+/// Maximum draws per pick. About half of all draws succeed.
 const DRAWS_MAX: usize = 24;
-/// Keys that a pick steps over at most behind a random name.
+/// Maximum keys skipped after seeking to a random name.
 const STEPS_MAX: u64 = 1024;
 
 /// Every `stride`-th key. The first fence is empty.
@@ -66,11 +67,11 @@ impl Fences {
     }
 }
 
-/// A survey under way.
+/// A survey in progress.
 #[derive(Default)]
 struct Survey {
     fences: Fences,
-    /// The key at which it goes on.
+    /// The key at which the scan resumes.
     next: Vec<u8>,
     /// [`Keyspace::write_clock`] at the last pick.
     clock: Option<u64>,
@@ -80,9 +81,9 @@ struct Survey {
 
 #[derive(Default)]
 struct Space {
-    /// Those of the last complete survey.
+    /// The fences of the last complete survey.
     fences: Mutex<Option<Arc<Fences>>>,
-    /// Held across reads, so nobody waits for it: a pick that finds it taken does not survey.
+    /// Held across reads, so only `try_lock` is used: a pick that finds it locked skips surveying.
     survey: Mutex<Survey>,
 }
 
@@ -91,7 +92,7 @@ struct Space {
 pub(super) struct Surveys([Space; SPACES]);
 
 impl Keyspace {
-    /// A random key of a database that has many.
+    /// Picks a random key from a large database.
     pub(crate) fn random_key(&mut self, db: u8) -> Result<Option<Vec<u8>>> {
         let table = Table::Keys(self.space(db));
         let surveys = Arc::clone(self.surveys.get_or_insert_default());
@@ -111,7 +112,7 @@ impl Keyspace {
         self.key_after(db, &name, below(STEPS_MAX))
     }
 
-    /// The live key that comes `steps` after `from`, or else the first of all.
+    /// The live key `steps` positions after `from`, or the first live key if that is past the end.
     pub(crate) fn key_after(&mut self, db: u8, from: &[u8], steps: u64) -> Result<Option<Vec<u8>>> {
         let mut cursor = self.all_keys(db, from)?;
         for _ in 0..=steps {
@@ -123,7 +124,8 @@ impl Keyspace {
         Ok(Some(cursor.key().to_vec()))
     }
 
-    /// Advances with each write. Nobody counts the writes of a cluster, so there a millisecond stands for one.
+    /// A counter that advances with each write. A cluster has no write count, so each millisecond counts as one
+    /// write.
     fn write_clock(&self) -> u64 {
         let own: usize = self.txn.changes().tables().map(|(_, writes)| writes.len()).sum();
         own as u64 + if self.is_remote { self.now } else { self.txn.since() }
@@ -169,7 +171,7 @@ impl Keyspace {
         }
     }
 
-    /// The key at a random offset behind a random fence, if there is a live one.
+    /// The key at a random offset after a random fence, if there is a live one.
     fn draw(&self, table: Table, fences: &Fences) -> Result<Option<Vec<u8>>> {
         let run = below(fences.keys.len() as u64) as usize;
         let mut cursor = self.names(table, &fences.keys[run], fences.keys.get(run + 1).map(|end| &**end))?;

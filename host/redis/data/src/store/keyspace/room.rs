@@ -1,8 +1,8 @@
-//! How much the data takes, who is cold, and who goes to make room.
+//! Data size accounting, access tracking and eviction.
 //!
-//! Eviction walks over the keys in their order, round and round (over those with an expiry in the order of time, for the policies
-//! `volatile-*`). It looks at some hundred at a time and lets the coldest of them go: of `maxmemory-samples` keys, one. So it
-//! opens few cursors, needs no list of all keys, and each key gets its turn.
+//! Eviction scans the keys cyclically in key order, or the expiry index for the `volatile-*` policies. It samples
+//! a batch of keys at a time and evicts the coldest, one for every `maxmemory-samples`. This opens few cursors,
+//! needs no in-memory key list, and eventually visits every key.
 
 use std::collections::VecDeque;
 
@@ -18,12 +18,12 @@ use super::{Found, Keyspace};
 use crate::eviction::Policy;
 use crate::fail::Answer;
 
-/// Keys that may go after one look around, at most.
+/// Maximum candidates from one sampling pass.
 const FOUND_MAX: usize = 32;
-/// Looks around that find no key which may go.
+/// Sampling passes without an eviction after which warm candidates are accepted too.
 const VAIN_LOOKS_MAX: usize = 8;
 
-/// A key that may go.
+/// An eviction candidate.
 #[derive(Debug)]
 struct Candidate {
     space: u8,
@@ -31,59 +31,59 @@ struct Candidate {
     coldness: u64,
 }
 
-/// Where eviction is.
+/// State of the eviction scan (the clock hand).
 #[derive(Debug, Default)]
 pub(super) struct Hand {
-    /// Whom it looked for.
+    /// The policy under which the candidates were chosen.
     policy: Policy,
     space: u8,
-    /// The first key, or row, that it did not see yet.
+    /// The key or expiry index row at which the scan resumes.
     next: Vec<u8>,
-    /// The best ones of its last look, the best first.
+    /// Candidates from the last sampling pass, best first.
     found: VecDeque<Candidate>,
-    /// How cold those were that it found lately, on average.
+    /// Moving average of the coldness of recent candidates.
     usual: u64,
 }
 
 impl Keyspace {
-    /// The data is to be measured, if it is not.
+    /// Starts measuring the data size, unless it is known or already being measured.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn need_size(&mut self) -> Answer<()> {
         self.sizes.need(self.txn.backend())
     }
 
-    /// Bytes of the data, with what the transaction under way changed; `None` until it is measured. See
+    /// The data size in bytes, including uncommitted changes, or `None` until it is measured. See
     /// [`super::super::sizes`].
     pub fn size(&mut self) -> Option<u64> {
         let pending: i64 = self.effects.counts.bytes.iter().sum();
         self.sizes.total().map(|total| total.saturating_add_signed(pending))
     }
 
-    /// What a clean stop notes of it.
+    /// Encodes the data sizes for a clean shutdown, if they are known.
     pub fn size_to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
         self.sizes.to_store(seq)
     }
 
-    /// When keys were used, or how often.
+    /// The LRU/LFU statistics.
     pub const fn uses(&mut self) -> &mut Uses {
         &mut self.uses
     }
 
-    /// The command under way does not use the keys that it finds.
+    /// Stops the current command's lookups from updating LRU/LFU statistics.
     pub const fn spare_uses(&mut self) {
         self.spares_uses = true;
     }
 
-    /// A key was found, or made.
+    /// Records an access to a key that was found or created.
     pub(super) fn used(&mut self, space: u8, key: &[u8]) {
         if !self.spares_uses && (self.takes_expired || !self.uses.ignores_reads) {
             self.uses.touch(space, key, self.now);
         }
     }
 
-    /// The entry of a key is about to be deleted without having been looked at.
+    /// Subtracts the size of a key that is about to be deleted without having been read.
     pub(super) fn unweigh(&mut self, space: u8, key: &[u8]) -> Answer<()> {
         if self.sizes.are_needed()
             && let Some(found) = self.found_unread(space, key)?
@@ -93,7 +93,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// What a key holds, also if its time has come; a string without its value.
+    /// Looks up a key even if it has expired. Reads the value only if it is a collection head.
     fn found_unread(&mut self, space: u8, key: &[u8]) -> Answer<Option<Found>> {
         let table = Table::Keys(space);
         let Some(measure) = self.txn.measure(table, key)? else { return Ok(None) };
@@ -108,11 +108,11 @@ impl Keyspace {
         Ok(Some(Found { kind, expires_at: measure.expires_at, value, weight }))
     }
 
-    /// Takes keys out, within the transaction, until the data has at most `bytes` or `limit` keys went; gives their number. 0
-    /// says that there is none that may go.
+    /// Evicts keys in the transaction until the data size is at most `bytes` or `limit` keys are evicted. Returns
+    /// their number. If the data is still too large, 0 means that no key is evictable.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn evict(&mut self, policy: Policy, samples: usize, bytes: u64, limit: usize) -> Answer<usize> {
         if self.hand.policy != policy {
             self.hand = Hand { policy, ..Hand::default() };
@@ -128,7 +128,7 @@ impl Keyspace {
             if vain > VAIN_LOOKS_MAX || !self.look_around(policy, samples)? {
                 break;
             }
-            // Neighbours are often used alike: where all are warm, it goes on. But one has to go.
+            // Adjacent keys often have similar access patterns, so skip warm ranges, except on the last pass.
             if vain < VAIN_LOOKS_MAX {
                 let least = self.hand.usual / 4 * 3;
                 self.hand.found.retain(|candidate| candidate.coldness >= least);
@@ -141,7 +141,7 @@ impl Keyspace {
     fn evict_one(&mut self, candidate: &Candidate, policy: Policy) -> Answer<bool> {
         let Candidate { space, key, coldness } = candidate;
         let Some(found) = self.found_unread(*space, key)? else { return Ok(false) };
-        // It was used since, or lost its expiry.
+        // Skip a key that was accessed or lost its expiry after it was sampled.
         let is_warmer =
             (policy.is_lru() || policy.is_lfu()) && self.uses.coldness(*space, key, self.now) < *coldness;
         if is_warmer || policy.is_volatile() && found.expires_at == 0 {
@@ -181,7 +181,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Looks at the next keys; false if there is none in all databases.
+    /// Samples the next batch of keys. Returns false if no database has a candidate.
     fn look_around(&mut self, policy: Policy, samples: usize) -> Answer<bool> {
         if policy == Policy::VolatileTtl {
             return self.look_at_soonest();
@@ -189,7 +189,7 @@ impl Keyspace {
         let mut seen = Vec::new();
         let wanted = samples.saturating_mul(FOUND_MAX);
         let began = (self.hand.space, self.hand.next.clone());
-        // Back in the first space it sees what stands before the place where it began.
+        // The last turn wraps around to the first space and covers the keys before the starting position.
         for turn in 0..=SPACES {
             let until = (turn == SPACES).then_some(&began.1[..]);
             let is_through = self.look_at_space(policy, until, wanted, &mut seen)?;
@@ -208,7 +208,8 @@ impl Keyspace {
         Ok(!self.hand.found.is_empty())
     }
 
-    /// Looks at keys of one space until there are `wanted`; true if it came to the end, and to the next space.
+    /// Samples one space until `seen` has `wanted` keys. Returns true if it reached the end and moved to the next
+    /// space.
     fn look_at_space(
         &mut self,
         policy: Policy,
@@ -219,7 +220,7 @@ impl Keyspace {
         let (space, from) = (self.hand.space, std::mem::take(&mut self.hand.next));
         let is_volatile = policy.is_volatile();
         let mut cursor = if is_volatile {
-            // What stood before the first row is deleted, and would be walked over.
+            // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
             let first = if from.is_empty() { self.due.place(space) } else { from.clone() };
             self.txn.scan(Table::Expiries, &first, Some(until.unwrap_or(&[space + 1])), false)?
         } else {
@@ -264,7 +265,7 @@ impl Keyspace {
     fn look_at_soonest(&mut self) -> Answer<bool> {
         let mut seen = Vec::new();
         for space in 0..SPACES as u8 {
-            // Not from the first row that there ever was: what went before is deleted, and would be walked over.
+            // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
             let from = self.due.place(space);
             let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
             let (mut first, wanted) = (None, seen.len() + FOUND_MAX);

@@ -1,27 +1,27 @@
-//! The counts of an index: runs of entries between fences, in blocks. Nothing here reads the store but [`runs_of`], from
-//! a cursor that it is given.
+//! The rank index structure: counted runs between fence keys, grouped in blocks. Only [`runs_of`] reads the
+//! store, through the caller's cursor.
 
 use nokv_core::Result;
 
 use crate::store::backend::Cursor;
 use crate::store::keyspace::part_of;
 
-/// How large things are.
+/// Tuning parameters.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
     /// Entries of a run in a small collection: see [`Sizes::run_of`].
     pub(super) run: u64,
     /// Runs get longer where a collection would have more than this many.
     pub(super) runs: u64,
-    /// Runs of a block when it is made. It is cut at twice as many.
+    /// Initial number of runs per block. A block splits at twice this number.
     pub(super) block: usize,
-    /// Collections with fewer entries are walked.
+    /// Collections with fewer entries are scanned instead.
     pub(super) entries_min: u64,
-    /// A transaction walks, too, if it has changed more than one in this many entries.
+    /// A transaction also scans if it has changed more than one in this many entries.
     pub(super) changed_one_in: u64,
-    /// An entry that is not further from an end is walked to.
+    /// An entry within this distance of either end is reached by scanning.
     pub(super) walk_max: u64,
-    /// Bytes of all indexes.
+    /// Memory limit for all indexes together.
     pub(super) bytes_max: usize,
 }
 
@@ -36,14 +36,15 @@ pub(super) const SIZES: Sizes = Sizes {
 };
 
 impl Sizes {
-    /// Entries of a run when it is made, in a collection of so many. One with more than twice as many is cut when it is read;
-    /// two with less than half of it become one. Short runs save steps; up to four times longer ones save memory.
+    /// The target run length for a collection of this size. A run over twice the target is split when read, and
+    /// two runs totalling under half of it are merged. Short runs shorten scans; runs up to four times longer
+    /// save memory.
     pub(super) fn run_of(&self, entries: u64) -> u64 {
         (entries / self.runs).clamp(self.run, 4 * self.run)
     }
 }
 
-/// Bytes of a run beside its fence.
+/// Memory usage of a run, excluding its fence key.
 const RUN_BYTES: usize = std::mem::size_of::<Run>();
 
 /// Entries from a fence to the next.
@@ -59,7 +60,7 @@ struct Block {
     entries: u64,
 }
 
-/// Where a key or a rank is.
+/// The position of a run in the index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RunPosition {
     block: usize,
@@ -68,7 +69,7 @@ pub(super) struct RunPosition {
     pub(super) before: u64,
 }
 
-/// Counts of runs, without a store.
+/// The fence keys and entry counts of an index.
 #[derive(Debug, Clone)]
 pub(super) struct Fences {
     /// Never empty, no block is empty, the first fence is empty.
@@ -104,7 +105,7 @@ impl Fences {
         &self.blocks[at.block].runs[at.run]
     }
 
-    /// The fence behind a run.
+    /// The fence of the next run, if any.
     pub(super) fn end(&self, at: RunPosition) -> Option<&[u8]> {
         let next = self.blocks[at.block].runs.get(at.run + 1);
         let next = next.or_else(|| self.blocks.get(at.block + 1).and_then(|block| block.runs.first()));
@@ -137,7 +138,7 @@ impl Fences {
         at
     }
 
-    /// An entry came or went; false if there cannot have been one.
+    /// Counts an inserted (`comes`) or removed entry. Returns false on removal from an empty run.
     pub(super) fn change(&mut self, part: &[u8], comes: bool) -> bool {
         let at = self.of_key(part);
         let block = &mut self.blocks[at.block];
@@ -158,10 +159,10 @@ impl Fences {
         true
     }
 
-    /// A small run becomes one with its neighbour in the block; an empty block goes.
+    /// Merges a small run with its neighbour in the block, or removes an empty block.
     fn merge(&mut self, at: RunPosition) {
         let block = &mut self.blocks[at.block];
-        // The later of the two; its fence goes.
+        // The second run of the pair loses its fence.
         let second = at.run.max(1);
         if let Some([first, later]) = block.runs.get_mut(second - 1..=second) {
             if first.entries + later.entries < self.sizes.run_of(self.entries) / 2 {
@@ -173,7 +174,7 @@ impl Fences {
             let block = self.blocks.remove(at.block);
             self.bytes -= block.runs.iter().map(|run| RUN_BYTES + run.fence.len()).sum::<usize>();
             if at.block == 0 {
-                // What stands before the next fence belongs to it now.
+                // The new first run must cover all lower keys too.
                 let first = &mut self.blocks[0].runs[0];
                 self.bytes -= first.fence.len();
                 first.fence = Box::default();
@@ -181,7 +182,7 @@ impl Fences {
         }
     }
 
-    /// Puts runs in the place of one; they begin at its fence and have its entries.
+    /// Replaces one run with `runs`, which start at the same fence and cover the same entries.
     pub(super) fn replace(&mut self, at: RunPosition, runs: Vec<Run>) {
         let added: u64 = runs.iter().map(|run| run.entries).sum();
         self.bytes += runs.iter().map(|run| RUN_BYTES + run.fence.len()).sum::<usize>();
@@ -208,7 +209,7 @@ fn fence_between(low: &[u8], high: &[u8]) -> Box<[u8]> {
     high[..(same + 1).min(high.len())].into()
 }
 
-/// Cuts what a cursor walks into runs; the first begins at `fence`. `None` if it has more than `bytes_max`.
+/// Divides a cursor's entries into runs, starting at `fence`. Returns `None` if they need more than `bytes_max`.
 pub(super) fn runs_of(
     cursor: &mut dyn Cursor,
     fence: Box<[u8]>,

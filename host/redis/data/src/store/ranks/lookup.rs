@@ -1,4 +1,4 @@
-//! From a key to its rank and back: an index says where to start, and a walk does the rest.
+//! Key-to-rank and rank-to-key lookups. An index supplies the starting point for a short scan.
 
 use nokv_core::Result;
 use nokv_core::formats::redis;
@@ -10,7 +10,7 @@ use crate::store::backend::{Cursor, Table};
 use crate::store::keyspace::{Collection, Keyspace};
 use crate::store::txn::Txn;
 
-/// Where the entry at some rank is found: in a walk from the first or the last key of a range, so many entries further.
+/// A scan that reaches a rank: start at one end of `lower..upper` and skip `skip` entries.
 pub(super) struct Walk {
     pub(super) lower: Vec<u8>,
     pub(super) upper: Vec<u8>,
@@ -27,7 +27,7 @@ fn count(mut cursor: Box<dyn Cursor>, limit: u64) -> Result<u64> {
 }
 
 impl Ranks {
-    /// A walk to the entry at `rank` that starts at a fence, if an index has one before it; behind it, if `reverse`.
+    /// Plans a scan to `rank` from a fence before it (after it, if `reverse`). Returns `None` without a usable index.
     pub(super) fn walk_to(
         &mut self,
         txn: &Txn,
@@ -40,7 +40,7 @@ impl Ranks {
             return Ok(Some(walk));
         }
         let Some((name, own)) = self.of(txn, table, of)? else { return Ok(None) };
-        // A stored entry that the walk meets no later than the wanted one, wherever the own changes lie.
+        // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted writes are.
         let start = if reverse { rank + own.removed() } else { rank.saturating_sub(own.added()) };
         let find = |fences: &Fences| fences.of_rank(start.min(fences.entries.saturating_sub(1)));
         let Some((at, index)) = self.settle(txn.backend().as_ref(), &name, find)? else { return Ok(None) };
@@ -56,10 +56,10 @@ impl Ranks {
 }
 
 impl Keyspace {
-    /// How many entries of a collection stand before `part` in its table, be there such an entry or not.
+    /// Counts the collection's entries that sort before `part`, which need not exist.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn rank_of(&mut self, of: &Collection<'_>, table: Table, part: &[u8]) -> Answer<u64> {
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let key = [&prefix[..], part].concat();
@@ -67,7 +67,7 @@ impl Keyspace {
         if let Some(rank) = ranks.stored_rank(txn, table, of, &key)? {
             return Ok(rank);
         }
-        // To use an index, all changes are gone through. Where they are many, a walk to a low rank is shorter.
+        // Using an index iterates over all buffered writes. If there are many, scanning to a low rank is cheaper.
         let writes =
             txn.changes().tables().find(|(of, _)| *of == table).map_or(0, |(_, writes)| writes.len() as u64);
         if writes > ranks.sizes.walk_max {
@@ -87,11 +87,11 @@ impl Keyspace {
         Ok(before + count(txn.scan(table, &lower, Some(&key), false)?, u64::MAX)?)
     }
 
-    /// A cursor over the entries of a collection in its table that stands before the one at `rank` (0 is the first), and
-    /// goes on to the last; or backwards to the first. Past the end it ends at once.
+    /// Opens a cursor whose first entry is the one at `rank` (0-based). It continues to the last entry, or to the
+    /// first if `reverse` is set. The cursor is empty if `rank` is out of range.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn seek_rank(
         &mut self,
         of: &Collection<'_>,
@@ -111,7 +111,7 @@ impl Keyspace {
         {
             walk = shorter;
         } else if walk.skip > of.head.count / 2 {
-            // From the other end it is nearer: its key is where the walk begins.
+            // The other end is closer. Find the key from there, then start the scan at that key.
             let other = of.head.count - 1 - walk.skip;
             let mut cursor = txn.scan(table, &walk.lower, Some(&walk.upper), !reverse)?;
             for _ in 0..=other {

@@ -1,4 +1,4 @@
-//! What a transaction adds to a collection and takes from it: by that much its ranks differ from those of the store.
+//! Adjusts committed ranks for a transaction's own insertions and deletions.
 
 use nokv_core::Result;
 
@@ -6,7 +6,7 @@ use super::Notes;
 use crate::store::backend::Table;
 use crate::store::txn::Txn;
 
-/// Keys of entries that come and go, each in order. One that only gets another value is neither.
+/// The sorted keys of inserted and deleted entries. Overwritten entries are in neither list.
 #[derive(Debug, Default)]
 pub(super) struct Own<'t> {
     added: Vec<&'t [u8]>,
@@ -14,7 +14,7 @@ pub(super) struct Own<'t> {
 }
 
 impl<'t> Own<'t> {
-    /// Those in `lower..upper`, where the transaction deleted no range. A change without a note gets one, from the store.
+    /// Collects the changes in `lower..upper`, which no range delete may overlap. Reads the store for missing notes.
     pub(super) fn of(
         txn: &'t Txn,
         table: Table,
@@ -48,7 +48,7 @@ impl<'t> Own<'t> {
         self.removed.len() as u64
     }
 
-    /// How many entries the store has, if the transaction sees `count`. `None` if it cannot see so few.
+    /// The committed entry count, given that the transaction sees `count`. `None` if that is inconsistent.
     pub(super) const fn stored(&self, count: u64) -> Option<u64> {
         count.saturating_add(self.removed()).checked_sub(self.added())
     }
@@ -56,7 +56,7 @@ impl<'t> Own<'t> {
     /// How many entries the transaction sees before `key`, if the store has `stored` there.
     pub(super) fn before(&self, key: &[u8], stored: u64) -> u64 {
         let count = |keys: &[&[u8]]| keys.partition_point(|other| *other < key) as u64;
-        // Less than none only if somebody else wrote meanwhile: then the transaction does not commit.
+        // This underflows only after a concurrent write, in which case the commit fails.
         (stored + count(&self.added)).saturating_sub(count(&self.removed))
     }
 }

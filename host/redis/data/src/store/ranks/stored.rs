@@ -10,7 +10,7 @@ use crate::store::backend::Table;
 use crate::store::keyspace::Collection;
 use crate::store::txn::Txn;
 
-/// Collections with fewer entries are walked.
+/// Collections with fewer entries are scanned instead.
 const ENTRIES_MIN: u64 = 64;
 /// A transaction that has changed more entries of a collection walks, because each lookup goes through its changes.
 const CHANGES_MAX: usize = 256;
@@ -73,8 +73,8 @@ impl Ranks {
     ) -> Result<Option<Walk>> {
         let Some((index, own)) = self.stored(txn, table, of)? else { return Ok(None) };
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
-        // A stored entry that the walk meets no later than the wanted one, wherever the own changes lie. If there is
-        // none, the wanted entry is close to the end at which the walk starts.
+        // Pick a committed entry that the scan reaches no later than the target, wherever the uncommitted writes
+        // are. If there is none, the target is close to the end at which the scan starts.
         let start = if reverse { Some(rank + own.removed()) } else { rank.checked_sub(own.added()) };
         let Some(start) = start else { return Ok(None) };
         let Some(key) = index.key_at(table, &prefix, start)? else { return Ok(None) };

@@ -32,7 +32,7 @@ impl std::ops::Deref for SharedTree {
 }
 
 impl SharedTree {
-    /// The tree, to change it.
+    /// Detaches all open walks and returns the tree for modification.
     pub(super) fn edit(&mut self) -> &mut Tree {
         let walks = self.walks.get_mut().unwrap_or_else(PoisonError::into_inner);
         walks.drain(..).filter_map(|rest| rest.upgrade()).for_each(|rest| lock(&rest).copy(usize::MAX));
@@ -78,7 +78,7 @@ impl Rest {
     }
 }
 
-/// See the module.
+/// A snapshot iterator over buffered writes.
 pub(in crate::store) struct Walk {
     batch: VecDeque<Write>,
     batch_len: usize,
