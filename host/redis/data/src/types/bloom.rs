@@ -1,11 +1,11 @@
-//! Bloom filters: do they have an item? "No" is certain, "yes" nearly so. A filter that is full gets another layer.
+//! Scalable Bloom filters. A full filter grows by adding a layer.
 //!
 //! ```text
 //! element ""                     the description: `formats::bloom`
-//! element layer u32, block u32   256 bytes of the layer; a block without bits is not stored
+//! element layer u32, block u32   256 bytes of the layer; a block of zeros is not stored
 //! ```
-//! 1. An item sets some bits all over a layer. Only the blocks with bits that change are written.
-//! 2. Hashes and bits are those of the module of Redis: dumps go both ways.
+//! 1. An item sets bits scattered across a layer. Only the blocks with bits that change are written.
+//! 2. Hashing and bit layout match RedisBloom, so dumps are compatible in both directions.
 
 use std::collections::BTreeMap;
 
@@ -19,31 +19,31 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 pub(crate) const BLOCK_BYTES: u64 = 256;
 /// The largest layer.
 pub(crate) const LAYER_BYTES_MAX: u64 = 1 << 40;
-/// The most hashes of a layer: what the smallest error rate above 0 needs.
+/// Maximum hash functions per layer: the number that the smallest positive error rate needs.
 const HASHES_MAX: u32 = 1075;
-/// The share of false answers in each layer, of that in the one before.
+/// Ratio of a layer's false positive rate to that of the previous layer.
 const TIGHTER: f64 = 0.5;
-/// The module's number, digit by digit: other digits would give other sizes.
+/// RedisBloom's exact constant. A different precision would give different sizes.
 #[expect(clippy::approx_constant, reason = "filters have to come out as the module makes them")]
 const LN_2: f64 = 0.693_147_180_559_945;
 const LN_2_SQUARED: f64 = 0.480_453_013_918_201;
-/// The seed of hashes where a filter has none of its own.
+/// The default hash seed.
 pub(crate) const SEED: u64 = 0xc6a4_a793_5bd1_e995;
 
 pub(crate) const DAMAGED: Fail = Fail::of("ERR storage: a stored Bloom filter is damaged");
 const BAD_DATA: Fail = Fail::of("ERR received bad data");
 const TOO_LARGE: Fail = Fail::of("ERR could not create filter");
-/// It takes no more items.
+/// The error for adding to a full non-scaling filter.
 pub const FULL: Fail = Fail::of("ERR non scaling filter is full");
 
-/// What a new filter is to be like.
+/// Parameters of a new filter.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted {
-    /// Items of the first layer.
+    /// Capacity of the first layer, in items.
     pub capacity: u64,
-    /// The share of items that it may take for its own, from 0 to 1.
+    /// The false positive rate, from 0 to 1.
     pub error: f64,
-    /// How many times larger each layer is than the one before; 0 for a filter that gets none.
+    /// The expansion factor between layers; 0 for a non-scaling filter.
     pub growth: u32,
 }
 
@@ -56,7 +56,7 @@ fn layer(capacity: u64, error: f64) -> Answer<Layer> {
     Ok(Layer { bytes, bits: 8 * bytes, items: 0, error, bits_per_item, hashes, capacity, power: 0 })
 }
 
-/// Decodes a description that comes from outside.
+/// Decodes and validates an untrusted filter description.
 pub(crate) fn checked(description: &[u8]) -> Answer<Filter> {
     let filter = Filter::decode(description).map_err(|_| BAD_DATA)?;
     let is_sound = |layer: &Layer| {
@@ -73,7 +73,7 @@ pub(crate) fn checked(description: &[u8]) -> Answer<Filter> {
     Ok(filter)
 }
 
-/// A block that was looked at.
+/// A cached block.
 struct Block {
     bytes: Vec<u8>,
     is_stored: bool,
@@ -83,23 +83,23 @@ struct Block {
 /// A filter that a command works on.
 pub struct Bloom<'k> {
     of: Collection<'k>,
-    /// What it is like.
+    /// The filter's parameters and layers.
     pub filter: Filter,
     blocks: BTreeMap<(u32, u32), Block>,
 }
 
 impl<'k> Bloom<'k> {
-    /// The one that a collection is.
+    /// Opens the filter stored in a collection.
     ///
     /// # Errors
-    /// What the store met; it is damaged.
+    /// A storage operation failed, or the filter is corrupt.
     pub fn open(keys: &mut Keyspace, of: Collection<'k>) -> Answer<Self> {
         let stored = keys.txn().get(Table::Elements, &of.element(b""))?.ok_or(DAMAGED)?;
         let filter = Filter::decode(&stored.value)?;
         Ok(Self { of, filter, blocks: BTreeMap::new() })
     }
 
-    /// A new one.
+    /// Creates an empty filter.
     ///
     /// # Errors
     /// It would be too large.
@@ -112,10 +112,10 @@ impl<'k> Bloom<'k> {
         Ok(Self { of, filter, blocks: BTreeMap::new() })
     }
 
-    /// An empty one that a dump describes.
+    /// Creates an empty filter from the description in a dump.
     ///
     /// # Errors
-    /// It makes no sense, or has hashes of 32 bits, as ten years ago.
+    /// The description is invalid or uses legacy 32-bit hashes.
     pub fn described(of: Collection<'k>, description: &[u8]) -> Answer<Self> {
         let filter = checked(description)?;
         Ok(Self { of, filter, blocks: BTreeMap::new() })
@@ -156,10 +156,10 @@ impl<'k> Bloom<'k> {
         (a, murmur(item, a))
     }
 
-    /// Has it this item, as far as it knows?
+    /// Returns whether the filter may contain `item`.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn has(&mut self, keys: &mut Keyspace, item: &[u8]) -> Answer<bool> {
         let hashes = self.hashes(item);
         // Most items are in the newest layer, the largest one.
@@ -178,10 +178,10 @@ impl<'k> Bloom<'k> {
         Ok(false)
     }
 
-    /// Adds an item; false if it seems to be there.
+    /// Adds an item. Returns false if it may already be present.
     ///
     /// # Errors
-    /// What the store met; [`FULL`].
+    /// A storage error, or [`FULL`].
     pub fn add(&mut self, keys: &mut Keyspace, item: &[u8]) -> Answer<bool> {
         if self.has(keys, item)? {
             return Ok(false);
@@ -205,10 +205,10 @@ impl<'k> Bloom<'k> {
         Ok(true)
     }
 
-    /// Writes what changed.
+    /// Writes the description and the modified blocks.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn save(mut self, keys: &mut Keyspace) -> Answer<()> {
         let description = self.filter.to_bytes();
         let is_new = !self.of.exists;
@@ -221,7 +221,7 @@ impl<'k> Bloom<'k> {
         keys.save(&self.of)
     }
 
-    /// The layer of a place in a dump of all layers, and where it is in there.
+    /// Maps an offset in the concatenated layers to a layer and an offset within it.
     fn layer_at(&self, mut place: u64) -> Option<(usize, u64)> {
         for (at, layer) in self.filter.layers.iter().enumerate() {
             if place < layer.bytes {
@@ -232,10 +232,10 @@ impl<'k> Bloom<'k> {
         None
     }
 
-    /// Up to `most` bytes of one layer from a place on; none behind the last layer.
+    /// Reads up to `most` bytes of one layer, starting at dump offset `place`. Empty past the last layer.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn dump(&self, keys: &mut Keyspace, place: u64, most: u64) -> Answer<Vec<u8>> {
         let Some((layer, from)) = self.layer_at(place) else { return Ok(Vec::new()) };
         let to = from.saturating_add(most).min(self.filter.layers[layer].bytes);
@@ -256,10 +256,10 @@ impl<'k> Bloom<'k> {
         Ok(out)
     }
 
-    /// Takes bytes of a dump over, which stood at this place.
+    /// Loads a chunk of a dump at offset `place`.
     ///
     /// # Errors
-    /// What the store met; there is no room for them.
+    /// A storage operation failed, or the chunk does not lie within a layer.
     pub fn load(&mut self, keys: &mut Keyspace, place: u64, bytes: &[u8]) -> Answer<()> {
         let no_link = Fail::of("ERR invalid offset - no link found");
         let (layer, from) = self.layer_at(place).ok_or(no_link)?;

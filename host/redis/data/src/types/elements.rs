@@ -1,4 +1,4 @@
-//! What collections of all types have in common: walks over elements, limits of names, picks by rank.
+//! Operations shared by all collection types: element scans, name length limits, and selection by rank.
 
 use std::collections::BTreeMap;
 
@@ -10,16 +10,16 @@ use crate::fail::{Answer, Fail};
 use crate::store::backend::{Cursor, Table};
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 
-/// Up to so many elements a hash is compact, as Redis has it by default.
+/// Maximum fields of a compact hash (Redis's default).
 const COMPACT_HASH_MAX: u64 = 512;
-/// Up to so many integers a set is compact.
+/// Maximum members of a compact set of integers (intset).
 const COMPACT_INTEGERS_MAX: u64 = 512;
-/// Up to so many members of other kinds a set is compact, and a sorted set.
+/// Maximum members of any other compact set or sorted set.
 const COMPACT_MEMBERS_MAX: u64 = 128;
-/// Up to this length of the longest element, but for sets of integers.
+/// Maximum element length in a compact collection, other than an intset.
 const COMPACT_BYTES_MAX: u32 = 64;
 
-/// An element that is not further than this is walked to.
+/// An element within this distance is reached by scanning instead of seeking.
 const WALK_MAX: u64 = 256;
 
 /// Refuses a member or field that is too long.
@@ -30,7 +30,7 @@ pub fn check_name(name: &[u8]) -> Result<()> {
     if name.len() > NAME_BYTES_MAX { Err(Error::KeyTooLarge(name.len())) } else { Ok(()) }
 }
 
-/// Would Redis keep such a collection in one piece? Then SCAN gives it whole.
+/// Returns whether Redis would use a compact encoding. If so, a scan command returns the whole collection at once.
 pub const fn is_compact(kind: Kind, head: &Head) -> bool {
     let count_max = match kind {
         Kind::Set if !head.has(Head::NOT_INTEGERS) => return head.count <= COMPACT_INTEGERS_MAX,
@@ -41,10 +41,10 @@ pub const fn is_compact(kind: Kind, head: &Head) -> bool {
     head.count <= count_max && head.longest <= COMPACT_BYTES_MAX
 }
 
-/// A cursor before the first element whose part is at or behind `from`.
+/// Opens a cursor over the elements whose key suffix is at least `from`.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box<dyn Cursor>> {
     keys.txn().scan(Table::Elements, &of.element(from), Some(&of.end()), false)
 }
@@ -52,12 +52,12 @@ pub fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box
 /// The elements of these ranks, in the order in which elements are stored. `ranks` ascend and may repeat.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<Vec<(Vec<u8>, Value)>> {
     pick_with(keys, of, ranks, true)
 }
 
-/// As [`pick`]; the values are empty unless they are wanted. All that is picked is charged as a part of the reply.
+/// As [`pick`], with empty values unless `with_values` is set. The result is charged to the reply budget.
 fn pick_with(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -96,10 +96,10 @@ fn pick_with(
     Ok(picked)
 }
 
-/// `count` elements that chance picks, one independent of the other, in the order in which they were picked.
+/// Samples `count` random elements with replacement, in the order drawn.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn pick_any(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<Vec<(Vec<u8>, Value)>> {
     pick_any_with(keys, of, count, true)
 }
@@ -111,7 +111,7 @@ pub(crate) fn any_ranks(keys: &mut Keyspace, of: &Collection<'_>, count: u64) ->
     Ok((0..count).map(|_| super::random::below(of.head.count)).collect())
 }
 
-/// As [`pick_any`]; the values are empty unless they are wanted.
+/// As [`pick_any`]; the values are empty unless `with_values` is set.
 pub(crate) fn pick_any_with(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -131,15 +131,15 @@ pub(crate) fn pick_any_with(
     Ok(picked().cloned().collect())
 }
 
-/// `count` different elements that chance picks, or all if there are no more.
+/// Samples `count` distinct random elements, or all of them if there are fewer.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn pick_distinct(keys: &mut Keyspace, of: &Collection<'_>, count: u64) -> Answer<Vec<(Vec<u8>, Value)>> {
     pick_distinct_with(keys, of, count, true)
 }
 
-/// As [`pick_distinct`]; the values are empty unless they are wanted.
+/// As [`pick_distinct`]; the values are empty unless `with_values` is set.
 pub(crate) fn pick_distinct_with(
     keys: &mut Keyspace,
     of: &Collection<'_>,

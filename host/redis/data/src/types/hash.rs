@@ -1,4 +1,4 @@
-//! Fields with values: one element for each field. A field may have an expiry, after which all functions here treat it
+//! Hashes, stored as one element per field. A field may have an expiry, after which all functions here treat it
 //! as missing.
 
 use nokv_core::Result;
@@ -11,18 +11,18 @@ use crate::store::field_expiry::{by_field, first, time_of};
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 use crate::store::txn::Txn;
 
-/// What becomes of the expiry of a field that is set.
+/// How setting a field affects its expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expiry {
     Keep,
-    /// By the store's clock; 0 is none.
+    /// A time on the backend's clock; 0 means no expiry.
     At(u64),
 }
 
 /// The value of a field.
 ///
 /// # Errors
-/// What the store met; the field is too long.
+/// A storage operation failed, or the field name is too long.
 pub fn get(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<Value>> {
     check_name(field)?;
     match keys.txn().get(Table::Elements, &of.element(field))? {
@@ -36,7 +36,7 @@ pub(crate) fn expiry_of(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) 
     Ok(stored_expiry(keys, of, field)?.filter(|time| *time == 0 || *time > keys.now()))
 }
 
-/// As [`expiry_of`], also of a field that has expired.
+/// As [`expiry_of`], but also for a field that has expired.
 fn stored_expiry(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<u64>> {
     check_name(field)?;
     match keys.txn().expiry_of(Table::Elements, &of.element(field))? {
@@ -104,7 +104,7 @@ pub(crate) fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Res
 
 /// Looks up the expiries of fields that come in ascending order.
 pub(crate) struct Expiries {
-    /// Stands on a row by field; `None` behind the last.
+    /// Positioned on a by-field row; `None` once exhausted.
     rows: Option<Box<dyn Cursor>>,
 }
 

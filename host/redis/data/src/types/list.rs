@@ -1,10 +1,10 @@
-//! Elements in an order: one element for each, under its position.
+//! Lists, stored as one row per element, keyed by a `u64` position.
 //!
-//! 1. Positions ascend from the left to the right; `Head::ends` are those of the first and the last element. A new list
-//!    begins at [`START`]; each push goes one [`STRIDE`] further out.
-//! 2. Unless `Head::HAS_GAPS` is set, neighbours are one stride apart, so an index gives the position. Otherwise ranks do:
-//!    see [`crate::store::ranks`].
-//! 3. An insertion takes a number between its neighbours; see [`super::spread`] for where there is none.
+//! 1. Positions increase from left to right, and `Head::ends` holds the first and last. A new list begins at
+//!    [`START`], and each push extends it by one [`STRIDE`].
+//! 2. Unless `Head::HAS_GAPS` is set, neighbours are one stride apart, so a position can be computed from an
+//!    index. Otherwise it takes a rank lookup; see [`crate::store::ranks`].
+//! 3. An insertion takes a position between its neighbours. If none is free, [`super::spread`] renumbers them.
 
 use nokv_core::formats::redis::Head;
 use nokv_core::read::point::Value;
@@ -18,7 +18,7 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 pub const START: u64 = 1 << 63;
 /// The distance of a pushed element from its neighbour.
 pub const STRIDE: u64 = 1 << 20;
-/// Elements at an end that are removed one by one; more are a range.
+/// Up to this many rows are removed by point deletes, and more by a range delete.
 const SINGLE_DELETES_MAX: u64 = 32;
 
 /// An end of a list.
@@ -31,7 +31,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// The next position behind `at`, seen from this side.
+    /// The position one stride from `at`, away from this end.
     const fn inwards(self, at: u64) -> Option<u64> {
         match self {
             Self::Left => at.checked_add(STRIDE),
@@ -39,7 +39,7 @@ impl Side {
         }
     }
 
-    /// The next position outside of `at`.
+    /// The position one stride from `at`, towards this end.
     const fn outwards(self, at: u64) -> Option<u64> {
         match self {
             Self::Left => at.checked_sub(STRIDE),
@@ -57,7 +57,7 @@ const MISSING: Fail = Fail::of("ERR storage: a list has fewer elements than its 
 /// The position in an element's key.
 ///
 /// # Errors
-/// It is none.
+/// The key is corrupt.
 pub(super) fn position(key: &[u8]) -> Answer<u64> {
     let part =
         part_of(key).try_into().map_err(|_| Fail::of("ERR storage: an element of a list has no position"))?;
@@ -82,15 +82,15 @@ pub(super) fn walk_between(
 /// A cursor over all elements, beginning at `side`.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn walk_from(keys: &mut Keyspace, of: &Collection<'_>, side: Side) -> Answer<Box<dyn Cursor>> {
     walk_between(keys, of, of.head.ends.unwrap_or((0, u64::MAX)), side)
 }
 
-/// The position of the element at `index`, which there is.
+/// The position of the element at `index`, which must exist.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn position_of(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answer<u64> {
     let Some((first, last)) = of.head.ends else { return Err(MISSING) };
     let from_end = of.head.count.checked_sub(index + 1).ok_or(MISSING)?;
@@ -110,38 +110,38 @@ pub fn position_of(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answ
     position(cursor.key())
 }
 
-/// The element at `index`, which there is.
+/// The element at `index`, which must exist.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn get(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answer<Value> {
     let at = key(of, position_of(keys, of, index)?);
     Ok(keys.txn().get(Table::Elements, &at)?.ok_or(MISSING)?.value)
 }
 
-/// Replaces the element at `index`, which there is.
+/// Replaces the element at `index`, which must exist.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn set(keys: &mut Keyspace, of: &mut Collection<'_>, index: u64, element: &[u8]) -> Answer<()> {
     let at = position_of(keys, of, index)?;
     put(keys, of, at, element, true);
     Ok(())
 }
 
-/// A cursor before the element at an index, which there is.
+/// A cursor before the element at an index, which must exist.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn cursor_at(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answer<Box<dyn Cursor>> {
     let from = position_of(keys, of, index)?;
     walk_between(keys, of, (from, u64::MAX), Side::Left)
 }
 
-/// Gives the elements from index `start` to `stop`, which there are, to `each`.
+/// Calls `each` for the elements at indexes `start..=stop`, which must exist.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn range(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -173,14 +173,14 @@ fn put(keys: &mut Keyspace, of: &mut Collection<'_>, position: u64, element: &[u
 /// Adds an element at an end.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn push(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, element: &[u8]) -> Answer<()> {
     let at = match of.head.ends {
         None => START,
         Some(_) => match outside(of, side) {
             Some(at) => at,
             None => {
-                // It was pushed to one end and taken from the other as often as there are numbers.
+                // Pushing at one end and popping at the other has moved the list to the edge of the position space.
                 spread::recenter(keys, of)?;
                 outside(of, side).ok_or(Fail::of("ERR the list has no room left"))?
             }
@@ -201,10 +201,10 @@ fn outside(of: &Collection<'_>, side: Side) -> Option<u64> {
     side.outwards(if side == Side::Left { first } else { last })
 }
 
-/// Takes up to `n` elements from an end, the outermost first.
+/// Pops up to `n` elements from an end, the outermost first.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn take(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> Answer<Vec<Value>> {
     let n = n.min(of.head.count);
     let Some((first, last)) = of.head.ends else { return Ok(Vec::new()) };
@@ -227,10 +227,10 @@ pub fn take(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) ->
     Ok(taken)
 }
 
-/// Removes `n` elements at an end; there are as many.
+/// Removes `n` elements from one end. The list must have at least `n`.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> Answer<()> {
     let Some((first, last)) = of.head.ends else { return Ok(()) };
     if n == 0 {
@@ -244,7 +244,7 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
         clear(of);
         return Ok(());
     }
-    // The first that stays.
+    // The outermost element that remains.
     let index = if side == Side::Left { n } else { of.head.count - 1 - n };
     let stays = position_of(keys, of, index)?;
     let (lower, upper) = match side {
@@ -295,15 +295,15 @@ fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
     Ok(())
 }
 
-/// It is empty now.
+/// Marks the list as empty.
 const fn clear(of: &mut Collection<'_>) {
     of.head.count = 0;
     of.head.ends = None;
     of.head.flags &= !Head::HAS_GAPS;
 }
 
-/// Notes whether elements are missing between the ends. Only if all stand on the grid of strides can that be seen from
-/// the ends; a list that had gaps keeps them until one element is left.
+/// Updates `HAS_GAPS` after a removal. The ends reveal gaps only if all positions are stride-aligned, so the
+/// flag, once set, stays until one element is left.
 const fn settle(of: &mut Collection<'_>) {
     let Some((first, last)) = of.head.ends else { return };
     if of.head.count <= 1 {
@@ -313,10 +313,10 @@ const fn settle(of: &mut Collection<'_>) {
     }
 }
 
-/// Removes elements equal to `element`, beginning at `side`, at most `limit`; gives their number.
+/// Removes elements equal to `element`, beginning at `side`, at most `limit`. Returns their number.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn remove(
     keys: &mut Keyspace,
     of: &mut Collection<'_>,
@@ -356,10 +356,10 @@ pub fn remove(
     Ok(removed)
 }
 
-/// Inserts `element` before (seen from the left) or behind the first element equal to `pivot`; false if there is none.
+/// Inserts `element` before or after the leftmost element equal to `pivot`. Returns false if there is none.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn insert(
     keys: &mut Keyspace,
     of: &mut Collection<'_>,

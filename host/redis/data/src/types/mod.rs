@@ -1,6 +1,6 @@
-//! Operations on collections: what a command does to their elements, each in O(log n) where it names the element.
+//! Operations on the Redis data types. Access to a named element is O(log n).
 //!
-//! Whoever changes a collection saves its head afterwards: see [`super::store::keyspace::Keyspace::save`].
+//! After changing a collection, the caller must save its head with [`super::store::keyspace::Keyspace::save`].
 
 pub mod bloom;
 pub mod elements;

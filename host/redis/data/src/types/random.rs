@@ -1,4 +1,4 @@
-//! Chance, for commands that pick elements. Not for secrets.
+//! A thread-local RNG for commands that pick random elements. Not cryptographically secure.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use std::hash::{BuildHasher, RandomState};
 use nokv_core::splitmix;
 
 thread_local! {
-    /// Each `RandomState` hashes with a key of its own, which began with the system's randomness.
+    /// Seeded through `RandomState`, whose keys derive from OS randomness.
     static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0u64));
 }
 
@@ -17,7 +17,7 @@ pub(crate) fn seed(seed: u64) {
     STATE.set(seed);
 }
 
-/// A number below `n`, each as likely as the others; 0 if there is none.
+/// A uniform random number in `0..n`, or 0 if `n` is 0.
 pub fn below(n: u64) -> u64 {
     let mut state = STATE.get();
     let bits = splitmix::next(&mut state);
@@ -25,12 +25,12 @@ pub fn below(n: u64) -> u64 {
     ((u128::from(bits) * u128::from(n)) >> 64) as u64
 }
 
-/// `count` different numbers below `n`, sorted; all of them if there are no more.
+/// Samples `count` distinct numbers from `0..n`, sorted. Returns all of them if `count >= n`.
 pub fn distinct(count: u64, n: u64) -> Vec<u64> {
     if count >= n {
         return (0..n).collect();
     }
-    // Floyd: at each step the new end of the range stands in for what was drawn before.
+    // Floyd's sampling algorithm: on a duplicate, take the current upper bound instead.
     let mut drawn = BTreeSet::new();
     for end in n - count..n {
         let number = below(end + 1);

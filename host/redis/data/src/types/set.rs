@@ -1,5 +1,4 @@
-//! Members: one empty element for each. They are stored in the order of their bytes, so that several sets can be
-//! walked side by side.
+//! Sets, stored as one row with an empty value per member. Members are in byte order, so sets can be merge-joined.
 
 use nokv_core::formats::redis::{Head, Kind};
 
@@ -9,13 +8,13 @@ use crate::fail::Answer;
 use crate::store::backend::{Cursor, Table};
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 
-/// A look for a member costs about so many steps of a walk.
+/// Approximate cost of a point lookup, in cursor steps.
 const STEPS_OF_A_LOOK: u64 = 8;
 
-/// Is it a member?
+/// Returns whether `member` is in the set.
 ///
 /// # Errors
-/// What the store met; the member is too long.
+/// A storage operation failed, or the member is too long.
 pub fn has(keys: &mut Keyspace, of: &Collection<'_>, member: &[u8]) -> Answer<bool> {
     check_name(member)?;
     Ok(keys.txn().get(Table::Elements, &of.element(member))?.is_some())
@@ -49,29 +48,28 @@ pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, member: &[u8]) -> An
     Ok(is_there)
 }
 
-/// A set of integers has another member now.
+/// Sets `NOT_INTEGERS` if the new member is not an integer.
 fn note(of: &mut Collection<'_>, member: &[u8]) {
     if !of.head.has(Head::NOT_INTEGERS) && parse_integer(member).is_none() {
         of.head.flags |= Head::NOT_INTEGERS;
     }
 }
 
-/// What to make of several sets.
+/// A set operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Combine {
-    /// Members of all.
+    /// Intersection.
     Inter,
-    /// Members of any.
+    /// Union.
     Union,
     /// Members of the first that no other has.
     Diff,
 }
 
-/// Gives the members of a combination to `each`, every one once and in the order of bytes, until it says `false`. A set
-/// that is `None` is empty.
+/// Calls `each` once per member of the result, in byte order, until it returns `false`. `None` is an empty set.
 ///
 /// # Errors
-/// What the store met; what `each` says.
+/// A storage operation or `each` failed.
 pub fn combine(
     keys: &mut Keyspace,
     how: Combine,
@@ -123,14 +121,14 @@ fn by_looks(
     Ok(())
 }
 
-/// Walks all sets at once.
+/// Merge-joins all sets.
 fn side_by_side(
     keys: &mut Keyspace,
     how: Combine,
     sets: &[&Collection<'_>],
     each: &mut impl FnMut(&mut Keyspace, &[u8]) -> Answer<bool>,
 ) -> Answer<()> {
-    // Cursors that stand on a member, with the number of their set.
+    // The cursors that are not exhausted, each with the index of its set.
     let mut standing: Vec<(usize, Box<dyn Cursor>)> = Vec::with_capacity(sets.len());
     for (at, set) in sets.iter().enumerate() {
         let mut cursor = walk(keys, set, &[])?;
@@ -181,10 +179,10 @@ fn side_by_side(
     }
 }
 
-/// Stores a combination under `key`, instead of what it holds; gives the number of members.
+/// Overwrites `key` with the result of a set operation. Returns the number of members.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn store(
     keys: &mut Keyspace,
     how: Combine,
@@ -198,7 +196,7 @@ pub fn store(
         new.element(keys, member, Vec::new())?;
         Ok(true)
     })?;
-    // Not before: it may be one of the sets.
+    // Remove the old value last, because the destination may be one of the sources.
     keys.replace(&old)?;
     Ok(new.finish(keys)?.head.count)
 }

@@ -1,9 +1,8 @@
-//! Room between neighbours of a list, where positions have run out.
+//! Renumbers list elements when no position is free between two neighbours.
 //!
-//! A window around the place is widened, twice as large each time, until its elements have enough room on average; then
-//! they are spread out evenly over it. The room that is asked for grows with the window, so that after each spread its
-//! halves take many insertions before they are full again: an insertion moves O(log n) elements on average, wherever
-//! it is.
+//! A window around the insertion point doubles until its average spacing is large enough, and its elements are
+//! then redistributed evenly. The required spacing grows with the window, so each half absorbs many insertions
+//! before it fills again. An insertion at any point moves amortized O(log n) elements.
 
 use nokv_core::formats::redis::Head;
 use nokv_core::read::point::Value;
@@ -13,25 +12,24 @@ use crate::fail::{Answer, Fail};
 use crate::store::backend::Table;
 use crate::store::keyspace::{Collection, Keyspace};
 
-/// Elements on each side of the place in the first window.
+/// Elements on each side of the insertion point in the first window.
 const SIDE_OF_FIRST_WINDOW: usize = 16;
-/// Distance of elements that is asked for in the first window; in the next ones half as much again each time.
+/// Required spacing in the first window. It grows by half each time the window doubles.
 const FIRST_ROOM: u64 = 16;
 
 const NO_ROOM: Fail = Fail::of("ERR the list has no room left");
 
-/// What stands on one side of the place, the nearest first.
+/// The window's elements on one side of the insertion point, nearest first.
 struct Half {
     elements: Vec<(u64, Value)>,
-    /// The position behind them; `None` at the list's end.
+    /// The position of the first element outside the window; `None` at the end of the list.
     bound: Option<u64>,
 }
 
-/// Spreads out elements around the place behind `low`, whose neighbour is the next number; gives a free position
-/// between them.
+/// Renumbers the elements around the neighbours at `low` and `low + 1`. Returns a free position between those two.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answer<u64> {
     let (mut size, mut room) = (SIDE_OF_FIRST_WINDOW, FIRST_ROOM);
     loop {
@@ -53,8 +51,7 @@ pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answ
     }
 }
 
-/// The number below the first slot of a window, and the distance of its slots: even within its bounds, by strides where
-/// the list ends.
+/// The window's exclusive lower bound and slot spacing: even between two bounds, or one stride at an end of the list.
 fn place(left: &Half, right: &Half, slots: u64) -> Option<(u64, u64)> {
     let wanted = (slots + 1).checked_mul(STRIDE)?;
     let (below, behind) = match (left.bound, right.bound) {
@@ -88,7 +85,7 @@ fn half(
     Ok(Half { elements, bound: None })
 }
 
-/// Gives the elements their slots; gives the position of the slot between the halves.
+/// Moves the elements to their new slots. Returns the position of the free slot between the halves.
 fn spread(
     keys: &mut Keyspace,
     of: &mut Collection<'_>,
@@ -125,12 +122,12 @@ fn spread(
 /// Moves all elements to positions one stride apart around [`START`].
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn recenter(keys: &mut Keyspace, of: &mut Collection<'_>) -> Answer<()> {
     let mut cursor = walk_between(keys, of, (0, u64::MAX), Side::Left)?;
     let before = (of.head.count / 2).checked_mul(STRIDE).ok_or(NO_ROOM)?;
     let first = START.checked_sub(before).ok_or(NO_ROOM)?;
-    // The cursor does not see what is written behind it.
+    // The cursor does not see writes made after it was opened.
     keys.txn().delete_range(Table::Elements, &of.element(&[]), Some(&of.end()));
     let mut next = first;
     let mut last = first;

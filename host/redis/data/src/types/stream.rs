@@ -1,10 +1,9 @@
-//! Entries in the order of their ids.
+//! Streams, stored as one row per entry in id order.
 //!
-//! 1. `State::first` is the id of the first entry: no walk begins before it, so what was deleted in front of it costs
-//!    nothing again.
-//! 2. `Head::count`, `State::last` and `State::added` are right whenever the collection is saved.
-//! 3. A trim may be approximate: it then leaves off between two nodes. Redis packs so many entries into one; here they are
-//!    counted from the first that was ever added.
+//! 1. `State::first` is the id of the first entry. No scan starts before it, so earlier tombstones are never visited.
+//! 2. `Head::count`, `State::last` and `State::added` are up to date whenever the collection is saved.
+//! 3. An approximate trim stops at a node boundary. Redis packs entries into nodes; here nodes are emulated as
+//!    fixed-size groups, counted from the first entry ever added.
 
 use nokv_core::formats::redis::stream::{Fields, Part, entry_part, push_field};
 
@@ -19,12 +18,12 @@ pub mod groups;
 pub(crate) mod producers;
 pub(crate) mod references;
 
-/// Entries that are removed one by one; more are a range.
+/// Up to this many rows are removed by point deletes, and more by a range delete.
 const SINGLE_DELETES_MAX: u64 = 32;
 
 const MISSING: Fail = Fail::of("ERR storage: a stream has fewer entries than its head says");
 
-/// Appends an entry; its id is higher than the last one.
+/// Appends an entry. Its id must be greater than the last one.
 pub fn add(keys: &mut Keyspace, of: &mut Collection<'_>, id: Id, fields: &[&[u8]]) {
     let mut entry = Vec::with_capacity(fields.iter().map(|field| field.len() + 2).sum());
     for field in fields {
@@ -41,14 +40,14 @@ pub fn add(keys: &mut Keyspace, of: &mut Collection<'_>, id: Id, fields: &[&[u8]
     keys.txn().set(Table::Elements, &key, entry);
 }
 
-/// A walk over entries.
+/// An iterator over stream entries.
 pub struct Entries(Option<Box<dyn Cursor>>);
 
 impl Entries {
-    /// Those from `first` to `last`, or from `last` to `first`.
+    /// Iterates over the ids `first..=last`, backwards if `reverse` is set.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn of(
         keys: &mut Keyspace,
         of: &Collection<'_>,
@@ -67,7 +66,7 @@ impl Entries {
     /// The id of the next entry.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     #[expect(clippy::should_implement_trait, reason = "a step can fail")]
     pub fn next(&mut self) -> Answer<Option<Id>> {
         let Some(cursor) = &mut self.0 else { return Ok(None) };
@@ -80,10 +79,10 @@ impl Entries {
         }
     }
 
-    /// Fields and values of the entry that it came to.
+    /// The fields and values of the current entry.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn fields(&self) -> Answer<Bulks> {
         let Some(cursor) = &self.0 else { return Err(MISSING) };
         bulks(&cursor.entry()?.value)
@@ -101,7 +100,7 @@ fn bulks(entry: &[u8]) -> Answer<Bulks> {
 /// Fields and values of the entry with an id, if there is one.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn get(keys: &mut Keyspace, of: &Collection<'_>, id: Id) -> Answer<Option<Bulks>> {
     if !may_have(of, id) {
         return Ok(None);
@@ -110,10 +109,10 @@ pub fn get(keys: &mut Keyspace, of: &Collection<'_>, id: Id) -> Answer<Option<Bu
     keys.txn().get(Table::Elements, &key)?.map(|stored| bulks(&stored.value)).transpose()
 }
 
-/// Is there an entry with this id? Its value is not looked at.
+/// Returns whether an entry exists, without reading its value.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn has(keys: &mut Keyspace, of: &Collection<'_>, id: Id) -> Answer<bool> {
     let key = of.element(&entry_part(id));
     Ok(may_have(of, id) && keys.txn().expiry_of(Table::Elements, &key)?.is_some())
@@ -123,10 +122,10 @@ fn may_have(of: &Collection<'_>, id: Id) -> bool {
     of.head.count > 0 && (of.stream.first..=of.stream.last).contains(&id)
 }
 
-/// Removes the entries with these ids; gives their number.
+/// Removes the entries with these ids. Returns their number.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn delete(keys: &mut Keyspace, of: &mut Collection<'_>, ids: &[Id]) -> Answer<u64> {
     let mut deleted = 0;
     let mut lost_first = false;
@@ -150,30 +149,30 @@ pub fn delete(keys: &mut Keyspace, of: &mut Collection<'_>, ids: &[Id]) -> Answe
     Ok(deleted)
 }
 
-/// What a trim leaves.
+/// Which entries a trim keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Leave {
-    /// So many entries, the last ones.
+    /// `MAXLEN`: this many of the newest entries.
     Last(u64),
-    /// Those from an id on.
+    /// `MINID`: the entries from this id on.
     From(Id),
 }
 
-/// How a trim is done.
+/// Trim options.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Trim {
-    /// What is to stay.
+    /// Which entries a trim keeps.
     pub leave: Leave,
-    /// More may stay: as many as make a node, in entries.
+    /// For an approximate trim: the entries per node. Only whole nodes are removed.
     pub nodes: Option<u64>,
-    /// It removes no more than so many; 0 is no limit.
+    /// Maximum entries that an approximate trim removes; 0 is unlimited.
     pub limit: u64,
 }
 
-/// Removes the first entries; gives their number.
+/// Removes the oldest entries and returns their number.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn trim(keys: &mut Keyspace, of: &mut Collection<'_>, how: Trim) -> Answer<u64> {
     let most = if how.limit == 0 { u64::MAX } else { how.limit };
     let over = match how.leave {
@@ -182,7 +181,7 @@ pub fn trim(keys: &mut Keyspace, of: &mut Collection<'_>, how: Trim) -> Answer<u
     };
     let goes = match how.nodes {
         None => over,
-        // All nodes go, also the last one, which may not be full.
+        // Remove all nodes, including the last one, which may be partial.
         Some(_) if over == of.head.count && over <= most => over,
         Some(node) => {
             let gone = of.stream.added.saturating_sub(of.head.count);
@@ -194,7 +193,7 @@ pub fn trim(keys: &mut Keyspace, of: &mut Collection<'_>, how: Trim) -> Answer<u
     Ok(goes)
 }
 
-/// Entries before `id`; if they are more than `most`, some number above it.
+/// Counts the entries before `id`. May stop once the count exceeds `most`.
 fn count_before(keys: &mut Keyspace, of: &Collection<'_>, id: Id, most: u64) -> Answer<u64> {
     if id > of.stream.last {
         return Ok(of.head.count);
@@ -208,7 +207,7 @@ fn count_before(keys: &mut Keyspace, of: &Collection<'_>, id: Id, most: u64) -> 
     Ok(count)
 }
 
-/// Removes the first `n` entries; there are as many.
+/// Removes the first `n` entries. The stream must have at least `n`.
 fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, n: u64) -> Answer<()> {
     if n == 0 {
         return Ok(());

@@ -1,8 +1,8 @@
 //! Sorted sets: each member has an entry in `Elements` with its score, and one in `Scores` in the order of scores.
 //!
-//! 1. Both tables have the same members. What changes one changes the other.
+//! 1. Both tables have the same members. They are always updated together.
 //! 2. A score is never NaN, and -0 is stored as 0.
-//! 3. `Head::ends` bound the scores. Who pops from an end moves that bound: the next one does not walk over what is gone.
+//! 3. `Head::ends` bound the scores. A pop moves its bound, so the next pop does not scan the tombstones.
 
 use nokv_core::Error;
 use nokv_core::formats::redis::{score_from_bits, score_to_bits};
@@ -14,7 +14,7 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 
 /// Bytes of a score in a key.
 const SCORE_BYTES: usize = 8;
-/// Members that are counted one by one before ranks are asked.
+/// Members counted by scanning before switching to rank lookups.
 const COUNT_BY_WALK: u64 = 512;
 
 /// A member and its score.
@@ -22,10 +22,10 @@ pub type Scored = (Vec<u8>, f64);
 
 const DAMAGED: Fail = Fail::of("ERR storage: a stored score is damaged");
 
-/// The score that an element has.
+/// Decodes the score from an element's value.
 ///
 /// # Errors
-/// The stored value is none.
+/// The stored score is corrupt.
 pub fn decode(value: &[u8]) -> Answer<f64> {
     value.try_into().map(f64::from_le_bytes).map_err(|_| DAMAGED)
 }
@@ -42,14 +42,14 @@ pub fn split(key: &[u8]) -> Answer<(f64, &[u8])> {
 /// The score of a member.
 ///
 /// # Errors
-/// What the store met; the member is too long.
+/// A storage operation failed, or the member is too long.
 pub fn score(keys: &mut Keyspace, of: &Collection<'_>, member: &[u8]) -> Answer<Option<f64>> {
     check_name(member)?;
     let stored = keys.txn().get(Table::Elements, &of.element(member))?;
     stored.map(|stored| decode(&stored.value)).transpose()
 }
 
-/// Gives a member, whose score is `old` now, another one.
+/// Adds a member or changes its score. `old` is its current score, if it exists.
 pub fn set(keys: &mut Keyspace, of: &mut Collection<'_>, member: &[u8], old: Option<f64>, new: f64) {
     let new = new + 0.0;
     of.note_score(score_to_bits(new));
@@ -71,7 +71,7 @@ pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, member: &[u8], score
     keys.delete_entry(Table::Scores, &of.score(score_to_bits(score), member));
 }
 
-/// All members before this one in the order of scores are gone: or behind it, if `reverse`.
+/// Tightens the score bounds after all members below `score` (above it, if `reverse`) were removed.
 pub fn note_end(of: &mut Collection<'_>, score: f64, reverse: bool) {
     let bits = score_to_bits(score);
     if let Some((first, last)) = &mut of.head.ends {
@@ -79,10 +79,10 @@ pub fn note_end(of: &mut Collection<'_>, score: f64, reverse: bool) {
     }
 }
 
-/// How many members stand before one.
+/// The 0-based rank of a member.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn rank(keys: &mut Keyspace, of: &Collection<'_>, member: &[u8], score: f64) -> Answer<u64> {
     let key = of.score(score_to_bits(score), member);
     keys.rank_of(of, Table::Scores, part_of(&key))
@@ -93,24 +93,24 @@ pub fn rank(keys: &mut Keyspace, of: &Collection<'_>, member: &[u8], score: f64)
 pub struct ScoreBound {
     /// The score.
     pub score: f64,
-    /// It is out of the range itself.
+    /// Whether the bound is exclusive.
     pub is_open: bool,
 }
 
-/// An end of a range of members.
+/// A bound of a lexicographic range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LexBound<'c> {
     /// Before all members.
     First,
-    /// Behind all members.
+    /// After all members.
     Last,
-    /// At this one.
+    /// Inclusive bound.
     Closed(&'c [u8]),
-    /// Next to this one.
+    /// Exclusive bound.
     Open(&'c [u8]),
 }
 
-/// Which members.
+/// A range of members.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Which<'c> {
     /// By rank, both included, negative from the end.
@@ -121,14 +121,14 @@ pub enum Which<'c> {
     Names(LexBound<'c>, LexBound<'c>),
 }
 
-/// Keys from `lower` on, up to `upper`, which is not one of them.
+/// The half-open key range `lower..upper` of a table.
 #[derive(Debug)]
 pub struct Span {
     /// Their table.
     pub table: Table,
-    /// The first.
+    /// Inclusive lower bound.
     pub lower: Vec<u8>,
-    /// Behind the last.
+    /// Exclusive upper bound.
     pub upper: Vec<u8>,
 }
 
@@ -154,10 +154,10 @@ impl Span {
         Self { table: Table::Elements, lower: at(min, true), upper: at(max, false) }
     }
 
-    /// How many there are.
+    /// Counts the members in the range.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn count(&self, keys: &mut Keyspace, of: &Collection<'_>) -> Answer<u64> {
         if self.lower >= self.upper {
             return Ok(0);
@@ -180,7 +180,7 @@ impl Span {
     }
 }
 
-/// A walk over some members.
+/// An iterator over a range of members.
 pub struct Members {
     cursor: Box<dyn Cursor>,
     table: Table,
@@ -188,11 +188,11 @@ pub struct Members {
 }
 
 impl Members {
-    /// Those that `which` says, in order or backwards, without the first `skip` and up to `limit` of them. Ranks count
-    /// from the end at which the walk begins.
+    /// Iterates over `which`, backwards if `reverse` is set. Ranks count from the starting end. `skip` and
+    /// `limit` apply only to score and name ranges.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn of(
         keys: &mut Keyspace,
         of: &Collection<'_>,
@@ -234,15 +234,15 @@ impl Members {
         })
     }
 
-    /// How many there may be at most.
+    /// An upper bound on the number of remaining members.
     pub fn left_max(&self, of: &Collection<'_>) -> u64 {
         self.left.min(of.head.count)
     }
 
-    /// To the next one.
+    /// Moves to the next member. Returns false at the end.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn advance(&mut self) -> Answer<bool> {
         if self.left == 0 {
             return Ok(false);
@@ -251,10 +251,10 @@ impl Members {
         Ok(self.cursor.advance()?)
     }
 
-    /// The member that it stands on, and its score.
+    /// The current member and its score.
     ///
     /// # Errors
-    /// What is stored is damaged.
+    /// The stored score is corrupt.
     pub fn member(&self) -> Answer<(&[u8], f64)> {
         if self.table == Table::Scores {
             let (score, member) = split(self.cursor.key())?;
@@ -267,11 +267,11 @@ impl Members {
 /// The members at these ranks, which ascend and may repeat.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<Vec<Scored>> {
     const STEPS_OF_A_SEEK: u64 = 128;
     let mut picked: Vec<Scored> = Vec::with_capacity(ranks.len());
-    // The walk, and the rank that it comes to next.
+    // The open cursor, and the rank of its next entry.
     let mut walk: Option<(Box<dyn Cursor>, u64)> = None;
     for rank in ranks {
         if let Some((_, next)) = &walk
@@ -303,15 +303,15 @@ pub fn pick(keys: &mut Keyspace, of: &Collection<'_>, ranks: &[u64]) -> Answer<V
     Ok(picked)
 }
 
-/// Members that are removed one by one; of more it is first counted how many there are.
+/// Ranges of up to this many members are removed directly. Larger ones are counted first, to choose a strategy.
 const LISTED_MAX: usize = 4096;
-/// Of more members than this, those that stay are copied instead.
+/// To remove more members than this, the remaining ones are copied to a new collection instead.
 const REMOVED_MAX: u64 = 250_000;
 
-/// Removes the members that `which` says, and saves the head; gives how many.
+/// Removes a range of members and saves the head. Returns the number removed.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn remove_which(keys: &mut Keyspace, of: &mut Collection<'_>, which: Which<'_>) -> Answer<u64> {
     let mut listed = Vec::new();
     let mut walk = Members::of(keys, of, which, false, (0, u64::MAX))?;
@@ -345,7 +345,7 @@ pub fn remove_which(keys: &mut Keyspace, of: &mut Collection<'_>, which: Which<'
     Ok(removed)
 }
 
-/// Where the members stand, of which there is at least one.
+/// The key range of `which`, which must select at least one member.
 fn span_of(keys: &mut Keyspace, of: &Collection<'_>, which: Which<'_>) -> Answer<Span> {
     Ok(match which {
         Which::Scores(min, max) => Span::of_scores(of, min, max),
@@ -364,7 +364,7 @@ fn span_of(keys: &mut Keyspace, of: &Collection<'_>, which: Which<'_>) -> Answer
     })
 }
 
-/// Gives the key a new collection of the members that are not in `span`.
+/// Replaces the collection with a copy that omits the members in `span`.
 fn keep_others(keys: &mut Keyspace, of: &mut Collection<'_>, span: &Span) -> Answer<()> {
     let mut build = keys.build(of.db, of.key, of.kind);
     build.collection.expires_at = of.expires_at;

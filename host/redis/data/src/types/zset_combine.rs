@@ -1,7 +1,7 @@
-//! Several sets and sorted sets made into one: ZUNION, ZINTER, ZDIFF.
+//! `ZUNION`, `ZINTER` and `ZDIFF` over sets and sorted sets.
 //!
-//! Members are stored in the order of their bytes in all of them, so they are walked side by side; or the members of the
-//! smallest one are looked up in the others, if it is much smaller.
+//! Both types store members in byte order, so the inputs are merge-joined. If the driving input is much smaller,
+//! its members are looked up in the others instead.
 
 use nokv_core::formats::redis::Kind;
 
@@ -10,21 +10,21 @@ use crate::fail::Answer;
 use crate::store::backend::{Cursor, Stored, Table};
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 
-/// A look for a member costs about so many steps of a walk.
+/// Approximate cost of a point lookup, in cursor steps.
 const STEPS_OF_A_LOOK: u64 = 8;
 
-/// What to make of them.
+/// A set operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Combine {
-    /// Members of any.
+    /// Union.
     Union,
-    /// Members of all.
+    /// Intersection.
     Inter,
     /// Members of the first that no other has.
     Diff,
 }
 
-/// What becomes of the scores of a member.
+/// How a member's scores are combined.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Aggregate {
     /// Their sum.
@@ -38,7 +38,7 @@ pub enum Aggregate {
 impl Aggregate {
     fn of(self, a: f64, b: f64) -> f64 {
         match self {
-            // Infinities of both signs have no sum, and what is no number makes it 0, as in Redis.
+            // Opposite infinities sum to NaN, which becomes 0 as in Redis.
             Self::Sum => number(a + b),
             Self::Min => {
                 if b < a {
@@ -62,11 +62,11 @@ fn number(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
 
-/// One of them. A key that holds nothing is an empty one.
+/// A weighted input.
 pub struct Source<'k> {
-    /// It.
+    /// The set or sorted set. `None`, for a missing key, counts as empty.
     pub set: Option<Collection<'k>>,
-    /// By what its scores are multiplied.
+    /// The multiplier for its scores.
     pub weight: f64,
 }
 
@@ -75,7 +75,7 @@ impl Source<'_> {
         self.set.as_ref().map_or(0, |set| set.head.count)
     }
 
-    /// The weighted score; not a number where an infinite one is weighted with 0.
+    /// The weighted score. NaN if an infinite score has weight 0.
     fn score(&self, stored: &Stored) -> Answer<f64> {
         let is_sorted = self.set.as_ref().is_some_and(|set| set.kind == Kind::SortedSet);
         let score = if is_sorted { decode(&stored.value)? } else { 1.0 };
@@ -89,7 +89,7 @@ impl Source<'_> {
     }
 }
 
-/// The walk over a source; it stands on a member until it ends.
+/// A cursor over an input, always positioned on a member until it is exhausted.
 struct Walk {
     cursor: Option<Box<dyn Cursor>>,
 }
@@ -116,7 +116,7 @@ impl Walk {
         self.cursor.as_ref().map(|cursor| part_of(cursor.key()))
     }
 
-    /// The score of `member`, if it stands there; then it goes on.
+    /// If the cursor is on `member`, returns its score and advances.
     fn take(&mut self, source: &Source<'_>, member: &[u8]) -> Answer<Option<f64>> {
         let Some(cursor) = &self.cursor else { return Ok(None) };
         if part_of(cursor.key()) != member {
@@ -127,7 +127,7 @@ impl Walk {
         Ok(Some(score))
     }
 
-    /// To the first member that is not below `member`.
+    /// Advances to the first member that is not below `member`.
     fn seek(&mut self, member: &[u8]) -> Answer<()> {
         while self.member().is_some_and(|at| at < member) {
             self.advance()?;
@@ -136,10 +136,10 @@ impl Walk {
     }
 }
 
-/// Gives each member of the combination with its score to `each`, in the order of their bytes, until it says `false`.
+/// Calls `each` for every member and score of the result, in byte order, until it returns `false`.
 ///
 /// # Errors
-/// What the store met; what `each` says.
+/// A storage operation or `each` failed.
 pub fn combine(
     keys: &mut Keyspace,
     how: Combine,
@@ -148,7 +148,7 @@ pub fn combine(
     mut each: impl FnMut(&mut Keyspace, &[u8], f64) -> Answer<bool>,
 ) -> Answer<()> {
     if how != Combine::Diff {
-        // In this order scores are added up.
+        // This also fixes the order in which scores are summed.
         sources.sort_by_key(Source::count);
     }
     keys.charge_walks(sources.iter().filter_map(|source| source.set.as_ref()))?;

@@ -1,5 +1,5 @@
-//! Cells of the grid: 2^step columns and rows, for steps up to 26. The bits of column and row take turns in a score, the
-//! column's first, so that a coarse cell is a range of scores.
+//! Geohash cells on a grid of 2^step columns and rows, for steps up to 26. A score interleaves the column and row
+//! bits, column first, so a coarse cell is a contiguous score range.
 
 use super::{GeoPoint, LATITUDE_MAX, LONGITUDE_MAX};
 
@@ -16,7 +16,7 @@ pub struct Cell {
     pub(super) step: u32,
 }
 
-/// Where a value lies between `-max` and `max`, in `2^step` parts. The highest value is alone in one more.
+/// The index of `value` among `2^step` equal intervals of `-max..max`. `max` itself gets index `2^step`.
 fn part(value: f64, max: f64, step: u32) -> u32 {
     ((value + max) / (max + max) * f64::from(1u32 << step)) as u32
 }
@@ -28,7 +28,7 @@ fn bounds(part: u32, max: f64, step: u32) -> (f64, f64) {
     (at(f64::from(part)), at(f64::from(part) + 1.0))
 }
 
-/// The bits of `low` and `high` in turns.
+/// Interleaves the bits of `low` (even positions) and `high` (odd positions).
 fn interleave(low: u32, high: u32) -> u64 {
     let spread = |bits: u32| {
         let masks = [
@@ -58,23 +58,23 @@ fn every_other(bits: u64) -> u32 {
 }
 
 impl Cell {
-    /// The step of the cells that scores name.
+    /// The step at which scores are encoded.
     pub const FINEST: u32 = SCORE_BITS / 2;
 
-    /// The cell of a place.
+    /// The cell that contains a point.
     pub fn of(place: GeoPoint, step: u32) -> Self {
         let column = part(place.longitude, LONGITUDE_MAX, step);
         Self { column, row: part(place.latitude, LATITUDE_MAX, step), step }
     }
 
-    /// The same, where a place on the northern or eastern edge of the grid counts to the last row or column.
+    /// As `of`, but clamps a point on the grid's northern or eastern edge to the last row or column.
     pub fn around(place: GeoPoint, step: u32) -> Self {
         let (cell, last) = (Self::of(place, step), (1 << step) - 1);
         Self { column: cell.column.min(last), row: cell.row.min(last), step }
     }
 
-    /// The cell, and those of the places on the edges of the grid that it touches: they have a row, or a column, behind
-    /// the last one.
+    /// This cell and any adjacent overflow cells. Points exactly on the northern or eastern edge are encoded one
+    /// past the last row or column.
     pub fn with_edges(self) -> impl Iterator<Item = Self> {
         let last = (1 << self.step) - 1;
         let (is_north, is_east) = (self.row == last, self.column == last);
@@ -101,7 +101,7 @@ impl Cell {
         bounds(self.row, LATITUDE_MAX, self.step)
     }
 
-    /// The cell so many columns to the east and rows to the north: behind the last one comes the first.
+    /// The cell at an offset of `east` columns and `north` rows, wrapping around the grid.
     pub const fn neighbour(self, east: i32, north: i32) -> Self {
         let last = (1 << self.step) - 1;
         Self {
@@ -111,7 +111,7 @@ impl Cell {
         }
     }
 
-    /// The scores of the places in it: from the first one up to the second, which is not one of them.
+    /// The half-open score range of the points in this cell.
     pub fn scores(self) -> (f64, f64) {
         let bits = interleave(self.row, self.column);
         let shift = SCORE_BITS - 2 * self.step;
@@ -119,7 +119,7 @@ impl Cell {
     }
 }
 
-/// The geohash of a place: 11 digits as everybody has them, on a grid of all latitudes. The last one is always 0.
+/// The standard 11-character geohash of a point, over latitudes -90 to 90. The last character is always `0`.
 pub fn hash_text(place: GeoPoint) -> String {
     let row = part(place.latitude, 90.0, Cell::FINEST);
     let bits = interleave(row, part(place.longitude, LONGITUDE_MAX, Cell::FINEST));

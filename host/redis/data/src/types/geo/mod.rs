@@ -1,7 +1,7 @@
-//! Places on the earth as scores of sorted sets: the 52 bits of a cell of a grid, as Redis has them.
+//! Geographic points as sorted set scores, using Redis's 52-bit geohash.
 //!
-//! The grid divides longitudes from -180 to 180 and latitudes from -85.05112878 to 85.05112878 (as maps in the projection
-//! of Mercator do) into 2^26 columns and rows.
+//! The grid divides longitudes from -180 to 180 and latitudes from -85.05112878 to 85.05112878 (the Web Mercator
+//! limits) into 2^26 columns and rows.
 
 mod cell;
 mod polygon;
@@ -16,7 +16,7 @@ const EARTH_RADIUS: f64 = 6_372_797.560_856;
 const LONGITUDE_MAX: f64 = 180.0;
 const LATITUDE_MAX: f64 = 85.051_128_78;
 
-/// A place, in degrees.
+/// A point, in degrees.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct GeoPoint {
     /// East of Greenwich.
@@ -30,7 +30,7 @@ pub struct GeoPoint {
 pub type Place = GeoPoint;
 
 impl GeoPoint {
-    /// Is it on the grid?
+    /// Returns whether the coordinates are within the supported range.
     pub fn is_on_grid(self) -> bool {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
@@ -40,7 +40,7 @@ impl GeoPoint {
         Cell::of(self, Cell::FINEST).scores().0
     }
 
-    /// The middle of the cell that a score names. Any score gives a place.
+    /// The center of the cell that a score encodes. Every score decodes to a valid point.
     pub fn from_score(score: f64) -> Self {
         let cell = Cell::from_bits(score as u64);
         let ((west, east), (south, north)) = (cell.longitudes(), cell.latitudes());
@@ -50,7 +50,7 @@ impl GeoPoint {
         }
     }
 
-    /// Meters to another place on a great circle, by the haversine formula.
+    /// Great-circle distance in meters, by the haversine formula.
     pub fn distance(self, to: Self) -> f64 {
         let across = ((to.longitude.to_radians() - self.longitude.to_radians()) / 2.0).sin();
         if across == 0.0 {
@@ -62,7 +62,7 @@ impl GeoPoint {
         2.0 * EARTH_RADIUS * square.sqrt().asin()
     }
 
-    /// Meters to the latitude of another place.
+    /// North-south distance in meters.
     fn distance_north(self, to: Self) -> f64 {
         EARTH_RADIUS * (to.latitude.to_radians() - self.latitude.to_radians()).abs()
     }

@@ -1,4 +1,4 @@
-//! Areas around a place, and the cells that cover them: the one of the place and those around it.
+//! Search areas and the cells that cover them: the center's cell and its neighbours.
 
 use std::f64::consts::{FRAC_PI_2, PI};
 
@@ -7,12 +7,12 @@ use super::{Cell, EARTH_RADIUS, GeoPoint, LATITUDE_MAX};
 /// Half of the earth's circumference in Mercator's projection, in meters.
 const HALF_ROUND: f64 = 20_037_726.37;
 
-/// The form of an area, in meters.
+/// The shape of an area, in meters.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Shape {
-    /// Everything up to this distance.
+    /// A circle with this radius.
     Circle(f64),
-    /// Up to half of the width to the east and west, half of the height to the north and south.
+    /// A box centered on the search point.
     Box {
         /// From west to east.
         width: f64,
@@ -21,16 +21,16 @@ pub enum Shape {
     },
 }
 
-/// An area around a place.
+/// A search area around a point.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Area {
-    /// Its middle.
+    /// The center.
     pub middle: GeoPoint,
-    /// Its form.
+    /// The shape.
     pub shape: Shape,
 }
 
-/// The parallels and meridians that an area does not pass.
+/// The bounding box of an area, in degrees.
 struct Frame {
     west: f64,
     east: f64,
@@ -39,7 +39,7 @@ struct Frame {
 }
 
 impl Area {
-    /// How far a place is from the middle, if it is in the area.
+    /// The distance of a point from the center, if it is inside the area.
     pub fn distance(&self, to: GeoPoint) -> Option<f64> {
         match self.shape {
             Shape::Circle(radius) => Some(self.middle.distance(to)).filter(|distance| *distance <= radius),
@@ -52,7 +52,7 @@ impl Area {
         }
     }
 
-    /// How far it reaches to the side, to the north, and to its farthest point.
+    /// Half the width, half the height, and the distance to the farthest point.
     fn reach(&self) -> (f64, f64, f64) {
         match self.shape {
             Shape::Circle(radius) => (radius, radius, radius),
@@ -70,7 +70,7 @@ impl Area {
         let angle = match self.shape {
             Shape::Circle(_) if latitude + arc >= FRAC_PI_2 => PI,
             Shape::Circle(_) => (arc.sin() / latitude.cos()).min(1.0).asin(),
-            // Its width is measured on great circles, which cut across a parallel, at last over the pole.
+            // Its width is measured on great circles, which cut across a parallel, eventually over the pole.
             Shape::Box { .. } => {
                 let narrow = (latitude + up / EARTH_RADIUS).min(LATITUDE_MAX.to_radians());
                 2.0 * ((arc.min(PI) / 2.0).sin() / narrow.cos()).min(1.0).asin()
@@ -79,7 +79,7 @@ impl Area {
         angle.to_degrees()
     }
 
-    /// The frame that Redis estimates, widened where that is too narrow.
+    /// The bounding box that Redis estimates, widened where that is too narrow.
     fn frame(&self) -> Frame {
         let (side, up, _) = self.reach();
         let GeoPoint { longitude, latitude } = self.middle;
@@ -90,7 +90,7 @@ impl Area {
         Frame { west: longitude - side, east: longitude + side, south: latitude - up, north: latitude + up }
     }
 
-    /// Are a cell and its neighbours as wide as the area, counted on past the 180th meridian?
+    /// Returns whether a cell and its neighbours span the area's width, continuing past the 180th meridian.
     fn fits_around(&self, cell: Cell) -> bool {
         let ((west, east), longitude) = (cell.longitudes(), self.middle.longitude);
         (longitude - west).min(east - longitude) + (east - west) >= self.half_width()
@@ -113,18 +113,19 @@ impl Area {
             latitude if latitude > 66.0 => 1,
             _ => 0,
         };
-        // One larger than it has to be in most places.
+        // One step coarser than most locations need.
         (step - 1 - by_latitude).clamp(1, Cell::FINEST as i32) as u32
     }
 
-    /// Cells that together cover the area: that of its middle first.
+    /// The cells that cover the area, starting with the center's.
     pub fn cells(&self) -> Vec<Cell> {
         let frame = self.frame();
         let mut middle = Cell::around(self.middle, self.step());
         if !covers(middle, &frame) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
         }
-        // Redis stops here, and the order of unsorted results follows from its cells. Near a pole they may be too narrow.
+        // Redis stops here, and the order of unsorted results follows from its cells. Near a pole they may be too
+        // narrow.
         while !self.fits_around(middle) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
         }
@@ -150,7 +151,7 @@ impl Area {
     }
 }
 
-/// Do a cell and those around it reach as far as the frame?
+/// Returns whether a cell and its neighbours cover the bounding box.
 fn covers(cell: Cell, frame: &Frame) -> bool {
     cell.neighbour(0, 1).latitudes().1 >= frame.north
         && cell.neighbour(0, -1).latitudes().0 <= frame.south

@@ -7,7 +7,7 @@ const HIGHEST: usize = 51;
 /// 1 / (2 ln 2)
 const ALPHA: f64 = 0.721_347_520_444_481_7;
 
-/// How many different elements gave these registers.
+/// Estimates the cardinality from the registers.
 pub fn estimate(registers: &Registers) -> u64 {
     let mut having = [0u32; 64];
     registers.iter().for_each(|value| having[usize::from(*value) % 64] += 1);
@@ -17,7 +17,7 @@ pub fn estimate(registers: &Registers) -> u64 {
         z = (z + f64::from(*count)) * 0.5;
     }
     z += all * sigma(f64::from(having[0]) / all);
-    // Registers that no hash gives make it infinite: then it is the highest number that a reply can have.
+    // Impossible register values make the estimate infinite. Clamp it to the largest integer reply.
     ((ALPHA * all * all / z).round() as u64).min(i64::MAX as u64)
 }
 

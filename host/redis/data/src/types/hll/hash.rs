@@ -2,7 +2,7 @@
 
 use super::REGISTERS;
 
-/// Of the hashes of HyperLogLogs.
+/// The seed for HyperLogLog hashing.
 const SEED: u64 = 0xadc8_3b19;
 const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
 const SHIFT: u32 = 47;
@@ -25,7 +25,7 @@ pub fn murmur(bytes: &[u8], seed: u64) -> u64 {
     hash ^ (hash >> SHIFT)
 }
 
-/// The register of an element, and how many bits of the rest of its hash there are up to the first 1: up to 51.
+/// An element's register index, and the 1-based position of the lowest set bit in the rest of its hash (at most 51).
 pub fn place(element: &[u8]) -> (usize, u8) {
     let hash = murmur(element, SEED);
     let rest = (hash >> REGISTERS.ilog2()) | 1 << (64 - REGISTERS.ilog2());

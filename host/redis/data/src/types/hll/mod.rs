@@ -1,4 +1,4 @@
-//! HyperLogLogs: strings that estimate how many different elements were added, in the form that Redis stores.
+//! HyperLogLog cardinality estimators, stored as strings in Redis's format.
 //!
 //! ```text
 //! hll    := "HYLL", encoding u8 (0 dense, 1 sparse), zero u24, cardinality u64, registers
@@ -6,8 +6,8 @@
 //! sparse := runs of registers, see `sparse.rs`
 //! ```
 //! 1. Bit 63 of the little-endian `cardinality` says that it is out of date.
-//! 2. The strings are input: clients may write anything into them. What makes no sense is [`DAMAGED`] or [`NO_HLL`].
-//! 3. The same elements in the same order give the bytes that Redis has.
+//! 2. The strings are untrusted, since clients can write them. Invalid data yields [`DAMAGED`] or [`NO_HLL`].
+//! 3. The same elements in the same order produce the same bytes as in Redis.
 
 mod estimate;
 mod hash;
@@ -32,12 +32,12 @@ const ENCODING_AT: usize = 4;
 const STALE_AT: usize = 15;
 const STALE: u8 = 0x80;
 
-/// The registers make no sense.
+/// The error for corrupt registers.
 pub const DAMAGED: Fail = Fail::of("INVALIDOBJ Corrupted HLL object detected");
-/// The string is something else.
+/// The error for a string that is not a HyperLogLog.
 pub const NO_HLL: Fail = Fail::of("WRONGTYPE Key is not a valid HyperLogLog string value.");
 
-/// The registers of several, one byte each.
+/// Unpacked registers, one byte each, for merging and estimation.
 pub type Registers = [u8; REGISTERS];
 
 /// A HyperLogLog.
@@ -45,7 +45,7 @@ pub type Registers = [u8; REGISTERS];
 pub struct Hll(Vec<u8>);
 
 impl Hll {
-    /// One without elements.
+    /// Creates an empty HyperLogLog.
     pub fn new() -> Self {
         let mut bytes = b"HYLL\x01".to_vec();
         bytes.resize(HEADER_BYTES, 0);
@@ -53,7 +53,7 @@ impl Hll {
         Self(bytes)
     }
 
-    /// The one that a string is.
+    /// Wraps a string after validating its header.
     ///
     /// # Errors
     /// [`NO_HLL`].
@@ -73,7 +73,7 @@ impl Hll {
         self.0
     }
 
-    /// Are the registers stored as runs?
+    /// Returns whether the encoding is sparse.
     pub fn is_sparse(&self) -> bool {
         self.0[ENCODING_AT] == SPARSE
     }
@@ -111,7 +111,7 @@ impl Hll {
         Ok(is_higher)
     }
 
-    /// Stores each register by itself from now on; false if it was so.
+    /// Converts to the dense encoding. Returns false if it was already dense.
     ///
     /// # Errors
     /// [`DAMAGED`].
@@ -131,7 +131,7 @@ impl Hll {
         Ok(true)
     }
 
-    /// Raises each of `all` to the value that it has here.
+    /// Merges the registers into `all`, keeping the maximum of each.
     ///
     /// # Errors
     /// [`DAMAGED`].
@@ -165,7 +165,7 @@ impl Hll {
         Ok(())
     }
 
-    /// The stored cardinality has to be estimated anew.
+    /// Invalidates the cached cardinality.
     pub fn set_stale(&mut self) {
         self.0[STALE_AT] |= STALE;
     }
@@ -188,10 +188,10 @@ impl Hll {
         Ok(count)
     }
 
-    /// The runs of a sparse one, as PFDEBUG shows them.
+    /// Formats the sparse encoding for `PFDEBUG DECODE`.
     ///
     /// # Errors
-    /// [`DAMAGED`]; it is dense.
+    /// [`DAMAGED`], or the encoding is dense.
     pub fn shown(&self) -> Answer<String> {
         if !self.is_sparse() {
             return Err(Fail::of("ERR HLL encoding is not sparse"));

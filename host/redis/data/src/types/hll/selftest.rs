@@ -1,17 +1,17 @@
-//! PFSELFTEST: are registers kept, do both forms agree, is the estimate near the truth.
+//! `PFSELFTEST`: checks register access, agreement of the sparse and dense encodings, and the estimation error.
 
 use super::{DENSE_BYTES, HEADER_BYTES, Hll, REGISTERS, dense_get, dense_set};
 use crate::fail::{Answer, Fail};
 
 /// How often all registers are written.
 const CYCLES: u8 = 16;
-/// Elements that are added. The estimate is looked at after 1, 10, 100, ...
+/// Elements that are added. The estimate is checked after 1, 10, 100, ...
 const ELEMENTS: u64 = 100_000;
 
 /// Runs the tests; `seed` chooses the elements.
 ///
 /// # Errors
-/// The first thing that is wrong.
+/// The first failed check.
 pub fn selftest(seed: u64, sparse_max: usize) -> Answer<()> {
     let failed = |what: String| Err(Fail::text(format!("ERR TESTFAILED {what}")));
     let mut registers = vec![0; DENSE_BYTES - HEADER_BYTES];
@@ -35,7 +35,7 @@ pub fn selftest(seed: u64, sparse_max: usize) -> Answer<()> {
             continue;
         }
         look_at *= 10;
-        // An element takes up to four bytes: a value, and more to say what stands on both sides.
+        // An element adds up to four bytes: its value, and the runs on either side.
         if !hll.is_sparse() && 4 * n + 18 < sparse_max as u64 {
             return failed("sparse encoding not used".to_owned());
         }

@@ -1,11 +1,11 @@
-//! Registers as runs of equal values.
+//! The sparse, run-length encoding of registers.
 //!
 //! ```text
 //! 00llllll            l + 1 registers of 0
 //! 01llllll llllllll   the same; the first byte has the high bits
 //! 1vvvvvll            l + 1 registers of v + 1
 //! ```
-//! A change splits one run, and then joins neighbours as Redis does, not all that could be joined: so the bytes are the same.
+//! An update splits one run and merges only the neighbours that Redis merges, so the bytes are identical.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -19,7 +19,7 @@ const VALUE_MAX: u8 = 32;
 const VALUES_MAX: usize = 4;
 /// The longest run of zeros in one byte.
 const SHORT_ZEROS_MAX: usize = 64;
-/// Runs that are looked at after a change, from the one before it.
+/// Number of runs checked for merging after an update, starting at the preceding run.
 const JOINED_RUNS: usize = 5;
 
 /// Registers of one value.
@@ -27,7 +27,7 @@ const JOINED_RUNS: usize = 5;
 pub struct Run {
     /// The first register.
     pub first: usize,
-    /// How many.
+    /// The number of registers.
     pub len: usize,
     /// Their value.
     pub value: u8,
@@ -56,7 +56,7 @@ fn run_at(bytes: &[u8], first: usize) -> Answer<Run> {
     Ok(Run { first, len, value, is_long })
 }
 
-/// All runs: they have exactly the registers that there are.
+/// Decodes all runs and checks that they cover exactly all registers.
 pub fn checked(mut bytes: &[u8]) -> Answer<Vec<Run>> {
     let (mut runs, mut first) = (Vec::new(), 0);
     while !bytes.is_empty() {
@@ -99,21 +99,21 @@ const fn values(value: u8, len: usize) -> u8 {
     0x80 | (value - 1) << 2 | (len - 1) as u8
 }
 
-/// What became of a register.
+/// The outcome of a register update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Raised {
     /// It has this value or a higher one.
     Same,
     /// It was raised.
     Changed,
-    /// It has to be raised in another form; nothing was changed.
+    /// The update needs the dense encoding. Nothing was changed.
     NoRoom,
 }
 
 /// Raises a register of the string `hll`, whose runs begin at `start`.
 ///
 /// # Errors
-/// [`DAMAGED`]; a run that is not looked at may be damaged all the same.
+/// [`DAMAGED`]. Only the runs that are visited are validated.
 pub fn raise(
     hll: &mut Vec<u8>,
     start: usize,
@@ -125,7 +125,7 @@ pub fn raise(
         return Ok(Raised::NoRoom);
     }
     let (mut at, mut first, mut before) = (start, 0, start);
-    // Most of the time goes here.
+    // This is the hot loop.
     while let Some(byte) = hll.get(at) {
         let (len, bytes) = match byte {
             0x80..=0xff => (usize::from(byte & 3) + 1, 1),

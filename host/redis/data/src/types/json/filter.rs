@@ -1,7 +1,7 @@
 //! Filters of paths: `?(@.price < $.limit && @.title =~ "^A")`.
 //!
-//! An operand stands for any number of values, and a comparison holds if it does for one pair. `!=` is the negation of `==`, so
-//! it holds where an operand selects nothing.
+//! An operand stands for any number of values, and a comparison holds if it does for one pair. `!=` is the
+//! negation of `==`, so it holds where an operand selects nothing.
 
 use std::cmp::Ordering;
 
@@ -39,15 +39,15 @@ pub enum Operand {
 /// A condition.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Filter {
-    /// One of them.
+    /// Logical OR.
     Any(Vec<Filter>),
-    /// All of them.
+    /// Logical AND.
     All(Vec<Filter>),
-    /// Not this one.
+    /// Logical NOT.
     Not(Box<Filter>),
-    /// There is such a value.
+    /// The operand selects at least one value.
     Exists(Operand),
-    /// Two values compare so.
+    /// A comparison of two operands.
     Compares(Operand, Comparison, Operand),
 }
 
@@ -115,7 +115,7 @@ fn any<T>(items: impl IntoIterator<Item = T>, mut test: impl FnMut(T) -> Answer<
 }
 
 impl Filter {
-    /// Does it hold for `current`, a value of the document `root`?
+    /// Evaluates the filter on `current`, a value in the document `root`.
     pub(super) fn holds(&self, root: &Value, current: &Value, work: &mut Work<'_>) -> Answer<bool> {
         work.spend(1)?;
         match self {

@@ -1,7 +1,7 @@
-//! JSON documents: what a path selects, and changes of it.
+//! JSON documents: path evaluation and updates.
 //!
-//! 1. A document is stored as its text, with the members of objects in the order in which they came.
-//! 2. It is no deeper than [`DEPTH_MAX`]: so deep the parser reads, and so deep is the stack that it takes.
+//! 1. A document is stored as text, with object members in insertion order.
+//! 2. Nesting is limited to [`DEPTH_MAX`], the parser's limit. This also bounds stack usage.
 
 mod filter;
 mod parse;
@@ -25,10 +25,10 @@ pub(crate) use self::work::{Work, parsed_bytes};
 use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
-/// Levels of a document.
+/// Maximum nesting depth of a document.
 pub const DEPTH_MAX: usize = 127;
 
-/// From a value to one within.
+/// A step from a value to one of its children.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// An element of an array.
@@ -37,7 +37,7 @@ pub enum Step {
     Name(String),
 }
 
-/// Where a value stands in its document.
+/// The location of a value in its document.
 pub type NormalizedPath = Vec<Step>;
 
 /// Former name of [`NormalizedPath`].
@@ -55,18 +55,18 @@ pub enum Segment {
     Slice(Option<i64>, Option<i64>, usize),
     /// `.*`, `[*]`
     All,
-    /// `..`: a value, and all within
+    /// `..`: a value and all its descendants
     Deep,
     /// `[?(...)]`
     Filter(Filter),
 }
 
-/// A path. One of the old syntax (`.a.b`, without `$`) stands for one value.
+/// A parsed path. A legacy path (`.a.b`, without `$`) refers to a single value.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Path {
-    /// As it was written.
+    /// The source text.
     pub text: String,
-    /// It is of the old syntax.
+    /// Whether it uses the legacy syntax.
     pub is_old: bool,
     segments: Vec<Segment>,
 }
@@ -77,17 +77,17 @@ fn unlimited<T: Default>(evaluate: impl FnOnce(&mut Work<'_>) -> Answer<T>) -> T
 }
 
 impl Path {
-    /// The whole document.
+    /// Returns whether the path is the document root.
     pub fn is_root(&self) -> bool {
         self.segments.is_empty()
     }
 
-    /// Where the values stand that it selects. Without limits: not for the paths of clients.
+    /// The locations of the matches. Applies no resource limits, so do not use it for client input.
     pub fn places(&self, root: &Value) -> Vec<NormalizedPath> {
         unlimited(|work| self.places_within(root, work))
     }
 
-    /// What it selects. Without limits: not for the paths of clients.
+    /// The matches with their locations. Applies no resource limits, so do not use it for client input.
     pub fn select<'v>(&self, root: &'v Value) -> Vec<(NormalizedPath, &'v Value)> {
         unlimited(|work| {
             let found = self.select_within(root, work)?;
@@ -95,20 +95,20 @@ impl Path {
         })
     }
 
-    /// What it selects, within the limits of a command.
+    /// Evaluates the path within a command's resource limits.
     pub(crate) fn select_within<'v>(&self, root: &'v Value, work: &mut Work<'_>) -> Answer<Selection<'v>> {
         Selection::new(root, root, &self.segments, work)
     }
 
-    /// Where the values stand that it selects, within the limits of a command.
+    /// The locations of the matches, within a command's resource limits.
     pub(crate) fn places_within(&self, root: &Value, work: &mut Work<'_>) -> Answer<Vec<NormalizedPath>> {
         self.select_within(root, work)?.places(work)
     }
 
-    /// Where a member would be added that it names: object and name. For a path that selects nothing.
+    /// For a path without matches: the parent object and the name of the member to create.
     ///
     /// # Errors
-    /// It does not name a single place.
+    /// The path does not identify a single object member.
     pub fn places_to_add(&self, root: &Value) -> Answer<Vec<(NormalizedPath, String)>> {
         let is_single = |segment: &Segment| match segment {
             Segment::Names(names) => names.len() == 1,
@@ -127,7 +127,7 @@ impl Path {
     }
 }
 
-/// The value at a place.
+/// The value at a location.
 pub fn at_mut<'v>(root: &'v mut Value, place: &[Step]) -> Option<&'v mut Value> {
     place.iter().try_fold(root, |value, step| match step {
         Step::Index(index) => value.get_mut(*index),
@@ -135,8 +135,8 @@ pub fn at_mut<'v>(root: &'v mut Value, place: &[Step]) -> Option<&'v mut Value> 
     })
 }
 
-/// Removes what stands at these places, none of which is the document itself; gives how many, where what is within another one does
-/// not count.
+/// Removes the values at these locations, none of which may be the root. Returns their number, excluding values
+/// nested in another removed value.
 pub fn remove(root: &mut Value, mut places: Vec<NormalizedPath>) -> usize {
     places.sort();
     places.dedup();
@@ -146,7 +146,7 @@ pub fn remove(root: &mut Value, mut places: Vec<NormalizedPath>) -> usize {
             outer.push(place);
         }
     }
-    // From the end, so the others stay where they are; neighbours in one pass over their parent.
+    // Remove in reverse order to keep the other locations valid. Siblings take one pass over their parent.
     let parent = |place: &NormalizedPath| place.len().saturating_sub(1);
     let mut by_parent: BTreeMap<&[Step], Vec<&Step>> = BTreeMap::new();
     for place in &outer {
@@ -166,7 +166,7 @@ pub fn remove(root: &mut Value, mut places: Vec<NormalizedPath>) -> usize {
     outer.len()
 }
 
-/// Merges a patch in, as RFC 7396 has it: null removes a member.
+/// Applies an RFC 7396 merge patch, in which null removes a member.
 pub fn merge(value: &mut Value, patch: Value) {
     let Value::Object(patch) = patch else {
         *value = patch;
@@ -176,7 +176,7 @@ pub fn merge(value: &mut Value, patch: Value) {
         *value = Value::Object(Map::new());
     }
     if let Value::Object(members) = value {
-        // In one pass: removing a single member moves all behind it.
+        // Use one pass, because removing a single member shifts all later ones.
         if patch.iter().any(|(name, patch)| patch.is_null() && members.contains_key(name)) {
             members.retain(|name, _| !patch.get(name).is_some_and(Value::is_null));
         }
@@ -186,7 +186,7 @@ pub fn merge(value: &mut Value, patch: Value) {
     }
 }
 
-/// Is it deeper than documents may be?
+/// Returns whether `value` is nested more than `levels` deep.
 pub fn is_too_deep(value: &Value, levels: usize) -> bool {
     let within = |value: &Value| is_too_deep(value, levels - 1);
     match value {

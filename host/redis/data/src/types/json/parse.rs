@@ -1,4 +1,4 @@
-//! Paths as they are written.
+//! The JSON path parser.
 //!
 //! ```text
 //! path    := "$" { part } | "." | ["."] name { part } | "[" ...       the last ones are the old syntax
@@ -15,9 +15,9 @@ use super::filter::{Comparison, Filter, Operand};
 use super::{Path, Segment, Value};
 use crate::fail::{Answer, Fail};
 
-/// Parentheses and filters within each other.
+/// Maximum nesting depth of parentheses and filters.
 const NESTED_MAX: usize = 32;
-/// Bytes of a path. Parsed, it takes up to a hundred times as much.
+/// Maximum path length. The parsed form can be a hundred times larger.
 const PATH_BYTES_MAX: usize = 1 << 20;
 
 struct Parser<'t> {
@@ -25,10 +25,10 @@ struct Parser<'t> {
     at: usize,
 }
 
-/// Reads a path.
+/// Parses a path.
 ///
 /// # Errors
-/// Where it makes no sense.
+/// The path is too long, is not UTF-8, or has a syntax error.
 pub fn parse(text: &[u8]) -> Answer<Path> {
     if text.len() > PATH_BYTES_MAX {
         return Err(Fail::text(format!("ERR JSON path exceeds the limit of {PATH_BYTES_MAX} bytes")));
@@ -64,7 +64,7 @@ impl<'t> Parser<'t> {
         self.at = self.text.len() - self.rest().trim_ascii_start().len();
     }
 
-    /// Takes a mark, if it is next behind blanks.
+    /// Skips whitespace, then consumes `mark` if it comes next.
     fn takes(&mut self, mark: &str) -> bool {
         self.blanks();
         let is_next = self.rest().starts_with(mark);
@@ -165,7 +165,7 @@ impl<'t> Parser<'t> {
         Ok(Segment::Indexes(indexes))
     }
 
-    /// A text in quotes; a backslash stands before a quote or another one.
+    /// Parses a quoted string. A backslash escapes a quote or a backslash.
     fn string(&mut self) -> Answer<String> {
         let mut chars = self.rest().char_indices();
         let Some((_, quote @ ('\'' | '"'))) = chars.next() else { return self.wrong("a quote") };
@@ -235,7 +235,7 @@ impl<'t> Parser<'t> {
                 return Ok(Filter::Compares(left, comparison, self.operand(nested)?));
             }
         }
-        // `false` alone never holds, like an empty choice.
+        // A bare `false` never holds, like an empty OR.
         Ok(if left == Operand::Constant(Value::Bool(false)) {
             Filter::Any(Vec::new())
         } else {

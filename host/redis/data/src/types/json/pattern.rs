@@ -1,5 +1,5 @@
-//! The regular expressions of one command's filters. Matching takes time in proportion to the text times the compiled size,
-//! and is charged so before it starts.
+//! The regular expressions of one command's filters. Matching takes time in proportion to the text times the
+//! compiled size, and is charged so before it starts.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use regex_lite::{Regex, RegexBuilder};
 use super::Work;
 use crate::fail::{Answer, Fail};
 
-/// Bytes of a pattern.
+/// Maximum pattern length.
 const PATTERN_BYTES_MAX: usize = 16 << 10;
 /// The library does not report the compiled size, so a pattern is compiled under each of these limits until it fits.
 const SIZES: [usize; 4] = [1 << 10, 4 << 10, 16 << 10, 64 << 10];

@@ -1,6 +1,7 @@
 //! The number formats in which RedisJSON keeps arrays of floating-point numbers (`FPHA`).
 //!
-//! Documents are stored as text, so such a number is stored as the module prints it: with the fewest digits that identify it.
+//! Documents are stored as text, so such a number is stored as the module prints it: with the fewest digits that
+//! identify it.
 
 use super::{Number, Value};
 use crate::fail::{Answer, Fail};

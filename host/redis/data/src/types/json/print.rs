@@ -1,21 +1,21 @@
-//! Documents as text, with blanks where the client wants some.
+//! JSON serialization with client-specified whitespace.
 
 use super::Value;
 use crate::budget::Budget;
 use crate::fail::Answer;
 
-/// What stands between the parts.
+/// The whitespace options of `JSON.GET`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Style<'c> {
     /// Before a line, once for each level.
     pub indent: &'c [u8],
-    /// After each part.
+    /// The line separator.
     pub newline: &'c [u8],
     /// Between a name and its value.
     pub space: &'c [u8],
 }
 
-/// Appends the text of a value. Without limits: not for the styles of clients.
+/// Appends the text of a value. Applies no resource limits, so do not use it with a client's style.
 pub fn print(value: &Value, style: &Style<'_>, out: &mut Vec<u8>) {
     let mut printer = Printer { charged: out.len(), out: std::mem::take(out), style: *style, level: 0 };
     printer.value(value, &mut Budget::unlimited()).expect("only limits fail a print");
@@ -66,7 +66,7 @@ impl<'c> Printer<'c> {
 
     /// Writes the name of a member, after [`Printer::element`].
     pub(crate) fn name(&mut self, name: &str) {
-        // Memory takes everything.
+        // Writing to a `Vec` cannot fail.
         let _ = serde_json::to_writer(&mut self.out, name);
         self.out.push(b':');
         self.out.extend_from_slice(self.style.space);

@@ -1,10 +1,10 @@
-//! Evaluates a path, segment by segment. Each value that is reached is a node that points to the one it was reached from, so a match
-//! takes the same memory at any depth.
+//! Evaluates a path, segment by segment. Each value that is reached is a node that points to the one it was
+//! reached from, so a match takes the same memory at any depth.
 
 use super::{NormalizedPath, Segment, Step, Value, Work};
 use crate::fail::Answer;
 
-/// What a node takes, with its entries in the lists of a segment.
+/// Memory usage of a node, including its entries in the match lists.
 const NODE_BYTES: usize = size_of::<Node<'_>>() + 3 * size_of::<usize>();
 
 #[derive(Clone, Copy)]
@@ -33,7 +33,7 @@ fn children(value: &Value) -> impl Iterator<Item = (Edge<'_>, &Value)> {
     items.chain(value.as_object().into_iter().flatten().map(|(name, value)| (Edge::Name(name), value)))
 }
 
-/// An index or a bound of a slice, from the end if it is negative. As in RedisJSON, one before the start is the start.
+/// Resolves an index or slice bound. A negative one counts from the end and is clamped to 0, as in RedisJSON.
 fn bound_in(bound: i64, len: usize) -> usize {
     let far = usize::try_from(bound.unsigned_abs()).unwrap_or(usize::MAX);
     if bound < 0 { len.saturating_sub(far) } else { far.min(len) }
@@ -126,12 +126,12 @@ impl<'v> Selection<'v> {
         self.matches.iter().map(|node| self.nodes[*node].value)
     }
 
-    /// Frees it, for a command that evaluates many paths.
+    /// Returns the selection's memory to the budget, for a command that evaluates many paths.
     pub(crate) fn release(self, work: &mut Work<'_>) {
         work.budget.release_work((self.nodes.len() - 1) * NODE_BYTES);
     }
 
-    /// Where the values stand, for changing them.
+    /// The locations of the matches, for updating them.
     pub(crate) fn places(&self, work: &mut Work<'_>) -> Answer<Vec<NormalizedPath>> {
         self.matches.iter().map(|node| self.place(*node, work)).collect()
     }

@@ -1,4 +1,4 @@
-//! What one command may spend on a document: steps of its paths, and memory of the request.
+//! Resource limits of a JSON command: path evaluation steps and request memory.
 //!
 //! A path can select the same value any number of times, so neither follows from the size of the document.
 
@@ -7,19 +7,19 @@ use super::pattern::Patterns;
 use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
-/// Steps of one command on one document, and what each byte of the document adds. A step visits one value.
+/// The base step limit per command and document, and the extra steps per document byte. A step visits one value.
 const STEPS_MAX: usize = 1 << 21;
 const STEPS_PER_BYTE: usize = 32;
 /// See [`Budget::spend`].
 const STEP_EFFORT: usize = 16;
 /// Bytes that are compared or moved in one step.
 const STEP_BYTES: usize = 256;
-/// What a parsed value takes beside its text, with the spare capacity of its container.
+/// Memory overhead of a parsed value, including its container's spare capacity.
 const VALUE_BYTES: usize = size_of::<Value>() * 3 / 2;
 /// The smallest allocation of an array or object has room for four values.
 const CONTAINER_BYTES: usize = 4 * size_of::<Value>();
 
-/// See the module.
+/// Tracks the steps and memory that one command spends on a document.
 pub(crate) struct Work<'b> {
     pub(crate) budget: &'b mut Budget,
     pub(super) patterns: Patterns,
@@ -56,12 +56,12 @@ impl<'b> Work<'b> {
         Ok(())
     }
 
-    /// One step, and more for so many bytes that are compared, hashed or moved.
+    /// Charges one step, plus the cost of comparing, hashing or moving `bytes`.
     pub(crate) fn spend_on_bytes(&mut self, bytes: usize) -> Answer<()> {
         self.spend(1 + bytes / STEP_BYTES)
     }
 
-    /// The steps of visiting all of a value.
+    /// Charges a full traversal of `value`.
     pub(crate) fn spend_on(&mut self, value: &Value) -> Answer<()> {
         self.spend_on_bytes(value.as_str().map_or(0, str::len))?;
         match value {
@@ -74,7 +74,7 @@ impl<'b> Work<'b> {
     }
 }
 
-/// The memory that a JSON text takes when it is parsed, about.
+/// Estimates the memory usage of a JSON text once parsed.
 pub(crate) fn parsed_bytes(text: &[u8]) -> usize {
     let (mut bytes, mut in_string, mut is_escaped) = (text.len() + VALUE_BYTES, false, false);
     for byte in text {

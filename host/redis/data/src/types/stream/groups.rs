@@ -1,10 +1,10 @@
-//! Consumer groups of a stream: who got which entry and has not acknowledged it.
+//! Consumer groups and their pending entries lists (PEL).
 //!
-//! 1. A group's row counts its consumers and pending entries, a consumer's row its own; whoever changes one saves it.
-//! 2. `Group::lowest` is the id of the first pending entry: no walk begins before it, so what was acknowledged in front of it
-//!    costs nothing again. [`save`] finds the next one when it went.
-//! 3. An entry that `XNACK` has released has no owner in Redis. Here it belongs to the hidden consumer `RELEASED`, so that
-//!    earlier releases, dumps and replicas need no new form.
+//! 1. A group's row counts its consumers and pending entries, a consumer's row its own; the caller saves changed rows.
+//! 2. `Group::lowest` is the id of the first pending entry. No scan starts before it, so earlier tombstones are
+//!    never visited. [`save`] advances it if that entry was removed.
+//! 3. An entry that `XNACK` has released has no owner in Redis. Here it belongs to the hidden consumer
+//!    `RELEASED`, so that earlier releases, dumps and replicas need no new form.
 
 use nokv_core::formats::redis::stream::{
     Consumer as ConsumerRow, GROUPS_END, Group as GroupRow, Part, Pending as PendingRow, consumer_part,
@@ -22,7 +22,7 @@ pub(crate) const RELEASED: &[u8] = b"__nokv_released__";
 /// Delivery counts stop here.
 pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
-/// Rows of a group that are removed one by one; more are a range.
+/// Up to this many rows are removed by point deletes, and more by a range delete.
 const SINGLE_DELETES_MAX: usize = 32;
 
 const MISSING: Fail = Fail::of("ERR storage: a consumer group has fewer pending entries than its row says");
@@ -36,7 +36,7 @@ pub struct Group {
     pub name: Vec<u8>,
     /// Its row.
     pub row: GroupRow,
-    /// The first pending entry went; there may be another one.
+    /// Whether the first pending entry was removed, so that `lowest` must be recomputed.
     lost_lowest: bool,
 }
 
@@ -54,11 +54,11 @@ pub struct Consumer {
 pub struct Pending {
     /// Its id.
     pub id: Id,
-    /// When it was given last, in Unix milliseconds.
+    /// The last delivery time, in Unix milliseconds.
     pub delivered: u64,
-    /// How often it was given.
+    /// The delivery count.
     pub deliveries: u64,
-    /// To whom.
+    /// The name of the owning consumer.
     pub consumer: Vec<u8>,
 }
 
@@ -74,10 +74,10 @@ impl Pending {
     }
 }
 
-/// The group of a name, if there is one.
+/// Looks up a group by name.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn find(keys: &mut Keyspace, of: &Collection<'_>, name: &[u8]) -> Answer<Option<Group>> {
     if of.stream.groups == 0 || check_name(name).is_err() {
         return Ok(None);
@@ -91,7 +91,7 @@ pub fn find(keys: &mut Keyspace, of: &Collection<'_>, name: &[u8]) -> Answer<Opt
 /// All groups, by name.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn all(keys: &mut Keyspace, of: &Collection<'_>) -> Answer<Vec<Group>> {
     let mut groups = Vec::new();
     if of.stream.groups == 0 {
@@ -107,7 +107,7 @@ pub fn all(keys: &mut Keyspace, of: &Collection<'_>) -> Answer<Vec<Group>> {
     Ok(groups)
 }
 
-/// A new group; no other one has its name. It is stored by [`save`].
+/// Creates a group, whose name must be unused. [`save`] stores it.
 ///
 /// # Errors
 /// The name is too long.
@@ -123,7 +123,7 @@ pub fn create(of: &mut Collection<'_>, name: &[u8], last: Id, read: Option<u64>)
 /// Stores the row of a group.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn save(keys: &mut Keyspace, of: &Collection<'_>, group: &mut Group) -> Answer<()> {
     if group.row.pending == 0 {
         group.row.lowest = Id::MIN;
@@ -136,10 +136,10 @@ pub fn save(keys: &mut Keyspace, of: &Collection<'_>, group: &mut Group) -> Answ
     Ok(())
 }
 
-/// Removes a group with all that belongs to it.
+/// Removes a group with its consumers and pending entries.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn destroy(keys: &mut Keyspace, of: &mut Collection<'_>, group: &Group) -> Answer<()> {
     keys.txn().delete(Table::Elements, &of.element(&group_part(&group.name)));
     of.stream.groups = of.stream.groups.saturating_sub(1);
@@ -164,10 +164,10 @@ pub(super) fn delete_rows(keys: &mut Keyspace, lower: &[u8], upper: &[u8]) -> An
     Ok(())
 }
 
-/// The consumer of a name, if there is one.
+/// Looks up a consumer by name.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn consumer(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -185,7 +185,7 @@ pub fn consumer(
 /// All consumers of a group, by name, without the holder of released entries.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn consumers(keys: &mut Keyspace, of: &Collection<'_>, group: &Group) -> Answer<Vec<Consumer>> {
     let number = group.row.number;
     let (lower, upper) =
@@ -202,7 +202,7 @@ pub fn consumers(keys: &mut Keyspace, of: &Collection<'_>, group: &Group) -> Ans
     Ok(consumers)
 }
 
-/// A new consumer; no other one has its name. It is stored by [`save_consumer`].
+/// Creates a consumer, whose name must be unused. [`save_consumer`] stores it.
 ///
 /// # Errors
 /// The name is too long.
@@ -223,7 +223,7 @@ pub fn save_consumer(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, co
 /// Removes a consumer with its pending entries.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn delete_consumer(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -246,7 +246,7 @@ pub fn delete_consumer(
 /// The pending entry with an id, if there is one.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn pending(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, id: Id) -> Answer<Option<Pending>> {
     if group.row.pending == 0 || id < group.row.lowest {
         return Ok(None);
@@ -262,10 +262,10 @@ fn decoded(id: Id, value: &[u8]) -> Answer<Pending> {
     Ok(Pending { id, delivered, deliveries, consumer: consumer.to_vec() })
 }
 
-/// An entry goes to a consumer, which had it before if `before` says so, or to whom it comes from another one.
+/// Makes an entry pending for consumer `to`. `before` is its current pending state, possibly with another owner.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn give(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -290,14 +290,14 @@ pub fn give(
     Ok(())
 }
 
-/// A pending entry is given to its consumer once more.
+/// Records a redelivery of a pending entry to its owner.
 pub fn give_again(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, pending: &Pending, now: u64) {
     let deliveries = pending.next_delivery();
     let row = PendingRow { delivered: now, deliveries, consumer: &pending.consumer };
     keys.txn().set(Table::Elements, &of.element(&pending_part(group.row.number, pending.id)), row.to_bytes());
 }
 
-/// A pending entry leaves its consumer.
+/// Removes a pending entry from its owner's list.
 fn leave(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, pending: &Pending) -> Answer<()> {
     let mut owner = consumer(keys, of, group, &pending.consumer)?.ok_or(NO_CONSUMER)?;
     owner.row.pending = owner.row.pending.saturating_sub(1);
@@ -307,10 +307,10 @@ fn leave(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, pending: &Pend
     Ok(())
 }
 
-/// A pending entry is done.
+/// Removes an entry from the pending lists of the group and of its owner.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn acknowledge(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -324,10 +324,10 @@ pub fn acknowledge(
     Ok(())
 }
 
-/// As [`acknowledge`], while a command changes `at_hand`, who may be the one that had it.
+/// As [`acknowledge`], and also updates the caller's loaded consumer `at_hand` if it owned the entry.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn forget(
     keys: &mut Keyspace,
     of: &Collection<'_>,
@@ -341,32 +341,32 @@ pub fn forget(
     acknowledge(keys, of, group, pending)
 }
 
-/// A walk over pending entries, by id.
+/// An iterator over pending entries in id order.
 pub struct Walk(Option<Box<dyn Cursor>>);
 
 impl Walk {
-    /// Those of a group from `first` on.
+    /// Iterates over a group's pending entries, starting at `first`.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn all(keys: &mut Keyspace, of: &Collection<'_>, group: &Group, first: Id) -> Answer<Self> {
         let part = |id| pending_part(group.row.number, id);
         Self::between(keys, of, group.row.pending, &part(first.max(group.row.lowest)), &part(Id::MAX), false)
     }
 
-    /// Those of a group from the last one on, backwards.
+    /// Iterates over a group's pending entries in reverse.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn backwards(keys: &mut Keyspace, of: &Collection<'_>, group: &Group) -> Answer<Self> {
         let part = |id| pending_part(group.row.number, id);
         Self::between(keys, of, group.row.pending, &part(group.row.lowest), &part(Id::MAX), true)
     }
 
-    /// The ids of those of a consumer from `first` on.
+    /// Iterates over the ids of a consumer's pending entries, starting at `first`.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn owned(
         keys: &mut Keyspace,
         of: &Collection<'_>,
@@ -400,10 +400,10 @@ impl Walk {
         Ok(Self(Some(keys.txn().scan(Table::Elements, &of.element(first), Some(&upper), reverse)?)))
     }
 
-    /// The id of the next one.
+    /// Returns the next id.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn next_id(&mut self) -> Answer<Option<Id>> {
         let Some(cursor) = &mut self.0 else { return Ok(None) };
         if !cursor.advance()? {
@@ -415,10 +415,10 @@ impl Walk {
         }
     }
 
-    /// The next one of a group.
+    /// Returns the next pending entry. Valid only when iterating over a whole group.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     #[expect(clippy::should_implement_trait, reason = "a step can fail")]
     pub fn next(&mut self) -> Answer<Option<Pending>> {
         let Some(id) = self.next_id()? else { return Ok(None) };
@@ -427,7 +427,7 @@ impl Walk {
     }
 }
 
-/// Was an entry from `id` on deleted by itself?
+/// Returns whether an entry at or after `id` was deleted individually, rather than trimmed.
 fn has_gaps_from(of: &Collection<'_>, id: Id) -> bool {
     let deleted = of.stream.highest_deleted;
     of.head.count > 0 && deleted != Id::MIN && id <= deleted
@@ -446,7 +446,7 @@ pub fn lag(of: &Collection<'_>, group: &GroupRow) -> Option<i64> {
     Some(of.stream.added.wrapping_sub(read) as i64)
 }
 
-/// A group comes to an entry that is behind its last one.
+/// Advances a group's last-delivered id to `id` and updates its entries-read counter.
 pub fn note_read(of: &Collection<'_>, group: &mut GroupRow, id: Id) {
     group.read = match group.read {
         Some(read) if group.last >= of.stream.first && !has_gaps_from(of, group.last) => Some(read + 1),

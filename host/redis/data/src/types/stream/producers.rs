@@ -31,7 +31,7 @@ const ORDINAL: u8 = 1;
 
 /// Redis's default for both the duration and the window.
 const DEFAULT: u64 = 100;
-/// Producers that a new one checks for expiry. About one in so many stays although it has expired.
+/// Producers that a new one checks for expiry. About one in this many stays although it has expired.
 const SAMPLE: usize = 3;
 
 /// The hash of a producer's or a request's name.

@@ -6,7 +6,7 @@ use crate::commands::args::is;
 use crate::fail::Answer;
 use crate::store::keyspace::{Collection, Keyspace};
 
-/// What becomes of an entry that a group has not acknowledged.
+/// How deletion treats an entry that a group has not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Policy {
     /// It is deleted and stays pending.
