@@ -35,7 +35,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// What becomes of a number that does not fit.
+/// The `OVERFLOW` mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Overflow {
     Wrap,
@@ -73,7 +73,7 @@ impl Type {
         if self.is_signed { -(1 << (self.bits - 1)) } else { 0 }
     }
 
-    /// The number whose lowest bits these are.
+    /// Wraps `number` to this type's width.
     const fn of_bits(self, number: i128) -> i128 {
         let low = number & ((1 << self.bits) - 1);
         if low > self.max() { low - (1 << self.bits) } else { low }
@@ -90,8 +90,9 @@ impl Type {
         }
     }
 
-    /// A number that is to be set. An unsigned type takes a negative one as the large one with its bits; and as in
-    /// Redis, one so far below a signed type that it is more than 63 bits from its largest number counts as above it.
+    /// Interprets the operand of `SET` as Redis does. An unsigned type casts a negative value to `u64`. For a
+    /// signed type, a value more than `i64::MAX` below the type's maximum counts as an overflow, not an
+    /// underflow.
     fn taken(self, number: i64) -> i128 {
         let wide = i128::from(number);
         if !self.is_signed {
@@ -228,7 +229,7 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
         of.write(&mut bytes, at, new);
         replies.push(number(if gives_old { old } else { new }));
     }
-    // A string that grew stays so, even if nothing was written into it.
+    // The string keeps its new length even if no field was written.
     if has_changed || grows {
         let expires_at = slot.expires_at();
         call.keys.put_in_place(slot, bytes, expires_at)?;

@@ -1,4 +1,4 @@
-//! Commands of strings as rows of bits. Bit 0 is the highest of the first byte.
+//! Bitmap commands. Bit 0 is the most significant bit of the first byte.
 
 use super::args::{STRING_BYTES_MAX, check_name, integer, is, parse_integer};
 use super::strings::{pad, take_string};
@@ -63,10 +63,10 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// The number of a bit; `#n` is the `n`th of fields of `width` bits, where that is taken.
+/// Parses a bit offset. If `width` is given, `#n` means `n * width`.
 ///
 /// # Errors
-/// What Redis says.
+/// The argument is not an integer or is out of range.
 pub fn offset(arg: &[u8], width: Option<u32>) -> Answer<u64> {
     let wrong = Fail::of("ERR bit offset is not an integer or out of range");
     let (digits, unit) = match (arg, width) {
@@ -77,7 +77,7 @@ pub fn offset(arg: &[u8], width: Option<u32>) -> Answer<u64> {
     at.filter(|at| at >> 3 < STRING_BYTES_MAX as u64).ok_or(wrong)
 }
 
-/// The string of a slot with room for the bit `last`, and whether it had to grow.
+/// Takes the slot's string, zero-padded to include bit `last`, and returns whether it grew.
 pub(super) fn grown(call: &Call<'_>, slot: &mut Slot<'_>, last: u64) -> Answer<(Vec<u8>, bool)> {
     let bytes = usize::try_from(last / 8 + 1).map_err(|_| Fail::STRING_TOO_LONG)?;
     let is_new = slot.found.is_none();
@@ -122,7 +122,7 @@ fn getbit(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::flag(byte & (0x80 >> (at % 8)) != 0))
 }
 
-/// Which bits a command looks at: from the first to the last.
+/// Resolves range arguments to an inclusive range of bits.
 fn span(len: usize, start: i64, end: i64, in_bits: bool) -> Option<(u64, u64)> {
     let len = i64::try_from(len).ok()? * if in_bits { 8 } else { 1 };
     let clamp = |at: i64| if at < 0 { at.saturating_add(len).max(0) } else { at };
@@ -144,7 +144,7 @@ fn in_bits(arg: &[u8]) -> Answer<bool> {
     }
 }
 
-/// Bytes of the bits from `start` to `end`, with those that do not belong to them set to those of `outside`.
+/// The bytes that cover bits `start..=end`. Bits outside the range are taken from `outside`.
 fn bytes_of(value: &[u8], start: u64, end: u64, outside: u8) -> impl Iterator<Item = (u64, u8)> {
     let (first, last) = (start / 8, end / 8);
     let bytes = value.get(first as usize..=last as usize).unwrap_or_default();
@@ -205,7 +205,7 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
             let within = if bit { byte.leading_zeros() } else { byte.leading_ones() };
             Reply::count(8 * at + u64::from(within))
         }
-        // Behind its end a string goes on with zeros.
+        // A string is treated as zero-padded past its end.
         None if !bit && end.is_none() => Reply::count(8 * value.len()),
         None => Reply::Int(-1),
     })
@@ -228,7 +228,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     check_name(to)?;
     // One source at a time: a command may name a large one many times.
     let mut result = Vec::new();
-    // Behind so many bytes the result of AND is zero already.
+    // From this offset on, the result of AND is already zero.
     let mut live = 0;
     // For ONE: the bits that more than one source has.
     let mut repeated = Vec::new();

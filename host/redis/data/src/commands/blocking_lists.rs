@@ -1,4 +1,4 @@
-//! Commands of lists that wait for elements.
+//! Blocking list commands.
 
 use super::collections::timeout;
 use super::lists::{move_to, pop_first_of, pop_from, several, side};
@@ -108,7 +108,7 @@ fn moved(call: &mut Call<'_>, sides: (Side, Side), seconds: &[u8]) -> Answer<Rep
     let args = call.args;
     match call.keys.collection(call.db, args[1], Kind::List)? {
         Some(source) => move_to(call, source, args[2], sides),
-        // Nothing where it could not wait, but an array of nothing where it waited.
+        // Reply with a null bulk string if blocking is not allowed, but with a null array on timeout.
         None if call.in_exec => Ok(Reply::Nil),
         None => Ok(call.wait_for(&args[1..2], seconds, Reply::NilArray)),
     }

@@ -1,4 +1,4 @@
-//! Commands of Bloom filters, as the module of Redis has them.
+//! Bloom filter commands, compatible with RedisBloom.
 
 use super::args::{float, integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
@@ -116,11 +116,11 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// What a filter is like where nothing is said.
+/// The default filter parameters.
 const USUAL: Wanted = Wanted { capacity: 100, error: 0.01, growth: 2 };
 /// The module lowers a higher error rate to this one.
 const ERROR_MAX: f64 = 0.25;
-/// Bytes that BF.SCANDUMP gives at once.
+/// Maximum chunk size of `BF.SCANDUMP`.
 const DUMPED_BYTES_MAX: u64 = 16 << 20;
 const NOT_FOUND: Fail = Fail::of("ERR not found");
 
@@ -176,8 +176,8 @@ fn expansion(arg: &[u8], otherwise: &'static str) -> Answer<u32> {
     integer(arg).ok().and_then(|number| u32::try_from(number).ok()).ok_or(Fail::of(otherwise))
 }
 
-/// Adds items to a filter, which is made if it may be; tells of each whether it is new. Behind an item that found no room, the
-/// others are left out.
+/// Adds items, creating a missing filter if `wanted` is given. Returns whether each item is new. Stops at the
+/// first item that a full filter rejects.
 fn add_all(call: &mut Call<'_>, items: &[&[u8]], wanted: Option<Wanted>) -> Answer<Vec<Reply>> {
     let key = call.args[1];
     let mut bloom = match (open(call, key)?, wanted) {
@@ -317,7 +317,7 @@ fn debug(call: &mut Call<'_>) -> Answer<Reply> {
     ))
 }
 
-/// Where a part stands: the first one, with the description, has 0; bytes of the layers count from 1 on.
+/// Parses a dump iterator: 0 is the description, and layer bytes are numbered from 1.
 fn iterator(arg: &[u8]) -> Answer<u64> {
     let number = integer(arg).ok().and_then(|number| u64::try_from(number).ok());
     number.ok_or(Fail::of("ERR Second argument must be numeric"))

@@ -9,7 +9,7 @@ use super::{Answer, Command, Fail, Host, Reply, Session, Wait, args};
 use crate::store::effects::Class;
 use crate::store::keyspace::{Found, Keyspace};
 
-/// What it takes to run a command.
+/// The context passed to a command handler.
 pub struct Call<'c> {
     /// All arguments, the command's name first.
     pub args: &'c [&'c [u8]],
@@ -17,29 +17,29 @@ pub struct Call<'c> {
     pub command: &'static Command,
     /// The database of the client.
     pub db: u8,
-    /// The keys, within the transaction that is under way.
+    /// The keyspace, within the current transaction.
     pub keys: &'c mut Keyspace,
-    /// What it knows of its client and the settings, and what it leaves for them.
+    /// Client state and settings, and the command's outputs other than its reply.
     pub session: &'c mut Session,
-    /// Whoever runs it.
+    /// Services of the server or node that runs the command.
     pub host: &'c dyn Host,
-    /// It runs in a transaction (`EXEC`): it must not wait.
+    /// Whether the command runs inside a transaction (`EXEC`) and so must not block.
     pub in_exec: bool,
-    /// It waited, and this key was written; see [`Call::candidates`].
+    /// The key whose write woke this blocked command; see [`Call::candidates`].
     pub ready: Option<&'c [u8]>,
 }
 
 impl Call<'_> {
-    /// The time that is noted with what is stored. Keys are seen as of [`Keyspace::now`], which is before all times where a
-    /// master's commands run.
+    /// The time to record in stored data. For a master's commands it is the system time, because
+    /// [`Keyspace::now`] is then 0.
     pub fn wall_ms(&self) -> u64 {
         if self.session.is_master { since_epoch().as_millis() as u64 } else { self.keys.now() }
     }
 
-    /// What a key holds, for a command that only reads; counts as a hit or a miss.
+    /// Looks up a key for a read-only command, and counts a hit or a miss.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn read(&mut self, key: &[u8]) -> Answer<Option<Found>> {
         let found = self.keys.find(self.db, key)?;
         self.note_read(key, found.is_some());
@@ -76,7 +76,7 @@ impl Call<'_> {
         }
     }
 
-    /// A command that gives what a key held has looked it up: a hit or a miss.
+    /// Counts a keyspace hit or miss. A miss also emits a `keymiss` event.
     pub fn note_read(&mut self, key: &[u8], is_hit: bool) {
         if is_hit {
             self.session.hits += 1;
@@ -86,7 +86,7 @@ impl Call<'_> {
         }
     }
 
-    /// Notes an event for those who listen.
+    /// Records a keyspace event in the client's database.
     pub fn event(&mut self, class: Class, name: &'static str, key: &[u8]) {
         self.keys.event(class, name, self.db, key);
     }
@@ -99,13 +99,13 @@ impl Call<'_> {
         }
     }
 
-    /// Which of the keys that a command takes from it is to try: all, or the one that it was woken for.
+    /// The keys that a blocking command should try: all of them, or only the one that woke it.
     pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
         candidates(self.ready, keys)
     }
 
-    /// Lets the client wait until one of `keys` is written; the command runs again then. After `seconds` (0: never) it is
-    /// answered `otherwise`; at once within a transaction.
+    /// Blocks the client until one of `keys` is written, then reruns the command. Replies with `otherwise` after
+    /// `seconds` (0 = no timeout), or immediately inside a transaction.
     pub fn wait_for(&mut self, keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
         self.wait_as(self.args, keys, seconds, otherwise)
     }
@@ -121,7 +121,7 @@ impl Call<'_> {
         Reply::None
     }
 
-    /// Lets the client wait until the keys are counted; the command runs again then.
+    /// Blocks the client until the key count is available, then reruns the command.
     ///
     /// # Errors
     /// Within a transaction, which cannot wait.

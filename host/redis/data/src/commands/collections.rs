@@ -1,4 +1,4 @@
-//! What commands of collections have in common.
+//! Helpers shared by collection commands.
 
 use nokv_core::formats::redis::Kind;
 
@@ -7,13 +7,13 @@ use super::{Answer, Call, Fail};
 use crate::resp::reply::Protocol;
 use crate::store::keyspace::Collection;
 
-/// Elements that a command gives by chance and may give more than once: a bound of the reply.
+/// Maximum count for random picks with repetition. It bounds the reply size.
 const REPEATED_PICKS_MAX: u64 = 1 << 22;
 
 /// The collection of a key, for a command that only reads.
 ///
 /// # Errors
-/// What the store met; [`Fail::WRONG_TYPE`].
+/// A storage error, or [`Fail::WRONG_TYPE`].
 pub fn read<'k>(call: &mut Call<'_>, key: &'k [u8], kind: Kind) -> Answer<Option<Collection<'k>>> {
     let Some(found) = call.read(key)? else { return Ok(None) };
     if found.kind != kind {
@@ -22,27 +22,27 @@ pub fn read<'k>(call: &mut Call<'_>, key: &'k [u8], kind: Kind) -> Answer<Option
     call.keys.collection_of(call.db, key, &found).map(Some)
 }
 
-/// A number from 0 on.
+/// Parses a non-negative integer.
 ///
 /// # Errors
-/// What Redis says.
+/// The argument is not an integer or is out of range.
 pub fn positive(arg: &[u8]) -> Answer<u64> {
     at_least(arg, 0, "ERR value is out of range, must be positive")
 }
 
-/// A number from `least` on.
+/// Parses an integer that is at least `least`.
 ///
 /// # Errors
-/// `otherwise`, whatever is wrong with it.
+/// Returns `otherwise` for any invalid argument.
 pub fn at_least(arg: &[u8], least: i64, otherwise: &'static str) -> Answer<u64> {
     let number = integer(arg).ok().filter(|number| *number >= least);
     number.and_then(|number| u64::try_from(number).ok()).ok_or(Fail::of(otherwise))
 }
 
-/// A number that has an opposite.
+/// Parses an integer that can be negated, which excludes `i64::MIN`.
 ///
 /// # Errors
-/// What Redis says.
+/// The argument is not an integer or is out of range.
 pub fn opposable(arg: &[u8]) -> Answer<i64> {
     let number = integer(arg)?;
     if number == i64::MIN {
@@ -52,19 +52,19 @@ pub fn opposable(arg: &[u8]) -> Answer<i64> {
     Ok(number)
 }
 
-/// How many elements chance is to give.
+/// How many random elements to return.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Picks {
-    /// Different ones, if there are so many.
+    /// Up to this many distinct elements.
     Distinct(u64),
-    /// Exactly so many, each one of all.
+    /// Exactly this many, with repetition allowed.
     Any(u64),
 }
 
-/// The count of SRANDMEMBER and its like: negative for elements that may come again.
+/// Interprets the count of `SRANDMEMBER` and similar commands. A negative count allows repetition.
 ///
 /// # Errors
-/// The reply would be larger than the server gives.
+/// A negative count exceeds the limit on repeated picks.
 pub fn picks(count: i64) -> Answer<Picks> {
     let number = count.unsigned_abs();
     if count >= 0 {
@@ -78,21 +78,21 @@ pub fn picks(count: i64) -> Answer<Picks> {
     Ok(Picks::Any(number))
 }
 
-/// Does the client take pairs as arrays of two?
+/// Returns whether pairs are sent as two-element arrays, as in RESP3.
 pub fn takes_pairs(call: &Call<'_>) -> bool {
     call.session.protocol == Protocol::V3
 }
 
-/// How long a command is to wait, in seconds; 0 is forever.
+/// Parses a blocking timeout in seconds; 0 means no timeout.
 ///
 /// # Errors
-/// What Redis says.
+/// The argument is not a number, is negative or is too large.
 pub fn timeout(arg: &[u8]) -> Answer<f64> {
     let seconds = float(arg).map_err(|_| Fail::of("ERR timeout is not a float or out of range"))?;
     if seconds < 0.0 {
         return Err(Fail::of("ERR timeout is negative"));
     }
-    // In milliseconds it is added to a time in 64 bits.
+    // The deadline in milliseconds must fit in 64 bits.
     if seconds * 1000.0 > i64::MAX as f64 / 2.0 {
         return Err(Fail::of("ERR timeout is out of range"));
     }

@@ -9,28 +9,28 @@ pub type Handler = fn(&mut Call<'_>) -> Answer<Reply>;
 pub struct Command {
     /// Its name, in lower case.
     pub name: &'static str,
-    /// Arguments with the name (of a subcommand: with both); negative: at least so many.
+    /// The argument count, including the command and subcommand names. A negative value is a minimum.
     pub arity: i32,
-    /// What it is like.
+    /// The command flags.
     pub flags: Flags,
-    /// Its keys.
+    /// The positions of its key arguments.
     pub keys: Keys,
-    /// What it does.
+    /// The function that runs it.
     pub handler: Handler,
     /// The group of `COMMAND DOCS`.
     pub group: &'static str,
-    /// Since which version Redis has it.
+    /// The Redis version that introduced it.
     pub since: &'static str,
-    /// What it does, for people.
+    /// A one-line description.
     pub summary: &'static str,
-    /// Its arguments, for people: as `redis-cli` shows them.
+    /// The argument syntax, as `redis-cli` shows it.
     pub usage: &'static str,
-    /// Subcommands; then `handler` is for a name that is none of them.
+    /// Its subcommands. If there are any, `handler` runs only when none matches.
     pub subcommands: &'static [Command],
 }
 
 impl Command {
-    /// A command; the rest is set with `..Command::NEW`.
+    /// Default values, for use as `..Command::NEW`.
     pub const NEW: Self = Self {
         name: "",
         arity: -1,

@@ -68,10 +68,10 @@ fn echo(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::bulk(call.args[1]))
 }
 
-/// The number of a database.
+/// Parses a database index.
 ///
 /// # Errors
-/// What Redis says.
+/// The argument is not an integer or is out of range.
 pub fn database(arg: &[u8]) -> Answer<u8> {
     let number = integer(arg)?;
     u8::try_from(number)

@@ -15,10 +15,10 @@ pub const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
-/// The number of keys that a store with a single writer keeps, with the changes of the transaction; `None` until it is known.
+/// The key count of a single-writer backend, including uncommitted changes; `None` until it is available.
 ///
 /// # Errors
-/// What the store met while it counted.
+/// The background count failed, or the total is negative.
 pub fn counted(keys: &mut Keyspace, db: u8) -> Answer<Option<u64>> {
     let space = keys.space(db);
     let pending = keys.effects().counts[usize::from(space)];
@@ -29,8 +29,8 @@ pub fn counted(keys: &mut Keyspace, db: u8) -> Answer<Option<u64>> {
     u64::try_from(committed + pending).map(Some).map_err(wrong)
 }
 
-/// How many keys a database has, if that is known by now. Nobody keeps the number of a shared store, so its keys are scanned, and
-/// the count stops at `enough`.
+/// The number of keys in a database, if available. A shared backend keeps no count, so its keys are scanned, up
+/// to `enough`.
 pub(super) fn size(keys: &mut Keyspace, db: u8, enough: u64) -> Answer<Option<u64>> {
     if !keys.txn_ref().backend().is_shared() {
         return counted(keys, db);

@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: values as bytes that Redis 7 gives and takes.
+//! `DUMP` and `RESTORE`, with payloads that are compatible with Redis 7.
 
 use super::args::{STRING_BYTES_MAX, check_name, integer, is};
 use super::transfer::{Filling, score};
@@ -41,13 +41,13 @@ fn dump(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::bulk_or_nil(payload(call, call.args[1])?))
 }
 
-/// What a key holds, as RESTORE takes it.
+/// Serializes the value of a key as a `RESTORE` payload.
 ///
 /// # Errors
-/// What the store met; it is too long.
+/// A storage operation failed, or the payload is too large.
 pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
     let Some(found) = call.read(key)? else { return Ok(None) };
-    // The payload is one value. Only that of DUMP goes to the client.
+    // The payload counts as one value. Only `DUMP` sends it to the client.
     let is_reply = call.command.name == "dump";
     let grown = |budget: &mut Budget, total: usize, more: usize| {
         if total > STRING_BYTES_MAX {
@@ -177,7 +177,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
         let key = rdb::unsupported::shown(key);
         return Err(Fail::text(format!("ERR key {key} has the unsupported type {name}")));
     }
-    // All of it is looked at before anything changes.
+    // Validate the whole payload before changing anything.
     let kind = rdb::check(body, check_name)?;
     if body.bytes.first().and_then(|byte| body.dialect.value_type(*byte)).is_some_and(hash_expiry::is_type) {
         call.keys.allow_field_expiry()?;
@@ -210,7 +210,7 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Gives a key that holds nothing (any more) its value: the elements go from the payload to the store one by one.
+/// Streams a payload's elements into a key, which must not exist.
 fn store(
     call: &mut Call<'_>,
     key: &[u8],

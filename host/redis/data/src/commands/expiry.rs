@@ -1,13 +1,13 @@
-//! Commands of the time at which a key goes.
+//! Key expiry commands: `EXPIRE`, `TTL`, `PERSIST` and their variants.
 
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
 
-/// A command that sets the time.
+/// Template for commands that set an expiry.
 const SETS: Command =
     Command { arity: -3, flags: Flags::WRITE.and(Flags::FAST), keys: Keys::ONE, ..Command::NEW };
-/// A command that tells the time.
+/// Template for commands that read an expiry.
 const TELLS: Command =
     Command { arity: 2, flags: Flags::READ.and(Flags::FAST), keys: Keys::ONE, usage: "key", ..Command::NEW };
 
@@ -107,7 +107,7 @@ fn pexpireat(call: &mut Call<'_>) -> Answer<Reply> {
     set(call, 1, false)
 }
 
-/// When a new time is taken.
+/// The `NX`, `XX`, `GT` and `LT` options.
 #[derive(Default)]
 struct Condition {
     nx: bool,
@@ -138,7 +138,7 @@ impl Condition {
         Ok(of)
     }
 
-    /// Is `new` taken where `old` is? No time (0) counts as never.
+    /// Returns whether `new` may replace `old`. No expiry (0) counts as infinite.
     fn holds(&self, old: u64, new: i64) -> bool {
         let has_old = old != 0;
         let old = if has_old { i64::try_from(old).unwrap_or(i64::MAX) } else { i64::MAX };
@@ -187,7 +187,7 @@ fn persist(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(1))
 }
 
-/// -2 for no key, -1 for one without a time, otherwise what `of` makes of the time and of now.
+/// Replies -2 for a missing key, -1 for a key without an expiry, and otherwise `of(expiry, now)`.
 fn tell(call: &mut Call<'_>, of: fn(u64, u64) -> u64) -> Answer<Reply> {
     Ok(match call.read(call.args[1])? {
         None => Reply::Int(-2),

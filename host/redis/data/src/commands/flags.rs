@@ -1,6 +1,6 @@
 //! The properties of a command.
 
-/// What a command is like: bits.
+/// A bit set of command flags.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Flags(pub u32);
 
@@ -22,42 +22,42 @@ flags! {
     WRITE = 0, "write";
     /// Reads keys.
     READ = 1, "readonly";
-    /// Takes memory or space.
+    /// May increase the data size.
     GROWS = 2, "denyoom";
-    /// For whoever runs the server.
+    /// An administrative command.
     ADMIN = 3, "admin";
-    /// Messages.
+    /// A Pub/Sub command.
     PUBSUB = 4, "pubsub";
     /// Not in scripts.
     NO_SCRIPT = 5, "noscript";
     /// May wait for keys.
     BLOCKING = 6, "blocking";
-    /// While data is loaded, too.
+    /// Allowed while data is loading.
     LOADING = 7, "loading";
-    /// On stale replicas, too.
+    /// Allowed on a stale replica.
     STALE = 8, "stale";
-    /// Does little.
+    /// Runs in constant or logarithmic time.
     FAST = 9, "fast";
-    /// Before AUTH, too.
+    /// Allowed before authentication.
     NO_AUTH = 10, "no_auth";
     /// Not in a transaction.
     NO_MULTI = 11, "no_multi";
-    /// Its keys are found by its own rules.
+    /// Its key positions depend on the arguments.
     MOVABLE_KEYS = 12, "movablekeys";
     /// MONITOR does not show it.
     SKIP_MONITOR = 13, "skip_monitor";
     /// SLOWLOG does not show it.
     SKIP_SLOWLOG = 14, "skip_slowlog";
-    /// While the server is busy, too.
+    /// Allowed while the server is busy.
     ALLOW_BUSY = 15, "allow_busy";
 }
 
 /// Properties that `COMMAND INFO` does not show.
 impl Flags {
-    /// Touches nothing but its keys, finds what it needs by name or at an end of a collection, and gives the same result when it
-    /// runs again. Such commands of a pipeline may share a commit.
+    /// Touches nothing but its keys, finds what it needs by name or at an end of a collection, and gives the same
+    /// result when it runs again. Such commands of a pipeline may share a commit.
     pub const CHEAP: Self = Self(1 << 16);
-    /// Asks about a key, not for what it holds: eviction does not count that as a use.
+    /// Inspects a key without updating its LRU/LFU statistics.
     pub const NO_TOUCH: Self = Self(1 << 17);
     /// Runs a script.
     pub const SCRIPT: Self = Self(1 << 18);
@@ -76,17 +76,17 @@ impl Flags {
 }
 
 impl Flags {
-    /// These and those.
+    /// The union of both sets of flags.
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// These without those.
+    /// These flags without those in `other`.
     pub const fn without(self, other: Self) -> Self {
         Self(self.0 & !other.0)
     }
 
-    /// All of these bits?
+    /// Returns whether all flags in `other` are set.
     pub const fn has(self, other: Self) -> bool {
         self.0 & other.0 == other.0
     }

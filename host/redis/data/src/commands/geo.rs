@@ -1,4 +1,4 @@
-//! Commands of places: members of sorted sets whose scores are cells of a grid on the earth.
+//! Geospatial commands, on sorted sets whose scores are geohashes.
 
 use super::args::{check_name, is};
 use super::collections::read;
@@ -9,7 +9,7 @@ use crate::types::geo::{GeoPoint, hash_text};
 use crate::types::zset;
 use nokv_core::formats::redis::Kind;
 
-/// A command of places.
+/// Template for geospatial commands.
 pub(super) const GEO: Command = Command { keys: Keys::ONE, group: "geo", since: "3.2.0", ..Command::NEW };
 
 /// The commands.
@@ -52,20 +52,20 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Meters of a unit.
+/// Parses a distance unit and returns its length in meters.
 ///
 /// # Errors
-/// What Redis says.
+/// The unit is not supported.
 pub(super) fn unit(arg: &[u8]) -> Answer<f64> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
     let found = units.into_iter().find(|(name, _)| is(arg, name));
     found.map(|(_, meters)| meters).ok_or(Fail::of("ERR unsupported unit provided. please use M, KM, FT, MI"))
 }
 
-/// Longitude and latitude.
+/// Parses a longitude and a latitude.
 ///
 /// # Errors
-/// What Redis says.
+/// A coordinate is not a number or is out of range.
 pub(super) fn place(longitude: &[u8], latitude: &[u8]) -> Answer<GeoPoint> {
     let coordinate = |arg| number(arg).ok_or(Fail::NOT_A_FLOAT);
     let place = GeoPoint { longitude: coordinate(longitude)?, latitude: coordinate(latitude)? };
@@ -78,18 +78,18 @@ pub(super) fn place(longitude: &[u8], latitude: &[u8]) -> Answer<GeoPoint> {
     )))
 }
 
-/// A distance in a unit: four digits behind the point.
+/// Formats a distance with four decimal places.
 pub(super) fn distance(of: f64) -> Reply {
     let parts = (of * 10_000.0).round_ties_even() as u64;
     Reply::Bulk(format!("{}.{:04}", parts / 10_000, parts % 10_000).into_bytes())
 }
 
-/// Longitude and latitude, with all digits that count.
+/// Formats a longitude and a latitude at full precision.
 pub(super) fn coordinates(of: GeoPoint) -> Reply {
     Reply::Array(vec![Reply::Double(of.longitude), Reply::Double(of.latitude)])
 }
 
-/// Where a member is.
+/// The coordinates of a member.
 pub(super) fn place_of(
     call: &mut Call<'_>,
     of: Option<&Collection<'_>>,
@@ -134,7 +134,7 @@ fn geodist(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(from.zip(to).map_or(Reply::Nil, |(from, to)| distance(from.distance(to) / meters)))
 }
 
-/// Tells something of each member that is asked for.
+/// Builds an array reply by applying `tell` to the position of each requested member.
 fn each(call: &mut Call<'_>, tell: impl Fn(Option<GeoPoint>) -> Reply) -> Answer<Reply> {
     let of = read(call, call.args[1], Kind::SortedSet)?;
     let members = call.args[2..].iter();

@@ -1,4 +1,4 @@
-//! GEOSEARCH, GEORADIUS and their like: members of a sorted set in an area.
+//! `GEOSEARCH`, `GEORADIUS` and their variants, which find the members within an area.
 
 use super::args::{check_name, integer, is};
 use super::collections::read;
@@ -88,7 +88,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// What a command takes beside an area.
+/// The command variant, which determines the accepted options.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
     /// GEORADIUS: `STORE key` and `STOREDIST key`, unless it is one that only reads.
@@ -99,13 +99,13 @@ enum Form {
     SearchStore,
 }
 
-/// A query, as far as it was read.
+/// The query options parsed so far.
 struct Query<'c> {
     middle: Option<GeoPoint>,
     shape: Option<Shape>,
     /// Takes the place of `middle` and `shape`.
     polygon: Option<Polygon>,
-    /// Meters of the unit of its distances.
+    /// Meters per distance unit.
     unit: f64,
     with_distance: bool,
     with_hash: bool,
@@ -114,13 +114,13 @@ struct Query<'c> {
     is_ascending: Option<bool>,
     /// 0 for all.
     count: usize,
-    /// Any so many, not the nearest ones.
+    /// `ANY`: return the first `count` matches found instead of the nearest.
     is_any: bool,
     store: Option<&'c [u8]>,
     stores_distance: bool,
 }
 
-/// The middle of an area around a member of a key that holds nothing: nobody looks at it.
+/// Placeholder center when the source key is missing. No search uses it.
 const NOWHERE: GeoPoint = GeoPoint { longitude: 0.0, latitude: 0.0 };
 
 fn length(arg: &[u8], what: &'static str) -> Answer<f64> {
@@ -263,7 +263,7 @@ impl<'c> Query<'c> {
         Ok(())
     }
 
-    /// The middle is where a member is.
+    /// Centers the search on a member.
     fn around(&mut self, call: &mut Call<'_>, of: Option<&Collection<'_>>, member: &[u8]) -> Answer<()> {
         let found = place_of(call, of, member)?;
         let found = if of.is_none() { Some(NOWHERE) } else { found };
@@ -271,7 +271,7 @@ impl<'c> Query<'c> {
         Ok(())
     }
 
-    /// The area, if the options make sense together.
+    /// Validates the combination of options and returns the search area.
     fn area(&self, call: &Call<'_>, form: Form) -> Answer<Area> {
         if self.store.is_some() && (self.with_distance || self.with_hash || self.with_coordinates) {
             let what = if form == Form::SearchStore { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
@@ -366,7 +366,7 @@ fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, fo
         Some(of) => find(call, of, &area, query)?,
         None => Vec::new(),
     };
-    // The first ones are the nearest ones.
+    // `COUNT` without `ANY` implies ascending order.
     let is_ascending = query.is_ascending.or((query.count > 0 && !query.is_any).then_some(true));
     match is_ascending {
         Some(true) => hits.sort_by(|a, b| a.distance.total_cmp(&b.distance)),
@@ -408,7 +408,7 @@ fn shown(hit: Hit, query: &Query<'_>) -> Reply {
     Reply::Array(shown)
 }
 
-/// The members in an area, as they stand in its cells.
+/// Collects the members within an area, in cell order.
 fn find(call: &mut Call<'_>, of: &Collection<'_>, area: &Area, query: &Query<'_>) -> Answer<Vec<Hit>> {
     let limit = if query.is_any { query.count } else { usize::MAX };
     let mut hits = Vec::new();

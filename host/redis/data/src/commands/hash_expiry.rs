@@ -1,7 +1,7 @@
-//! Commands of hash field expiry.
+//! Hash field expiry commands.
 //!
-//! They tell replicas their effects themselves: `HSET`, `HDEL`, `HPERSIST` and `HPEXPIREAT` of the fields that changed.
-//! Redis 7.4 knows all of these.
+//! They replicate their effects as `HSET`, `HDEL`, `HPERSIST` and `HPEXPIREAT` of the changed fields, all of
+//! which Redis 7.4 supports.
 
 use nokv_core::formats::redis::{Head, Kind};
 
@@ -180,7 +180,7 @@ pub(super) fn replicate(call: &mut Call<'_>, name: &[u8], parts: &[Words<'_>]) {
     }
 }
 
-/// Has replicas give fields this expiry; 0 removes it.
+/// Replicates a new expiry of `fields`; 0 removes it.
 pub(super) fn replicate_expiry(call: &mut Call<'_>, fields: Words<'_>, time: u64) {
     let count = fields.len().to_string();
     let header = [&b"FIELDS"[..], count.as_bytes()];

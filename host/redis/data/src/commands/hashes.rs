@@ -1,4 +1,4 @@
-//! Commands of hashes.
+//! Hash commands.
 
 use super::args::{integer, is, parse_integer};
 use super::collections::{Picks, opposable, picks, read, takes_pairs};
@@ -213,7 +213,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Pairs of fields and values behind the key.
+/// Validates and returns the field-value arguments after the key.
 fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [&'c [u8]]> {
     let pairs = &call.args[2..];
     if !pairs.len().is_multiple_of(2) {
@@ -320,9 +320,9 @@ fn hdel(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(removed))
 }
 
-/// The reply with all of a hash, if it is written in steps.
+/// Starts an incremental reply over the whole hash, if it qualifies for one.
 fn in_steps(call: &mut Call<'_>, shape: Shape, write: Write) -> Answer<Option<Reply>> {
-    // What is wrong with the key is said by the walk at once.
+    // Ignore lookup errors here. The non-incremental path reports them.
     let found = call.keys.collection(call.db, call.args[1], Kind::Hash).ok().flatten();
     let Some(of) = found.filter(|of| call.may_step(of.head.count)) else { return Ok(None) };
     let cursor = walk(call.keys, &of, &[])?;
@@ -331,7 +331,7 @@ fn in_steps(call: &mut Call<'_>, shape: Shape, write: Write) -> Answer<Option<Re
     Ok(Some(call.in_steps(shape, count, cursor, write)))
 }
 
-/// Gives each field and value to `each`.
+/// Calls `each` with every field and, if requested, its value.
 fn for_all(call: &mut Call<'_>, mut each: impl FnMut(Reply, Option<Reply>), with_values: bool) -> Answer<()> {
     let Some(of) = read(call, call.args[1], Kind::Hash)? else { return Ok(()) };
     let mut cursor = walk(call.keys, &of, &[])?;
@@ -395,7 +395,7 @@ fn hincrby(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn hincrbyfloat(call: &mut Call<'_>) -> Answer<Reply> {
     let by = LongDouble::parse(call.args[3]).ok_or(Fail::NOT_A_FLOAT)?;
-    // Only what is infinite has no sum with 0.
+    // Adding to zero fails only for infinity.
     if LongDouble::ZERO.plus(&by).is_none() {
         return Err(Fail::of("ERR value is NaN or Infinity"));
     }

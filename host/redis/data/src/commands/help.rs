@@ -31,7 +31,7 @@ pub fn help_text<'s>(parent: &str, subcommands: impl Iterator<Item = (&'s str, &
     Reply::Array(lines.into_iter().map(|line| Reply::Status(line.into())).collect())
 }
 
-/// Says that a command does not have this subcommand.
+/// The handler that rejects an unknown subcommand.
 ///
 /// # Errors
 /// Always.

@@ -1,4 +1,4 @@
-//! Commands of HyperLogLogs: strings that estimate how many different elements were added.
+//! HyperLogLog commands.
 
 use super::strings::take_string;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
@@ -61,7 +61,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// What a looked up key is, if it holds anything.
+/// Takes the slot's value as a HyperLogLog, if the key exists.
 fn taken(slot: &mut Slot<'_>) -> Answer<Option<Hll>> {
     slot.found.is_some().then(|| Hll::from_bytes(take_string(slot))).transpose()
 }
@@ -100,7 +100,7 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
             return Ok(Reply::count(count));
         }
         let count = hll.count()?;
-        // The next one need not count again. A database that takes no writes is read all the same.
+        // Cache the cardinality, unless the database rejects writes: the read must still succeed then.
         if call.keys.txn().backend().failure().is_none() {
             put(call, slot, hll)?;
         }

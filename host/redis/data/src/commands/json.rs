@@ -1,4 +1,4 @@
-//! Commands of JSON documents, as the module of Redis has them: whole documents and parts of them.
+//! RedisJSON-compatible commands that get, set and delete documents and paths.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -97,42 +97,42 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// The key holds nothing.
+/// The error for a missing key.
 pub(super) const NO_KEY: Fail = Fail::of("ERR could not perform this operation on a key that doesn't exist");
-/// What a parsed path takes for each byte of its text, at most.
+/// Upper bound on the memory of a parsed path, per byte of its text.
 const PARSED_PATH_BYTES: usize = 100;
 const ONLY_ROOT: Fail = Fail::of("ERR new objects must be created at the root");
 
-/// The path of an argument, or the whole document in the old syntax.
+/// Parses an optional path argument. The default is the root in legacy syntax.
 ///
 /// # Errors
-/// It makes no sense.
+/// The path is invalid.
 pub(super) fn path(arg: Option<&&[u8]>) -> Answer<Path> {
     json::parse(arg.copied().unwrap_or(b"."))
 }
 
-/// One of many paths of a command.
+/// Parses a path and charges its memory, for commands that take many paths.
 fn charged_path(call: &mut Call<'_>, arg: &[u8]) -> Answer<Path> {
     let path = json::parse(arg)?;
     call.keys.budget().work(arg.len() * PARSED_PATH_BYTES)?;
     Ok(path)
 }
 
-/// A value that a client wrote.
+/// A parsed JSON argument.
 pub(super) struct Given {
     pub(super) value: Value,
-    /// What each copy of it takes.
+    /// Memory usage of each copy.
     pub(super) bytes: usize,
 }
 
 /// Parses an argument.
 ///
 /// # Errors
-/// It is no JSON, or takes too much memory.
+/// The argument is not valid JSON or needs too much memory.
 pub(super) fn value(call: &mut Call<'_>, arg: &[u8]) -> Answer<Given> {
     call.keys.budget().spend(arg.len() * PARSE_EFFORT)?;
     let bytes = parsed_bytes(arg);
-    // Its text was sent; what parsing adds was not.
+    // Charge only the memory that parsing adds to the request's own bytes.
     call.keys.budget().work(bytes - arg.len())?;
     let value = serde_json::from_slice(arg).map_err(|error| Fail::text(format!("ERR {error}")))?;
     Ok(Given { value, bytes })
@@ -141,7 +141,7 @@ pub(super) fn value(call: &mut Call<'_>, arg: &[u8]) -> Answer<Given> {
 /// The document of a key, and the length of its text.
 ///
 /// # Errors
-/// What the store met; the key holds something else.
+/// A storage operation failed, or a key has the wrong type.
 pub(super) fn document(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<(Value, usize)>> {
     let Some(found) = call.read(key)? else { return Ok(None) };
     call.keys.budget().note_value(found.value.len());
@@ -165,7 +165,7 @@ fn stored(kind: Kind, text: &[u8]) -> Answer<Value> {
     serde_json::from_slice(text).map_err(|_| Fail::of("ERR storage: a stored JSON document is damaged"))
 }
 
-/// A key, with the document that it holds, for whoever is to change it.
+/// Looks up a key and parses its document for an update.
 ///
 /// # Errors
 /// As [`document`].
@@ -176,10 +176,10 @@ pub(super) fn to_change<'k>(call: &mut Call<'_>, key: &'k [u8]) -> Answer<(Slot<
     Ok((slot, root))
 }
 
-/// Stores a document that changed, and tells so.
+/// Stores a modified document and emits `event`.
 ///
 /// # Errors
-/// What the store met; it is deeper than documents may be.
+/// A storage operation failed, or the document is too deep or too large.
 pub(super) fn save(call: &mut Call<'_>, slot: Slot<'_>, root: &Value, event: &'static str) -> Answer<()> {
     let text = text_to_store(call, &slot, root)?;
     let (key, expires_at) = (slot.key, slot.expires_at());
@@ -221,13 +221,13 @@ pub(super) fn check_size(call: &mut Call<'_>, text: &[u8]) -> Answer<()> {
     Ok(())
 }
 
-/// An old path that selects nothing.
+/// The error for a legacy path without a match.
 pub(super) fn missing(path: &Path) -> Fail {
     let start = if path.text.starts_with(['.', '[']) { "$" } else { "$." };
     Fail::text(format!("ERR Path '{start}{}' does not exist", path.text.trim_end_matches('.')))
 }
 
-/// Changes what a path selects, and adds what it names; false if that is nothing.
+/// Replaces a path's matches or, without any, adds the member that it names. Returns whether anything was set.
 fn put(
     root: &mut Value,
     path: &Path,
@@ -390,7 +390,7 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::count(removed))
 }
 
-/// Prints what a path selects: an array, or one value for an old path. False if an old path selects nothing.
+/// Prints a path's matches as an array, or the first one for a legacy path. False if a legacy path has no match.
 fn print_selected(root: &Value, path: &Path, printer: &mut Printer<'_>, work: &mut Work<'_>) -> Answer<bool> {
     let found = path.select_within(root, work)?;
     match found.values().next() {
@@ -438,7 +438,7 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
             .map(Reply::Bulk)
             .ok_or_else(|| missing(&path));
     }
-    // One path of the new syntax makes all of them new.
+    // If any path uses JSONPath syntax, none is treated as legacy.
     let are_old = paths.iter().all(|path| path.is_old);
     paths.iter_mut().for_each(|path| path.is_old = are_old);
     let (mut printer, mut work) = (Printer::new(style), Work::new(call.keys.budget(), document.1));
@@ -458,7 +458,7 @@ fn mget(call: &mut Call<'_>) -> Answer<Reply> {
     let Some((last, keys)) = call.args[1..].split_last() else { return Err(Fail::SYNTAX) };
     let path = json::parse(last)?;
     let mut replies: Vec<Reply> = Vec::with_capacity(keys.len());
-    // A key that is named again is not parsed again: where its reply is, and whether it exists.
+    // Parse a repeated key only once: remember the index of its reply and whether it exists.
     let mut first: BTreeMap<&[u8], (usize, bool)> = BTreeMap::new();
     for key in keys {
         if let Some((at, exists)) = first.get(key) {

@@ -1,4 +1,4 @@
-//! Commands of the arrays within JSON documents.
+//! JSON array commands.
 
 use super::args::integer;
 use super::json::{GROWS, JSON, path, value};
@@ -69,7 +69,7 @@ const ARRAY: &str = "an array";
 /// Values that a command adds to each array.
 struct Added {
     values: Vec<Value>,
-    /// What a copy of them takes. The first copy was charged when they were parsed.
+    /// Memory usage of one copy. The first copy was charged when they were parsed.
     bytes: usize,
     has_copy: bool,
 }
@@ -98,7 +98,7 @@ fn spend_on_shift(items: &[Value], from: usize, work: &mut Work<'_>) -> Answer<(
     work.spend_on_bytes(size_of_val(&items[from..]))
 }
 
-/// From the end if it is negative; within `0..=len`.
+/// Resolves an index, counted from the end if negative, and clamps it to `0..=len`.
 fn place(index: i64, len: usize) -> usize {
     let far = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
     if index < 0 { len.saturating_sub(far) } else { far.min(len) }
@@ -139,7 +139,7 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
     look(call, (call.args[1], &path), (ARRAY, Absent { key: [None, None], path: None }), |value, work| {
         let Some(items) = value.as_array() else { return Ok(None) };
         let start = place(start, items.len()).min(items.len().saturating_sub(1));
-        // 0 is the end, as it always was.
+        // A `stop` of 0 means the end of the array.
         let stop = if stop == 0 { items.len() } else { place(stop, items.len()) };
         for (at, item) in items.iter().enumerate().take(stop).skip(start) {
             work.spend_on(item)?;

@@ -1,4 +1,4 @@
-//! Commands of the values within JSON documents: numbers, strings, truths, objects.
+//! Commands on JSON numbers, strings, booleans and objects.
 
 use super::json::{GROWS, JSON, NO_KEY, document, missing, path, save, to_change, value, work_on};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply, help_of};
@@ -120,7 +120,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Values of another type than the command is for.
+/// The error for a value that is missing or has the wrong type.
 fn unexpected(path: &Path, found: Option<&Value>, expected: &str) -> Fail {
     match found {
         None => Fail::text(format!("{} or not {expected}", missing(path).line())),
@@ -131,11 +131,11 @@ fn unexpected(path: &Path, found: Option<&Value>, expected: &str) -> Fail {
     }
 }
 
-/// Changes each value that a path selects; `change` gives nothing for one of another type than `expected`, and a truth: was it
-/// changed. An old path has one answer.
+/// Applies `change` to each match of a path. It returns a reply and whether it modified the value, or `None` if
+/// the value is not of the `expected` type. A legacy path yields a single reply.
 ///
 /// # Errors
-/// What the store met; an old path selects nothing of this type.
+/// A storage operation failed, the key is missing, or a legacy path has no match of this type.
 pub(super) fn each(
     call: &mut Call<'_>,
     path: &Path,
@@ -168,11 +168,11 @@ pub(super) fn each(
     Ok(reply)
 }
 
-/// What a command that only reads answers where there is nothing to read. RedisJSON has no common rule.
+/// A read command's replies for a missing key or path. In RedisJSON they differ between commands.
 pub(super) struct Absent {
-    /// For a missing key, with an old path and with a new one; `None` is an error.
+    /// For a missing key, with a legacy path and with a JSONPath; `None` is an error.
     pub(super) key: [Option<Reply>; 2],
-    /// For an old path that selects nothing; `None` is an error.
+    /// For a legacy path that selects nothing; `None` is an error.
     pub(super) path: Option<Reply>,
 }
 
@@ -181,7 +181,7 @@ impl Absent {
     const OBJECT: Self = Self { key: [Some(Reply::Nil), None], path: Some(Reply::Nil) };
 }
 
-/// Looks at each value that a path selects; `look` gives nothing for one of another type than `expected`.
+/// Applies `look` to each match of a path. It returns `None` if the value is not of the `expected` type.
 ///
 /// # Errors
 /// As [`each`].
@@ -238,7 +238,7 @@ fn calculate(
         results.push(Value::Number(number.clone()));
         Ok(Some((if is_resp3 { number_reply(number) } else { Reply::bulk(number.to_string()) }, true)))
     })?;
-    // In RESP2 they come as JSON, not as an array of the protocol.
+    // RESP2 returns the results as JSON text, not as a RESP array.
     Ok(if path.is_old || is_resp3 { reply } else { Reply::bulk(Value::Array(results).to_string()) })
 }
 

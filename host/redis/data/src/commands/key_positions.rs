@@ -12,40 +12,40 @@ pub enum Keys {
         first: i32,
         /// Position of the last.
         last: i32,
-        /// Distance.
+        /// The distance between consecutive keys.
         step: i32,
     },
-    /// So many as the argument at `count` says, behind it; and the one at `before`, unless that is 0.
+    /// A `numkeys` argument at `count`, followed by that many keys; plus the key at `before`, unless that is 0.
     Counted {
         /// Position of a single key before, or 0.
         before: usize,
         /// Position of the count.
         count: usize,
     },
-    /// So many as the argument at `count` says, behind it; there may be none.
+    /// A `numkeys` argument at `count`, which may be 0, followed by that many keys.
     Stated {
         /// Position of the count.
         count: usize,
     },
-    /// The first argument, and the one behind the last `STORE`.
+    /// The first argument, and the one after the last `STORE`.
     FirstAndStore,
-    /// The third argument, or those behind `KEYS` if it is empty.
+    /// The third argument, or those after `KEYS` if it is empty.
     Migrated,
-    /// The first argument, and those behind `STORE` and `STOREDIST` among the options, which begin here.
+    /// The first argument, and those after `STORE` and `STOREDIST` among the options, which begin here.
     FirstAndStores(usize),
-    /// The first half of what stands behind `STREAMS`.
+    /// The first half of the arguments after `STREAMS`.
     Streams,
 }
 
 impl Keys {
-    /// One key behind the name.
+    /// One key after the name.
     pub const ONE: Self = Self::Range { first: 1, last: 1, step: 1 };
-    /// Two keys behind the name.
+    /// Two keys after the name.
     pub const TWO: Self = Self::Range { first: 1, last: 2, step: 1 };
     /// All arguments.
     pub const ALL: Self = Self::Range { first: 1, last: -1, step: 1 };
 
-    /// Positions of the keys among `args`; `None` if the arguments make no sense.
+    /// Positions of the keys among `args`; `None` if the arguments are malformed.
     pub fn positions(&self, args: &[&[u8]]) -> Option<Vec<usize>> {
         match *self {
             Self::None => Some(Vec::new()),

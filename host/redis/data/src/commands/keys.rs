@@ -1,4 +1,4 @@
-//! Commands of keys, whatever they hold: are they there, of which type, away with them, under another name.
+//! Generic key commands: `DEL`, `EXISTS`, `TYPE`, `RENAME`, `COPY`, `MOVE` and their variants.
 
 use super::args::{check_name, integer, is};
 use super::transfer;
@@ -135,7 +135,7 @@ pub const fn kind_name(kind: Kind) -> &'static str {
         Kind::Set => "set",
         Kind::SortedSet => "zset",
         Kind::Hash => "hash",
-        // The names that the modules of Redis give them.
+        // The type names of RedisBloom and RedisJSON.
         Kind::Bloom => "MBbloom--",
         Kind::Json => "ReJSON-RL",
         Kind::Stream => "stream",
@@ -176,7 +176,7 @@ fn give_name(call: &mut Call<'_>, replaces: bool) -> Answer<bool> {
     Ok(true)
 }
 
-/// The number of a database for COPY and MOVE.
+/// Parses a database index.
 fn database(arg: &[u8]) -> Answer<u8> {
     let number = integer(arg)?;
     if i32::try_from(number).is_err() {

@@ -1,7 +1,7 @@
-//! LCS: the longest common subsequence of two strings.
+//! `LCS`: the longest common subsequence of two strings.
 //!
-//! Lengths take two rows; the way back through the table takes one bit for each pair of bytes. The bound on the table
-//! is the one of Redis, which takes 32 bits for each pair.
+//! Lengths are computed in a rolling row, and backtracking needs one bit per pair of bytes. The size limit is
+//! that of Redis, whose table takes 32 bits per pair.
 
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
@@ -85,7 +85,7 @@ fn lcs(call: &mut Call<'_>) -> Answer<Reply> {
     ]))
 }
 
-/// Where both have the same bytes.
+/// A run of matching bytes, with its offset in each string.
 struct Run {
     a: usize,
     b: usize,
@@ -95,8 +95,8 @@ struct Run {
 struct Table {
     len: u32,
     width: usize,
-    /// For each pair of prefixes: the one without the last byte of `a` has more in common than the one without that of
-    /// `b`.
+    /// One bit per pair of prefixes: set if dropping the last byte of `a` leaves a longer LCS than dropping that
+    /// of `b`.
     drops_a: Vec<u64>,
 }
 
@@ -104,7 +104,7 @@ impl Table {
     fn new(a: &[u8], b: &[u8]) -> Self {
         let width = if a.is_empty() { 0 } else { b.len() };
         let mut drops_a = vec![0u64; (a.len() * width).div_ceil(64)];
-        // lens[j]: of the first i bytes of `a`, then i + 1, and the first j bytes of `b`.
+        // `lens[j]` is the LCS length of `b[..j]` and the prefix of `a` processed so far.
         let mut lens = vec![0u32; width + 1];
         let mut at = 0;
         for x in a {

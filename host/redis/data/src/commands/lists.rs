@@ -1,4 +1,4 @@
-//! Commands of lists that answer at once.
+//! Non-blocking list commands.
 
 use super::args::{self, integer, is};
 use super::collections::{at_least, opposable, positive, read};
@@ -210,7 +210,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Saves a list that lost elements to `event`, and tells.
+/// Saves the collection after a removal. Emits `event`, and `del` if it is now empty.
 fn save_smaller(call: &mut Call<'_>, of: &Collection<'_>, event: &'static str) -> Answer<()> {
     call.keys.save(of)?;
     call.event(Class::LIST, event, of.key);
@@ -268,10 +268,10 @@ fn rpushx(call: &mut Call<'_>) -> Answer<Reply> {
     push(call, Side::Right, true)
 }
 
-/// Takes up to `n` elements from an end of a list, and tells.
+/// Pops up to `n` elements, saves the list and emits the events.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn pop_from(call: &mut Call<'_>, of: &mut Collection<'_>, side: Side, n: u64) -> Answer<Vec<Reply>> {
     let taken = list::take(call.keys, of, side, n)?;
     if !taken.is_empty() {
@@ -318,7 +318,7 @@ fn lrange(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Bulks(found))
 }
 
-/// The index that an argument names in a list.
+/// Resolves a possibly negative index. Returns `None` if it is out of range.
 fn index_in(of: &Collection<'_>, index: i64) -> Option<u64> {
     u64::try_from(args::index(index, of.head.count)).ok().filter(|index| *index < of.head.count)
 }
@@ -435,7 +435,7 @@ fn lpos(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(if count.is_some() { Reply::Array(found) } else { found.pop().unwrap_or(Reply::Nil) })
 }
 
-/// An end, as LMOVE and its like name it.
+/// Parses `LEFT` or `RIGHT`.
 ///
 /// # Errors
 /// [`Fail::SYNTAX`].
@@ -452,14 +452,14 @@ pub fn side(arg: &[u8]) -> Answer<Side> {
 /// Moves the element at the end `from` of a list to the end `to` of the list at `target`.
 ///
 /// # Errors
-/// What the store met; [`Fail::WRONG_TYPE`].
+/// A storage operation failed, or a key has the wrong type.
 pub fn move_to(
     call: &mut Call<'_>,
     mut source: Collection<'_>,
     target: &[u8],
     (from, to): (Side, Side),
 ) -> Answer<Reply> {
-    // Its type is looked at before anything changes.
+    // Check the destination's type before changing anything.
     let other = call.keys.collection(call.db, target, Kind::List)?;
     let taken = list::take(call.keys, &mut source, from, 1)?;
     let Some(element) = taken.into_iter().next() else { return Ok(Reply::Nil) };
@@ -497,10 +497,10 @@ fn rpoplpush(call: &mut Call<'_>) -> Answer<Reply> {
     move_now(call, (Side::Right, Side::Left))
 }
 
-/// The arguments of LMPOP from the number of keys on: keys, end, count.
+/// Parses the arguments of `LMPOP`, starting at `numkeys`, into keys, side and count.
 ///
 /// # Errors
-/// What Redis says.
+/// An argument is invalid.
 pub fn several<'c>(args: &'c [&'c [u8]]) -> Answer<(&'c [&'c [u8]], Side, u64)> {
     let [keys, rest @ ..] = args else { return Err(Fail::SYNTAX) };
     let keys = at_least(keys, 1, "ERR numkeys should be greater than 0")?;
@@ -516,10 +516,10 @@ pub fn several<'c>(args: &'c [&'c [u8]]) -> Answer<(&'c [&'c [u8]], Side, u64)> 
     Ok((keys, side, count))
 }
 
-/// Takes elements from the first of the lists that is there; `None` if none is.
+/// Pops from the first list that exists. Returns `None` if there is none.
 ///
 /// # Errors
-/// What the store met; [`Fail::WRONG_TYPE`].
+/// A storage operation failed, or a key has the wrong type.
 pub fn pop_first_of(call: &mut Call<'_>, keys: &[&[u8]], side: Side, count: u64) -> Answer<Option<Reply>> {
     for key in call.candidates(keys) {
         if let Some(mut of) = call.keys.collection(call.db, key, Kind::List)? {

@@ -1,8 +1,8 @@
-//! The data commands: those that need nothing but keys, a [`Session`] and a [`Host`].
+//! The data commands: those that need only the keyspace, a [`Session`] and a [`Host`].
 //!
-//! A group of commands is a file with a table `COMMANDS` and their functions. A function reads its arguments from a
-//! [`Call`], works on the keyspace within the transaction that is under way, and gives a reply. It checks everything
-//! before it changes anything: what an earlier command of a transaction did stays when a later one fails.
+//! Each command group is a file with a `COMMANDS` table and its handlers. A handler reads its arguments from a
+//! [`Call`], works on the keyspace in the current transaction, and returns a reply. It must validate everything
+//! before changing anything, because a failed command does not roll back the transaction.
 
 pub mod args;
 pub mod bitfield;

@@ -1,4 +1,4 @@
-//! Commands of strings that are numbers.
+//! `INCR`, `DECR` and their variants.
 
 use super::args::{integer, parse_integer};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};

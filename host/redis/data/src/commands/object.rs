@@ -1,4 +1,4 @@
-//! OBJECT: how Redis would hold a value, by its settings. Here all collections are stored alike.
+//! `OBJECT`: reports the encoding that Redis would use with the same settings. Actual storage does not depend on it.
 
 use super::args::parse_integer;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply, unknown_subcommand};
@@ -75,9 +75,9 @@ pub const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
-/// Strings up to here stand beside their header.
+/// Maximum length of an `embstr` string.
 const EMBEDDED_BYTES_MAX: usize = 44;
-/// What an element of a small list takes beside its bytes, about.
+/// Approximate overhead of a listpack element.
 const LIST_ELEMENT_BYTES: u64 = 3;
 /// Integers below it are shared by all keys.
 const SHARED_INTEGERS: i64 = 10_000;
@@ -113,7 +113,7 @@ pub fn encoding_of(found: &Found, limits: &Encodings) -> Answer<&'static str> {
     })
 }
 
-/// Elements up to which a list is small, or (negative) bytes by steps: -1 is 4 KiB, -5 is 64 KiB.
+/// Returns whether a list fits a listpack. `limit` is a count or, if negative, a size from 4 KiB (-1) to 64 KiB (-5).
 fn is_small_list(head: &Head, limit: i64) -> bool {
     let bytes = head.count.saturating_mul(u64::from(head.longest) + LIST_ELEMENT_BYTES);
     match u64::try_from(limit) {
@@ -122,12 +122,12 @@ fn is_small_list(head: &Head, limit: i64) -> bool {
     }
 }
 
-/// The value; no hit and no miss, as it is about the key and not about what it holds.
+/// Looks up the key without counting a hit or a miss, since only metadata is requested.
 fn found(call: &mut Call<'_>) -> Answer<Option<Found>> {
     call.keys.find(call.db, call.args[2])
 }
 
-/// Is it a string that a command changed in place? Redis packs it no more.
+/// Returns whether the value is a string modified in place, which Redis keeps as `raw`.
 fn is_in_place(call: &Call<'_>, found: &Found) -> bool {
     found.kind == Kind::String && call.keys.is_in_place(call.db, call.args[2], &found.value)
 }
@@ -144,7 +144,7 @@ fn refcount(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(found(call)?.map_or(Reply::Nil, |found| {
         let is_packed = found.kind == Kind::String && !is_in_place(call, &found);
         let number = if is_packed { parse_integer(&found.value) } else { None };
-        // Each key has times of its own then.
+        // Redis does not share integers under LRU or LFU eviction, because each key needs its own statistics.
         let eviction = &call.session.settings.eviction;
         let is_apart = eviction.bytes_max != 0 && eviction.noted() != Noted::Nothing;
         let is_shared = !is_apart && number.is_some_and(|number| (0..SHARED_INTEGERS).contains(&number));

@@ -1,7 +1,7 @@
-//! SCAN, KEYS and RANDOMKEY: which keys there are.
+//! `SCAN`, `KEYS` and `RANDOMKEY`.
 //!
-//! SCAN walks the keys in their order: a key that is there all the time is given once, whatever else is written meanwhile.
-//! Only a scan whose position is lost starts over (`cluster/cursors.rs`).
+//! `SCAN` iterates in key order, so a key that exists throughout is returned exactly once despite concurrent
+//! writes. Only a scan whose position is lost starts over (`cluster/cursors.rs`).
 
 use super::args::{integer, is};
 use super::databases;
@@ -45,26 +45,26 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Keys that are looked at if nothing else is asked for.
+/// The default `COUNT`.
 const COUNT: i64 = 10;
-/// Bytes of keys in one reply: a larger count goes on with the next call.
+/// Key bytes after which a reply ends, even if `COUNT` is not reached.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
-/// What SCAN and its like are asked for.
+/// The options of the `SCAN` family.
 pub struct Wanted<'a> {
-    /// Only what matches.
+    /// `MATCH`: a glob pattern.
     pub pattern: Option<&'a [u8]>,
-    /// How many are looked at.
+    /// `COUNT`: how many entries to examine.
     pub count: i64,
-    /// Only keys of the type of this name.
+    /// `TYPE`: a type name.
     pub kind: Option<&'a [u8]>,
 }
 
 impl<'a> Wanted<'a> {
-    /// Reads the options; `TYPE` only where there are keys.
+    /// Parses the options. `TYPE` is accepted only if `of_keys` is set.
     ///
     /// # Errors
-    /// What Redis says.
+    /// An argument is invalid.
     pub fn parse(mut rest: &[&'a [u8]], of_keys: bool) -> Answer<Self> {
         let mut wanted = Self { pattern: None, count: COUNT, kind: None };
         loop {
@@ -100,7 +100,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let number = parse(call.args[1])?;
     let wanted = Wanted::parse(&call.args[2..], true)?;
     let scope = Scope::Keys { space: call.keys.space(call.db) };
-    // What cannot match is not looked at.
+    // Scan only the keys that start with the pattern's literal prefix.
     let prefix = wanted.pattern.map_or(&b""[..], literal);
     let db = call.db;
     let Some(from) = call.resume_cursor(&scope, number, |keys, from| keys.all_keys_with(db, prefix, from))?
@@ -135,7 +135,7 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(vec![Reply::bulk(next.to_string()), Reply::Array(given)]))
 }
 
-/// What stands before the first special character of a pattern: all that matches begins with it.
+/// The literal prefix of a pattern, which every match starts with.
 fn literal(pattern: &[u8]) -> &[u8] {
     let end = pattern.iter().position(|b| matches!(b, b'*' | b'?' | b'[' | b'\\'));
     &pattern[..end.unwrap_or(pattern.len())]
@@ -145,7 +145,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     let pattern = call.args[1];
     let mut cursor = call.keys.keys_with(call.db, literal(pattern))?;
     let mut matcher = Matcher::within(call.keys.budget());
-    // How many there are to look at is not known.
+    // The number of keys is unknown, so reply incrementally whenever that is allowed.
     if call.may_step(steps::FROM) {
         let pattern = pattern.to_vec();
         return Ok(call.find_in_steps(Box::new(move |_, out| {
@@ -168,7 +168,7 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(given))
 }
 
-/// Up to so many keys, a random one is found by a walk from the first.
+/// With up to this many keys, a random one is picked by scanning from the start.
 const WALKED_MAX: u64 = 256;
 
 fn randomkey(call: &mut Call<'_>) -> Answer<Reply> {

@@ -1,6 +1,6 @@
-//! HSCAN, SSCAN and ZSCAN: small collections at once, others a piece at a time.
+//! `HSCAN`, `SSCAN` and `ZSCAN`. Small collections are returned whole, and others in pages.
 //!
-//! Elements are walked in the order in which they are stored, so whatever is there all the time comes exactly once.
+//! Elements are scanned in storage order, so one that exists throughout is returned exactly once.
 
 use super::args::{integer, is};
 use super::{Answer, Call, Fail, Reply};
@@ -13,13 +13,13 @@ use crate::types::hash::walk;
 use crate::types::zset::{self, Members, Which};
 use nokv_core::formats::redis::Kind;
 
-/// Elements that a call looks at if it does not say how many.
+/// The default `COUNT`.
 const COUNT: u64 = 10;
 
 /// `key cursor [MATCH pattern] [COUNT count]` on a collection of `kind`.
 ///
 /// # Errors
-/// What Redis says.
+/// An argument is invalid, the key has the wrong type, or a storage operation failed.
 pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     let cursor = cursors::parse(call.args[2])?;
     let Some(of) = super::collections::read(call, call.args[1], kind)? else {
@@ -30,7 +30,7 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
     if is_whole && kind == Kind::SortedSet {
         return Ok(reply(0, whole_by_score(call, &of, &options)?));
     }
-    // Not by the collection's number: positions are names, which mean the same in whatever the key holds by now.
+    // Scope by key, not by collection number: positions are names, which stay valid if the collection is replaced.
     let scope = Scope::Elements { db: call.db, key: call.args[1].to_vec() };
     let resumed = if is_whole { 0 } else { cursor };
     let Some(from) = call.resume_cursor(&scope, resumed, |keys, from| walk(keys, &of, from))? else {
@@ -85,7 +85,7 @@ impl<'c> Options<'c> {
     }
 }
 
-/// Looks at up to `limit` elements from `from` on; gives those that match, and where the next one stands.
+/// Examines up to `limit` elements starting at `from`. Returns the matches and the next position.
 fn piece(
     call: &mut Call<'_>,
     of: &Collection<'_>,

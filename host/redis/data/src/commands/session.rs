@@ -1,4 +1,4 @@
-//! What passes between a data command and whoever runs it, beside arguments, keys and the reply.
+//! The interface between a data command and its executor, apart from arguments, keys and the reply.
 
 use super::{Answer, Reply};
 use crate::cursors::Cursors;
@@ -20,7 +20,7 @@ pub struct Settings {
     pub hll_sparse_bytes_max: usize,
     /// `stream-node-max-entries`.
     pub stream_node_entries: u64,
-    /// What `OBJECT ENCODING` goes by.
+    /// The thresholds for `OBJECT ENCODING`.
     pub small: Encodings,
     /// `maxmemory` and its policy.
     pub eviction: Eviction,
@@ -46,7 +46,7 @@ impl Settings {
     }
 }
 
-/// What commands know of their client, and what they leave for it.
+/// The client state that commands read, and their outputs other than the reply.
 #[derive(Debug)]
 pub struct Session {
     /// The settings.
@@ -113,9 +113,9 @@ pub struct Wait {
     pub is_for_count: bool,
 }
 
-/// What a data command asks of whoever runs it.
+/// The services that a data command needs from its executor.
 pub trait Host {
-    /// The positions of `SCAN` and its like. Asked only when a cursor has to be stored, ended or resumed.
+    /// The `SCAN` cursor cache. Requested only when a cursor has to be stored, ended or resumed.
     ///
     /// # Errors
     /// The host keeps no cursors.

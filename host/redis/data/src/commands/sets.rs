@@ -1,4 +1,4 @@
-//! Commands of sets.
+//! Set commands.
 
 use super::args::is;
 use super::collections::{Picks, at_least, opposable, picks, positive, read};
@@ -223,7 +223,7 @@ fn sadd(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(added))
 }
 
-/// Saves a set that lost members, with its events.
+/// Saves the collection after a removal. Emits `event`, and `del` if it is now empty.
 fn save_smaller(call: &mut Call<'_>, of: &Collection<'_>, event: &'static str) -> Answer<()> {
     call.keys.save(of)?;
     call.event(Class::SET, event, of.key);
@@ -252,7 +252,7 @@ fn smove(call: &mut Call<'_>) -> Answer<Reply> {
     let (from, to, member) = (call.args[1], call.args[2], call.args[3]);
     check_name(member)?;
     let Some(mut source) = call.keys.collection(call.db, from, Kind::Set)? else { return Ok(Reply::Int(0)) };
-    // Its type is looked at before anything else.
+    // Check the destination's type before changing anything.
     call.keys.collection(call.db, to, Kind::Set)?;
     if from == to {
         return Ok(Reply::flag(set::has(call.keys, &source, member)?));
@@ -339,7 +339,7 @@ fn spop(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let picked = elements::pick_distinct(call.keys, &of, count.unwrap_or(1))?;
     of.head.count = of.head.count.saturating_sub(picked.len() as u64);
-    // A set that is empty goes with all its elements when it is saved.
+    // Saving an empty set deletes all its rows anyway.
     if of.head.count > 0 {
         for (member, _) in &picked {
             call.keys.delete_entry(Table::Elements, &of.element(member));

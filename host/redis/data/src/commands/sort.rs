@@ -1,4 +1,4 @@
-//! SORT: the elements of a collection in an order, or what stands in keys named after them.
+//! `SORT` and `SORT_RO`.
 
 use std::cmp::Ordering;
 
@@ -95,7 +95,7 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// The part of `len` elements that is given.
+    /// The range of `len` elements that `LIMIT` selects.
     fn part(&self, len: usize) -> std::ops::Range<usize> {
         let (start, count) = self.limit.unwrap_or((0, -1));
         let start = usize::try_from(start.max(0)).unwrap_or(usize::MAX).min(len);
@@ -104,7 +104,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Patterns read keys of any name: only who may do that has them.
+/// `BY` and `GET` patterns can read any key, so they require read access to all keys.
 fn check_patterns(call: &Call<'_>, options: &Options<'_>) -> Answer<()> {
     let by_keys = options.by.is_some_and(|by| by.contains(&b'*'));
     if !by_keys && options.get.is_empty() {
@@ -130,10 +130,10 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         Some(found) => found.kind,
         None => Kind::List,
     };
-    // A pattern that names one key gives all elements the same weight: they stay in their order.
+    // A `BY` pattern without `*` gives all elements the same weight, so sorting is skipped.
     let mut is_sorted = options.by.is_none_or(|by| by.contains(&b'*'));
     if !is_sorted && kind == Kind::Set && options.store.is_some() {
-        // What is stored must not depend on an order that a set does not have.
+        // Sets are unordered, so sort anyway to make the stored result deterministic.
         (is_sorted, options.is_alpha, options.by) = (true, true, None);
     }
     let mut elements = Vec::new();
@@ -204,7 +204,7 @@ fn store(call: &mut Call<'_>, to: &[u8], given: Vec<Option<Vec<u8>>>) -> Answer<
     Ok(Reply::count(len))
 }
 
-/// What elements are compared by.
+/// An element's sort key.
 enum Weight {
     Number(f64),
     Text(Option<Vec<u8>>),
@@ -242,7 +242,7 @@ fn in_order(call: &mut Call<'_>, elements: Vec<Vec<u8>>, options: &Options<'_>) 
 
 fn number(text: &[u8]) -> Answer<f64> {
     let wrong = || Fail::of("ERR One or more scores can't be converted into double");
-    // Blanks before it and nothing at all are taken, as the C library takes them.
+    // Like `strtod`, accept leading whitespace and treat an empty string as 0.
     let text = std::str::from_utf8(text).map_err(|_| wrong())?.trim_ascii_start();
     if text.is_empty() {
         return Ok(0.0);
@@ -250,7 +250,7 @@ fn number(text: &[u8]) -> Answer<f64> {
     text.parse().ok().filter(|number: &f64| !number.is_nan()).ok_or_else(wrong)
 }
 
-/// What the key or the field holds that a pattern names for an element: `weight_*`, `object_*->field`, or `#` for the
+/// Resolves a pattern for an element: `weight_*` reads a string, `object_*->field` a hash field, and `#` is the
 /// element itself.
 fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option<Vec<u8>>> {
     if pattern == b"#" {

@@ -1,4 +1,4 @@
-//! XCLAIM and XAUTOCLAIM: pending entries go from one consumer to another.
+//! `XCLAIM` and `XAUTOCLAIM`, which transfer pending entries between consumers.
 
 use super::args::{integer, is};
 use super::collections::at_least;
@@ -35,12 +35,12 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Pending entries that XAUTOCLAIM looks at for each that it may give.
+/// `XAUTOCLAIM` examines at most this many pending entries per unit of `COUNT`.
 const LOOKS: u64 = 10;
-/// Entries that it gives if nothing else is said.
+/// The default `COUNT`.
 const COUNT: u64 = 100;
 
-/// A number with an error of its own.
+/// Parses an integer, with a custom error message.
 fn number(arg: &[u8], otherwise: &'static str) -> Answer<i64> {
     integer(arg).map_err(|_| Fail::of(otherwise))
 }
@@ -52,20 +52,20 @@ fn least_idle(arg: &[u8], otherwise: &'static str) -> Answer<u64> {
 /// Options of XCLAIM.
 #[derive(Default)]
 struct Options {
-    /// When the entries count as given; now if it says nothing.
+    /// The delivery time to record; `None` means now.
     delivered: Option<u64>,
     deliveries: Option<u64>,
-    /// Also entries that nobody has.
+    /// `FORCE`: also claim entries that are not pending.
     forces: bool,
     only_ids: bool,
     last: Id,
 }
 
 impl Options {
-    /// `last` is the latest time that is taken as it is.
+    /// Parses the options. `last` is the latest delivery time that is accepted unchanged.
     fn read(mut args: &[&[u8]], (now, offset_ms): (u64, i64), last: u64) -> Answer<Self> {
         let mut of = Self::default();
-        // What lies ahead, or before all time, is now.
+        // A future or negative time is replaced by the current time.
         let time = |ms: i64| u64::try_from(ms).ok().filter(|ms| *ms <= last);
         while let [word, rest @ ..] = args {
             args = if is(word, "force") {
@@ -106,7 +106,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let idle = least_idle(args[4], "ERR Invalid min-idle-time argument for XCLAIM")?;
     let wanted: Vec<Id> = args[5..].iter().map_while(|arg| ids::id(arg).ok()).collect();
     let now = call.wall_ms();
-    // A master says it by its own clock.
+    // A master's times come from its own clock, which may be ahead.
     let last = if call.session.is_master { u64::MAX } else { now };
     let offset_ms = call.keys.txn().backend().clock_offset_ms();
     let options = Options::read(&args[5 + wanted.len()..], (now, offset_ms), last)?;
@@ -117,7 +117,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     for id in wanted {
         let before = groups::pending(call.keys, &of, &group, id)?;
         if !stream::has(call.keys, &of, id)? {
-            // It was deleted: nobody can do anything with it.
+            // The entry was deleted, so drop it from the pending list.
             if let Some(before) = before {
                 groups::forget(call.keys, &of, &mut group, &mut consumer, &before)?;
             }

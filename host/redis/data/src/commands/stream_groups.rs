@@ -1,4 +1,4 @@
-//! Commands of consumer groups: XGROUP, and what is known of entries that were not acknowledged.
+//! Consumer group commands: `XGROUP`, `XACK` and `XPENDING`.
 
 use super::args::{integer, is};
 use super::stream_ids::{self as ids, no_group, no_such_group, option, with_group};
@@ -96,7 +96,7 @@ const NO_STREAM: Fail = Fail::of(
      to create an empty stream automatically.",
 );
 
-/// Says that a subcommand takes no such arguments.
+/// The error for invalid arguments of a subcommand.
 pub(super) fn wrong_arguments(call: &Call<'_>, parent: &str) -> Fail {
     let name = String::from_utf8_lossy(call.args.get(1).copied().unwrap_or_default());
     Fail::text(format!(
@@ -104,7 +104,7 @@ pub(super) fn wrong_arguments(call: &Call<'_>, parent: &str) -> Fail {
     ))
 }
 
-/// `[MKSTREAM] [ENTRIESREAD entries-read]`: makes a stream, and the number if it is known.
+/// Parses `[MKSTREAM] [ENTRIESREAD entries-read]`. An entries-read value of -1 becomes `None`.
 fn options(call: &Call<'_>, creates: bool) -> Answer<(bool, Option<u64>)> {
     let (mut makes_stream, mut read) = (false, None);
     let mut rest = &call.args[5..];
@@ -187,7 +187,7 @@ fn destroy(call: &mut Call<'_>) -> Answer<Reply> {
     let mut of = call.keys.collection(call.db, key, Kind::Stream)?.ok_or(NO_STREAM)?;
     let Some(group) = groups::find(call.keys, &of, name)? else { return Ok(Reply::Int(0)) };
     groups::destroy(call.keys, &mut of, &group)?;
-    // Who waits for the group is told that it is gone.
+    // Wake the clients blocked on this group, so that they get an error.
     call.keys.save(&of)?;
     call.event(Class::STREAM, "xgroup-destroy", key);
     Ok(Reply::Int(1))
@@ -317,7 +317,7 @@ fn xpending(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(found))
 }
 
-/// How many entries are pending, the first and the last of them, and who has how many.
+/// The summary form of `XPENDING`: the count, the lowest and highest ids, and the count per consumer.
 fn summary(call: &mut Call<'_>, of: &crate::store::keyspace::Collection<'_>, group: &Group) -> Answer<Reply> {
     let count = Reply::count(group.row.pending);
     let Some(last) = Walk::backwards(call.keys, of, group)?.next_id()? else {

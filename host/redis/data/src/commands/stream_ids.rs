@@ -1,4 +1,4 @@
-//! Ids of a stream's entries in arguments and replies, and entries in replies.
+//! Parsing and formatting of stream ids and entries.
 
 use super::args::is;
 use super::{Answer, Call, Fail, Reply};
@@ -9,7 +9,7 @@ use crate::types::stream::groups::{self, Group};
 use crate::types::stream::{Entries, Id};
 use nokv_core::formats::redis::Kind;
 
-/// An argument is no id.
+/// The error for a malformed id.
 pub const INVALID: Fail = Fail::of("ERR Invalid stream ID specified as stream command argument");
 
 fn number(digits: &[u8]) -> Option<u64> {
@@ -17,7 +17,7 @@ fn number(digits: &[u8]) -> Option<u64> {
     std::str::from_utf8(digits).ok().filter(|_| is_plain)?.parse().ok()
 }
 
-/// `ms-seq` or `ms`: then the rest is `seq`. If it is `ms-*`, there is no sequence.
+/// Parses `ms-seq`, `ms` (with `seq` as the default) or `ms-*` (with no sequence number).
 fn parts(arg: &[u8], seq: u64) -> Option<(u64, Option<u64>)> {
     match arg.iter().position(|byte| *byte == b'-') {
         None => Some((number(arg)?, Some(seq))),
@@ -28,7 +28,7 @@ fn parts(arg: &[u8], seq: u64) -> Option<(u64, Option<u64>)> {
     }
 }
 
-/// `ms-seq`, or `ms` with `seq` behind it.
+/// Parses `ms-seq`, or `ms` with `seq` as the default sequence number.
 ///
 /// # Errors
 /// [`INVALID`].
@@ -50,7 +50,7 @@ pub fn id(arg: &[u8]) -> Answer<Id> {
 /// All of `args` as ids.
 ///
 /// # Errors
-/// [`INVALID`], if one is none.
+/// [`INVALID`] if any id is malformed.
 pub fn ids(args: &[&[u8]]) -> Answer<Vec<Id>> {
     args.iter().map(|arg| id(arg)).collect()
 }
@@ -58,11 +58,11 @@ pub fn ids(args: &[&[u8]]) -> Answer<Vec<Id>> {
 /// The id of a new entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NewId {
-    /// By the clock.
+    /// `*`: generated from the clock.
     Auto,
-    /// The next one of a millisecond.
+    /// `ms-*`: the next sequence number in this millisecond.
     At(u64),
-    /// This one.
+    /// An explicit id.
     Exact(Id),
 }
 
@@ -92,10 +92,10 @@ pub fn id_or_end(arg: &[u8], seq: u64) -> Answer<Id> {
     }
 }
 
-/// The first id of a range: `-`, `+`, an id, or `(` and an id that does not belong to it.
+/// Parses the start of a range: `-`, `+`, an id, or `(` and an id for an exclusive bound.
 ///
 /// # Errors
-/// What Redis says.
+/// The id is malformed, or no id lies beyond an exclusive bound.
 pub fn range_start(arg: &[u8]) -> Answer<Id> {
     match arg {
         [b'(', rest @ ..] if !rest.is_empty() => {
@@ -108,7 +108,7 @@ pub fn range_start(arg: &[u8]) -> Answer<Id> {
 /// The last id of a range.
 ///
 /// # Errors
-/// What Redis says.
+/// The id is malformed, or no id lies beyond an exclusive bound.
 pub fn range_end(arg: &[u8]) -> Answer<Id> {
     match arg {
         [b'(', rest @ ..] if !rest.is_empty() => {
@@ -131,7 +131,7 @@ pub fn entry(id: Id, fields: Bulks) -> Reply {
 /// Up to `count` entries of a walk (0: all of them).
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn entries(walk: &mut Entries, count: u64) -> Answer<Vec<Reply>> {
     entries_within(walk, count, &mut Budget::unlimited())
 }
@@ -147,10 +147,10 @@ pub(super) fn entries_within(walk: &mut Entries, count: u64, budget: &mut Budget
     Ok(found)
 }
 
-/// A count of which negative ones are 0.
+/// Parses a count, clamping negative values to 0.
 ///
 /// # Errors
-/// It is no number.
+/// The argument is not an integer.
 pub fn count(arg: &[u8]) -> Answer<u64> {
     Ok(u64::try_from(super::args::integer(arg)?).unwrap_or(0))
 }
@@ -158,7 +158,7 @@ pub fn count(arg: &[u8]) -> Answer<u64> {
 /// The stream of a key with one of its groups, for a command that changes them.
 ///
 /// # Errors
-/// What the store met; another type.
+/// A storage operation failed, or a key has the wrong type.
 pub fn with_group<'k>(
     call: &mut Call<'_>,
     key: &'k [u8],
@@ -180,7 +180,7 @@ pub fn no_such_group(key: &[u8], group: &[u8]) -> Fail {
     Fail::text(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))
 }
 
-/// `word` and an argument at the start of `args`: the argument, and the rest.
+/// If `args` starts with the option `word`, returns its value and the remaining arguments.
 pub fn option<'a, 'b>(args: &'b [&'a [u8]], word: &str) -> Option<(&'a [u8], &'b [&'a [u8]])> {
     match args {
         [name, value, rest @ ..] if is(name, word) => Some((value, rest)),

@@ -1,4 +1,4 @@
-//! XINFO: what a stream, its groups and their consumers are like.
+//! `XINFO`: introspection of streams, groups and consumers.
 
 use super::args::{integer, is};
 use super::collections::read;
@@ -53,7 +53,7 @@ pub const COMMANDS: &[Command] = &[Command {
     ..STREAM
 }];
 
-/// Entries, and pending ones, that FULL shows if nothing else is said.
+/// The default `COUNT` of entries and pending entries for `FULL`.
 const SHOWN: u64 = 10;
 
 fn known(number: Option<u64>) -> Reply {
@@ -110,7 +110,7 @@ fn stream(call: &mut Call<'_>) -> Answer<Reply> {
         }
         _ => return Err(wrong_arguments(call, "XINFO")),
     };
-    // As Redis would pack them.
+    // Estimate the number of nodes that Redis would use.
     let nodes = of.head.count.div_ceil(call.session.settings.stream_node_entries.max(1));
     let producers = Producers::load(call.keys, &of)?;
     let (tracked_producers, tracked_requests) = producers.count(call.keys, &of)?;

@@ -1,6 +1,6 @@
 //! Idempotent producers: the `IDMP` options of `XADD`, `XCFGSET` and `XIDMPRECORD`.
 //!
-//! Replicas are not told what a stream remembers of its producers, because Redis 7.4 and Valkey would refuse it.
+//! Producer state is not replicated, because Redis 7.4 and Valkey would refuse it.
 
 use nokv_core::formats::redis::Kind;
 

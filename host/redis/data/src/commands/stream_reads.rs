@@ -1,4 +1,4 @@
-//! XREAD and XREADGROUP: new entries of several streams, for one who reads alone or for a consumer of a group.
+//! `XREAD` and `XREADGROUP`.
 
 use std::collections::BTreeSet;
 
@@ -63,16 +63,16 @@ const NEW_ALONE: Fail = Fail::of(
     "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
 );
 
-/// What is asked for.
+/// The parsed arguments.
 struct Request<'a, 'b> {
-    /// Seconds that it waits if there is nothing; 0 is forever.
+    /// The `BLOCK` timeout in seconds; 0 means no timeout.
     wait: Option<f64>,
     count: u64,
     /// A group's name and a consumer's.
     group: Option<(&'a [u8], &'a [u8])>,
-    /// What is given needs no acknowledgement.
+    /// `NOACK`: delivered entries do not become pending.
     is_done: bool,
-    /// Pending entries that have been idle for so many milliseconds come before new ones.
+    /// Pending entries that have been idle for this many milliseconds come before new ones.
     claim: Option<u64>,
     streams: &'b [&'a [u8]],
     ids: &'b [&'a [u8]],
@@ -147,7 +147,7 @@ impl<'a, 'b> Request<'a, 'b> {
     }
 }
 
-/// Streams with what they gave: pairs where the client knows them.
+/// Builds the per-stream reply: a map in RESP3, an array of pairs in RESP2.
 fn reply(call: &Call<'_>, found: Vec<(&[u8], Vec<Reply>)>) -> Reply {
     let pairs = found.into_iter().map(|(key, entries)| (Reply::bulk(key), Reply::Array(entries)));
     if takes_pairs(call) {
@@ -184,7 +184,7 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(reply(call, found));
     }
     let Some(seconds) = request.wait else { return Ok(Reply::NilArray) };
-    // `$` is the last entry of now, not of when it is asked again.
+    // Resolve `$` now, so that the rerun sees the entries added while the client was blocked.
     let after: Vec<Vec<u8>> =
         streams.iter().map(|(_, _, id)| format!("{}-{}", id.ms, id.seq).into_bytes()).collect();
     let mut again = args[..args.len() - after.len()].to_vec();
@@ -215,7 +215,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
             b"$" => return Err(meaningless_in_group("$")),
             b"+" => return Err(meaningless_in_group("+")),
             b">" => None,
-            // The last one stands for new entries, too.
+            // The maximum id is equivalent to `>`.
             id => Some(ids::id(id)?).filter(|id| *id != Id::MAX),
         };
         streams.push((of, found, after));
@@ -229,7 +229,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     call.replicate_as(Vec::new);
     for (of, group, after) in &mut streams {
         if !seen.insert(of.key) {
-            // It was changed a moment ago.
+            // The key is repeated, so reload the state that its earlier occurrence changed.
             let name = std::mem::take(&mut group.name);
             let Some(again) = ids::with_group(call, of.key, &name)? else { continue };
             (*of, *group) = again;
@@ -260,10 +260,10 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(call.wait_for(request.streams, seconds, Reply::NilArray))
 }
 
-/// The consumer of a name, which asks for something now; a new one if there is none.
+/// Looks up or creates a consumer, and updates its seen time.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub(super) fn consumer_of(
     call: &mut Call<'_>,
     of: &Collection<'_>,
@@ -282,7 +282,7 @@ pub(super) fn consumer_of(
 /// Stores what a command changed of a group and one of its consumers.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub(super) fn save(
     call: &mut Call<'_>,
     of: &Collection<'_>,
@@ -294,7 +294,7 @@ pub(super) fn save(
     call.keys.save_unseen(of)
 }
 
-/// What a consumer has not acknowledged, behind an id.
+/// Redelivers a consumer's pending entries with ids above `after`.
 fn history(
     call: &mut Call<'_>,
     (of, group, name): (&Collection<'_>, &mut Group, &[u8]),
@@ -354,7 +354,7 @@ fn idle_entries(
     Ok(oldest.into_iter().map(|(_, id)| id).collect())
 }
 
-/// Idle entries if the request claims them, then entries that the group has not given to anybody; `None` if there are none.
+/// Delivers idle entries if `CLAIM` is set, then new entries. Returns `None` if there are none.
 fn news(
     call: &mut Call<'_>,
     (of, group, name): (&Collection<'_>, &mut Group, &[u8]),
@@ -394,13 +394,13 @@ fn news(
             given.extend((!request.is_done).then_some((id, 1)));
         }
     }
-    // Who waits and is asked again asks for nothing new.
+    // A woken client that finds nothing blocks again without updating its consumer.
     if found.is_empty() && call.ready.is_some() {
         return Ok(None);
     }
     let mut consumer = consumer_of(call, of, group, name)?;
     for (id, deliveries) in given {
-        // A new entry may belong to somebody too, if the group was set back.
+        // A new entry may already be pending if the group's position was rewound.
         let before = groups::pending(call.keys, of, group, id)?;
         groups::give(call.keys, of, group, (before.as_ref(), &mut consumer), (id, now, deliveries))?;
         call.replicate_as(|| vec![effects::given(of.key, group, name, (id, now, deliveries))]);

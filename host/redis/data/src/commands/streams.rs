@@ -1,4 +1,4 @@
-//! Commands of streams' entries: XADD, XRANGE, XDEL, XTRIM, ...
+//! Stream entry commands: `XADD`, `XRANGE`, `XDEL`, `XTRIM` and others.
 
 use super::args::{integer, is};
 use super::collections::read;
@@ -13,7 +13,7 @@ use crate::types::stream::references::{Policy, Removal};
 use crate::types::stream::{self, Entries, Id, Leave, Trim};
 use nokv_core::formats::redis::Kind;
 
-/// A command of streams with one key.
+/// Template for single-key stream commands.
 pub(super) const STREAM: Command =
     Command { keys: Keys::ONE, group: "stream", since: "5.0.0", ..Command::NEW };
 
@@ -85,11 +85,11 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Nodes that an approximate trim removes at most, if nothing else is said.
+/// The default `LIMIT` of an approximate trim, in nodes.
 const NODES_MAX: u64 = 100;
-/// Entries that it removes at most then, whatever a node holds.
+/// The cap on that default, in entries.
 const TRIMMED_MAX: u64 = 1_000_000;
-/// Entries of a node whose number has no limit.
+/// Entries per node when `stream-node-max-entries` is 0.
 const NODE_USUAL: u64 = 100;
 
 const LIMIT_ALONE: Fail =
@@ -111,7 +111,7 @@ struct Options {
 }
 
 impl Options {
-    /// Reads options up to the first argument that is none.
+    /// Parses the leading options and returns the remaining arguments.
     fn read<'a, 'b>(mut args: &'b [&'a [u8]], adds: bool) -> Answer<(Self, &'b [&'a [u8]])> {
         let mut of = Self::default();
         loop {
@@ -160,7 +160,7 @@ impl Options {
         Ok((of, args))
     }
 
-    /// The trim that they ask for.
+    /// Validates the trim options and returns the requested trim, if any.
     fn trim(&self, call: &Call<'_>, adds: bool) -> Answer<Option<Trim>> {
         let Some(leave) = self.leave else {
             return match self.limit {
@@ -188,7 +188,7 @@ const EXHAUSTED: Fail =
 const NOT_HIGHER: Fail =
     Fail::of("ERR The ID specified in XADD is equal or smaller than the target stream top item");
 
-/// The id of the next entry behind `last`.
+/// The id of the next entry after `last`.
 fn next_id(asked: NewId, last: Id, now: u64) -> Answer<Id> {
     if last == Id::MAX {
         return Err(EXHAUSTED);

@@ -1,4 +1,4 @@
-//! Commands of strings: whole values and parts of them.
+//! String commands.
 
 use super::args::{check_name, integer, is};
 use super::collections::at_least;
@@ -14,7 +14,7 @@ const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
 const GROWS_FAST: Flags = GROWS.and(Flags::FAST);
 const PAIRS: Keys = Keys::Range { first: 1, last: -1, step: 2 };
 
-/// A command of one string.
+/// Template for single-key string commands.
 const STRING: Command = Command { keys: Keys::ONE, group: "string", ..Command::NEW };
 
 /// The commands.
@@ -196,10 +196,10 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
     call.read_string(call.args[1]).map(Reply::value_or_nil)
 }
 
-/// A time to live as SET and its like take it, as Unix milliseconds.
+/// Converts an expiry argument of `SET` or a similar command to Unix milliseconds.
 ///
 /// # Errors
-/// What Redis says.
+/// The argument is not a positive integer, or the result overflows.
 pub fn expiry(arg: &[u8], unit_ms: i64, is_relative: bool, now: u64, command: &str) -> Answer<u64> {
     let wrong = || Fail::text(format!("ERR invalid expire time in '{command}' command"));
     let given = integer(arg)?;
@@ -314,7 +314,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(if options.get { old } else { Reply::Ok })
 }
 
-/// Sets a key; a time that is over takes it away again at once.
+/// Sets a key. An expiry in the past deletes it immediately.
 fn store(call: &mut Call<'_>, slot: Slot<'_>, value: &[u8], at: u64, is_new_time: bool) -> Answer<()> {
     let key = slot.key;
     let is_over = at != 0 && at <= call.keys.now();
@@ -421,7 +421,7 @@ fn mget(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(values))
 }
 
-/// The pairs behind the name.
+/// Validates and returns the key-value arguments.
 fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [[&'c [u8]; 2]]> {
     let (pairs, rest) = call.args[1..].as_chunks::<2>();
     if !rest.is_empty() {
@@ -475,7 +475,7 @@ fn msetnx(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(1))
 }
 
-/// The string of a slot, to be changed.
+/// Takes the string out of a slot, for modification.
 pub(super) fn take_string(slot: &mut Slot<'_>) -> Vec<u8> {
     let empty = || Value::owned(Vec::new());
     slot.found.as_mut().map_or_else(Vec::new, |found| std::mem::replace(&mut found.value, empty()).into_vec())

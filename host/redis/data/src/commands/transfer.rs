@@ -1,4 +1,4 @@
-//! Whole collections from one key to another, and new ones from a row of elements. They may be larger than a batch.
+//! Copies collections and builds new ones from a sequence of elements. They may exceed one write batch.
 
 use super::Answer;
 use crate::rdb::Element;
@@ -15,19 +15,19 @@ const LIST_START: u64 = 1 << 63;
 /// The distance of neighbours in a new list.
 const LIST_STRIDE: u64 = 1 << 20;
 
-/// The number of a stored score.
+/// Decodes a stored score.
 ///
 /// # Errors
-/// It is none.
+/// The value is not 8 bytes long.
 pub fn score(stored: &[u8]) -> Answer<f64> {
     let bytes = stored.try_into().map_err(|_| Malformed::new(0, "score of a member"))?;
     Ok(f64::from_le_bytes(bytes))
 }
 
-/// Gives the key `to`, which holds nothing (any more), what was found under `from`, with its expiry.
+/// Copies the value and expiry of `from` to the key `to`, which must not exist.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8])) -> Answer<()> {
     let expires_at = found.expires_at;
     if found.kind.is_single() {
@@ -71,15 +71,15 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
 pub struct Filling<'k>(Build<'k>);
 
 impl<'k> Filling<'k> {
-    /// A collection for a key that holds nothing by the time of [`Filling::finish`].
+    /// Starts a collection. The key must not exist when [`Filling::finish`] is called.
     pub fn new(keys: &mut Keyspace, db: u8, key: &'k [u8], kind: Kind) -> Self {
         Self(keys.build(db, key, kind))
     }
 
-    /// The next element of a list.
+    /// Appends an element to a list.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn push(&mut self, keys: &mut Keyspace, element: Vec<u8>) -> Answer<()> {
         let at = LIST_START + self.0.collection.head.count * LIST_STRIDE;
         let first = self.0.collection.head.ends.map_or(at, |(first, _)| first);
@@ -87,10 +87,10 @@ impl<'k> Filling<'k> {
         self.0.element(keys, &at.to_be_bytes(), element)
     }
 
-    /// A new member of a set.
+    /// Adds a new member to a set.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn member(&mut self, keys: &mut Keyspace, member: &[u8]) -> Answer<()> {
         if super::args::parse_integer(member).is_none() {
             self.0.collection.head.flags |= Head::NOT_INTEGERS;
@@ -98,26 +98,26 @@ impl<'k> Filling<'k> {
         self.0.element(keys, member, Vec::new())
     }
 
-    /// A new field of a hash.
+    /// Adds a new field to a hash.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn field(&mut self, keys: &mut Keyspace, field: &[u8], value: Vec<u8>) -> Answer<()> {
         self.0.element(keys, field, value)
     }
 
-    /// A new member of a sorted set.
+    /// Adds a new member to a sorted set.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn scored(&mut self, keys: &mut Keyspace, member: &[u8], score: f64) -> Answer<()> {
         self.0.scored(keys, member, redis::score_from_bits(redis::score_to_bits(score)))
     }
 
-    /// Whatever a payload has next.
+    /// Adds the next element of an RDB payload.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn add(&mut self, keys: &mut Keyspace, element: Element<'_>) -> Answer<()> {
         match element {
             Element::Single(element) if self.0.collection.kind == Kind::List => {
@@ -148,10 +148,10 @@ impl<'k> Filling<'k> {
         }
     }
 
-    /// Gives the key its collection. `expires_at` is in Unix milliseconds, 0 for never.
+    /// Stores the collection under its key. `expires_at` is in Unix milliseconds, 0 for never.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     pub fn finish(mut self, keys: &mut Keyspace, expires_at: u64) -> Answer<()> {
         self.0.collection.expires_at = expires_at;
         self.0.finish(keys).map(drop)

@@ -1,4 +1,4 @@
-//! Commands of single members of sorted sets: ZADD, ZSCORE, ZRANK, ...
+//! Sorted set commands on individual members: `ZADD`, `ZSCORE`, `ZRANK` and others.
 
 use super::args::is;
 use super::collections::read;
@@ -11,7 +11,7 @@ use nokv_core::formats::redis::Kind;
 const READ: Flags = Flags::READ.and(Flags::FAST);
 const ADD: Flags = Flags::WRITE.and(Flags::GROWS).and(Flags::FAST);
 
-/// A command of sorted sets with one key.
+/// Template for single-key sorted set commands.
 pub(super) const ZSET: Command =
     Command { keys: Keys::ONE, group: "sorted-set", since: "1.2.0", ..Command::NEW };
 
@@ -105,7 +105,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// A score as Redis takes it: no blanks, not NaN, not too large for a number.
+/// Parses a score by Redis's rules: no whitespace, NaN or overflow.
 ///
 /// # Errors
 /// [`Fail::NOT_A_FLOAT`].
@@ -113,7 +113,7 @@ pub(super) fn score(arg: &[u8]) -> Answer<f64> {
     number(arg).filter(|score| !score.is_infinite() || names_infinity(arg)).ok_or(Fail::NOT_A_FLOAT)
 }
 
-/// A number that is not NaN. One that is too large is infinite.
+/// Parses a number other than NaN. Overflow yields infinity.
 pub(super) fn number(arg: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(arg).ok()?;
     text.parse::<f64>().ok().or_else(|| hexadecimal(text)).filter(|number| !number.is_nan())
@@ -136,7 +136,7 @@ fn hexadecimal(text: &str) -> Option<f64> {
         None => (rest, 0),
     };
     let (whole, part) = digits.split_once('.').unwrap_or((digits, ""));
-    // More digits than the number can hold are not worth their rounding.
+    // Reject more than 13 hex digits, which might need rounding.
     if whole.len() + part.len() == 0 || whole.len() + part.len() > 13 {
         return None;
     }
@@ -148,12 +148,12 @@ fn hexadecimal(text: &str) -> Option<f64> {
 /// The sorted set of a key, for a command that changes it.
 ///
 /// # Errors
-/// What the store met; the key holds something else.
+/// A storage operation failed, or a key has the wrong type.
 pub(super) fn to_change<'k>(call: &mut Call<'_>, key: &'k [u8]) -> Answer<Option<Collection<'k>>> {
     call.keys.collection(call.db, key, Kind::SortedSet)
 }
 
-/// Tells that members went, and the key too if they were the last.
+/// Emits the removal event `name`, and `del` if the set is now empty.
 pub(super) fn tell_removed(call: &mut Call<'_>, name: &'static str, of: &Collection<'_>) {
     call.event(Class::SORTED_SET, name, of.key);
     if of.head.count == 0 {
@@ -172,13 +172,13 @@ pub(super) struct Options {
     pub incr: bool,
 }
 
-/// What became of a member.
+/// The outcome of adding a member.
 enum Added {
-    /// It is as it was, as an option asks.
+    /// An option prevented the update.
     Skipped,
-    /// It has this score now.
+    /// The member was added with this score.
     New(f64),
-    /// It had another score.
+    /// The member's score changed to this value.
     Changed(f64),
     /// It had the same score.
     Same(f64),

@@ -1,4 +1,4 @@
-//! Commands that make one sorted set of several, sets among them: their members have the score 1.
+//! Union, intersection and difference of sorted sets. Members of plain sets have the score 1.
 
 use super::args::{integer, is};
 use super::zsets::{ZSET, score};
@@ -93,7 +93,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// What becomes of the result.
+/// How the result is used.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Use {
     Reply,
@@ -187,7 +187,7 @@ fn reply(call: &mut Call<'_>, how: Combine) -> Answer<Reply> {
         found.push((member.to_vec(), score));
         Ok(true)
     })?;
-    // They come in the order of members, which stays among equal scores.
+    // The input is in member order, which the stable sort preserves among equal scores.
     found.sort_by_key(|(_, score)| score_to_bits(*score));
     Ok(members(call, query.with_scores, found))
 }

@@ -1,4 +1,4 @@
-//! Commands that take members out of sorted sets, or pick some by chance.
+//! Commands that pop or randomly sample members of sorted sets.
 
 use super::args::is;
 use super::collections::{Picks, at_least, opposable, picks, positive, read, timeout};
@@ -103,7 +103,7 @@ enum End {
     Max,
 }
 
-/// Takes up to `count` members out.
+/// Pops up to `count` members.
 fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> Answer<Vec<Scored>> {
     let count = count.min(of.head.count);
     let Some(last) =
@@ -161,7 +161,7 @@ fn pop_one_key(call: &mut Call<'_>, end: End) -> Answer<Reply> {
     ))
 }
 
-/// Takes members out of the first of these keys that has some.
+/// Pops members from the first of `keys` that exists.
 fn pop_first<'k>(
     call: &mut Call<'_>,
     keys: &'k [&'k [u8]],

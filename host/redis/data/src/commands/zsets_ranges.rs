@@ -1,4 +1,4 @@
-//! Commands of ranges of sorted sets: by rank, by score, by name.
+//! Sorted set range commands: by rank, by score and lexicographic.
 
 use super::args::{integer, is};
 use super::collections::{read, takes_pairs};
@@ -143,7 +143,7 @@ fn score_bound(arg: &[u8]) -> Answer<ScoreBound> {
         [b'(', rest @ ..] => (rest, true),
         _ => (arg, false),
     };
-    // The C library skips blanks, and takes nothing for 0.
+    // Like `strtod`, skip leading whitespace and treat an empty string as 0.
     let text = text.trim_ascii_start();
     let score = if text.is_empty() { Some(0.0) } else { number(text) };
     score.map(|score| ScoreBound { score, is_open }).ok_or(BAD_SCORE)
@@ -159,7 +159,7 @@ fn name_bound(arg: &[u8]) -> Answer<LexBound<'_>> {
     }
 }
 
-/// What a range is made of.
+/// The kind of range.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
     Rank,
@@ -177,7 +177,7 @@ impl By {
     }
 }
 
-/// What the arguments say.
+/// The parsed arguments.
 struct Query<'c> {
     which: Which<'c>,
     reverse: bool,
@@ -186,7 +186,8 @@ struct Query<'c> {
 }
 
 impl<'c> Query<'c> {
-    /// Reads `min max [options]`. Without `form` the options say what it is; else that and the direction are given.
+    /// Parses `min max [options]`. `form` fixes the kind of range and the direction; otherwise the options choose
+    /// them.
     fn read(args: &[&'c [u8]], form: Option<(By, bool)>, stores: bool) -> Answer<Self> {
         let [start, stop, rest @ ..] = args else { return Err(Fail::SYNTAX) };
         let (mut by, mut reverse) = form.unwrap_or((By::Rank, false));
@@ -216,14 +217,14 @@ impl<'c> Query<'c> {
             return Err(Fail::of("ERR syntax error, WITHSCORES not supported in combination with BYLEX"));
         }
         let (min, max) = if reverse && by != By::Rank { (stop, start) } else { (start, stop) };
-        // Nothing stands before the first one.
+        // A negative offset yields an empty result.
         let limit = if skip < 0 { 0 } else { u64::try_from(limit).unwrap_or(u64::MAX) };
         let window = (u64::try_from(skip).unwrap_or(0), limit);
         Ok(Self { which: by.which(min, max)?, reverse, window, with_scores })
     }
 }
 
-/// Members, with their scores if asked for: as pairs in version 3.
+/// Members, with their scores if asked for: as pairs in RESP3.
 pub(super) fn members(call: &Call<'_>, with_scores: bool, found: Vec<Scored>) -> Reply {
     let pairs = with_scores && takes_pairs(call);
     let mut items = Vec::with_capacity(found.len());
@@ -299,7 +300,7 @@ fn zrevrangebylex(call: &mut Call<'_>) -> Answer<Reply> {
     range(call, Some((By::Name, true)))
 }
 
-/// Gives `key` what was built instead of what it held.
+/// Overwrites `key` with the built sorted set and emits the event.
 pub(super) fn store(call: &mut Call<'_>, key: &[u8], build: Build<'_>, event: &'static str) -> Answer<Reply> {
     let slot = call.keys.slot(call.db, key)?;
     let was_there = call.keys.replace(&slot)?;

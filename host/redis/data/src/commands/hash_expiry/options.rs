@@ -12,7 +12,7 @@ const TWICE: Fail = Fail::of("ERR FIELDS keyword specified multiple times");
 const MISSING: Fail = Fail::of("ERR missing FIELDS argument");
 const TOO_FEW: Fail = Fail::of("ERR wrong number of arguments");
 
-/// How a time is given.
+/// The unit of a time argument, and whether it is absolute.
 #[derive(Clone, Copy)]
 pub(super) struct Unit {
     pub(super) ms: u64,
@@ -30,13 +30,13 @@ impl Unit {
         all.into_iter().find(|(name, _)| is(word, name)).map(|(_, unit)| unit)
     }
 
-    /// The time that an argument gives, by the store's clock. It is never 0.
+    /// Parses a time argument and converts it to the backend's clock. The result is never 0.
     pub(super) fn time(self, call: &Call<'_>, arg: &[u8]) -> Answer<u64> {
         let given =
             u64::try_from(integer(arg)?).map_err(|_| Fail::of("ERR invalid expire time, must be >= 0"))?;
         let base = if self.is_absolute { 0 } else { call.keys.wall_time(call.wall_ms()) };
         let unix_ms = given.saturating_mul(self.ms).saturating_add(base);
-        // A Valkey master has later times than Redis takes.
+        // A Valkey master may send times above Redis's maximum.
         if unix_ms > TIME_MAX && !call.session.is_master {
             return Err(Fail::text(format!("ERR invalid expire time in '{}' command", call.command.name)));
         }
