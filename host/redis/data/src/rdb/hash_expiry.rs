@@ -8,7 +8,7 @@
 //! 25         base u64, then as 23
 //! Valkey 22  length, (field, value, time i64)                     -1 = no expiry
 //! ```
-//! Type 24 is written for Redis. Later times than Redis takes, which Valkey allows, are read as the latest that it does.
+//! Type 24 is written for Redis. Valkey allows later times than Redis; they are clamped to Redis's maximum on load.
 
 use nokv_core::formats::redis::Head;
 
@@ -28,7 +28,7 @@ const TYPE_LISTPACK_EARLY: u8 = 23;
 const TYPE_TABLE: u8 = 24;
 const TYPE_LISTPACK: u8 = 25;
 
-/// Is it one of these types?
+/// Returns whether the type is a hash with field expiries.
 pub const fn is_type(of: u8) -> bool {
     matches!(of, TYPE_TABLE_EARLY..=TYPE_LISTPACK | TYPE_HASH_VALKEY)
 }
@@ -57,7 +57,7 @@ pub(super) fn read(
 /// Reads one field, or the string of all packed fields.
 ///
 /// # Errors
-/// The bytes are damaged; the error of `take`.
+/// The data is corrupt, or `take` failed.
 pub fn piece(
     reader: &mut Reader<'_>,
     of: u8,

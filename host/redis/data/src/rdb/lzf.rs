@@ -1,4 +1,4 @@
-//! LZF: runs of bytes, and references to bytes before.
+//! LZF decompression: literal runs and back-references.
 //!
 //! ```text
 //! 000nnnnn                          n + 1 bytes follow
@@ -6,7 +6,8 @@
 //! 111ooooo llllllll oooooooo        l + 9 bytes
 //! ```
 
-/// Unpacks to exactly `len` bytes, which must be about what so many packed ones can give: they are allocated.
+/// Decompresses to exactly `len` bytes. They are allocated up front, so the caller must check that `len` is
+/// plausible.
 pub(super) fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(len);
     while let [control, rest @ ..] = packed {
@@ -29,11 +30,11 @@ pub(super) fn unpack(mut packed: &[u8], len: usize) -> Option<Vec<u8>> {
             let back = ((control & 0x1f) << 8 | usize::from(*low)) + 1;
             let from = out.len().checked_sub(back)?;
             let mut left = (control >> 5) + more + 2;
-            // Before the copy: one byte too many would double the buffer.
+            // Check before copying: one excess byte would double the allocation.
             if out.len() + left > len {
                 return None;
             }
-            // What is copied may reach into what it makes: that repeats.
+            // The source may overlap the output, which repeats the pattern.
             while left > 0 {
                 let there = left.min(out.len() - from);
                 out.extend_from_within(from..from + there);

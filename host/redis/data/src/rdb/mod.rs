@@ -1,4 +1,4 @@
-//! What DUMP gives and RESTORE takes: a value in the serialisation of Redis' snapshot files.
+//! The payload of `DUMP` and `RESTORE`: one value in Redis's RDB encoding.
 //!
 //! ```text
 //! payload   := type u8, value, version u16, crc u64      the CRC is of all bytes before it
@@ -25,9 +25,10 @@
 //! 15, 19, 21, 26, 27                                     stream: see [`stream`]
 //! 22 to 25, Valkey's 22                                  hash with field expiry: see [`hash_expiry`]
 //! ```
-//! Written are the types 0, 1, 2, 4, 5, 7 and 19. Other numbers than lengths are little-endian. A payload is input: nothing is
-//! allocated by what it declares, only by what is there; what LZF unpacks to is bounded. Values are never whole in memory but for
-//! strings: [`check`] reads a payload, and [`each`] reads it again for whoever stores it.
+//! The writers emit types 0, 1, 2, 4, 5, 7 and 19, and 24 or Valkey's 22 for field expiry. Numbers other than
+//! lengths are little-endian. A payload is untrusted: allocations follow the bytes present, not the declared
+//! lengths, and LZF output is bounded. Collections are never fully decoded in memory: [`check`] validates a
+//! payload, and [`each`] reads it again to store it.
 
 pub mod crc;
 pub mod dialect;
@@ -49,7 +50,7 @@ pub use writer::{Writer, payload};
 
 use crc::crc64;
 
-/// Versions up to here are read: the one of Redis 8.8.
+/// The newest supported RDB version, that of Redis 8.8.
 pub const VERSION_MAX: u16 = 14;
 /// The version of Valkey 9, which is read too.
 pub const VERSION_VALKEY: u16 = 80;
@@ -94,7 +95,7 @@ pub struct Body<'p> {
     pub bytes: &'p [u8],
 }
 
-/// Type and value of a payload whose version and CRC are right.
+/// Validates a payload's version and CRC, and returns its body.
 pub fn body(payload: &[u8]) -> Option<Body<'_>> {
     let (bytes, footer) = payload.split_at_checked(payload.len().checked_sub(FOOTER_BYTES)?)?;
     let (version, crc) = footer.split_first_chunk::<2>()?;

@@ -1,4 +1,4 @@
-//! Elements that Redis packs into one string.
+//! Redis's compact encodings: intset, ziplist and listpack.
 //!
 //! ```text
 //! intset   := width u32 (2, 4 or 8), count u32, numbers
@@ -11,7 +11,7 @@
 //!   what   := 0nnnnnnn | 10nnnnnn bytes | 110nnnnn u8 (13 bits) | 1110nnnn u8 bytes
 //!           | 0xf0 u32 bytes | 0xf1 i16 | 0xf2 i24 | 0xf3 i32 | 0xf4 i64              two's complement
 //! ```
-//! A count of 65535 stands for any that large.
+//! A count of 65535 means 65535 or more.
 
 use super::reader::Reader;
 use crate::resp::reply::push_integer;
@@ -24,9 +24,9 @@ const MANY: u16 = u16::MAX;
 pub(super) enum Form {
     /// Numbers of one width.
     Intset,
-    /// Each with the length of the one before.
+    /// Each entry starts with the length of the previous one.
     Ziplist,
-    /// Each with its own length behind it.
+    /// Each entry ends with its own length.
     Listpack,
 }
 
@@ -38,7 +38,7 @@ pub(super) enum Item<'p> {
 }
 
 impl<'p> Item<'p> {
-    /// As bytes; `text` holds a number's.
+    /// Returns the item as bytes. A number is formatted into `text`.
     pub(super) fn text<'t>(self, text: &'t mut Vec<u8>) -> &'t [u8]
     where
         'p: 't,
@@ -54,7 +54,7 @@ impl<'p> Item<'p> {
     }
 }
 
-/// The lowest `bits` of a number, with their sign.
+/// Sign-extends the lowest `bits` bits.
 const fn signed(number: i64, bits: u32) -> i64 {
     number << (64 - bits) >> (64 - bits)
 }
@@ -64,14 +64,14 @@ fn i24(bytes: [u8; 3]) -> i64 {
     signed(i64::from(u32::from_le_bytes([low, middle, high, 0])), 24)
 }
 
-/// Gives the elements of a packed string, one after another.
+/// An iterator over the elements of a packed string.
 #[derive(Debug)]
 pub(super) struct Packed<'p> {
     reader: Reader<'p>,
     form: Form,
     /// Bytes of a number in an intset.
     width: u32,
-    /// How many are still to come, if it says so.
+    /// The number of remaining elements, if the header has an exact count.
     left: Option<u32>,
 }
 
@@ -92,7 +92,7 @@ impl<'p> Packed<'p> {
         (u64::from(first) == packed.len() as u64).then_some(Self { reader, form, width: 0, left })
     }
 
-    /// The next element, or that there is no other; `None` if what is there is damaged.
+    /// Returns the next element, `Some(None)` at the end, or `None` on corruption.
     pub(super) fn next(&mut self) -> Option<Option<Item<'p>>> {
         let first = match self.form {
             Form::Intset if self.left == Some(0) => END,
@@ -194,7 +194,7 @@ impl Listpack {
         self.count == 0
     }
 
-    /// An item was added from `start` on: its length goes behind it, so that it can be read backwards.
+    /// Finishes the item that begins at `start` by appending its length, for backward traversal.
     fn end(&mut self, start: usize) {
         self.count += 1;
         let len = self.items.len() - start;
@@ -242,7 +242,7 @@ impl Listpack {
         self.end(start);
     }
 
-    /// All of it; `None` if it is too long.
+    /// Returns the encoded listpack, or `None` if it is too long.
     pub(super) fn finish(self) -> Option<Vec<u8>> {
         let bytes = u32::try_from(LISTPACK_HEADER_BYTES + self.items.len() + 1).ok()?;
         let mut packed = Vec::with_capacity(bytes as usize);

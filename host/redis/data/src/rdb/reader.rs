@@ -1,13 +1,13 @@
-//! Lengths and strings of a payload. Nothing is allocated before its bytes are seen to be there.
+//! Decodes RDB lengths and strings. Lengths are checked against the remaining input before allocating.
 
 use std::borrow::Cow;
 
 use super::lzf;
 use crate::commands::args::STRING_BYTES_MAX;
 
-/// Bytes that all LZF strings of a payload may unpack to: as many as one string may have.
+/// Limit on the total decompressed size of a payload's LZF strings. It equals the maximum string length.
 pub const UNPACKED_BYTES_MAX: usize = STRING_BYTES_MAX;
-/// LZF makes at most so many bytes of one: 264 of 3.
+/// LZF's maximum expansion ratio: 264 bytes from 3.
 const LZF_RATIO_MAX: u64 = 88;
 
 /// Reads a payload from its start.
@@ -18,7 +18,7 @@ pub struct Reader<'p> {
     is_over_limit: bool,
 }
 
-/// A length, or the form of a string that has none.
+/// A length, or the tag of a special string encoding.
 enum Length {
     Bytes(u64),
     Form(u8),
@@ -29,7 +29,7 @@ impl<'p> Reader<'p> {
         Self::unpacking_up_to(payload, UNPACKED_BYTES_MAX)
     }
 
-    /// A reader whose LZF strings may unpack to `bytes_max` in all.
+    /// A reader whose LZF strings may decompress to `bytes_max` in total.
     pub const fn unpacking_up_to(payload: &'p [u8], bytes_max: usize) -> Self {
         Self { rest: payload, unpacked_left: bytes_max, is_over_limit: false }
     }
@@ -105,7 +105,7 @@ impl<'p> Reader<'p> {
         self.rest.len()
     }
 
-    /// A string that was unpacked is gone: the next one may be as large.
+    /// Resets the decompression limit once the previous strings are no longer needed.
     pub const fn renew(&mut self) {
         self.unpacked_left = UNPACKED_BYTES_MAX;
     }

@@ -16,11 +16,11 @@
 //! entry    := flags, milliseconds and sequence above the first id, then 2: n values of the node's fields
 //!             | 0: number of fields, fields and values in turn; then how many items it has
 //! ```
-//! A deleted entry has the flag 1 besides. Times are little-endian Unix milliseconds.
+//! A deleted entry also has flag 1. Times are little-endian Unix milliseconds.
 //!
-//! 1. Parts come in the order of the payload, as they are stored: entries, the state, then each group with its consumers and
-//!    what they have not acknowledged. Numbers of groups and consumers count from 0.
-//! 2. Ids ascend, names come once, and each pending entry of a group belongs to one of its consumers.
+//! 1. Parts come in the order of the payload, as they are stored: entries, the state, then each group with its
+//!    consumers and their pending entries. Numbers of groups and consumers count from 0.
+//! 2. Ids ascend, names are unique, and each pending entry of a group belongs to one of its consumers.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -38,17 +38,18 @@ use crate::fail::{Answer, Fail};
 use crate::types::stream::groups::RELEASED;
 use crate::types::stream::producers::{self, Producers};
 
-/// An entry was deleted.
+/// Entry flag: the entry is deleted.
 pub const DELETED: i64 = 1;
-/// It has the fields of its node.
+/// Entry flag: the entry uses the node's master field names.
 pub const SAME_FIELDS: i64 = 2;
 
-/// Bytes of entries for each byte of the payload, beside those that any may have: names of fields are there once for all.
+/// Decoded bytes allowed per payload byte, above the base limit. Entries expand because a node stores field names
+/// once.
 const BYTES_PER_BYTE: usize = 64;
 const TOO_LARGE: Fail =
     Fail::of("ERR Bad data format: a stream expands to more than 512 MiB plus 64 times its size");
 
-/// Fields of an entry, and bytes of the names that the entries of a node share.
+/// Maximum fields per entry, and maximum bytes of a node's shared field names.
 const FIELDS_MAX: i64 = 1 << 20;
 const NAMES_BYTES_MAX: usize = 64 << 20;
 const TOO_WIDE: Fail =
@@ -59,7 +60,7 @@ pub fn is_of_producers(part: &[u8]) -> bool {
     producers::is_part(part)
 }
 
-/// Reads a stream; gives its parts to `take`.
+/// Reads a stream and passes its rows to `take`.
 pub fn read(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
     let mut pieces = Pieces::new(of);
     for _ in 0..length(reader)? {
@@ -71,13 +72,12 @@ pub fn read(reader: &mut Reader<'_>, of: u8, take: &mut impl FnMut(Element<'_>) 
     pieces.producers(reader, take)
 }
 
-/// Reads a stream in pieces that may come one by one: its nodes, what stands behind them up to the number of groups, and each
-/// group.
+/// An incremental stream decoder. It reads the nodes, then the metadata up to the group count, then each group.
 pub struct Pieces {
     of: u8,
     first: Id,
     last: Id,
-    /// Entries so far, their bytes, and how many they may have.
+    /// The number of entries so far, their total size, and the limit on that size.
     count: u64,
     bytes: usize,
     bytes_max: usize,
@@ -87,7 +87,7 @@ pub struct Pieces {
 }
 
 impl Pieces {
-    /// Of a stream of this type.
+    /// Creates a decoder for this RDB type.
     pub fn new(of: u8) -> Self {
         Self {
             of,
@@ -102,7 +102,7 @@ impl Pieces {
         }
     }
 
-    /// The first id of a node, and the node.
+    /// Reads one node with its master id.
     pub fn node(
         &mut self,
         reader: &mut Reader<'_>,
@@ -133,7 +133,7 @@ impl Pieces {
         Ok(())
     }
 
-    /// What stands behind the nodes. Gives the number of groups.
+    /// Reads the metadata after the nodes. Returns the number of groups.
     pub fn state(
         &mut self,
         reader: &mut Reader<'_>,
@@ -156,7 +156,7 @@ impl Pieces {
         Ok(groups)
     }
 
-    /// The next group.
+    /// Reads the next group.
     pub fn group(
         &mut self,
         reader: &mut Reader<'_>,
@@ -177,7 +177,7 @@ impl Pieces {
         read_group(reader, self.of, (&name, Group { number, last, read, ..Group::default() }), take)
     }
 
-    /// What stands behind the groups: the state of idempotent producers, if the type has it.
+    /// Reads the state of idempotent producers that follows the groups, if the type has it.
     pub fn producers(
         &self,
         reader: &mut Reader<'_>,
@@ -315,7 +315,7 @@ fn field_count(packed: &mut Packed<'_>) -> Answer<i64> {
     Some(number(packed)?).filter(|count| *count <= FIELDS_MAX).ok_or(TOO_WIDE)
 }
 
-/// Gives the entries of a node that were not deleted, in their stored form.
+/// Passes a node's live entries to `take`, in their stored form.
 fn read_node(
     packed: &mut Packed<'_>,
     master: Id,

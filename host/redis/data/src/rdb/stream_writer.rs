@@ -1,6 +1,6 @@
-//! Writes streams; see [`super::stream`] for their form.
+//! Serializes streams for `DUMP` and RDB files; see [`super::stream`] for the format.
 //!
-//! Nothing is held in memory but one node: the head says how many there are. So it does for DUMP and for whole files.
+//! Only one node is buffered at a time, because the node count can be computed from the head.
 
 use nokv_core::Result;
 use nokv_core::formats::redis::Head;
@@ -16,13 +16,13 @@ use crate::fail::{Answer, Fail};
 use crate::store::backend::Cursor;
 use crate::store::keyspace::part_of;
 
-/// Entries of a node, and about its bytes.
+/// Maximum entries per node, and the target node size.
 const NODE_ENTRIES_MAX: u64 = 100;
 const NODE_BYTES: u64 = 4096;
 
-/// A cursor over the parts of the stream from one to another, which is not included.
+/// Opens a cursor over a half-open range of the stream's rows.
 pub type Scan<'s> = dyn FnMut(&[u8], &[u8]) -> Result<Box<dyn Cursor>> + 's;
-/// Takes what is written.
+/// The output sink.
 pub type Out<'o> = dyn FnMut(&[u8]) -> Answer<()> + 'o;
 
 const MISCOUNTED: Fail = Fail::of("ERR storage: a stream does not have what its head or a group's row says");
@@ -30,7 +30,7 @@ const MISCOUNTED: Fail = Fail::of("ERR storage: a stream does not have what its 
 /// Writes the value of a stream, of the type [`super::TYPE_OF_STREAMS`].
 ///
 /// # Errors
-/// What the store or `out` met; the stream is damaged.
+/// A storage operation or `out` failed, or the stream is corrupt.
 pub fn write_stream(head: &Head, state: &State, scan: &mut Scan<'_>, out: &mut Out<'_>) -> Answer<()> {
     write_entries(head, scan, out)?;
     let mut bytes = Vec::new();
@@ -56,7 +56,7 @@ fn push_id(out: &mut Vec<u8>, id: Id) {
     push_length(out, id.seq);
 }
 
-/// The first key behind that of a part.
+/// The smallest key greater than `part`.
 fn behind(part: &[u8]) -> Vec<u8> {
     [part, &[0]].concat()
 }
@@ -101,7 +101,7 @@ struct Node {
 }
 
 impl Node {
-    /// Adds an entry to a node of `count`.
+    /// Adds an entry to a node that will hold `count` entries.
     fn push(&mut self, count: u64, id: Id, entry: &[&[u8]]) {
         let names = entry.iter().step_by(2);
         let packed = &mut self.packed;

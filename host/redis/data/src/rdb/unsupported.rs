@@ -1,4 +1,4 @@
-//! Names for what Redis and Valkey store and this server does not, so that a refusal can say what it met.
+//! Names of the Redis and Valkey data types that this server does not support, for error messages.
 //!
 //! ```text
 //! module value   := id length, { module part }, 0        id: nine characters of 6 bits, then a version of 10 bits

@@ -1,9 +1,9 @@
-//! The value of a payload, element by element: none of them is held longer than whoever takes it needs.
+//! Streaming decoder for the value of a payload. Each element lives only for the duration of its callback.
 //!
-//! 1. At most one packed string is in memory at a time, unpacked.
-//! 2. What a payload gives is bounded by its size: strings by what LZF can do at best and [`UNPACKED_BYTES_MAX`] in all,
-//!    elements by `ELEMENTS_FREE` and `ELEMENTS_PER_BYTE`. A packed element takes two bytes at least, and each costs a
-//!    write here; only long rows of equal ones come near the bound.
+//! 1. At most one decompressed string of packed elements is in memory at a time.
+//! 2. Output is bounded by the payload size: strings by LZF's maximum ratio and by [`UNPACKED_BYTES_MAX`] in
+//!    total, and elements by `ELEMENTS_FREE` and `ELEMENTS_PER_BYTE`, since each costs a write. A packed element
+//!    takes at least two bytes, so only long runs of equal elements approach the bound.
 //!
 //! [`UNPACKED_BYTES_MAX`]: super::reader::UNPACKED_BYTES_MAX
 
@@ -32,17 +32,17 @@ pub enum Element<'e> {
     Expiring(&'e [u8], &'e [u8], u64),
     /// A part of a stream as it is stored, and its value.
     Part(&'e [u8], &'e [u8]),
-    /// What is stored of a whole stream, behind its entries.
+    /// A stream's metadata, emitted after its entries.
     State(State),
 }
 
-/// Elements of a list in a node of its own, and packed ones.
+/// Quicklist node types: a single plain element, or a listpack.
 const NODE_PLAIN: u64 = 1;
 const NODE_PACKED: u64 = 2;
 
 /// Elements that a payload may have, however small it is.
 const ELEMENTS_FREE: u64 = 1 << 20;
-/// Elements that it may have for each of its bytes.
+/// Additional elements allowed per payload byte.
 const ELEMENTS_PER_BYTE: u64 = 8;
 
 pub const DAMAGED: Fail = Fail::of("ERR Bad data format");
@@ -56,12 +56,12 @@ pub fn exceeded_limit(fail: &Fail) -> Option<String> {
     fail.line().strip_prefix("ERR Bad data format: ").map(str::to_owned)
 }
 
-/// Elements that a payload, or a packed block of a file, of so many bytes may have.
+/// The element limit for a payload, or a packed block of a file, of this size.
 pub const fn elements_max(bytes: usize) -> u64 {
     ELEMENTS_FREE + ELEMENTS_PER_BYTE * bytes as u64
 }
 
-/// The type of a payload, if it is one that is known here.
+/// The data type for an RDB type, if it is supported and not a module type.
 pub fn kind_of(of: u8) -> Option<Kind> {
     Some(match of {
         TYPE_STRING => Kind::String,
@@ -88,11 +88,11 @@ pub(super) fn open(body: Body<'_>) -> Answer<(u8, Reader<'_>)> {
     Ok((body.dialect.value_type(byte).ok_or(DAMAGED)?, reader))
 }
 
-/// The type of a payload that is sound: it reads to its end, no collection is empty, no member or field is there twice,
-/// and `name` takes all of these.
+/// Validates a payload and returns its type. It must decode completely, with no empty collection and no duplicate
+/// member or field, and `name` must accept every name.
 ///
 /// # Errors
-/// What Redis says; what `name` says.
+/// The payload is corrupt or exceeds a limit, or `name` failed.
 pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
     let (of, mut reader) = open(body)?;
     let kind = if of == TYPE_MODULE { reader.length().and_then(module::kind_of) } else { kind_of(of) };
@@ -123,7 +123,7 @@ pub fn check(body: Body<'_>, name: fn(&[u8]) -> Answer<()>) -> Answer<Kind> {
     if count > 0 { Ok(kind) } else { Err(DAMAGED) }
 }
 
-/// Names that were seen, each as 128 bits that nobody can foresee: as large for long names as for short ones.
+/// Detects duplicate names by a randomly keyed 128-bit hash, so memory usage does not depend on name length.
 #[derive(Default)]
 pub struct Names {
     seen: HashSet<[u64; 2]>,
@@ -136,10 +136,10 @@ impl Names {
     }
 }
 
-/// Gives the elements in their order to `take`.
+/// Passes each element to `take`, in order.
 ///
 /// # Errors
-/// What Redis says of damage, at the latest behind the last element; what `take` says.
+/// `take` failed, or the payload is invalid. Corruption may be detected only after the last element.
 pub fn each(body: Body<'_>, mut take: impl FnMut(Element<'_>) -> Answer<()>) -> Answer<()> {
     let (of, mut reader) = open(body)?;
     let mut left = elements_max(body.bytes.len());
@@ -157,7 +157,7 @@ pub fn each(body: Body<'_>, mut take: impl FnMut(Element<'_>) -> Answer<()>) -> 
         | TYPE_LIST_QUICKLIST_2 => reader.length().ok_or(DAMAGED)?,
         _ => 1,
     };
-    // Each takes a byte at least.
+    // Each iteration consumes at least one byte, so the input size bounds the loop.
     for _ in 0..count {
         one(&mut reader, of, take)?;
     }

@@ -4,7 +4,7 @@ use super::crc::crc64;
 use super::*;
 use nokv_core::formats::redis::Kind;
 
-/// A payload that is being written: elements one by one, then their number.
+/// A payload builder. It buffers the elements and prepends their count at the end.
 #[derive(Debug)]
 pub struct Writer {
     kind: Kind,

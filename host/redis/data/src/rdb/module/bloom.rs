@@ -1,4 +1,5 @@
-//! Bloom filters in the form of RedisBloom. Stored filters have the module's hashes and bit positions, so no bit is converted.
+//! Bloom filters in the form of RedisBloom. Stored filters have the module's hashes and bit positions, so no bit
+//! is converted.
 //!
 //! ```text
 //! filter := items, layers, options, growth (from version 4), layers x layer
@@ -28,7 +29,7 @@ pub(super) fn read(fields: &mut Fields<'_>, version: u64, take: Taker<'_>) -> An
     }
     let mut layers = Vec::new();
     for at in 0..count {
-        // The fields are read in the order in which they stand here.
+        // The initializers run in source order, which must match the serialized order.
         layers.push(Layer {
             capacity: fields.integer()?,
             error: fields.double()?,
@@ -45,7 +46,7 @@ pub(super) fn read(fields: &mut Fields<'_>, version: u64, take: Taker<'_>) -> An
     take(Element::Pair(b"", &description))
 }
 
-/// Gives the blocks of a layer that have bits, and returns the layer's size in bytes.
+/// Emits the non-zero blocks of a layer, and returns the layer's size in bytes.
 fn read_bits(fields: &mut Fields<'_>, layer: u32, take: Taker<'_>) -> Answer<u64> {
     let (mut block, mut bytes) = (ZEROS, 0_u64);
     let mut flush = |block: &mut [u8; ZEROS.len()], end: u64| {

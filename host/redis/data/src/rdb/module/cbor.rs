@@ -1,4 +1,5 @@
-//! The CBOR (RFC 8949) of RedisJSON's documents: JSON's types with definite lengths, and little-endian typed arrays (RFC 8746).
+//! The CBOR (RFC 8949) of RedisJSON's documents: JSON's types with definite lengths, and little-endian typed
+//! arrays (RFC 8746).
 
 use super::json::Text;
 use crate::fail::Answer;
@@ -80,7 +81,7 @@ fn typed_array(tag: u64, bytes: &[u8], text: &mut Text) -> Answer<()> {
         _ => return Err(DAMAGED),
     };
     let (mut numbers, unused_bits) = (bytes.chunks_exact(width), 64 - 8 * width);
-    // A part of a number at the end counts as one, and is found missing.
+    // Round up, so that a truncated last number is reported as corruption.
     text.container(*b"[]", bytes.len().div_ceil(width) as u64, |text| {
         let bits = big_endian(numbers.next().ok_or(DAMAGED)?.iter().rev());
         match tag {

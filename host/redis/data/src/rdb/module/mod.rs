@@ -32,7 +32,7 @@ const JSON: u64 = 0x45e2_5238_df91_2c00;
 /// `MBbloom--`, of RedisBloom.
 const BLOOM: u64 = 0x3016_e5a2_89be_f800;
 
-/// Takes bytes piece by piece.
+/// A callback that receives bytes in chunks.
 pub type Sink<'s> = &'s mut dyn FnMut(&[u8]) -> Answer<()>;
 type Taker<'t> = &'t mut dyn FnMut(Element<'_>) -> Answer<()>;
 
@@ -74,8 +74,8 @@ pub fn kind_of(id: u64) -> Option<Kind> {
     }
 }
 
-/// Reads what follows the id. A document is one [`Element::Single`], its text. A filter is an [`Element::Pair`] for each of
-/// its stored elements.
+/// Reads what follows the id. A document is one [`Element::Single`], its text. A filter is an [`Element::Pair`]
+/// for each of its stored elements.
 ///
 /// # Errors
 /// The value is damaged or exceeds a limit; the errors of `input` and `take`.
