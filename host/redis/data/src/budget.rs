@@ -2,11 +2,12 @@
 //!
 //! Code that builds something whose size does not follow from the size of the request charges it here, piece by piece.
 //!
-//! 1. Replies, working data, pending writes and the values of a script share one limit. Replies for the client count against its
-//!    output limits as well.
-//! 2. A refusal is final: every later charge fails, and the request does not commit, even if a script or a handler drops the error.
-//! 3. The limit grows by the arguments of a script or transaction, and is never below the largest single value: whatever can be
-//!    stored can be read and written.
+//! 1. Replies, working data, pending writes and the values of a script share one limit. Replies for the client
+//!    count against its output limits as well.
+//! 2. A refusal is final: every later charge fails, and the request does not commit, even if a script or a
+//!    handler drops the error.
+//! 3. The limit grows by the arguments of a script or transaction, and is never below the largest single value:
+//!    whatever can be stored can be read and written.
 
 use std::collections::BTreeSet;
 
@@ -14,19 +15,21 @@ use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 
-/// The memory limit of a request, unless `maxmemory-clients` raises it. A reply is copied into the client's buffer and pending
-/// writes into a batch, so a request just below the limit takes twice as much for a moment: still less than 1 GiB.
+/// The memory limit of a request, unless `maxmemory-clients` raises it. A reply is copied into the client's
+/// buffer and pending writes into a batch, so a request just below the limit takes twice as much for a moment:
+/// still less than 1 GiB.
 pub const REQUEST_BYTES: usize = 384 << 20;
-/// What an element of a reply takes in memory beside its bytes.
+/// Memory overhead of a reply element.
 pub const ITEM_BYTES: usize = 64;
-/// What it takes in the client's buffer beside its bytes, at least: `:1\r\n` has no bytes of its own, `_\r\n` is shorter still.
+/// Minimum protocol overhead of a reply element in the output buffer. The shortest element is `_\r\n`.
 const ITEM_OUTPUT_BYTES: usize = 3;
-/// A reply of up to this size is always built. If it is above an output limit, the connection ends after the command, as in Redis.
+/// A reply of up to this size is always built. If it is above an output limit, the connection ends after the
+/// command, as in Redis.
 const OUTPUT_BYTES_MIN: usize = 1 << 20;
 /// Values from this size on cost more to read than their key costs to send.
 const LARGE_VALUE_BYTES: usize = 4 << 10;
 
-/// A setting that limits what waits for a client.
+/// A configured limit on a client's output buffer.
 #[derive(Debug, Clone, Copy)]
 pub struct OutputBound {
     pub setting: &'static str,
@@ -40,7 +43,7 @@ pub struct Usage {
     output: usize,
 }
 
-/// See the module.
+/// Tracks the resource usage of one request against its limits.
 #[derive(Debug)]
 pub struct Budget {
     memory_max: usize,
@@ -81,8 +84,8 @@ impl Budget {
         }
     }
 
-    /// Lowers the limit for an attempt that must stay short. A refusal is then [`nokv_core::Error::WouldBlock`], and the
-    /// unit runs again elsewhere, with its full budget.
+    /// Lowers the limit for an attempt that must stay short. A refusal is then [`nokv_core::Error::WouldBlock`],
+    /// and the unit runs again elsewhere, with its full budget.
     #[must_use]
     pub fn tentative(self, memory_max: usize) -> Self {
         Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
@@ -194,7 +197,7 @@ impl Budget {
         self.reply_bytes(bytes + ITEM_BYTES, bytes + ITEM_OUTPUT_BYTES)
     }
 
-    /// Charges one element of the reply that is kept in its written form.
+    /// Charges one element of the reply that is kept in its RESP encoding.
     pub fn reply_packed(&mut self, bytes: usize) -> Answer<()> {
         self.note_value(bytes);
         self.reply_bytes(bytes + 2 * ITEM_OUTPUT_BYTES, bytes + ITEM_OUTPUT_BYTES)
@@ -249,12 +252,12 @@ impl Budget {
         self.used
     }
 
-    /// What was charged since [`Budget::usage`] has been freed.
+    /// Releases everything charged since the call of [`Budget::usage`] that returned `to`.
     pub const fn release(&mut self, to: Usage) {
         self.used = to;
     }
 
-    /// Bytes that were charged by [`Budget::work`] have been freed.
+    /// Releases bytes charged by [`Budget::work`].
     pub const fn release_work(&mut self, bytes: usize) {
         self.used.memory = self.used.memory.saturating_sub(bytes);
     }
@@ -264,18 +267,18 @@ impl Budget {
         std::mem::replace(&mut self.output_max, bound)
     }
 
-    /// The transaction holds this much until it commits.
+    /// Sets the memory that the transaction holds until it commits.
     pub fn set_pending_writes(&mut self, bytes: usize) -> Answer<()> {
         self.pending_writes = bytes;
         self.check_memory("the pending reads and writes")
     }
 
-    /// The running script holds this much. The interpreter enforces its share.
+    /// Sets the memory that the running script holds. The interpreter enforces that limit.
     pub const fn set_script_values(&mut self, bytes: usize) {
         self.script_values = bytes;
     }
 
-    /// A command starts within the request.
+    /// Resets the per-command counters.
     pub fn start_command(&mut self) {
         if self.read > 0 || self.reread > 0 {
             (self.read, self.reread) = (0, 0);
@@ -283,7 +286,7 @@ impl Budget {
         }
     }
 
-    /// The command has read a value. Naming a large one again and again is work that no reply accounts for.
+    /// Records a value read. Rereading a large value is charged, because the reply size does not reflect that work.
     #[inline]
     pub fn note_read(&mut self, key: &[u8], bytes: usize) -> Answer<()> {
         if bytes < LARGE_VALUE_BYTES {
@@ -298,7 +301,7 @@ impl Budget {
 
     /// Charges bytes that the command reads for the second time or more.
     pub fn read_again(&mut self, bytes: usize) -> Answer<()> {
-        // Twice the memory limit: a command that keeps what it reads meets that one first.
+        // Twice the memory limit: a command that keeps what it reads hits that limit first.
         let most = 2 * self.memory_max;
         self.reread = self.reread.saturating_add(bytes);
         if self.reread > most {

@@ -1,13 +1,13 @@
-//! Cursors of SCAN and its like: numbers that stand for positions.
+//! Numeric cursors for the `SCAN` family.
 //!
-//! A position is the name at which a scan goes on, and its cursor is a hash of that name and of the scope. This module
-//! caches the positions of cursors. One that the cache lacks, as after a restart, is found again by a search for the name
-//! that has its hash (`cluster/cursors.rs`), so a scan stores nothing on disk.
+//! A position is the name at which a scan resumes, and its cursor is a hash of that name and the scope. This
+//! module caches the positions of cursors. On a miss, as after a restart, the position is recovered by searching
+//! for the name with that hash (`cluster/cursors.rs`), so a scan stores nothing on disk.
 //!
-//! 1. A cursor means the same position in every process and release. It is below 2^53, which a double holds exactly.
-//! 2. A position is a place in an order: it has a meaning whatever was written since, or became of the key.
-//! 3. The cache is bounded, by count and by bytes. Cursors that were used go first, then the oldest.
-//! 4. Two names share a cursor with a chance of 2^-52. That matters only while the cache lacks the right one.
+//! 1. A cursor means the same position in every process and release. It is below 2^53, so a double holds it exactly.
+//! 2. A position is a point in key order, so it stays valid after any write, even if its key is deleted.
+//! 3. The cache is bounded by count and by bytes. Consumed cursors are evicted first, then the oldest.
+//! 4. Two names collide with probability 2^-52. This matters only if the correct one is not cached.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,22 +21,22 @@ use crate::fail::{Answer, Fail};
 
 /// The highest bit of every cursor. The bits below it are the hash.
 const MARK: u64 = 1 << 52;
-/// Positions that are kept.
+/// Maximum number of cached positions.
 const POSITIONS_MAX: usize = 1 << 16;
-/// Bytes of positions that are kept.
+/// Memory limit of the cache.
 const BYTES_MAX: usize = 64 << 20;
-/// What a position takes beside its bytes.
+/// Memory overhead of a cached position.
 const POSITION_BYTES: usize = 128;
 
-/// What a cursor walks over: one of one scope is unknown in all others.
+/// What a cursor iterates over. A cursor is valid only in its own scope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
     /// The keys of a space.
     Keys {
-        /// The space, which SWAPDB gives to another database.
+        /// The space. `SWAPDB` can map it to another database.
         space: u8,
     },
-    /// The elements of whatever a key holds.
+    /// The elements of the collection at a key.
     Elements {
         /// The database.
         db: u8,
@@ -57,32 +57,32 @@ impl Scope {
     }
 }
 
-/// Could a scan have given this number?
+/// Returns whether a scan could have produced this cursor.
 pub(crate) const fn is_well_formed(cursor: u64) -> bool {
     cursor / MARK == 1
 }
 
-/// Whether the cursor is still to be used, and when it was last given or used: the lowest goes first.
+/// Whether the cursor is unconsumed, and when it was last issued or used. The lowest rank is evicted first.
 type EvictionRank = (bool, u64);
 
 #[derive(Debug)]
 struct Entry {
     name: Vec<u8>,
-    /// Set if `name` is where the search for the position goes on. It identifies the scope of that search.
+    /// Set if `name` is the resume point of a paused search. Identifies the scope of that search.
     searched_in: Option<u64>,
     rank: EvictionRank,
 }
 
-/// The positions that are kept. Clones share them.
+/// The cache of cursor positions, shared by all clones.
 #[derive(Debug, Clone, Default)]
 pub struct Cursors(Arc<Mutex<Positions>>);
 
-// The lock is not poisoned by a panic, which leaves the positions as it would through `&mut`: some may be unknown afterwards.
+// A panic does not poison the lock. As with `&mut` access, it can at worst lose some cached positions.
 impl std::panic::UnwindSafe for Cursors {}
 impl std::panic::RefUnwindSafe for Cursors {}
 
 impl Cursors {
-    /// Keeps a position to which a call with the number `from` came; gives its number. 0 begins an iteration.
+    /// Caches the position reached by a call with cursor `from` (0 for the first call). Returns the new cursor.
     pub fn hold(&self, scope: Scope, from: u64, position: Vec<u8>) -> u64 {
         let cursor = scope.cursor_of()(&position);
         let mut positions = self.0.lock();
@@ -91,21 +91,21 @@ impl Cursors {
         cursor
     }
 
-    /// The call with the number `from` came to the end.
+    /// Marks cursor `from` as consumed after its scan has finished.
     pub fn end(&self, from: u64) {
         self.0.lock().mark_used(from);
     }
 
-    /// The position that a number stands for, if it is known in this scope.
+    /// The cached position of a cursor in this scope.
     pub fn position(&self, scope: &Scope, cursor: u64) -> Option<Vec<u8>> {
         let name = self.0.lock().by_cursor.get(&cursor)?.name.clone();
         (scope.cursor_of()(&name) == cursor).then_some(name)
     }
 
-    /// Where the cursor that a client gave goes on: `None` at the start.
+    /// The position at which a client's cursor resumes; `None` for cursor 0.
     ///
     /// # Errors
-    /// `ERR invalid cursor` for what is not known in this scope.
+    /// `ERR invalid cursor` if the cursor is unknown in this scope.
     pub fn resume(&self, scope: &Scope, cursor: u64) -> Answer<Option<Vec<u8>>> {
         if cursor == 0 {
             return Ok(None);
@@ -113,12 +113,12 @@ impl Cursors {
         self.position(scope, cursor).map(Some).ok_or(INVALID)
     }
 
-    /// The search for the position of `cursor` goes on at `name`.
+    /// Records that the search for the position of `cursor` resumes at `name`.
     pub(crate) fn pause_search(&self, scope: &Scope, cursor: u64, name: Vec<u8>) {
         self.0.lock().insert(cursor, name, Some(scope.cursor_of()(&[])));
     }
 
-    /// The name at which the search for the position of `cursor` goes on, if one was paused.
+    /// The name at which the search for the position of `cursor` resumes, if one was paused.
     pub(crate) fn paused_search(&self, scope: &Scope, cursor: u64) -> Option<Vec<u8>> {
         let searched_in = Some(scope.cursor_of()(&[]));
         let positions = self.0.lock();
@@ -130,7 +130,7 @@ impl Cursors {
 #[derive(Debug, Default)]
 struct Positions {
     by_cursor: BTreeMap<u64, Entry>,
-    /// From the one that goes first.
+    /// Cursors in eviction order.
     order: BTreeMap<EvictionRank, u64>,
     bytes: usize,
     uses: u64,
@@ -150,7 +150,7 @@ impl Positions {
         }
     }
 
-    /// A client may repeat its call, so the position stays while there is room.
+    /// Marks a cursor as consumed. It stays cached until evicted, because a client may retry the call.
     fn mark_used(&mut self, cursor: u64) {
         if let Some(entry) = self.by_cursor.get_mut(&cursor) {
             self.uses += 1;
@@ -170,7 +170,7 @@ impl Positions {
 
 const INVALID: Fail = Fail::of("ERR invalid cursor");
 
-/// A cursor as a client gives it.
+/// Parses a cursor argument.
 ///
 /// # Errors
 /// `ERR invalid cursor`.

@@ -1,15 +1,15 @@
 //! The limits by which `OBJECT ENCODING` names the encoding that Redis would have chosen.
 
-/// Up to where a collection is small: `*-max-listpack-entries`, `*-max-listpack-value`.
+/// Limits of the listpack encoding: `*-max-listpack-entries`, `*-max-listpack-value`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Small {
-    /// Elements.
+    /// Maximum number of elements.
     pub count: u64,
-    /// Bytes of each of them.
+    /// Maximum element length.
     pub bytes: u64,
 }
 
-/// What `OBJECT ENCODING` goes by. All collections are stored alike.
+/// The thresholds for `OBJECT ENCODING`. They do not affect how collections are stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Encodings {
     /// Small hashes.
@@ -18,9 +18,9 @@ pub struct Encodings {
     pub set: Small,
     /// Small sorted sets.
     pub zset: Small,
-    /// Members of a set of whole numbers.
+    /// Maximum members of an intset.
     pub intset: u64,
-    /// Elements of a small list; negative: its bytes, by a step from 4 KiB (-1) to 64 KiB (-5).
+    /// Maximum elements of a listpack list. A negative value selects a byte limit, from 4 KiB (-1) to 64 KiB (-5).
     pub list: i64,
 }
 

@@ -1,28 +1,28 @@
-//! The settings that make a cache of a database: how much data there may be, and which keys go when there is more.
+//! Eviction settings: the data size limit and the policy that enforces it.
 
 use std::time::Duration;
 
 use crate::store::uses::Noted;
 
-/// Which keys go: `maxmemory-policy`.
+/// The eviction policy: `maxmemory-policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Policy {
-    /// None: commands that add data are refused.
+    /// Evicts nothing. Commands that add data are rejected.
     #[default]
     NoEviction,
-    /// Those that were used least recently.
+    /// Evicts the least recently used keys.
     AllKeysLru,
-    /// Those that are used least often.
+    /// Evicts the least frequently used keys.
     AllKeysLfu,
-    /// Any.
+    /// Evicts random keys.
     AllKeysRandom,
-    /// As [`Policy::AllKeysLru`], of the keys with an expiry.
+    /// As [`Policy::AllKeysLru`], among keys with an expiry.
     VolatileLru,
-    /// As [`Policy::AllKeysLfu`], of the keys with an expiry.
+    /// As [`Policy::AllKeysLfu`], among keys with an expiry.
     VolatileLfu,
-    /// Any of the keys with an expiry.
+    /// Evicts random keys that have an expiry.
     VolatileRandom,
-    /// Those that expire next.
+    /// Evicts the keys that expire soonest.
     VolatileTtl,
 }
 
@@ -44,36 +44,36 @@ impl Policy {
         Self::NAMES.iter().find(|(_, policy)| *policy == self).map_or("noeviction", |(name, _)| name)
     }
 
-    /// Do only keys with an expiry go?
+    /// Returns whether only keys with an expiry are evicted.
     pub const fn is_volatile(self) -> bool {
         matches!(self, Self::VolatileLru | Self::VolatileLfu | Self::VolatileRandom | Self::VolatileTtl)
     }
 
-    /// Does it ask how often keys are used?
+    /// Returns whether the policy uses access frequency.
     pub const fn is_lfu(self) -> bool {
         matches!(self, Self::AllKeysLfu | Self::VolatileLfu)
     }
 
-    /// Does it ask when keys were used?
+    /// Returns whether the policy uses access recency.
     pub const fn is_lru(self) -> bool {
         matches!(self, Self::AllKeysLru | Self::VolatileLru)
     }
 }
 
-/// The settings.
+/// Eviction settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Eviction {
     /// Bytes of data: `maxmemory`; 0 for no limit.
     pub bytes_max: u64,
-    /// Who goes.
+    /// The eviction policy: `maxmemory-policy`.
     pub policy: Policy,
-    /// Of so many keys the best one goes: `maxmemory-samples`.
+    /// Keys sampled per evicted key: `maxmemory-samples`.
     pub samples: usize,
-    /// How long a command waits for room: `maxmemory-eviction-tenacity`, 0 to 100.
+    /// How long a command waits for eviction: `maxmemory-eviction-tenacity`, 0 to 100.
     pub tenacity: u32,
-    /// How rarely the counter of a key rises: `lfu-log-factor`.
+    /// How slowly the LFU counter grows: `lfu-log-factor`.
     pub log_factor: u32,
-    /// Minutes after which it falls by one: `lfu-decay-time`.
+    /// Minutes per LFU counter decrement: `lfu-decay-time`.
     pub decay_minutes: u32,
 }
 
@@ -91,7 +91,7 @@ impl Default for Eviction {
 }
 
 impl Eviction {
-    /// What has to be noted of the uses of keys.
+    /// The access statistic that the policy needs.
     pub const fn noted(&self) -> Noted {
         if self.policy.is_lfu() {
             Noted::Counts { log_factor: self.log_factor, decay_minutes: self.decay_minutes }
@@ -102,8 +102,8 @@ impl Eviction {
         }
     }
 
-    /// How long keys go before a command; `None` for as long as it takes. As in Redis: half a millisecond by default, from
-    /// there on 15 % more with each step.
+    /// The time limit for eviction before a command; `None` is unlimited. As in Redis, it is 0.5 ms at the
+    /// default tenacity and grows by 15% per step above that.
     pub fn patience(&self) -> Option<Duration> {
         let micros = match self.tenacity {
             0..=10 => 50.0 * f64::from(self.tenacity),

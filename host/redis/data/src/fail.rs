@@ -1,4 +1,4 @@
-//! Why a command has no answer, and the words that clients are told: those of Redis 7 where it has the case.
+//! Command errors and their messages, which match Redis 7 where it has the same error.
 
 use std::borrow::Cow;
 
@@ -6,16 +6,16 @@ use nokv_core::Error;
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::NAME_BYTES_MAX;
 
-/// A command that failed.
+/// A command error.
 #[derive(Debug, Clone)]
 pub enum Fail {
-    /// What the client did wrong, as an error line with its code.
+    /// An error reply, including its code.
     Said(Cow<'static, str>),
-    /// What the store met.
+    /// A storage error.
     Store(Error),
 }
 
-/// What a command gives.
+/// The result of a command.
 pub type Answer<T> = std::result::Result<T, Fail>;
 
 impl Fail {
@@ -24,7 +24,7 @@ impl Fail {
         Self::Said(Cow::Borrowed(text))
     }
 
-    /// An error line that was put together.
+    /// An error line built at run time, code included.
     pub const fn text(text: String) -> Self {
         Self::Said(Cow::Owned(text))
     }
@@ -32,18 +32,18 @@ impl Fail {
     /// The key holds another type.
     pub const WRONG_TYPE: Self =
         Self::of("WRONGTYPE Operation against a key holding the wrong kind of value");
-    /// Arguments that make no sense together.
+    /// An invalid combination of arguments.
     pub const SYNTAX: Self = Self::of("ERR syntax error");
-    /// An argument is no integer.
+    /// An argument is not an integer.
     pub const NOT_AN_INTEGER: Self = Self::of("ERR value is not an integer or out of range");
-    /// An argument is no number.
+    /// An argument is not a valid float.
     pub const NOT_A_FLOAT: Self = Self::of("ERR value is not a valid float");
-    /// A key that has to be there is not.
+    /// A required key does not exist.
     pub const NO_SUCH_KEY: Self = Self::of("ERR no such key");
-    /// An index that is not there.
+    /// An index is out of range.
     pub const OUT_OF_RANGE: Self = Self::of("ERR index out of range");
 
-    /// A string would be longer than strings may be.
+    /// A string would exceed the maximum length.
     pub const STRING_TOO_LONG: Self =
         Self::of("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 
@@ -52,7 +52,8 @@ impl Fail {
         Self::text(format!("ERR wrong number of arguments for '{command}' command"))
     }
 
-    /// Is it about what one command asked for? Then a transaction goes on. All else is about the store.
+    /// Returns whether the error affects only this command, so that a transaction continues. All others are
+    /// storage failures.
     pub const fn is_of_command(&self) -> bool {
         matches!(self, Self::Said(_) | Self::Store(Error::KeyTooLarge(_) | Error::ValueTooLarge(_)))
     }
@@ -95,7 +96,7 @@ impl From<Error> for Fail {
     }
 }
 
-/// A stored value of the front is not what its format says.
+/// Reports a corrupt stored value.
 impl From<Malformed> for Fail {
     fn from(malformed: Malformed) -> Self {
         Self::text(format!("ERR storage: a stored value of the Redis front is damaged: {malformed}"))

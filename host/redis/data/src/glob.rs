@@ -1,19 +1,19 @@
 //! Patterns of KEYS, SCAN and PSUBSCRIBE: `*`, `?`, `[a-z]`, `[^a]`, `\x`.
 //!
-//! Iterative: a `*` that does not match as short as it is tries one byte more, and only the last `*` is ever tried again.
+//! Matching is iterative. On a mismatch, the most recent `*` consumes one more byte; earlier ones never backtrack.
 
 use crate::budget::Budget;
 use crate::fail::{Answer, Fail};
 
-/// Steps that one command has for all its matches, beyond what each name brings. A step reads one byte of the pattern.
+/// The base step budget for all matches of one command. A step reads one byte of the pattern.
 const STEPS_MAX: usize = 1 << 25;
-/// What a name brings: enough for any ordinary pattern, so the number of names is not limited.
+/// Extra steps credited per name. They cover any ordinary pattern, so the number of names is not limited.
 const STEPS_PER_BYTE: usize = 8;
 const STEPS_PER_SHORT_BYTE: usize = 128;
 const SHORT_BYTES: usize = 256;
 
-/// Does `text` match `pattern`, whole? False also if that takes too many steps to decide: this is for rules that grant something, and
-/// so fail closed. Commands that list what matches report an error instead.
+/// Returns whether all of `text` matches `pattern`. Also false if the step budget runs out, so that permission
+/// rules fail closed. Commands that list matches report an error instead.
 pub fn matches(pattern: &[u8], text: &[u8], ignores_case: bool) -> bool {
     Matcher::new().matches(pattern, text, ignores_case).unwrap_or(false)
 }
@@ -21,7 +21,7 @@ pub fn matches(pattern: &[u8], text: &[u8], ignores_case: bool) -> bool {
 /// Matches patterns for one command, within a budget of steps.
 pub struct Matcher {
     steps_left: usize,
-    /// In [`Matcher::matches`] names bring no steps, and the end of the steps abandons the attempt.
+    /// If set, [`Matcher::matches`] credits no extra steps, and running out abandons the tentative attempt.
     is_tentative: bool,
 }
 
@@ -52,7 +52,7 @@ impl Matcher {
         }
     }
 
-    /// Does `text` match `pattern`, whole? Fails when the steps are used up.
+    /// Returns whether all of `text` matches `pattern`. Fails when the steps are used up.
     pub fn matches(&mut self, pattern: &[u8], text: &[u8], ignores_case: bool) -> Answer<bool> {
         if self.is_tentative {
             let matches = decide(pattern, text, ignores_case, &mut self.steps_left);
@@ -118,7 +118,7 @@ fn one(pattern: &[u8], byte: u8, ignores_case: bool, steps_left: &mut usize) -> 
             let mut is_in = false;
             loop {
                 match set[at.min(set.len())..] {
-                    // A set without an end goes to the end of the pattern.
+                    // An unterminated character class extends to the end of the pattern.
                     [] => break,
                     [b']', ..] => {
                         at += 1;

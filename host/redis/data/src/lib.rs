@@ -1,4 +1,5 @@
-//! The data of a Redis server: keys, types, and the commands that read and write them. Programs use it through `nokv::redis`.
+//! The data of a Redis server: keys, types, and the commands that read and write them. Programs use it through
+//! `nokv::redis`.
 //!
 //! ```text
 //! commands   what each command means: arguments in, a reply out
@@ -6,11 +7,12 @@
 //!     store      keys with types and expiry, transactions, the database
 //! rdb        the encoding of values for DUMP and RESTORE
 //! unit       a command, transaction or script as a value, with what it needs to know of its caller
-//! cluster    what a store that is a cluster offers beside its tables; `router` is its non-blocking part
+//! cluster    the extra services of a cluster backend; `router` is its non-blocking part
 //! ```
 //!
-//! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread and inside a
-//! storage node. What it needs from whoever runs it comes through [`commands::Session`] and [`commands::Host`].
+//! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread and
+//! inside a storage node. What it needs from its executor comes through [`commands::Session`] and
+//! [`commands::Host`].
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! What a cluster offers to the one program that loads data into it: an import, or the gateway that follows a master.
+//! The cluster interface for its single bulk writer: an import, or the gateway that replicates from a master.
 
 use std::sync::Arc;
 
@@ -32,13 +32,13 @@ pub enum Releases {
     Current,
 }
 
-/// A blocking backend for one thread. Its caller says what time it is, so it can read and write keys that have expired.
-/// With a [`Fence`], every commit depends on that, also each step of a flush.
+/// A blocking backend for one thread. The caller supplies the time, so it can read and write expired keys. With a
+/// [`Fence`], every commit is conditional on it, including each step of a flush.
 pub trait Loader: Backend {
-    /// Begins a transaction with the same fence. It does not block until it is told to.
+    /// Begins a transaction with the same fence. It does not block until `allow_blocking` is called.
     ///
     /// # Errors
-    /// The cluster gives no timestamp.
+    /// No timestamp could be obtained.
     fn transaction(&self) -> Result<Arc<dyn Transaction>>;
 
     /// Makes a committed version of the shared state the current one, and notifies the other gateways.

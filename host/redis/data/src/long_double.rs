@@ -1,18 +1,18 @@
-//! Numbers as INCRBYFLOAT and HINCRBYFLOAT add and print them: 64 bits of mantissa and 15 of exponent, as the wider
-//! floating-point type of x86 has them, so that `0.1 + 0.2` is `0.3`.
+//! Emulates the x86 `long double` (64-bit mantissa, 15-bit exponent) that `INCRBYFLOAT` and `HINCRBYFLOAT` use,
+//! so that `0.1 + 0.2` prints as `0.3`.
 //!
-//! Sums are exact before they are rounded to 64 bits, half to even; texts have up to 17 digits behind the point, without
-//! zeros at the end. Exponents end at that type's, so the largest texts have about 5,000 digits.
+//! Sums are computed exactly and then rounded to 64 bits, ties to even. Output has up to 17 decimal places and no
+//! trailing zeros. The exponent range is that of `long double`, so the longest output has about 5,000 digits.
 
-/// Longest text of a number that is read.
+/// Maximum length of a number to parse.
 const TEXT_BYTES_MAX: usize = 5 << 10;
-/// Largest exponent of ten that is looked at: what is beyond it is out of range, or zero, anyway.
+/// Largest decimal exponent to evaluate. Anything beyond it overflows or rounds to zero.
 const EXPONENT_10_MAX: i64 = 6_000;
 /// `2^EXPONENT_END` is out of range.
 const EXPONENT_END: i64 = 16_384;
-/// Exponent of the lowest bit that there is.
+/// Exponent of the smallest subnormal number.
 const EXPONENT_LOW: i64 = -16_445;
-/// Digits behind the point.
+/// Maximum decimal places in the output.
 const DIGITS: usize = 17;
 
 /// A number: `mantissa * 2^exponent`.
@@ -135,7 +135,7 @@ impl LongDouble {
         round(is_negative, &a, low, false).filter(|sum| !sum.is_infinite)
     }
 
-    /// Its text: up to 17 digits behind the point.
+    /// Formats the number with up to 17 decimal places.
     pub fn to_text(&self) -> String {
         let mut number = Big::from(self.mantissa);
         let mut scaled_by = 0;
@@ -170,7 +170,7 @@ fn exponent_of(text: &[u8]) -> Option<i64> {
     Some(if is_negative { -size } else { size })
 }
 
-/// The 64-bit number next to `big * 2^exponent`; `is_more`: it is a little more than that.
+/// Rounds `big * 2^exponent` to a 64-bit mantissa. `is_more` is the sticky bit: the true value is slightly larger.
 fn round(is_negative: bool, big: &Big, exponent: i64, is_more: bool) -> Option<LongDouble> {
     if big.is_zero() {
         return Some(LongDouble { is_negative: is_negative && is_more, ..LongDouble::ZERO });
@@ -195,7 +195,7 @@ fn round(is_negative: bool, big: &Big, exponent: i64, is_more: bool) -> Option<L
     Some(LongDouble { is_negative, mantissa: kept.low_64(), exponent, is_infinite })
 }
 
-/// A natural number: 32 bits a limb, the lowest first, no zeros at the end.
+/// An unsigned big integer: 32-bit limbs, least significant first, without leading zero limbs.
 #[derive(Debug, Clone, Default)]
 struct Big(Vec<u32>);
 
@@ -311,7 +311,7 @@ impl Big {
         }
     }
 
-    /// Takes `other`, which is not larger, away.
+    /// Subtracts `other`, which must not be larger.
     fn subtract(&mut self, other: &Self) {
         let mut borrow = 0;
         for (at, limb) in self.0.iter_mut().enumerate() {
@@ -322,10 +322,10 @@ impl Big {
         self.trim();
     }
 
-    /// Quotient, and whether nothing is left.
+    /// Returns the quotient and whether the remainder is zero.
     fn divide(&self, divisor: &Self) -> (Self, bool) {
         let mut quotient = Self(vec![0; self.0.len()]);
-        // The top bits that are less than the divisor are no work.
+        // Skip the leading bits, whose value is below the divisor.
         let start = self.bits().saturating_sub(divisor.bits().saturating_sub(1));
         let mut rest = self.clone();
         rest.shift_right(start);

@@ -47,8 +47,8 @@ pub trait Router: Send + Sync {
     /// Has a region's leader run a batch, at most once. The batch is queued by this call, not by its future.
     fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>>;
 
-    /// Begins a transaction, and fetches `keys` in the same round. It does not block until it is told to. A key that
-    /// cannot be fetched fails only the reads of that key.
+    /// Begins a transaction, and fetches `keys` in the same round trip. It does not block until `allow_blocking`
+    /// is called. A key that cannot be fetched fails only the reads of that key.
     fn begin(
         &self,
         keys: Vec<SpaceKey>,
@@ -74,8 +74,8 @@ pub trait Router: Send + Sync {
 
 /// The changes of all keys of a cluster, in commit order.
 pub trait KeyFeed {
-    /// Returns the next changes without waiting for new ones. Fails with [`Error::Conflict`] if they were garbage-collected.
-    /// After any error, or if the future is dropped, the feed must not be used again.
+    /// Returns the next changes without waiting for new ones. Fails with [`Error::Conflict`] if they were
+    /// garbage-collected. After any error, or if the future is dropped, the feed must not be used again.
     fn next(&mut self) -> NextChanges<'_>;
 }
 
@@ -171,7 +171,8 @@ impl<U: Borrow<Unit>> UnitBatch<U> {
 /// Why the unit after the last reply has no reply.
 #[derive(Debug, Default)]
 pub enum Stop {
-    /// The request was full, or the unit met a lock that is gone now. Send it again. Also: there is no such unit.
+    /// The request was full, or the unit met a lock that is gone now. Send it again. Also used when every unit
+    /// has a reply.
     #[default]
     Resend,
     /// It needs a row of another region, or more than a leader's budget.

@@ -1,7 +1,7 @@
-//! Replies that are written in steps: whoever asks for a million elements keeps nobody waiting.
+//! Large replies, written incrementally so that they do not stall other clients.
 //!
-//! The cursor sees one moment, so the reply is the one that a single step would give. A command leaves a [`Rest`] in its session,
-//! and whoever runs it calls [`Rest::step`] until the reply is complete.
+//! The cursor reads a snapshot, so the reply is the same as if it were written at once. A command leaves a
+//! [`Rest`] in its session, and the executor calls [`Rest::step`] until the reply is complete.
 
 use nokv_core::Result;
 
@@ -11,17 +11,17 @@ use crate::resp::reply::{Protocol, Reply, Shape, bulk};
 use crate::store::backend::Cursor;
 use crate::store::keyspace::part_of;
 
-/// Elements that are looked at before others get their turn.
+/// Maximum elements per step.
 const AT_ONCE: u64 = 1024;
-/// Bytes after which a step ends, however few elements they are.
+/// Output size at which a step ends early.
 pub const STEP_BYTES: usize = 1 << 20;
 /// A reply of fewer elements is written at once.
 pub const FROM: u64 = 4 * AT_ONCE;
 
-/// Writes what stands at a cursor.
+/// Encodes a cursor's current entry.
 pub type Write = fn(&dyn Cursor, &mut Vec<u8>) -> Result<()>;
 
-/// Looks at one more element, and writes it if it is meant; gives how many items of the reply that made, or `None` at the end.
+/// Examines the next element and writes it if it matches. Returns the number of items written, or `None` at the end.
 pub type Next = Box<dyn FnMut(Protocol, &mut Vec<u8>) -> Answer<Option<u64>> + Send>;
 
 /// Writes the name of an element: a member, a field.
@@ -36,31 +36,31 @@ pub fn name(cursor: &dyn Cursor, out: &mut Vec<u8>) -> Result<()> {
 /// Writes the value of an element.
 ///
 /// # Errors
-/// What the store met.
+/// Returns an error if a storage operation fails.
 pub fn value(cursor: &dyn Cursor, out: &mut Vec<u8>) -> Result<()> {
     cursor.with_value(&mut |value| bulk(out, value))
 }
 
-/// What is left of a reply.
+/// The unwritten remainder of a reply.
 pub enum Rest {
     /// Elements whose number is known.
     Elements {
-        /// Before the next one.
+        /// Positioned before the next element.
         cursor: Box<dyn Cursor>,
-        /// What the reply is, until that is written.
+        /// The aggregate type, until the header is written.
         head: Option<Shape>,
-        /// How many are to come.
+        /// The number of remaining elements.
         left: u64,
-        /// Writes one.
+        /// Encodes one element.
         write: Write,
     },
-    /// Elements whose number is known at the end.
+    /// Elements that are buffered, because their number is known only at the end.
     Found {
-        /// Gives the next one.
+        /// Produces the next element.
         next: Next,
         /// Items of the reply so far.
         count: u64,
-        /// They themselves.
+        /// The encoded items.
         written: Vec<u8>,
     },
 }
@@ -72,10 +72,10 @@ impl std::fmt::Debug for Rest {
 }
 
 impl Rest {
-    /// Writes some more; false if that was all.
+    /// Performs one step. Returns false once the reply is complete.
     ///
     /// # Errors
-    /// What the store met, or what [`Next`] says.
+    /// A storage operation or [`Next`] failed.
     pub fn step(&mut self, protocol: Protocol, out: &mut Vec<u8>) -> Answer<bool> {
         match self {
             Self::Elements { cursor, head, left, write } => {
@@ -117,17 +117,17 @@ impl Rest {
 }
 
 impl Call<'_> {
-    /// May a reply of so many elements be written in steps? Not within a transaction, whose replies are one.
+    /// Returns whether a reply of `count` elements may be written in steps. Never inside `EXEC`, which has one reply.
     pub const fn may_step(&self, count: u64) -> bool {
         count >= FROM && !self.in_exec && self.session.may_stream
     }
 
-    /// Replies with the next `count` elements of a cursor in steps, where [`Call::may_step`].
+    /// Replies with the next `count` elements of a cursor in steps. Requires [`Call::may_step`].
     pub fn in_steps(&mut self, shape: Shape, count: u64, cursor: Box<dyn Cursor>, write: Write) -> Reply {
         self.later(Rest::Elements { cursor, head: Some(shape), left: count, write })
     }
 
-    /// Replies with what `next` finds in steps, where [`Call::may_step`].
+    /// Replies with what `next` finds in steps. Requires [`Call::may_step`].
     pub fn find_in_steps(&mut self, next: Next) -> Reply {
         self.later(Rest::Found { next, count: 0, written: Vec::new() })
     }

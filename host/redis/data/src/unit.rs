@@ -20,7 +20,7 @@ pub type Args = Vec<Vec<u8>>;
 pub struct Watched {
     /// Its database.
     pub db: u8,
-    /// The condition that nobody has written the key since `WATCH`.
+    /// The condition that the key is unchanged since `WATCH`.
     pub condition: Unchanged,
     /// The key existed at `WATCH`.
     pub existed: bool,

@@ -1,7 +1,7 @@
 //! From a cursor to its position: by the server's cache, by a note in the cluster, or else by a search.
 //!
-//! A search hashes the names in order until one has the cursor, at most [`SEARCHED_MAX`] for each call. If none has, the
-//! name was deleted, and the scan starts over: Redis lets a scan repeat elements, but not skip any.
+//! A search hashes the names in order until one has the cursor, at most [`SEARCHED_MAX`] for each call. If none
+//! has, the name was deleted, and the scan starts over: Redis lets a scan repeat elements, but not skip any.
 //!
 //! On a cluster each position is also stored as a note, so that a client can change gateways without a search.
 //!
@@ -18,7 +18,7 @@ use crate::store::keyspace::{Keyspace, part_of};
 
 /// How long a note is kept.
 const KEPT_MS: u64 = 3_600_000;
-/// Names that one call looks at in a search.
+/// Maximum names that one call searches.
 const SEARCHED_MAX: usize = if cfg!(test) { 500 } else { 100_000 };
 
 fn name(scope: &Scope, cursor: u64) -> Vec<u8> {
@@ -29,7 +29,7 @@ fn name(scope: &Scope, cursor: u64) -> Vec<u8> {
 }
 
 impl Call<'_> {
-    /// Keeps the name at which the call with the cursor `from` stopped; gives its cursor.
+    /// Saves the position reached by a call with cursor `from`. Returns the new cursor.
     pub(crate) fn hold_cursor(&self, scope: Scope, from: u64, position: Vec<u8>) -> Answer<u64> {
         let cursors = self.host.cursors()?;
         let Some(cluster) = self.keys.txn_ref().backend().clone().cluster() else {
@@ -38,14 +38,14 @@ impl Call<'_> {
         // Storing the note waits for the cluster, which only an attempt on a worker may do.
         self.keys.budget_ref().check_tentative(usize::MAX)?;
         let cursor = cursors.hold(scope.clone(), from, position.clone());
-        // A cluster that takes no writes can still be scanned.
+        // A cluster that rejects writes can still be scanned.
         if let Err(error) = cluster.keep_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS) {
             tracing::debug!(%error, "other servers will have to search for a cursor");
         }
         Ok(cursor)
     }
 
-    /// The call with the cursor `from` came to the end.
+    /// Marks cursor `from` as consumed after its scan has finished.
     pub(crate) fn end_cursor(&self, from: u64) -> Answer<()> {
         if from != 0 {
             self.host.cursors()?.end(from);
@@ -53,8 +53,8 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// The name at which a cursor goes on. `None` while the search for it is unfinished: the reply is then the same cursor
-    /// and no elements. `walk` opens the scope at a name.
+    /// The name at which a cursor resumes. `None` while the search for it is unfinished: the reply is then the
+    /// same cursor and no elements. `walk` opens the scope at a name.
     pub(crate) fn resume_cursor(
         &mut self,
         scope: &Scope,

@@ -1,4 +1,4 @@
-//! What a store that is a cluster offers beside its tables, and the messages that it carries.
+//! The services of a cluster backend beyond table access, and the messages between gateways.
 
 use std::pin::Pin;
 
@@ -11,10 +11,10 @@ use crate::store::effects::{Class, Listeners};
 
 mod cursors;
 
-/// A result that comes later.
+/// A boxed future.
 pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
 
-/// What a cluster offers beside its tables.
+/// Cluster services: routing, expiry tracking, the gateway message bus and shared notes.
 pub trait Cluster: Send + Sync {
     /// Its non-blocking interface. Without one, every unit runs on the connection thread and blocks it.
     fn router(self: std::sync::Arc<Self>) -> Option<std::sync::Arc<dyn crate::router::Router>> {
@@ -26,62 +26,62 @@ pub trait Cluster: Send + Sync {
         None
     }
 
-    /// What this server last heard of the releases of the others. It listens from [`Cluster::introduce`] on.
+    /// The last known releases of the other members. Tracked after [`Cluster::introduce`].
     fn releases(&self) -> Releases {
         Releases::Unknown
     }
 
-    /// Milliseconds since some moment. They never jump.
+    /// Monotonic time in milliseconds.
     fn steady_ms(&self) -> u64;
 
-    /// Where a key of a space is, as far as that is known without asking; `None`: commands on it are not forwarded now.
+    /// The cached route of a key. `None` means that commands on it are not forwarded at the moment.
     fn place(&self, space: u8, key: &[u8]) -> Option<KeyRoute>;
 
     /// Has the leader of a region run a batch, once. `key` is one of its keys.
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>>;
 
-    /// No command is under way: the snapshot of the last one need not be kept.
+    /// Releases the last command's snapshot. Call it when no command is running.
     fn rest(&self);
 
-    /// The server stops. Waits briefly for what it still has to write.
+    /// Called at shutdown. Waits briefly for outstanding writes.
     fn leave(&self);
 
-    /// An expiry that a leader sets enters the order of expiry a little later. Gives the spaces where some have since the last
-    /// call, each with the earliest time.
+    /// Returns the spaces that gained expiry index entries since the last call, each with the earliest time.
+    /// Expiries set by a region leader are indexed asynchronously.
     fn new_expiries(&self) -> Vec<(u8, u64)>;
 
-    /// Starts a search for expiries that never entered that order, because their server died.
+    /// Starts a search for expiries that were never indexed because their server crashed.
     fn find_lost_expiries(&self);
 
     /// The spaces that have keys, expired ones included.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn used_spaces(&self) -> Result<Vec<u8>>;
 
-    /// Makes this server known to the others, or changes what they know of it.
+    /// Registers this gateway with the others, or updates its member info.
     fn introduce(&self, card: &Card);
 
-    /// Tells all other servers. They hear the news of one server in order.
+    /// Broadcasts an event to the other gateways. Events from one sender arrive in order.
     fn tell(&self, news: News);
 
-    /// Waits for news of the others. The first answer, after [`Cluster::introduce`], says who is there.
+    /// Waits for events from other gateways. The first result after [`Cluster::introduce`] lists the members.
     fn hear(&self) -> Later<Heard>;
 
-    /// Stores a note that all servers can read until `expires_at`, in Unix milliseconds. It is no part of a transaction.
+    /// Stores a non-transactional note that all gateways can read until `expires_at`, in Unix milliseconds.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn keep_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()>;
 
-    /// Reads such a note.
+    /// Reads a note stored by `keep_note`.
     ///
     /// # Errors
-    /// What the store met.
+    /// Returns an error if a storage operation fails.
     fn note(&self, name: &[u8]) -> Result<Option<Vec<u8>>>;
 }
 
-/// Where a key is.
+/// Routing information for a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyRoute {
     /// Its region.
@@ -113,7 +113,7 @@ pub struct Batch {
     pub stream_node_entries: u64,
 }
 
-/// What came of a batch.
+/// The results of a batch.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Replies of its first commands, as the client reads them. The other commands did not run.
@@ -140,16 +140,16 @@ impl Report {
     }
 }
 
-/// What a server says about itself.
+/// A gateway's member info.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Card {
-    /// The random name of its run.
+    /// The random id of this process run.
     pub run_id: String,
-    /// Where clients reach it; empty if it does not know.
+    /// The host that clients connect to; empty if unknown.
     pub host: String,
-    /// Its port without encryption, or 0.
+    /// The plaintext port, or 0.
     pub port: u16,
-    /// Its port with encryption, or 0.
+    /// The TLS port, or 0.
     pub tls_port: u16,
     /// Its `notify-keyspace-events`.
     pub events: Class,
@@ -157,10 +157,10 @@ pub struct Card {
     pub blocks: bool,
 }
 
-/// What one server tells the others.
+/// An event broadcast between gateways.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum News {
-    /// A message was published: to whom, the channel, the message.
+    /// A published message: channel kind, channel and payload.
     Message(Listeners, Vec<u8>, Vec<u8>),
     /// A key of a database was written.
     Written(u8, Vec<u8>),
@@ -168,11 +168,11 @@ pub enum News {
     Swapped,
 }
 
-/// What a server hears of the others.
+/// An update from the message bus.
 #[derive(Debug, Default)]
 pub struct Heard {
-    /// All of them; `None` while the cluster carries no news.
+    /// The other gateways; `None` while the message bus is unavailable.
     pub cards: Option<Vec<Card>>,
-    /// Their news.
+    /// Their events.
     pub news: Vec<News>,
 }

@@ -1,7 +1,8 @@
 //! The digits that Redis prints for a double.
 //!
-//! Redis uses Grisu2 (Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010). Its digits always read
-//! back as the same number, but are not always the shortest or the closest, so Rust's own formatting differs for some numbers.
+//! Redis uses Grisu2 (Loitsch, "Printing Floating-Point Numbers Quickly and Accurately with Integers", 2010). Its
+//! digits always read back as the same number, but are not always the shortest or the closest, so Rust's own
+//! formatting differs for some numbers.
 
 /// The powers of ten in [`POWERS`] are `FIRST_POWER + POWER_STEP * index`.
 const FIRST_POWER: i32 = -348;

@@ -1,4 +1,4 @@
-//! The protocol: replies, in its versions 2 and 3.
+//! Reply encoding for RESP2 and RESP3.
 
 mod digits;
 pub mod reply;

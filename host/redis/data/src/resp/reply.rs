@@ -1,4 +1,4 @@
-//! Replies, and how each version of the protocol writes them.
+//! Reply values and their RESP2 and RESP3 encodings.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ pub enum Protocol {
     V3,
 }
 
-/// Byte strings as both versions of the protocol write them.
+/// A sequence of pre-encoded bulk strings. The encoding is the same in RESP2 and RESP3.
 #[derive(Debug, Clone, Default)]
 pub struct Bulks {
     count: i64,
@@ -22,21 +22,21 @@ pub struct Bulks {
 }
 
 impl Bulks {
-    /// One more.
+    /// Appends a bulk string.
     pub fn push(&mut self, bytes: &[u8]) {
         self.count += 1;
         bulk(&mut self.written, bytes);
     }
 
-    /// Bytes of all, as they are written.
+    /// The total encoded size.
     pub(crate) const fn bytes(&self) -> usize {
         self.written.len()
     }
 
-    /// Each of them.
+    /// Calls `take` with each string.
     pub fn each(&self, mut take: impl FnMut(&[u8])) {
         let mut rest = &self.written[..];
-        // `$3\r\nabc\r\n`, as it was written.
+        // Each item has the form `$3\r\nabc\r\n`.
         while let Some(end) = rest.iter().position(|byte| *byte == b'\r') {
             let digits = rest[1..end].iter();
             let len = digits.fold(0, |len, digit| len * 10 + usize::from(digit - b'0'));
@@ -47,19 +47,19 @@ impl Bulks {
     }
 }
 
-/// What a reply of many elements is.
+/// The type of an aggregate reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
-    /// Elements in order.
+    /// An array.
     Array,
-    /// Different elements: an array in version 2.
+    /// A set; an array in RESP2.
     Set,
-    /// Pairs: a flat array in version 2.
+    /// A map; a flat array in RESP2.
     Map,
 }
 
 impl Shape {
-    /// Writes what stands before `count` elements, or pairs.
+    /// Writes the header for `count` elements, or `count` pairs of a map.
     pub fn write(self, count: u64, protocol: Protocol, out: &mut Vec<u8>) {
         let count = i64::try_from(count).unwrap_or(i64::MAX);
         match (self, protocol) {
@@ -71,8 +71,8 @@ impl Shape {
     }
 }
 
-/// What a client is answered. Version 2 writes what it does not know as what it knows: maps as flat arrays, numbers and
-/// verbatim texts as bulk strings.
+/// A reply. RESP2 downgrades the types that it lacks: maps to flat arrays, and doubles, big numbers and verbatim
+/// strings to bulk strings.
 #[derive(Debug, Clone)]
 pub enum Reply {
     /// `+OK`
@@ -81,55 +81,55 @@ pub enum Reply {
     Status(Cow<'static, str>),
     /// An error line with its code.
     Error(Cow<'static, str>),
-    /// A whole number.
+    /// An integer.
     Int(i64),
-    /// Bytes.
+    /// A bulk string.
     Bulk(Vec<u8>),
-    /// Bytes that the store gave.
+    /// A bulk string backed by a stored value.
     Value(Value),
-    /// A constant text as bytes.
+    /// A static bulk string.
     Text(&'static str),
     /// A floating-point number.
     Double(f64),
-    /// A floating-point number with the digits that it is to have.
+    /// A preformatted floating-point number.
     Decimal(String),
-    /// A truth: 1 or 0 in version 2.
+    /// A boolean; 1 or 0 in RESP2.
     Bool(bool),
-    /// A text for people: its format (three letters) and the text.
+    /// A verbatim string: its three-letter format and its text.
     Verbatim(&'static str, String),
-    /// A whole number of any length, in digits: bytes in version 2.
+    /// A big number in decimal; a bulk string in RESP2.
     BigNumber(String),
     /// [`Reply::Verbatim`] of any bytes.
     VerbatimBytes([u8; 3], Vec<u8>),
-    /// Nothing, where bytes were asked for.
+    /// A null bulk string.
     Nil,
-    /// Nothing, where an array was asked for.
+    /// A null array.
     NilArray,
-    /// Replies in order.
+    /// An array.
     Array(Vec<Reply>),
-    /// An array of many byte strings.
+    /// An array of pre-encoded bulk strings.
     Bulks(Bulks),
-    /// Different replies: an array in version 2.
+    /// A set; an array in RESP2.
     Set(Vec<Reply>),
-    /// Pairs: a flat array in version 2.
+    /// A map; a flat array in RESP2.
     Map(Vec<(Reply, Reply)>),
-    /// What was not asked for: an array in version 2.
+    /// An out-of-band push message; an array in RESP2.
     Push(Vec<Reply>),
     /// Several replies, one after another.
     Many(Vec<Reply>),
-    /// A reply with attributes before it, which version 2 does not have.
+    /// A reply with attributes, which RESP2 omits.
     Attributed(Vec<(Reply, Reply)>, Box<Reply>),
-    /// No reply (now).
+    /// No reply, or a deferred one.
     None,
 }
 
 impl Reply {
-    /// Bytes, or [`Reply::Nil`].
+    /// A bulk string, or [`Reply::Nil`].
     pub fn value_or_nil(value: Option<Value>) -> Self {
         value.map_or(Self::Nil, Self::Value)
     }
 
-    /// Bytes, or [`Reply::Nil`].
+    /// A bulk string, or [`Reply::Nil`].
     pub fn bulk_or_nil(bytes: Option<Vec<u8>>) -> Self {
         bytes.map_or(Self::Nil, Self::Bulk)
     }
@@ -144,17 +144,17 @@ impl Reply {
         Self::Int(flag as i64)
     }
 
-    /// Bytes of a borrowed text.
+    /// Copies `bytes` into a bulk string.
     pub fn bulk(bytes: impl AsRef<[u8]>) -> Self {
         Self::Bulk(bytes.as_ref().to_vec())
     }
 
-    /// Is it an error line?
+    /// Returns whether this is an error reply.
     pub const fn is_error(&self) -> bool {
         matches!(self, Self::Error(_))
     }
 
-    /// Was it not asked for, or does it confirm a subscription?
+    /// Returns whether this is a push message, which includes subscription confirmations.
     pub fn is_push(&self) -> bool {
         match self {
             Self::Push(_) => true,
@@ -163,7 +163,7 @@ impl Reply {
         }
     }
 
-    /// Writes it.
+    /// Appends the encoded reply to `out`.
     pub fn write(&self, protocol: Protocol, out: &mut Vec<u8>) {
         let is_v3 = protocol == Protocol::V3;
         match self {
@@ -239,13 +239,13 @@ impl Reply {
 
 fn line(out: &mut Vec<u8>, mark: u8, text: &[u8]) {
     out.push(mark);
-    // A line end within would begin another reply.
+    // An embedded line break would be parsed as the start of another reply.
     out.extend(text.iter().map(|b| if matches!(b, b'\r' | b'\n') { b' ' } else { *b }));
     out.extend_from_slice(b"\r\n");
 }
 
 fn integer(out: &mut Vec<u8>, mark: u8, n: i64) {
-    // Lengths and counts are mostly short, and a copy of a fixed size takes no call.
+    // Most lengths and counts are small, and a fixed-size copy avoids a `memcpy` call.
     let digit = |unit: i64| b'0' + (n / unit % 10) as u8;
     match n {
         0..10 => out.extend_from_slice(&[mark, digit(1), b'\r', b'\n']),
@@ -290,10 +290,10 @@ fn array(out: &mut Vec<u8>, mark: u8, items: &[Reply], protocol: Protocol) {
     items.iter().for_each(|item| item.write(protocol, out));
 }
 
-/// From here on a whole number may have an exponent.
+/// Integers above this may be printed with an exponent.
 const WHOLE_MAX: f64 = (1u64 << 62) as f64;
 
-/// A number as Redis prints it: with few digits that read back, in the plain form or with an exponent.
+/// Formats a double as Redis does: a short form that round-trips, in plain or exponent notation.
 ///
 /// Whole numbers up to 2^62 are plain. For others, with `digits` the number of digits, `last` the power of ten of the
 /// last and `size` the absolute power of the first, it is plain if
