@@ -1,4 +1,4 @@
-//! Operations of a batch, as they stand in a log record and in memory: one encoding, no conversion.
+//! The encoding of write batch operations, identical in memory and in WAL records.
 //!
 //! ```text
 //! ops   := op*
@@ -26,13 +26,13 @@ const KIND_MASK: u8 = 0x0f;
 /// One operation. For a range delete, `key` is the first key and `value` the end (not included).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Op<'a> {
-    /// What it does.
+    /// The operation type.
     pub kind: Kind,
-    /// To which key.
+    /// The key.
     pub key: KeyRef<'a>,
-    /// At which version.
+    /// The MVCC version.
     pub version: Version,
-    /// The caller's byte.
+    /// The user meta byte.
     pub meta: u8,
     /// Milliseconds since the Unix epoch, or [`NEVER`].
     pub expires_at: u64,

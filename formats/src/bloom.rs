@@ -1,12 +1,12 @@
-//! What a Bloom filter of the Redis front is like: the value of its element with the empty name. `BF.SCANDUMP` gives the same
-//! bytes first, as the module of Redis does.
+//! The description of a Redis Bloom filter, stored in the element with the empty name. It is also the first chunk
+//! of `BF.SCANDUMP`, as in RedisBloom.
 //!
 //! ```text
 //! filter := items u64, layers u32, options u32, growth u32, layers x layer, [seed u64]       little-endian
 //! layer  := bytes u64, bits u64, items u64, error f64, bits_per_item f64, hashes u32, capacity u64, power u8
 //! ```
-//! `options` has bit 2 for hashes of 64 bits, bit 3 for a filter that gets no more layers, bit 31 if there is a seed, and bits 0 and
-//! 1 for how the size was chosen. With a `power` other than 0, a layer has `2^power` bits that count.
+//! `options` has bit 2 for hashes of 64 bits, bit 3 for a non-scaling filter, bit 31 if there is a seed, and bits 0 and
+//! 1 for how the size was chosen. With a `power` other than 0, a layer has `2^power` usable bits.
 
 use alloc::vec::Vec;
 
@@ -16,7 +16,7 @@ const WHAT: &str = "description of a Bloom filter";
 /// Bytes of a layer's description.
 const LAYER_BYTES: usize = 53;
 
-/// A part of a filter, which is as large as it was made.
+/// A fixed-size sub-filter.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Layer {
     /// Its size.
@@ -25,7 +25,7 @@ pub struct Layer {
     pub bits: u64,
     /// Items that were added to it.
     pub items: u64,
-    /// The share of other items that it is to take for its own, once it is full.
+    /// The target false positive rate at full capacity.
     pub error: f64,
     /// Bits for each item.
     pub bits_per_item: f64,
@@ -33,7 +33,7 @@ pub struct Layer {
     pub hashes: u32,
     /// Items that it has room for.
     pub capacity: u64,
-    /// See the grammar.
+    /// If non-zero, only `2^power` bits are used.
     pub power: u8,
 }
 
@@ -48,7 +48,7 @@ pub struct Filter {
     pub growth: u32,
     /// The layers, the newest last.
     pub layers: Vec<Layer>,
-    /// The seed of its hashes, if it is not the usual one.
+    /// The seed of its hashes, if it is not the default.
     pub seed: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ impl Filter {
     pub const EXACT_SIZE: u32 = 1;
     /// Hashes have 64 bits.
     pub const HASHES_64: u32 = 1 << 2;
-    /// It gets no more layers.
+    /// The filter is non-scaling.
     pub const FIXED: u32 = 1 << 3;
     const ALL: u32 = 15;
     const HAS_SEED: u32 = 1 << 31;

@@ -4,18 +4,18 @@ use core::fmt;
 
 use crate::varint;
 
-/// Bytes that are not what their format says. `offset` counts from the start of the decoded buffer;
+/// A decoding error. `offset` counts from the start of the decoded buffer;
 /// the caller, who knows the file, turns it into `Corrupt {file, offset, what}`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Malformed {
-    /// Where in the decoded buffer the trouble starts, in bytes.
+    /// The byte offset of the error in the decoded buffer.
     pub offset: u64,
     /// What was expected there.
     pub what: &'static str,
 }
 
 impl Malformed {
-    /// Trouble `what` at `offset` bytes into the buffer.
+    /// An error saying that `what` was expected at `offset`.
     #[inline]
     pub const fn new(offset: usize, what: &'static str) -> Self {
         Self { offset: offset as u64, what }
@@ -30,7 +30,7 @@ impl fmt::Display for Malformed {
 
 impl core::error::Error for Malformed {}
 
-/// Files are made longer with zeros, ahead of what is written: so many are compared at once.
+/// Files are preallocated with zeros, which are compared in chunks of this size.
 const ZEROS: [u8; 512] = [0; 512];
 
 /// How many zeros `bytes` starts with.

@@ -1,4 +1,4 @@
-//! What a cluster stores with each write: versions of keys, and the changes in a Raft entry.
+//! The cluster's stored formats: MVCC versions, transaction status records, and Raft entry payloads.
 //!
 //! ```text
 //! version  := tag u8, [expires_at u64], value      family `default`, under the commit timestamp
@@ -8,8 +8,8 @@
 //! change   := form u8, term u64, index u64, what       the data of a Raft entry
 //! what     := ops, as in a batch, if the form is 1 | a RegionStep of `state.proto`, if it is 2
 //! ```
-//! 1. A delete is a version like any other: an engine's delete would take history away from older snapshots.
-//! 2. A change counts only at the place that it was computed for: `term` and `index` are those of its entry.
+//! 1. A delete is a version like any other: an engine tombstone would hide history from older snapshots.
+//! 2. A change applies only at the log position it was computed for: `term` and `index` must match its entry.
 
 use alloc::vec::Vec;
 
@@ -25,7 +25,7 @@ const EXPIRING: u8 = 2;
 const ROLLED_BACK: u8 = 0;
 const COMMITTED: u8 = 1;
 
-/// Bytes before what a change does.
+/// Size of a change's header.
 pub const CHANGE_HEAD_BYTES: usize = 17;
 
 /// What an entry of a Raft log does.
@@ -42,11 +42,11 @@ pub enum Change<'a> {
 pub enum Version<'a> {
     /// The key was deleted.
     Deleted,
-    /// It was set.
+    /// The key was set.
     Value {
-        /// To this value.
+        /// The value.
         value: &'a [u8],
-        /// Until then, in Unix milliseconds; 0 = for ever.
+        /// The expiry time in Unix milliseconds; 0 = never.
         expires_at: u64,
     },
 }
@@ -88,7 +88,7 @@ impl<'a> Version<'a> {
     }
 }
 
-/// What became of a transaction: the commit timestamp, or `None` for one that was rolled back.
+/// Encodes a transaction's status: its commit timestamp, or `None` if it was rolled back.
 pub fn encode_outcome(commit: Option<u64>, out: &mut Vec<u8>) {
     match commit {
         None => out.push(ROLLED_BACK),

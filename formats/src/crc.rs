@@ -29,7 +29,7 @@ pub fn extend(crc: u32, bytes: &[u8]) -> u32 {
     }
 }
 
-/// [`extend`] without the processor's help.
+/// [`extend`] without hardware acceleration.
 pub fn extend_portable(crc: u32, bytes: &[u8]) -> u32 {
     let mut digest = PORTABLE.digest_with_initial((!crc).reverse_bits());
     digest.update(bytes);

@@ -14,8 +14,8 @@
 //! 1. Where a rename is atomic there is one file, `CURRENT`, replaced as a whole.
 //! 2. Elsewhere there are two slots, [`SLOTS`], written in place one after the other, each synced before the other
 //!    is touched; both hold the same state but for `generation`. A crash tears at most one of them, so the newer
-//!    valid slot is right, and the older one is if the newer is torn: nothing that it names is removed before
-//!    both were written. See [`newest`].
+//!    valid slot wins. Falling back to the older one is safe: no file that it references is removed before
+//!    both slots are written. See [`newest`].
 
 use alloc::vec::Vec;
 
@@ -30,15 +30,15 @@ pub const MAGIC: [u8; 8] = *b"NOKVCURR";
 pub const NAME: &str = "CURRENT";
 /// Names of the two slots where they are not.
 pub const SLOTS: [&str; 2] = ["CURRENT-A", "CURRENT-B"];
-/// No file is longer, in bytes: a head for each of 65,536 buckets, and the rest.
+/// Maximum file size: a head for each of 65,536 buckets, plus the fixed fields.
 pub const BYTES_MAX: u64 = (1 << 16) * HEAD_BYTES as u64 + 4096;
-/// What [`Current::decode`] says of a later format.
+/// The error text of [`Current::decode`] for an unsupported format version.
 pub const UNKNOWN_FORMAT: &str = "CURRENT format 1";
 
 const HEAD_BYTES: usize = 16;
 const CLEAN: u16 = 1;
 
-/// What `CURRENT` says.
+/// The contents of `CURRENT`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Current {
     /// Counts the times it was written.
@@ -51,20 +51,20 @@ pub struct Current {
     pub clean: Option<CleanClose>,
 }
 
-/// What a clean close left behind, everything synced.
+/// The fully synced state at a clean close.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CleanClose {
     /// Length of the manifest.
     pub manifest_bytes: u64,
     /// CRC-32C of the manifest.
     pub manifest_crc: u32,
-    /// The log segment that took appends.
+    /// The active WAL segment.
     pub wal_segment: u32,
-    /// Where the log ended there.
+    /// The end offset in that segment.
     pub wal_offset: u64,
-    /// The highest seq given.
+    /// The last assigned sequence number.
     pub last_seq: Seq,
-    /// The value-log segments that took appends, ascending by (bucket, segment).
+    /// The active value-log segments, ascending by (bucket, segment).
     pub vlog_heads: Vec<HeadEnd>,
 }
 
@@ -184,8 +184,8 @@ impl CleanClose {
     }
 }
 
-/// Which of the two slots is right: the valid one with the higher generation; gives its index too. The error is
-/// that of the first slot if neither is valid.
+/// Returns the valid slot with the higher generation, and its index. If neither is valid, returns the first
+/// slot's error.
 pub fn newest(a: &[u8], b: &[u8]) -> Result<(usize, Current), Malformed> {
     match (Current::decode(a), Current::decode(b)) {
         (Ok(a), Ok(b)) if b.generation > a.generation => Ok((1, b)),

@@ -1,4 +1,4 @@
-//! What an entry is, apart from its key.
+//! The fields of an entry other than its key.
 //!
 //! An entry is `(cf, user_key, version, seq, kind, meta, expires_at) -> value | pointer`. Of two entries with
 //! the same `(cf, user_key, version)` the one with the higher [`Seq`] is newer; nothing else decides that.
@@ -83,16 +83,16 @@ impl Kind {
     }
 }
 
-/// One entry of a key, borrowed from where it lies.
+/// A borrowed entry of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntryRef<'a> {
     /// MVCC version.
     pub version: Version,
     /// Commit order.
     pub seq: Seq,
-    /// What the entry does.
+    /// The operation type.
     pub kind: Kind,
-    /// A byte of the caller's own; all 256 values survive.
+    /// The user meta byte. All 256 values are preserved.
     pub meta: u8,
     /// When it expires, in milliseconds since the Unix epoch; [`NEVER`] if it does not.
     pub expires_at: u64,
@@ -129,7 +129,7 @@ pub struct RangeDelete {
     pub cf: CfId,
     /// First key covered.
     pub start: Vec<u8>,
-    /// First key behind the range, not covered.
+    /// Exclusive end key.
     pub end: Vec<u8>,
     /// Commit order.
     pub seq: Seq,

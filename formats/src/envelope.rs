@@ -1,4 +1,4 @@
-//! The engine's own part of a log record: what the payload of each walfs frame of the engine starts with.
+//! The WAL record envelope, which starts the payload of every walfs frame that the engine writes.
 //!
 //! ```text
 //! payload  := envelope (56), chunk
@@ -9,7 +9,7 @@
 //! ```
 //! A group's number is `group_high` * 2^32 + `group_low`: below 2^56. It is 0 for the engine's own sections.
 //! A batch is one record, or several where it does not fit a segment: parts 0, 1, ... of which the last has
-//! the flag. The parts cut the body anywhere. Section bytes are not padded.
+//! the flag. The body may be split at any byte. Section bytes are not padded.
 //!
 //! Invariants
 //! 1. `segment` and `offset` are those of the frame itself, `db_id` that of its database: a stale or foreign
@@ -33,19 +33,19 @@ pub const SECTION_HEAD_BYTES: usize = 16;
 
 /// Operations of a batch: [`crate::batch`].
 pub const SECTION_BATCH: u8 = 1;
-/// Entries of a raft group; the bytes are the group's own.
+/// Entries of a raft group; opaque to the engine.
 pub const SECTION_RAFT_ENTRIES: u8 = 2;
-/// Hard state of a raft group; the bytes are the group's own.
+/// Hard state of a raft group; opaque to the engine.
 pub const SECTION_RAFT_STATE: u8 = 3;
-/// Snapshot mark of a raft group; the bytes are the group's own.
+/// Snapshot mark of a raft group; opaque to the engine.
 pub const SECTION_RAFT_SNAPSHOT: u8 = 4;
-/// First section of a batch that holds copies of a group's earlier records; no bytes. The copies count only if the
-/// group's pointer names this batch: else the earlier records do.
+/// An empty first section that marks a batch as copies of a group's earlier records. The copies are valid only if
+/// the group's pointer refers to this batch; otherwise the originals are.
 pub const SECTION_COPIES: u8 = 5;
 /// Kinds from here on are for users of the log.
 pub const SECTION_USER: u8 = 128;
 
-/// Numbers of groups are at most this.
+/// The maximum group id.
 pub const GROUP_MAX: u64 = (1 << 56) - 1;
 
 const LAST_PART: u16 = 1;
@@ -67,7 +67,7 @@ struct Stored {
 
 const _: () = assert!(size_of::<Stored>() == ENVELOPE_BYTES && ENVELOPE_BYTES.is_multiple_of(8));
 
-/// What stands in front of a record's chunk.
+/// The header that precedes a record's chunk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Envelope {
     /// Part of the batch, from 0.
@@ -109,7 +109,7 @@ impl Envelope {
     ///
     /// # Errors
     /// A payload that is shorter than an envelope, another format, unknown flags, a durable position
-    /// behind the record's own, or a first seq above [`Seq::BATCH_START_MAX`].
+    /// after the record's own, or a first seq above [`Seq::BATCH_START_MAX`].
     pub fn decode(payload: &[u8]) -> Result<(Self, &[u8]), Malformed> {
         let (stored, chunk) =
             Stored::ref_from_prefix(payload).map_err(|_| Malformed::new(payload.len(), "a log envelope"))?;
@@ -158,9 +158,9 @@ pub fn encode_section(kind: u8, group: u64, bytes: &[u8], out: &mut Vec<u8>) {
 /// A section of a batch's body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SectionRef<'a> {
-    /// What it holds: [`SECTION_BATCH`] or another number of this table.
+    /// The section type: one of the `SECTION_*` constants, or a user type.
     pub kind: u8,
-    /// Whose it is; 0 for the engine itself.
+    /// The owning group; 0 for the engine itself.
     pub group: u64,
     /// Its bytes.
     pub bytes: &'a [u8],
@@ -193,14 +193,14 @@ impl<'a> Iterator for Sections<'a> {
     }
 }
 
-/// What the head of a section says.
+/// A decoded section header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SectionHead {
-    /// What the section holds.
+    /// The section type: one of the `SECTION_*` constants, or a user type.
     pub kind: u8,
-    /// Whose it is.
+    /// The owning group; 0 for the engine itself.
     pub group: u64,
-    /// Length of its bytes, which may be more than there is.
+    /// The declared length, not yet checked against the available bytes.
     pub len: u64,
 }
 
@@ -214,7 +214,7 @@ fn decode_section<'a>(reader: &mut Reader<'a>) -> Result<SectionRef<'a>, Malform
 /// Takes the head of a section.
 ///
 /// # Errors
-/// Too few bytes, or a group that the engine's own sections do not have.
+/// The input is truncated, or a batch section has a group id above 32 bits.
 pub fn decode_section_head(reader: &mut Reader<'_>) -> Result<SectionHead, Malformed> {
     let start = reader.offset();
     let kind = reader.u8("a section head")?;

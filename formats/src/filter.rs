@@ -43,7 +43,7 @@ impl Filter {
     pub fn empty(keys: u64, bits_per_key: u32) -> Self {
         let bits = keys.saturating_mul(u64::from(bits_per_key));
         let lines = bits.div_ceil(8 * LINE_BYTES as u64).clamp(1, u64::from(u32::MAX)) as usize;
-        // About 0.6 probes a bit: ln 2 is best for a plain filter, uneven lines move it down.
+        // About 0.6 probes per bit per key: ln 2 is optimal for a standard filter, and uneven line loads lower that.
         let probes = (bits_per_key * 3 / 5).clamp(1, u32::from(PROBES_MAX)) as u8;
         Self { lines: alloc::vec![Line([0; 8]); lines], probes }
     }

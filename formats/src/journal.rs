@@ -7,7 +7,7 @@
 //! data   := 0 u8 | 1 u8, bytes up to the end of the record
 //! op     := put 1 | delete 2 | mark 3
 //! ```
-//! Entity and key are UTF-8. A mark takes everything before it out of the journal. A record is the payload of one
+//! Entity and key are UTF-8. A mark truncates all earlier records. A record is the payload of one
 //! log record, whose frame has its length and its checksum. Each record has exactly one encoding.
 
 use alloc::vec::Vec;
@@ -37,11 +37,11 @@ pub struct Entry<'a> {
     pub op: Op,
     /// The kind of thing it is done to, such as a table or a collection.
     pub entity: &'a str,
-    /// Which of them.
+    /// The key within the entity.
     pub key: &'a str,
-    /// What it becomes; usually nothing for a delete. Nothing and empty data are told apart.
+    /// The new data; usually `None` for a delete. `None` is distinct from empty data.
     pub data: Option<&'a [u8]>,
-    /// When, in nanoseconds since the Unix epoch; may lie before it.
+    /// The time in nanoseconds since the Unix epoch; may be negative.
     pub timestamp_ns: i64,
 }
 

@@ -51,7 +51,7 @@ impl<'a> KeyRef<'a> {
 }
 
 impl Ord for KeyRef<'_> {
-    /// Most keys differ in their first words, and those are compared without a call.
+    /// Compares the first three words inline, since most keys differ there. This avoids a `memcmp` call.
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         if self.cf != other.cf {
@@ -119,9 +119,9 @@ pub fn key_hash(key: KeyRef<'_>) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(key.user_key, key.cf.0 as u64)
 }
 
-/// Two independent hashes that together stand for a key in memory: XXH3-64 as in [`key_hash`] but with `seed`, and a
-/// product of the key's ends and length. Never stored. The second costs nothing beside the first: neither waits for the
-/// other.
+/// An in-memory key fingerprint of two independent hashes: XXH3-64 as in [`key_hash`] but with `seed`, and a
+/// product of the key's ends and length. Never stored. The second is almost free, because the CPU computes both
+/// in parallel.
 #[inline(always)] // In registers: passing the key through the stack doubles the time of a touch.
 pub fn key_print(key: KeyRef<'_>, seed: u64) -> (u64, u64) {
     let bytes = key.user_key;

@@ -1,4 +1,4 @@
-//! Every byte that NoKV stores, how people read it, and nothing else: no I/O, no clock, no allocation sized by input.
+//! Codecs and display helpers for NoKV's stored formats. No I/O, no clock, no allocation sized by unchecked input.
 //!
 //! Who may call it: every other crate; this one depends on none of them.
 //!

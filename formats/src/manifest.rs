@@ -1,4 +1,4 @@
-//! Manifest: a log of groups of edits; what a database is, is the fold of them.
+//! The manifest: a log of atomic groups of edits. Replaying them yields the state of the database.
 //!
 //! Who may call it: `core::manifest`, which keeps the file; tools that print one.
 //!
@@ -23,7 +23,7 @@
 //!  14 raft pointer    group, segment, offset, applied index and term, committed, snapshot index and term,
 //!                     truncated index and term
 //!  15 region          see `RegionMeta`
-//!  16 raft remove     group, segment, offset          before this place of the log the group needs nothing
+//!  16 raft remove     group, segment, offset          the group's earlier WAL records are obsolete
 //!  17 region remove   id
 //! table    := id, file_bytes, crc u32, has_global_seq u8, [global_seq], props (see `table_props`)
 //! ```
@@ -33,7 +33,7 @@
 //! 2. `number` counts the groups of a file from 0 without a hole, so that a lost or doubled frame is noticed. Group
 //!    0 holds a whole state.
 //! 3. `durable` is the length of the file that was known to be synced when the group was written. Damage below the
-//!    `durable` of any whole group is rot; damage behind it may be the torn end of a write that was never synced.
+//!    `durable` of any intact group is corruption; damage after it may be a torn, unsynced write.
 //! 4. An unknown tag is an error ([`UNKNOWN_EDIT`]), never skipped.
 
 use alloc::string::String;
@@ -51,20 +51,20 @@ mod cluster;
 
 pub use cluster::{RaftPointer, RegionEpoch, RegionMeta, RegionPeer, RegionState};
 
-/// What [`Group::decode`] says of an edit that only a later format knows.
+/// The error text of [`Group::decode`] for an unknown edit tag.
 pub const UNKNOWN_EDIT: &str = "edit known to manifest format 1";
-/// What [`Group::decode`] says of a later format.
+/// The error text of [`Group::decode`] for an unsupported format version.
 pub const UNKNOWN_FORMAT: &str = "manifest format 1";
 
 /// Bytes of a group before its edits.
 const GROUP_HEADER_BYTES: usize = 32;
 
-/// One change of what a database is.
+/// One change to the database's metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Edit {
-    /// The database this manifest is of. First edit of group 0.
+    /// Identifies the database. The first edit of group 0.
     Database {
-        /// Drawn when the database was made.
+        /// Chosen randomly when the database was created.
         id: u64,
     },
     /// A table is live.
@@ -95,9 +95,9 @@ pub enum Edit {
         /// The highest such seq.
         seq: Seq,
     },
-    /// No seq up to this one is given again.
+    /// Sequence numbers up to this one are never reused.
     LastSeq {
-        /// The highest seq given.
+        /// The last assigned sequence number.
         seq: Seq,
     },
     /// Entries that expired up to this time may be gone: the engine's time never goes below it.
@@ -105,7 +105,7 @@ pub enum Edit {
         /// Milliseconds since the Unix epoch.
         unix_ms: u64,
     },
-    /// File numbers below this one were given out.
+    /// File numbers below this one were allocated.
     NextFileId {
         /// The next number.
         id: u64,
@@ -117,14 +117,14 @@ pub enum Edit {
         /// Its name.
         name: String,
     },
-    /// A column family does not exist any more; its entries may go.
+    /// A column family was dropped; its entries may be discarded.
     DropFamily {
         /// Its number.
         id: CfId,
-        /// The last seq given before the drop.
+        /// The last seq assigned before the drop.
         at_seq: Seq,
     },
-    /// The segment of a value-log bucket that takes appends.
+    /// The active segment of a value-log bucket.
     VlogHead {
         /// The bucket.
         bucket: u16,
@@ -142,25 +142,25 @@ pub enum Edit {
         /// Length of the file in bytes, header included; at least this much if it is not sealed.
         size: u64,
     },
-    /// A value-log segment is not named by anything any more and may be unlinked.
+    /// A value-log segment is no longer referenced and may be unlinked.
     VlogRemove {
         /// The bucket.
         bucket: u16,
         /// The segment.
         segment: u32,
     },
-    /// Where the log of a raft group stands.
+    /// Updates the log position of a Raft group.
     RaftPointer(RaftPointer),
-    /// A raft group is gone: what the log holds of it before a place is not needed.
+    /// A Raft group was removed. Its WAL records before a position are obsolete.
     RaftRemove {
         /// The group.
         group: u64,
-        /// The place.
+        /// That WAL position.
         before: Position,
     },
-    /// A region is there, or is now like this.
+    /// Creates or updates a region.
     Region(RegionMeta),
-    /// A region is forgotten.
+    /// Removes a region's metadata.
     RegionRemove {
         /// The region.
         id: u64,
@@ -234,7 +234,7 @@ impl Edit {
         out.extend_from_slice(body);
     }
 
-    /// Takes an edit.
+    /// Decodes one edit.
     fn decode(r: &mut Reader<'_>) -> Result<Self, Malformed> {
         let start = r.offset();
         let tag = r.varint("tag of an edit")?;
@@ -363,7 +363,7 @@ impl Group {
         writer.finish();
     }
 
-    /// Reads the frame at the start of `bytes` and the group in it; gives the frame's length with it.
+    /// Decodes the group in the frame at the start of `bytes`. Also returns the frame's length.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), Malformed> {
         let (data, len) = decode_frame(bytes)?;
         Ok((Self::decode_data(data).map_err(|m| shift(m, FRAME_HEAD_BYTES))?, len))
@@ -376,8 +376,8 @@ impl Group {
         Ok(Self { edits, ..group })
     }
 
-    /// As [`Group::decode_data`], but passes each edit to `visit` and leaves `edits` empty. After an error, discard what
-    /// was visited.
+    /// As [`Group::decode_data`], but passes each edit to `visit` and leaves `edits` empty. After an error,
+    /// discard what was visited.
     pub fn decode_each(data: &[u8], visit: &mut dyn FnMut(Edit)) -> Result<Self, Malformed> {
         let mut r = Reader::new(data);
         if r.u16("manifest format")? != versions::MANIFEST {
@@ -393,7 +393,8 @@ impl Group {
             durable: r.u64("durable length")?,
             edits: Vec::new(),
         };
-        // Not reserved by `count`: an edit takes at least two bytes, so the loop ends with the data.
+        // Do not preallocate from the untrusted `count`. Each item takes at least two bytes, so the input bounds
+        // the loop.
         for _ in 0..count {
             visit(Edit::decode(&mut r)?);
         }
@@ -440,8 +441,8 @@ impl<'a> GroupWriter<'a> {
     }
 }
 
-/// The data of the frame at the start of `bytes`, and the frame's length. Data that [`Group::decode_data`] then
-/// refuses was written like that: only a frame that does not check can be the torn end of a write.
+/// Returns the payload and length of the frame at the start of `bytes`. Only an invalid frame can be a torn
+/// write: a payload that [`Group::decode_data`] then rejects was written that way.
 pub fn decode_frame(bytes: &[u8]) -> Result<(&[u8], usize), Malformed> {
     match frame_at(bytes, 0) {
         Found::Record(frame) => Ok((frame.payload, frame.end as usize)),

@@ -1,5 +1,5 @@
-//! Checksums that tests can have ignored, with the feature `planted`: the part of the planted bugs of `nokv-core` that
-//! lies in this crate. Who may call it: `nokv_core::planted`.
+//! Fault injection for tests: with the `planted` feature, one kind of checksum verification can be disabled. This
+//! is the part of `nokv-core`'s planted bugs that lives in this crate. Only `nokv_core::planted` may call it.
 
 /// A checksum that may be ignored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,7 @@ mod on {
         IGNORED.store(checksum.map_or(u8::MAX, |checksum| checksum as u8), Ordering::SeqCst);
     }
 
-    /// Is it ignored?
+    /// Returns whether verification of this checksum is disabled.
     pub(crate) fn ignores(checksum: Checksum) -> bool {
         IGNORED.load(Ordering::Relaxed) == checksum as u8
     }
@@ -36,7 +36,7 @@ pub use on::ignore;
 #[cfg(feature = "planted")]
 pub(crate) use on::ignores;
 
-/// Is it ignored? Never.
+/// Always false: without the `planted` feature, every checksum is verified.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub(crate) const fn ignores(_: Checksum) -> bool {

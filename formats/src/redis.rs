@@ -1,4 +1,4 @@
-//! What the Redis front stores: keys of its families and the heads of collections.
+//! Stored formats of the Redis layer: the keys of its column families, and collection heads.
 //!
 //! ```text
 //! family default         key of space 0                          the value of a string, or a head
@@ -16,20 +16,21 @@
 //! head   := form u8 = 1, flags u8, zero u16, longest u32, collection u64, count u64, [first u64, last u64], [bytes u64]
 //!         of a stream: the same without what is in brackets, then its state
 //! spaces := 16 x u8            system "spaces": which space each database has
-//! counts := seq u64, 16 x u64  system "counts": keys of each space, true if `seq` is the last write before it
+//! counts := seq u64, 16 x u64  system "counts": keys of each space, valid if `seq` is the last write before it
 //! sizes  := as counts          system "sizes": bytes of each space, written before the counts
 //! next   := u64                system "next": no collection has this number or a higher one
 //! building := space u8         system "building" + collection u64: elements of a collection that has no head yet
-//! load   := file name          system "load": the keys are those of this file, and not all of them yet
-//! started := nothing           system "started": never to be filled from a file by itself
-//! master := offset u64, db u8, history 40 x u8    system "master": the keys are those of another server's history at `offset`,
-//!                              where its stream has selected `db`
+//! load   := file name          system "load": a load from this file is incomplete
+//! started := nothing           system "started": never load a file automatically
+//! master := offset u64, db u8, history 40 x u8    system "master": replication id and applied offset of the master,
+//!                              and the database that its stream has selected
 //! function := bytes            system "function" + name: the text of a library of functions
 //! ```
-//! Integers within keys are big-endian, so that they sort; in values they are little-endian. A stored score sorts as its
-//! number does (sign bit flipped for numbers from 0, all bits for those below). The entry's own byte says the type: see
-//! [`Kind`]; its expiry is that of the key. `first` and `last` are there for lists only: positions of the ends, first >
-//! last when it is empty. `state` is there for streams only, which may be empty. Each key with an expiry has exactly one entry in `redis.expiries`.
+//! Integers within keys are big-endian, so that they sort; in values they are little-endian. A stored score sorts
+//! as its number does (sign bit flipped for numbers from 0, all bits for those below). The entry's own byte says
+//! the type: see [`Kind`]; its expiry is that of the key. `first` and `last` are described at `Head::ends`. Only
+//! streams have `state`, and a stream may be empty. Each key with an expiry has exactly one entry in
+//! `redis.expiries`.
 
 use alloc::vec::Vec;
 
@@ -37,7 +38,7 @@ use crate::bytes::{Malformed, Reader};
 
 pub mod stream;
 
-/// Databases that `SELECT` takes, and spaces.
+/// The number of databases, and of the key spaces that they map to.
 pub const SPACES: usize = 16;
 
 /// The family of keys of the spaces from 1 on.
@@ -48,7 +49,7 @@ pub const FAMILY_ELEMENTS: &str = "redis.elements";
 pub const FAMILY_SCORES: &str = "redis.scores";
 /// The family of keys in the order of their expiry.
 pub const FAMILY_EXPIRIES: &str = "redis.expiries";
-/// The family of what the front notes for itself.
+/// The family of internal metadata.
 pub const FAMILY_SYSTEM: &str = "redis.system";
 
 /// System entry: which space each database has.
@@ -62,16 +63,16 @@ pub const SYSTEM_NEXT: &[u8] = b"next";
 /// System entries: collections without a head.
 pub const SYSTEM_BUILDING: &[u8] = b"building";
 
-/// System entry: the file that the keys are being filled from.
+/// System entry: the file that is being loaded.
 pub const SYSTEM_LOAD: &[u8] = b"load";
-/// System entry: the database is not to be filled from a file by itself.
+/// System entry: no file may be loaded into the database automatically.
 pub const SYSTEM_STARTED: &[u8] = b"started";
-/// System entry: which history of another server the keys are of.
+/// System entry: the position in the master's replication stream.
 pub const SYSTEM_MASTER: &[u8] = b"master";
 /// System entries: libraries of functions by name.
 pub const SYSTEM_FUNCTION: &[u8] = b"function";
 
-/// Longest key, member or field: every table has room for it beside its own parts.
+/// Maximum length of a key, member or field. It leaves space for every table's key prefix.
 pub const NAME_BYTES_MAX: usize = 65_500;
 
 /// Bytes before the part in a key of elements or scores.
@@ -82,7 +83,7 @@ const FORM: u8 = crate::versions::REDIS_HEAD;
 const HEAD_BYTES: usize = 24;
 const HEAD: &str = "head of a collection";
 
-/// What a key holds: the byte of its entry.
+/// The Redis data type of a key, stored in its entry's meta byte.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Kind {
@@ -105,7 +106,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// The kind that an entry's byte says.
+    /// Decodes an entry's meta byte.
     pub const fn from_byte(byte: u8) -> Option<Self> {
         Some(match byte {
             0 => Self::String,
@@ -120,7 +121,8 @@ impl Kind {
         })
     }
 
-    /// Is the value of the key all there is? Otherwise it is a [`Head`], and there are elements.
+    /// Returns whether the type is stored in a single entry. Otherwise the entry is a [`Head`] with separate
+    /// elements.
     pub const fn is_single(self) -> bool {
         matches!(self, Self::String | Self::Json)
     }
@@ -129,7 +131,7 @@ impl Kind {
 /// The value of a key that holds a collection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
-    /// Number of the collection: its elements carry it.
+    /// The collection number, which is part of every element key.
     pub collection: u64,
     /// How many elements it has.
     pub count: u64,
@@ -137,17 +139,18 @@ pub struct Head {
     pub longest: u32,
     /// Bits of [`Head::NOT_INTEGERS`], [`Head::HAS_GAPS`], [`Head::EXPIRING_FIELDS`].
     pub flags: u8,
-    /// Of a list: the positions of its first and its last element. Of a sorted set: no member has a score with bits below
-    /// the first or above the second; it may have none of them itself, and `None` says nothing.
+    /// For a list: the positions of the first and last elements. For a sorted set: inclusive bounds on the score
+    /// bits, not necessarily tight; `None` is unknown. For a hash with field expiries: the earliest time and
+    /// their number.
     pub ends: Option<(u64, u64)>,
-    /// Bytes of the elements, about. Heads of earlier versions say nothing.
+    /// Approximate total bytes of the elements. `None` for streams and for heads written by earlier versions.
     pub bytes: Option<u64>,
 }
 
 impl Head {
-    /// A member was no integer.
+    /// The set has had a non-integer member.
     pub const NOT_INTEGERS: u8 = 1;
-    /// The positions of a list are not one stride apart everywhere.
+    /// The positions of a list are not all one stride apart. For a hash: its field expiry resume row exists.
     pub const HAS_GAPS: u8 = 2;
     /// Fields of a hash may have expiries of their own. Releases without field expiry refuse such a head.
     pub const EXPIRING_FIELDS: u8 = 4;
@@ -172,7 +175,7 @@ impl Head {
         }
     }
 
-    /// Reads the stored form. What a stream has behind it is for [`stream::State::of_value`].
+    /// Decodes a head. A stream's trailing state is skipped; [`stream::State::of_value`] decodes it.
     ///
     /// # Errors
     /// [`Malformed`] for another form, a wrong length or an unknown flag.
@@ -213,13 +216,13 @@ pub fn collection_prefix(space: u8, collection: u64) -> [u8; COLLECTION_PREFIX_B
     prefix
 }
 
-/// The bits of a score, in the order of scores; -0 is 0. Not for NaN, which no score is.
+/// Encodes a score as an order-preserving integer, treating -0 as 0. The score must not be NaN.
 pub fn score_to_bits(score: f64) -> u64 {
     let bits = (score + 0.0).to_bits();
     if bits >> 63 == 0 { bits ^ (1 << 63) } else { !bits }
 }
 
-/// The score of [`score_to_bits`].
+/// The inverse of [`score_to_bits`].
 pub fn score_from_bits(bits: u64) -> f64 {
     f64::from_bits(if bits >> 63 == 1 { bits ^ (1 << 63) } else { !bits })
 }
@@ -264,7 +267,7 @@ pub fn decode_next(bytes: &[u8]) -> Result<u64, Malformed> {
     Ok(u64::from_le_bytes(bytes))
 }
 
-/// The value in `redis.expiries`: what goes with the key.
+/// The value in `redis.expiries`. It identifies the elements to delete along with the key.
 pub fn expiry_value(kind: Kind, collection: u64) -> [u8; 9] {
     let mut value = [0; 9];
     value[0] = kind as u8;
@@ -317,14 +320,14 @@ impl Counts {
     }
 }
 
-/// Where in another server's history the keys are.
+/// A replica's position in its master's replication stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Followed {
-    /// Bytes of its stream that are in them.
+    /// The applied replication offset, in bytes.
     pub offset: u64,
     /// The database that the stream has selected there.
     pub db: u8,
-    /// The name of the history.
+    /// The replication id.
     pub history: [u8; 40],
 }
 
@@ -358,7 +361,7 @@ impl Followed {
 /// Reads `spaces`: which space each database has.
 ///
 /// # Errors
-/// [`Malformed`] unless every space stands in it once.
+/// [`Malformed`] unless every space occurs exactly once.
 pub fn decode_spaces(bytes: &[u8]) -> Result<[u8; SPACES], Malformed> {
     let spaces: [u8; SPACES] = bytes.try_into().map_err(|_| Malformed::new(0, "spaces of databases"))?;
     let mut seen = [false; SPACES];

@@ -1,8 +1,8 @@
-//! Keys and values for people: what is stored may be any bytes.
+//! Human-readable display of binary keys and values.
 
 use core::fmt;
 
-/// Text as it is; each byte that is none as `\xff`.
+/// Displays valid UTF-8 unchanged and escapes every other byte, as in `\xff`.
 #[derive(Debug, Clone, Copy)]
 pub struct Shown<'b>(pub &'b [u8]);
 

@@ -1,4 +1,4 @@
-//! What a table says of itself: stored in its properties block and repeated in the manifest.
+//! Table properties, stored in the table's properties block and repeated in the manifest.
 //!
 //! ```text
 //! props      := uid u128, smallest key, largest key, counts, seqs, versions, expiries, sizes, live
@@ -28,7 +28,7 @@ impl core::fmt::Display for TableId {
     }
 }
 
-/// Bytes of value-log records that the pointers of a table name in one segment.
+/// Bytes of value-log records in one segment that a table references.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VlogLive {
     /// Bucket of the value log.
@@ -111,7 +111,7 @@ impl TableProps {
         }
     }
 
-    /// Takes the stored form.
+    /// Decodes the stored form.
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, Malformed> {
         let uid = r.u128("table uid")?;
         let smallest = decode_key(r)?;
@@ -153,7 +153,7 @@ impl TableProps {
     }
 }
 
-/// Takes a key: family, length, bytes.
+/// Decodes a key: family, length, bytes.
 fn decode_key(r: &mut Reader<'_>) -> Result<KeyBuf, Malformed> {
     let cf = CfId(r.varint_u32("family of a key")?);
     let user_key = r.prefixed("key")?;
@@ -163,7 +163,7 @@ fn decode_key(r: &mut Reader<'_>) -> Result<KeyBuf, Malformed> {
     Ok(KeyBuf { cf, user_key: user_key.to_vec() })
 }
 
-/// A table as the manifest names it.
+/// A table's metadata in the manifest.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TableMeta {
     /// Its number; names its file.
@@ -172,10 +172,10 @@ pub struct TableMeta {
     pub file_bytes: u64,
     /// CRC-32C of the whole file.
     pub checksum: u32,
-    /// For a foreign table: the one seq that all its entries have. Its own seqs are then ignored, and
+    /// For an imported table: the one seq that all its entries have. Its own seqs are then ignored, and
     /// `props.seq_min` and `seq_max` here are this seq.
     pub global_seq: Option<Seq>,
-    /// Its content.
+    /// The table properties.
     pub props: TableProps,
 }
 

@@ -28,7 +28,7 @@ struct Stored {
 
 const _: () = assert!(size_of::<Stored>() == VALUE_PTR_BYTES);
 
-/// Where in the value log a value lies.
+/// The location of a value in the value log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ValuePtr {
     /// Bucket of the value log.

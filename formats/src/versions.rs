@@ -18,7 +18,7 @@
 
 /// `walfs` segment header, as the original writes it.
 pub const WALFS_HEADER: u32 = 1;
-/// A truncation of a `walfs` log that may not be finished; ours alone.
+/// The intent record of a `walfs` truncation. The original NoKV does not have it.
 pub const WALFS_TRUNCATION: u32 = 1;
 /// Log envelope of the engine's own records.
 pub const ENVELOPE: u16 = 1;
@@ -34,7 +34,7 @@ pub const CURRENT: u16 = 1;
 pub const VALUE_LOG: u32 = 1;
 /// Record of the operation journal.
 pub const JOURNAL: u8 = 1;
-/// Head of a collection of the Redis front.
+/// Head of a Redis collection.
 pub const REDIS_HEAD: u8 = 1;
 /// Descriptor, keys and values of a typed table: see `host/db/src/typed`.
 pub const TYPED_TABLE: u8 = 1;

@@ -9,11 +9,11 @@
 //! record  := crc u32, value_len u32, version u64, cf u32, key_len u16, zero u16, key, value     24 bytes + both
 //! ```
 //! The header's CRC covers the bytes before it. The record's CRC covers, in this order, bucket u16, segment u32
-//! and the record's own offset u64 (none of them stored), then everything behind the CRC field: a whole record
-//! in a wrong place does not check. There is no seq: garbage collection and recovery go by pointers.
+//! and the record's own offset u64 (none of them stored), then everything after the CRC field: an intact record
+//! at the wrong location fails the check. There is no seq: garbage collection and recovery follow pointers.
 //!
-//! Records stand side by side from offset 32 with no padding, so the length of a record follows from the lengths
-//! of its key and value alone. An append that failed or was cut off leaves bytes that no pointer names; a scan
+//! Records are contiguous from offset 32 with no padding, so the length of a record follows from the lengths
+//! of its key and value alone. An append that failed or was cut off leaves bytes that no pointer references; a scan
 //! ends there, a read by pointer never sees them.
 
 use alloc::vec::Vec;
@@ -70,7 +70,7 @@ const _: () = assert!(size_of::<StoredSegment>() as u64 == SEGMENT_HEADER_BYTES)
 const _: () = assert!(size_of::<StoredRecord>() == RECORD_HEADER_BYTES);
 const _: () = assert!(KEY_BYTES_MAX <= u16::MAX as usize && VALUE_BYTES_MAX <= u32::MAX as usize);
 
-/// What the first bytes of a segment say.
+/// A decoded segment header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentHeader {
     /// The database that wrote it.
@@ -99,7 +99,7 @@ impl SegmentHeader {
         zerocopy::transmute!(stored)
     }
 
-    /// Reads the header at the start of a segment file; bytes behind it are not looked at.
+    /// Decodes the header at the start of a segment file, ignoring any further bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let (stored, _) = StoredSegment::ref_from_prefix(bytes)
             .map_err(|_| Malformed::new(0, "value-log segment header of 32 bytes"))?;
@@ -139,7 +139,7 @@ impl RecordLocation {
     }
 }
 
-/// A record, borrowed from where it lies.
+/// A borrowed value-log record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record<'a> {
     /// Key of the entry.
@@ -151,14 +151,14 @@ pub struct Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    /// Appends the stored form of a record that will stand at `location`. The caller has checked the limits of key
+    /// Appends the stored form of a record that will be stored at `location`. The caller has checked the limits of key
     /// and value.
     pub fn encode(&self, location: RecordLocation, out: &mut Vec<u8>) {
         self.encode_head(location, out);
         out.extend_from_slice(self.value);
     }
 
-    /// Appends all of the stored form that stands before the value.
+    /// Appends the record's header and key, without the value.
     pub fn encode_head(&self, location: RecordLocation, out: &mut Vec<u8>) {
         assert!(self.key.user_key.len() <= KEY_BYTES_MAX && self.value.len() <= VALUE_BYTES_MAX);
         let mut stored = StoredRecord {
@@ -176,7 +176,7 @@ impl<'a> Record<'a> {
         out.extend_from_slice(self.key.user_key);
     }
 
-    /// Reads the record at the start of `bytes`, which stands at `location`; bytes behind it are not looked at.
+    /// Decodes the record at the start of `bytes`, read from `location`. Ignores any further bytes.
     pub fn decode(bytes: &'a [u8], location: RecordLocation) -> Result<Self, Malformed> {
         let (stored, _) = StoredRecord::ref_from_prefix(bytes)
             .map_err(|_| Malformed::new(0, "value-log record header of 24 bytes"))?;

@@ -10,14 +10,13 @@ use crate::entry::{EntryRef, NEVER, Seq, Version};
 use crate::key::{CfId, KeyRef};
 use crate::varint;
 
-/// Runs with a higher index cannot be named by a bucket.
+/// Maximum number of restart points that the hash index can address.
 const RESTARTS_MAX_FOR_BUCKETS: usize = BUCKET_MANY as usize;
-/// A run is closed once it has this many bytes: a lookup reads a run from its start, and with long values the
-/// bytes that sharing saves are few beside the cache lines that it costs.
+/// A restart run ends at this size. A lookup scans a run from its start, and with long values prefix compression
+/// saves too little to justify the extra cache lines.
 const RUN_BYTES: usize = 512;
 
-/// State of the block in work. Its bytes go straight into the `out` of each call, from `begin` to `finish` at
-/// the same place.
+/// Builds a data block directly in `out`, which must be the same buffer from `begin` to `finish`.
 #[derive(Debug, Default)]
 pub struct BlockBuilder {
     start: usize,
@@ -124,7 +123,7 @@ impl BlockBuilder {
         self.entries += 1;
     }
 
-    /// Ends the payload, which is then `out[start..]`; gives `start`.
+    /// Finishes the payload and returns its start offset in `out`.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> usize {
         assert!(self.entries > 0 && out.len() - self.start > HEADER_BYTES);
         for restart in &self.restarts {

@@ -16,7 +16,7 @@
 //! ```
 //! - A *restart* entry holds its whole key: a = family, b = key length. Any other entry with a new key shares
 //!   the first a bytes of the key before it and adds b bytes; its family is that of the restart before it. A
-//!   *same_key* entry that is no restart has no a, b and key bytes: older versions of a key cost no key.
+//!   *same_key* entry that is not a restart has no a, b and key bytes: older versions of a key cost no key.
 //! - The first entry is a restart. There, *same_key* says that the key continues from the block before.
 //! - An absent version is `MAX`, an absent meta 0, an absent expiry never: those values are never stored.
 //! - seq = seq_base + the stored bytes. The i-th restart is the offset in the payload of its entry; the first
@@ -40,13 +40,13 @@ use crate::bytes::{Malformed, Reader};
 use crate::crc;
 use crate::planted::{self, Checksum};
 
-/// Bytes of the trailer behind each stored block: codec and CRC.
+/// Bytes of the trailer after each stored block: codec and CRC.
 pub const TRAILER_BYTES: usize = 5;
-/// Blocks with a longer payload are stored as they are, and no compressed block may claim more.
+/// Larger payloads are stored uncompressed, and no compressed block may declare a larger size.
 pub const COMPRESSED_RAW_BYTES_MAX: usize = 64 << 20;
 /// Bytes before the first entry.
 pub const HEADER_BYTES: usize = 8;
-/// Bytes behind the last bucket.
+/// Bytes after the last bucket.
 pub const TAIL_BYTES: usize = 8;
 
 pub(crate) const HAS_VERSION: u8 = 1 << 3;
@@ -70,7 +70,7 @@ pub(crate) fn bucket_of(hash: u64, buckets: u32) -> usize {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[repr(u8)]
 pub enum Codec {
-    /// Not at all.
+    /// Uncompressed.
     #[default]
     None = 0,
     /// LZ4 block format.
@@ -106,7 +106,7 @@ pub fn seal(out: &mut Vec<u8>, start: usize, codec: Codec, uid: u128, offset: u6
     out.extend_from_slice(&crc.to_le_bytes());
 }
 
-/// Checks the trailer of a stored block that was read from `offset` of the file. Gives the codec's number, for
+/// Checks the trailer of a stored block that was read from `offset` of the file. Returns the codec's number, for
 /// [`Codec::from_u8`], and the bytes before the trailer.
 pub fn unseal(stored: &[u8], uid: u128, offset: u64) -> Result<(u8, &[u8]), Malformed> {
     let Some((body, crc)) = stored.split_last_chunk::<4>() else {

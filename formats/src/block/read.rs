@@ -1,4 +1,4 @@
-//! Reads a data block in place: nothing is decoded before it is asked for.
+//! Reads a data block in place, decoding lazily.
 
 use core::cmp::Ordering;
 use core::ops::Range;
@@ -13,7 +13,7 @@ use crate::key::{CfId, KEY_BYTES_MAX, KeyRef};
 use crate::value_ptr::VALUE_PTR_BYTES;
 use crate::varint;
 
-/// Where the parts of a payload lie; kept beside the bytes, so that they are parsed once.
+/// The parsed header and tail of a payload, cached with its bytes.
 #[derive(Debug, Clone, Copy)]
 pub struct Layout {
     entries_end: u32,
@@ -87,25 +87,25 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Where the entry behind it starts.
+    /// Where the entry after it starts.
     #[inline]
     pub const fn next(&self) -> usize {
         self.next as usize
     }
 
-    /// Holds a whole key?
+    /// Returns whether this is a restart entry, which stores its full key.
     #[inline]
     pub const fn is_restart(&self) -> bool {
         self.flags & RESTART != 0
     }
 
-    /// Has the key of the entry before it, which may be in the block before?
+    /// Returns whether the key equals that of the previous entry, which may be in the previous block.
     #[inline]
     pub const fn is_same_key(&self) -> bool {
         self.flags & SAME_KEY != 0
     }
 
-    /// Has the key of the entry before it in this block?
+    /// Returns whether the key equals that of the previous entry in this block.
     #[inline]
     pub const fn is_older(&self) -> bool {
         self.flags & (SAME_KEY | RESTART) == SAME_KEY
@@ -117,8 +117,7 @@ impl Entry {
         CfId(self.a)
     }
 
-    /// How many bytes of the key before it its key begins with; for entries that are no restart and have a
-    /// key.
+    /// The prefix length shared with the previous key. Valid only for a non-restart entry with a new key.
     #[inline]
     pub const fn shared(&self) -> usize {
         self.a as usize
@@ -131,7 +130,7 @@ impl Entry {
     }
 }
 
-/// What an entry's lengths say, before its fields are read.
+/// An entry's flags and offsets, computed from its lengths alone.
 #[derive(Clone, Copy)]
 struct Head {
     flags: u8,
@@ -280,7 +279,7 @@ impl<'a> BlockRef<'a> {
         self.fields(at, &head)
     }
 
-    /// Is the entry at `at` another one of the key before it? False at the end.
+    /// Returns whether the entry at `at` is an older version of the previous key. False at the end.
     #[inline]
     pub fn is_older(&self, at: usize) -> bool {
         at < self.layout.entries_end()
@@ -372,7 +371,7 @@ impl<'a> BlockRef<'a> {
         self.restart(i).ok().and_then(|start| self.bytes.get(start..end)).unwrap_or_default()
     }
 
-    /// The restarts in whose runs a key with this hash may stand: none, one or all.
+    /// The restart runs that may contain a key with this hash: none, one or all.
     #[inline]
     pub fn runs_of(&self, hash: u64) -> Result<Range<usize>, Malformed> {
         Ok(match self.bucket(hash)? {
@@ -387,7 +386,8 @@ impl<'a> BlockRef<'a> {
         self.find_with_prefetch(key, hash, |_| ())
     }
 
-    /// [`BlockRef::find`]. It tells `next` in which runs it is about to look: at the first keys of several, or at all of one.
+    /// As [`BlockRef::find`], but first passes the runs to be read to `next` for prefetching. Of several runs
+    /// only the first keys are read; a single run is scanned.
     pub fn find_with_prefetch(
         &self,
         key: KeyRef<'_>,
@@ -416,9 +416,9 @@ impl<'a> BlockRef<'a> {
         if head.a != key.cf.0 {
             return Ok(None);
         }
-        // Each key of the run is compared where it leaves the one before it. `matched` bytes of that one
-        // equal the target's, and it is below the target. A key that shares more with it is below too; one
-        // that shares less is above.
+        // Compare each key only from where it diverges from the previous one. The previous key is below the
+        // target and shares `matched` bytes with it. A key with a longer shared prefix is also below the target,
+        // and one with a shorter prefix is above it.
         let mut matched = common_prefix(first, target);
         loop {
             at = head.next as usize;

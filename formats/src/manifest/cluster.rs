@@ -1,4 +1,4 @@
-//! What a manifest says of raft groups and regions.
+//! Manifest records for Raft groups and regions.
 //!
 //! Who may call it: `manifest`, whose edits 14 to 17 these are.
 //!
@@ -7,7 +7,7 @@
 //!             truncated index, truncated term
 //! removal  := group, segment, offset
 //! region   := id, start key, end key, epoch version, epoch conf version, state u8, count, peer*
-//! key      := len, bytes                                 an empty end key: up to the last key there can be
+//! key      := len, bytes                                 an empty end key: unbounded
 //! peer     := store id, peer id                                                                  `count` of them
 //! ```
 //! Numbers without a width are varints.
@@ -18,10 +18,10 @@ use crate::bytes::{Malformed, Reader};
 use crate::varint;
 use crate::walfs::Position;
 
-/// Where the log of a raft group stands.
+/// The WAL position and progress of a Raft group.
 ///
-/// A group's records from (`segment`, `offset`) on are needed: the log is not released from there on. Segment 0
-/// says that no record was stated to be unneeded yet: then all of the group's records are.
+/// The group needs its records from (`segment`, `offset`) on, so the WAL is retained from there. Segment 0 means
+/// that no position is recorded yet, and all of the group's records are needed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RaftPointer {
     /// The group.
@@ -87,7 +87,7 @@ impl RaftPointer {
     }
 }
 
-/// How far a region is in its life. It only ever goes on.
+/// The lifecycle state of a region. It only moves forward.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 #[repr(u8)]
 pub enum RegionState {
@@ -96,7 +96,7 @@ pub enum RegionState {
     New = 0,
     /// Served.
     Running = 1,
-    /// On its way out of this store.
+    /// Being removed from this store.
     Removing = 2,
     /// Gone from this store; kept so that a late message does not bring it back.
     Tombstone = 3,
@@ -124,7 +124,7 @@ impl RegionState {
     }
 }
 
-/// Which version of a region is meant.
+/// The region's epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RegionEpoch {
     /// Grows with each split and merge.
@@ -133,7 +133,7 @@ pub struct RegionEpoch {
     pub conf_version: u64,
 }
 
-/// A copy of a region.
+/// A replica of a region.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RegionPeer {
     /// The store that holds it.
@@ -149,13 +149,13 @@ pub struct RegionMeta {
     pub id: u64,
     /// Its first key.
     pub start_key: Vec<u8>,
-    /// The first key behind it; empty: it has no end.
+    /// The exclusive end key; empty means unbounded.
     pub end_key: Vec<u8>,
-    /// Its version.
+    /// The region's epoch.
     pub epoch: RegionEpoch,
-    /// Its copies.
+    /// Its replicas.
     pub peers: Vec<RegionPeer>,
-    /// How far it is in its life on this store.
+    /// Its lifecycle state on this store.
     pub state: RegionState,
 }
 
@@ -189,7 +189,8 @@ impl RegionMeta {
         let state = RegionState::of(r.u8(what)?).ok_or(Malformed::new(at, what))?;
         let count = r.varint("count of peers")?;
         let mut peers = Vec::new();
-        // Not reserved by `count`: a peer takes at least two bytes, so the loop ends with the data.
+        // Do not preallocate from the untrusted `count`. Each item takes at least two bytes, so the input bounds
+        // the loop.
         for _ in 0..count {
             peers.push(RegionPeer { store_id: r.varint("store id")?, peer_id: r.varint("peer id")? });
         }

@@ -1,4 +1,5 @@
-//! What a stream stores: its entries, consumer groups, and what consumers have not acknowledged.
+//! Stored formats of a stream: entries, consumer groups and pending entries. A *part* is the suffix of a row's
+//! key after the collection prefix.
 //!
 //! ```text
 //! value of the key       := head without ends, state
@@ -13,10 +14,10 @@
 //!   0x02, group u64, 0x02, consumer u64, id            nothing
 //! id := milliseconds u64, sequence u64
 //! ```
-//! Integers within parts are big-endian, in values little-endian. `first id` is that of the first entry, 0-0 if there is
-//! none; `lowest id` is that of the group's first pending entry, 0-0 if there is none. `read` is how many entries of the
-//! stream the group has read, -1 if that is not known; times are Unix milliseconds, `active` is -1 before the first entry.
-//! Each pending entry of a group has one row under 0x01 and one under 0x02.
+//! Integers within parts are big-endian, in values little-endian. `first id` is that of the first entry, 0-0 if
+//! there is none; `lowest id` is that of the group's first pending entry, 0-0 if there is none. `read` is how
+//! many entries of the stream the group has read, -1 if that is not known; times are Unix milliseconds, `active`
+//! is -1 before the first entry. Each pending entry of a group has one row under 0x01 and one under 0x02.
 
 use alloc::vec::Vec;
 
@@ -30,19 +31,19 @@ const CONSUMER: u8 = 0;
 const PENDING: u8 = 1;
 const OWNED: u8 = 2;
 
-/// The name of an entry.
+/// A stream entry id.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Id {
     /// Milliseconds.
     pub ms: u64,
-    /// Tells entries of one millisecond apart.
+    /// The sequence number within the millisecond.
     pub seq: u64,
 }
 
 impl Id {
     /// 0-0, which no entry has.
     pub const MIN: Self = Self { ms: 0, seq: 0 };
-    /// The last one.
+    /// The maximum id.
     pub const MAX: Self = Self { ms: u64::MAX, seq: u64::MAX };
 
     /// The next higher id.
@@ -63,12 +64,12 @@ impl Id {
         }
     }
 
-    /// The form in which ids sort.
+    /// Encodes the id as order-preserving bytes.
     pub fn to_sorted(self) -> [u8; 16] {
         (u128::from(self.ms) << 64 | u128::from(self.seq)).to_be_bytes()
     }
 
-    /// The id of [`Id::to_sorted`].
+    /// The inverse of [`Id::to_sorted`].
     pub const fn from_sorted(bytes: [u8; 16]) -> Self {
         let both = u128::from_be_bytes(bytes);
         Self { ms: (both >> 64) as u64, seq: both as u64 }
@@ -84,14 +85,14 @@ impl Id {
     }
 }
 
-/// What stands behind the head of a stream.
+/// Stream metadata, stored after the head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct State {
-    /// The highest id that an entry had: the next one is higher.
+    /// The last generated id. New ids must be greater.
     pub last: Id,
     /// The first entry, 0-0 if there is none.
     pub first: Id,
-    /// The highest id that was deleted by itself, 0-0 if none was.
+    /// The highest id deleted individually rather than by trimming; 0-0 if none.
     pub highest_deleted: Id,
     /// Entries that were ever added.
     pub added: u64,
@@ -115,7 +116,7 @@ impl State {
         }
     }
 
-    /// The state in the value of a stream's key, behind the head.
+    /// The state in the value of a stream's key, after the head.
     ///
     /// # Errors
     /// [`Malformed`] if there is none.
@@ -132,7 +133,7 @@ impl State {
         })
     }
 
-    /// How many entries were added up to `id`, if that can be told of a stream of `count` entries without counting them.
+    /// The number of entries added up to `id`, if it can be derived without a scan. `count` is the stream's length.
     pub fn read_up_to(&self, count: u64, id: Id) -> Option<u64> {
         if self.added == 0 {
             return Some(0);
@@ -140,7 +141,7 @@ impl State {
         if id == self.last || (count == 0 && id < self.last) {
             return Some(self.added);
         }
-        // Something behind the first entry may have been deleted.
+        // Something after the first entry may have been deleted.
         let has_gaps = self.highest_deleted != Id::MIN && self.highest_deleted >= self.first;
         if id > self.last || has_gaps {
             return None;
@@ -159,15 +160,15 @@ impl State {
 pub struct Group {
     /// Its number: the rows of its consumers carry it.
     pub number: u64,
-    /// The last id that was given to a consumer.
+    /// The last delivered id.
     pub last: Id,
     /// Entries of the stream that it has read, if that is known.
     pub read: Option<u64>,
-    /// Entries that were given and not acknowledged.
+    /// The number of pending entries.
     pub pending: u64,
     /// The first of them, 0-0 if there is none.
     pub lowest: Id,
-    /// Its consumers.
+    /// The number of consumers.
     pub consumers: u64,
     /// No consumer has this number or a higher one.
     pub next_consumer: u64,
@@ -176,7 +177,7 @@ pub struct Group {
 const GROUP_ROW: &str = "consumer group";
 const UNKNOWN: u64 = u64::MAX;
 
-/// A number that may be unknown; one that is too high counts as that.
+/// Encodes an optional number. Values above `i64::MAX` are stored as unknown.
 fn known(number: Option<u64>) -> u64 {
     number.filter(|number| i64::try_from(*number).is_ok()).unwrap_or(UNKNOWN)
 }
@@ -224,11 +225,11 @@ impl Group {
 /// A consumer of a group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Consumer {
-    /// Its number within the group: the rows of what it has not acknowledged carry it.
+    /// Its number within the group, which is part of the keys of its pending entries.
     pub number: u64,
-    /// When it last asked for something, in Unix milliseconds.
+    /// The time of its last attempted read or claim, in Unix milliseconds.
     pub seen: u64,
-    /// When it last got something.
+    /// The time of its last successful read or claim.
     pub active: Option<u64>,
     /// Entries that it has not acknowledged.
     pub pending: u64,
@@ -260,12 +261,12 @@ impl Consumer {
     }
 }
 
-/// An entry that was given to a consumer and not acknowledged.
+/// An entry that was delivered to a consumer and not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pending<'p> {
-    /// When it was given last, in Unix milliseconds.
+    /// The last delivery time, in Unix milliseconds.
     pub delivered: u64,
-    /// How often it was given.
+    /// The delivery count.
     pub deliveries: u64,
     /// The name of the consumer.
     pub consumer: &'p [u8],
@@ -307,7 +308,7 @@ pub struct Fields<'e>(Reader<'e>);
 const FIELD: &str = "field of a stream's entry";
 
 impl<'e> Fields<'e> {
-    /// Those of a stored entry.
+    /// Iterates over a stored entry.
     pub const fn of(entry: &'e [u8]) -> Self {
         Self(Reader::new(entry))
     }
@@ -335,12 +336,12 @@ pub fn entry_part(id: Id) -> [u8; 17] {
     part
 }
 
-/// The part of a group; without a name, the first that one may have.
+/// The part of a group. An empty name gives the lower bound for a scan.
 pub fn group_part(name: &[u8]) -> Vec<u8> {
     [&[GROUP], name].concat()
 }
 
-/// The first part behind those of all groups' names.
+/// The exclusive upper bound of the group rows.
 pub const GROUPS_END: [u8; 1] = [OF_GROUP];
 
 /// The first bytes of all parts that belong to a group.
@@ -350,7 +351,7 @@ pub fn of_group(group: u64) -> [u8; 9] {
     part
 }
 
-/// The part of a consumer; without a name, the first that one may have.
+/// The part of a consumer. An empty name gives the lower bound for a scan.
 pub fn consumer_part(group: u64, name: &[u8]) -> Vec<u8> {
     [&of_group(group), &[CONSUMER][..], name].concat()
 }
@@ -365,7 +366,7 @@ pub fn owned_part(group: u64, consumer: u64, id: Id) -> Vec<u8> {
     [&of_group(group), &[OWNED][..], &consumer.to_be_bytes(), &id.to_sorted()].concat()
 }
 
-/// What a part is.
+/// A decoded key suffix of a stream row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Part<'p> {
     /// An entry.
@@ -386,7 +387,7 @@ impl<'p> Part<'p> {
     /// Reads a part.
     ///
     /// # Errors
-    /// [`Malformed`] if it is none.
+    /// [`Malformed`] if the encoding is invalid.
     pub fn decode(part: &'p [u8]) -> Result<Self, Malformed> {
         let mut reader = Reader::new(part);
         let [kind] = reader.array(PART)?;

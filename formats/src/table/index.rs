@@ -5,7 +5,7 @@
 //! block     := stored_len << 1 | continues (varint), rest_len varint, rest
 //! separator := common, rest
 //! ```
-//! The data blocks lie one behind the other from offset 0; `stored_len` includes the trailer. `continues` says
+//! The data blocks are contiguous from offset 0; `stored_len` includes the trailer. `continues` says
 //! that the first key of the block is the last key of the block before.
 //!
 //! Separators are byte strings of the form `family (u32, big-endian), user key bytes`, cut short: the order of
@@ -13,8 +13,8 @@
 //! key of the next block, or equal to both if that block continues the key. `common` is what all of them
 //! begin with. A key's block is the first one whose separator is at or above the key.
 //!
-//! In memory the separators of each family stand apart. The search compares eight big-endian bytes of each, those after what
-//! all of the family share; only where these are equal it looks at whole separators.
+//! In memory, separators are grouped by family. A search compares the eight big-endian bytes after the family's
+//! common prefix, and compares whole separators only on a tie.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -59,7 +59,7 @@ fn shorten(a: &mut Vec<u8>, b: &[u8]) {
     }
 }
 
-/// Collects what the index says, block after block.
+/// Builds a table index, one block at a time.
 #[derive(Debug, Default)]
 pub struct IndexBuilder {
     lens: Vec<u64>,
@@ -91,7 +91,7 @@ impl IndexBuilder {
         self.ends.push(self.separators.len());
     }
 
-    /// Bytes that the index takes up to now, about.
+    /// The approximate size of the index so far.
     pub fn bytes(&self) -> usize {
         self.separators.len() + 4 * self.lens.len()
     }
@@ -138,8 +138,8 @@ impl IndexWalk {
         Ok(Self { common: r.offset() - common_len..r.offset(), at: r.offset(), blocks: 0..blocks_end })
     }
 
-    /// Moves past the next block that may hold `key` or a later one, and gives its place in the file. `bytes` is the same
-    /// index in every call.
+    /// Moves past the next block that may hold `key` or a later one, and returns its range in the file. `bytes`
+    /// is the same index in every call.
     pub fn next_block(&mut self, bytes: &[u8], key: KeyRef<'_>) -> Result<Option<Range<u64>>, Malformed> {
         let common = bytes.get(self.common.clone()).unwrap_or_default();
         let mut r = Reader::new(bytes);
@@ -176,17 +176,17 @@ pub struct Index {
     continues: Vec<u64>,
 }
 
-/// The separators of one family: its keys often begin alike, those of several families do not.
+/// The separators of one family. Keys within a family often share a prefix, unlike keys across families.
 #[derive(Debug, Clone)]
 struct Run {
-    /// The family, as a number with how many bytes of it there are: a separator that was cut below four is a run of its
-    /// own. These order as the bytes do.
+    /// The family id and how many of its four bytes are present. A separator shorter than four bytes forms its
+    /// own run. These pairs sort like the bytes.
     family: (u32, usize),
     /// Number of the first separator.
     start: usize,
-    /// What the user keys of all of them begin with.
+    /// The common prefix of the run's user keys.
     common: Vec<u8>,
-    /// Where the separators differ first: so many bytes behind [`Index::common`].
+    /// The offset, after [`Index::common`], at which the separators first differ.
     skip: usize,
     /// Eight bytes of each from there on.
     words: Words,
@@ -253,11 +253,11 @@ impl Index {
             let head = first.get(..4).unwrap_or(&first);
             let mut family = [0; 4];
             family[..head.len()].copy_from_slice(head);
-            // What the rests of this family begin with: the bytes of it that are not in `common`.
+            // The bytes of the family id that are not in `common`. Every suffix of this family starts with them.
             let left = head.get(self.common.len()..).unwrap_or_default();
             let same = |i: &usize| head.len() == 4 && self.rest(*i).starts_with(left);
             let end = (start + 1..self.blocks()).find(|i| !same(i)).unwrap_or(self.blocks());
-            // They are sorted: what the first and the last share, all do.
+            // Separators are sorted, so the common prefix of the first and last is common to all.
             let shared = common_prefix(&first, &self.separator(end - 1));
             // All share `self.common`, so it is not longer.
             let skip = shared.saturating_sub(self.common.len());
@@ -284,8 +284,8 @@ impl Index {
         [&self.common, self.rest(i)].concat()
     }
 
-    /// A key at or above the last one of block `i` and not above the first one of the next; `None` behind the last block, and
-    /// where the next block is of another family.
+    /// A key at or above the last key of block `i`, and not above the first key of the next. `None` past the last
+    /// block, or if the separator is shorter than a family id, which can happen between families.
     pub fn key_behind(&self, i: usize) -> Option<KeyBuf> {
         let separator = if i < self.blocks() { self.separator(i) } else { return None };
         let (family, user_key) = separator.split_first_chunk::<4>()?;
@@ -305,7 +305,7 @@ impl Index {
         Some((start, *self.offsets.get(i + 1)? - start))
     }
 
-    /// Is the first key of block `i` the last one of the block before? False behind the last block.
+    /// Is the first key of block `i` the last one of the block before? False after the last block.
     #[inline]
     pub fn continues(&self, i: usize) -> bool {
         self.continues.get(i / 64).is_some_and(|bits| bits >> (i % 64) & 1 != 0)
@@ -317,7 +317,7 @@ impl Index {
         self.find_with_prefetch(key, |_| ())
     }
 
-    /// [`Index::find`]. Before its last step it may tell `near` a few numbers, among which the answer most likely is.
+    /// As [`Index::find`]. Before the last step it may pass the likely block numbers to `near`, for prefetching.
     #[inline]
     pub fn find_with_prefetch(&self, key: KeyRef<'_>, near: impl FnOnce(Range<usize>)) -> usize {
         let family = (key.cf.0, 4);
@@ -332,7 +332,7 @@ impl Index {
             _ => return run.start + run.words.len(),
         };
         let target = word(rest);
-        // Zeros that pad a word say nothing, and keys may begin alike, so among equal words whole separators decide.
+        // Equal words are ambiguous because of zero padding and longer shared prefixes, so compare whole separators.
         let mut from = run.words.first_from(target, |at| near(run.start + at..run.start + at + GROUP));
         let mut to = match run.words.get(from) {
             Some(word) if word == target => run.words.first_behind(target),

@@ -3,14 +3,14 @@
 //! Who may call it: the table builder and reader of the engine.
 //!
 //! ```text
-//! file    := data block *, [filter], [range deletes], props, index, footer     nothing between or behind
+//! file    := data block *, [filter], [range deletes], props, index, footer     no gaps, no trailing bytes
 //! section := bytes, codec u8 (0), crc u32        sealed like a data block, see `block`
 //! footer  := uid u128, blocks_end u64, filter_end u64, ranges_end u64, props_end u64, index_end u64,
 //!            version u32, crc u32, magic "nokv.tbl"                                            72 bytes
 //! ```
 //! Each `_end` is where that part ends in the file, its trailer included, and the next one starts; an empty
 //! filter or range-delete section takes no bytes. `index_end` is where the footer starts. The footer's CRC
-//! covers all bytes of the footer before it. Magic, CRC and their places are the same in every version.
+//! covers all bytes of the footer before it. Magic, CRC and their offsets are the same in every version.
 
 mod index;
 mod ranges;
@@ -52,11 +52,11 @@ const COVERED: usize = FOOTER_BYTES - 12;
 pub enum FooterError {
     /// Its bytes are not a footer.
     Malformed(Malformed),
-    /// It is a whole footer of this format version, which this code does not know.
+    /// The footer is intact but has this unsupported format version.
     Version(u32),
 }
 
-/// Where the parts of a table lie.
+/// The table footer, which locates each section.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Footer {
     /// Chosen when the table was built.
@@ -74,22 +74,22 @@ pub struct Footer {
 }
 
 impl Footer {
-    /// Place of the filter.
+    /// Byte range of the filter.
     pub const fn filter(&self) -> Range<u64> {
         self.blocks_end..self.filter_end
     }
 
-    /// Place of the range deletes.
+    /// Byte range of the range deletes.
     pub const fn ranges(&self) -> Range<u64> {
         self.filter_end..self.ranges_end
     }
 
-    /// Place of the properties.
+    /// Byte range of the properties.
     pub const fn props(&self) -> Range<u64> {
         self.ranges_end..self.props_end
     }
 
-    /// Place of the index.
+    /// Byte range of the index.
     pub const fn index(&self) -> Range<u64> {
         self.props_end..self.index_end
     }

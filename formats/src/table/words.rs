@@ -1,7 +1,7 @@
-//! A sorted row of words that is searched with few cache misses.
+//! A static, cache-friendly search tree over sorted `u64` words.
 //!
-//! Above the row stand rows of the greatest word of each group of eight, up to one that is a group itself. A search reads one
-//! group of each row, from the top: that is a cache line, and all rows but the lowest fit a processor's own cache.
+//! Each level holds the maximum of every group of eight in the level below, up to a top level of one group. A
+//! search reads one group, which is one cache line, per level. All levels but the lowest fit in the CPU cache.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 /// Words of a group.
 pub(super) const GROUP: usize = 8;
 
-/// A cache line. The last one of a row is filled up with the highest word, which is below no other.
+/// One cache line. The last group of a level is padded with `u64::MAX`, which is never below a target.
 #[derive(Debug, Clone)]
 #[repr(align(64))]
 struct Group([u64; GROUP]);
@@ -17,9 +17,9 @@ struct Group([u64; GROUP]);
 /// Sorted words. The default has none.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Words {
-    /// The words first, then each row above, but for the top one.
+    /// The levels from the bottom up, excluding the top.
     rows: Box<[Box<[Group]>]>,
-    /// At most a group. It is not filled up: an index may have many families of one word each.
+    /// The top level, at most one group. It is unpadded, because an index may have many one-word families.
     top: Box<[u64]>,
     len: usize,
 }
@@ -56,11 +56,11 @@ impl Words {
         }
     }
 
-    /// Number of the first word that is not below `target`; how many there are if all are. Before it reads the lowest of several rows, it
-    /// tells `near` where the group begins in which it will look.
+    /// The index of the first word `>= target`, or the length if there is none. Before reading the lowest of
+    /// several levels, it passes the group's start index to `near`, for prefetching.
     #[inline]
     pub(super) fn first_from(&self, target: u64, near: impl FnOnce(usize)) -> usize {
-        // No row has a group behind the end, where a search gets if all words are below.
+        // If all words are below the target, the group index runs past the end of a level.
         let step =
             |at: usize, row: &[Group]| row.get(at).map(|group| at * GROUP + count_below(&group.0, target));
         let at = count_below(&self.top, target);
@@ -69,7 +69,7 @@ impl Words {
         group.inspect(|group| near(group * GROUP)).and_then(|group| step(group, lowest)).unwrap_or(self.len)
     }
 
-    /// Number of the first word above `target`; how many there are if none is.
+    /// The index of the first word `> target`, or the length if there is none.
     pub(super) fn first_behind(&self, target: u64) -> usize {
         target.checked_add(1).map_or(self.len, |next| self.first_from(next, |_| ()))
     }

@@ -13,7 +13,7 @@ use crate::planted::{self, Checksum};
 pub const FRAME_HEAD_BYTES: usize = 8;
 /// Head and trailer.
 pub const FRAME_OVERHEAD_BYTES: usize = FRAME_HEAD_BYTES + TRAILER.len();
-/// What stands behind a payload.
+/// The marker that follows every payload.
 pub const TRAILER: [u8; 8] = [0xDE, 0xAD, 0xBE, 0xEF, 0xFE, 0xED, 0xFA, 0xCE];
 
 const TRAILER_AND_ZEROS: [u8; 16] = {
@@ -31,7 +31,7 @@ struct Head {
 
 const _: () = assert!(size_of::<Head>() == FRAME_HEAD_BYTES);
 
-/// Bytes of the frame of a payload of `payload_len` bytes; `None` if that cannot be.
+/// Bytes of the frame of a payload of `payload_len` bytes; `None` if it is too long.
 #[inline]
 pub const fn frame_len(payload_len: usize) -> Option<usize> {
     if payload_len > u32::MAX as usize {
@@ -70,7 +70,7 @@ pub fn finish_frame(out: &mut Vec<u8>, start: usize) {
     out[start + 4..start + 8].copy_from_slice(&len.to_le_bytes());
     let crc = crc32c(&out[start + 4..]);
     out[start..start + 4].copy_from_slice(&crc.to_le_bytes());
-    // Always as much as there can be, as copies of a fixed length cost least; then what is too much goes.
+    // Append the maximum padding and then truncate, because a fixed-size copy is cheapest.
     let end = start + (out.len() - start + TRAILER.len()).next_multiple_of(8);
     out.extend_from_slice(&TRAILER_AND_ZEROS);
     out.truncate(end);
@@ -100,29 +100,29 @@ pub struct Frame<'a> {
     pub payload: &'a [u8],
 }
 
-/// What lies at a place of a segment.
+/// The result of parsing at an offset of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found<'a> {
     /// A whole record.
     Record(Frame<'a>),
     /// A zero head, or no room for one more frame: the records end here.
     End,
-    /// Neither; `offset` is that of the frame.
+    /// A corrupt or torn frame; the error's `offset` is that of the frame.
     Damage(Malformed),
 }
 
-/// What a frame's head says, before anything behind it was read.
+/// The result of parsing only a frame's head.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ahead {
     /// A zero head: the records end here.
     End,
-    /// No record starts so.
+    /// The head is invalid.
     Damage(&'static str),
-    /// Perhaps a record.
+    /// A plausible head. The rest of the frame is unchecked.
     Frame(FrameHead),
 }
 
-/// The head of a frame that would fit. Nothing of the rest was looked at.
+/// The head of a frame that fits in the file. The rest of the frame is unchecked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameHead {
     crc: u32,
@@ -149,20 +149,20 @@ impl Ahead {
 }
 
 impl FrameHead {
-    /// Checks what stands behind the payload: trailer and padding, which are the last of the `frame_len` bytes.
+    /// Checks the trailer and padding after the payload.
     ///
     /// # Errors
-    /// What was expected.
+    /// Returns a description of what was expected.
     #[inline]
     pub fn check_tail(&self, tail: &[u8]) -> Result<(), &'static str> {
         let padding = tail.strip_prefix(&TRAILER).ok_or("the trailer of a record")?;
         if padding.iter().any(|b| *b != 0) { Err("zero padding after a record") } else { Ok(()) }
     }
 
-    /// Checks the checksum, given that of length and payload.
+    /// Compares the stored checksum with `crc`, computed over the length and payload.
     ///
     /// # Errors
-    /// What was expected.
+    /// Returns a description of what was expected.
     #[inline]
     pub fn check_crc(&self, crc: u32) -> Result<(), &'static str> {
         let is_right = crc == self.crc || planted::ignores(Checksum::LogRecord);
@@ -170,7 +170,7 @@ impl FrameHead {
     }
 }
 
-/// What lies at offset `at` of the segment `bytes`.
+/// Parses the frame at offset `at` of the segment `bytes`.
 #[inline]
 pub fn frame_at(bytes: &[u8], at: usize) -> Found<'_> {
     let damage = |what| Found::Damage(Malformed::new(at, what));
@@ -195,10 +195,10 @@ pub fn frame_at(bytes: &[u8], at: usize) -> Found<'_> {
     Found::Record(Frame { offset: at as u64, end: (at + head.frame_len) as u64, payload })
 }
 
-/// What is expected where fewer bytes than a head are left, and not all of them are zero.
+/// The error text for non-zero trailing bytes that are too short for a frame head.
 pub const SHORT_HEAD: &str = "a frame head";
 
-/// Walks the records of a segment's bytes, header included. Stays at the first place that holds no record.
+/// Iterates over the records of a segment, whose bytes include the header. Stops at the first offset without one.
 #[derive(Debug, Clone)]
 pub struct Scanner<'a> {
     bytes: &'a [u8],
@@ -206,7 +206,7 @@ pub struct Scanner<'a> {
 }
 
 impl<'a> Scanner<'a> {
-    /// Starts behind the header.
+    /// Starts after the header.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self { bytes, at: HEADER_BYTES }
     }
@@ -232,14 +232,14 @@ impl<'a> Scanner<'a> {
     }
 }
 
-/// The first whole record that starts at `from` or behind it, at any multiple of 8. Looking stops when
-/// `budget` bytes were checksummed, so that bytes made to look like many long records cost no more than that.
+/// Finds the first intact record at an 8-byte-aligned offset at or after `from`. Gives up after checksumming
+/// `budget` bytes, which bounds the cost of input crafted to look like many long records.
 pub fn find_whole_record<'a>(bytes: &'a [u8], from: usize, budget: &mut usize) -> Option<Frame<'a>> {
     let mut at = from.checked_next_multiple_of(8)?;
     while let Some(rest) = bytes.get(at..) {
         let (head, _) = Head::ref_from_prefix(rest).ok()?;
         let len = head.len.get() as usize;
-        // The trailer is looked at before the checksum is worked out.
+        // Check the trailer first, to avoid computing the checksum.
         if (len != 0 || head.crc.get() != 0) && frame_len(len).is_some_and(|n| n <= rest.len()) {
             let tail = FRAME_HEAD_BYTES + len;
             if rest.get(tail..tail + TRAILER.len()) == Some(&TRAILER[..]) {
@@ -254,7 +254,7 @@ pub fn find_whole_record<'a>(bytes: &'a [u8], from: usize, budget: &mut usize) -
     None
 }
 
-/// How many whole records lie at `from` or behind it. Records inside a record are not counted.
+/// Counts the intact records at or after `from`, excluding records embedded in another's payload.
 pub fn count_whole_records(bytes: &[u8], from: usize) -> u64 {
     let mut budget = bytes.len().saturating_mul(8);
     let (mut count, mut at) = (0, from);

@@ -13,8 +13,8 @@
 //! 1. A frame starts at a multiple of 8 from the start of the file, the first at 64.
 //! 2. A frame head of zero crc and zero length is the clean end: no record has that head, since the checksum
 //!    of four zero bytes is not zero.
-//! 3. The log index of the i-th record is `first_log_index + i`; a first index of 0 means "no log indexes". The highest
-//!    number is the index of no record: none could follow.
+//! 3. The log index of the i-th record is `first_log_index + i`; a first index of 0 means "no log indexes". No record
+//!    has the index `u64::MAX`, because none could follow it.
 
 mod frame;
 #[cfg(test)]
@@ -43,9 +43,9 @@ use crate::versions::WALFS_HEADER;
 pub const HEADER_BYTES: usize = 64;
 /// First word of a segment.
 pub const MAGIC: u32 = 0x5557_414C;
-/// Header flag: the segment takes records.
+/// Header flag: the segment accepts appends.
 pub const FLAG_ACTIVE: u32 = 8;
-/// Header flag: the segment is whole and never written again.
+/// Header flag: the segment is complete and immutable.
 pub const FLAG_SEALED: u32 = 2;
 /// Stored size of an index entry.
 pub const INDEX_ENTRY_BYTES: usize = 16;
@@ -75,14 +75,15 @@ const _: () = assert!(core::mem::offset_of!(StoredHeader, first_log_index) == 44
 const _: () = assert!(core::mem::offset_of!(StoredHeader, marker) == 52);
 const _: () = assert!(core::mem::offset_of!(StoredHeader, crc) == CRC_AT);
 
-/// What a segment's header says.
+/// A decoded segment header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentHeader {
     /// When the segment was made, in nanoseconds since the Unix epoch.
     pub created_ns: u64,
     /// When the header was last written, in nanoseconds since the Unix epoch.
     pub modified_ns: u64,
-    /// Where the next frame goes. True at sync, seal and close only: openers of an active segment scan.
+    /// The offset of the next frame. Accurate only after a sync, seal or close, so an active segment is scanned
+    /// on open.
     pub write_offset: u64,
     /// How many records lie before `write_offset`.
     pub entry_count: u64,
@@ -90,7 +91,7 @@ pub struct SegmentHeader {
     pub flags: u32,
     /// Log index of the first record, 0 for none.
     pub first_log_index: u64,
-    /// The owner's own word.
+    /// An application-defined value.
     pub marker: u32,
 }
 
@@ -108,12 +109,12 @@ impl SegmentHeader {
         }
     }
 
-    /// Does the segment take records?
+    /// Returns whether the segment accepts appends.
     pub const fn is_active(&self) -> bool {
         self.flags & FLAG_ACTIVE != 0
     }
 
-    /// Is the segment whole and never written again?
+    /// Returns whether the segment is complete and immutable.
     pub const fn is_sealed(&self) -> bool {
         self.flags & FLAG_SEALED != 0
     }
@@ -169,7 +170,7 @@ impl SegmentHeader {
     }
 }
 
-/// Place of a record: its segment and the offset of its frame. The order is that of the log.
+/// A record's segment and frame offset. Positions sort in log order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Position {
     /// Number of the segment, from 1.
@@ -255,8 +256,8 @@ pub fn encode_index(entries: impl IntoIterator<Item = IndexEntry>, out: &mut Vec
     }
 }
 
-/// Reads an index file and believes it only if it agrees with the header of its sealed segment: the first
-/// frame at 64, each next where the one before ends, the end at the write offset, as many as the header says.
+/// Decodes an index file and validates it against its sealed segment's header. The frames must be contiguous from
+/// offset 64 to the write offset, and match the entry count.
 ///
 /// # Errors
 /// Any disagreement: the caller rebuilds the index from the segment.

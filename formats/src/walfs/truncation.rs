@@ -1,4 +1,4 @@
-//! A truncation that was decided and may not be finished: a small file in the log's directory. See
+//! The intent record of a truncation that may be incomplete: a small file in the log's directory. See
 //! `core::wal::truncate` for the order of the steps.
 //!
 //! ```text
@@ -46,7 +46,7 @@ const _: () = assert!(core::mem::offset_of!(Stored, crc) == CRC_AT);
 pub enum Truncation {
     /// Nothing: the log starts again with segment 1.
     Reset,
-    /// Everything before `end`, whose segment has `entries` records before it and takes the next ones.
+    /// Everything before `end`. Its segment keeps `entries` records and becomes the active one.
     Cut {
         /// Where the log is to end.
         end: Position,
