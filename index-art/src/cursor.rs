@@ -1,14 +1,12 @@
-//! The cursor: owns the tree, stands on a leaf, and remembers the way to it.
+//! A cursor that keeps the tree alive and holds a leaf with the path to it.
 //!
-//! A seek goes down from the root without a look at the compressed bytes, compares the key with a leaf there,
-//! and so finds the node where the key parts from the tree: all below that node lies before the key, or all
-//! behind it.
+//! A seek descends from the root, skipping compressed bytes, and compares the key with a leaf. This finds the
+//! node at which the key diverges from the tree. That node's whole subtree is either before or after the key.
 //!
-//! A step climbs the remembered way, and checks each part of it first: if a node is not marked `replaced` and
-//! its slot still leads to the part below, then that is the way of now (rule 5 of the crate's page: what is
-//! not replaced is in the tree), and a key that was inserted before the step is at or above the next part. If
-//! a check fails, the cursor seeks its key again and steps from there: that way was found after the step
-//! began, so it needs no check.
+//! A step climbs the saved path and validates each node first. If the node is not marked `replaced` and its slot
+//! still points to the node below, that part of the path is current (rule 5 in the crate docs: an unreplaced node
+//! is in the tree), so the step misses no key inserted before it. If a check fails, the cursor seeks its key
+//! again and steps from there. The new path was found after the step began, so it needs no validation.
 #![allow(unsafe_code)]
 
 mod living;
@@ -26,7 +24,7 @@ use crate::node::{Any, InnerRef, LeafRef, Node, NodeRef};
 use crate::seen::Seen;
 use crate::tree::Art;
 
-/// Which way a move goes.
+/// The direction of iteration.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Way {
     Forward,
@@ -34,7 +32,7 @@ enum Way {
 }
 
 impl Way {
-    /// The nearest child this way, from `branch` if one is given, else the first of all.
+    /// The next child after `branch` in this direction, or the first one if `branch` is `None`.
     #[inline]
     fn child<'a>(
         self,
@@ -49,12 +47,12 @@ impl Way {
     }
 }
 
-/// An inner node on the way, and where the way goes on.
+/// An inner node on the path, and the branch taken from it.
 #[derive(Clone, Copy)]
 struct Step {
     inner: NonNull<Any>,
     branch: Branch,
-    /// What was seen of `inner`.
+    /// The cached key bytes of `inner`.
     seen: Seen,
 }
 
@@ -69,13 +67,13 @@ pub struct ArtCursor {
     entry: EntryPosition,
 }
 
-// SAFETY: the pointers lead into the arena of `tree`, which is `Send` and `Sync` and goes with the cursor;
-// what lies there is immutable but for atomics.
+// SAFETY: the pointers lead into the arena of `tree`, which is `Send` and `Sync` and which the cursor keeps alive.
+// Its contents are immutable except for atomics.
 unsafe impl Send for ArtCursor {}
 // SAFETY: as above; moving takes `&mut self`.
 unsafe impl Sync for ArtCursor {}
 
-/// The node of the tree whose arena is borrowed with `tree`.
+/// Converts a raw node pointer to a reference whose lifetime is that of the tree borrow.
 #[inline]
 fn resolve(_tree: &Art, raw: NonNull<Any>) -> NodeRef<'_> {
     // SAFETY: called only with nodes of the cursor's own tree (fields `way` and `leaf`).
@@ -104,14 +102,14 @@ impl ArtCursor {
             leaf.map_or((None, EntryPosition::END), |(leaf, entry)| (Some(leaf), entry));
     }
 
-    /// To the first leaf, in the direction of `way`, at or below `node`.
+    /// Moves to the first leaf of the subtree at `node`, in direction `way`.
     fn descend(&mut self, node: NonNull<Any>, way: Way) {
         let mut at = resolve(&self.tree, node);
         let found = loop {
             match at.get() {
                 Node::Leaf(leaf) => break Some((leaf.node().raw(), leaf.entries().first())),
                 Node::Inner(inner) => {
-                    // An inner node has children from its first moment on.
+                    // An inner node always has children.
                     let mut seen = Seen::NOTHING;
                     let Some((branch, child)) = way.child(inner, None, &mut seen) else { break None };
                     self.way.push(Step { inner: inner.node().raw(), branch, seen });
@@ -122,7 +120,7 @@ impl ArtCursor {
         self.stand_on(found);
     }
 
-    /// To the nearest leaf behind the way, which is a way of now.
+    /// Moves to the next leaf beyond the saved path, which must be current.
     fn ascend(&mut self, way: Way) {
         let tree = &*self.tree;
         while let Some(step) = self.way.last_mut() {
@@ -137,7 +135,7 @@ impl ArtCursor {
         self.stand_on(None);
     }
 
-    /// To the extreme leaf of the tree.
+    /// Moves to the tree's first leaf in direction `way`.
     fn seek_end(&mut self, way: Way) {
         self.way.clear();
         match self.tree.root().map(NodeRef::raw) {
@@ -146,7 +144,7 @@ impl ArtCursor {
         }
     }
 
-    /// To `key`, or to the nearest key this way.
+    /// Moves to `key`, or to the nearest key in direction `way`.
     fn seek_key(&mut self, key: TreeKey<'_>, way: Way) {
         self.way.clear();
         let tree = &*self.tree;
@@ -167,18 +165,19 @@ impl ArtCursor {
             }
         };
         let Some(depth) = leaf.key().common(key) else {
-            // The leaf of an inner node was below it before any reader came, so it is not the key's.
+            // Exact match. It was reached by descent: an inner node's own leaf is linked before the node is
+            // published.
             let position = Some((leaf.node().raw(), leaf.entries().first()));
             return self.stand_on(position);
         };
         if let Some((inner, Some(branch))) = missing
             && depth >= inner.depth()
         {
-            // The key belongs into this node, where it has no child.
+            // The key belongs in this node, which has no child for it.
             self.way.push(Step { inner: inner.node().raw(), branch, seen: Seen::NOTHING });
             return self.ascend(way);
         }
-        // The key parts at `depth` from all below the first node behind that depth.
+        // At `depth`, the key diverges from the whole subtree of the first node deeper than that.
         let mut apart = at.raw();
         while let Some(step) = self.way.last()
             && inner_of(tree, *step).depth() > depth
@@ -190,7 +189,7 @@ impl ArtCursor {
         if lies == way { self.descend(apart, way) } else { self.ascend(way) }
     }
 
-    /// To the nearest key this way from the one it stands on.
+    /// Moves to the adjacent key in direction `way`.
     fn step(&mut self, way: Way) {
         let leaf = self.leaf.expect("the cursor is on a key");
         let tree = &*self.tree;
@@ -201,7 +200,7 @@ impl ArtCursor {
                 return self.step_anew(way);
             }
             if let Some((branch, child)) = way.child(inner, Some(step.branch), &mut step.seen) {
-                // Whoever steps once steps on: the one behind is on its way while this one is looked at.
+                // Scans usually continue, so prefetch the following sibling.
                 if let Some((_, behind)) = way.child(inner, Some(branch), &mut step.seen) {
                     behind.prefetch();
                 }
@@ -215,7 +214,7 @@ impl ArtCursor {
         if tree.root() == Some(below) { self.stand_on(None) } else { self.step_anew(way) }
     }
 
-    /// The step by a new way.
+    /// Rebuilds the path with a seek, then steps.
     #[cold]
     fn step_anew(&mut self, way: Way) {
         let tree = self.tree.clone();

@@ -1,36 +1,36 @@
-//! Marks at inner nodes below which all keys are deleted, so that a walk over what was deleted costs once.
+//! Marks subtrees that contain only tombstones, so that they are scanned only once.
 //!
-//! Who may call it: cursors that step over deleted keys make and use marks; inserts take them back.
+//! Cursors that skip deleted keys set and use the marks. Inserts clear them.
 //!
-//! A mark at a node says: of each key below, the newest entry is a delete of version MAX with a seq up to [`Gone::up_to`]. A
-//! read from that seq on sees nothing there.
+//! A marked node guarantees that the newest entry of every key below it is a delete at version MAX with a seq of
+//! at most [`Gone::up_to`]. A read at or after that seq sees nothing in the subtree.
 //!
-//! 1. One cursor at a time looks. It marks a node `LOOKED_AT`, meets the inserts, and only then looks at what is below; behind
-//!    the last key it turns the mark into `GONE`, if it is still there.
-//! 2. An insert links its entry, counts itself, and only then takes back the marks on the way to its key. Both meet at one
-//!    counter: either the cursor sees the entry, or the insert sees the mark.
-//! 3. A cursor leaves out nodes that are marked, and may then mark the one above. An insert that is at work on the marks has
-//!    perhaps passed the one above and not yet come to the one below: so no mark is made of what is looked at meanwhile. Both
-//!    meet at a second counter, of such inserts.
-//! 4. An insert ends before a read that may see its entry begins. So no such read finds a mark of before.
-//! 5. A delete takes no mark back: it lets nothing be seen. A node that takes the place of another one has no mark, and the
-//!    other one is not reached any more by reads that begin (rule 6 of the crate's page).
+//! 1. Only one cursor marks at a time. It sets `LOOKED_AT` on a node, synchronizes with inserts, and then scans
+//!    the subtree. After the last key it changes the mark to `GONE`, unless it was cleared.
+//! 2. An insert links its entry, increments the insert counter, and then clears the marks on the path to its key.
+//!    Both sides update that counter, so either the cursor sees the entry or the insert sees the mark.
+//! 3. A cursor skips marked nodes and may then mark their parent. An insert that is clearing marks may have
+//!    passed the parent without reaching the child yet, so nothing scanned meanwhile is marked. A second counter
+//!    tracks such inserts.
+//! 4. An insert finishes before any read that may see its entry begins, so such a read never finds a stale mark.
+//! 5. A delete clears no marks, since it makes nothing visible. A replacement node starts unmarked, and new reads
+//!    no longer reach the old node (rule 6 in the crate docs).
 
 use nokv_core::formats::Seq;
 use nokv_core::sync::{AtomicBool, AtomicU64, Ordering};
 
-/// What a tree knows of its marks.
+/// The tree-wide state of the tombstone marks.
 #[derive(Default)]
 pub struct Gone {
-    /// There is or was a mark.
+    /// Whether any cursor has ever started marking.
     has_marks: AtomicBool,
-    /// A cursor looks.
+    /// Whether a cursor is marking now.
     is_looking: AtomicBool,
     /// The highest seq of a delete below a mark.
     up_to: AtomicU64,
 }
 
-/// The right to make marks. Dropping it gives it back.
+/// A guard for the exclusive right to set marks.
 pub struct Look<'a>(&'a Gone);
 
 impl Drop for Look<'_> {
@@ -40,19 +40,19 @@ impl Drop for Look<'_> {
 }
 
 impl Gone {
-    /// May there be marks? For an insert that has counted itself.
+    /// Returns whether marks may exist. An insert must call it after incrementing the insert counter.
     #[inline]
     pub fn has_marks(&self) -> bool {
         self.has_marks.load(Ordering::Relaxed)
     }
 
-    /// Do the marks hold for a read at `seq`? For one that has seen the mark.
+    /// Returns whether the marks are valid for a read at `seq`. Call it after observing a mark.
     #[inline]
     pub fn is_before(&self, seq: Seq) -> bool {
         self.up_to.load(Ordering::Acquire) <= seq.0
     }
 
-    /// The right to make marks, unless another cursor has it.
+    /// Acquires the right to set marks, unless another cursor holds it.
     pub fn look(&self) -> Option<Look<'_>> {
         if self.is_looking.swap(true, Ordering::Acquire) {
             return None;
@@ -63,7 +63,7 @@ impl Gone {
 }
 
 impl Look<'_> {
-    /// A delete with this seq was seen: before the mark above it is made.
+    /// Records the seq of a tombstone. Call it before marking any ancestor as `GONE`.
     #[inline]
     pub fn saw(&self, seq: Seq) {
         if self.0.up_to.load(Ordering::Relaxed) < seq.0 {

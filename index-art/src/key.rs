@@ -12,7 +12,7 @@ pub struct TreeKey<'k> {
     user_key: &'k [u8],
 }
 
-/// Where a key goes at a node: it ends there, or goes on with a byte. Orders as the keys do.
+/// The branch that a key takes at a node: its next byte, or its end. Branches sort in key order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct Branch(u16);
 
@@ -20,7 +20,7 @@ impl Branch {
     /// The key ends.
     pub const END: Self = Self(0);
 
-    /// The key goes on with `byte`.
+    /// The key continues with `byte`.
     #[inline]
     pub const fn byte(byte: u8) -> Self {
         Self(byte as u16 + 1)
@@ -46,7 +46,7 @@ impl<'k> TreeKey<'k> {
         KeyRef::new(CfId(self.cf), self.user_key)
     }
 
-    /// Where the key goes at `depth`; `None` if it is shorter.
+    /// The key's branch at `depth`; `None` if it is shorter.
     #[inline]
     pub fn branch(self, depth: usize) -> Option<Branch> {
         if depth < CF_BYTES {
@@ -59,7 +59,7 @@ impl<'k> TreeKey<'k> {
         }
     }
 
-    /// How many first bytes both keys share; `None` if they are equal.
+    /// The length of the common prefix; `None` if the keys are equal.
     #[inline]
     pub fn common(self, other: TreeKey<'_>) -> Option<usize> {
         if self.cf != other.cf {

@@ -4,14 +4,14 @@
 //!
 //! An inner node does not keep its compressed path but the *depth* at which it branches and one leaf below
 //! it, whose key has the path. A lookup skips compressed bytes and compares the whole key at the leaf; a
-//! lookup that finds no child is a miss without a look at any key. And since a depth counts from the root, a
+//! lookup that finds no child is a miss without reading any key. And since a depth counts from the root, a
 //! node that is put between two others leaves both unchanged.
 //!
 //! # Why it is sound
 //!
-//! Readers take no lock, wait for nobody and write nothing; writers lock the one or two nodes they change.
+//! Readers take no lock, never wait and write nothing; writers lock the one or two nodes they change.
 //!
-//! 1. Nothing is freed or unlinked-and-reused before the whole arena: a pointer, once seen, stays good.
+//! 1. Nothing is freed or unlinked-and-reused before the whole arena: a pointer, once seen, stays valid.
 //! 2. Of a published node only these change: a child slot (from null to a child once, later from one child to
 //!    another that covers the same keys), the bytes and count of keys of a small node (append only), the index
 //!    of a 48-node (each byte once), the mark `replaced` (once). A leaf changes only in its entry list.
@@ -24,11 +24,11 @@
 //!    itself and its parent: no child can be added meanwhile, so the copy misses none. A new node goes between
 //!    a parent and a child under the parent's lock, after the check that the parent's slot still leads there.
 //! 5. Hence a node without the mark is in the tree, and the keys below it are exactly those that share the
-//!    first `depth` bytes with its leaf; a writer that came to it by an outdated way may still add to it.
-//!    A writer whose check fails starts again from the root: another writer got ahead.
-//! 6. A reader that starts after an insert returned loads every slot after it, so it comes by the new way. One
-//!    that runs beside it may still be in a replaced node: it sees that part of the tree as it was, which is
-//!    within what [`MemIndex`] promises. A cursor that kept its way checks it (see `cursor.rs`).
+//!    first `depth` bytes with its leaf; a writer that reached it by a stale path may still add to it.
+//!    A writer whose check fails starts again from the root: another writer won the race.
+//! 6. A reader that starts after an insert returned loads every slot after it, so it follows the new path. One
+//!    that runs concurrently may still be in a replaced node: it sees that part of the tree as it was, which is
+//!    within what [`MemIndex`] promises. A cursor that kept its path validates it (see `cursor.rs`).
 //! 7. Node locks are a fixed set of mutexes that nodes share by address; two are taken in the order of the
 //!    set, and under them only the arena's own lock is taken, so no cycle is possible.
 #![no_std]

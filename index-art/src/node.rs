@@ -1,13 +1,13 @@
-//! The nodes: their bytes, the search in one, and the changes that the rules on the crate's page allow.
+//! Node layouts, child lookup, and the mutations that the rules in the crate docs allow.
 //!
 //! ```text
 //! leaf    kind - key_bytes cf | entries | key
 //! inner   kind state count depth | leaf | terminal | then, by kind:
-//!   4, 16   key bytes in words | slots          append only, in order of arrival; `count` of them hold
+//!   4, 16   key bytes in words | slots          append only, in order of arrival; `count` are valid
 //!   48      index of 256 bytes | slots          0: none, else slot + 1
 //!   256     slots
 //! ```
-//! All lie in the arenas of one tree, which go together: a reference lives as long as those are borrowed. Methods under "locked" need the node's lock.
+//! All nodes live in the tree's arenas, which are freed together, so a reference is valid while they are borrowed.
 #![allow(unsafe_code)]
 
 use core::marker::PhantomData;
@@ -24,7 +24,7 @@ use nokv_core::{each_new, prefetch};
 use crate::key::{Branch, TreeKey};
 use crate::seen::Seen;
 
-/// What every node starts with.
+/// The tag in the first byte of every node.
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 enum Kind {
@@ -55,10 +55,10 @@ struct Leaf {
 #[repr(C, align(8))]
 struct Head {
     kind: Kind,
-    /// Bits: see below.
+    /// The flags `REPLACED`, `LOOKED_AT` and `GONE`.
     state: AtomicU8,
     count: AtomicU16,
-    /// Where the keys below part; all before is the same in them.
+    /// The byte offset at which the subtree's keys diverge.
     depth: Fixed<u32>,
     /// A leaf below.
     leaf: NonNull<Any>,
@@ -67,7 +67,7 @@ struct Head {
 
 /// A larger copy has taken the node's place.
 const REPLACED: u8 = 1;
-/// A walk looks whether all keys below are deleted: see `gone.rs`.
+/// A cursor is checking whether all keys below are deleted; see `gone.rs`.
 const LOOKED_AT: u8 = 2;
 /// All keys below are deleted.
 const GONE: u8 = 4;
@@ -101,8 +101,8 @@ struct Full {
     slots: [Slot; 256],
 }
 
-/// Lines of 64 bytes that a walk asks for ahead: key, head of the entry, and the start of a value. The processor itself sees
-/// that a longer value is read from there on.
+/// Cache lines of 64 bytes to prefetch: the key, the entry header and the start of the value. The hardware
+/// prefetcher handles the rest of a longer value.
 const PREFETCHED_LINES: usize = 4;
 
 const _: () = assert!(align_of::<Leaf>() <= ALIGN && align_of::<Head>() <= ALIGN);
@@ -129,7 +129,7 @@ impl<const WORDS: usize> Bytes<WORDS> {
         (self.0[at / LANES].load(Ordering::Relaxed) >> (at % LANES * 8)) as u8
     }
 
-    /// Sets byte `at`, which is still zero. Locked.
+    /// Sets byte `at`, which is still zero. Requires the node's lock.
     fn set(&self, at: usize, byte: u8) {
         let word = &self.0[at / LANES];
         word.store(word.load(Ordering::Relaxed) | (byte as usize) << (at % LANES * 8), Ordering::Relaxed);
@@ -161,7 +161,7 @@ impl<const WORDS: usize, const N: usize> Small<WORDS, N> {
         Some((byte, self.slot(byte)?))
     }
 
-    /// Makes `seen` what there is now.
+    /// Refreshes `seen` if the node has gained children.
     #[inline]
     fn look(&self, seen: &mut Seen) {
         let count = self.head.count.load(Ordering::Acquire);
@@ -171,7 +171,7 @@ impl<const WORDS: usize, const N: usize> Small<WORDS, N> {
         }
     }
 
-    /// Locked.
+    /// Adds a child, or returns false if the node is full. Requires the node's lock.
     fn add(&self, byte: u8, child: *mut Any) -> bool {
         let count = self.head.count.load(Ordering::Relaxed);
         let Some(slot) = self.slots.get(count as usize) else { return false };
@@ -189,7 +189,7 @@ impl FortyEight {
         self.slots.get((at as usize).wrapping_sub(1))
     }
 
-    /// Locked.
+    /// Adds a child, or returns false if the node is full. Requires the node's lock.
     fn add(&self, byte: u8, child: *mut Any) -> bool {
         let count = self.head.count.load(Ordering::Relaxed);
         let Some(slot) = self.slots.get(count as usize) else { return false };
@@ -221,7 +221,7 @@ pub struct LeafRef<'a>(NodeRef<'a>);
 #[derive(Clone, Copy)]
 pub struct InnerRef<'a>(NodeRef<'a>);
 
-/// A node by what it is.
+/// A node, classified as a leaf or an inner node.
 pub enum Node<'a> {
     /// A leaf.
     Leaf(LeafRef<'a>),
@@ -237,13 +237,13 @@ enum Body<'a> {
     Full(&'a Full),
 }
 
-/// The node that a slot of a tree leads to, whose arena is borrowed for `'a` with the slot.
+/// Loads the node that `slot` points to. The borrow of the slot keeps the arena alive.
 #[inline]
 pub fn load(slot: &Slot) -> Option<NodeRef<'_>> {
     NonNull::new(slot.load(Ordering::Acquire)).map(|node| NodeRef { node, arena: PhantomData })
 }
 
-/// Makes `slot` lead to `node`. Under the lock of the node that the slot is in.
+/// Points `slot` to `node`. Requires the lock of the node that contains the slot.
 pub fn store(slot: &Slot, node: NodeRef<'_>) {
     slot.store(node.node.as_ptr(), Ordering::Release);
 }
@@ -258,7 +258,7 @@ impl<'a> NodeRef<'a> {
         Self { node: raw, arena: PhantomData }
     }
 
-    /// Without a lifetime.
+    /// The raw pointer, without the lifetime.
     #[inline]
     pub const fn raw(self) -> NonNull<Any> {
         self.node
@@ -270,13 +270,13 @@ impl<'a> NodeRef<'a> {
         unsafe { self.node.as_ref() }.kind
     }
 
-    /// By what it is.
+    /// Classifies the node as a leaf or an inner node.
     #[inline]
     pub fn get(self) -> Node<'a> {
         if self.kind() == Kind::Leaf { Node::Leaf(LeafRef(self)) } else { Node::Inner(InnerRef(self)) }
     }
 
-    /// Asks for its memory, which a walk comes to soon: a leaf with its entry, or a node's slots.
+    /// Prefetches the node: a leaf with its entry, or an inner node's slots.
     #[inline]
     pub fn prefetch(self) {
         for line in 0..PREFETCHED_LINES {
@@ -295,14 +295,14 @@ impl<'a> NodeRef<'a> {
 }
 
 impl<'a> LeafRef<'a> {
-    /// A leaf that is in no tree yet, with its first entry behind it.
+    /// Allocates an unlinked leaf, followed by its first entry.
     pub fn new(arena: &'a Arena, key: TreeKey<'_>, first: &EntryRef<'_>) -> Self {
         let KeyRef { cf, user_key } = key.to_ref();
         let key_bytes = u16::try_from(user_key.len()).expect("keys end at KEY_BYTES_MAX");
         let leaf = arena.alloc(size_of::<Leaf>() + user_key.len()).cast::<Leaf>();
         let first = NewEntry::new(arena, first);
-        // SAFETY: the block is ours, aligned, and long enough for the head and the key. Leaf and entry lie in one arena,
-        // which goes after every reference into it.
+        // SAFETY: the block is ours, aligned, and long enough for the head and the key. Leaf and entry lie in one
+        // arena, which outlives every reference into it.
         unsafe {
             leaf.write(Leaf {
                 kind: Kind::Leaf,
@@ -331,7 +331,7 @@ impl<'a> LeafRef<'a> {
     #[inline]
     pub fn key(self) -> TreeKey<'a> {
         let head = self.head();
-        // SAFETY: the key lies behind the head in the same block, whose provenance node pointers keep.
+        // SAFETY: the key lies after the head in the same block, whose provenance node pointers keep.
         let user_key = unsafe {
             slice::from_raw_parts(
                 self.0.node.cast::<Leaf>().add(1).cast().as_ptr(),
@@ -347,14 +347,14 @@ impl<'a> LeafRef<'a> {
         &self.head().entries
     }
 
-    /// The seq of the delete that hides all else of it; `None` if its newest entry is another one.
+    /// The seq of the newest entry, if it is a delete that hides all versions of the key.
     #[inline]
     pub fn deleted_at(self) -> Option<Seq> {
         let newest = self.entries().iter().next()?;
         (newest.kind == Deleted && newest.version == Version::MAX).then_some(newest.seq)
     }
 
-    /// Adds `new`, which lies in an arena that goes together with this leaf's.
+    /// Adds `new`, whose arena must be freed together with this leaf's.
     pub fn add_entry(self, new: NewEntry) {
         // SAFETY: the arenas of both outlive every reference into them.
         unsafe { self.head().entries.link(new) };
@@ -362,7 +362,7 @@ impl<'a> LeafRef<'a> {
 }
 
 impl<'a> InnerRef<'a> {
-    /// A node where two keys part at `depth`.
+    /// Creates a node with two children whose keys diverge at `depth`.
     pub fn fork(
         arena: &'a Arena,
         depth: usize,
@@ -458,19 +458,19 @@ impl<'a> InnerRef<'a> {
         self.head().state.load(Ordering::Acquire) & REPLACED != 0
     }
 
-    /// Marks it as replaced. Locked, after its copy is in its place.
+    /// Marks the node as replaced. Call it under the node's lock, after linking the copy.
     pub fn set_replaced(self) {
         self.head().state.fetch_or(REPLACED, Ordering::Release);
     }
 
-    /// A look at all keys below begins.
+    /// Marks the start of a scan that checks whether all keys below are deleted.
     pub fn begin_look(self) {
         self.head().state.fetch_or(LOOKED_AT, Ordering::AcqRel);
     }
 
-    /// The look ends: all were deleted. No effect if one was written meanwhile.
+    /// Marks the subtree as `GONE` after a scan found only tombstones. No effect if a key was written meanwhile.
     pub fn end_look(self) {
-        // What fails here is looked at again by the next one.
+        // If the exchange fails, a later scan checks the subtree again.
         let _ = self.head().state.compare_exchange(LOOKED_AT, GONE, Ordering::AcqRel, Ordering::Relaxed);
     }
 
@@ -480,7 +480,7 @@ impl<'a> InnerRef<'a> {
         self.head().state.load(Ordering::Acquire) & GONE != 0
     }
 
-    /// A key below was written.
+    /// Clears the tombstone marks after a key below was written.
     #[inline]
     pub fn revive(self) {
         if self.head().state.load(Ordering::Relaxed) & (LOOKED_AT | GONE) != 0 {
@@ -503,7 +503,7 @@ impl<'a> InnerRef<'a> {
         Some((slot, load(slot)?))
     }
 
-    /// The first child, behind `branch` if one is given. `seen` is of this node, or new.
+    /// The first child, after `branch` if one is given. `seen` must be empty or belong to this node.
     #[inline]
     pub fn next(self, branch: Option<Branch>, seen: &mut Seen) -> Option<(Branch, NodeRef<'a>)> {
         let first = match branch {
@@ -526,7 +526,7 @@ impl<'a> InnerRef<'a> {
         Some((Branch::byte(byte), load(slot)?))
     }
 
-    /// The last child, before `branch` if one is given. `seen` is of this node, or new.
+    /// The last child, before `branch` if one is given. `seen` must be empty or belong to this node.
     pub fn prev(self, branch: Option<Branch>, seen: &mut Seen) -> Option<(Branch, NodeRef<'a>)> {
         let last = match branch {
             None => Some(u8::MAX),
@@ -547,7 +547,7 @@ impl<'a> InnerRef<'a> {
         }
     }
 
-    /// No slot is left for another byte. Only grows true.
+    /// Returns whether all child slots are used. Once true, it stays true.
     pub fn is_full(self) -> bool {
         let count = self.head().count.load(Ordering::Relaxed);
         match self.0.kind() {
@@ -558,7 +558,7 @@ impl<'a> InnerRef<'a> {
         }
     }
 
-    /// Adds a child where none is; false if there is no room. Locked.
+    /// Adds a child at an unused branch, or returns false if the node is full. Requires the node's lock.
     pub fn add(self, branch: Branch, child: NodeRef<'a>) -> bool {
         let child = child.node.as_ptr();
         let Some(byte) = branch.to_byte() else {
@@ -576,7 +576,7 @@ impl<'a> InnerRef<'a> {
         }
     }
 
-    /// A copy of the next larger kind. Locked until it took this node's place.
+    /// Copies the node into the next larger kind. Hold the node's lock until the copy has replaced it.
     pub fn grown(self, arena: &'a Arena) -> Self {
         let head = self.head();
         let kind = match self.0.kind() {

@@ -1,7 +1,7 @@
-//! What a walk remembers of a small node.
+//! A cursor's cache of the key bytes of a small node.
 
-/// The bytes of a small node in order: a walk over its children sorts them once. They are those of now as long as the node
-/// has as many, since it only ever gets more.
+/// A bitmap of a small node's key bytes, so that iteration sorts them only once. Nodes are append-only, so the
+/// bitmap is current while the count is unchanged.
 #[derive(Debug, Clone, Copy)]
 pub struct Seen {
     count: u16,
@@ -9,22 +9,22 @@ pub struct Seen {
 }
 
 impl Seen {
-    /// Nothing was looked at.
+    /// An empty cache.
     pub const NOTHING: Self = Self { count: 0, bits: [0; 4] };
 
-    /// Nothing yet of a node with so many bytes.
+    /// An empty bitmap, to be filled for a node with `count` key bytes.
     #[inline]
     pub const fn of(count: u16) -> Self {
         Self { count, ..Self::NOTHING }
     }
 
-    /// How many the node had.
+    /// The node's count when the bitmap was built.
     #[inline]
     pub const fn count(&self) -> u16 {
         self.count
     }
 
-    /// It has this byte.
+    /// Adds a key byte.
     #[inline]
     pub const fn add(&mut self, byte: u8) {
         self.bits[byte as usize / 64] |= 1 << (byte % 64);

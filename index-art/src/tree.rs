@@ -1,4 +1,4 @@
-//! Lookup and insert. The rules are on the crate's page.
+//! Lookup and insert. The crate docs give the concurrency rules.
 
 use alloc::sync::Arc;
 use core::ptr;
@@ -19,44 +19,44 @@ use crate::node::{self, InnerRef, LeafRef, Node, NodeRef, Slot};
 /// How many node locks there are.
 const LOCKS: usize = 16;
 
-/// Keeps what writers write away from what every read loads.
+/// Cache-line padding that prevents false sharing between writers and readers.
 #[repr(align(64))]
 struct Apart<T>(T);
 
-/// The adaptive radix tree. See the crate's page.
+/// The adaptive radix tree. See the crate docs.
 pub struct Art {
     root: Slot,
-    /// Inner nodes lie apart from the rest: a search touches several of them, then one leaf and its entry.
+    /// Inner nodes have their own arena for locality: a search touches several of them, then one leaf and its entry.
     inners: Arena,
     /// Leaves and entries, a new leaf before its entry.
     leaves: Arena,
     locks: [Apart<Mutex<()>>; LOCKS],
     inserts: Apart<AtomicUsize>,
-    /// Inserts that take back marks now.
+    /// The number of inserts that are currently clearing tombstone marks.
     reviving: Apart<AtomicUsize>,
     gone: Gone,
 }
 
-/// A slot and the node it is in; the root's is in none.
+/// A slot and its containing node. The root slot has no parent.
 #[derive(Clone, Copy)]
 struct SlotRef<'a> {
     parent: Option<InnerRef<'a>>,
     slot: &'a Slot,
 }
 
-/// What an insert is to do, found without a lock.
+/// The action for an insert, planned without locks.
 enum Plan<'a> {
     /// The tree is empty.
     First,
     /// The key has a leaf.
     Found(LeafRef<'a>),
-    /// The key belongs below `inner`, which lies at the place, at a branch without a child.
+    /// Add a leaf at an unused branch of the inner node that the slot points to.
     Add(SlotRef<'a>, InnerRef<'a>, Branch),
-    /// The key parts at `depth` from the keys of `below`, which lies at the place.
+    /// The key diverges at `depth` from the subtree `below`, which the slot points to.
     Fork { slot_ref: SlotRef<'a>, below: NodeRef<'a>, depth: usize },
 }
 
-/// Another writer got ahead.
+/// A concurrent write invalidated the plan.
 struct Outdated;
 
 impl Art {
@@ -95,8 +95,8 @@ impl Art {
                         at.prefetch();
                         continue;
                     }
-                    // The bytes on the way here were skipped. A leaf below has them; it is not the key's own,
-                    // or there would have been a child.
+                    // The descent skipped compressed bytes, so compare with a leaf below. It cannot be the key's
+                    // own leaf, or the branch would have a child.
                     let common = inner.leaf().key().common(key).ok_or(Outdated)?;
                     match branch {
                         Some(branch) if common >= inner.depth() => {
@@ -107,14 +107,14 @@ impl Art {
                 }
             }
         };
-        // All that `at` and the key went through together has other depths than the one where they part.
+        // No node on the path branches at exactly `depth`, since the key and `at` took the same branches.
         if slot_ref.parent.is_none_or(|parent| parent.depth() < depth) {
             return Ok(Plan::Fork { slot_ref, below: at, depth });
         }
         self.plan_fork_above(key, depth)
     }
 
-    /// The way from the root again, to the first node behind `depth`.
+    /// Descends again from the root to the first node deeper than `depth`.
     #[cold]
     fn plan_fork_above(&self, key: TreeKey<'_>, depth: usize) -> Result<Plan<'_>, Outdated> {
         let mut slot_ref = SlotRef { parent: None, slot: &self.root };
@@ -135,7 +135,7 @@ impl Art {
         if parts_there && lies_behind { Ok(Plan::Fork { slot_ref, below: at, depth }) } else { Err(Outdated) }
     }
 
-    /// Puts a leaf where `plan` says, if that is still right. `leaf` makes it, once.
+    /// Links a leaf according to `plan`, if the plan is still valid. `leaf` allocates it at most once.
     fn carry_out<'a>(
         &'a self,
         plan: Plan<'a>,
@@ -172,7 +172,7 @@ impl Art {
                 }
                 let _locks = self.lock_both(slot_ref.parent, inner);
                 Self::check(slot_ref, inner.node())?;
-                // The place leads to `inner`, so it is not replaced.
+                // The slot still points to `inner`, so it has not been replaced.
                 if inner.child(branch).is_some() {
                     return Err(Outdated);
                 }
@@ -186,15 +186,15 @@ impl Art {
         Ok(())
     }
 
-    /// Does the place still lead to `node`, and is it in the tree? Under its lock.
+    /// Checks that the slot is still in the tree and points to `node`. Requires the slot's lock.
     fn check(slot_ref: SlotRef<'_>, node: NodeRef<'_>) -> Result<(), Outdated> {
         let in_tree = slot_ref.parent.is_none_or(|parent| !parent.is_replaced());
         if in_tree && node::load(slot_ref.slot) == Some(node) { Ok(()) } else { Err(Outdated) }
     }
 
-    /// The number of the lock that `node` has, or the root slot.
+    /// The index of the lock for `node`, or for the root slot if `None`.
     fn lock_number(node: Option<InnerRef<'_>>) -> usize {
-        // A schedule that runs again must meet the same locks, wherever its nodes lie.
+        // A replayed schedule must take the same locks, regardless of node addresses.
         if cfg!(any(loom, shuttle)) {
             return node.map_or(0, |inner| 1 + inner.depth()) % LOCKS;
         }
@@ -206,7 +206,7 @@ impl Art {
         self.locks[Self::lock_number(node)].0.lock()
     }
 
-    /// The locks of both, in their order; they may be one.
+    /// Locks both nodes in lock index order. They may share one lock.
     fn lock_both(
         &self,
         parent: Option<InnerRef<'_>>,
@@ -223,7 +223,7 @@ impl Art {
         let mut leaf = || *made.get_or_insert_with(|| LeafRef::new(&self.leaves, key, entry));
         loop {
             match self.plan(key) {
-                // If we made a leaf for a key that another writer was faster to add, it stays unused.
+                // If another writer added the key first, any leaf that we allocated stays unused.
                 Ok(Plan::Found(found)) => return found.add_entry(NewEntry::new(&self.leaves, entry)),
                 Ok(plan) => {
                     if self.carry_out(plan, key, &mut leaf).is_ok() {
@@ -235,7 +235,7 @@ impl Art {
         }
     }
 
-    /// A key was written: the nodes on the way to it are not marked any more.
+    /// Clears the tombstone marks on the path to a key that was written.
     #[cold]
     fn revive(&self, key: TreeKey<'_>) {
         let mut at = self.root();
@@ -245,13 +245,14 @@ impl Art {
         }
     }
 
-    /// What is known of keys that are gone.
+    /// The tree-wide state of the tombstone marks.
     pub(crate) const fn gone(&self) -> &Gone {
         &self.gone
     }
 
-    /// What was linked before an insert that is counted is seen from here on; an insert that is counted later sees what was
-    /// marked before. False while one takes back marks: what is marked now may not be in a moment.
+    /// Synchronizes a marking cursor with inserts. It then sees the entries of all counted inserts, and later
+    /// inserts see its earlier marks. Returns false while an insert is clearing marks, because existing marks may
+    /// be stale.
     pub(crate) fn meet_inserts(&self) -> bool {
         self.inserts.0.fetch_add(0, Ordering::AcqRel);
         self.reviving.0.fetch_add(0, Ordering::AcqRel) == 0
@@ -278,7 +279,7 @@ impl MemIndex for Art {
     fn insert(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) {
         let key = TreeKey::new(key);
         self.link(key, entry);
-        // ORDER: the entry, then this, then the look at marks: see `gone.rs`.
+        // ORDER: link the entry, increment this counter, then check for marks; see `gone.rs`.
         self.inserts.0.fetch_add(1, Ordering::AcqRel);
         if entry.kind != Kind::Delete && self.gone.has_marks() {
             self.reviving.0.fetch_add(1, Ordering::AcqRel);
@@ -291,7 +292,7 @@ impl MemIndex for Art {
         self.find(TreeKey::new(key)).map(|leaf| leaf.entries().iter()).unwrap_or_default()
     }
 
-    /// Takes one step down for all keys before the next.
+    /// Descends one level for all keys at a time, so that their cache misses overlap.
     fn prefetch(&self, keys: &[KeyRef<'_>]) {
         let mut path_nodes = [self.root(); KEYS_MAX];
         let mut goes_on = true;
@@ -302,7 +303,7 @@ impl MemIndex for Art {
                         let child =
                             TreeKey::new(*key).branch(inner.depth()).and_then(|branch| inner.child(branch));
                         *slot_ref = child.map(|(_, child)| child);
-                        // Where the way ends, an insert compares its key with that of a leaf.
+                        // Where the path ends, an insert compares its key with that of a leaf.
                         slot_ref.unwrap_or(inner.leaf().node()).prefetch();
                         goes_on |= slot_ref.is_some();
                     }

@@ -1,4 +1,4 @@
-//! Steps over keys that are deleted: see `gone.rs`.
+//! Iteration that skips deleted keys; see `gone.rs`.
 
 use nokv_core::formats::Seq;
 
@@ -8,12 +8,12 @@ use crate::node::Node;
 use crate::seen::Seen;
 
 impl Way {
-    /// Does `key` come before `limit` this way?
+    /// Does `key` come before `limit` in this direction?
     fn is_before(self, key: TreeKey<'_>, limit: Option<TreeKey<'_>>) -> bool {
         self.is_all_before(key, usize::MAX, limit)
     }
 
-    /// Do all keys that share the first `depth` bytes with `key` come before `limit` this way?
+    /// Do all keys that share the first `depth` bytes with `key` come before `limit` in this direction?
     fn is_all_before(self, key: TreeKey<'_>, depth: usize, limit: Option<TreeKey<'_>>) -> bool {
         let Some(limit) = limit else { return true };
         match key.common(limit) {
@@ -26,12 +26,13 @@ impl Way {
 }
 
 impl ArtCursor {
-    /// To the next key this way that a read at `seq` may see, or that does not come before `limit`.
+    /// Moves to the next key in direction `way` that may be visible at `seq`, or that is at or past `limit`.
     pub(super) fn step_living(&mut self, way: Way, seq: Seq, limit: Option<TreeKey<'_>>) {
         let leaf = self.leaf.expect("the cursor is on a key");
         let tree = self.tree.clone();
         let mut look = tree.gone().look();
-        // So many of the last steps were made by this call. Only they are new for sure, and looked at as wholes.
+        // The number of trailing path steps pushed by this call. Only they are known to be current and scanned in
+        // full.
         let mut fresh = 0;
         let mut below = resolve(&tree, leaf);
         loop {
@@ -57,7 +58,7 @@ impl ArtCursor {
             };
             step.branch = branch;
             below = child;
-            // Down to the first leaf, unless all of a node can be left out.
+            // Descend to the first leaf, unless a whole subtree can be skipped.
             loop {
                 match below.get() {
                     Node::Leaf(leaf) => {
@@ -83,7 +84,7 @@ impl ArtCursor {
                             }
                         }
                         let mut seen = Seen::NOTHING;
-                        // An inner node has children from its first moment on.
+                        // An inner node always has children.
                         let Some((branch, child)) = way.child(inner, None, &mut seen) else { break };
                         self.way.push(Step { inner: inner.node().raw(), branch, seen });
                         fresh += 1;
