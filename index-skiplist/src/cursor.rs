@@ -1,7 +1,7 @@
-//! The cursor: owns the list, stands on a node and on one of its entries.
+//! A cursor that keeps the list alive and points to a node and one of its entries.
 //!
-//! Nodes and entries are never unlinked, so a place stays usable while others insert: moving on from it finds
-//! all that was linked by then.
+//! Nodes and entries are never unlinked, so a position stays valid during concurrent inserts. Each step sees
+//! everything that was linked before it.
 #![allow(unsafe_code)]
 
 use alloc::sync::Arc;
@@ -23,8 +23,8 @@ pub struct SkiplistCursor {
     entry: EntryPosition,
 }
 
-// SAFETY: the pointers lead into the arena of `list`, which is `Send` and `Sync` and goes with the cursor;
-// what lies there is immutable but for atomics.
+// SAFETY: the pointers lead into the arena of `list`, which is `Send` and `Sync` and which the cursor keeps alive.
+// Its contents are immutable except for atomics.
 unsafe impl Send for SkiplistCursor {}
 // SAFETY: as above; moving takes `&mut self`.
 unsafe impl Sync for SkiplistCursor {}
@@ -40,7 +40,7 @@ impl SkiplistCursor {
         Self { list, at: None, entry: EntryPosition::END }
     }
 
-    /// Moves to where `find` says.
+    /// Moves to the node that `find` returns.
     #[inline]
     fn move_to(&mut self, find: impl for<'a> FnOnce(&'a Skiplist) -> Option<NodeRef<'a>>) -> Result<()> {
         (self.at, self.entry) = position(find(&self.list));

@@ -4,7 +4,7 @@
 //! 2. A key has at most one node: level 0 is linked first, and of two writers of one key the one whose CAS at
 //!    level 0 comes second finds the other's node and adds its entry there.
 //! 3. A splice found before stays usable: its left node is never unlinked and stays less than the key, so a
-//!    writer whose CAS failed walks on from there.
+//!    writer whose CAS failed resumes its search from there.
 
 use alloc::sync::Arc;
 use core::cmp::Ordering as Order;
@@ -18,11 +18,11 @@ use nokv_core::sync::{AtomicUsize, Ordering};
 use crate::cursor::SkiplistCursor;
 use crate::node::{HEIGHT_MAX, NodeRef, Nodes, Target};
 
-/// Keeps what every insert writes away from what every read loads.
+/// Cache-line padding that prevents false sharing between writers and readers.
 #[repr(align(128))]
 struct Apart<T>(T);
 
-/// The skiplist. See the crate's page.
+/// The skiplist. See the crate docs.
 pub struct Skiplist {
     nodes: Nodes,
     /// Levels that may hold a node. A reader that sees an old value only starts lower.
@@ -30,10 +30,10 @@ pub struct Skiplist {
     inserts: Apart<AtomicUsize>,
 }
 
-/// At one level: the last node before a key, and the one behind it.
+/// At one level: the last node before a key, and the one after it.
 type Gap<'a> = (NodeRef<'a>, Option<NodeRef<'a>>);
 
-/// A branching of 4: each two zero bits at the end of the hash are one level more.
+/// Branching factor 4: each pair of trailing zero bits in the hash adds a level.
 fn tower_height(ordinal: usize) -> usize {
     let hash = splitmix::mix((ordinal as u64).wrapping_mul(splitmix::GAMMA));
     (1 + hash.trailing_zeros() as usize / 2).min(HEIGHT_MAX)
@@ -55,7 +55,8 @@ impl Skiplist {
             if next == known_greater {
                 return Ok((left, next));
             }
-            // The way goes on either to the right or down: have both underway before the comparison waits.
+            // The search continues right or down. Prefetch the node below before the comparison stalls on the
+            // right one.
             if level > 0 {
                 left.prefetch_next(level - 1);
             }

@@ -8,11 +8,11 @@
 //! and the start of the key lie in the same one or two cache lines.
 //!
 //! 1. Everything but the links and the entry list is written once, before the node is linked.
-//! 2. `link[i]` is written before the node is linked at level `i`; who reaches a node at level `i` uses only
+//! 2. `link[i]` is written before the node is linked at level `i`; a reader that reaches a node at level `i` uses only
 //!    links `0..=i` of it, and links are made from level 0 up.
 //! 3. Linking is a release CAS, following a link an acquire load. A writer loads the link it puts into its
-//!    node with acquire too, so whoever reaches a node sees it whole, and all that lies behind it.
-//! 4. All nodes and entries of a list lie in the two arenas of its [`Nodes`], which go together, so a
+//!    node with acquire too, so a reader sees a node and all its successors fully initialized.
+//! 4. All nodes and entries of a list lie in the two arenas of its [`Nodes`], which are freed together, so a
 //!    [`NodeRef`] lives as long as those are borrowed.
 #![allow(unsafe_code)]
 
@@ -59,7 +59,7 @@ impl<'k> Target<'k> {
     }
 }
 
-/// The first 8 bytes, big-endian, padded with zeros: orders as the keys do, where it differs.
+/// The first 8 bytes, big-endian and zero-padded. Unequal prefixes sort like their keys.
 #[inline]
 fn prefix(user_key: &[u8]) -> u64 {
     if let Some(first) = user_key.first_chunk() {
@@ -75,7 +75,7 @@ fn prefix(user_key: &[u8]) -> u64 {
 fn order_behind_prefix(a: &[u8], b: &[u8]) -> Order {
     match (a.get(8..), b.get(8..)) {
         (Some(a), Some(b)) => a.cmp(b),
-        // One ends within the prefix and the other is it, or goes on with zeros: the shorter is less.
+        // One key ends within the prefix, and the other equals or extends it, so the shorter sorts first.
         _ => a.len().cmp(&b.len()),
     }
 }
@@ -94,7 +94,7 @@ impl PartialEq for NodeRef<'_> {
 }
 
 impl<'a> NodeRef<'a> {
-    /// A node that is in no list. `first` lies in an arena that goes together with `arena`.
+    /// Allocates an unlinked node. The arena of `first` must be freed together with `arena`.
     fn new(arena: &'a Arena, key: Target<'_>, height: usize, first: NewEntry) -> Self {
         assert!((1..=HEIGHT_MAX).contains(&height));
         let key_bytes = u16::try_from(key.user_key.len()).expect("keys end at KEY_BYTES_MAX");
@@ -132,7 +132,7 @@ impl<'a> NodeRef<'a> {
         Self { node: raw, arena: PhantomData }
     }
 
-    /// Without a lifetime.
+    /// The raw pointer, without the lifetime.
     #[inline]
     pub const fn raw(self) -> NonNull<Node> {
         self.node
@@ -146,7 +146,7 @@ impl<'a> NodeRef<'a> {
 
     #[inline]
     fn user_key(self) -> &'a [u8] {
-        // SAFETY: the key lies behind the head in the same block, whose provenance node pointers keep.
+        // SAFETY: the key lies after the head in the same block, whose provenance node pointers keep.
         unsafe {
             slice::from_raw_parts(self.node.add(1).cast().as_ptr(), self.head().key_bytes.get() as usize)
         }
@@ -187,7 +187,7 @@ impl<'a> NodeRef<'a> {
         unsafe { self.node.cast::<Link>().sub(level + 1).as_ref() }
     }
 
-    /// Asks the cache for the node that is next at `level`; reads nothing of it.
+    /// Prefetches the next node at `level` without dereferencing it.
     #[inline]
     pub fn prefetch_next(self, level: usize) {
         #[cfg(all(target_arch = "x86_64", not(any(miri, loom))))]
@@ -195,10 +195,10 @@ impl<'a> NodeRef<'a> {
             use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
             // Relaxed: the address is a hint.
             let next = self.link(level).load(Ordering::Relaxed);
-            // SAFETY: a prefetch faults on no address, and every x86_64 has it.
+            // SAFETY: a prefetch never faults, and every x86_64 CPU supports it.
             unsafe {
                 _mm_prefetch::<_MM_HINT_T0>(next.cast());
-                // The key behind the head may reach into the next line.
+                // The key after the head may reach into the next line.
                 _mm_prefetch::<_MM_HINT_T0>(next.cast::<i8>().wrapping_add(40));
             }
         }
@@ -220,7 +220,7 @@ impl<'a> NodeRef<'a> {
         self.link(level).store(as_pointer(next), Ordering::Relaxed);
     }
 
-    /// Links `new` behind this node at `level`, if the next one is still `expected`.
+    /// Links `new` after this node at `level`, if the next one is still `expected`.
     #[inline]
     pub fn link_next(self, level: usize, expected: Option<Self>, new: Self) -> bool {
         self.link(level)
@@ -267,7 +267,7 @@ impl Nodes {
         NodeRef::new(&self.arena, key, height, NewEntry::new(&self.entries, entry))
     }
 
-    /// Adds `entry` to `node`, which is one of these.
+    /// Adds `entry` to `node`, which must belong to these arenas.
     #[inline]
     pub fn add_entry(&self, node: NodeRef<'_>, entry: &EntryRef<'_>) {
         // SAFETY: node and entry lie in the arenas of `self` (rule 4).
