@@ -69,6 +69,13 @@ class ApiCheck(unittest.TestCase):
         )
         self.assertEqual(self.breaks(base), set())
 
+    def test_a_new_list_leaves_out_hidden_items(self):
+        document(self.out, BASE + "impl Id { #[doc(hidden)] pub fn internal() {} pub fn offered() {} }")
+        api = read_api(self.out)
+        listed = api.restricted_to(read_api(self.out, with_hidden=False))
+        self.assertEqual({re.split("[:.]", fact.subject)[-1] for fact in api.facts - listed}, {"hidden", "internal"})
+        self.assertEqual(api.breaks(listed), set())
+
     def test_removed_names_fail(self):
         base = edited(
             ("pub fn hidden", "fn hidden"),

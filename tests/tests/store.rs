@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use nokv_core::clock::ManualClock;
-use nokv_core::engine::{Engine, EngineOptions, Environment, Member};
+use nokv_core::engine::{EngineOptions, Environment, Member};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::heat::{NoHeat, NoSignals};
 use nokv_core::splitmix::{mix, next};
@@ -15,7 +15,6 @@ use nokv_core::vfs::{Capabilities, IoErrorKind, OpenMode};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, Result, Store, Vfs, VfsFile};
 use nokv_db::MemTableEngine;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
 

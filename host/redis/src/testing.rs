@@ -14,7 +14,7 @@ use super::server::exec::{Clock, Server, now_ms};
 use super::server::state::State;
 use super::store::embedded::Embedded;
 use super::store::keyspace::Keyspace;
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 
 /// The database on `fs`.
 pub fn database(fs: &MemFs) -> TestDb {

@@ -9,9 +9,6 @@ mod keys;
 #[cfg(feature = "redis")]
 mod manual;
 mod metrics;
-#[cfg(feature = "redis")]
-#[path = "../cluster/ports.rs"]
-mod ports;
 #[cfg(all(feature = "cluster", feature = "redis"))]
 mod smoke;
 mod tools;

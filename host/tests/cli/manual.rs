@@ -131,7 +131,7 @@ fn run(lines: &[String]) -> Result<String, String> {
     let path =
         format!("{}:{}", program.parent().expect("its folder").display(), env::var("PATH").expect("PATH"));
     let ports: Vec<(&str, u16)> =
-        PORTS.into_iter().map(|port| (port, crate::ports::reserve_address().port())).collect();
+        PORTS.into_iter().map(|port| (port, nokv_testkit::reserve_address().port())).collect();
     let dir = tempfile::tempdir().expect("a directory");
     let output = Command::new("timeout")
         .args(["120", "bash", "-c", &script(lines, &ports)])

@@ -7,12 +7,10 @@ mod diagnostics;
 #[cfg(target_os = "linux")]
 mod edges;
 mod forming;
-mod golden;
 mod kills;
 mod nodes;
 mod operate;
 mod page;
-mod ports;
 mod process;
 #[cfg(target_os = "linux")]
 mod real;
@@ -23,7 +21,6 @@ mod redis;
 mod security;
 mod serving;
 mod settings;
-mod simulated;
 mod snapshots;
 mod start;
 mod status;

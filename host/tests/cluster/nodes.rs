@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use serde_json::Value as Json;
@@ -121,4 +121,23 @@ impl Drop for Nodes {
             let _ = node.wait();
         }
     }
+}
+
+/// The bytes of all files below `dir`.
+pub fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let of = |path: PathBuf| match path.is_dir() {
+        true => files(&path),
+        false => BTreeMap::from([(path.clone(), std::fs::read(path).expect("a file"))]),
+    };
+    std::fs::read_dir(dir)
+        .expect("a directory")
+        .flat_map(|entry| of(entry.expect("an entry").path()))
+        .collect()
+}
+
+/// Starts node `id` as a cluster of its own.
+pub fn start_alone(nodes: &mut Nodes, id: usize) {
+    nodes.start(id, "");
+    nodes.ok(&format!("cluster init --pd-addr @{id}"));
+    nodes.ok(&format!("cluster status --wait --pd-addr @{id}"));
 }

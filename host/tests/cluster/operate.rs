@@ -44,7 +44,7 @@ impl Drop for Node {
 }
 
 fn free_address() -> String {
-    crate::ports::reserve_address().to_string()
+    nokv_testkit::reserve_address().to_string()
 }
 
 /// Three nodes that know each other, made a cluster; and the address where the first one serves its metrics.

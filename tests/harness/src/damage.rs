@@ -12,7 +12,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile, join};
-use nokv_db::{Db, Error, Options};
+use nokv_db::{Error, Options};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 

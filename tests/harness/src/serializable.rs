@@ -1,7 +1,7 @@
 //! Random transactions with range reads, from several threads, beside batches, range deletes, flushes and compactions.
 //! The checker is [`nokv_testkit::serializable`].
 
-use nokv_db::{CfId, Db, Options};
+use nokv_db::{CfId, Options};
 use nokv_testkit::open_db;
 use nokv_testkit::serializable::{Client, check, state_of};
 use nokv_vfs_mem::MemFs;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use nokv_db::core::vfs::join;
 use nokv_db::{
-    CfId, Compression, Db, Expiry, IterOptions, ManualClock, Options, Result, Version, Vfs, WriteBatch,
+    CfId, Compression, Expiry, IterOptions, ManualClock, Options, Result, Version, Vfs, WriteBatch,
 };
 use nokv_testkit::TestDb;
 

@@ -10,10 +10,12 @@ use nokv_db::core::engine::{Engine, EngineOptions, Environment};
 use nokv_db::{BuiltinIndex, Db, MemTableEngine, Options, Result, Vfs};
 
 mod any_fs;
+mod ports;
 mod rng;
 pub mod serializable;
 
 pub use any_fs::{AnyFile, AnyFs};
+pub use ports::reserve_address;
 pub use rng::Rng;
 
 /// A database on any file system.

@@ -7,7 +7,7 @@ use nokv_sim::simulation::{Plan, Stats};
 
 /// Operations of each simulation run.
 const OPERATIONS: u64 = 2_000;
-const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../host/sim/tests/scenarios/found.rs");
+const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/cluster/tests/scenarios/found.rs");
 
 /// Runs the simulation runs of the first seeds, and prints what happened in them; gives their number.
 ///

@@ -31,7 +31,7 @@ fn files_below(dir: &Path, found: &mut Vec<PathBuf>) {
 fn build(log_too: bool) -> Files {
     let dir = tempfile::tempdir().unwrap();
     let at = dir.path().join("db");
-    let db = Db::open(options(at.to_str().unwrap())).unwrap();
+    let db = nokv_testkit::open_db(nokv_db::StdFs::new(), options(at.to_str().unwrap())).unwrap();
     fill(&db, log_too).unwrap();
     let copy = dir.path().join("copy");
     if !log_too {

@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nokv_core::clock::ManualClock;
-use nokv_core::engine::{Engine, EngineOptions, Environment, Member};
+use nokv_core::engine::{EngineOptions, Environment, Member};
 use nokv_core::formats::{KeyRef, Version};
 use nokv_core::heat::{NoHeat, NoSignals};
 use nokv_db::MemTableEngine;
-use nokv_db::{CfId, Db, Error, IterOptions, Options, WriteBatch, WriteOptions};
-use nokv_harness::foreign::TreeIndex;
+use nokv_db::{CfId, Error, IterOptions, Options, WriteBatch, WriteOptions};
 use nokv_testkit::{TestEngine, open_db, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
@@ -30,7 +29,7 @@ fn open(fs: &MemFs) -> Arc<TestEngine> {
 }
 
 /// Writes without a sync; gives what is needed to sync.
-fn write(engine: &TestEngine, key: &[u8], value: &[u8]) -> nokv_core::engine::Ticket<TreeIndex> {
+fn write(engine: &TestEngine, key: &[u8], value: &[u8]) -> nokv_core::engine::Ticket<nokv_db::BuiltinIndex> {
     let mut batch = WriteBatch::new();
     batch.put(CfId::DEFAULT, key, value).unwrap();
     let (batch, _guard) = engine.prepare(&batch).unwrap();

@@ -8,7 +8,6 @@ use nokv_harness::crash::suite::{all, run_named};
 use nokv_harness::crash::trace::TracedFs;
 use nokv_harness::crash::track::Track;
 use nokv_harness::crash::{points, workloads};
-use nokv_index_skiplist::Skiplist;
 use nokv_vfs_mem::MemFs;
 
 /// One test for each workload, so that they run side by side.

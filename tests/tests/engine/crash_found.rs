@@ -3,13 +3,12 @@
 
 use std::sync::{Arc, Mutex};
 
-use nokv_core::engine::{Engine, EngineOptions, GcStep};
+use nokv_core::engine::{EngineOptions, GcStep};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_db::MemTableEngine;
 use nokv_harness::crash::drive::{DIR, environment, tiny, write};
 use nokv_harness::crash::track::Op;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

@@ -2,7 +2,7 @@
 
 use nokv_core::Store;
 use nokv_core::vfs::{IoError, IoErrorKind};
-use nokv_db::{CfId, Db, Error, ErrorKind, Options, Result, WriteOptions};
+use nokv_db::{CfId, Error, ErrorKind, Options, Result, WriteOptions};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 

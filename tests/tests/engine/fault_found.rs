@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use nokv_core::Error;
-use nokv_core::engine::{Engine, Member};
+use nokv_core::engine::Member;
 use nokv_core::formats::CfId;
 use nokv_core::vfs::{Capabilities, IoErrorKind};
 use nokv_core::write::WriteBatch;
@@ -14,7 +14,6 @@ use nokv_harness::crash::USUAL;
 use nokv_harness::crash::drive::{DIR, environment, tiny, write};
 use nokv_harness::crash::track::Op;
 use nokv_harness::crash::verify::content_of;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op as Call, Rule};
 

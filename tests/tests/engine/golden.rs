@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use nokv_db::{Db, Options, StdFs};
+use nokv_db::{Options, StdFs};
 use nokv_harness::small_db::{Content, fill, options, read, read_only};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;

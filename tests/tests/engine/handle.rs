@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use nokv_db::{
-    CfId, Compression, CoreApi, Db, Error, Event, EventListener, IterOptions, Options, ReplacedRange, Seq,
+    CfId, Compression, CoreApi, Error, Event, EventListener, IterOptions, Options, ReplacedRange, Seq,
     TableWriter, Version, WriteBatch, WriteOptions, split_internal_key,
 };
 use nokv_testkit::{TestDb, open_db};

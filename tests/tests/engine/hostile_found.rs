@@ -5,7 +5,7 @@ use nokv_core::formats::current::Current;
 use nokv_core::formats::manifest::{Edit, Group};
 use nokv_core::manifest::manifest_name;
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
-use nokv_db::{CfId, Db, Error, WriteBatch};
+use nokv_db::{CfId, Error, WriteBatch};
 use nokv_harness::small_db::options;
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;

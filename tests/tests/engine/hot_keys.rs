@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nokv_core::vfs::Vfs;
 use nokv_db::core::hotring::HotKey;
-use nokv_db::{CfId, Db, Error, ManualClock, Options, Version, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Error, ManualClock, Options, Version, WriteBatch, WriteOptions};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

@@ -3,12 +3,11 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
-use nokv_core::engine::{Engine, Environment, Member};
+use nokv_core::engine::{Environment, Member};
 use nokv_core::heat::Signals;
 use nokv_db::MemTableEngine;
-use nokv_db::{CfId, Db, Event, EventListener, Options, Vfs, WriteBatch};
+use nokv_db::{CfId, Event, EventListener, Options, Vfs, WriteBatch};
 use nokv_harness::crash::drive::{environment, tiny};
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestEngine, open_db, open_engine};
 use nokv_vfs_mem::MemFs;
 

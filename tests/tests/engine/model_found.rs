@@ -5,9 +5,7 @@ use std::sync::Arc;
 
 use nokv_db::core::formats::batch::Op;
 use nokv_db::core::formats::{KeyRef, Kind};
-use nokv_db::{
-    CfId, Clock, Db, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions,
-};
+use nokv_db::{CfId, Clock, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use nokv_db::{Db, Error, OPTION_FIELDS, Options};
+use nokv_db::{Error, OPTION_FIELDS, Options};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 

@@ -1,7 +1,7 @@
 //! A database made under one set of options gives the same answers under quite different ones.
 #![cfg(all(feature = "skiplist", feature = "art"))]
 
-use nokv_db::{CfId, Db, IterOptions, OPTION_FIELDS, Options, Version};
+use nokv_db::{CfId, IterOptions, OPTION_FIELDS, Options, Version};
 use nokv_harness::other_options::other_toml;
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;

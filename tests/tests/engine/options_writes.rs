@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_db::{CfId, Db, Error, Options, Vfs, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Error, Options, Vfs, WriteBatch, WriteOptions};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 

@@ -6,11 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_core::engine::ReadMode;
-use nokv_core::formats::{KeyBuf, KeyRef};
 use nokv_core::read::ReadBudget;
-use nokv_db::{
-    CfId, Error, Iter, IterOptions, Kind, Options, Result, Seq, Version, Vfs, WriteBatch, WriteOptions,
-};
+use nokv_db::{CfId, Error, IterOptions, Options, Result, Seq, Vfs, WriteBatch, WriteOptions};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 use parking_lot::{Condvar, Mutex};

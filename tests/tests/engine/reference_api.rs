@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{
-    CfId, CoreApi, Db, Error, Expiry, IterOptions, Kind, ManualClock, MemTableEngine, Options, Version,
+    CfId, CoreApi, Error, Expiry, IterOptions, Kind, ManualClock, MemTableEngine, Options, Version,
     split_internal_key,
 };
 use nokv_harness::small_db;

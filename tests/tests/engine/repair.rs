@@ -3,7 +3,7 @@
 #![allow(missing_docs)]
 
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
-use nokv_db::{Db, Error, Options, repair};
+use nokv_db::{Error, Options, repair};
 use nokv_harness::small_db::{Content, files, fill, options, read, read_only};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;

@@ -1,7 +1,7 @@
 //! The handle, end to end: the first things that a user does.
 #![allow(missing_docs)]
 
-use nokv_db::{CfId, Db, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Expiry, IterOptions, ManualClock, Options, Version, WriteBatch, WriteOptions};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 use std::sync::Arc;

@@ -6,9 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::stats::RegionStatsSnapshot;
-use nokv_db::{
-    CfId, Db, IterOptions, Options, RaftPointer, RecordKind, RegionMetrics, WriteBatch, WriteOptions,
-};
+use nokv_db::{CfId, IterOptions, Options, RaftPointer, RecordKind, RegionMetrics, WriteBatch, WriteOptions};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 use serde_json::Value;

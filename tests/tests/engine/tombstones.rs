@@ -5,10 +5,9 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use nokv_core::engine::ReadMode;
-use nokv_core::formats::{KeyBuf, KeyRef};
 use nokv_core::read::ReadBudget;
 use nokv_core::splitmix;
-use nokv_db::{CfId, Error, Expiry, Iter, IterOptions, Kind, ManualClock, Options, Result, Version, Vfs};
+use nokv_db::{CfId, Expiry, Iter, IterOptions, ManualClock, Options, Result};
 use nokv_testkit::{AnyFs, TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

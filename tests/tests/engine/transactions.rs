@@ -4,18 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_core::engine::Member;
-use nokv_core::engine::ReadMode;
-use nokv_core::formats::{KeyBuf, KeyRef};
 use nokv_core::splitmix;
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{
-    BuiltinIndex, CfId, Compression, Error, Expiry, Iter, IterOptions, Kind, ManualClock, Options,
-    ReplacedRange, Result, TableWriter, Transaction, Version, Vfs, WriteBatch, WriteOptions,
+    BuiltinIndex, CfId, Compression, Error, Expiry, IterOptions, ManualClock, Options, ReplacedRange, Result,
+    TableWriter, Transaction, Value, Version, Vfs, WriteBatch, WriteOptions,
 };
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 
-type TestDb = TestDb;
 type Tx<'a, V = MemFs> = Transaction<'a, V, BuiltinIndex>;
 
 const CF: CfId = CfId::DEFAULT;

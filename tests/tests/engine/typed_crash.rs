@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nokv_core::engine::{Engine, EngineOptions, RecordKind, TypedSection, WatchdogOptions};
+use nokv_core::engine::{EngineOptions, RecordKind, TypedSection, WatchdogOptions};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::manifest::RaftPointer;
 use nokv_core::vfs::Capabilities;
@@ -14,7 +14,6 @@ use nokv_core::write::WriteBatch;
 use nokv_db::MemTableEngine;
 use nokv_harness::crash::USUAL;
 use nokv_harness::crash::drive::{DIR, environment, tiny};
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use nokv_core::vfs::{OpenMode, VfsFile};
 use nokv_db::{
-    CfId, Db, ManualClock, Options, Position, RaftPointer, RecordCounts, RecordKind, RegionEpoch, RegionMeta,
+    CfId, ManualClock, Options, Position, RaftPointer, RecordCounts, RecordKind, RegionEpoch, RegionMeta,
     RegionPeer, RegionState, StdFs, TypedSection, Vfs, WriteBatch, WriteOptions,
 };
 use nokv_testkit::{TestDb, open_db};

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_db::{
-    CfId, Db, Error, ManualClock, Options, Position, RaftPointer, RecordCounts, RecordKind, RegionEpoch,
+    CfId, Error, ManualClock, Options, Position, RaftPointer, RecordCounts, RecordKind, RegionEpoch,
     RegionMeta, RegionPeer, RegionState, TypedSection, WriteBatch, WriteOptions,
 };
 use nokv_testkit::{TestDb, open_db};

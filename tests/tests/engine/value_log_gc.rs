@@ -5,16 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use nokv_core::engine::{Contradiction, Engine, Environment, GcReport, GcStep, GcTick, Member};
+use nokv_core::engine::{Contradiction, Environment, GcReport, GcStep, GcTick, Member};
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::vlog::record_len;
 use nokv_core::heat::Signals;
 use nokv_core::table::TableOptions;
 use nokv_core::vfs::{OpenMode, VfsFile};
 use nokv_db::MemTableEngine;
-use nokv_db::{Db, Error, Options, Version, Vfs, WriteBatch};
+use nokv_db::{Error, Options, Version, Vfs, WriteBatch};
 use nokv_harness::crash::drive::{environment, tiny};
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestDb, TestEngine, open_db, open_engine};
 use nokv_vfs_mem::MemFs;
 

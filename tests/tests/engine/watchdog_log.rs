@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nokv_core::vfs::Vfs;
 use nokv_db::{
-    Db, Event, EventListener, ManualClock, Options, Position, RaftPointer, RaftStatus, RecordKind, WalStatus,
+    Event, EventListener, ManualClock, Options, Position, RaftPointer, RaftStatus, RecordKind, WalStatus,
 };
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;

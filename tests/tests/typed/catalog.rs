@@ -2,7 +2,7 @@
 
 use std::sync::Barrier;
 
-use nokv_db::{Db, ErrorKind, IterOptions, Options, Result};
+use nokv_db::{ErrorKind, IterOptions, Options, Result};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

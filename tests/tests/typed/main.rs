@@ -11,7 +11,7 @@ mod views;
 use std::fmt::Debug;
 
 use nokv_db::typed::Key;
-use nokv_db::{Db, ErrorKind, Options, Result};
+use nokv_db::{ErrorKind, Options, Result};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

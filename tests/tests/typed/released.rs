@@ -1,6 +1,6 @@
 //! The tables that commit adea1254 wrote. The README beside the archive says how it was made.
 
-#[path = "../../../../tests/golden/adea1254/typed_rows.rs"]
+#[path = "../../golden/adea1254/typed_rows.rs"]
 mod typed_rows;
 
 use std::fmt::Debug;
@@ -11,7 +11,7 @@ use nokv_db::{Db, IterOptions, Options, Result};
 use tempfile::TempDir;
 use typed_rows::{Value, Visitor, visit_all};
 
-const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/golden/adea1254/typed.tar.gz");
+const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/golden/adea1254/typed.tar.gz");
 
 fn open_archive() -> (TempDir, Db) {
     let dir = tempfile::tempdir().expect("a directory");

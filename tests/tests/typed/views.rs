@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_db::{Db, ErrorKind, Expiry, ManualClock, Options, Result, WriteBatch, WriteOptions};
+use nokv_db::{ErrorKind, Expiry, ManualClock, Options, Result, WriteBatch, WriteOptions};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

@@ -12,7 +12,7 @@ use crate::resp::reply::Protocol;
 use crate::store::embedded::Embedded;
 use crate::store::keyspace::Keyspace;
 use crate::testing::{Bench, replies};
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 
 /// A client that waits.
 fn waiting(bench: &mut Bench, command: &str) -> ClientRef {

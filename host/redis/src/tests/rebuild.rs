@@ -4,7 +4,7 @@ use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
 use crate::testing::{Bench, database_with, keyspace_with};
 use nokv_core::formats::redis::{self, Kind};
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

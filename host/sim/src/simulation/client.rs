@@ -7,8 +7,8 @@ use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Result, Span, Val
 
 use super::plan::{OPERATIONS, Part, Plan};
 use super::recorder::Recorder;
-use crate::clients::SimNet;
 use crate::Rng;
+use crate::clients::SimNet;
 
 mod accounts;
 mod keys;

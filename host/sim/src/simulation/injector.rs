@@ -6,9 +6,9 @@ use nokv_vfs_mem::MemFs;
 use super::cold_start::ColdStart;
 use super::plan::{FAULTS, Part, Plan};
 use super::recorder::Recorder;
+use crate::Rng;
 use crate::clients::Clients;
 use crate::faults::Disk;
-use crate::Rng;
 use crate::world::World;
 
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;

@@ -20,10 +20,10 @@ use nokv_client::{ClusterOptions, ReadFrom};
 use self::client::{Appender, Client, key};
 use self::injector::FaultInjector;
 use self::recorder::Recorder;
+use crate::Rng;
 use crate::clients::Clients;
 use crate::faults::Faults;
 use crate::replicas;
-use crate::Rng;
 use crate::world::{World, WorldOptions};
 
 mod checker;

@@ -13,9 +13,9 @@ use nokv_raftstore::snapshot::Install;
 use nokv_raftstore::store::{Event, LogBatch, Store};
 use nokv_vfs_mem::MemFs;
 
+use crate::Rng;
 use crate::faults::Faults;
 use crate::node::Node;
-use crate::Rng;
 
 mod addresses;
 mod clocks;

@@ -24,7 +24,7 @@ impl Drop for Killed {
 
 /// What a Redis server on a directory or a cluster answers to commands, which `;` separates.
 fn redis(flag: &str, place: &str, commands: &str) -> String {
-    let at = crate::ports::reserve_address().to_string();
+    let at = nokv_testkit::reserve_address().to_string();
     let args = ["redis", flag, place, "--addr", &at];
     let _server =
         Killed(Command::new(NOKV).args(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());

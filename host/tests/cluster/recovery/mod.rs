@@ -1,7 +1,6 @@
 //! `nokv cluster recover`, and reading commands on the directory of a stopped node.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use nokv::cluster::{Client, ClusterOptions};
@@ -13,34 +12,15 @@ use nokv_sim::Rng;
 use serde_json::{Value as Json, json};
 
 use self::bank::{account, books, transfer};
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, files, start_alone};
 use crate::process::nokv;
 use crate::redis::world::until;
 
 pub mod bank;
 
-/// The bytes of all files below `dir`.
-pub fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let of = |path: PathBuf| match path.is_dir() {
-        true => files(&path),
-        false => BTreeMap::from([(path.clone(), std::fs::read(path).expect("a file"))]),
-    };
-    std::fs::read_dir(dir)
-        .expect("a directory")
-        .flat_map(|entry| of(entry.expect("an entry").path()))
-        .collect()
-}
-
 fn connect(nodes: &Nodes, at: &str, deadline_ms: u64) -> Client {
     let addresses: Vec<String> = nodes.expand(at).split(',').map(str::to_owned).collect();
     Client::new(&addresses, ClusterOptions { deadline_ms, ..ClusterOptions::default() }).expect("a client")
-}
-
-/// Starts node `id` as a cluster of its own.
-pub fn start_alone(nodes: &mut Nodes, id: usize) {
-    nodes.start(id, "");
-    nodes.ok(&format!("cluster init --pd-addr @{id}"));
-    nodes.ok(&format!("cluster status --wait --pd-addr @{id}"));
 }
 
 /// Kills three nodes in the middle of bank transfers, and recovers from one of them.

@@ -57,7 +57,7 @@ struct Redis<'a> {
 impl<'a> Redis<'a> {
     /// Returns the server, or what it printed before it exited.
     fn start(certs: &'a CertDir, name: &str, ca: &str) -> Result<Self, String> {
-        let port = crate::ports::reserve_address().port();
+        let port = nokv_testkit::reserve_address().port();
         let files =
             format!("--tls-cert-file {name}.pem --tls-key-file {name}.key --tls-ca-cert-file {ca}.pem");
         let log = File::create(certs.path("log")).expect("a file");

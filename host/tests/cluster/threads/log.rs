@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, RwLock};
 
 use futures_util::future::join_all;
-use nokv::{Db, Options};
+use nokv::Options;
 use nokv_client::{Bytes, put};
 use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::server::{Server, ServerOptions};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use futures_util::future::join_all;
-use nokv::{Db, Options};
+use nokv::Options;
 use nokv_client::{BlockingNet, Bytes, Client, Net, Span, put};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nokv_core::MemIndex;
-use nokv_core::engine::{Engine, EngineOptions};
+use nokv_core::engine::EngineOptions;
 use nokv_core::vfs::Capabilities;
 use nokv_db::MemTableEngine;
 use nokv_testkit::open_engine;

@@ -14,10 +14,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use nokv_core::compact::PickOptions;
-use nokv_core::engine::{Engine, EngineOptions, RecordKind, TypedSection};
+use nokv_core::engine::{EngineOptions, RecordKind, TypedSection};
 use nokv_core::vfs::{Capabilities, Vfs};
 use nokv_db::MemTableEngine;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::TestEngine;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

@@ -3,8 +3,7 @@
 use nokv_core::engine::EngineOptions;
 use nokv_core::vfs::Capabilities;
 use nokv_db::MemTableEngine;
-use nokv_index_skiplist::Skiplist;
-use nokv_vfs_mem::{CrashMode, MemFs};
+use nokv_vfs_mem::CrashMode;
 
 use super::drive::{Drive, tiny};
 use super::{USUAL, Workload, run, workloads};

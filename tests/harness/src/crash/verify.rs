@@ -46,7 +46,7 @@ fn context<T>(what: &str, result: Result<T>) -> Verdict<T> {
 ///
 /// # Errors
 /// What reading gives; answers that differ.
-pub fn content_of(engine: &TestEngine, families: &BTreeSet<u32>) -> Verdict<Content> {
+pub fn content_of(engine: &Engine<impl Vfs, impl MemIndex>, families: &BTreeSet<u32>) -> Verdict<Content> {
     let mut content = Content::new();
     for cf in families {
         let mut scan = context("scan", engine.scan(CfId(*cf), &[], None, None, CursorOptions::SCAN))?;
@@ -84,7 +84,11 @@ fn text(key: &[u8]) -> String {
 ///
 /// # Errors
 /// The first difference.
-pub fn compare(engine: &TestEngine, families: &BTreeSet<u32>, expected: &Content) -> Verdict<()> {
+pub fn compare(
+    engine: &Engine<impl Vfs, impl MemIndex>,
+    families: &BTreeSet<u32>,
+    expected: &Content,
+) -> Verdict<()> {
     let found = content_of(engine, families)?;
     let expected: Content = expected
         .iter()

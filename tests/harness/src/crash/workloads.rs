@@ -1,8 +1,5 @@
 //! The crash workloads. Each exercises one part of the engine with little data.
 
-use nokv_core::MemIndex;
-use nokv_core::vfs::Vfs;
-
 use super::drive::Drive;
 use super::track::Op;
 

@@ -18,10 +18,8 @@ mod workloads;
 
 use std::sync::Arc;
 
-use nokv_core::engine::Engine;
 use nokv_core::error::Result;
 use nokv_core::vfs::Vfs;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

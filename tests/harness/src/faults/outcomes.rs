@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use nokv_core::engine::Engine;
 use nokv_core::error::{Error, Result};
 use nokv_core::formats::{KeyRef, Version};
 use nokv_core::table::CursorOptions;
-use nokv_core::vfs::Vfs;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::TestEngine;
 
 use crate::crash::track::{Content, Op};

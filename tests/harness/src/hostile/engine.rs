@@ -4,13 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_core::Result;
-use nokv_core::engine::{Engine, EngineOptions, apply_repair, plan_repair};
+use nokv_core::engine::{EngineOptions, apply_repair, plan_repair};
 use nokv_core::error::Error;
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::table::CursorOptions;
-use nokv_core::vfs::Vfs;
 use nokv_db::MemTableEngine;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::MemFs;
 

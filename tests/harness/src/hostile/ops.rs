@@ -10,14 +10,13 @@
 
 use std::sync::Arc;
 
-use nokv_core::engine::{Engine, EngineOptions, GcStep, Snapshot};
+use nokv_core::engine::{EngineOptions, GcStep, Snapshot};
 use nokv_core::error::Error;
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::read::scan::Scan;
 use nokv_core::table::CursorOptions;
 use nokv_db::BuiltinIndex;
 use nokv_db::MemTableEngine;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::{AnyFs, TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

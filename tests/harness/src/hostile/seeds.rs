@@ -4,7 +4,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use nokv_core::engine::{Engine, EngineOptions};
+use nokv_core::engine::EngineOptions;
 use nokv_core::formats::block::{TRAILER_BYTES, split_raw_len};
 use nokv_core::formats::envelope::Sections;
 use nokv_core::formats::journal::{Entry, Op as JournalOp};
@@ -19,7 +19,6 @@ use nokv_core::vfs::Vfs;
 use nokv_core::wal::record_log::Record as NewRecord;
 use nokv_core::wal::{BatchLog, BatchLogConfig, Journal, Log, LogOptions, RecordLog, Section, SyncMode};
 use nokv_core::write::WriteBatch;
-use nokv_index_skiplist::Skiplist;
 use nokv_testkit::open_engine;
 use nokv_vfs_mem::MemFs;
 

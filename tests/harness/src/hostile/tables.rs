@@ -4,13 +4,11 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, OnceLock};
 
 use nokv_core::cursor::Cursor;
-use nokv_core::engine::Engine;
 use nokv_core::formats::key::key_hash;
 use nokv_core::formats::{CfId, KeyBuf, KeyRef};
 use nokv_core::table::{CursorOptions, Table, TableShared};
 use nokv_core::vfs::{Vfs, VfsFile};
-use nokv_index_skiplist::Skiplist;
-use nokv_testkit::{AnyFs, open_engine};
+use nokv_testkit::open_engine;
 use nokv_vfs_mem::MemFs;
 
 use super::engine::{all_of, environment, options, work};

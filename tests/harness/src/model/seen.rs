@@ -1,6 +1,6 @@
 //! Coverage counters of a model run. A run that never flushed or compacted would prove little.
 
-use nokv_db::{Db, MemIndex, Vfs};
+use nokv_db::{Db, MemIndex};
 use nokv_testkit::AnyFs;
 
 /// Counts over all opens of a run.

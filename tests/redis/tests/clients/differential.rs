@@ -26,11 +26,13 @@ fn compare(protocol: u8, seed: u64) {
 }
 
 #[test]
+#[ignore = "needs redis-server: .ci/full differential"]
 fn random_commands_have_the_answers_of_redis_in_resp2() {
     compare(2, 1);
 }
 
 #[test]
+#[ignore = "needs redis-server: .ci/full differential"]
 fn random_commands_have_the_answers_of_redis_in_resp3() {
     compare(3, 2);
 }

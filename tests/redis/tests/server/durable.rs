@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nokv_core::vfs::Vfs;
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
 use nokv_testkit::open_db;

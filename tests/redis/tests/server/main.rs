@@ -3,8 +3,6 @@
 
 mod durable;
 mod manual;
-#[path = "../cluster/ports.rs"]
-mod ports;
 mod replication;
 mod server;
 mod workers;

@@ -35,7 +35,7 @@ impl Drop for Redis {
 impl Redis {
     /// `None` if this machine has none.
     fn start(dir: &Path, more: &[&str]) -> Option<Self> {
-        let at = crate::ports::reserve_address();
+        let at = nokv_testkit::reserve_address();
         let started = Command::new("redis-server")
             .args(["--port", &at.port().to_string(), "--bind", "127.0.0.1", "--save", "", "--dir"])
             .arg(dir)

@@ -31,6 +31,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("tests/kit", "nokv-testkit", 4),
     ("tests/harness", "nokv-harness", 5),
     ("tests", "nokv-tests", 6),
+    ("tests/cluster", "nokv-cluster-tests", 7),
     ("tests/redis", "nokv-redis-tests", 7),
     ("tests/product", "nokv-product-tests", 10),
     ("tests/pages", "nokv-pages", 10),

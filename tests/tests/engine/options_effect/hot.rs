@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_core::vfs::Vfs;
-use nokv_db::{Db, Error, HotReport, HotRingReport, ManualClock, Options};
+use nokv_db::{Error, HotReport, HotRingReport, ManualClock, Options};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_db::{CfId, Db, Error, Options, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Error, Options, WriteBatch, WriteOptions};
 use nokv_testkit::TestDb;
-use nokv_vfs_mem::MemFs;
 
 use super::Case;
 use super::support::{fill, open, small};

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use nokv_db::core::engine::SegmentStats;
 use nokv_db::{
-    BuiltinIndex, CfId, Db, Error, MemTableEngine, OptionField, Options, Vfs, WriteBatch, WriteOptions,
+    BuiltinIndex, CfId, Error, MemTableEngine, OptionField, Options, Vfs, WriteBatch, WriteOptions,
 };
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};

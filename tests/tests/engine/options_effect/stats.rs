@@ -1,6 +1,6 @@
 //! Effects of the options of statistics.
 
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 

@@ -5,7 +5,7 @@
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;
 
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs};
 

@@ -1,8 +1,7 @@
 //! Effects of the options of tables and caches.
 
-use nokv_db::{CfId, Compression, Db, Options};
+use nokv_db::{CfId, Compression, Options};
 use nokv_testkit::TestDb;
-use nokv_vfs_mem::MemFs;
 
 use super::Case;
 use super::support::{counted, fill, open, small};

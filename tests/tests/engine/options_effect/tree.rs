@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use nokv_core::engine::{Stall, Work};
-use nokv_db::{Db, Event, EventListener, Options};
+use nokv_db::{Event, EventListener, Options};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

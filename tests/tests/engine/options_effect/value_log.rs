@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use nokv_core::engine::{GcStats, GcTick};
-use nokv_db::{Db, Options};
+use nokv_db::Options;
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

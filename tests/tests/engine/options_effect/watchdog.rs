@@ -4,7 +4,7 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use nokv_db::{Db, Event, EventListener, Options, Position, RaftPointer, RecordKind};
+use nokv_db::{Event, EventListener, Options, Position, RaftPointer, RecordKind};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

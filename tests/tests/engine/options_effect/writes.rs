@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nokv_db::{CfId, Db, Error, Options, Seq, Vfs, WriteBatch, WriteOptions, WriteSnapshot};
+use nokv_db::{CfId, Error, Options, Seq, Vfs, WriteBatch, WriteOptions, WriteSnapshot};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

@@ -1,6 +1,6 @@
 //! Compactions, collections, back-pressure.
 
-use nokv_db::{CfId, Db, Options};
+use nokv_db::{CfId, Options};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::Op;
 

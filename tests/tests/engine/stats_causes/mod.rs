@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::stats::StatsSnapshot;
-use nokv_db::{Db, ManualClock, Options};
+use nokv_db::{ManualClock, Options};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use nokv_db::Options;
 use nokv_db::stats::{HotKeyStat, LsmLevelStats, RingSnapshot, StatsSnapshot};
-use nokv_db::{Db, Options};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
 use serde_json::Value;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::channel;
 
 use nokv_db::core::engine::Member;
-use nokv_db::{CfId, Compression, Db, Error, Options, TableWriter, WriteBatch};
+use nokv_db::{CfId, Compression, Error, Options, TableWriter, WriteBatch};
 use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

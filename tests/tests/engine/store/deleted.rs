@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use nokv_db::{CfId, Db, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
 use nokv_testkit::TestDb;
 use nokv_vfs_mem::MemFs;
 

@@ -14,7 +14,7 @@ mod versions;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_db::{Db, ManualClock, Options};
+use nokv_db::{ManualClock, Options};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 

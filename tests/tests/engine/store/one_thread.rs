@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use nokv_db::stats::LsmLevelStats;
 use nokv_db::{
-    CfId, Compression, Db, Error, IterOptions, ManualClock, Options, RecordKind, TableWriter, Version,
+    CfId, Compression, Error, IterOptions, ManualClock, Options, RecordKind, TableWriter, Version,
     WriteBatch, WriteOptions,
 };
 use nokv_testkit::TestDb;

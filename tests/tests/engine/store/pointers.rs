@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use nokv_db::{CfId, Db, Options, Position, RaftPointer, RecordKind, WriteBatch};
+use nokv_db::{CfId, Options, Position, RaftPointer, RecordKind, WriteBatch};
 use nokv_testkit::TestDb;
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 

@@ -2,7 +2,7 @@
 
 use nokv_db::core::formats::manifest::{Edit, Group};
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
-use nokv_db::{CfId, Db, Error, Options};
+use nokv_db::{CfId, Error, Options};
 use nokv_testkit::TestDb;
 use nokv_vfs_mem::MemFs;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use nokv_db::{
-    CfId, Db, Error, IterOptions, Options, Position, RaftPointer, RecordKind, TypedSection, WriteBatch,
+    CfId, Error, IterOptions, Options, Position, RaftPointer, RecordKind, TypedSection, WriteBatch,
     WriteOptions,
 };
 use nokv_testkit::TestDb;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use nokv_db::core::formats::batch::Op;
 use nokv_db::{
-    CfId, Compression, Db, Entry, IterOptions, Kind, ManualClock, Options, Snapshot, StoredVersion,
-    TableWriter, Version, WriteBatch,
+    CfId, Compression, Entry, IterOptions, Kind, ManualClock, Options, Snapshot, StoredVersion, TableWriter,
+    Version, WriteBatch,
 };
 use nokv_testkit::{AnyFs, TestDb};
 use nokv_vfs_mem::MemFs;

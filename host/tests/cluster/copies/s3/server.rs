@@ -123,7 +123,7 @@ impl Server {
         };
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("s3.json"), IDENTITIES).unwrap();
-        let (proxy, ports) = (listen(), PORTS.map(|_| crate::ports::reserve_address().port()));
+        let (proxy, ports) = (listen(), PORTS.map(|_| nokv_testkit::reserve_address().port()));
         let process = Command::new(weed)
             .env_clear()
             .env("TMPDIR", dir.path())

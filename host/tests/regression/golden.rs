@@ -5,9 +5,8 @@ use std::process::Command;
 
 use serde_json::{Value as Json, json};
 
-use crate::nodes::Nodes;
+use crate::nodes::{Nodes, files, start_alone};
 use crate::process::ok;
-use crate::recovery::{files, start_alone};
 use crate::redis::world::Server;
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");

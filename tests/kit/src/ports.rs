@@ -1,4 +1,4 @@
-//! Ports that concurrent tests cannot take from each other. The suites `cli` and `redis` use this file too.
+//! Ports that concurrent tests cannot take from each other.
 
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};

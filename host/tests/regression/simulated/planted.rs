@@ -28,6 +28,7 @@ fn test(bug: Bug, seed: u64) -> Verdict {
 }
 
 #[test]
+#[ignore = "slow: .ci/full planted"]
 fn every_planted_bug_is_found() {
     let escapes = |bug: &&Bug| {
         plant(Some(**bug));

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::HealthyCluster;
 use super::process::options;
-use crate::recovery::bank::{ACCOUNTS, Books, CommittedLocks, account, books, transfer};
+use crate::bank::{ACCOUNTS, Books, CommittedLocks, account, books, transfer};
 
 /// The accounts at which the first regions begin.
 const CUTS: [u64; 3] = [25, 50, 75];
