@@ -1,4 +1,4 @@
-//! Background work as values: the host asks for a step, runs it on a thread of its choice, and asks again.
+//! Background work scheduling. The host polls for a step and runs it on a thread of its choice.
 
 use nokv_formats::Seq;
 
@@ -13,10 +13,10 @@ use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
 use crate::wal::{Appended, BatchLog};
 
-/// Bytes of the log between two looks at whether its next segment is due.
+/// WAL bytes appended between checks for whether to preallocate the next segment.
 const LOG_LOOK_BYTES: u64 = 64 << 10;
 
-/// One step. Dropping it without running it leaves what it claimed busy: always run it.
+/// A claimed background step. Always run it: dropping it never releases the claim.
 pub enum Work<I> {
     /// Write the oldest sealed memtable as a table.
     Flush(Arc<Memtable<I>>),
@@ -24,7 +24,7 @@ pub enum Work<I> {
     Compact(Claim),
     /// Unlink files that nobody reads any more.
     RemoveRetired,
-    /// Make the next log segment before it is needed.
+    /// Preallocate the next WAL segment.
     PrepareLog,
     /// One step of an automatic value-log collection.
     Collect(CollectStep),
@@ -42,12 +42,12 @@ impl<I> core::fmt::Debug for Work<I> {
     }
 }
 
-/// How a writer is to be slowed down.
+/// The write stall state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stall {
-    /// Go on.
+    /// No stall.
     None,
-    /// Each written byte costs this many nanoseconds of waiting, so that debt stops growing.
+    /// Delay each write in proportion to its size, so that the backlog stops growing.
     Slow {
         /// Nanoseconds per KiB written.
         ns_per_kib: u64,
@@ -79,14 +79,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.claim_compaction().map(Work::Compact)
     }
 
-    /// As [`Engine::next_work`], but only for the step that makes the next log segment. A host that keeps a thread for it spares
-    /// writers that work, also while flushes and compactions take all its other threads.
+    /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work off
+    /// the write path even when flushes and compactions occupy all other threads.
     pub fn next_log_work(&self) -> Option<Work<I>> {
         let is_due = self.check_writable().is_ok() && self.wants_log_segment();
         (is_due && !self.log_busy.swap(true, Ordering::AcqRel)).then_some(Work::PrepareLog)
     }
 
-    /// The log grew. Now and then looks whether its next segment is due, and says so.
+    /// Periodically checks whether the next WAL segment should be preallocated, and signals the host if so.
     #[inline]
     pub(super) fn note_appended(&self, log: &BatchLog<V>, Appended { start, end, .. }: Appended) {
         if start.offset / LOG_LOOK_BYTES != end.offset / LOG_LOOK_BYTES && log.wants_next() {
@@ -94,11 +94,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Runs a step. An error is also kept as the database's failure, unless it may pass (a full disk): then
-    /// the step is handed out again.
+    /// Runs a step. After a transient error, such as a full disk, the step is scheduled again. Any other error
+    /// makes the database read-only.
     ///
     /// # Errors
-    /// What the step met.
+    /// Returns the step's error.
     pub fn run_work(&self, work: Work<I>) -> Result<()> {
         let result = match work {
             Work::Flush(memtable) => self.run_flush(&memtable),
@@ -120,7 +120,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         match &result {
             Ok(()) => *self.transient_error.lock() = None,
-            // Given up for a close, or to be tried again: nothing failed.
+            // Cancelled by a close, or retryable: not a failure.
             Err(Error::Busy(_)) => {}
             Err(error) => {
                 self.counters.background_error();
@@ -148,7 +148,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !self.view.load().sealed.is_empty()
     }
 
-    /// How writers are to be slowed down now. Rises with debt, from nothing.
+    /// Returns the current write stall. The delay grows from zero with the backlog.
     ///
     /// The backlog is the largest of three fractions: level-0 tables between the slowdown and stop thresholds, sealed
     /// memtables, and value-log garbage that is not collected yet. The delay is 64 us per KiB times the square of that
@@ -191,7 +191,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Does the same step have a chance later, with nothing lost meanwhile?
+/// Whether the failed step can be retried later without data loss.
 pub(crate) fn is_transient(error: &Error) -> bool {
     (error.is_no_space() && !planted::is(Bug::FullDiskIsFatal))
         || matches!(error, Error::Busy(_))

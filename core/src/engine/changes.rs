@@ -1,4 +1,4 @@
-//! The writes after a seq, as the log still has them: for followers that keep up.
+//! Reads recent writes from the WAL, for followers that are only slightly behind.
 
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -25,15 +25,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         batch.push(&Op { kind: Kind::Put, value: &value, ..*op })
     }
 
-    /// Was the value that a flushed `op` points to collected? What is in the log may outlive what it points to.
+    /// Whether value-log GC removed the segment that a flushed `op` points to. WAL records can outlive their
+    /// values.
     fn was_collected(&self, op: &Op<'_>, seq: Seq) -> bool {
         let Ok(ptr) = ValuePtr::decode(op.value) else { return false };
         let is_there = |s: &crate::vlog::SegmentInfo| (s.bucket, s.segment) == (ptr.bucket, ptr.segment);
         op.kind == Kind::Pointer && seq <= self.flushed_seq() && !self.vlog.segments().iter().any(is_there)
     }
 
-    /// Logged writes after `since`, up to what is published now, in commit order, each record with the seq of its
-    /// first operation. Values are read from the value log. Batches without a log record are not there.
+    /// Returns the published writes after `since` in commit order, each record with the seq of its first operation.
+    /// Value pointers are resolved. Batches that bypassed the WAL are omitted.
     ///
     /// Ingested tables are omitted too. The call blocks writers and returns all changes at once, so use it only for
     /// short gaps.
@@ -49,7 +50,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if since >= published {
             return Ok(Vec::new());
         }
-        // Nothing is released and nothing appended meanwhile.
+        // Block WAL appends and segment deletion during the read.
         let install = self.install.lock();
         let commit = self.commit.lock();
         let floor_segment = batch_log.segments().first().map_or(0, |s| s.number);
@@ -88,7 +89,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         replay_read_only(&self.fs, &self.path(WAL_DIR), config, from, &mut visit)?;
         drop(commit);
         drop(install);
-        // A log that was released starts behind what was asked for.
+        // The requested records or their values may already have been deleted.
         match oldest {
             Some(oldest) if oldest.0 <= since.0 + 1 && gone <= since => Ok(changes),
             _ => Err(Error::InvalidArgument(alloc::format!("the log no longer contains seq {since}"))),

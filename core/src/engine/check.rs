@@ -1,4 +1,4 @@
-//! `check`: every checksum and every invariant, without changing anything.
+//! Read-only verification of checksums and invariants.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -14,7 +14,7 @@ use crate::sync::Arc;
 use crate::table::Table;
 use crate::vfs::Vfs;
 
-/// What a check looked at and found.
+/// The result of an integrity check.
 #[derive(Debug, Clone, Default)]
 pub struct CheckReport {
     /// Tables read.
@@ -30,18 +30,18 @@ pub struct CheckReport {
 }
 
 impl CheckReport {
-    /// Nothing wrong?
+    /// Whether the check found no problems.
     pub fn is_clean(&self) -> bool {
         self.problems.is_empty()
     }
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Checks all tables, the value log as far as it is named, and the shape of the tree. `progress` is called
-    /// with bytes read since the last call.
+    /// Verifies all tables, all referenced value-log records and the LSM tree invariants. `progress` receives the
+    /// bytes read since its last call.
     ///
     /// # Errors
-    /// Only what is not damage: an I/O error, [`Error::Closed`]. Damage goes into the report.
+    /// An I/O error or [`Error::Closed`]. Corruption goes into the report instead.
     pub fn check(&self, progress: &mut dyn FnMut(u64)) -> Result<CheckReport> {
         self.check_open()?;
         let mut report = CheckReport::default();
@@ -106,7 +106,7 @@ fn name_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, table: Option<&Arc<Table<
     table.map_or_else(|| "memtable".to_string(), |t| engine.table_path(t.meta().id))
 }
 
-/// Damage is noted, other errors end the check.
+/// Records corruption in the report. Other errors abort the check.
 fn note(report: &mut CheckReport, result: Result<()>) -> Result<()> {
     match result {
         Err(error @ (Error::Corrupt { .. } | Error::Unsupported { .. })) => {

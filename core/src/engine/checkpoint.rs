@@ -1,4 +1,4 @@
-//! A checkpoint: a second database with the same content, that shares files which are never written again.
+//! Checkpoints: an independent copy of the database that shares its immutable files.
 //!
 //! The caller flushes first, so that tables hold everything: the copy then needs no log and makes its own. Tables
 //! and sealed value-log segments are linked where the file system can, else copied; segments that may still be
@@ -28,8 +28,8 @@ use crate::vlog::segment_path;
 const COPY_BYTES: usize = 256 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Makes a checkpoint in `target` of everything that is flushed; gives the seq up to which that is. Files of
-    /// the tree do not change while it runs; writers and readers go on.
+    /// Creates a checkpoint of all flushed data in `target` and returns the flushed seq. Blocks changes to the
+    /// table set, but not reads or writes.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if `target` holds a database or other files.
@@ -39,7 +39,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if probe(fs, target)? || !crate::engine::open::list_or_empty(fs, target)?.is_empty() {
             return Err(Error::InvalidArgument(alloc::format!("{target} is not empty")));
         }
-        // Held to the end: nothing leaves the tree, so every file stays.
+        // Held throughout, so that no live file is deleted.
         let install = self.install.lock();
         let mut segments = self.without_removed(&install, &self.sync_values()?);
         segments.retain(|s| s.settled || !planted::is(Bug::CheckpointWithoutHeads));
@@ -63,7 +63,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if segment.settled {
                 self.link_or_copy(&from, &to, segment.size)?;
             } else {
-                // Its size counts appends under way, which no table names: the file may end before them.
+                // The size includes in-flight appends that no table references, so the file may be shorter.
                 let there = fs.size(&from).at("get size of", &from)?;
                 self.copy(&from, &to, segment.size.min(there))?;
             }
@@ -77,12 +77,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         fs.sync_dir(target).at("sync", target)?;
         crate::engine::open::sync_parents(fs, target)?;
-        // ORDER: every file is durable before CURRENT names them.
+        // ORDER: every file is durable before CURRENT references it.
         let edits: Vec<Edit> = state
             .to_edits()
             .into_iter()
-            // Without a floor the log is made by the first open. The copy has no records of raft groups, so it is in
-            // none: as a member it would have forgotten what it voted for.
+            // Without a WAL floor, the first open creates a new WAL. The copy has no Raft records, so it must not
+            // belong to any group: it would have lost its vote.
             .filter(|edit| !is_of_member(edit))
             .collect();
         Manifest::create_with(fs.clone(), target, &edits)?;
@@ -93,7 +93,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.fs.capabilities().hard_links {
             match self.fs.link(from, to) {
                 Ok(()) => return Ok(()),
-                // Another file system, or one that cannot after all.
+                // Except on a full disk, fall back to copying, e.g. across file systems.
                 Err(error) if error.kind == IoErrorKind::NoSpace => return Err(Error::io("link", to, error)),
                 Err(_) => {}
             }
@@ -106,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Does an edit say what only the original is: its log, its raft groups, its regions?
+/// Whether the edit applies only to the source database: its WAL, Raft groups or regions.
 const fn is_of_member(edit: &Edit) -> bool {
     matches!(edit, Edit::WalFloor { .. } | Edit::RaftPointer(_) | Edit::RaftRemove { .. } | Edit::Region(_))
 }

@@ -1,4 +1,4 @@
-//! Closing: everything in tables, everything durable, the database marked clean.
+//! Clean shutdown: flush, sync, then mark the database as cleanly closed.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -22,7 +22,7 @@ use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Merges that run give up soon, and none is started any more: the database is about to close.
+    /// Cancels running compactions and prevents new ones, in preparation for closing.
     pub fn stop_merges(&self) {
         self.stopping.store(true, Ordering::Release);
     }
@@ -31,7 +31,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// must have stopped. Idempotent; afterwards every call gives [`Error::Closed`].
     ///
     /// # Errors
-    /// What flushing or syncing met; the database is closed all the same, and the next open recovers it.
+    /// Returns the flush or sync error. The database is closed regardless, and the next open recovers it.
     pub fn close(&self) -> Result<()> {
         if self.closed.load(Ordering::Acquire) {
             return Ok(());
@@ -56,7 +56,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return flushed;
         }
         self.remove_retired()?;
-        // Heads are left at a close: sealed segments have a length that the next open can check.
+        // Seal the head segments so that the next open can verify their lengths.
         self.vlog.seal_heads();
         let segments = self.sync_values()?;
         let Some(batch_log) = &self.batch_log else { return Ok(()) };
@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         edits.push(Edit::NextFileId { id: self.next_table.load(Ordering::Acquire) });
         self.record(&mut install, &edits, true)?;
         if is_empty {
-            // ORDER: segments go after the edit that says they are not needed.
+            // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
             batch_log.release_below(floor)?;
         }
         install.manifest.close_clean(CleanClose {
@@ -95,7 +95,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Seals the active memtable and flushes all on the calling thread.
     ///
     /// # Errors
-    /// What a flush met; [`Error::Busy`] while another thread flushes.
+    /// Returns the flush error, or [`Error::Busy`] if another thread is flushing.
     pub fn flush_all(&self) -> Result<()> {
         loop {
             match self.rotate_memtable() {

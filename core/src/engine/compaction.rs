@@ -2,8 +2,8 @@
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. output tables and their directory entries durable | unnamed tables, swept at open |
-//! | b. one manifest edit {remove inputs, add outputs} | the new tree; inputs unnamed, swept at open |
+//! | a. output tables and their directory entries durable | orphan tables, deleted at open |
+//! | b. one manifest edit {remove inputs, add outputs} | the new tree; orphan inputs, deleted at open |
 //! | c. inputs unlinked when their last reader left | nothing to do |
 //!
 //! A value log that outputs point into was synced before step b.
@@ -31,14 +31,14 @@ use crate::sync::{Arc, Ordering};
 use crate::table::{CursorOptions, Table, TableBuilder};
 use crate::vfs::{Vfs, join};
 
-/// A compaction whose tables are busy until it ran.
+/// A claimed compaction. Its tables stay reserved until it has run.
 #[derive(Debug)]
 pub struct Claim {
     pub(crate) choice: Choice,
     pub(crate) token: Ticket,
 }
 
-/// Tables in the making: files get numbers as they are made; what is not committed is unlinked.
+/// Output tables under construction. Assigns file numbers, and deletes uncommitted files on drop.
 pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     seqs: (Seq, Seq),
@@ -51,12 +51,12 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
         Self { engine, seqs, made: Vec::new(), done: Vec::new() }
     }
 
-    /// Makes the directory entries durable and gives the tables away.
+    /// Syncs the table directory and returns the finished tables.
     pub(crate) fn commit(mut self) -> Result<Vec<Arc<TableMeta>>> {
         let done = core::mem::take(&mut self.done);
         if !done.is_empty() && !planted::is(Bug::TableNameNotSynced) {
             let dir = self.engine.path(TABLE_DIR);
-            // ORDER: names before the manifest edit that needs them.
+            // ORDER: sync the directory entries before the manifest references them.
             self.engine.fs.sync_dir(&dir).at("sync", &dir)?;
         }
         self.made.clear();
@@ -66,7 +66,7 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
 
 impl<V: Vfs, I: MemIndex> Drop for NewTables<'_, V, I> {
     fn drop(&mut self) {
-        // A run that failed: nothing names these files. Opening sweeps what cannot be unlinked now.
+        // The job failed, so these files are orphans. The next open deletes any that remain.
         for id in &self.made {
             let _ = self.engine.fs.unlink(&self.engine.table_path(*id));
         }
@@ -108,7 +108,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         join(&self.path(TABLE_DIR), &table_name(id))
     }
 
-    /// How tables are read as wholes.
+    /// Cursor options for reading entire tables.
     pub(crate) fn bulk_cursor(&self) -> CursorOptions {
         CursorOptions { read_ahead: self.options.io_buffer_bytes, ..CursorOptions::COMPACTION }
     }
@@ -117,7 +117,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         TableId(self.next_table.fetch_add(1, Ordering::AcqRel))
     }
 
-    /// Unlinks tables that a full disk kept out of the manifest: nothing names them.
+    /// Deletes new tables whose manifest edit failed because the disk is full.
     pub(crate) fn give_back(&self, tables: &[Arc<TableMeta>], error: &Error) {
         if error.is_no_space() {
             for meta in tables {
@@ -164,16 +164,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         scores(&view.tables, &install.busy, &self.options.pick).heated(&heat)
     }
 
-    /// One step of merging a range of a family down. True when nothing is left to do.
+    /// Runs one step of a manual range compaction. Returns true when it is complete.
     ///
     /// # Errors
-    /// [`Error::Busy`] while running compactions are in the way; what a merge meets.
+    /// [`Error::Busy`] if running compactions block it; otherwise the compaction's error.
     pub fn compact_range_step(&self, cf: CfId, lower: Option<&[u8]>, upper: Option<&[u8]>) -> Result<bool> {
         self.compact_range_step_to(cf, lower, upper, Seq::MAX)
     }
 
-    /// As [`Engine::compact_range_step`], for what was written up to `up_to` and is flushed: later writes do not keep
-    /// it from coming to its end.
+    /// Like [`Engine::compact_range_step`], but limited to flushed writes up to `up_to`, so it terminates despite
+    /// new writes.
     ///
     /// # Errors
     /// As [`Engine::compact_range_step`].
@@ -210,11 +210,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(false)
     }
 
-    /// Claims one table, to be rewritten in its place; `None` while it is busy, and when it left that place
-    /// since the caller looked.
+    /// Claims a table for a rewrite within its level. Returns `None` if it is busy or has since moved.
     pub(crate) fn claim_rewrite(&self, input: Input) -> Option<Ticket> {
         let mut install = self.install.lock();
-        // Under the lock that changes of the tree are installed under.
+        // Load under `install`, so that the table set cannot change.
         let view = self.view.load();
         let source = view.tables.find(input.id)?;
         if install.busy.holds(input.id) || (source.level, source.ingest) != (input.level, input.ingest) {
@@ -225,7 +224,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         install.busy.claim(&view.tables, &choice)
     }
 
-    /// Before the outputs are installed: a precondition that looks at them must know.
+    /// Raises `dropped_seq`. Call it before installing the outputs, because conflict checks depend on it.
     pub(crate) fn note_dropped(&self, seq: Seq) {
         self.dropped_seq.fetch_max(seq.0, Ordering::SeqCst);
     }
@@ -255,7 +254,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Merges `inputs` into `to_level`; used by compactions, by value-log collection and by `compact_range`.
+    /// Merges `inputs` into `to`. Used by automatic and manual compaction and by value-log GC.
     pub(crate) fn merge_tables(
         &self,
         inputs: &[Input],
@@ -271,7 +270,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             cut_ms: horizon.cut_ms,
             version_min: taken.iter().map(|t| t.meta().props.version_min).min().unwrap_or_default(),
             dropped: families.dropped(),
-            // Tables of level 0 are ordered as wholes: one output.
+            // Level 0 is ordered by table, so it gets a single output.
             split_bytes: if to.level == 0 { u64::MAX } else { self.options.table_bytes },
             is_cancelled: &|| self.stopping.load(Ordering::Relaxed),
         };
@@ -290,7 +289,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         )?;
         self.note_dropped(stats.dropped);
         let read: u64 = taken.iter().map(|t| t.meta().file_bytes).sum();
-        // ORDER: moved values before the tables that point to them are named.
+        // ORDER: sync relocated values before the manifest references the tables that point to them.
         let segments = self.sync_values()?;
         let tables = outputs.commit()?;
         let written: u64 = tables.iter().map(|t| t.file_bytes).sum();
@@ -309,12 +308,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Live tables outside `inputs` that may hold older entries: those at and below the topmost place of an
-    /// input. What lies above is newer, key by key.
+    /// Live tables outside `inputs` that may hold older entries: those at or below the topmost input level. For any
+    /// key, the levels above hold only newer entries.
     ///
-    /// Not those of the sorted level `to`: such a level has each key in one table, and all of its tables that meet the
-    /// inputs' keys are inputs. A neighbour that ends where an input starts, because the end of a range delete is its
-    /// largest key, has nothing of that key; taking it for one would keep a delete that is chosen to go, for ever.
+    /// Excludes `to` if it is a sorted level: there each key is in one table, and all overlapping tables are
+    /// inputs. A neighbour whose largest key is the exclusive end of a range tombstone may touch an input without
+    /// holding that key. Counting it would keep a droppable tombstone forever.
     fn possibly_older(tables: &Tables<V>, inputs: &[Input], to: LevelSet) -> Vec<Arc<Table<V>>> {
         let level_set = |level, ingest| LevelSet { level, ingest };
         let Some(top) = inputs.iter().map(|input| level_set(input.level, input.ingest)).min() else {
@@ -350,7 +349,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(sources)
     }
 
-    /// Unlinks what retired and is read by nobody any more.
+    /// Deletes obsolete files that no reader holds.
     pub(crate) fn remove_retired(&self) -> Result<()> {
         let gone = {
             let mut retired = self.retired.lock();

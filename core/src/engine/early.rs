@@ -1,17 +1,16 @@
-//! When the active memtable is sealed before it is full: deleted data in it is in the way of every scan, and a flush leaves
-//! of it what tables need and no more.
+//! Early flush triggers. Deleted data in the active memtable slows every scan, and a flush drops all but the
+//! necessary tombstones.
 //!
-//! Who may call it: writers, under `commit`; background steps; the host when it finds nothing to do.
+//! Called by writers (under `commit`), by background steps, and by the host when idle.
 //!
-//! | sign | bound |
+//! | trigger | threshold |
 //! |---|---|
-//! | most of what was written is gone again: locks, queues, sliding windows | [`GONE_MIN`] deletes for each flush |
-//! | scans stepped over much that they did not see | half as many steps as there were writes |
-//! | range deletes are so many that the next one is slow to insert | [`RANGE_PIECES_MAX`] pieces for each flush |
-//! | no write came for a while, and the last ones were deletes | one flush for each burst |
+//! | most written keys were deleted again: locks, queues, sliding windows | [`GONE_MIN`] deletes per flush |
+//! | scans skipped many invisible keys | half as many skips as writes |
+//! | range tombstones are numerous enough to slow inserts | [`RANGE_PIECES_MAX`] fragments per flush |
+//! | writes paused after a burst of deletes | one flush per burst |
 //!
-//! A flush costs about as much for an entry as a scan for a few of them. So what is done here costs in proportion to what
-//! it saves.
+//! Flushing one entry costs about as much as scanning a few, so the cost is proportional to the saving.
 
 use crate::engine::{Commit, Engine};
 use crate::index::MemIndex;
@@ -19,33 +18,33 @@ use crate::memtable::Memtable;
 use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
-/// Keys that were written and deleted in one memtable from which on it may be sealed for them: a scan over them takes less than
-/// a millisecond.
+/// Minimum number of keys written and deleted in one memtable for an early flush. Scanning that many takes under a
+/// millisecond.
 const GONE_MIN: u64 = 4 << 10;
-/// Steps over dead keys from which on it may be sealed for them.
+/// Minimum number of dead keys skipped by scans for an early flush.
 const SKIPPED_MIN: u64 = 16 << 10;
-/// Pieces of range deletes from which on it is sealed: an insert among them takes some microseconds.
+/// Range tombstone fragments that trigger an early flush. At this count an insert takes a few microseconds.
 const RANGE_PIECES_MAX: usize = 8 << 10;
-/// Deletes that are worth a flush when no more writes come.
+/// Minimum number of deletes for an idle flush.
 const QUIET_MIN: u64 = 4 << 10;
-/// ... or so large a part of the entries in tables, which the deletes are merged with.
+/// An idle flush also needs one delete per this many table entries, since compaction must merge the two.
 const QUIET_SHARE: u64 = 256;
 
-/// What a memtable holds and was through.
+/// Memtable statistics that drive the early flush triggers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Signs {
     /// Operations written to it.
     ops: u64,
-    /// Deletes of keys.
+    /// Number of point deletes.
     deletes: u64,
-    /// Those of keys that were written to the same memtable.
+    /// Deletes of keys that were written to the same memtable.
     gone: u64,
-    /// Steps that scans made over keys of which they saw nothing.
+    /// Number of invisible keys that scans skipped.
     skipped: u64,
 }
 
 impl Signs {
-    /// A write and a delete of each key, and up to as many writes again: the heads of queues, for example.
+    /// Allows a put and a delete per key, plus as many other writes, such as queue head updates.
     const fn is_mostly_gone(self) -> bool {
         self.gone >= GONE_MIN && self.gone.saturating_mul(4) >= self.ops
     }
@@ -54,7 +53,7 @@ impl Signs {
         self.skipped >= SKIPPED_MIN && self.skipped.saturating_mul(2) >= self.ops
     }
 
-    /// `table_entries`: all that tables hold.
+    /// Whether an idle flush pays off. `table_entries` is the entry count of all tables.
     const fn is_worth_a_pause(self, table_entries: u64) -> bool {
         self.deletes >= QUIET_MIN
             && self.deletes.saturating_mul(4) >= self.ops
@@ -72,8 +71,8 @@ fn signs_of<I: MemIndex>(memtable: &Memtable<I>, next_seq: u64) -> Signs {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Is the active memtable to be sealed before the next write? Never while another one waits for its flush: no writer
-    /// waits for this.
+    /// Whether to seal the active memtable before the next write. False while a flush is pending, so that an early
+    /// flush never stalls a writer.
     pub(super) fn seals_early(&self, commit: &Commit<I>) -> bool {
         let active = &commit.active;
         let is_mostly_gone =
@@ -81,8 +80,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         (is_mostly_gone || active.range_pieces() >= RANGE_PIECES_MAX) && self.view.load().sealed.is_empty()
     }
 
-    /// Seals the active memtable if scans stepped over much of it in vain, or it filled with what is gone while another one was
-    /// flushed. What keeps it from that passes, or is told to the next writer.
+    /// Seals the active memtable if scans skip much of it, or if it filled with deleted keys during another flush.
+    /// Errors are ignored: they are transient, or the next writer sees them.
     pub(super) fn seal_what_is_in_the_way(&self) {
         let view = self.view.load();
         let may_be = view.active.skipped() >= SKIPPED_MIN || view.active.gone() >= GONE_MIN;
@@ -96,8 +95,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// For the host, now and then, while there is nothing else to do: if nothing was written since the last call, and deletes
-    /// before that, they are flushed, so that what they delete is gone from the tables soon.
+    /// The host calls this periodically when idle. If nothing was written since the last call and the memtable
+    /// holds many deletes, seals it so that compaction can reclaim the space soon.
     pub fn look_when_idle(&self) {
         let last = self.publisher.published().0;
         if self.idle_at.swap(last, Ordering::Relaxed) != last {

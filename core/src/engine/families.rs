@@ -1,5 +1,4 @@
-//! Column families: names for numbers. A number is never used again; a drop is one manifest edit, and the
-//! family's entries go with the next compactions.
+//! Column families. Ids are never reused. A drop is one manifest edit; later compactions remove the entries.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
@@ -14,13 +13,13 @@ use crate::manifest::ManifestState;
 use crate::sync::Arc;
 use crate::vfs::Vfs;
 
-/// The families that exist, and those that did.
+/// Live and dropped column families.
 #[derive(Debug, Clone, Default)]
 pub struct Families {
     by_name: BTreeMap<String, CfId>,
     live: BTreeSet<CfId>,
     dropped: BTreeMap<CfId, Seq>,
-    /// The first number that no family has had.
+    /// The next unused column family id.
     next: CfId,
 }
 
@@ -52,13 +51,13 @@ impl Families {
         self.live.contains(&cf)
     }
 
-    /// Does this family exist, or did it? A recovery of the log knows no other.
+    /// Whether this family was ever created. WAL recovery rejects any other id.
     #[inline]
     pub fn was_made(&self, cf: CfId) -> bool {
         cf < self.next
     }
 
-    /// Names and numbers, by name.
+    /// Names and ids, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, CfId)> {
         self.by_name.iter().map(|(name, id)| (name.as_str(), *id))
     }
@@ -82,7 +81,7 @@ fn check_name(name: &str) -> Result<()> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Makes a family; durable when it returns.
+    /// Creates a column family durably.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] for a bad name or one that is taken.

@@ -4,8 +4,8 @@
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. value log synced, and the log if it holds typed records | nothing that is named |
-//! | b. table bytes, then its directory entry | an unnamed table, swept at open |
+//! | a. value log synced, and the WAL if it holds typed records | no manifest change |
+//! | b. table bytes, then its directory entry | an orphan table, deleted at open |
 //! | c. manifest edit {add table, log floor, flushed seq, value-log segments} | replay skips what the table holds |
 //! | d. log segments below the floor unlinked, if no raft group has records (else by the watchdog) | segments below the floor, ignored and swept |
 //!
@@ -54,7 +54,7 @@ impl<'c> StopWatch<'c> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Claims the oldest sealed memtable, when every batch in it is whole.
+    /// Claims the oldest sealed memtable once all its batches are fully inserted.
     pub(crate) fn claim_flush(&self) -> Option<Work<I>> {
         let mut install = self.install.lock();
         if install.flushing {
@@ -62,8 +62,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let memtable = self.view.load().sealed.last()?.clone();
         if self.publisher.published() < memtable.last_seq() {
-            // A batch of it is still being inserted: whoever publishes it calls. Looked at again behind the mark,
-            // for it may have been published in between.
+            // A batch is still being inserted; its publisher will signal the host. Recheck after setting the
+            // marker, in case it was published in between.
             self.flush_waits_for.store(memtable.last_seq().0, Ordering::SeqCst);
             if self.publisher.published() < memtable.last_seq() {
                 return None;
@@ -87,7 +87,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn flush_memtable(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
         let mut watch = StopWatch::start(&*self.clock);
         let wait = watch.at.saturating_sub(memtable.sealed_at_ns());
-        // ORDER: values before the table that points to them.
+        // ORDER: sync values before the table that points to them.
         let segments = self.sync_values()?;
         let value_sync = watch.lap();
         let horizon = self.horizon();
@@ -105,7 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if planted::is(Bug::LogRemovedBeforeEdit) {
             planted::wrong::log_removed_before_edit(self.batch_log.as_ref(), floor)?;
         }
-        // ORDER: the table is durable before the edit names it; the floor moves in the same edit.
+        // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
         let added = tables.iter().map(|meta| (0, false, self.table(meta.clone()))).collect();
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.give_back(&tables, e))?;
@@ -113,7 +113,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.flushed_seq.fetch_max(memtable.last_seq().0, Ordering::AcqRel);
         let bytes = tables.iter().map(|t| t.file_bytes).sum();
         let installed = watch.lap();
-        // ORDER: segments go after the edit that says they are not needed.
+        // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(&install)?;
         drop(install);
         let times = FlushTimes { wait, value_sync, build, install: installed, release: watch.lap() };
@@ -160,7 +160,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.retired.lock().memtables.push(memtable.clone());
     }
 
-    /// Appends `edits` to the manifest; after an error that is not a clean full disk the database is
+    /// Appends `edits` to the manifest. Any error except a recoverable disk-full error makes the database
     /// read-only.
     pub(crate) fn record(&self, install: &mut Install<V>, edits: &[Edit], must_sync: bool) -> Result<()> {
         self.check_open()?;
@@ -177,7 +177,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
-    /// Adds the expiry cut, where it moves.
+    /// Adds an edit for the expiry cutoff if it has advanced.
     pub(crate) fn push_expiry_cut(&self, install: &Install<V>, cut_ms: u64, edits: &mut Vec<Edit>) {
         if cut_ms > install.manifest.state().expiry_cut {
             edits.push(Edit::ExpiryCut { unix_ms: cut_ms });

@@ -1,4 +1,4 @@
-//! Bulk ingest: foreign tables become live by one manifest edit, with one seq for all their entries.
+//! Bulk ingest: installs external tables in one manifest edit, with one global seq for all their entries.
 //!
 //! Writers pause (they get `Busy`) while it runs. Everything older is flushed first, so that memtables hold
 //! nothing older than the new tables, and replay has nothing to put above them.
@@ -6,7 +6,7 @@
 //! | step | crash after it leaves |
 //! |---|---|
 //! | a. memtables flushed | a flushed database |
-//! | b. foreign tables copied under new numbers, verified, synced | unnamed tables, swept at open |
+//! | b. external tables copied under new numbers, verified, synced | orphan tables, deleted at open |
 //! | c. one edit {add tables, flushed seq = their seq, [range delete table]} | all of them, or none |
 
 use alloc::vec::Vec;
@@ -33,14 +33,14 @@ pub struct ReplacedRange {
     pub cf: CfId,
     /// First key.
     pub start: Vec<u8>,
-    /// First key behind it.
+    /// Exclusive end key.
     pub end: Vec<u8>,
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Installs tables that a [`crate::table::TableBuilder`] wrote, by path on the same file system; they are
-    /// copied and stay where they are. With `replace`, everything in that range goes in the same step. Gives
-    /// the seq of all their entries.
+    /// Ingests tables written by a [`crate::table::TableBuilder`] on the same file system. The files are copied,
+    /// not moved. With `replace`, atomically deletes that range's old contents. Returns the seq assigned to the
+    /// entries.
     ///
     /// # Errors
     /// [`Error::Corrupt`] for a table that does not verify; [`Error::InvalidArgument`] for one that points into
@@ -126,7 +126,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let meta = Arc::new(meta);
             metas.push(meta.clone());
             copy_file(&self.fs, path, &self.table_path(id), meta.file_bytes, &mut |_| {})?;
-            // Every checksum, before anything names it.
+            // Verify all checksums before the manifest references the table.
             self.table(meta).verify()?;
         }
         let dir = self.path(TABLE_DIR);
@@ -142,7 +142,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<()> {
         let mut last = seq;
         if let Some(range) = replace {
-            // The range delete stands one seq below: it hides the old entries and not the new ones.
+            // The range tombstone gets the lower seq, so it covers only the old entries.
             let delete =
                 RangeDelete { cf: range.cf, start: range.start.clone(), end: range.end.clone(), seq };
             let mut outputs = NewTables::new(self, (seq, seq));
@@ -166,7 +166,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.give_back(&metas, e))?;
         let mut commit = self.commit.lock();
-        // The empty active memtable starts behind the new tables.
+        // Replace the empty active memtable with one whose seqs follow the new tables.
         let fresh = Arc::new(crate::memtable::Memtable::new(
             &self.options.index,
             self.options.memtable_bytes,
@@ -184,7 +184,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Is the flush of everything before a paused write path done?
+    /// Whether an ingest has paused writes.
     pub fn is_paused(&self) -> bool {
         self.commit.lock().paused
     }

@@ -1,4 +1,4 @@
-//! The engine: all parts joined, as explicit steps.
+//! The LSM engine, driven by the host through explicit steps.
 //!
 //! The host calls reads and writes from any number of threads, and runs the background [`Work`] that
 //! [`Engine::next_work`] hands out. Nothing here waits: a step that cannot go on says [`Error::Busy`].
@@ -114,14 +114,14 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) commit: Mutex<Commit<I>>,
     pub(crate) view_lock: Mutex<()>,
     pub(crate) view: ArcCell<View<V, I>>,
-    /// Id of the view in `view`; stored behind it.
+    /// Id of the current view. Stored after `view` is replaced.
     pub(crate) view_id: AtomicU64,
     pub(crate) publisher: Publisher,
     pub(crate) families: ArcCell<Families>,
     pub(crate) snapshots: Mutex<snapshots::SnapshotList>,
-    /// The highest expiry cut of the merges under way; 0 while none runs.
+    /// The highest expiry cutoff among running merges; 0 if none runs.
     pub(crate) expiry_cut: AtomicU64,
-    /// No merge takes entries out that expire from here on: see [`Engine::keep_expired_from`].
+    /// Merges keep entries that expire at or after this time: see [`Engine::keep_expired_from`].
     pub(crate) expired_kept_from: AtomicU64,
     /// The highest seq of a write whose last trace a merge may have removed: see `Engine::admit`.
     pub(crate) dropped_seq: AtomicU64,
@@ -131,26 +131,26 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) unlogged_seq: AtomicU64,
     /// The log floor that the manifest records.
     pub(crate) wal_floor: AtomicU32,
-    /// Typed records before this segment are needed by nobody; 0 = nothing was said.
+    /// Typed records before this segment were released; 0 = not set.
     pub(crate) typed_from: AtomicU32,
-    /// What the log held when it was replayed, and where it ended, for one that is read-only.
+    /// Record counts and end position from WAL replay. Used in read-only mode.
     pub(crate) replayed: (Tally, Position),
-    /// The manifest's raft pointers and regions, to look at without its lock.
+    /// Copies of the manifest's Raft pointers and regions, readable without the `install` lock.
     pub(crate) raft: Mutex<BTreeMap<u64, RaftPointer>>,
     pub(crate) regions: Mutex<BTreeMap<u64, RegionMeta>>,
     pub(crate) watchdog: watchdog::Counters,
     pub(crate) retired: Mutex<Retired<V, I>>,
     pub(crate) in_flight: Mutex<InFlight>,
-    /// What was published when the host last found nothing to do.
+    /// The published seq at the last idle check.
     pub(crate) idle_at: AtomicU64,
     /// The seq that must be published before a flush that was asked for can start; 0 if none waits.
     pub(crate) flush_waits_for: AtomicU64,
     pub(crate) failed: AtomicBool,
     pub(crate) failure: Mutex<Option<Error>>,
-    /// The last error of a background step that may pass; `None` once one succeeded again.
+    /// The last transient background error. Cleared when a step succeeds.
     pub(crate) transient_error: Mutex<Option<Error>>,
     pub(crate) closed: AtomicBool,
-    /// Merges give up; nothing new is started.
+    /// Cancels running merges and prevents new ones.
     pub(crate) stopping: AtomicBool,
     pub(crate) gc: Mutex<gc::GcState>,
     pub(crate) gc_counters: gc::GcCounters,
@@ -163,13 +163,13 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     /// A flush runs: as `Install::flushing`, for statistics.
     pub(crate) flush_runs: AtomicBool,
     pub(crate) pins: stats::PinList<V, I>,
-    /// Room of scans that ended.
+    /// Pool of buffers from finished scans.
     pub(crate) scan_buffers: Mutex<Vec<MergeBuffers>>,
     pub(crate) lock: Mutex<Option<V::Lock>>,
     pub(crate) open_report: OpenReport,
 }
 
-/// What installing a change of the tree needs.
+/// State needed to install a new version of the tree.
 pub(crate) struct Install<V: Vfs> {
     pub(crate) manifest: Manifest<V>,
     pub(crate) busy: BusySet,
@@ -181,17 +181,17 @@ pub(crate) struct Commit<I> {
     pub(crate) next_seq: Seq,
     pub(crate) next_ticket: u64,
     pub(crate) active: Arc<Memtable<I>>,
-    /// An ingest runs: writers are told to come again.
+    /// Set during an ingest; writers get `Busy`.
     pub(crate) paused: bool,
 }
 
-/// What left the tree but may still be read.
+/// Obsolete objects that readers may still hold.
 pub(crate) struct Retired<V: Vfs, I> {
     /// Tables to unlink when their last reader leaves.
     pub(crate) tables: Vec<Arc<Table<V>>>,
     /// Flushed memtables that a pinned view may hold.
     pub(crate) memtables: Vec<Arc<Memtable<I>>>,
-    /// Value-log segments that nothing live names, to unlink when no retired table or memtable names them.
+    /// Collected value-log segments, deleted once no retired table or memtable references them.
     pub(crate) segments: Vec<gc::SegmentId>,
 }
 
@@ -226,7 +226,7 @@ impl InFlight {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The current view, to keep.
+    /// Returns an owned reference to the current view.
     pub fn view(&self) -> Arc<View<V, I>> {
         self.view.load_full()
     }
@@ -246,13 +246,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Seq(self.flushed_seq.load(Ordering::Acquire))
     }
 
-    /// The engine's time in Unix milliseconds: the host's, but not below the expiry cut of a merge under way. What that
-    /// drops is gone for every read that begins meanwhile.
+    /// The host's time in Unix milliseconds, but at least the expiry cutoff of any running merge. New reads
+    /// therefore treat everything that merge drops as expired.
     pub fn now_ms(&self) -> u64 {
         self.clock.unix_ms().max(self.expiry_cut.load(Ordering::Acquire))
     }
 
-    /// What the manifest says.
+    /// A copy of the manifest state.
     pub fn manifest_state(&self) -> ManifestState {
         self.install.lock().manifest.state().clone()
     }
@@ -272,12 +272,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         &self.dir
     }
 
-    /// What it was opened with.
+    /// The options passed to `open`.
     pub const fn options(&self) -> &EngineOptions<I::Config> {
         &self.options
     }
 
-    /// What opening found.
+    /// Recovery details from opening the database.
     pub const fn open_report(&self) -> &OpenReport {
         &self.open_report
     }
@@ -292,7 +292,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         &self.vlog
     }
 
-    /// Why the database takes no writes; `None` while it does.
+    /// The fatal error that made the database read-only, if any.
     pub fn failure(&self) -> Option<Error> {
         if !self.failed.load(Ordering::Acquire) {
             return None;
@@ -305,7 +305,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.transient_error.lock().clone()
     }
 
-    /// Turns the database read-only for good; the first cause stays.
+    /// Makes the database read-only until it is reopened. Keeps the first cause.
     pub fn poison(&self, cause: &Error) {
         let mut failure = self.failure.lock();
         if failure.is_none() {
@@ -315,7 +315,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.failed.store(true, Ordering::Release);
     }
 
-    /// After a failed write: a full disk and a want of file handles pass, anything else does not.
+    /// Poisons the database unless `error` is transient (disk full, too many open files) or only rejects the
+    /// request.
     pub(crate) fn poison_unless_passing(&self, error: &Error) {
         let is_argument =
             matches!(error, Error::KeyTooLarge(_) | Error::ValueTooLarge(_) | Error::ReadOnly(_));

@@ -1,5 +1,5 @@
-//! Opening: lock, CURRENT, manifest, one listing, log replay, value-log tails. Nothing that cannot be read is
-//! discarded; nothing is written before everything that is named was found.
+//! Opening a database: take the lock, read CURRENT and the manifest, list the files, replay the WAL and check the
+//! value-log tails. Unreadable data is not discarded, and nothing is written until all referenced files are found.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -8,7 +8,7 @@
 //! | c. manifest edit {log floor 1} | an empty database |
 //! | any database: d. the torn tail of the log zeroed and removed | a shorter torn tail, the same prefix |
 //! | e. manifest rewritten, or CURRENT without its clean mark | an unclean stop with nothing lost |
-//! | f. unnamed tables, removed value-log segments and unfinished log segments unlinked | fewer of them |
+//! | f. orphan tables, collected value-log segments and unfinished WAL segments deleted | fewer of them |
 //!
 //! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.
 
@@ -45,10 +45,10 @@ use crate::wal::batch_log::SEGMENT_EXT;
 use crate::wal::{Cut, Tally, remove_temporaries};
 use crate::write::publish::Publisher;
 
-/// No database gives out as many table numbers in its life; what names a higher one lies, and adding to it could wrap.
+/// A higher table number can only come from corruption, and incrementing it could overflow.
 const TABLE_NUMBER_MAX: u64 = 1 << 62;
 
-/// What opening found.
+/// Recovery details from opening the database.
 #[derive(Debug, Clone, Default)]
 pub struct OpenReport {
     /// The database was made by this open.
@@ -69,22 +69,22 @@ pub struct OpenReport {
     pub log_end: Position,
     /// How long the open took, in nanoseconds.
     pub open_ns: u64,
-    /// The part of the log behind the last durable mark that was cut, if any.
+    /// The WAL tail after the last durable mark that was truncated, if any.
     pub cut: Option<Cut>,
     /// Where a torn last edit of the manifest was cut, if any.
     pub manifest_torn_at: Option<u64>,
-    /// Unnamed files that were removed.
+    /// Orphan files deleted.
     pub swept_files: u64,
 }
 
-/// What the host gives the engine besides options.
+/// Services provided by the host.
 #[derive(Clone)]
 pub struct Environment {
     /// Time.
     pub clock: Arc<dyn Clock>,
-    /// Knowledge of hot keys.
+    /// Hot key detection.
     pub heat: Arc<dyn Heat>,
-    /// Calls back.
+    /// Callbacks to the host.
     pub signals: Arc<dyn Signals>,
 }
 
@@ -93,7 +93,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// [`Error::Locked`], [`Error::Corrupt`] and [`Error::Io`] change nothing; [`Error::InvalidArgument`] for
-    /// options that cannot be.
+    /// invalid options.
     pub fn open(
         fs: V,
         dir: &str,
@@ -109,8 +109,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if options.read_only || !options.create_if_missing {
                 return Err(Error::io("open", dir, crate::vfs::IoError::new(IoErrorKind::NotFound)));
             }
-            // ORDER: the directory's own name is durable before anything in it is acknowledged, also where an
-            // earlier process made the directory and died.
+            // ORDER: the directory's own entry is durable before any write is acknowledged, even if an earlier
+            // process created it and crashed.
             sync_parents(&fs, dir)?;
             Manifest::create(fs.clone(), dir, options.database_id)?;
             report.created = true;
@@ -205,7 +205,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let opened_ns = environment.clock.monotonic_ns();
         report.open_ns = opened_ns.saturating_sub(started_ns);
         sealed.iter().for_each(|memtable| memtable.note_sealed_at(opened_ns));
-        // Making the log set it.
+        // Read it again: creating the WAL sets the floor.
         let wal_floor = manifest.state().wal_floor;
         let view = View {
             id: 1,
@@ -275,7 +275,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Arc::new(engine))
     }
 
-    /// Number of the database.
+    /// The database id.
     pub const fn database_id(&self) -> u64 {
         self.database_id
     }
@@ -295,7 +295,7 @@ pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<V::Lo
     })
 }
 
-/// Makes the name of `dir` durable, and those of the directories that it lies in.
+/// Syncs the directory entries of `dir` and its ancestors.
 pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     if !fs.capabilities().directory_sync {
         return Ok(());
@@ -306,7 +306,7 @@ pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     {
         match fs.sync_dir(parent) {
             Ok(()) => {}
-            // A directory further up that may be passed and not read was there before.
+            // An ancestor that is searchable but not readable must have existed already.
             Err(error) if error.kind == IoErrorKind::PermissionDenied && !is_own => return Ok(()),
             Err(error) => return Err(Error::io("sync", parent, error)),
         }
@@ -329,7 +329,7 @@ fn make_table_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     }
 }
 
-/// Is every table that the manifest names there, with its size? Gives the highest number of any table file.
+/// Checks that every table in the manifest exists with the right size. Returns the highest table file number.
 fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64> {
     let table_dir = join(dir, TABLE_DIR);
     let mut found: Vec<(TableId, u64)> = list_or_empty(fs, &table_dir)?
@@ -356,8 +356,7 @@ fn check_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64>
     Ok(found.last().map_or(0, |(id, _)| id.0))
 }
 
-/// Removes segments that an edit took out of the manifest before they could be unlinked: below the head and
-/// unnamed.
+/// Deletes collected segments left by a crash: those up to the recorded head that the manifest does not list.
 fn sweep_value_log<V: Vfs>(state: &ManifestState, vlog: &ValueLog<V>) -> Result<u64> {
     let mut swept = 0;
     for s in vlog.segments() {
@@ -370,7 +369,7 @@ fn sweep_value_log<V: Vfs>(state: &ManifestState, vlog: &ValueLog<V>) -> Result<
     Ok(swept)
 }
 
-/// Removes log segments that a stop left unfinished: they have no name of their own yet.
+/// Deletes temporary files left by an interrupted WAL segment creation.
 fn sweep_unfinished_log<V: Vfs>(fs: &V, dir: &str) -> Result<u64> {
     let wal_dir = join(dir, WAL_DIR);
     match fs.list(&wal_dir) {

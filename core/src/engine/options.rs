@@ -1,4 +1,4 @@
-//! What the engine is told when it opens. Every field may differ at the next open.
+//! Engine options. Every field may change between opens.
 
 use alloc::string::ToString;
 
@@ -21,7 +21,7 @@ pub struct EngineOptions<C> {
     pub read_only: bool,
     /// Makes a new database if there is none.
     pub create_if_missing: bool,
-    /// Number of a new database: random, from the host. Ignored for an existing one.
+    /// Random id for a new database, supplied by the host. Ignored for an existing one.
     pub database_id: u64,
     /// A memtable is sealed at this size, in bytes; also the limit of one batch.
     pub memtable_bytes: usize,
@@ -32,13 +32,13 @@ pub struct EngineOptions<C> {
     /// Values from this length on go to the value log, in bytes; 0 = only those above an eighth of a log
     /// segment.
     pub value_threshold_bytes: usize,
-    /// Size at which a value-log segment is left for a new one, in bytes.
+    /// Size in bytes at which a value-log segment is rotated.
     pub value_log_segment_bytes: u64,
-    /// Values at which a value-log segment is left for a new one; 0 = no limit.
+    /// Number of values at which a value-log segment is rotated; 0 = no limit.
     pub value_log_max_entries: u32,
     /// Buckets of the value log.
     pub value_log_buckets: u16,
-    /// The first so many buckets take the values of hot keys.
+    /// Number of leading buckets reserved for hot keys.
     pub value_log_hot_buckets: u16,
     /// Collection of the value log.
     pub gc: GcOptions,
@@ -46,9 +46,9 @@ pub struct EngineOptions<C> {
     pub table: TableOptions,
     /// Output tables of a compaction are closed at this size, in bytes.
     pub table_bytes: u64,
-    /// The block cache's bound, in bytes.
+    /// Block cache capacity in bytes.
     pub block_cache_bytes: usize,
-    /// The bound of the filters of open tables, in bytes; 0 = none.
+    /// Filter cache capacity in bytes; 0 = unlimited.
     pub filter_cache_bytes: usize,
     /// Table files that may be open at once.
     pub open_files_max: usize,
@@ -63,7 +63,7 @@ pub struct EngineOptions<C> {
     /// Bytes that are read or written at once by flushes and compactions: one such buffer for each table that they
     /// read or write.
     pub io_buffer_bytes: usize,
-    /// Who releases the log, and when its state is worth a warning.
+    /// WAL cleanup and warning thresholds.
     pub watchdog: WatchdogOptions,
     /// Sync each manifest edit. Without it an edit may be lost, but never one that a deletion depends on.
     pub manifest_sync: bool,
@@ -158,7 +158,7 @@ impl<C> EngineOptions<C> {
         Ok(())
     }
 
-    /// From which length on a value goes to the value log, in bytes.
+    /// The minimum length in bytes of a value stored in the value log.
     pub fn separate_from(&self) -> usize {
         let most = (self.wal_segment_bytes / limits::WAL_SEGMENT_SHARE_OF_A_VALUE as u64) as usize + 1;
         match self.value_threshold_bytes {

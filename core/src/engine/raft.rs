@@ -1,16 +1,16 @@
-//! Where raft groups stand in the log, and what of it must be kept for them.
+//! Raft log pointers and WAL retention for Raft groups.
 //!
-//! Who may call it: the host. Rules
-//! 1. The log keeps a group's records from its pointer on; those of a group without a pointer, all that were not released;
-//!    those of a group that was removed, none that were there before.
-//! 2. A pointer is durable after the part of the log that it names, and after what it says was applied: writes without a
-//!    log record are in tables by then. So they are before a group is forgotten.
-//! 3. The newest hard state of a group, its vote, outlives every pointer.
+//! Called by the host. Invariants:
+//! 1. The WAL retains a group's records from its pointer on. Without a pointer, it retains all unreleased records.
+//!    For a removed group, it retains none from before the removal.
+//! 2. A pointer becomes durable only after the WAL position it references and the writes it marks as applied.
+//!    Writes that bypassed the WAL are flushed first, also before a group is removed.
+//! 3. A group's latest hard state, which holds its vote, is retained wherever the pointer moves.
 //!
 //! | step of setting a pointer | crash after it leaves |
 //! |---|---|
 //! | a. log synced; memtables flushed, if they hold writes without a log record | the old pointer; records before the new one are still there |
-//! | b. the newest hard state appended again, if it lies before the pointer's place; log synced | the same, and that state twice |
+//! | b. latest hard state appended again if it precedes the pointer; log synced | the same, and that state twice |
 //! | c. manifest edit {pointer, log floor} | the new pointer |
 //! | d. log segments below the floor unlinked | the same |
 //!
@@ -18,17 +18,17 @@
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. copies of its live records at the end of the log, one batch, marked | the old pointer: copies that it does not name are passed over |
+//! | a. live records appended as one batch, marked as copies | the old pointer; replay skips unreferenced copies |
 //! | b. log synced | the same |
 //! | c. manifest edit {pointer to the copies, log floor} | the new pointer |
 //! | d. log segments below the floor unlinked | the same |
 //!
-//! Releasing typed records of all groups before a place ([`Engine::release_typed_before`]), for a store that knows by itself
-//! what it needs of them:
+//! Releasing all groups' typed records before a position ([`Engine::release_typed_before`]), for a store that
+//! tracks retention itself:
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. they count for nothing any more, in memory | all records that were there |
+//! | a. records marked as released in memory | all records |
 //! | b. manifest edit {log floor}, if a segment is free | records of the segments from the floor on |
 //! | c. log segments below the floor unlinked, or left to the watchdog | the same |
 
@@ -51,10 +51,10 @@ use crate::wal::{GroupSpan, Position, Section};
 
 /// Most bytes that [`Engine::rewrite_forward`] copies at once. A group with more takes a snapshot instead.
 pub const REWRITE_BYTES_MAX: usize = 64 << 20;
-/// How often a rewrite reads a group's records anew because the group was written to meanwhile.
+/// Maximum attempts of a rewrite that races with appends to the group.
 const REWRITE_TRIES: usize = 4;
 
-/// The place that a group's pointer names, and where it was removed before.
+/// A group's pointer position, and the position of its last removal.
 type Standing = (Option<Position>, Option<Position>);
 
 fn standing_of(state: &ManifestState, group: u64) -> Standing {
@@ -74,16 +74,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.raft.lock().values().copied().collect()
     }
 
-    /// Sets the pointer of a raft group, durably. What was written before the call is made durable first: the log is
-    /// synced, and writes without a log record are flushed, unless the pointer says nothing new but what is committed. The
-    /// group's newest hard state stays, wherever it lies.
+    /// Durably sets a Raft group's pointer. First syncs the WAL and, unless only the commit index changed, flushes
+    /// writes that bypassed it. The group's latest hard state is always retained.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a pointer that moves back or names a place that the log does not have;
-    /// [`Error::Busy`] while another thread flushes; what syncing, flushing and the manifest give.
+    /// [`Error::InvalidArgument`] if the pointer moves back or its position is not in the WAL; [`Error::Busy`] if
+    /// another thread is flushing; sync, flush and manifest errors.
     pub fn set_raft_pointer(&self, pointer: RaftPointer) -> Result<()> {
         self.check_writable()?;
-        // ORDER: what the pointer names, and what it says was applied, before the pointer.
+        // ORDER: the referenced records and the applied writes are durable before the pointer.
         self.sync_log()?;
         let old = self.raft.lock().get(&pointer.group).copied();
         let old = old.unwrap_or(RaftPointer { group: pointer.group, ..RaftPointer::default() });
@@ -106,13 +105,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(());
         }
         match self.flush_all() {
-            // By another thread.
+            // Another thread has flushed them.
             Err(Error::Busy(_)) if self.flushed_seq() >= last => Ok(()),
             flushed => flushed,
         }
     }
 
-    /// Appends the newest hard state of `group` again, durably, if it lies before `at`, up to where `edits` let the log go.
+    /// Durably appends the group's latest hard state again if it precedes `at`, up to which `edits` release the
+    /// WAL.
     fn carry_state(&self, install: &Install<V>, edits: &[Edit], group: u64, at: Position) -> Result<()> {
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
         let Some(from) = batch_log.newest_state(group).filter(|from| *from < at) else { return Ok(()) };
@@ -127,25 +127,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let Some(state) = state else { return Ok(()) };
         let commit = self.commit.lock();
-        // One that came meanwhile is newer, and lies behind `at`.
+        // A hard state appended in the meantime is newer and already follows `at`.
         if batch_log.newest_state(group) == Some(from) {
             let section = Section { kind: SECTION_RAFT_STATE, group, parts: &[state] };
             self.append_sections(&commit, &[section])?;
         }
         drop(commit);
-        // ORDER: the vote before the pointer that lets the log go where it was.
+        // ORDER: the vote's copy is durable before the pointer releases the original.
         self.sync_log()
     }
 
-    /// Forgets a raft group: its pointer, and the records that the log holds of it. A group of the same number may
-    /// start anew. What was written before the call is made durable first: whatever says that the group is gone.
+    /// Removes a Raft group's pointer and releases its WAL records. The id may be reused. Earlier writes, including
+    /// any tombstone for the group, are made durable first.
     ///
     /// # Errors
     /// As [`Engine::set_raft_pointer`].
     pub fn remove_raft_group(&self, group: u64) -> Result<()> {
         self.check_writable()?;
         self.flush_unlogged()?;
-        // ORDER: after a crash no record is appended before the place of the removal.
+        // ORDER: sync first, so that no record can be appended before the removal position after a crash.
         self.sync_log()?;
         let mut install = self.install.lock();
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
@@ -156,12 +156,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Says that typed records before `at` are not needed, by whatever group. From now on, until the database is opened
-    /// again, those without a pointer keep the log from there on only; pointers count as ever. Later an open gives what the
-    /// log still has. Costs nothing unless a segment became free, so it may be called often; call it once behind an open, too.
+    /// Releases typed records before `at` for all groups without a pointer; pointers still pin the WAL. The
+    /// position is not persisted: after a reopen, replay returns whatever the WAL still has, so call this once
+    /// after each open. It is cheap unless a segment becomes free.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a place behind the end of the log; what the manifest and the file system give.
+    /// [`Error::InvalidArgument`] if `at` is past the end of the WAL; manifest and I/O errors.
     pub fn release_typed_before(&self, at: Position) -> Result<()> {
         self.check_writable()?;
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
@@ -176,14 +176,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.typed_from.fetch_max(at.segment, Ordering::AcqRel);
         let mut install = self.install.lock();
         let state = install.manifest.state();
-        // Those of groups with a pointer still count: a flush syncs them before it names a table.
+        // Keep tracking groups with a pointer: a flush must sync their records before it installs a table.
         let is_pointed = |group| state.raft.get(&group).and_then(RaftPointer::position).is_some();
         batch_log.forget_groups_below(at.segment, |group| !is_pointed(group));
         let floor = self.log_floor(state, self.flush_floor(None));
         if floor > state.wal_floor {
             self.record(&mut install, &[Edit::WalFloor { segment: floor }], true)?;
         }
-        // ORDER: segments go after the edit that says they are not needed.
+        // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(&install).inspect_err(|error| self.poison_unless_passing(error))
     }
 
@@ -197,7 +197,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn rewrite_forward(&self, group: u64) -> Result<u64> {
         self.check_writable()?;
         let (standing, at, copied) = self.copy_to_end(group)?;
-        // ORDER: the copies before the pointer that names them.
+        // ORDER: the copies are durable before the pointer that references them.
         self.sync_log()?;
         let mut install = self.install.lock();
         let state = install.manifest.state();
@@ -215,7 +215,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(copied)
     }
 
-    /// Gives how the group stood, where the copies start, and how many there are.
+    /// Copies the live records. Returns the group's prior positions, the start of the copies and their count.
     fn copy_to_end(&self, group: u64) -> Result<(Standing, Position, u64)> {
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
         for _ in 0..REWRITE_TRIES {
@@ -249,13 +249,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Err(Error::Busy("the Raft group has concurrent writes"))
     }
 
-    /// A pointer's place lies in the log, and is durable.
+    /// Checks that the pointer is at a durable batch boundary in the WAL.
     fn check_position(&self, install: &Install<V>, pointer: &RaftPointer) -> Result<()> {
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
         let Some(at) = pointer.position() else { return Ok(()) };
         let floor = Position::start_of(install.manifest.state().wal_floor);
         let state = install.manifest.state();
-        // A place that it named before was looked at then.
+        // An unchanged position was validated when it was set.
         let is_known = state.raft.get(&pointer.group).and_then(RaftPointer::position) == Some(at);
         if at < floor || at > batch_log.durable() || !(is_known || batch_log.is_batch_boundary(at)?) {
             let text = alloc::format!(
@@ -267,7 +267,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Do the edits keep the rules? Asked before they are recorded, for a caller's mistake must not close the database.
+    /// Validates `edits` on a copy of the state, so that a caller's mistake cannot poison the database.
     pub(super) fn check_edits(&self, install: &Install<V>, edits: &[Edit]) -> Result<ManifestState> {
         let mut next = install.manifest.state().clone();
         next.apply(edits)?;
@@ -287,7 +287,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.record(install, &edits, true)?;
         *self.raft.lock() = install.manifest.state().raft.clone();
-        // ORDER: segments go after the edit that says they are not needed.
+        // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(install).inspect_err(|error| self.poison_unless_passing(error))
     }
 
@@ -296,7 +296,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.log_floor_without(state, flush_floor, None)
     }
 
-    /// [`Engine::log_floor`] where what a group has before a place does not count.
+    /// Like [`Engine::log_floor`], but ignores the records of the group in `gone` before the given position.
     fn log_floor_without(
         &self,
         state: &ManifestState,
@@ -307,7 +307,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for pointer in state.raft.values().filter_map(RaftPointer::position) {
             floor = floor.min(pointer.segment);
         }
-        // A group whose pointer says nothing keeps all it has.
+        // A group without a pointer position pins all its records.
         let first_of = |group: u64, span: &GroupSpan| {
             let is_pointed = state.raft.get(&group).and_then(RaftPointer::position).is_some();
             let is_gone = gone.is_some_and(|(id, before)| id == group && span.last < before);
@@ -328,15 +328,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         batch_log.release_below(state.wal_floor).map(|_| ())
     }
 
-    /// The first segment with a batch that no table holds, once `flushed` is in one.
+    /// The first WAL segment with an unflushed batch, treating the memtable `flushed` as already flushed.
     pub(crate) fn flush_floor(&self, flushed: Option<&Arc<Memtable<I>>>) -> u32 {
-        // No batch gets a place in the log meanwhile.
+        // Block WAL appends.
         let commit = self.commit.lock();
         if planted::is(Bug::FloorTooHigh) {
             return self.batch_log.as_ref().map_or(0, |log| log.end().segment);
         }
         let view = self.view.load();
-        // A memtable that nothing was given to needs nothing of what is there.
+        // An empty active memtable pins no WAL segment.
         let untouched = commit.next_seq == commit.active.first_seq();
         view.memtables()
             .filter(|m| flushed.is_none_or(|flushed| !Arc::ptr_eq(m, flushed)))

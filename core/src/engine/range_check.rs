@@ -28,7 +28,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// other writers only briefly. Optional: `log` checks whatever is left.
     ///
     /// # Errors
-    /// [`Error::Conflict`]; damage of what had to be read.
+    /// [`Error::Conflict`], or a read error.
     #[doc(hidden)]
     pub fn precheck_ranges(&self, batch: &mut WriteBatch) -> Result<()> {
         let is_empty = batch.is_empty();
@@ -44,7 +44,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// May a batch with `scans` commit at seq `first`, behind the members `before` of its group?
+    /// Checks whether a batch with `scans` may commit at seq `first`, after the group members in `before`.
     #[cold]
     pub(super) fn check_scans(
         &self,

@@ -1,4 +1,4 @@
-//! Reads of the engine: points, scans, and the internal scan over all entries.
+//! The read path: point lookups, range scans and the internal scan over all entries.
 
 use alloc::vec::Vec;
 
@@ -21,14 +21,14 @@ use crate::sync::{Arc, ArcGuard, Ordering, spin_loop};
 use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 
-/// Buffers of ended scans that are kept for the next ones, and how large one may be.
+/// Limits on the number and size of pooled scan buffers.
 const SCAN_BUFFERS_MAX: usize = 16;
 const SCAN_BUFFER_BYTES_MAX: usize = 64 << 10;
-/// Keys that one scan steps over in vain from which on background work looks for the cause at once.
+/// A scan that skips this many invisible keys wakes the background workers.
 const SKIPPED_KEYS_TO_NOTIFY: u64 = 1 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The current view and the highest seq that is whole in it.
+    /// Returns the current view and a published seq that is consistent with it.
     ///
     /// The seq is read between two looks at the view's id, so every entry up to it is in this view: entries
     /// go into a newer memtable only after the newer id was stored.
@@ -56,13 +56,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The newest visible entry of `key` with a version up to `version`.
     ///
     /// # Errors
-    /// Damage of what had to be read; [`Error::Closed`].
+    /// Corruption or an I/O error; [`Error::Closed`].
     #[inline]
     pub fn get(&self, key: KeyRef<'_>, version: Version) -> Result<Option<Hit>> {
         self.get_sampled(ReadMode::Latest, key, version, &|| self.now_ms())
     }
 
-    /// As [`Engine::get`], but as if no time had come: an entry that expired is there as long as no merge took it out. See
+    /// Like [`Engine::get`], but also returns expired entries that no merge has dropped yet. See
     /// [`Engine::keep_expired_from`].
     ///
     /// # Errors
@@ -72,7 +72,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.get_with_expired_in(ReadMode::Latest, key, version)
     }
 
-    /// When the entry expires that [`Engine::get_with_expired`] gives; 0 = never. Leaves the value log alone.
+    /// The expiry time of the entry that [`Engine::get_with_expired`] returns; 0 = never. Does not read the value
+    /// log.
     ///
     /// # Errors
     /// As [`Engine::get`].
@@ -80,7 +81,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(self.get_unread(key, version)?.map(|hit| hit.expires_at))
     }
 
-    /// As [`Engine::get_with_expired`], but leaves the value log alone: the value of a [`Kind::Pointer`] is the pointer.
+    /// Like [`Engine::get_with_expired`], but does not read the value log: a [`Kind::Pointer`] is returned
+    /// unresolved.
     ///
     /// # Errors
     /// As [`Engine::get`].
@@ -190,8 +192,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Some(hit))
     }
 
-    /// Brings the blocks that a read of `key` needs into the cache, where they are not there. Counts as no read, and
-    /// leaves the value log alone.
+    /// Loads the blocks for `key` into the block cache. Does not count as a read or touch the value log.
     ///
     /// # Errors
     /// As [`Engine::get`].
@@ -199,12 +200,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.check_open()?;
         let (view, seq) = self.pin();
         let bounds = Bounds { version: Version::MAX, seq };
-        // A full cache takes a block at its second miss.
+        // A full cache admits a block on its second miss.
         (0..2).try_for_each(|_| point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop))
     }
 
-    /// Reads or writes of `keys` come next: brings what is in memory of the first [`KEYS_MAX`] into the processor's cache, all
-    /// together. It changes no result and no statistics.
+    /// Prefetches in-memory data for the first [`KEYS_MAX`] of `keys` into the CPU cache. Affects neither results
+    /// nor statistics.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = KeyRef<'k>>) {
         ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
     }
@@ -237,7 +238,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .collect()
     }
 
-    /// Reads the value that an encoded pointer names.
+    /// Resolves an encoded value pointer.
     fn resolve(
         &self,
         key: KeyRef<'_>,
@@ -252,10 +253,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Value::tail(record, value_at))
     }
 
-    /// The value of an entry that a scan stands on.
+    /// Returns the value of a scan's entry, reading the value log if needed.
     ///
     /// # Errors
-    /// Damage of the value log.
+    /// Fails if the value log is corrupt or unreadable.
     pub fn value_of(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<Value> {
         self.value_within(key, entry, None)
     }
@@ -263,7 +264,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The value of the current entry of `scan`, read in the scan's mode; `None` if the scan is not valid.
     ///
     /// # Errors
-    /// Damage of the value log; [`Error::WouldBlock`] for a non-blocking scan.
+    /// A value-log read error; [`Error::WouldBlock`] for a non-blocking scan.
     #[doc(hidden)]
     #[inline]
     pub fn scan_value(&self, scan: &Scan<V, I>) -> Result<Option<Value>> {
@@ -288,7 +289,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// A scan of the keys of `cf` in `lower..upper`, now or at a snapshot.
     ///
     /// # Errors
-    /// [`Error::Closed`]; damage of a range-delete block.
+    /// [`Error::Closed`], or a corrupt range tombstone block.
     pub fn scan(
         &self,
         cf: CfId,
@@ -338,7 +339,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         })
     }
 
-    /// A scan ends: the next one may use its room.
+    /// Records a finished scan's statistics and returns its buffers to the pool.
     pub fn recycle(&self, scan: &mut Scan<V, I>) {
         let skipped = scan.take_skipped();
         if skipped > 0 {
@@ -374,7 +375,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The newest seq that touched `key` after `since`; `None` if none did.
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// Returns an error on corruption or a failed read.
     pub fn touched_since(&self, key: KeyRef<'_>, since: Seq) -> Result<Option<Seq>> {
         self.check_open()?;
         self.view.load().touched_since(key, key_hash(key), since)
@@ -389,45 +390,45 @@ pub struct Entries<C> {
 }
 
 impl<C: Cursor> Entries<C> {
-    /// Over `merge`. Not yet on an entry.
+    /// Creates an unpositioned cursor over `merge`.
     pub const fn new(merge: MergeCursor<C>) -> Self {
         Self { merge, current: None }
     }
 
-    /// Stands on an entry?
+    /// Whether the cursor is positioned.
     #[inline]
     pub const fn valid(&self) -> bool {
         self.current.is_some()
     }
 
-    /// The key it stands on. Must be valid.
+    /// The current key. The cursor must be valid.
     #[inline]
     pub fn key(&self) -> KeyRef<'_> {
         self.merge.key()
     }
 
-    /// The entry it stands on, and the number of its source.
+    /// The current entry and the index of its source.
     #[inline]
     pub fn entry(&self) -> Option<(EntryRef<'_>, usize)> {
         let (n, source) = self.merge.source(self.current?);
         source.entry().map(|entry| (entry, n))
     }
 
-    /// To the first entry.
+    /// Seeks to the first entry.
     pub fn seek_first(&mut self) -> Result<()> {
         self.merge.seek_first()?;
         self.settle();
         Ok(())
     }
 
-    /// To the first entry of the first key at or after `key`.
+    /// Seeks to the first entry of the first key at or after `key`.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.merge.seek(key)?;
         self.settle();
         Ok(())
     }
 
-    /// To the next entry; true if it belongs to another key.
+    /// Advances to the next entry. Returns true if it moved past the current key.
     #[inline]
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<bool> {
@@ -483,35 +484,35 @@ impl<V: Vfs, I: MemIndex> InternalScan<V, I> {
         self.seq
     }
 
-    /// To the first entry.
+    /// Seeks to the first entry.
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// Returns an error on corruption or a failed read.
     pub fn seek_first(&mut self) -> Result<()> {
         self.entries.seek_first()?;
         self.skip_unpublished()
     }
 
-    /// To the first entry of the first key at or after `key`.
+    /// Seeks to the first entry of the first key at or after `key`.
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// Returns an error on corruption or a failed read.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.entries.seek(key)?;
         self.skip_unpublished()
     }
 
-    /// To the next entry.
+    /// Advances to the next entry.
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// Returns an error on corruption or a failed read.
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<()> {
         self.entries.next()?;
         self.skip_unpublished()
     }
 
-    /// Key and entry; `None` behind the last.
+    /// The current key and entry; `None` at the end.
     pub fn entry(&self) -> Option<(KeyRef<'_>, EntryRef<'_>)> {
         let (entry, _) = self.entries.entry()?;
         Some((self.entries.key(), entry))
@@ -525,7 +526,7 @@ impl<V: Vfs, I: MemIndex> InternalScan<V, I> {
     }
 }
 
-/// The first key behind every key that starts with `prefix`; `None` if there is none in the family.
+/// The exclusive upper bound of all keys that start with `prefix`; `None` if unbounded.
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let mut end = prefix.to_vec();
     while let Some(last) = end.pop() {

@@ -1,6 +1,6 @@
 //! The catalog of regions: which ranges of keys this store holds as a member of a cluster.
 //!
-//! Who may call it: the host. A change is one manifest edit; the rules are in `manifest::state`.
+//! Called by the host. Each change is one manifest edit, validated in `manifest::state`.
 
 use alloc::vec::Vec;
 
@@ -17,20 +17,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.regions.lock().values().cloned().collect()
     }
 
-    /// [`Engine::set_regions`] for one.
+    /// [`Engine::set_regions`] for a single region.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Engine::set_regions`].
     pub fn set_region(&self, region: &RegionMeta) -> Result<()> {
         self.set_regions(core::slice::from_ref(region))
     }
 
-    /// Adds regions to the catalog, or replaces what it says of them: all in one step, as a split or a merge needs it; durable on
-    /// return.
+    /// Inserts or replaces regions atomically and durably, as a split or merge requires.
     ///
     /// # Errors
-    /// [`crate::Error::InvalidArgument`] if keys are out of order, or epoch or state move back: nothing is changed then; what the
-    /// manifest gives.
+    /// [`crate::Error::InvalidArgument`] if keys are out of order or the epoch or state regresses, in which case
+    /// nothing changes; manifest write errors.
     pub fn set_regions(&self, regions: &[RegionMeta]) -> Result<()> {
         self.record_regions(regions.iter().cloned().map(Edit::Region).collect())
     }
@@ -38,7 +37,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Takes a region out of the catalog; durable on return.
     ///
     /// # Errors
-    /// [`crate::Error::InvalidArgument`] if it is not there; what the manifest gives.
+    /// [`crate::Error::InvalidArgument`] if the region does not exist; manifest write errors.
     pub fn remove_region(&self, id: u64) -> Result<()> {
         self.record_regions(Vec::from([Edit::RegionRemove { id }]))
     }

@@ -1,20 +1,20 @@
-//! Repair: what can be saved of a damaged database, as a plan that is shown before anything is done.
+//! Offline repair of a corrupt database, with a plan that can be reviewed first.
 //!
-//! Who may call it: tools, on a database that nobody has open. [`plan_repair`] reads everything and writes nothing;
-//! [`apply_repair`] does what a plan lists. Opening never repairs.
+//! The database must be closed. [`plan_repair`] is read-only; [`apply_repair`] executes the plan. Opening never
+//! repairs.
 //!
 //! 1. What cannot be read is left out, and each step says what that loses. Nothing is deleted: a file that is
 //!    replaced or left out gets the ending `.damaged`.
-//! 2. Of a damaged table every entry in a whole block is kept, in a new table at the same place. An entry whose value
-//!    cannot be read becomes a purge, so that an older value of it does not show again. Where blocks are lost it is
-//!    not known which keys they held: older values of those may show, and deletes may be undone; the step says so.
-//! 3. A log that cannot be replayed is replaced by a table of what its whole prefix holds.
-//! 4. Where edits of the manifest are lost, tables that it does not know are taken in. Unless all of them are newer
-//!    than everything else, all tables go into one ingest set: there the highest seq wins, whatever the order.
+//! 2. Entries in the intact blocks of a corrupt table go to a new table in the same level. An entry with an
+//!    unreadable value becomes a purge, so that no older value reappears. The keys of lost blocks are unknown, so
+//!    their older or deleted values may reappear; the step reports this.
+//! 3. A WAL that cannot be replayed is replaced by a table built from its valid prefix.
+//! 4. If manifest edits are lost, unlisted tables are adopted. Unless they are all newer than the rest, all tables
+//!    go into one ingest set, where the highest seq wins regardless of order.
 //!
 //! | step of applying | crash after it leaves |
 //! |---|---|
-//! | a. new tables, durable | unnamed tables; planning again gives the same plan |
+//! | a. new tables, durable | orphan tables; planning again gives the same plan |
 //! | b. headers of value-log segments rewritten, each by a rename | the same plan without that step |
 //! | c. damaged files linked (or copied) to their new names, durable | the same plan |
 //! | d. a new manifest, then `CURRENT`, durable | the repaired database, old names beside the new ones |
@@ -47,13 +47,12 @@ pub struct RepairStep {
     pub lost: String,
 }
 
-/// What it takes to make a damaged database open again.
+/// The steps needed to make a corrupt database open again.
 #[derive(Debug, Clone)]
 pub struct RepairPlan {
     /// What is done; empty for a healthy database.
     pub steps: Vec<RepairStep>,
-    /// The end of the log behind the last synced write that is not whole, if any: it goes too. The next open cuts it
-    /// by itself, so it is no step.
+    /// The torn WAL tail after the last synced write, if any. It is not a step, because the next open truncates it.
     pub cut: Option<Cut>,
     work: Work,
 }
@@ -65,7 +64,7 @@ impl RepairPlan {
     }
 }
 
-/// A table that is written anew, without what is lost.
+/// A table to rewrite without its lost entries.
 #[derive(Debug, Clone)]
 struct Rewrite {
     level: u8,
@@ -73,10 +72,10 @@ struct Rewrite {
     meta: Arc<TableMeta>,
 }
 
-/// What the steps come to.
+/// The actions that implement the plan's steps.
 #[derive(Debug, Clone)]
 struct Work {
-    /// What the database is, with the tables that stay as they are, and without the log if it is folded.
+    /// The repaired state: the unchanged tables, and no WAL if it is converted to a table.
     state: ManifestState,
     rewrites: Vec<Rewrite>,
     /// The log as it was, when it is replaced by a table.

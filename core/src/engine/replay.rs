@@ -1,4 +1,4 @@
-//! The log at an open: replay into memtables, and where the prefix ends.
+//! WAL recovery: finds the valid prefix and replays it into memtables.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -26,11 +26,11 @@ use crate::wal::{
     replay_read_only,
 };
 
-/// Memtables in the making, oldest first.
+/// Replay state, with the rebuilt memtables oldest first.
 pub(super) struct Replay<'o, I: MemIndex> {
     pub(super) options: &'o EngineOptions<I::Config>,
     pub(super) flushed: Seq,
-    /// The first number that no family has had.
+    /// The next unused column family id.
     pub(super) next_family: CfId,
     /// Path of the manifest.
     pub(super) manifest: String,
@@ -41,7 +41,7 @@ pub(super) struct Replay<'o, I: MemIndex> {
     pub(super) filling: Option<Memtable<I>>,
     pub(super) batches: u64,
     pub(super) ops: u64,
-    /// What the log holds.
+    /// Record counts of the WAL.
     pub(super) tally: Tally,
     /// Where it ends.
     pub(super) end: Position,
@@ -84,7 +84,7 @@ impl<I: MemIndex> Replay<'_, I> {
         Ok(())
     }
 
-    /// Starts again.
+    /// Resets the state for a second replay.
     fn forget(&mut self) {
         self.done.clear();
         self.filling = None;
@@ -132,7 +132,7 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
         if options.read_only {
             return replay_read_only(fs, &wal_dir, config, from, visit).map(|report| (None, report));
         }
-        // ORDER: values that the last process left in the kernel's cache, before the records that name them.
+        // ORDER: sync values that the last process left in the page cache before the records that point to them.
         let (batch_log, report) = BatchLog::recover(fs, &wal_dir, config, from, visit, &mut || vlog.sync())?;
         Ok((Some(batch_log), report))
     };
@@ -163,7 +163,7 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     report.log_end = recovery.end;
     replay.tally = recovery.tally;
     replay.end = recovery.end;
-    // Groups that were removed: what they left counts for nobody.
+    // Records of removed groups must not pin the WAL.
     for (group, before) in &state.raft_removed {
         replay.tally.forget_group(*group, *before);
         if let Some(batch_log) = &batch_log {
@@ -173,9 +173,8 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     Ok(batch_log)
 }
 
-/// The first segment of a log with batches of this database. A manifest that knows no log beside it has lost its end, and
-/// nothing of it may be removed. Segments do not count that a repair has set aside under another name, and had no time
-/// to remove.
+/// Returns the first segment of a WAL that holds batches of this database. If the manifest lists no WAL, its tail
+/// is lost and the WAL must be kept. Ignores segments that an interrupted repair set aside but did not delete.
 pub(super) fn unknown_log<V: Vfs>(fs: &V, wal_dir: &str, db_id: u64) -> Result<Option<u32>> {
     let entries = list_or_empty(fs, wal_dir)?;
     let mut first: Option<u32> = None;
@@ -196,7 +195,7 @@ pub(super) fn unknown_log<V: Vfs>(fs: &V, wal_dir: &str, db_id: u64) -> Result<O
     }
 }
 
-/// Has the file a second one with the same bytes, under a name that a repair gives?
+/// Whether an identical `.damaged` copy of the file exists.
 fn is_set_aside<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry], name: &str) -> Result<bool> {
     let (mut own, mut other) = (Vec::new(), Vec::new());
     read_segment(fs, &join(dir, name), &mut own)?;
@@ -211,7 +210,7 @@ fn is_set_aside<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry], name: &str) -> 
     Ok(false)
 }
 
-/// A database whose log was never made: no write was ever acknowledged.
+/// Creates the WAL of a database that has none, so no acknowledged write depends on it.
 fn make_log<V: Vfs>(
     fs: &V,
     dir: &str,
@@ -223,7 +222,7 @@ fn make_log<V: Vfs>(
     fs.create_dir_all(wal_dir).at("create directory", wal_dir)?;
     let table_dir = join(dir, TABLE_DIR);
     fs.create_dir_all(&table_dir).at("create directory", &table_dir)?;
-    // Only what an unfinished run of this function, or a checkpoint's original, left: our own names.
+    // Delete only WAL files, left by an interrupted run of this function or by a checkpoint's source.
     for entry in list_or_empty(fs, wal_dir)? {
         if entry.is_dir || !is_own_file_name(&entry.name, SEGMENT_EXT) {
             continue;
@@ -238,8 +237,8 @@ fn make_log<V: Vfs>(
     Ok(batch_log)
 }
 
-/// The first record behind the durable mark with a pointer that names nothing readable: after a power cut the
-/// value may be lost while the pointer was not. It ends the prefix.
+/// Finds the first record after the durable mark with a dangling value pointer, which ends the valid prefix. A
+/// power failure can lose a value but keep its pointer.
 fn first_unresolvable<V: Vfs>(
     fs: &V,
     wal_dir: &str,
@@ -256,11 +255,11 @@ fn first_unresolvable<V: Vfs>(
         Ok(())
     };
     let report = replay_read_only(fs, wal_dir, config, from, &mut visit)?;
-    // Before the mark a lost value is damage, and is reported when it is read.
+    // Before the mark, a lost value is corruption and is reported on read.
     Ok(broken.into_iter().find(|at| *at >= report.durable_mark))
 }
 
-/// Does every pointer of the record that is not in tables yet name its value?
+/// Whether all unflushed value pointers in the record resolve.
 fn is_resolvable<V: Vfs>(record: &BatchLogRecord<'_>, flushed: Seq, vlog: &ValueLog<V>) -> Result<bool> {
     let mut seq = record.first_seq;
     for section in record.sections() {
@@ -275,7 +274,7 @@ fn is_resolvable<V: Vfs>(record: &BatchLogRecord<'_>, flushed: Seq, vlog: &Value
             {
                 match vlog.read(&ptr, op.key, op.version) {
                     Ok(_) => vlog.found_in_log(&ptr),
-                    // Also when the segment's file is gone: its name was not durable.
+                    // Includes a missing segment whose directory entry was not durable.
                     Err(Error::Corrupt { .. }) => return Ok(false),
                     Err(error) => return Err(error),
                 }

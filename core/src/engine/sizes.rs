@@ -1,6 +1,6 @@
-//! How much data lies where, as the indexes of tables tell it. Memtables are not looked at.
+//! Range size estimates from table indexes. Memtables are not counted.
 //!
-//! Who may call it: the host.
+//! Called by the host.
 
 use alloc::vec::Vec;
 
@@ -13,7 +13,7 @@ use crate::sync::Arc;
 use crate::table::Table;
 use crate::vfs::Vfs;
 
-/// Most blocks that a middle is looked for among: more are taken several at a time.
+/// Maximum number of split candidates. Beyond it, blocks are grouped.
 const BLOCKS_LOOKED_AT: usize = 4096;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -27,11 +27,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.view().tables.tables().map(bytes_of).sum()
     }
 
-    /// A key that halves what [`Engine::approximate_size`] counts: behind `lower` and below `upper`, not always one that is
-    /// stored. `None` where a table's block or less lies between them.
+    /// A key strictly between `lower` and `upper` that halves [`Engine::approximate_size`]. It need not be a stored
+    /// key. `None` if the range spans at most one block.
     ///
     /// # Errors
-    /// What reading the index of a table gives.
+    /// Fails if a table index cannot be read.
     pub fn middle_key(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
         let view = self.view();
         let from = KeyRef::new(cf, lower);
@@ -44,7 +44,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for table in view.tables.tables() {
             let values: u64 = table.meta().props.live.iter().map(|live| live.bytes).sum();
             table.pieces(from, upper, stride, &mut |key, bytes| {
-                // Values are spread over the table as its blocks are.
+                // Assume that separated values are spread evenly over the blocks.
                 let share = bytes as f64 / table.meta().file_bytes.max(1) as f64;
                 pieces.push((key, bytes + (values as f64 * share) as u64));
             })?;

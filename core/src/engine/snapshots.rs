@@ -1,5 +1,4 @@
-//! Snapshots: a seq and a time that reads go back to. They pin no files, only entries: a compaction keeps what
-//! a snapshot sees.
+//! Snapshots fix a seq and a time for reads. They pin entries, not files: compaction keeps what a snapshot sees.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,7 +16,7 @@ use crate::vfs::Vfs;
 pub(crate) struct SnapshotList {
     next: u64,
     open: BTreeMap<u64, Held>,
-    /// Expiry cuts of the merges under way.
+    /// Expiry cutoffs of running merges.
     cuts: BTreeMap<u64, u64>,
 }
 
@@ -39,7 +38,7 @@ impl SnapshotList {
     }
 }
 
-/// One seq and one time. Dropping it lets go.
+/// A consistent read point: a seq and a time. Released on drop.
 pub struct Snapshot<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     id: u64,
@@ -48,7 +47,7 @@ pub struct Snapshot<V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Snapshot<V, I> {
-    /// What it sees.
+    /// The highest visible seq.
     pub const fn seq(&self) -> Seq {
         self.seq
     }
@@ -71,14 +70,15 @@ impl<V: Vfs, I: MemIndex> Drop for Snapshot<V, I> {
     }
 }
 
-/// What a merge must keep apart. Kept until its outputs are installed.
+/// The snapshots and expiry cutoff that a merge must respect. Held until its outputs are installed.
 pub(crate) struct Horizon<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     id: u64,
-    /// Seqs that reads may stand at, ascending; the last is what was published.
+    /// Snapshot seqs in ascending order, ending with the published seq.
     pub(crate) seqs: Vec<Seq>,
-    /// Entries that expired up to here are gone for every read that begins before the horizon is dropped. Behind that the
-    /// clock may say an earlier time again: a snapshot of then sees what the merge left, and no merge takes more from it.
+    /// Entries that expired by this time are invisible to every read that starts while the horizon is held.
+    /// Afterwards the clock may go back; a snapshot taken then sees what the merge left, and later merges preserve
+    /// that.
     pub(crate) cut_ms: u64,
 }
 
@@ -109,14 +109,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.snapshots.lock().open.values().map(|h| (h.seq, h.time_ms)).collect()
     }
 
-    /// Entries that expire at `unix_ms` or later are not taken out by merges, even when their time has come, until another
-    /// time is given (`u64::MAX`, as at the start: all may go). For a host that takes them out itself, and reads them with
-    /// [`Engine::get_with_expired`] before it does. What a merge under way has decided stays decided.
+    /// Makes merges keep entries that expire at or after `unix_ms`, even once expired. The default, `u64::MAX`,
+    /// keeps none. For hosts that read expired entries with [`Engine::get_with_expired`] and delete them
+    /// themselves. Running merges are unaffected.
     pub fn keep_expired_from(&self, unix_ms: u64) {
         self.expired_kept_from.store(unix_ms, Ordering::Release);
     }
 
-    /// Up to when entries may have expired for a merge to take them out, while the oldest snapshot is of `oldest_ms`.
+    /// The expiry cutoff for a merge, given the time of the oldest snapshot.
     pub(crate) fn cut_ms(&self, oldest_ms: u64) -> u64 {
         let kept_from = self.expired_kept_from.load(Ordering::Acquire);
         // `u64::MAX - 1` is as good as no bound.

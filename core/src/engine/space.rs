@@ -1,11 +1,11 @@
-//! A disk that fills up: data stops coming in while there is room for what frees space.
+//! Low disk space handling: rejects new data while there is still enough space to reclaim more.
 //!
-//! Who may call it: writers and background steps. A delete frees nothing by itself: it takes a flush, merges and a collection,
-//! which write before they unlink. So some of the disk is kept for them, as long as the file system says how much is free:
-//! 1. Large values, and a log segment that would be made ahead, are refused while less would be left than [`Engine::spare`].
-//! 2. If no segment can be made ahead, the last quarter of the active one is for batches that delete something.
-//! 3. If a background step finds no space all the same, as others fill the disk too, the segment that was made ahead goes.
-//!    No other one is made ahead while a flush is hindered by that.
+//! Called by writers and background steps. A delete frees space only through flush, compaction and GC, which all
+//! write before they delete. If the file system reports its free space, some is reserved for them:
+//! 1. Large values and WAL preallocation are refused if less than [`Engine::spare`] would remain.
+//! 2. If no segment can be preallocated, the last quarter of the active one is reserved for batches that delete.
+//! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment is
+//!    deleted. None is preallocated while a flush waits for space.
 
 use alloc::string::ToString;
 
@@ -18,34 +18,34 @@ use crate::sync::{AtomicBool, AtomicU64, Ordering};
 use crate::vfs::{IoError, IoErrorKind, Vfs};
 use crate::write::WriteBatch;
 
-/// The most that is kept for the manifest and the first log segment of the next open.
+/// Maximum reserve for the manifest and the first WAL segment of the next open.
 const SPARE_BYTES: u64 = 1 << 20;
-/// Of what is free beside the spare, one part in so many is given out without another look.
+/// `1 / GIVEN_OUT` of the unreserved free space may be written before it is checked again.
 const GIVEN_OUT: u64 = 8;
 
-/// What is known of the disk.
+/// Cached free space state.
 #[derive(Default)]
 pub(crate) struct Space {
-    /// Bytes that may be written before the next look.
+    /// Bytes that may be written before the next check.
     budget_bytes: AtomicU64,
-    /// At the last look there was too little.
+    /// The last check found too little space.
     is_short: AtomicBool,
-    /// No log segment can be made ahead.
+    /// No WAL segment can be preallocated.
     log_is_short: AtomicBool,
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// What background work may have to write before it can unlink anything: the tables of all memtables, and a little.
+    /// The reserve for background work: enough to flush all memtables, plus a margin.
     fn spare(&self) -> u64 {
         let memtables: u64 =
             self.view.load().memtables().map(|memtable| memtable.memory_bytes() as u64).sum();
         memtables.saturating_add(SPARE_BYTES.min(self.options.wal_segment_bytes))
     }
 
-    /// May so many bytes of data be written?
+    /// Checks that `bytes` of new data may be written.
     ///
     /// # Errors
-    /// [`IoErrorKind::NoSpace`], also while there is some left.
+    /// [`IoErrorKind::NoSpace`] if the write would use the reserve.
     #[inline]
     pub(crate) fn check_free_space(&self, bytes: u64) -> Result<()> {
         let take = |budget_bytes: u64| budget_bytes.checked_sub(bytes);
@@ -57,7 +57,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     #[cold]
     fn refresh_free_space(&self, bytes: u64) -> Result<()> {
-        // A file system that cannot tell says so when it is full.
+        // If free space is unknown, rely on the write itself failing.
         let free = self.fs.free_space(&self.dir).unwrap_or(u64::MAX);
         let left = free.checked_sub(self.spare()).and_then(|free| free.checked_sub(bytes));
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
@@ -68,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Did data find too little room, or a background step none, when one last tried?
+    /// Whether the last free space check or background step ran out of space.
     pub fn is_short_of_space(&self) -> bool {
         self.space.is_short.load(Ordering::Relaxed)
             || self.transient_error().is_some_and(|error| error.is_no_space())
@@ -84,7 +84,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !is_short
     }
 
-    /// Why no more data goes to the log, if none does. Holder of `commit`.
+    /// Returns the disk-full error if the rest of the WAL is reserved for deletes. The caller holds `commit`.
     #[inline]
     pub(super) fn log_is_for_deletes(&self) -> Option<Error> {
         if !self.space.log_is_short.load(Ordering::Relaxed) {
@@ -94,9 +94,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.refresh_free_space(log.next_bytes()).err()
     }
 
-    /// Lets go of what the log holds ahead of its needs: a background step found no space.
+    /// Deletes the preallocated WAL segment after a background step ran out of space.
     pub(super) fn give_back_space(&self) {
-        // What the last look found is no longer true.
+        // The cached budget is stale.
         self.space.budget_bytes.store(0, Ordering::Relaxed);
         if let Some(log) = &self.batch_log {
             self.space.log_is_short.store(true, Ordering::Relaxed);
@@ -105,7 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Does a batch delete something, and add little? A queue writes its head with each element that it takes out.
+/// Whether the batch deletes something and writes only small values, as a queue pop does when it updates the head.
 pub(super) fn frees_space(batch: &WriteBatch) -> bool {
     batch.value_bytes_max() <= 256
         && batch.iter().any(|op| matches!(op.kind, Kind::Delete | Kind::RangeDelete | Kind::Purge))

@@ -1,7 +1,7 @@
-//! Counters of the engine, and the sizes that files and views tell.
+//! Engine statistics: counters and sizes.
 //!
-//! Who may call it: any thread, at any time. Nothing here waits for a background step: where scores need the install
-//! lock and a manifest edit is being synced under it, the running compactions are left out of account.
+//! Callable from any thread. Never waits for background work: if the `install` lock is held, scores ignore running
+//! compactions.
 
 use alloc::vec::Vec;
 
@@ -32,19 +32,19 @@ pub use pins::{Pin, PinOwner, PinStats};
 /// How long operations take.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Latencies {
-    /// Point reads; one of [`SAMPLED_ONE_IN`].
+    /// Point reads, sampled one in [`SAMPLED_ONE_IN`].
     pub get: Latency,
-    /// Commits as the host measures them; one of [`SAMPLED_ONE_IN`].
+    /// Commits, timed by the host and sampled one in [`SAMPLED_ONE_IN`].
     pub set: Latency,
-    /// Steps of iterators as the host measures them; one of [`SAMPLED_ONE_IN`].
+    /// Iterator steps, timed by the host and sampled one in [`SAMPLED_ONE_IN`].
     pub scan_step: Latency,
     /// Syncs of log and value log; all.
     pub sync: Latency,
-    /// Flushes without their wait; all.
+    /// All flushes, excluding queue time.
     pub flush: Latency,
 }
 
-/// The log.
+/// WAL statistics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogStats {
     /// Where the next record goes.
@@ -55,7 +55,7 @@ pub struct LogStats {
     pub bytes: u64,
 }
 
-/// The engine at one moment. Counters start at 0 with each open.
+/// A snapshot of engine statistics. Counters reset on open.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EngineStats {
     /// Events since the open.
@@ -82,11 +82,11 @@ pub struct EngineStats {
     pub memtable_bytes: u64,
     /// Entries in memtables.
     pub memtable_entries: u64,
-    /// The log.
+    /// WAL statistics.
     pub log: LogStats,
     /// The levels.
     pub levels: Vec<LevelStats>,
-    /// About how much of tables and value log would stay if nothing hidden was kept, in bytes.
+    /// Estimated live bytes in tables and the value log.
     pub live_bytes: u64,
     /// The value log's segments.
     pub segments: Vec<SegmentStats>,
@@ -113,7 +113,7 @@ pub struct EngineStats {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The engine at this moment.
+    /// Returns current statistics.
     pub fn stats(&self) -> EngineStats {
         let view = self.view();
         let (retired_tables, retired_table_bytes, retired_segments, retired_memtable_bytes) = {
@@ -127,7 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 memtables.map(|m| m.memory_bytes() as u64).sum::<u64>(),
             )
         };
-        // A guard in the expression below would live to its end.
+        // Inside the struct literal, the lock guard would live until its end.
         let snapshots = self.snapshots.lock().len() as u64;
         let c = &self.counters;
         EngineStats {
@@ -195,7 +195,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         scores.heated(&heat)
     }
 
-    /// A host measured a commit; see [`Engine::times_next_write`].
+    /// Records a commit latency; see [`Engine::times_next_write`].
     pub fn note_write_time(&self, ns: u64) {
         self.counters.set.record(ns);
     }
@@ -206,7 +206,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.counters.times_next_write()
     }
 
-    /// A host measured a step of an iterator.
+    /// Records the latency of an iterator step.
     pub fn note_scan_step_time(&self, ns: u64) {
         self.counters.scan_step.record(ns);
     }

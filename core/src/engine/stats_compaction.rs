@@ -1,4 +1,4 @@
-//! What compactions did, per level, and what they have yet to do.
+//! Compaction statistics: per-level counters and backlog.
 
 use crate::compact::{Choice, LevelSet, Reason, density_of, suggested_weight};
 use crate::engine::Engine;
@@ -45,7 +45,7 @@ const fn slot(reason: Reason) -> usize {
 }
 
 impl CompactionCounters {
-    /// A compaction ended after `ns`.
+    /// Records a compaction that took `ns`.
     pub(crate) fn ended(&self, choice: &Choice, ns: u64, succeeded: bool) {
         let add = |a: &AtomicU64, n: u64| a.fetch_add(n, Ordering::Relaxed);
         if !succeeded {
@@ -103,12 +103,12 @@ pub struct IngestStats {
     pub merge_ns: u64,
     /// Tables that they took.
     pub merge_tables: u64,
-    /// Tables that moved into the level or its set as they were.
+    /// Tables trivially moved into the level or its ingest set.
     pub moved_tables: u64,
 }
 
 impl IngestStats {
-    /// Both together.
+    /// The field-wise sum.
     #[must_use]
     pub const fn plus(&self, other: &Self) -> Self {
         Self {
@@ -123,7 +123,7 @@ impl IngestStats {
     }
 }
 
-/// Merges by why they were chosen.
+/// Compaction counts by trigger.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MergeReasons {
     /// Level 0 had too many tables or bytes.
@@ -138,35 +138,35 @@ pub struct MergeReasons {
     pub expired: u64,
     /// A table had many deletes.
     pub dead: u64,
-    /// A caller asked.
+    /// Manual compactions.
     pub manual: u64,
 }
 
-/// One level as compactions see it.
+/// Compaction pressure of one level.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct LevelPressure {
     /// Score of the level; at 1 it wants compaction.
     pub score: f64,
     /// Score of its ingest set.
     pub ingest_score: f64,
-    /// Value-log bytes that it names.
+    /// Value-log bytes that the level references.
     pub value_bytes: u64,
-    /// Share of them among its bytes, 0 to 1.
+    /// Their fraction of the level's total bytes, from 0 to 1.
     pub value_density: f64,
     /// Bytes that it should hold at most; 0 for level 0 and those above the base level.
     pub target_bytes: u64,
 }
 
-/// Compactions at one moment; counters start at 0 with each open.
+/// A snapshot of compaction statistics. Counters reset on open.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct CompactionStats {
     /// Counters of each level's ingest set.
     pub ingest: [IngestStats; LEVELS],
     /// Scores of each level.
     pub levels: [LevelPressure; LEVELS],
-    /// Compactions that ended well, moves included.
+    /// Successful compactions, including trivial moves.
     pub runs: u64,
-    /// Those that failed, or were given up for a close.
+    /// Failed or cancelled compactions.
     pub failed: u64,
     /// Time in compactions, in nanoseconds.
     pub total_ns: u64,
@@ -174,7 +174,7 @@ pub struct CompactionStats {
     pub last_ns: u64,
     /// Time of the longest one.
     pub max_ns: u64,
-    /// Merges by why they were chosen.
+    /// Compaction counts by trigger.
     pub reasons: MergeReasons,
     /// Levels and ingest sets that want compaction now.
     pub backlog: u64,
@@ -186,8 +186,8 @@ pub struct CompactionStats {
     pub debt_bytes: u64,
     /// Weight of value-log bytes in scores.
     pub value_weight: f64,
-    /// A weight that would bring the densest level above the last down sooner; 0 while no density is above the
-    /// threshold that was asked for.
+    /// A suggested weight that would compact the most value-dense non-bottom level sooner; 0 if no density exceeds
+    /// the alert threshold.
     pub value_weight_suggested: f64,
 }
 

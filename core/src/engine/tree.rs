@@ -1,11 +1,11 @@
-//! The one way to change the tree of tables: rules, manifest, view.
+//! The single path for changing the table set: validate, write the manifest, replace the view.
 //!
-//! Who may call it: flush, compaction, collection, ingest; open, for the rules. The edits that name tables are made here, out of the same lists as
-//! the new tree, so that the manifest and the view cannot differ.
+//! Used by flush, compaction, GC and ingest; open only validates. The manifest edits and the new tree are built
+//! from the same lists, so they cannot diverge.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. new tables durable, by the caller | unnamed tables, swept at open |
+//! | a. new tables durable, by the caller | orphan tables, deleted at open |
 //! | b. the rules of `level::RULES` hold | the same |
 //! | c. manifest edit | the new tree |
 //! | d. a view with the new tree, by the caller, under the same install lock | the new tree |
@@ -25,18 +25,19 @@ use crate::sync::{Arc, Ordering};
 use crate::table::Table;
 use crate::vfs::Vfs;
 
-/// Which tables a change takes out and puts in: level, whether in its ingest set, table. A table that moves is in both.
+/// Tables to remove and to add, the latter as (level, in ingest set, table). A moved table is in both.
 pub(crate) struct TreeChange<'a, V: Vfs> {
     pub removed: &'a [TableId],
     pub added: Vec<(u8, bool, Arc<Table<V>>)>,
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Records a change of the tree, together with `edits` that name no tables. Gives the new tree, for the view that the caller
-    /// stores before it lets go of `install`.
+    /// Writes `change` and the non-table `edits` to the manifest. Returns the new tree, which the caller must
+    /// publish in a view before releasing `install`.
     ///
     /// # Errors
-    /// A change that breaks a rule is recorded nowhere, and closes the database for writes. As [`Engine::record`].
+    /// A change that violates an invariant is not recorded and makes the database read-only. Otherwise as
+    /// [`Engine::record`].
     pub(crate) fn record_tree(
         &self,
         install: &mut Install<V>,
@@ -67,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(Arc::new(next))
     }
 
-    /// After an open: a tree that breaks a rule can be read, and takes no writes.
+    /// Validates the tree after open. A violation makes the database read-only.
     pub(crate) fn check_tree(&self) {
         let view = self.view();
         let _ = self.check_change(&view.tables, &view.tables, &Installing::default());
@@ -82,7 +83,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// How `edits` move what is not in the tree itself.
+/// The WAL floor and flushed seq before and after `edits`.
 fn installing(state: &ManifestState, edits: &[Edit]) -> Installing {
     let mut installing = Installing {
         wal_floor_old: state.wal_floor,

@@ -1,10 +1,10 @@
-//! Typed records: what raft groups and other users keep in the engine's log, beside its batches.
+//! Typed records: Raft and application records that share the WAL with write batches.
 //!
-//! Who may call it: the host, from any thread. A typed record is a section of a log record, with a kind and a group;
-//! its bytes are the group's own. Rules
-//! 1. It has a place in commit order and no seq: a record without operations says the seq that comes next.
+//! Callable from any thread. A typed record is a section of a WAL record, with a kind, a group and an opaque
+//! payload. Invariants:
+//! 1. It is ordered with commits but consumes no seq. A record without operations carries the next seq.
 //! 2. A batch reaches a table only after the typed records that were logged with it or before it are durable.
-//! 3. What the log keeps of a group, and until when, is in `raft.rs`.
+//! 3. Retention follows the rules in `raft.rs`.
 
 use alloc::collections::BTreeMap;
 use alloc::string::ToString;
@@ -29,7 +29,7 @@ use crate::wal::{
 };
 use crate::write::WriteBatch;
 
-/// What a typed record is.
+/// The kind of a typed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordKind {
     /// Entries of a raft group.
@@ -71,9 +71,9 @@ const LOG_SEGMENTS_OF_A_MEMTABLE: u32 = 4;
 /// A typed record to append.
 #[derive(Debug, Clone, Copy)]
 pub struct TypedSection<'a> {
-    /// What it is.
+    /// The kind of a typed record.
     pub kind: RecordKind,
-    /// Whose it is, below 2^56.
+    /// The group id, below 2^56.
     pub group: u64,
     /// Its bytes.
     pub bytes: &'a [u8],
@@ -90,23 +90,23 @@ pub struct WalSegment {
     pub file_bytes: u64,
     /// Is it sealed?
     pub sealed: bool,
-    /// What it holds. Nothing for a segment below the floor that the open found.
+    /// Record counts. Zero for a segment that was below the floor at open.
     pub counts: RecordCounts,
 }
 
-/// Takes the typed records of a group: kind, where the log record starts, bytes.
+/// Visitor for one group's typed records: kind, WAL record position, payload.
 pub type TypedVisit<'v> = &'v mut dyn FnMut(RecordKind, Position, &[u8]) -> Result<()>;
 
-/// Takes the typed records of all groups: group, kind, where the log record starts, bytes.
+/// Visitor for all typed records: group, kind, WAL record position, payload.
 pub type GroupsVisit<'v> = &'v mut dyn FnMut(u64, RecordKind, Position, &[u8]) -> Result<()>;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Appends `sections` as one log record, whole or absent. It survives the death of the process when this returns,
-    /// and power loss once [`Engine::sync_log_to`] its end returned.
+    /// Appends `sections` as one atomic WAL record. It survives a process crash on return, and a power failure
+    /// after [`Engine::sync_log_to`] its end.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for a kind or group that cannot be; [`Error::BatchTooLarge`]; a full disk is clean;
-    /// [`Error::OutcomeUnknown`] for any other failure, after which the database is read-only.
+    /// [`Error::InvalidArgument`] for an invalid kind or group; [`Error::BatchTooLarge`]; a disk-full error, which
+    /// has no effect; otherwise [`Error::OutcomeUnknown`], and the database becomes read-only.
     pub fn append_typed(&self, sections: &[TypedSection<'_>]) -> Result<Appended> {
         self.check_sections(sections, 0)?;
         if sections.is_empty() {
@@ -141,7 +141,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Seals a memtable that takes so few batches that it would keep the log of ever more typed records.
+    /// Seals a slowly filling memtable so that it does not pin an unbounded number of WAL segments.
     fn bound_log(&self, commit: &mut Commit<I>, end: u32) -> Result<()> {
         let is_untouched = commit.next_seq == commit.active.first_seq();
         if is_untouched || end.saturating_sub(commit.active.wal_segment()) < LOG_SEGMENTS_OF_A_MEMTABLE {
@@ -149,7 +149,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         match self.rotate_locked(commit) {
             Ok(()) => self.signals.work_ready(),
-            // Others wait for their flush already: a later append tries again.
+            // The flush queue is full. A later append retries.
             Err(Error::Busy(_)) => {}
             Err(error) => return Err(error),
         }
@@ -215,7 +215,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         })
     }
 
-    /// Makes the log durable up to `end`, with the values that it names.
+    /// Syncs the WAL up to `end`, and the values it points to.
     ///
     /// # Errors
     /// As [`Engine::sync`].
@@ -227,8 +227,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Makes typed records durable before a table is named that holds batches which were logged with them or behind
-    /// them: else after a power cut these would be there without those.
+    /// Syncs typed records before a table is installed. Otherwise a power failure could keep a batch but lose the
+    /// typed records logged with or before it.
     pub(crate) fn sync_typed(&self) -> Result<()> {
         match &self.batch_log {
             Some(batch_log) if batch_log.has_groups() => self.sync_log(),
@@ -236,16 +236,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Gives the records of `group` that the log keeps, in order.
+    /// Visits the retained records of `group` in order.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for a log that is damaged; what `visit` gives; I/O errors.
+    /// [`Error::Corrupt`] for a corrupt WAL; errors from `visit`; I/O errors.
     pub fn replay_group(&self, group: u64, visit: TypedVisit<'_>) -> Result<()> {
         self.replay_typed(Some(group), &mut |_, kind, at, bytes| visit(kind, at, bytes))
     }
 
-    /// Gives the records of all groups that the log keeps, in the order of the log, in one pass over it. Of each group they
-    /// are those that [`Engine::replay_group`] gives.
+    /// Like [`Engine::replay_group`] for all groups, in a single pass in WAL order.
     ///
     /// # Errors
     /// As [`Engine::replay_group`].
@@ -255,7 +254,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn replay_typed(&self, only: Option<u64>, visit: GroupsVisit<'_>) -> Result<()> {
         self.check_open()?;
-        // Nothing is released while this is held; later the files stay open.
+        // The lock prevents segment deletion until the snapshot has opened the files.
         let install = self.install.lock();
         let state = install.manifest.state();
         let kept = KeptRecords::of(state, only);
@@ -293,7 +292,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn replayed_segments(&self) -> Vec<WalSegment> {
         let (tally, end) = &self.replayed;
-        // A segment behind the end was made ahead of time, or would be cut.
+        // Segments past the end are preallocated, or would be truncated.
         let files = list_segments(&self.fs, &self.path(WAL_DIR), SEGMENT_EXT).unwrap_or_default();
         let replayed =
             files.into_iter().filter(|f| (self.recorded_floor()..=end.segment).contains(&f.number));
@@ -307,7 +306,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         replayed.map(segment).collect()
     }
 
-    /// What the log holds.
+    /// Record counts of the WAL.
     pub fn record_counts(&self) -> RecordCounts {
         self.batch_log.as_ref().map_or_else(|| self.replayed.0.total(), |log| log.tally_of_segments().total())
     }
@@ -318,15 +317,15 @@ fn to_sections<'a>(sections: &[TypedSection<'a>], pieces: &'a [[&'a [u8]; 1]]) -
     both.map(|(s, parts)| Section { kind: s.kind.tag(), group: s.group, parts }).collect()
 }
 
-/// What the log keeps of groups, as the manifest says it.
+/// Selects the typed records that are retained according to the manifest.
 pub(super) struct KeptRecords {
     /// Only this group counts.
     only: Option<u64>,
-    /// Nothing is kept before this place.
+    /// No record before this position is retained.
     pub(super) from: Position,
-    /// The places that pointers name.
+    /// Pointer positions by group.
     pointers: BTreeMap<u64, Position>,
-    /// Where groups without a pointer were removed before.
+    /// Removal positions, used for groups without a pointer.
     removed: BTreeMap<u64, Position>,
 }
 
@@ -351,8 +350,8 @@ impl KeptRecords {
 
     /// Gives the typed records of one log record that are kept.
     ///
-    /// Copies count from when the group's pointer names them: before, they were never made to count. But for hard states: a
-    /// copy is of the newest one that there was.
+    /// Copies are skipped unless the group's pointer references them, since their rewrite never committed. Hard
+    /// states are the exception: a copy was the latest state when it was made.
     pub(super) fn visit(&self, record: &BatchLogRecord<'_>, visit: GroupsVisit<'_>) -> Result<()> {
         let mut uncounted = None;
         for section in record.sections() {

@@ -1,8 +1,7 @@
-//! Every stored version of the keys of a range, as one snapshot sees them: what another store needs to have the same.
+//! Iterates over all versions in a key range that are visible at a snapshot, for copying to another store.
 //!
-//! Who may call it: the host, by [`Engine::versions`]. A version is given exactly if [`Engine::get_at`] finds it when asked
-//! for the version itself. Entries come by key, then highest version first, then newest first, so what hides an entry was
-//! seen before it:
+//! [`Engine::versions`] yields a version exactly if [`Engine::get_at`] finds it at that version. Entries are sorted
+//! by key, then by descending version and seq, so anything that shadows an entry comes first:
 //! 1. an entry of the same version;
 //! 2. a delete or expired entry of a version at least as high, if its seq is higher;
 //! 3. a range delete over the key with a higher seq.
@@ -22,7 +21,7 @@ use crate::sync::Arc;
 use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 
-/// See the module. It holds a view, so what it reads stays.
+/// A cursor over visible versions. It holds a view, which pins the files it reads.
 pub struct Versions<V: Vfs, I: MemIndex> {
     entries: Entries<SourceCursor<V, I>>,
     ranges: Option<RangeSet>,
@@ -36,7 +35,7 @@ pub struct Versions<V: Vfs, I: MemIndex> {
 /// Where a range ends.
 struct End {
     cf: CfId,
-    /// The first key behind it; `None`: all of the family.
+    /// Exclusive upper bound; `None` for the end of the family.
     upper: Option<Vec<u8>>,
 }
 
@@ -46,7 +45,7 @@ impl End {
     }
 }
 
-/// What is known of the current key.
+/// Shadowing state of the current key.
 #[derive(Debug, Default)]
 struct Hidden {
     /// Its last entry had this version.
@@ -56,7 +55,7 @@ struct Hidden {
 }
 
 impl Hidden {
-    /// Takes the next entry; is it seen at `now_ms`?
+    /// Consumes the next entry and returns whether it is visible at `now_ms`.
     fn sees(&mut self, entry: &EntryRef<'_>, now_ms: u64) -> bool {
         let is_newest = self.version.replace(entry.version) != Some(entry.version);
         let expired = entry.kind.has_value() && entry.is_expired(now_ms);
@@ -73,7 +72,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The stored versions of the keys of `cf` in `lower..upper` at a snapshot. Leaves the block cache alone.
     ///
     /// # Errors
-    /// [`crate::Error::Closed`]; damage of what had to be read.
+    /// [`crate::Error::Closed`], corruption or an I/O error.
     pub fn versions(
         &self,
         snapshot: &Snapshot<V, I>,
@@ -105,18 +104,17 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
         &self.view
     }
 
-    /// The version it stands on; `None` behind the last. The value of a [`Kind::Pointer`] is the encoded pointer: see
-    /// [`Engine::value_of`].
+    /// The current version; `None` at the end. A [`Kind::Pointer`] is unresolved: see [`Engine::value_of`].
     pub fn entry(&self) -> Option<(KeyRef<'_>, EntryRef<'_>)> {
         let (entry, _) = self.entries.entry()?;
         let key = self.entries.key();
         self.end.is_behind(key).then_some((key, entry))
     }
 
-    /// To the next version.
+    /// Advances to the next version.
     ///
     /// # Errors
-    /// Damage of what had to be read.
+    /// Returns an error on corruption or a failed read.
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<()> {
         self.step()?;
@@ -136,7 +134,7 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
         self.hidden = Hidden { version: None, below: newest.unwrap_or_default() };
     }
 
-    /// Passes over what the snapshot does not see.
+    /// Skips entries invisible to the snapshot.
     fn settle(&mut self) -> Result<()> {
         while let Some((entry, _)) = self.entries.entry()
             && self.end.is_behind(self.entries.key())

@@ -1,12 +1,10 @@
-//! The log watchdog: how much of the log raft records make up, which segments can go, and which groups lag.
+//! The WAL watchdog: deletes obsolete segments, and monitors Raft record volume and group lag.
 //!
-//! Who may call it: the host, [`Engine::watchdog_step`] now and then and the status calls for statistics. [`decide`] and
-//! [`raft_status`] are pure.
+//! The host calls [`Engine::watchdog_step`] periodically. [`decide`] and [`raft_status`] are pure.
 //!
-//! Who removes what: without raft groups a flush releases at once the segments that it made unneeded, and the
-//! watchdog finds nothing. With groups, flushes and pointers only move the floor in the manifest; the watchdog removes
-//! what is below it, some segments a pass. A watchdog that is off leaves everything to flushes. A clean close and an
-//! open remove all that is below the floor.
+//! Without Raft groups, or with the watchdog off, a flush deletes obsolete segments itself. Otherwise flushes and
+//! pointer updates only advance the manifest's WAL floor, and the watchdog deletes a few segments per pass. Open
+//! and clean close delete all segments below the floor.
 //!
 //! | step of a pass | crash after it leaves |
 //! |---|---|
@@ -29,16 +27,16 @@ use crate::wal::RecordCounts;
 /// Most segments that a pass removes, where the options say 0.
 const MAX_BATCH: usize = 4;
 
-/// How the watchdog watches.
+/// WAL cleanup and warning thresholds.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct WatchdogOptions {
-    /// Does it? If not, flushes release the log, and nothing warns.
+    /// Enables the watchdog. If false, flushes delete segments and there are no volume warnings.
     pub enabled: bool,
-    /// Removable segments from which a pass removes any; 0 = 1.
+    /// Minimum number of obsolete segments before a pass deletes any; 0 means 1.
     pub min_removable: usize,
     /// Most segments that a pass removes; 0 = 4.
     pub max_batch: usize,
-    /// Share of raft records among all from which it warns; 0 = never.
+    /// Warn when Raft records reach this fraction of all records; 0 = never.
     pub warn_ratio: f64,
     /// Segments with raft records above which it warns; 0 = never.
     pub warn_segments: u64,
@@ -60,37 +58,37 @@ impl Default for WatchdogOptions {
     }
 }
 
-/// What [`decide`] decides from.
+/// Inputs to [`decide`].
 #[derive(Debug, Clone, Copy)]
 pub struct Inputs<'a> {
     /// The segments, oldest first: number, and what they hold.
     pub segments: &'a [(u32, RecordCounts)],
-    /// The one that takes records; it always stays.
+    /// The active segment, which is never deleted.
     pub active: u32,
     /// Segments below this one are not needed by any memtable or raft pointer.
     pub floor: u32,
 }
 
-/// What a pass is to do, and what is to be said of the log.
+/// The action and the warnings of a watchdog pass.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Decision {
     /// Remove the segments below this one.
     pub remove_below: Option<u32>,
-    /// Segments that could go.
+    /// Obsolete segments.
     pub removable: usize,
     /// Segments with raft records.
     pub segments_with_raft_records: usize,
-    /// Those of them that could go.
+    /// Obsolete segments with Raft records.
     pub removable_raft_segments: usize,
     /// Share of raft records among all, from 0 to 1; 0 of an empty log.
     pub typed_record_ratio: f64,
-    /// Is there more of them than there should be?
+    /// Whether Raft records exceed a warning threshold.
     pub warn: bool,
-    /// Why; empty if not.
+    /// The warning text; empty if there is none.
     pub reason: String,
 }
 
-/// Looks at a log. Pure.
+/// Decides which segments to delete and whether to warn. Pure.
 pub fn decide(inputs: &Inputs<'_>, options: &WatchdogOptions) -> Decision {
     let floor = inputs.floor.min(inputs.active);
     let mut decision = Decision::default();
@@ -111,7 +109,7 @@ pub fn decide(inputs: &Inputs<'_>, options: &WatchdogOptions) -> Decision {
     }
     if decision.removable >= options.min_removable.max(1) {
         let batch = if options.max_batch == 0 { MAX_BATCH } else { options.max_batch };
-        // Behind the last one that goes comes one that stays, if only the active one.
+        // At least the active segment follows the last deleted one.
         let first_kept = inputs.segments.get(decision.removable.min(batch)).map(|(number, _)| *number);
         decision.remove_below = Some(first_kept.map_or(floor, |number| number.min(floor)));
     }
@@ -138,7 +136,7 @@ pub fn decide(inputs: &Inputs<'_>, options: &WatchdogOptions) -> Decision {
 pub struct RaftStatus {
     /// Groups.
     pub group_count: u64,
-    /// Those that lag further than they may.
+    /// Groups whose lag exceeds the threshold.
     pub lagging_groups: u64,
     /// The lowest segment that a group needs; 0 without groups.
     pub min_log_segment: u32,
@@ -146,13 +144,13 @@ pub struct RaftStatus {
     pub max_log_segment: u32,
     /// The most segments that a group lies behind the active one.
     pub max_lag_segments: u64,
-    /// The most that it may; 0 = any.
+    /// The lag warning threshold in segments; 0 = disabled.
     pub lag_warn_threshold: u64,
-    /// Does any lag further?
+    /// Whether any group exceeds the threshold.
     pub lag_warning: bool,
 }
 
-/// Looks at where groups stand: `segments` has the first segment that each needs. Pure.
+/// Computes lag from `segments`, the first segment that each group needs. Pure.
 pub fn raft_status(
     segments: impl IntoIterator<Item = u32>,
     active: u32,
@@ -172,7 +170,7 @@ pub fn raft_status(
     status
 }
 
-/// The log at one moment. Counters start at 0 with each open.
+/// A snapshot of WAL statistics. Counters reset on open.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct WalStatus {
     /// The segment that takes records; the last one when read-only, 0 without any.
@@ -183,17 +181,17 @@ pub struct WalStatus {
     pub active_bytes: u64,
     /// Segments that were removed.
     pub segments_removed: u64,
-    /// What the log holds.
+    /// Record counts of the WAL.
     pub record_counts: RecordCounts,
     /// Segments with raft records.
     pub segments_with_raft_records: u64,
-    /// Those of them that can go.
+    /// Obsolete segments with Raft records.
     pub removable_raft_segments: u64,
     /// Share of raft records among all.
     pub typed_record_ratio: f64,
-    /// Is there more of them than there should be?
+    /// Whether Raft records exceed a warning threshold.
     pub typed_record_warning: bool,
-    /// Why; empty if not.
+    /// The warning text; empty if there is none.
     pub typed_record_reason: String,
     /// Watchdog passes that removed segments.
     pub auto_gc_runs: u64,
@@ -203,7 +201,7 @@ pub struct WalStatus {
     pub auto_gc_last_unix: u64,
 }
 
-/// What passes did since the open.
+/// Watchdog counters since open.
 #[derive(Default)]
 pub(crate) struct Counters {
     runs: AtomicU64,
@@ -212,10 +210,10 @@ pub(crate) struct Counters {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// One pass of the watchdog: looks, and removes what it may. Gives what it decided.
+    /// Runs one watchdog pass and returns its decision.
     ///
     /// # Errors
-    /// What the manifest and the file system give; the rest goes in another pass.
+    /// Manifest and I/O errors. Remaining segments are left for a later pass.
     pub fn watchdog_step(&self) -> Result<Decision> {
         self.check_writable()?;
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
@@ -224,7 +222,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let (recorded, floor) = (state.wal_floor, self.log_floor(state, self.flush_floor(None)));
         let decision = self.decide_for(floor);
         let Some(below) = decision.remove_below else { return Ok(decision) };
-        // ORDER: segments go after the edit that says they are not needed.
+        // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         if below > recorded {
             self.record(&mut install, &[Edit::WalFloor { segment: below }], true)?;
         }
@@ -252,14 +250,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let active = segments.last().map_or(0, |(number, _)| *number);
         let mut options = self.options.watchdog;
         if self.typed_from.load(Ordering::Acquire) > 0 {
-            // Whoever says what it needs of typed records may well log nothing else. That too much is kept shows in the
-            // number of segments.
+            // A host that manages typed record retention may log nothing else, so only the segment count is
+            // meaningful.
             options.warn_ratio = 0.0;
         }
         decide(&Inputs { segments: &segments, active, floor }, &options)
     }
 
-    /// The log at this moment. Takes no lock that is held across I/O.
+    /// Returns the WAL status. Takes no lock that is held across I/O.
     pub fn wal_status(&self) -> WalStatus {
         let decision = self.decide_for(self.recorded_floor());
         let segments: Vec<WalSegment> = self.wal_segments();

@@ -37,7 +37,7 @@ use crate::vfs::Vfs;
 use crate::wal::{Appended, Position, Section};
 use crate::write::WriteBatch;
 
-/// A batch that has a place in commit order.
+/// A batch's assigned position in commit order.
 pub struct Ticket<I> {
     number: u64,
     first: Seq,
@@ -59,11 +59,11 @@ impl<I> Ticket<I> {
     }
 }
 
-/// One batch of a group and what came of it.
+/// A batch in a write group, and its result.
 pub struct Member<'a, I> {
     /// The prepared batch.
     pub batch: &'a WriteBatch,
-    /// Writes no log record: the batch may vanish, whole, until it is flushed.
+    /// Skips the WAL. A crash before the flush loses the whole batch.
     pub disable_wal: bool,
     /// Set by [`Engine::log`].
     pub outcome: Option<Result<Ticket<I>>>,
@@ -81,10 +81,10 @@ impl<V: Vfs, I: MemIndex> Drop for Separated<'_, V, I> {
     }
 }
 
-/// A batch to log, its large values replaced by pointers, and what keeps their segments meanwhile.
+/// A batch with large values replaced by pointers, and the guard that protects their segments from GC.
 pub type Prepared<'b, 'e, V, I> = (Cow<'b, WriteBatch>, Option<Separated<'e, V, I>>);
 
-/// Are there seqs for one more batch? Only a manifest that lies, or 2^56 writes, can use them up.
+/// Checks that seqs remain for another batch. Only a corrupt manifest or 2^56 writes can exhaust them.
 pub(super) fn check_seqs(next: Seq) -> Result<()> {
     match next <= Seq::BATCH_START_MAX {
         true => Ok(()),
@@ -96,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Moves large values to the value log. The guard is kept until the batch is published, or given up.
     ///
     /// # Errors
-    /// A batch above the limits; what writing to the value log gives.
+    /// Fails if the batch is too large or the value-log append fails.
     pub fn prepare<'b>(&self, batch: &'b WriteBatch) -> Result<Prepared<'b, '_, V, I>> {
         self.check_writable()?;
         let threshold = self.options.separate_from();
@@ -131,7 +131,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok((Cow::Owned(separated), Some(guard)))
     }
 
-    /// Marks whoever appends to the value log and publishes the pointers later, until the guard is dropped.
+    /// Registers an in-flight value-log writer until the guard is dropped.
     pub(crate) fn enter_flight(&self) -> Separated<'_, V, I> {
         let id = self.in_flight.lock().enter();
         Separated { engine: self, id }
@@ -160,10 +160,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Gives the batches of `group` their place in commit order and logs them as one record (or parts of one
-    /// where it is longer than a segment). Each member gets a ticket, or the reason why not; a member that is
-    /// refused leaves no trace. [`Error::Busy`] for a member: run background work, then try it again;
-    /// [`Error::UnknownFamily`]: it names a family that was never made. What it writes to one that was dropped has no effect.
+    /// Assigns seqs to the batches of `group` and logs them as one record, fragmented if it exceeds a segment. Each
+    /// member gets a ticket or an error; a rejected member has no effect. On [`Error::Busy`], run background work
+    /// and retry. [`Error::UnknownFamily`] means that the family never existed; writes to a dropped family are
+    /// ignored.
     pub fn log(&self, group: &mut [Member<'_, I>]) {
         let mut commit = self.commit.lock();
         if let Err(error) = self.log_locked(&mut commit, group, &[]) {
@@ -281,7 +281,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     self.counters.shared.log_records.add(1);
                     self.counters.shared.log_bytes.add(appended.bytes());
                 }
-                // A full disk is clean: nothing of this record counts, no seq was given yet.
+                // A full disk is recoverable: the record is void and no seq has been consumed.
                 Err(error) if background::is_transient(&error) && last.is_none() => return Err(error),
                 Err(error) => {
                     self.poison(&error);
@@ -292,7 +292,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         last.ok_or(Error::Busy("nothing to log"))
     }
 
-    /// May this batch be committed now, behind `before`?
+    /// Checks whether the batch may commit after the group members in `before`.
     fn admit(
         &self,
         commit: &Commit<I>,
@@ -306,7 +306,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !self.publisher.has_capacity(number) {
             return Err(Error::Busy("too many writes in flight"));
         }
-        // A log record of a family that no manifest names would be the sign of a lost manifest at the next open.
+        // Recovery would take a record with an unknown family for a truncated manifest.
         let family = batch.family_max();
         if family > CfId::WRITE && !self.families.load().was_made(family) {
             return Err(Error::UnknownFamily(format!("number {}", family.0)));
@@ -314,7 +314,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Some(scans) = &batch.scans {
             self.check_scans(commit, scans, first, before)?;
         }
-        // What was read at the last seq of all has not changed since: one writer alone never looks further.
+        // A key read at the latest seq cannot have changed, so a single writer needs no lookups.
         let mut open = batch.preconditions().filter(|c| c.since.0.saturating_add(1) < first.0).peekable();
         if open.peek().is_none() {
             return Ok(());
@@ -344,10 +344,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// May a write have touched `key` after `since`? True also where nothing tells any more.
+    /// Whether `key` may have been written after `since`. Also true if compaction may have removed the evidence.
     ///
     /// # Errors
-    /// Damage of what had to be read; [`Error::Closed`].
+    /// Corruption or an I/O error; [`Error::Closed`].
     pub fn changed_since(&self, key: KeyRef<'_>, since: Seq) -> Result<bool> {
         self.changed_since_in(ReadMode::Latest, key, since)
     }
@@ -375,8 +375,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             || self.may_have_vanished(view, key, since, budget)?)
     }
 
-    /// May a write have touched `key` after `since` of which nothing is left? A delete goes once all that it hides
-    /// is gone, unless a snapshot is older. A plain value that is still there was hidden by none.
+    /// Whether compaction may have removed every trace of a write to `key` after `since`. A tombstone is dropped
+    /// along with what it covers, unless a snapshot is older. A surviving unversioned value proves that there was
+    /// no such tombstone.
     fn may_have_vanished(
         &self,
         view: &View<V, I>,
@@ -384,18 +385,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         since: Seq,
         budget: Option<&ReadBudget>,
     ) -> Result<bool> {
-        // Behind the view: a merge notes what it drops before it installs.
+        // Load after the view: a merge raises `dropped_seq` before it installs its outputs.
         if self.dropped_seq.load(Ordering::SeqCst) <= since.0 {
             return Ok(false);
         }
         let bounds = Bounds { version: Version::MAX, seq: Seq::MAX };
         let hit = point::get_within(view, key, key_hash(key), bounds, &|| self.now_ms(), budget)?;
-        // One that came after `since` tells nothing of what was dropped before it came; it is a change itself.
+        // A value written after `since` is itself a change.
         Ok(hit.is_none_or(|hit| hit.version != Version::MAX || hit.seq > since))
     }
 
-    /// Inserts a logged batch into its memtable and publishes what is due. True if `published` moved: then
-    /// wake those who wait for it.
+    /// Inserts a logged batch into its memtable and publishes completed batches. Returns true if `published`
+    /// advanced; the caller must then wake waiters.
     #[inline]
     pub fn apply(&self, batch: &WriteBatch, ticket: &Ticket<I>) -> bool {
         if planted::is(Bug::PublishedBeforeApplied) {
@@ -438,7 +439,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.publisher.is_drained(next)
     }
 
-    /// Is the batch durable, or asks nobody for it?
+    /// Whether the batch is durable or has no WAL record to sync.
     #[inline]
     pub fn is_synced(&self, ticket: &Ticket<I>) -> bool {
         match (ticket.end, &self.batch_log) {
@@ -462,7 +463,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Makes everything that was logged before the call durable; gives the last seq that is.
+    /// Syncs everything logged before the call. Returns the last seq covered.
     ///
     /// # Errors
     /// As [`Engine::sync_to`].
@@ -483,15 +484,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if planted::is(Bug::SyncDoesNothing) {
             return Ok(());
         }
-        // ORDER: values before the pointers that name them, and no claim about a pointer that was logged behind the
-        // sync of the values.
+        // ORDER: sync values before their pointers. Pointers logged after the value sync must not be marked
+        // durable.
         let started = self.clock.monotonic_ns();
         let result = batch_log
             .sync_after(|| if planted::is(Bug::PointerBeforeValue) { Ok(()) } else { self.vlog.sync() });
         self.counters.synced(self.clock.monotonic_ns().saturating_sub(started));
         result.map(|_| ()).map_err(|error| {
             self.poison(&error);
-            // The first failure is the cause; what it left behind fails otherwise.
+            // Report the first failure; later errors are its consequences.
             Error::OutcomeUnknown(self.failure().unwrap_or(error).to_string())
         })
     }
@@ -513,7 +514,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     pub(super) fn rotate_locked(&self, commit: &mut Commit<I>) -> Result<()> {
-        // Only this makes them more, under the lock that the caller holds.
+        // Only this function adds sealed memtables, and the caller holds `commit`.
         if self.view.load().sealed.len() >= self.options.sealed_memtables_max {
             return Err(Error::Busy("memtables are waiting to be flushed"));
         }
@@ -534,14 +535,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Replaces the view by what `next` makes of it.
+    /// Replaces the view with the result of `next`.
     pub(crate) fn change_view(&self, next: impl FnOnce(&View<V, I>) -> View<V, I>) {
         let _view_lock = self.view_lock.lock();
         let old = self.view.load_full();
         let view = next(&old);
         let id = view.id;
         self.view.store(Arc::new(view));
-        // Behind the view: a reader that sees the old id read a seq from before this view took writes.
+        // Store after the view: a reader that sees the old id read its seq before the new view took writes.
         self.view_id.store(id, Ordering::SeqCst);
     }
 }

@@ -1,27 +1,27 @@
-//! Looks for dead values before the host's time for one has come: because the value log grew much since the last look.
+//! Triggers value-log GC ahead of the host's interval when the value log grows quickly.
 //!
-//! A value that is written again and again leaves as much garbage as a writer can write. So the log is looked through each time
-//! it grew by an eighth, and writers are slowed down once the memtables alone replaced several times that.
+//! Repeated overwrites produce garbage at the full write rate. So GC checks the log whenever it has grown by an
+//! eighth, and writes are throttled once overwrites in the memtables alone reach several times that amount.
 
 use crate::engine::Engine;
 use crate::index::MemIndex;
 use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::Vfs;
 
-/// The log is looked through when it grew by one part in so many ...
+/// A GC check is due when the log has grown by `1 / LOG_SHARE` of its size.
 const LOG_SHARE: u64 = 8;
-/// ... and at least by one part in so many of a segment: a head of that length can be collected.
+/// The minimum growth is `1 / SEGMENT_SHARE` of a segment, the size at which a head segment becomes collectable.
 const SEGMENT_SHARE: u64 = 16;
-/// Writers are slowed down from so many times that on, ...
+/// Write throttling starts at this multiple of the growth threshold.
 const SLOW_FROM: u64 = 2;
-/// ... and as much as they ever are at so many times.
+/// Write throttling peaks at this multiple of the growth threshold.
 const SLOWEST_AT: u64 = 6;
 
 /// How much the value log grew.
 pub(crate) struct Growth {
-    /// Bytes that writers appended since the last look.
+    /// Bytes appended since the last GC check.
     appended: AtomicU64,
-    /// A look is due from here on; [`u64::MAX`] where values are not collected by themselves.
+    /// Growth threshold for the next check; [`u64::MAX`] if automatic GC is off.
     enough: AtomicU64,
 }
 
@@ -32,12 +32,12 @@ impl Default for Growth {
 }
 
 impl Growth {
-    /// How much a log of `log_bytes` grows until the next look.
+    /// The growth threshold for a log of `log_bytes`.
     fn between_looks(log_bytes: u64, segment_bytes: u64) -> u64 {
         (log_bytes / LOG_SHARE).max(segment_bytes / SEGMENT_SHARE).max(1)
     }
 
-    /// Writers appended `bytes`; true if a look is due by that.
+    /// Counts appended bytes. Returns true if they cross the threshold.
     pub(crate) fn add(&self, bytes: u64) -> bool {
         let before = self.appended.fetch_add(bytes, Ordering::Relaxed);
         let enough = self.enough.load(Ordering::Relaxed);
@@ -48,7 +48,7 @@ impl Growth {
         self.appended.load(Ordering::Relaxed) >= self.enough.load(Ordering::Relaxed)
     }
 
-    /// A log of `log_bytes` was looked through.
+    /// Resets the counter and the threshold after a GC check.
     pub(super) fn looked(&self, log_bytes: u64, segment_bytes: u64) {
         if self.enough.load(Ordering::Relaxed) != u64::MAX {
             self.enough.store(Self::between_looks(log_bytes, segment_bytes), Ordering::Relaxed);
@@ -56,8 +56,7 @@ impl Growth {
         }
     }
 
-    /// How much writers are to be slowed down, from 0 to 1, when memtables hold `replaced` bytes of values that others in them
-    /// took the place of.
+    /// The throttling factor, from 0 to 1, for `replaced` bytes of values overwritten within the memtables.
     pub(crate) fn debt(&self, replaced: u64) -> f64 {
         let enough = self.enough.load(Ordering::Relaxed);
         let from = enough.saturating_mul(SLOW_FROM);
@@ -70,14 +69,14 @@ impl Growth {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The host collects values by itself: [`Engine::is_collection_due`] says when a look is worth it before its time.
+    /// Enables growth tracking for [`Engine::is_collection_due`]. For hosts that run automatic GC.
     pub fn watch_value_log(&self) {
         let bytes = Growth::between_looks(0, self.options.value_log_segment_bytes);
         self.growth.enough.store(bytes, Ordering::Relaxed);
     }
 
-    /// Did the value log grow so much that [`Engine::gc_tick`] is worth a call now? Not while a pass runs, or a memtable waits
-    /// for its flush, behind which more is known, and not where a look changes nothing: the database is read-only or closes.
+    /// Whether the value log has grown enough to call [`Engine::gc_tick`] early. False while a pass runs, while a
+    /// flush is pending (it will reveal more garbage), and if the database is read-only or closing.
     pub fn is_collection_due(&self) -> bool {
         self.growth.is_enough()
             && self.check_writable().is_ok()

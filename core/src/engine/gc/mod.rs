@@ -1,23 +1,24 @@
-//! Value-log collection: live values of dead segments move to the head, by merging exactly the tables that name them.
-//! Nothing goes through the write path, so there is nothing to race with.
+//! Value-log garbage collection. Rewrites the tables that reference victim segments and moves their live values to
+//! the head segment. GC bypasses the write path, so it cannot race with writes to the same keys.
 //!
 //! | step | crash after it leaves |
 //! |---|---|
 //! | a. victims chosen among sealed segments | nothing |
-//! | b. writers in flight left, memtables that name victims flushed, a sample of each verified | tables that name them |
-//! | c. each table that names one merged in its place: value to the head, same key, version, seq | as a compaction: new bytes are synced before the manifest edit |
-//! | d. manifest edit {remove segment}, when nothing names it | the file, unlinked by the next open |
+//! | b. writers drained, memtables that reference victims flushed, victims sampled | tables that reference them |
+//! | c. each such table rewritten in its level; key, version and seq are kept | as a compaction: sync, then edit |
+//! | d. manifest edit {remove segment}, once unreferenced | the file, deleted by the next open |
 //! | e. file unlinked | nothing to do |
 //!
-//! 1. A *job* collects segments of one bucket (that of a manual call: of all). A bucket has one job at most.
+//! 1. An automatic *job* covers one bucket; a manual job may cover all. A bucket has at most one job.
 //! 2. A writer that appended a value before its segment was sealed may publish the pointer after step a, and so may a
 //!    merge of another job that moves values. Both count as *in flight*; step b waits until all that were at step a have left.
-//! 3. A table that is merged gives up the values of every verified victim, whichever job it is for: jobs of all
-//!    buckets together rewrite each table about once.
-//! 4. Victims are chosen first and their buckets registered then; what another job freed in between is left out. From
-//!    then on segments of these buckets leave by this job only.
-//! 5. The host calls [`Engine::gc_tick`] at its interval and when [`Engine::is_collection_due`] says so, and runs what [`Engine::next_collection`] hands out on as
-//!    many threads as it likes. A step is one table. Between steps the plan is made again: under load nothing is handed out.
+//! 3. A table rewrite relocates the values of all verified victims of all jobs, so concurrent jobs rewrite each
+//!    table about once.
+//! 4. Buckets are reserved after the victims are picked; segments that another job freed in between are skipped.
+//!    From then on, only this job removes segments from these buckets.
+//! 5. The host calls [`Engine::gc_tick`] periodically and when [`Engine::is_collection_due`], and runs the steps
+//!    from [`Engine::next_collection`] on any number of threads. A step rewrites one table. Load is checked between
+//!    steps, and GC pauses while it is high.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
@@ -50,21 +51,20 @@ pub type SegmentId = (u16, u32);
 /// What a collection freed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GcReport {
-    /// Segments that nothing names any more. Their files go when the last reader leaves.
+    /// Segments that became unreferenced. Their files are deleted after the last reader finishes.
     pub segments: u64,
     /// Bytes of those segments.
     pub bytes: u64,
     /// Bytes of live values that were moved.
     pub moved_bytes: u64,
-    /// Segments that were left alone, because what is believed of them is not what a sample shows.
+    /// Segments excluded from GC because they failed verification.
     pub refused: u64,
 }
 
-/// What a step of a collection says.
+/// The result of a GC step.
 #[derive(Debug)]
 pub enum GcStep {
-    /// Writers that were in flight must leave first, or memtables be flushed first: run flushes, then step
-    /// again.
+    /// Waiting for in-flight writers or flushes. Run pending flushes, then step again.
     Wait,
     /// Something was done; step again.
     Again,
@@ -89,9 +89,9 @@ impl From<&SegmentUse> for Victim {
 #[derive(Debug)]
 pub(crate) struct Job {
     pub(crate) buckets: Vec<u16>,
-    /// Those that are still there.
+    /// Victims not yet removed.
     pub(crate) victims: Vec<Victim>,
-    /// All, those that went included.
+    /// All victims, including removed ones.
     all: Vec<SegmentId>,
     barrier: u64,
     verified: bool,
@@ -106,12 +106,12 @@ pub struct Collection {
     job: Job,
 }
 
-/// What the jobs of a database share. Behind a leaf lock.
+/// State shared by all GC jobs. Guarded by a leaf lock.
 #[derive(Default)]
 pub(crate) struct GcState {
     /// Buckets that have a job.
     buckets: BTreeSet<u16>,
-    /// Automatic jobs of which no step runs.
+    /// Automatic jobs with no running step.
     queue: Vec<Job>,
     /// Automatic jobs that have not ended, and those of them that were started.
     automatic: usize,
@@ -121,7 +121,7 @@ pub(crate) struct GcState {
     /// Verified victims of all jobs.
     moving: Arc<BTreeSet<SegmentId>>,
     refused: BTreeMap<SegmentId, Refusal>,
-    /// Counts samples, so that each starts at another place.
+    /// Sample counter, used to vary the start offset.
     turn: u64,
     last_sample: Option<(SegmentId, Sampled)>,
 }
@@ -141,7 +141,7 @@ impl GcState {
         }
     }
 
-    /// `segment` is left alone from now on.
+    /// Excludes the segment from further GC.
     fn refuse(&mut self, id: SegmentId, refusal: Refusal) {
         Arc::make_mut(&mut self.moving).remove(&id);
         self.refused.entry(id).or_insert(refusal);
@@ -149,8 +149,8 @@ impl GcState {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Starts a collection of all segments whose dead share is at least `discard_ratio`, but for those of buckets
-    /// that have a job.
+    /// Starts collecting all segments whose garbage ratio is at least `discard_ratio`, except in buckets that
+    /// already have a job.
     ///
     /// # Errors
     /// [`Error::GcRejected`] if all of those buckets have one; [`Error::NothingToCollect`];
@@ -166,7 +166,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         {
             let mut gc = self.gc.lock();
             if picked.is_empty() {
-                // What is not there may be on its way out.
+                // A running manual GC may already have taken the candidates.
                 let running = gc.manual > 0;
                 return Err(if running { self.gc_reject() } else { Error::NothingToCollect });
             }
@@ -190,7 +190,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Error::GcRejected
     }
 
-    /// A job of those of `picked` that are still there. Their buckets are registered.
+    /// Builds a job from the segments in `picked` that still exist. The caller has reserved their buckets.
     fn gc_job(&self, picked: &[SegmentUse], is_automatic: bool) -> Job {
         for s in picked.iter().filter(|s| s.head) {
             self.vlog.seal_head(s.bucket, s.segment);
@@ -200,8 +200,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut buckets: Vec<u16> = picked.iter().map(|s| s.bucket).collect();
         buckets.sort_unstable();
         buckets.dedup();
-        // ORDER: the buckets are registered, so nothing of them leaves from now on but by this job. Another one may have
-        // freed some of `picked` since they were chosen, and ended: what is gone must not be taken for damage.
+        // ORDER: list after reserving the buckets, when only this job can remove their segments. Another job may
+        // have freed some of `picked` earlier, which must not be mistaken for corruption.
         let there = self.segments_there();
         let victims: Vec<Victim> =
             picked.iter().map(Victim::from).filter(|v| there.iter().any(|s| s.id() == v.id)).collect();
@@ -220,7 +220,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// One step of a collection. After an error the collection is over.
     ///
     /// # Errors
-    /// What a merge meets.
+    /// Returns the error of a failed table rewrite or manifest edit.
     pub fn gc_step(&self, gc: &mut Collection) -> Result<GcStep> {
         let result = self.gc_step_inner(&mut gc.job);
         if !matches!(result, Ok(GcStep::Wait | GcStep::Again)) {
@@ -246,18 +246,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(GcStep::Done(job.report))
     }
 
-    /// Gives a collection up; what was moved stays moved.
+    /// Cancels a collection. Values already relocated stay relocated.
     pub fn gc_abandon(&self, gc: Collection) {
         self.gc.lock().end(&gc.job);
     }
 
-    /// Segments that collection leaves alone, because what is believed of them is not what a sample shows.
+    /// Segments excluded from GC because they failed verification.
     pub fn gc_refusals(&self) -> Vec<Refusal> {
         self.gc.lock().refused.values().cloned().collect()
     }
 }
 
-/// One thing that happened to the value log, for reports: see [`crate::heat::Signals::value_log`].
+/// A value-log event: see [`crate::heat::Signals::value_log`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ValueLogStep {
@@ -277,9 +277,9 @@ pub enum ValueLogStep {
         /// Bytes of values that moved out of victims.
         moved_bytes: u64,
     },
-    /// A segment is left alone.
+    /// A segment was excluded from GC.
     Refused(Refusal),
-    /// Nothing names a segment any more.
+    /// A segment became unreferenced.
     Collected {
         /// Its bucket.
         bucket: u16,

@@ -1,7 +1,7 @@
-//! Automatic collection: a pass of jobs, one a bucket, when the host's time for it has come.
+//! Automatic value-log GC. Each pass creates at most one job per bucket.
 //!
-//! A pass is chosen as a whole and the next one is chosen when all of its jobs ended: so what is moved now is never
-//! mistaken for dead because no table names it yet.
+//! A pass starts only after all jobs of the previous one have ended. Otherwise freshly relocated values, which no
+//! table references yet, would look like garbage.
 
 use alloc::vec::Vec;
 
@@ -19,16 +19,16 @@ use crate::vlog::{GcLoad, GcPlan, flush_first, jobs_of, pick_automatic};
 pub enum GcTick {
     /// Nothing is worth collecting.
     Nothing,
-    /// The pass before still runs.
+    /// The previous pass is still running.
     Running,
     /// Something is worth collecting, but flushes and compactions come first.
     Skipped,
-    /// So many jobs wait for [`Engine::next_collection`].
+    /// This many jobs were queued for [`Engine::next_collection`].
     Started(usize),
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// What flushes and compactions have yet to do.
+    /// The flush and compaction backlog.
     pub fn gc_load(&self) -> GcLoad {
         self.gc_load_of(&self.scores())
     }
@@ -37,11 +37,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         GcLoad { score: scores.max(), backlog: self.view.load().sealed.len() + scores.due() }
     }
 
-    /// Looks for segments that are worth collecting and makes jobs of them. Memtables that may hide dead bytes are
-    /// sealed, so that they are counted the next time.
+    /// Picks victim segments and queues jobs for them. Seals the memtable if it may shadow many values, so that the
+    /// next pass counts that garbage.
     ///
     /// # Errors
-    /// [`Error::ReadOnly`], [`Error::Closed`]; what starting a memtable gives.
+    /// [`Error::ReadOnly`], [`Error::Closed`], or an error from rotating the memtable.
     pub fn gc_tick(&self) -> Result<GcTick> {
         self.check_writable()?;
         if self.stopping.load(Ordering::Acquire) {
@@ -52,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let options = &self.options.gc;
         let segment_bytes = self.options.value_log_segment_bytes;
-        // On a full disk the smallest head counts.
+        // When space is low, head segments of any size are candidates.
         let worth_bytes = if self.is_short_of_space() { 0 } else { segment_bytes };
         let stats = self.collectable_segments();
         let log_bytes: u64 = stats.iter().map(|s| s.bytes).sum();
@@ -62,7 +62,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             options.discard_ratio,
             worth_bytes,
         ) {
-            // Another look is due behind the flush.
+            // Keep the growth counter, so that another check follows the flush.
             match self.rotate_memtable() {
                 Ok(()) | Err(Error::Busy(_)) => self.signals.work_ready(),
                 Err(error) => return Err(error),
@@ -72,7 +72,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let mut picked = pick_automatic(&stats, options.discard_ratio, worth_bytes);
         if self.is_short_of_space() {
-            // What lives is written before anything is unlinked.
+            // Live values are copied before any space is freed.
             let free = self.fs.free_space(&self.dir).unwrap_or(u64::MAX);
             picked.retain(|s| s.live <= free / 2);
         }
@@ -105,9 +105,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(if count == 0 { GcTick::Nothing } else { GcTick::Started(count) })
     }
 
-    /// About how many of `log_bytes` the entries of the active memtable may hide: those that it names itself, one
-    /// value of the usual length for each delete, all for a range delete. Inline values count nothing: they rarely take the
-    /// place of large ones.
+    /// Estimates how many of `log_bytes` the active memtable shadows: the size of its own separated values plus an
+    /// average value per delete, or everything if it has a range delete. Inline values are ignored, since they
+    /// rarely overwrite large ones.
     fn values_hidden_by_memtable(&self, log_bytes: u64) -> u64 {
         let view = self.view.load();
         if view.active.has_range_deletes() {
@@ -153,7 +153,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// The first job of which a step may run beside the others, when `allowed` may run at once.
+/// Takes the first runnable job, given a limit of `allowed` concurrent jobs.
 fn take_job(gc: &mut GcState, allowed: usize) -> Option<Job> {
     if allowed == 0 {
         return None;

@@ -1,4 +1,4 @@
-//! What is known of the value log's segments: live bytes, what the manifest must learn, files that may go.
+//! Value-log segment accounting: live bytes, manifest edits and file deletion.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -32,8 +32,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         live
     }
 
-    /// The segments that may be collected, with what is live in them: not those on their way out, those that are left
-    /// alone, nor empty heads.
+    /// GC candidates with their live bytes. Omits retired segments, excluded segments and empty heads.
     pub(super) fn collectable_segments(&self) -> Vec<SegmentUse> {
         let mut uses = self.segment_uses();
         uses.retain(|s| {
@@ -46,9 +45,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         uses
     }
 
-    /// [`Engine::collectable_segments`] with those that have more live bytes than they hold. Changes nothing.
+    /// Like [`Engine::collectable_segments`], but keeps segments whose live bytes exceed their size. Has no side
+    /// effects.
     pub(super) fn segment_uses(&self) -> Vec<SegmentUse> {
-        // In this order: what is named in the view is in the segments listed later.
+        // Read the view first, so that the segment list covers everything it references.
         let live = self.value_log_live();
         let mut segments = self.segments_there();
         let refused: Vec<SegmentId> = self.gc.lock().refused.keys().copied().collect();
@@ -68,17 +68,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .collect()
     }
 
-    /// The segments of the value log but for those on their way out. One that a collection takes out during the call may
-    /// be among them, none that left before.
+    /// Segments that are not retired. May include one that GC retires during the call, but none retired earlier.
     pub(super) fn segments_there(&self) -> Vec<SegmentInfo> {
-        // In this order: a segment leaves the value log before it leaves this list.
+        // Read the retired list first: a segment is removed from the value log before it is removed from that list.
         let gone = self.retired.lock().segments.clone();
         let mut segments = self.vlog.segments();
         segments.retain(|s| !gone.contains(&s.id()));
         segments
     }
 
-    /// Unlinks value-log segments that retired, once no retired table or memtable that names them is read.
+    /// Deletes retired segments once no retired table or memtable references them.
     pub(crate) fn remove_dead_segments(&self) -> Result<()> {
         let free: Vec<SegmentId> = {
             let retired = self.retired.lock();
@@ -101,7 +100,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Makes the value log durable; gives the segments whose names and bytes, up to the call, are durable now.
+    /// Syncs the value log. Returns the segments whose directory entries and earlier appends are now durable.
     pub(crate) fn sync_values(&self) -> Result<Vec<SegmentInfo>> {
         let mut segments = self.vlog.segments();
         if !planted::is(Bug::TableBeforeValues) {
@@ -109,7 +108,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let after = self.vlog.segments();
         for s in &mut segments {
-            // A segment that was left meanwhile may have bytes that the sync did not cover.
+            // A segment sealed in the meantime may have bytes that the sync did not cover.
             let now = after.iter().find(|now| (now.bucket, now.segment) == (s.bucket, s.segment));
             s.settled = now.is_some_and(|now| now.settled);
             s.size = now.map_or(s.size, |now| now.size);
@@ -117,8 +116,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(segments)
     }
 
-    /// Those of `segments` that no collection took out of the manifest since they were listed. None leaves while
-    /// `_install` is held.
+    /// Filters out segments that GC has since removed from the manifest. Holding `_install` prevents further
+    /// removals.
     pub(crate) fn without_removed(
         &self,
         _install: &Install<V>,
@@ -129,7 +128,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         segments.iter().filter(stays).copied().collect()
     }
 
-    /// Adds edits for what the manifest does not know yet of `durable` segments.
+    /// Adds the edits that bring the manifest up to date with the `durable` segments.
     pub(crate) fn push_value_log_edits(
         &self,
         install: &Install<V>,
@@ -140,14 +139,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for s in self.without_removed(install, durable) {
             let (bucket, segment) = (s.bucket, s.segment);
             let known = state.vlog_segments.get(&(bucket, segment));
-            // Collected before a crash, and not swept by an open that cut something: the next one does.
+            // Collected before a crash. An open that truncates a torn tail skips cleanup; the next open deletes it.
             if known.is_none() && state.vlog_heads.get(&bucket).is_some_and(|head| segment <= *head) {
                 continue;
             }
             if s.settled && known.is_none_or(|k| !k.sealed) {
                 edits.push(Edit::VlogSegment { bucket, segment, sealed: true, size: s.size });
             } else if known.is_none() {
-                // How long it is durable is not known while appends go on.
+                // The durable length is unknown while appends continue.
                 edits.push(Edit::VlogSegment { bucket, segment, sealed: false, size: 0 });
             }
             if s.head && state.vlog_heads.get(&bucket).is_none_or(|head| *head < segment) {

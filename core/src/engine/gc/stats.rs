@@ -1,4 +1,4 @@
-//! What value-log collection did since the open, and how the value log stands.
+//! Value-log GC statistics.
 
 use alloc::collections::BTreeMap;
 
@@ -61,16 +61,16 @@ pub struct HeadInfo {
     pub fid: u32,
 }
 
-/// Collection and the value log at one moment; counters start at 0 with each open.
+/// A snapshot of value-log GC statistics. Counters reset on open.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct GcStats {
-    /// Jobs that came to their end; a manual collection is one.
+    /// Completed jobs. A manual collection counts as one.
     pub gc_runs: u64,
     /// Segments that they freed.
     pub segments_removed: u64,
     /// How often a bucket got a new head.
     pub head_updates: u64,
-    /// Jobs that were started and go on.
+    /// Running jobs.
     pub gc_active: u64,
     /// Jobs that wait to be started.
     pub gc_scheduled: u64,
@@ -82,7 +82,7 @@ pub struct GcStats {
     pub gc_rejected: u64,
     /// Automatic jobs that may run at once now, by options and load.
     pub gc_parallelism: u64,
-    /// Segments that are not collected because a sample contradicts their account.
+    /// Segments excluded from GC because they failed verification.
     pub gc_refused: u64,
     /// Bytes of values that were moved.
     pub moved_bytes: u64,
@@ -92,9 +92,9 @@ pub struct GcStats {
     pub sampled_bytes: u64,
     /// The last sample.
     pub last_sample: Option<(SegmentId, Sampled)>,
-    /// Segments whose dead share has the discard ratio, and that are not collected yet.
+    /// Uncollected segments whose garbage ratio has reached the discard ratio.
     pub discard_queue: u64,
-    /// Segments and tables that left the database but are still read.
+    /// Obsolete segments and tables awaiting deletion.
     pub pending_deletes: u64,
     /// Heads, by bucket.
     pub heads: BTreeMap<u16, HeadInfo>,

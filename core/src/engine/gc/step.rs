@@ -24,9 +24,9 @@ use crate::vfs::Vfs;
 pub(super) enum Action {
     /// Read a sample of each victim.
     Verify,
-    /// Merge a table in its place.
+    /// Rewrite a table within its level.
     Merge(Input, Ticket),
-    /// Nothing names these any more.
+    /// Remove these unreferenced segments.
     Remove(Vec<Victim>),
 }
 
@@ -45,7 +45,7 @@ struct Mover<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     victims: Arc<BTreeSet<SegmentId>>,
     moved_bytes: u64,
-    /// A record as it is read.
+    /// Reusable read buffer.
     record: Vec<u8>,
     /// The segment of a value that cannot be read, and why.
     damaged: Option<(SegmentId, Error)>,
@@ -58,7 +58,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
             return Ok(None);
         }
         let engine = self.engine;
-        // Values may be large: looked at for each.
+        // Values can be large, so check for cancellation on each.
         if engine.stopping.load(Ordering::Relaxed) {
             return Err(Error::Busy("the database is closing"));
         }
@@ -78,7 +78,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// What `job` can do now; `None` while writers, flushes or compactions are in the way.
+    /// The next action of `job`; `None` while it is blocked by writers, flushes or compactions.
     pub(super) fn gc_next_action(&self, job: &mut Job) -> Result<Option<Action>> {
         if !self.in_flight.lock().passed(job.barrier) {
             return Ok(None);
@@ -112,7 +112,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 break;
             }
         }
-        // What nothing names goes first: it makes room, and needs none.
+        // Remove unreferenced segments first: that frees space without needing any.
         let free: Vec<Victim> = job.victims.iter().filter(|v| !named.contains(&v.id)).copied().collect();
         if !free.is_empty() {
             if let Some((_, token)) = claimed {
@@ -133,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn gc_merge(&self, job: &mut Job, input: Input, token: Ticket) -> Result<()> {
-        // Nothing names what is moved before the outputs are installed: other jobs must know of that.
+        // Relocated values are unreferenced until the outputs are installed, so other jobs must wait for this one.
         let in_flight = self.enter_flight();
         let victims = self.gc.lock().moving.clone();
         let mut mover = Mover { engine: self, victims, moved_bytes: 0, record: Vec::new(), damaged: None };
@@ -145,7 +145,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.install.lock().busy.release(token);
         let (moved_bytes, damaged) = (mover.moved_bytes, mover.damaged);
         if let (Err(_), Some((id, error))) = (&result, damaged) {
-            // The value stays where it is, unreadable as it was; what else there is goes on.
+            // Leave the corrupt segment in place and continue with the others.
             self.counters.background_error();
             self.gc_leave_damaged(id, &error);
             return Ok(());
@@ -180,13 +180,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.remove_retired()
     }
 
-    /// All victims of the job went, or are left alone.
+    /// Reports a job whose victims were all removed or excluded.
     pub(super) fn gc_ended(&self, job: &Job) {
         self.counters.collected(job.report.segments);
         self.signals.value_log(&ValueLogStep::Ended { buckets: job.buckets.clone(), report: job.report });
     }
 
-    /// Runs a step of an automatic collection; the job goes back where it came from unless it is over.
+    /// Runs a step of an automatic job, and requeues the job unless it has ended.
     pub(crate) fn run_collect(&self, step: CollectStep) -> Result<()> {
         let (mut job, action) = *step.0;
         let result = self.gc_run_action(&mut job, action);
@@ -195,7 +195,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 self.gc_ended(&job);
                 self.gc.lock().end(&job);
             }
-            // Given up for a close, or to be tried again.
+            // More steps remain, or this one was cancelled or must be retried.
             Ok(()) | Err(Error::Busy(_)) => self.gc.lock().queue.insert(0, job),
             Err(_) => self.gc.lock().end(&job),
         }
@@ -203,7 +203,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
-    /// Tells the host of new heads.
+    /// Notifies the host of segment rotations.
     #[inline]
     pub(crate) fn notify_rotations(&self) {
         for rotation in self.vlog.take_rotations() {
@@ -212,7 +212,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// The tables that name a victim; adds the victims that they name to `named`.
+/// Returns the tables that reference a victim, and adds those victims to `named`.
 fn tables_that_name<V: Vfs>(
     tables: &Tables<V>,
     is_victim: impl Fn(&SegmentId) -> bool,

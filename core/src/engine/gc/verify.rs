@@ -1,11 +1,10 @@
-//! A sample of each victim is read before it is collected: what the tree says of its records must agree with the
-//! account of its live bytes.
+//! Verifies each victim's live-byte accounting against a sample before collecting it.
 //!
-//! The account (live bytes by the tables' own count) says which tables are merged and when a segment may go. If it were
-//! too low, live values would be lost. So a stretch of records is read, and each is looked up: a record that an entry of the
-//! same view points to is live, any other is dead. The account is exact, and so is the measure of the stretch. With live
-//! bytes L by account, l measured, and r bytes outside of the stretch, `l <= L <= l + r` must hold; else the segment
-//! is left alone, and health says so.
+//! The live-byte counts in table properties decide which tables are rewritten and when a segment is deleted, so an
+//! undercount would lose data. GC reads a contiguous run of records and looks each one up: it is live if an entry
+//! in the same view points to it. Both counts are exact. With L accounted live bytes, l live bytes in the sample
+//! and r bytes outside it, `l <= L <= l + r` must hold. Otherwise the segment is excluded from GC and shows in the
+//! health report.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -24,12 +23,12 @@ use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
 use crate::vlog::{SampleLimit, Sampled, SegmentUse};
 
-/// How account and sample contradict each other.
+/// Why a segment failed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Contradiction {
-    /// The sample alone has more live bytes than the account.
+    /// The sample alone has more live bytes than are accounted for.
     MoreLive,
-    /// What is not in the sample is too short for the rest of the account.
+    /// The unsampled part is too small to hold the remaining accounted live bytes.
     MoreDead,
     /// A record or the segment cannot be read.
     Damaged(String),
@@ -42,13 +41,13 @@ pub struct Refusal {
     pub bucket: u16,
     /// Segment in the bucket.
     pub segment: u32,
-    /// Records of the segment.
+    /// Total size of the segment's records.
     pub bytes: u64,
-    /// Live bytes by account.
+    /// The segment's live bytes according to table and memtable statistics.
     pub expected_live: u64,
-    /// Records in the sample.
+    /// Size of the sampled records.
     pub sampled: u64,
-    /// Live ones among them.
+    /// Size of the live records in the sample.
     pub measured_live: u64,
     /// What is wrong.
     pub what: Contradiction,
@@ -68,7 +67,7 @@ impl core::fmt::Display for Refusal {
     }
 }
 
-/// Does a sample of `sampled` bytes, `measured` of them live, agree with an account of `live` of `bytes` bytes?
+/// Checks a sample (`measured` live of `sampled` bytes) against the accounting (`live` of `bytes`).
 pub(super) const fn check_sample(
     bytes: u64,
     live: u64,
@@ -85,7 +84,7 @@ pub(super) const fn check_sample(
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Verifies all victims; those that do not agree leave the job, the others may be moved from now on.
+    /// Verifies all victims. Drops those that fail, and enables relocation for the rest.
     pub(super) fn gc_verify(&self, job: &mut Job) -> Result<()> {
         let mut agreed = Vec::with_capacity(job.victims.len());
         for victim in &job.victims {
@@ -112,7 +111,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn verify_segment(&self, victim: &Victim) -> Result<Option<Refusal>> {
         let (bucket, segment) = victim.id;
-        // One view for both: each record is named once at most in it, and no new name can come.
+        // Use one view for both counts. It references each record at most once, and no new reference can appear.
         let view = self.view();
         let live = live_in(&view, victim.id);
         let mut measured = 0u64;
@@ -185,7 +184,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.gc.lock().refuse((refusal.bucket, refusal.segment), refusal);
     }
 
-    /// Segments that are left alone leave the job, whichever job found them out.
+    /// Drops excluded segments from the job, whichever job excluded them.
     pub(super) fn gc_drop_refused(&self, job: &mut Job) {
         let gc = self.gc.lock();
         let before = job.victims.len();
@@ -193,7 +192,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         job.report.refused += (before - job.victims.len()) as u64;
     }
 
-    /// A value of the segment cannot be read: the job that has it as a victim loses it.
+    /// Excludes a segment with an unreadable value from GC.
     pub(super) fn gc_leave_damaged(&self, id: SegmentId, error: &Error) {
         let bytes = self.vlog.segments().iter().find(|s| (s.bucket, s.segment) == id).map_or(0, |s| s.size);
         self.gc_refuse(Refusal {
@@ -207,7 +206,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         });
     }
 
-    /// A segment of which more is live by account than it has: it is left alone.
+    /// Excludes a segment whose accounted live bytes exceed its size.
     pub(super) fn gc_refuse_overdrawn(&self, s: &SegmentUse) {
         if self.gc.lock().refused.contains_key(&(s.bucket, s.segment)) {
             return;
@@ -224,7 +223,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Live bytes of a segment by account.
+/// The segment's live bytes according to table and memtable statistics.
 fn live_in<V: Vfs, I: MemIndex>(view: &View<V, I>, id: SegmentId) -> u64 {
     let in_tables = view
         .tables

@@ -1,4 +1,4 @@
-//! Doing what a plan lists. The order of steps is in [`super`].
+//! Executes a repair plan. See [`super`] for the order of steps.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -71,7 +71,7 @@ impl<V: Vfs> Repair<'_, V> {
         }
         state.next_file_id = self.next_table;
         state.last_seq = state.last_seq.max(state.flushed_seq);
-        // ORDER: every new table and its name before the manifest that names it.
+        // ORDER: new tables and their directory entries are durable before the manifest references them.
         self.sync_dir(&table_dir)?;
         self.sync_dir(dir)?;
         self.settle_values(&mut state)?;
@@ -138,7 +138,7 @@ impl<V: Vfs> Repair<'_, V> {
         Ok(Some(TableMeta { id, ..builder.finish()? }))
     }
 
-    /// A table of what the log holds that no table does.
+    /// Builds a table from the unflushed writes in the WAL.
     fn fold_log(&mut self, state: &ManifestState, bounds: &LogBounds) -> Result<Option<TableMeta>> {
         let mut entries: Vec<Logged> = Vec::new();
         let mut ranges: Vec<RangeDelete> = Vec::new();
@@ -184,7 +184,7 @@ impl<V: Vfs> Repair<'_, V> {
         self.finish(id, builder)
     }
 
-    /// Makes segments durable that tables point into and that the manifest does not name, and names them.
+    /// Syncs and registers segments that tables reference but the manifest does not list.
     fn settle_values(&self, state: &mut ManifestState) -> Result<()> {
         let found = list_segments(self.fs, self.dir)?;
         let pointed: BTreeSet<(u16, u32)> = state
@@ -205,7 +205,7 @@ impl<V: Vfs> Repair<'_, V> {
         dirs.iter().try_for_each(|dir| self.sync_dir(dir))
     }
 
-    /// Gives a file a second name that says that it is damaged; the first one stays.
+    /// Links or copies a file to a `.damaged` name, keeping the original.
     fn keep(&self, path: &str) -> Result<()> {
         let fs = self.fs;
         let size = match fs.size(path) {
@@ -249,7 +249,7 @@ fn parent(path: &str) -> String {
     path.rsplit_once('/').map_or("", |(parent, _)| parent).to_string()
 }
 
-/// Hides what the entry hid, without its value.
+/// A purge that shadows the same older entries as `entry`.
 fn purge_of<'a>(entry: &EntryRef<'a>) -> EntryRef<'a> {
     EntryRef { kind: Kind::Purge, meta: 0, expires_at: 0, value: &[], ..*entry }
 }

@@ -1,4 +1,4 @@
-//! The log, as far as it can be replayed.
+//! Reads the replayable prefix of the WAL.
 
 use alloc::vec::Vec;
 
@@ -16,17 +16,17 @@ use crate::wal::{BatchLogConfig, BatchLogRecord, Cut, RecoverFrom, replay_read_o
 /// How a log ends.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LogEnd {
-    /// Behind the last batch that was delivered.
+    /// The end of the last delivered batch.
     pub end: Option<Position>,
     /// How far it is proved to have been durable; only known if it can be replayed.
     pub durable_mark: Position,
-    /// What the next open cuts behind that.
+    /// The torn tail that the next open truncates.
     pub cut: Option<Cut>,
     /// Why it cannot be replayed further, if opening would refuse it.
     pub corruption: Option<Error>,
     /// Batches delivered.
     pub batches: u64,
-    /// Records of raft groups and of others in them.
+    /// Typed records in those batches.
     pub typed: u64,
     /// The first seq in it.
     pub first_seq: Option<Seq>,
@@ -35,7 +35,7 @@ pub(super) struct LogEnd {
 /// Delivers the operations of all whole batches, with seq and where the batch starts.
 ///
 /// # Errors
-/// What `take` gives; I/O errors. Damage is a [`LogEnd`].
+/// Errors from `take`, and I/O errors. Corruption is reported in [`LogEnd`].
 pub(super) fn read_log<V: Vfs>(
     fs: &V,
     dir: &str,
@@ -94,7 +94,7 @@ fn decode<'a>(record: &BatchLogRecord<'a>) -> Result<(Vec<Op<'a>>, u64)> {
     Ok((ops, typed))
 }
 
-/// The families that the log names.
+/// Records the column family of `op`.
 pub(super) fn note_family(families: &mut alloc::collections::BTreeSet<CfId>, op: &Op<'_>) {
     families.insert(op.key.cf);
 }

@@ -28,12 +28,11 @@ use crate::vlog::list_segments;
 use crate::wal::batch_log::SEGMENT_EXT;
 use nokv_formats::names::parse_table as parse_table_name;
 
-/// Plans what it takes to make the database in `dir` open again with everything that can be saved. Nobody has it
-/// open. Writes nothing.
+/// Plans a repair that salvages as much as possible of the closed database in `dir`. Writes nothing.
 ///
 /// # Errors
-/// No database is there; [`Error::Unsupported`] for files of a later format; I/O errors; [`Error::Corrupt`] if nothing
-/// is left that says which database it is.
+/// No database exists; [`Error::Unsupported`] for a newer format; I/O errors; [`Error::Corrupt`] if the database id
+/// cannot be recovered.
 pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     if matches!(probe(fs, dir), Ok(false)) {
         return Err(Error::io("open", dir, IoError::new(IoErrorKind::NotFound)));
@@ -71,7 +70,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         families: BTreeSet::new(),
         rebuilt,
     };
-    // A torn end that took more than the last, unfinished edit.
+    // Missing tables mean that the torn tail lost more than the last, unfinished edit.
     let cut = found.cut || (found.torn && survey.misses_tables()?);
     if cut {
         survey.adopt_tables()?;
@@ -154,13 +153,13 @@ pub(super) fn segments_of<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<u32>> {
     Ok(found)
 }
 
-/// The number in the upper half of the uid of a table that a repair wrote: not the database's own, so that the rest of
-/// a repair that was interrupted is known as such.
+/// The upper half of the uid of tables written by repair. It differs from the database id so that leftovers of an
+/// interrupted repair are recognizable.
 pub(super) const fn repair_mark(db_id: u64) -> u64 {
     !db_id
 }
 
-/// Damage of bytes, as opposed to a call that failed for other reasons.
+/// Whether the error means that data is corrupt or lost.
 fn is_damage(error: &Error) -> bool {
     match error {
         Error::Corrupt { .. } => true,
@@ -177,7 +176,7 @@ struct Survey<'a, V: Vfs> {
     plan: RepairPlan,
     values: Values<'a, V>,
     shared: Arc<TableShared>,
-    /// Families that tables or log name; only filled where the manifest is cut.
+    /// Column families seen in adopted tables and in the WAL.
     families: BTreeSet<CfId>,
     /// No manifest is left at all.
     rebuilt: bool,
@@ -199,7 +198,7 @@ impl<V: Vfs> Survey<'_, V> {
         Arc::new(Table::new(self.fs.clone(), &path, meta.clone(), self.shared.clone()))
     }
 
-    /// Takes in tables that were made after the last edit that can be read.
+    /// Adopts tables created after the last readable manifest edit.
     fn adopt_tables(&mut self) -> Result<()> {
         let state = &self.plan.work.state;
         let newest = state.tables().map(|(_, _, meta)| meta.props.seq_max).max().unwrap_or_default();
@@ -267,7 +266,7 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(())
     }
 
-    /// Families that only lost edits named get a name that says so.
+    /// Names families `recovered-<id>` if the edit that created them is lost.
     fn name_families(&mut self) {
         for id in core::mem::take(&mut self.families) {
             if self.plan.work.state.families.contains_key(&id) {
@@ -280,7 +279,7 @@ impl<V: Vfs> Survey<'_, V> {
         }
     }
 
-    /// Segments that a lost edit released are not missing.
+    /// Raises the WAL floor past segments that a lost edit released.
     fn raise_floor(&mut self) -> Result<()> {
         let state = &mut self.plan.work.state;
         if let Some(first) = segments_of(self.fs, self.dir)?.first()
@@ -291,7 +290,7 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(())
     }
 
-    /// A state that names no log, beside one that nobody set aside, has lost the edit that named it.
+    /// Recovers a lost WAL floor: the manifest lists no WAL, but one exists that no repair has set aside.
     fn find_lost_log(&mut self) -> Result<()> {
         if self.plan.work.state.wal_floor != 0 {
             return Ok(());
@@ -447,7 +446,7 @@ impl<V: Vfs> Survey<'_, V> {
         self.plan.cut = log.cut;
         let wal_dir = join(self.dir, WAL_DIR);
         let gap = log.first_seq.filter(|first| *first > Seq(flushed.0.saturating_add(1)));
-        // A log that becomes a table has no place for them.
+        // Typed records are lost when the WAL is converted to a table.
         let groups = state.raft.len();
         let typed = (log.typed > 0 || groups > 0).then(|| {
             let records = log.typed;
@@ -481,7 +480,7 @@ impl<V: Vfs> Survey<'_, V> {
                 self.step(file, what, parts.join("; "));
                 true
             }
-            // Behind the mark of a log that was not closed, opening cuts there by itself.
+            // A value lost after the durable mark of an unclosed WAL needs no repair: open truncates there.
             _ if lost.count > 0
                 && (bounds.clean.is_some()
                     || first_lost.is_none_or(|at| at < log.durable_mark)
@@ -502,7 +501,7 @@ impl<V: Vfs> Survey<'_, V> {
             }
             return Ok(());
         }
-        // Those below the floor too: beside a state without a log they would be an unknown one.
+        // Include segments below the floor, or the next open would reject them as an unknown WAL.
         for number in segments_of(self.fs, self.dir)? {
             self.plan.work.aside.push(join(&wal_dir, &segment_file_name(number, SEGMENT_EXT)));
         }

@@ -1,4 +1,4 @@
-//! Can the value that a pointer names be read?
+//! Checks whether value pointers resolve.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -11,10 +11,10 @@ use crate::error::{Error, IoContext, Result};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use crate::vlog::segment_path;
 
-/// A segment as it is found; `None` if it is missing.
+/// A segment's file and size; `None` if it is missing.
 type Opened<F> = Option<(F, u64)>;
 
-/// Reads values without trusting the headers of their segments: a record's checksum covers its place.
+/// Reads values without trusting segment headers: a record's checksum covers its location.
 pub(super) struct Values<'a, V: Vfs> {
     fs: &'a V,
     dir: &'a str,
@@ -86,7 +86,7 @@ impl<'a, V: Vfs> Values<'a, V> {
         segment_path(self.dir, bucket, segment)
     }
 
-    /// Is the header of this segment, which is there, as it must be?
+    /// Whether the segment's header is valid. True for a missing segment.
     pub fn header_is_whole(&self, location: (u16, u32), db_id: u64) -> Result<bool> {
         let Some((file, _)) = self.open_segment(location)? else { return Ok(true) };
         let mut bytes = [0; SEGMENT_HEADER_BYTES as usize];

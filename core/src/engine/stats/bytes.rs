@@ -1,10 +1,10 @@
-//! What the bytes of tables and of the value log are: live, dead, expired, pinned.
+//! Classifies table and value-log bytes as live, dead, expired or pinned.
 //!
-//! Who may call it: statistics. Pure in what it is given; nothing is read from files.
+//! Uses metadata only and does no I/O.
 //!
-//! Exact: sizes, value-log bytes that are named, dead and pinned ones. Estimates: the share of a table's bytes that
-//! belongs to deletes (their share of its entries), and what has expired (as if every entry of a table with
-//! expiries had one, spread evenly between the earliest and the latest: never too low for such a spread).
+//! Sizes and referenced, dead and pinned value-log bytes are exact. Tombstone bytes are estimated from their share
+//! of a table's entries. Expired bytes assume that, in a table with TTLs, all entries expire evenly between the
+//! earliest and latest time; for such a spread this never underestimates.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -26,13 +26,13 @@ pub struct LevelStats {
     pub tables: u64,
     /// Their bytes.
     pub bytes: u64,
-    /// Value-log bytes that they name.
+    /// Value-log bytes that they reference.
     pub value_bytes: u64,
     /// Tables of the ingest set.
     pub ingest_tables: u64,
     /// Their bytes.
     pub ingest_bytes: u64,
-    /// Value-log bytes that they name.
+    /// Value-log bytes that they reference.
     pub ingest_value_bytes: u64,
     /// Entries of all its tables.
     pub entries: u64,
@@ -55,13 +55,13 @@ pub struct SegmentStats {
     pub head: bool,
     /// Bytes of its file.
     pub size: u64,
-    /// Bytes of records that tables or memtables name and that have not expired.
+    /// Bytes of referenced, unexpired records.
     pub live_bytes: u64,
-    /// Bytes of records that tables or memtables name and that have expired, about.
+    /// Estimated bytes of referenced but expired records.
     pub expired_bytes: u64,
-    /// Bytes of records that only tables and memtables name that are still read.
+    /// Bytes referenced only by obsolete tables and memtables that readers hold.
     pub pinned_bytes: u64,
-    /// The rest.
+    /// Bytes of unreferenced records.
     pub dead_bytes: u64,
 }
 
@@ -150,7 +150,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let records = s.size.saturating_sub(SEGMENT_HEADER_BYTES);
             let named = of(&live, id).min(records);
             let expired_bytes = of(&expired, id).min(named);
-            // What a reader holds is mostly named by the tree too: only the rest is there for readers alone.
+            // Most bytes that readers hold are also live. Only the excess counts as pinned.
             let pinned_bytes = of(&pinned, id).saturating_sub(named).min(records - named);
             SegmentStats {
                 bucket: s.bucket,
@@ -166,8 +166,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         all.collect()
     }
 
-    /// About how much of tables and value log a database with nothing hidden would take: tables that nothing
-    /// deeper overlaps, without their deletes and expired entries, and the values that they name.
+    /// Estimates live data: tables that overlap no deeper table, less tombstones and expired entries, plus the
+    /// values they reference.
     pub(super) fn live_estimate(&self, tables: &Tables<V>) -> u64 {
         let now = self.now_ms();
         let levels = tables.levels();

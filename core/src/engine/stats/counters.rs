@@ -1,9 +1,9 @@
 //! Counters of the engine since its open.
 //!
-//! Who may call it: the engine's own paths, from any thread; [`super`] reads them.
+//! Updated from any thread and read by [`super`].
 //!
-//! 1. What is counted for each read or write stands in shards, each on cache lines of its own, and a thread keeps to
-//!    one shard. Everything else happens at most once for a log record or a background step, and is shared.
+//! 1. Per-operation counters are sharded by thread, on separate cache lines. The others change at most once per WAL
+//!    record or background step, and are shared.
 //! 2. Each counter is named once, in the list below.
 
 use alloc::collections::BTreeMap;
@@ -17,7 +17,7 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// Families with a number below this have counters of their own in each shard; the others share a map.
 const DIRECT_FAMILIES: usize = 15;
-/// One of so many point reads and writes is timed: reading the clock twice costs as much as a read from memory.
+/// Latency sampling interval for point reads and writes. Two clock reads cost as much as an in-memory lookup.
 pub const SAMPLED_ONE_IN: u64 = 16;
 
 macro_rules! counters {
@@ -185,7 +185,7 @@ pub struct FlushStages {
     pub build: StageValues,
     /// The manifest edit, and waiting for its turn.
     pub install: StageValues,
-    /// Letting go of log segments.
+    /// Releasing WAL segments.
     pub release: StageValues,
 }
 
@@ -254,7 +254,7 @@ impl Counters {
         &self.shards[shard_of_thread()]
     }
 
-    /// A point read; true if it is one that is timed.
+    /// Counts a point read. Returns true if it should be timed.
     #[inline]
     pub(crate) fn read(&self, cf: CfId) -> bool {
         let shard = self.shard();
@@ -381,7 +381,7 @@ impl Tally<'_> {
         self.ops += 1;
     }
 
-    /// That was all; the batch has `bytes`.
+    /// Finishes counting a batch of `bytes`.
     #[inline]
     pub(crate) fn done(self, bytes: usize) {
         self.count();

@@ -1,6 +1,6 @@
 //! Concurrent recording of latencies: the buckets of [`crate::histogram`], counted with relaxed atomics.
 //!
-//! Who may call it: anyone, from any thread.
+//! Thread-safe.
 //!
 //! Times below 16 ns have a bucket each; each power of two above is cut into eight, up to 2^44 ns (4.9 hours), which
 //! longer times count as. So a percentile is at most an eighth too high, and never too low.
@@ -48,7 +48,7 @@ impl Counts {
     }
 }
 
-/// A histogram that threads share: for what happens rarely.
+/// An unsharded histogram, for rare events.
 pub struct Histogram(Box<Counts>);
 
 impl Histogram {
@@ -65,7 +65,7 @@ impl Histogram {
     }
 }
 
-/// A histogram with a part for each thread: for what happens often.
+/// A histogram sharded by thread, for frequent events.
 pub struct Sharded(Box<[Counts]>);
 
 impl Sharded {
@@ -84,7 +84,7 @@ impl Sharded {
     }
 }
 
-/// A histogram at one moment.
+/// A snapshot of a latency histogram.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Latency {
     /// Measured operations.
@@ -112,7 +112,7 @@ impl Latency {
         sum
     }
 
-    /// A time that `per_mille` thousandths of the measured operations took at most; 0 before the first.
+    /// The latency at quantile `per_mille / 1000`; 0 if there are no samples.
     pub fn quantile_ns(&self, per_mille: u64) -> u64 {
         let wanted = self.count.saturating_mul(per_mille).div_ceil(1000).max(1);
         self.buckets.value_at_rank(wanted).map_or(self.max_ns, |ns| ns.min(self.max_ns))

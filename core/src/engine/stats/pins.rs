@@ -1,7 +1,6 @@
-//! What keeps files and entries from going: open iterators, open snapshots.
+//! Tracks the iterators and snapshots that pin files and entries.
 //!
-//! Who may call it: a host registers the views that its iterators hold; statistics read the list. Registering takes one
-//! lock of a shard, which another thread takes only by chance.
+//! The host registers its iterators' views for statistics. Registering takes one rarely contended shard lock.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -26,17 +25,17 @@ pub enum PinOwner {
     InternalIterator,
 }
 
-/// One reader at one moment.
+/// Statistics of one reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PinStats {
     /// What kind.
     pub owner: PinOwner,
-    /// The last write that it sees.
+    /// The highest visible seq.
     pub seq: Seq,
     /// How long it has been open, in milliseconds.
     pub age_ms: u64,
-    /// Iterators: bytes of files and memtables that left the tree and that this one, maybe among others, holds.
-    /// Snapshots: at most so many bytes of hidden entries are kept for it.
+    /// For an iterator, the bytes of obsolete files and memtables it holds, possibly shared. For a snapshot, an
+    /// upper estimate of the shadowed bytes retained for it.
     pub bytes: u64,
     /// Memory of its own: about a block for each source that it reads.
     pub memory_bytes: u64,
@@ -73,7 +72,7 @@ pub struct Pin<V: Vfs, I: MemIndex> {
 impl<V: Vfs, I: MemIndex> Drop for Pin<V, I> {
     fn drop(&mut self) {
         let gone = self.engine.pins.0.get(self.shard).and_then(|s| s.lock().held.remove(&self.id));
-        // Outside the lock: it may be the last hold on files.
+        // Drop outside the lock: this may be the last reference to open files.
         drop(gone);
     }
 }

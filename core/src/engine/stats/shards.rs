@@ -1,8 +1,8 @@
-//! Which of several places a thread counts in.
+//! Maps threads to counter shards.
 
 use crate::sync::thread_number;
 
-/// Threads count on lines of their own: shared counters would be the busiest lines of the engine.
+/// Counters are sharded because shared ones would be the engine's most contended cache lines.
 pub(super) const SHARDS: usize = if cfg!(feature = "std") { 16 } else { 1 };
 
 /// Which shard the calling thread counts in.
