@@ -1,4 +1,4 @@
-//! Memory that only grows and goes as a whole: what the memtable indexes put their nodes, keys and values in.
+//! A concurrent bump allocator for the nodes, keys and values of memtable indexes. It is freed as a whole.
 //!
 //! Any number of threads allocate at once. A block is never moved and never freed before the arena, so a
 //! reader that keeps the arena alive cannot dangle; that is the whole reclamation scheme of the indexes.
@@ -26,8 +26,8 @@ pub const ALIGN: usize = 8;
 const CHUNK_BYTES_FIRST: usize = 4 << 10;
 const CHUNK_BYTES_MAX: usize = LARGE_PAGE_BYTES;
 
-/// Room for the chunk header, a cache line: the line that claims write holds no data that readers want.
-// Atomics of the checkers are larger.
+/// The chunk header gets its own cache line, so that allocation causes no false sharing with readers.
+// The model checkers' atomics are larger.
 const HEADER_BYTES: usize = if cfg!(any(loom, shuttle)) { 1024 } else { 64 };
 const CHUNK_ALIGN: usize = 64;
 const _: () = assert!(size_of::<Chunk>() <= HEADER_BYTES && CHUNK_ALIGN.is_multiple_of(align_of::<Chunk>()));
@@ -36,13 +36,13 @@ const _: () = assert!(HEADER_BYTES.is_multiple_of(ALIGN) && CHUNK_ALIGN.is_multi
 /// The start of each chunk; the data follows at `HEADER_BYTES`.
 #[repr(C)]
 struct Chunk {
-    /// Bytes claimed of the data.
+    /// Data bytes allocated.
     used: AtomicUsize,
     /// Bytes of data.
     bytes: usize,
     /// The chunk allocated before this one.
     prev: *mut Chunk,
-    /// It is a large page, and not from the allocator.
+    /// Whether the chunk is a mapped huge page instead of a heap allocation.
     is_page: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Time, as the host gives it.
+//! The host-provided clock.
 
 /// A source of time. The engine calls it only where an answer depends on time: an entry that may have
 /// expired, the creation of a snapshot, a background step.

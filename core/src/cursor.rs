@@ -1,4 +1,4 @@
-//! A cursor over the keys of one source, and over the entries of the key it stands on.
+//! The cursor trait: iterates over a source's keys and each key's entries.
 
 use nokv_formats::{EntryRef, KeyRef, Seq};
 
@@ -12,52 +12,52 @@ use crate::error::Result;
 ///
 /// It owns what it reads (an `Arc` of its source), so it has no lifetime.
 pub trait Cursor {
-    /// Stands on a key?
+    /// Whether the cursor is positioned.
     fn valid(&self) -> bool;
 
-    /// To the first key.
+    /// Seeks to the first key.
     fn seek_first(&mut self) -> Result<()>;
 
-    /// To the last key.
+    /// Seeks to the last key.
     fn seek_last(&mut self) -> Result<()>;
 
-    /// To the first key at or after `key`.
+    /// Seeks to the first key at or after `key`.
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()>;
 
-    /// A seek to `key` comes next: it may [ask for](crate::prefetch) the memory of that, while other cursors seek. It may be
-    /// invalid afterwards.
+    /// Hints at an upcoming seek to `key`, so that the cursor can [prefetch](crate::prefetch) while others seek.
+    /// May invalidate the cursor.
     fn prepare_seek(&mut self, key: KeyRef<'_>) {
         let _ = key;
     }
 
-    /// To the last key at or before `key`.
+    /// Seeks to the last key at or before `key`.
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()>;
 
-    /// To the next key, however many entries of this one are left. Must be valid.
+    /// Moves to the next key, skipping this key's remaining entries. The cursor must be valid.
     fn next_key(&mut self) -> Result<()>;
 
-    /// To the previous key. Must be valid.
+    /// Moves to the previous key. The cursor must be valid.
     fn prev_key(&mut self) -> Result<()>;
 
-    /// From a key whose newest entry is a delete of version MAX to a later one. It may leave out keys before `limit` whose
-    /// entries are all of version MAX, if a read at `seq` sees no value of them. Must be valid.
+    /// Advances from a key whose newest entry is a tombstone of version MAX. May skip keys before `limit` that have
+    /// only version MAX entries and no value visible at `seq`. The cursor must be valid.
     fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         let _ = (seq, limit);
         self.next_key()
     }
 
-    /// As [`Cursor::next_living`], to an earlier key; those that it leaves out lie behind `limit`.
+    /// The reverse of [`Cursor::next_living`]. Skips only keys after `limit`.
     fn prev_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         let _ = (seq, limit);
         self.prev_key()
     }
 
-    /// The key it stands on. Must be valid.
+    /// The current key. The cursor must be valid.
     fn key(&self) -> KeyRef<'_>;
 
-    /// The entry it stands on; `None` after the key's last entry. Must be valid.
+    /// The current entry; `None` after the key's last entry. The cursor must be valid.
     fn entry(&self) -> Option<EntryRef<'_>>;
 
-    /// To the next older entry of this key. Must be valid and on an entry.
+    /// Moves to this key's next older entry. The cursor must be on an entry.
     fn next_entry(&mut self) -> Result<()>;
 }

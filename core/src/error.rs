@@ -1,4 +1,4 @@
-//! What can go wrong, as the caller needs to know it: what to do next, and where it happened.
+//! The engine's error type.
 
 use alloc::borrow::Cow;
 use alloc::string::{String, ToString};
@@ -22,15 +22,15 @@ pub enum Error {
     /// A call of the file system failed.
     #[error("{op} {file}: {source}")]
     Io {
-        /// The call.
+        /// The failed operation.
         op: &'static str,
         /// Its file.
         file: String,
-        /// What the system said.
+        /// The underlying error.
         source: IoError,
     },
-    /// Stored bytes are not what their format and checksums say. Nothing was changed; `nokv check` lists all
-    /// damage, `nokv repair` plans what can be saved.
+    /// Stored data failed a format or checksum check. Nothing was changed. `nokv check` lists all corruption, and
+    /// `nokv repair` plans a repair.
     #[error("{file} is damaged at byte {offset}: {what}")]
     Corrupt {
         /// The file.
@@ -51,7 +51,7 @@ pub enum Error {
     /// The database is closed.
     #[error("the database is closed")]
     Closed,
-    /// The database takes no writes; reads go on.
+    /// The database rejects writes but still serves reads.
     #[error("the database is read-only: {0}")]
     ReadOnly(String),
     /// Another process has the database open.
@@ -81,7 +81,7 @@ pub enum Error {
     /// The value is longer than 1 GiB.
     #[error("the value of {0} bytes is above the limit of 1073741824")]
     ValueTooLarge(usize),
-    /// An argument or option that cannot be: names it.
+    /// An invalid argument or option, named in the message.
     #[error("{0}")]
     InvalidArgument(String),
     /// No such column family.
@@ -100,7 +100,7 @@ pub enum Error {
     /// The write may or may not survive: its sync failed. The database is read-only until it is reopened.
     #[error("the outcome of the write is unknown: {0}")]
     OutcomeUnknown(String),
-    /// Another process that is needed does not answer, or cannot help now. Nothing was done: try again later.
+    /// A required remote process is unreachable or unavailable. Nothing was done; retry later.
     #[error("{0}")]
     Unavailable(String),
     /// No record with that log index was appended yet.
@@ -143,18 +143,18 @@ pub enum Error {
         file: String,
         /// Its marker.
         marker: u32,
-        /// What is wrong with it, in the validator's words.
+        /// The validator's message.
         reason: String,
     },
-    /// Readers stand behind the place where the log was to be cut. Nothing was removed: move or drop them.
+    /// Readers are positioned past the truncation point. Nothing was removed; move or drop them.
     #[error("{readers} readers are positioned past the new end of the log, up to segment {segment}")]
     ReadersBehind {
-        /// The newest segment that one stands in.
+        /// The newest segment with such a reader.
         segment: u32,
-        /// How many there are.
+        /// The number of such readers.
         readers: usize,
     },
-    /// The data of a record is longer than a record log takes. Nothing was written.
+    /// The record exceeds the record log's size limit. Nothing was written.
     #[error("the record of {bytes} bytes is above the limit of {limit}")]
     RecordTooBig {
         /// Its length.
@@ -165,12 +165,12 @@ pub enum Error {
     /// The id of a record does not follow the one before it. Nothing was written.
     #[error("record id {found} is out of sequence: expected {expected}")]
     NotSequential {
-        /// The id that would have been right.
+        /// The expected id.
         expected: u64,
         /// The id that was given.
         found: u64,
     },
-    /// The log was cut where an iterator stands.
+    /// Truncation removed the iterator's next record.
     #[error("the iterator's next record, {id}, was removed")]
     RemovedUnderIterator {
         /// The record that it would have given next.
@@ -202,12 +202,12 @@ impl Error {
         Self::Io { op, file: file.to_string(), source }
     }
 
-    /// Damage in `file` at `offset`.
+    /// A corruption error in `file` at `offset`.
     pub fn corrupt(file: impl ToString, offset: u64, what: impl Into<Cow<'static, str>>) -> Self {
         Self::Corrupt { file: file.to_string(), offset, what: what.into() }
     }
 
-    /// A decoder's complaint about a buffer that starts `base` bytes into `file`.
+    /// Converts a decoding error for a buffer that starts at offset `base` of `file`.
     pub fn malformed(file: impl ToString, base: u64, malformed: Malformed) -> Self {
         Self::corrupt(
             file,
@@ -230,13 +230,13 @@ impl Error {
         ) || self.is_no_space()
     }
 
-    /// Is it a full disk? Such a failure is clean: nothing was half done. A sync that found no space is not: it is a
-    /// failed sync.
+    /// Whether this is a disk-full error, which leaves no partial effect. A sync that runs out of space counts as a
+    /// failed sync instead.
     pub fn is_no_space(&self) -> bool {
         self.kind() == ErrorKind::NoSpace
     }
 
-    /// Is it damage of stored bytes?
+    /// Whether this is a corruption error.
     pub const fn is_corrupt(&self) -> bool {
         matches!(self, Self::Corrupt { .. } | Self::Other { kind: ErrorKind::Corrupt, .. })
     }

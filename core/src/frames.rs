@@ -1,10 +1,10 @@
-//! The record frames of a file, read in pieces: memory follows the records that are whole, never the length of the file
-//! or a number in it. The verdicts are those of `frame_at` and `find_whole_record` on the whole file.
+//! A streaming reader of record frames. Memory use depends on the size of valid records, never on the file size or
+//! an unverified length field. Results match `frame_at` and `find_whole_record` on the entire file.
 //!
-//! Who may call it: what opens logs and manifests.
-//! 1. The file counts as it was long when it was opened; bytes that are gone since read as the end.
-//! 2. A record longer than the window is taken into memory only after its trailer and its checksum were found right, and is
-//!    checked once more there: the bytes that are handed out are the ones that were checked.
+//! Used to open logs and manifests.
+//! 1. The file length is fixed at open. If the file shrinks, the missing bytes read as end of file.
+//! 2. A record larger than the window is loaded only after its trailer and checksum are verified. It is verified
+//!    again in memory, so the returned bytes are the checked ones.
 //!
 //! Known limit: the search for a valid record after a corrupt one is slow on crafted files of many MiB.
 
@@ -23,16 +23,16 @@ use crate::error::{Error, IoContext, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile};
 
 /// How much of a file is read at once, unless the caller says otherwise.
-// Tests meet its ends with small files.
+// Small in tests, so that small files cross window boundaries.
 pub(crate) const WINDOW_BYTES: usize = if cfg!(test) { 256 } else { 128 << 10 };
 const _: () = assert!(WINDOW_BYTES.is_multiple_of(8) && WINDOW_BYTES >= 64);
 
-/// See the module.
+/// A windowed reader over one file's frames.
 pub(crate) struct Frames<F> {
     file: F,
     path: String,
     len: u64,
-    /// Fewer bytes were there than when it was opened.
+    /// Whether the file has shrunk since it was opened, which implies a concurrent writer.
     has_shrunk: bool,
     /// Bytes of the file from `start` on.
     window: Vec<u8>,
@@ -44,18 +44,18 @@ pub(crate) struct Frames<F> {
     reads: u64,
 }
 
-/// What lies at a place.
+/// The result of parsing at an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// A whole record.
+    /// A valid record.
     Record(FrameLocation),
     /// A zero head, or the end of the file.
     End,
-    /// Neither, for this reason.
+    /// Corruption, with the reason.
     Damage(&'static str),
 }
 
-/// Where a whole record is.
+/// The location of a valid record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameLocation {
     pub at: u64,
@@ -92,7 +92,7 @@ impl<F: VfsFile> Frames<F> {
         self.len
     }
 
-    /// Were fewer bytes there than when it was opened? Then somebody else changes it.
+    /// Whether the file has shrunk since it was opened, which implies a concurrent writer.
     pub const fn has_shrunk(&self) -> bool {
         self.has_shrunk
     }
@@ -140,12 +140,12 @@ impl<F: VfsFile> Frames<F> {
         Ok(from.and_then(|from| self.window.get(from..)).unwrap_or_default())
     }
 
-    /// Forgets what was read: a writer may have gone on since.
+    /// Discards the buffer, since a writer may have appended.
     pub fn refresh(&mut self) {
         self.window.clear();
     }
 
-    /// What lies at `at`.
+    /// Parses the frame at `at`.
     pub fn look(&mut self, at: u64) -> Result<Look> {
         let len = self.len;
         let bytes = self.bytes(at, FRAME_HEAD_BYTES)?;
@@ -160,7 +160,7 @@ impl<F: VfsFile> Frames<F> {
         }
     }
 
-    /// Is the record whole whose head lies at `at`?
+    /// Validates the record whose header is at `at`.
     fn check(&mut self, at: u64, head: FrameHead) -> Result<Look> {
         let location = FrameLocation { at, end: at + head.frame_len as u64, head };
         if head.frame_len <= self.window_bytes {
@@ -197,12 +197,12 @@ impl<F: VfsFile> Frames<F> {
         Ok(crc)
     }
 
-    /// The payload of a record that was found whole; `None` if it is not any more.
+    /// The payload of a validated record; `None` if it is no longer valid.
     pub fn payload(&mut self, location: &FrameLocation) -> Result<Option<&[u8]>> {
         let FrameLocation { at, head, .. } = *location;
         let inside = FRAME_HEAD_BYTES..FRAME_HEAD_BYTES + head.payload_len;
         if head.frame_len <= self.window_bytes {
-            // It was checked in the window that still stands, or has been read anew.
+            // Validate again only if the window has to be reloaded.
             let fresh = at < self.start || location.end > self.start + self.window.len() as u64;
             let bytes = self.bytes(at, head.frame_len)?;
             let is_whole = !fresh || matches!(frame_at(bytes, 0), Found::Record(_));
@@ -222,8 +222,8 @@ impl<F: VfsFile> Frames<F> {
         Ok(self.long.get(inside).filter(|_| is_whole))
     }
 
-    /// The first whole record that starts at `from` or behind it, at any multiple of 8. Looking stops when `budget`
-    /// bytes were checksummed, so that bytes made to look like many long records cost no more than that.
+    /// Finds the first valid record at an 8-byte-aligned offset at or after `from`. Stops after checksumming
+    /// `budget` bytes, which bounds the cost on crafted input.
     pub fn find(&mut self, from: u64, budget: &mut u64) -> Result<Option<FrameLocation>> {
         let Some(mut at) = from.checked_next_multiple_of(8) else { return Ok(None) };
         loop {
@@ -250,7 +250,7 @@ impl<F: VfsFile> Frames<F> {
         }
     }
 
-    /// The trailer alone, before anything costs time.
+    /// Checks only the trailer, as a cheap test before the checksum.
     fn has_trailer(&mut self, at: u64, head: FrameHead) -> Result<bool> {
         let location = at + (FRAME_HEAD_BYTES + head.payload_len) as u64;
         let inside = location.checked_sub(self.start).and_then(|from| usize::try_from(from).ok());
@@ -263,7 +263,7 @@ impl<F: VfsFile> Frames<F> {
         Ok(read == stored.len() && stored == TRAILER)
     }
 
-    /// How many whole records lie at `from` or behind it. Records inside a record are not counted.
+    /// Counts valid records at or after `from`, excluding those nested in another record.
     pub fn count_from(&mut self, from: u64) -> Result<u64> {
         let (mut count, mut at, mut budget) = (0, from, self.len.saturating_mul(8));
         while let Some(location) = self.find(at, &mut budget)? {
@@ -273,7 +273,7 @@ impl<F: VfsFile> Frames<F> {
         Ok(count)
     }
 
-    /// Behind the last byte that is not zero, but at least `from`.
+    /// The offset after the last non-zero byte, or `from` if that is greater.
     pub fn used_from(&mut self, from: u64) -> Result<u64> {
         let mut piece = vec![0; self.window_bytes];
         let mut end = self.len;

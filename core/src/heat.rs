@@ -1,4 +1,4 @@
-//! What the engine may ask about how hot a key is. The host knows; without one nothing is hot.
+//! Host hooks: hot key detection and event callbacks. By default no key is hot.
 
 use nokv_formats::{KeyBuf, KeyRef};
 
@@ -6,7 +6,7 @@ use crate::sync::Arc;
 
 use crate::engine::ValueLogStep;
 
-/// Knowledge of hot keys.
+/// Hot key detection.
 pub trait Heat: Send + Sync + 'static {
     /// Do the values of this key go to the hot buckets of the value log?
     fn is_hot(&self, key: KeyRef<'_>) -> bool {
@@ -14,8 +14,8 @@ pub trait Heat: Send + Sync + 'static {
         false
     }
 
-    /// The keys that are read most: compaction first clears the levels that they lie in. Asked for each choice of
-    /// a compaction, under the install lock: a list that is at hand.
+    /// The most-read keys; compaction prioritizes their levels. Called under the `install` lock on every compaction
+    /// pick, so it must return a precomputed list.
     fn read_most(&self) -> Arc<[KeyBuf]> {
         Arc::default()
     }
@@ -32,7 +32,7 @@ pub trait Signals: Send + Sync + 'static {
     /// There may be background work, or a writer that was refused with `Busy` may try again.
     fn work_ready(&self) {}
 
-    /// A background step is about to have moved this many bytes; a host that limits its rate waits here.
+    /// Reports background I/O. A host with a rate limiter blocks here.
     fn background_io(&self, bytes: u64) {
         let _ = bytes;
     }
@@ -42,7 +42,7 @@ pub trait Signals: Send + Sync + 'static {
         self.background_io(bytes);
     }
 
-    /// Something happened to the value log.
+    /// Reports a value-log event.
     fn value_log(&self, step: &ValueLogStep) {
         let _ = step;
     }

@@ -1,4 +1,4 @@
-//! The seam for memtable indexes.
+//! The memtable index trait.
 
 use alloc::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::cursor::Cursor;
 /// `insert` returned; a read that runs beside it sees all of it or nothing. Nothing is ever removed: memory
 /// goes when the last owner of the index and of its cursors goes. Range deletes never come here.
 pub trait MemIndex: Send + Sync + Sized + 'static {
-    /// What a new index is told.
+    /// Options for a new index.
     type Config: Clone + Send + Sync + 'static;
 
     /// Entries of one key, newest first (version descending, then seq descending).
@@ -32,8 +32,8 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     /// The entries of `key`.
     fn entries(&self, key: KeyRef<'_>) -> Self::Entries<'_>;
 
-    /// Lookups or inserts of `keys` come next, at most [`KEYS_MAX`](crate::prefetch::KEYS_MAX): it may
-    /// [ask for](crate::prefetch) their memory.
+    /// Hints at upcoming lookups or inserts of at most [`KEYS_MAX`](crate::prefetch::KEYS_MAX) keys, which the
+    /// index may [prefetch](crate::prefetch).
     fn prefetch(&self, keys: &[KeyRef<'_>]) {
         let _ = keys;
     }

@@ -1,4 +1,4 @@
-//! A memtable: an index of entries, the range deletes beside it, and what a flush must know.
+//! The memtable: an index of point entries, range tombstones, and metadata for the flush.
 
 use crate::sync::{Arc, AtomicBool, AtomicU64, AtomicUsize, Mutex, Ordering, RwLock};
 use alloc::collections::BTreeMap;
@@ -25,19 +25,19 @@ pub struct Memtable<I> {
     range_bytes: AtomicUsize,
     /// See [`RangeSet::pieces`].
     range_pieces: AtomicUsize,
-    /// What scans found out about the older sources while this one was active.
+    /// Dead key spans that scans found in older sources while this memtable was active.
     dead_spans: Mutex<DeadSpans>,
     /// Highest version of an entry; range deletes do not count.
     version_max: AtomicU64,
     /// Holds an entry of a version below MAX.
     has_versions: AtomicBool,
-    /// Deletes of keys.
+    /// Number of point deletes.
     deletes: AtomicU64,
-    /// Those of keys that may have been written here, too: a flush needs to leave neither.
+    /// Deletes of keys probably written to this memtable too. A flush may drop both entries.
     gone: AtomicU64,
-    /// Steps that scans made over keys of which they saw nothing.
+    /// Number of invisible keys that scans skipped.
     skipped: AtomicU64,
-    /// Bytes of value-log records that took the place of others that it names.
+    /// Bytes of value-log records that overwrote a key in this memtable: an estimate of the garbage created.
     replaced_values: AtomicU64,
     /// First log segment that may hold its records.
     wal_segment: u32,
@@ -47,7 +47,7 @@ pub struct Memtable<I> {
     last_seq: AtomicU64,
     /// When it was sealed, on the monotonic clock.
     sealed_at_ns: AtomicU64,
-    /// Bytes of value-log records that its pointers name.
+    /// Referenced value-log bytes per segment.
     live: Mutex<BTreeMap<(u16, u32), u64>>,
 }
 
@@ -92,7 +92,7 @@ impl<I: MemIndex> Memtable<I> {
         if op.version.0 > self.version_max.load(Ordering::Relaxed) {
             self.version_max.fetch_max(op.version.0, Ordering::Release);
         }
-        // ORDER: before the entry is there, so before its seq is published: a read up to that seq sees the mark.
+        // ORDER: set before the entry is inserted and published, so that any read at its seq sees the flag.
         if op.version != Version::MAX && !self.has_versions.load(Ordering::Relaxed) {
             self.has_versions.store(true, Ordering::Release);
         }
@@ -119,7 +119,7 @@ impl<I: MemIndex> Memtable<I> {
             expires_at: op.expires_at,
             value: op.value,
         };
-        // ORDER: before the entry is there, so that no read finds the one without the other.
+        // ORDER: update the filter before the index, so that it has no false negatives.
         self.keys.add(hash);
         self.index.insert(op.key, &entry);
     }
@@ -130,13 +130,13 @@ impl<I: MemIndex> Memtable<I> {
         self.keys.may_hold(hash)
     }
 
-    /// Asks for the memory that [`Memtable::may_hold`] reads.
+    /// Prefetches the memory that [`Memtable::may_hold`] reads.
     #[inline]
     pub(crate) fn prefetch_filter(&self, hash: u64) {
         self.keys.prefetch(hash);
     }
 
-    /// Asks for the memory that inserts of these keys touch.
+    /// Prefetches the memory that inserts of these keys touch.
     #[inline]
     pub(crate) fn prefetch(&self, keys: &[KeyRef<'_>]) {
         keys.iter().for_each(|key| self.keys.prefetch(key_hash(*key)));
@@ -158,17 +158,17 @@ impl<I: MemIndex> Memtable<I> {
         self.ranges.read().newest_covering(key, seq)
     }
 
-    /// Deletes of keys in it.
+    /// Number of point deletes.
     pub fn deletes(&self) -> u64 {
         self.deletes.load(Ordering::Relaxed)
     }
 
-    /// Deletes of keys that were written to this memtable, too; a few others may count.
+    /// Deletes of keys also written to this memtable. May slightly overcount.
     pub fn gone(&self) -> u64 {
         self.gone.load(Ordering::Relaxed)
     }
 
-    /// Steps that scans made over keys of which they saw nothing.
+    /// Number of invisible keys that scans skipped.
     pub fn skipped(&self) -> u64 {
         self.skipped.load(Ordering::Relaxed)
     }
@@ -177,7 +177,7 @@ impl<I: MemIndex> Memtable<I> {
         self.skipped.fetch_add(steps, Ordering::Relaxed);
     }
 
-    /// Bytes of value-log records whose keys had been written here before: about as much garbage is left for the flush.
+    /// Bytes of value-log records that overwrote a key in this memtable: an estimate of the garbage created.
     pub fn replaced_values(&self) -> u64 {
         self.replaced_values.load(Ordering::Relaxed)
     }
@@ -192,12 +192,12 @@ impl<I: MemIndex> Memtable<I> {
         self.has_ranges.load(Ordering::Acquire).then(|| self.ranges.read().clone())
     }
 
-    /// Looks at its range deletes in place.
+    /// Calls `look` on the range tombstones without copying them.
     pub(crate) fn with_ranges<T>(&self, look: impl FnOnce(&RangeSet) -> T) -> T {
         look(&self.ranges.read())
     }
 
-    /// The pieces that its range deletes are cut into. Another range delete may cost a step for each.
+    /// Number of range tombstone fragments. Inserting another may take time linear in it.
     pub(crate) fn range_pieces(&self) -> usize {
         self.range_pieces.load(Ordering::Relaxed)
     }
@@ -243,7 +243,7 @@ impl<I: MemIndex> Memtable<I> {
         Seq(self.last_seq.load(Ordering::Acquire))
     }
 
-    /// No seq above `last` will come.
+    /// Seals the memtable with `last` as its final seq.
     pub fn seal(&self, last: Seq) {
         self.last_seq.store(last.0, Ordering::Release);
     }

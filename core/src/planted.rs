@@ -1,12 +1,11 @@
-//! Planted bugs: what measures the net of tests. With the feature `planted` one of [`Bug`] at a time can be switched
-//! on, and the layer of tests that is there for such bugs must find it. Without the feature [`is`] is `false` at
-//! compile time and nothing of this is in the code.
+//! Planted bugs, for mutation testing. With the `planted` feature, one [`Bug`] at a time can be enabled, and the
+//! responsible test layer must detect it. Without the feature, [`is`] is a constant `false` and the bugs are
+//! compiled out.
 //!
-//! Who may call it: the engine asks [`is`] at the place of each bug; the tests of `nokv-tests` plant them. A plant is
-//! for the whole process.
+//! The engine calls [`is`] at each bug's site, and `nokv-tests` enables them. The setting is process-wide.
 //!
-//! Each bug is one that people make, and is invisible without its fault: a name that was not synced is missed
-//! only after a power cut, a sync that is tried again only after it failed.
+//! Each bug is a realistic mistake that shows only under the matching fault. For example, a missing directory sync
+//! needs a power failure, and a retried sync needs a sync error.
 
 pub(crate) mod wrong;
 
@@ -17,8 +16,8 @@ pub enum Bug {
     /// The directory is not synced after tables were made in it. After a power cut the manifest names tables that are
     /// not there, and the database does not open.
     TableNameNotSynced = 1,
-    /// The directory is not synced after a log segment got its name. A power cut takes the segment, with writes that a
-    /// sync acknowledged.
+    /// The directory is not synced after a WAL segment is renamed. A power failure loses the segment and its synced
+    /// writes.
     LogNameNotSynced,
     /// The directory is not synced between the rewritten manifest and the `CURRENT` that names it. A power cut leaves
     /// `CURRENT` alone: the database does not open.
@@ -31,16 +30,15 @@ pub enum Bug {
     /// A sync makes the log durable and not the value log before it. A power cut leaves pointers without values:
     /// acknowledged large values are lost.
     PointerBeforeValue,
-    /// Tables with pointers are named before the bytes that they point to are synced: of a flush, and of values that a
-    /// collection moved. A power cut leaves tables whose values are lost.
+    /// A flush or GC installs tables before syncing the values they point to. A power failure leaves dangling
+    /// pointers.
     TableBeforeValues,
-    /// A sync returns before anything was synced. A power cut takes acknowledged writes.
+    /// Sync is a no-op. A power failure loses acknowledged writes.
     SyncDoesNothing,
-    /// The leader of a group logs its own batch and forgets those of the others. Even the death of the process takes
-    /// acknowledged writes.
+    /// The write group leader logs only its own batch. Even a process crash loses acknowledged writes.
     FollowersNotLogged,
-    /// The header of a log segment states the new end before the bytes up to there are flushed. After a power cut a
-    /// torn tail looks like rot, and the database does not open.
+    /// A WAL segment header records the new end before the data is synced. After a power failure, a torn tail looks
+    /// like corruption and the database does not open.
     EndBeforeBytes,
     /// A batch is logged operation by operation. A crash leaves half of it.
     BatchInPieces,
@@ -52,21 +50,19 @@ pub enum Bug {
     LogRemovedBeforeEdit,
     /// Replay puts into memtables what tables already hold. Old values hide newer ones that have no log record.
     ReplaysFlushed,
-    /// Recovery cuts the torn tail of the log in memory, and leaves its bytes in the file. A later recovery meets them
-    /// behind newer records.
+    /// Recovery truncates the torn WAL tail only in memory. A later recovery finds its bytes after newer records.
     TornTailStays,
     /// A close does not flush, for the log has everything. Batches that were written without a log record are lost by a
     /// clean close.
     CloseTrustsLog,
     /// A checkpoint leaves out the value-log segments that still take values. The copy has pointers to nothing.
     CheckpointWithoutHeads,
-    /// An open for reading sweeps files that nothing names. A tool that only looks changes the database, beside an owner
-    /// that is about to name the file.
+    /// A read-only open deletes orphan files, including one that a running writer is about to add to the manifest.
     ReadOnlySweeps,
     /// The number of a value-log segment that is gone is given to a new one. Old pointers in the log resolve to bytes
     /// of other values, or fail.
     SegmentNumberReused,
-    /// The checksum of log records is not looked at. A torn record is replayed: garbage in the place of a value.
+    /// WAL checksums are not verified. A torn record is replayed as garbage.
     LogChecksumIgnored,
     /// A failed sync of the log is tried again, and the second one, which finds clean pages, is believed. Acknowledged
     /// writes were dropped by the kernel.
@@ -74,13 +70,13 @@ pub enum Bug {
     /// A flush that failed is forgotten: its memtable goes, and the next flush raises the floor over it. Acknowledged
     /// writes vanish without a crash.
     FailedFlushForgotten,
-    /// A full disk closes the database to writes for good, as a failed write does. Space comes back, writes do not.
+    /// A full disk poisons the database. Writes still fail after space is freed.
     FullDiskIsFatal,
     /// A write whose log record found no space is acknowledged all the same. It is gone after a restart.
     FailedAppendAcknowledged,
-    /// The checksum of table blocks is not looked at. A flipped bit is a wrong value.
+    /// Block checksums are not verified. A bit flip returns a wrong value.
     BlockChecksumIgnored,
-    /// The checksum of value-log records is not looked at. A flipped bit is a wrong value.
+    /// Value-log checksums are not verified. A bit flip returns a wrong value.
     ValueChecksumIgnored,
     /// A merge drops a delete as soon as no snapshot is older, whatever tables below hold. Deleted keys come back.
     DeleteDroppedEarly,
@@ -89,17 +85,17 @@ pub enum Bug {
     RangeDeleteDroppedEarly,
     /// Tables whose keys overlap are ordered by file number, not by seq. After merges an old value hides a newer one.
     OrderedByNumber,
-    /// Flushes and merges do not know of snapshots. A snapshot loses what was overwritten or deleted behind it.
+    /// Flush and compaction ignore snapshots, which lose entries that are later overwritten or deleted.
     SnapshotsForgotten,
     /// A collected value-log segment is unlinked while an iterator still reads tables that name it. The iterator fails.
     SegmentRemovedUnderReader,
-    /// An expired put is passed over, not taken for a delete. The value before it comes back.
+    /// An expired put is skipped instead of treated as a tombstone. The previous value reappears.
     ExpiredUncoversOlder,
     /// The filter of a table is built over keys without their family. Point reads in other families find nothing.
     FilterWithoutFamily,
     /// A collection of the value log puts tables with moved values on top of the tree. Old values hide newer ones.
     CollectionOnTop,
-    /// Two blocks of a table share a place in the cache. Reads answer from the wrong one.
+    /// Two blocks of a table share a cache key. Reads return data from the wrong one.
     CacheKeysCollide,
     /// Iterators look at the active memtable and at tables, not at memtables that wait for their flush. Keys vanish
     /// from iterators for the time of a flush.
@@ -107,8 +103,8 @@ pub enum Bug {
     /// A batch is published before it is in the memtable. A reader sees none or half of a batch at a seq that claims
     /// all of it.
     PublishedBeforeApplied,
-    /// A truncation of a log is carried out without being decided first. A crash in the middle leaves part of what was
-    /// to go: the log goes on from records that its owner took back.
+    /// A log truncation runs without first persisting its intent. A crash midway leaves some of the truncated
+    /// records in the log.
     CutNotDecided,
     /// A truncation of a log leaves the bytes of what it cut. The records come back at the next open.
     CutBytesStay,
@@ -117,7 +113,7 @@ pub enum Bug {
     PhantomAfterLastKey,
 }
 
-/// All of them.
+/// All planted bugs.
 pub const ALL: &[Bug] = &[
     Bug::TableNameNotSynced,
     Bug::LogNameNotSynced,
@@ -181,7 +177,7 @@ mod on {
 
     static PLANTED: AtomicU8 = AtomicU8::new(0);
 
-    /// Plants a bug in this process in the place of the one before, or takes that back.
+    /// Enables `bug` for this process, replacing the previous one. `None` disables it.
     pub fn plant(bug: Option<Bug>) {
         PLANTED.store(bug.map_or(0, |bug| bug as u8), Ordering::SeqCst);
         ignore(match bug {
@@ -192,7 +188,7 @@ mod on {
         });
     }
 
-    /// Is it planted?
+    /// Whether `bug` is enabled.
     #[inline]
     pub fn is(bug: Bug) -> bool {
         PLANTED.load(Ordering::Relaxed) == bug as u8
@@ -202,7 +198,7 @@ mod on {
 #[cfg(feature = "planted")]
 pub use on::{is, plant};
 
-/// Is it planted? Never.
+/// Always false without the `planted` feature.
 #[cfg(not(feature = "planted"))]
 #[inline(always)]
 pub const fn is(_: Bug) -> bool {

@@ -1,19 +1,19 @@
-//! Asks the processor for memory that is about to be read.
+//! CPU cache prefetch hints.
 //!
-//! A read is a chain of cache misses, and most of its time is the wait for them. Those that are asked for together are waited for
-//! once. None of this changes a result, and on other processors than x86-64 it does nothing.
+//! A lookup spends most of its time on cache misses, and prefetching overlaps them. Hints never change a result,
+//! and are no-ops except on x86-64.
 #![allow(unsafe_code)]
 
-/// Does asking do anything in this build? If not, work that only prepares it is left out.
+/// Whether this target supports prefetching. If not, callers skip the preparation too.
 pub const WORKS: bool = cfg!(all(target_arch = "x86_64", target_feature = "sse"));
 /// Bytes of a cache line.
 pub const LINE_BYTES: usize = 64;
-/// Keys that are looked for together. A processor has about so many misses under way.
+/// Keys per prefetch batch: about the number of outstanding misses that a CPU supports.
 pub const KEYS_MAX: usize = 16;
-/// Behind so many bytes the processor itself sees that they are read in a row.
+/// Beyond this many bytes, the hardware prefetcher detects the sequential access.
 const BYTES_MAX: usize = 1536;
 
-/// The line at `address`, which may be any number.
+/// Prefetches the cache line at `address`, which need not be valid.
 #[inline(always)]
 pub fn line(address: usize) {
     #[cfg(all(target_arch = "x86_64", target_feature = "sse", not(miri)))]
@@ -25,19 +25,19 @@ pub fn line(address: usize) {
     let _ = address;
 }
 
-/// The first line of `value`.
+/// Prefetches the first cache line of `value`.
 #[inline(always)]
 pub fn start_of<T: ?Sized>(value: &T) {
     line(core::ptr::from_ref(value).addr());
 }
 
-/// The lines of `bytes`, or the first ones if they are many.
+/// Prefetches `bytes`, or only a prefix if the slice is long.
 #[inline]
 pub fn bytes(bytes: &[u8]) {
     lines(bytes.as_ptr().addr(), bytes.len().min(BYTES_MAX));
 }
 
-/// All lines of the `len` bytes from `address` on, which may be any number.
+/// Prefetches `len` bytes at `address`, which need not be valid.
 #[inline]
 pub(crate) fn lines(address: usize, len: usize) {
     let before = address % LINE_BYTES;

@@ -1,10 +1,10 @@
-//! Writing bytes again that may only look durable.
+//! Rewrites file contents that may exist only in the page cache.
 //!
-//! A sync that failed may have marked pages clean that never reached the disk: the cache shows them, and a later sync
-//! passes them by. After an unclean stop nobody knows whether that was so; bytes that are written again are dirty
-//! again, and the next sync means what it says.
+//! A failed fsync can mark pages clean that never reached the disk: reads still see them, but later syncs skip
+//! them. After an unclean shutdown this cannot be ruled out. Rewriting dirties the pages, so the next sync persists
+//! them.
 //!
-//! Who may call it: whatever opens a file after an unclean stop and goes on with it, before the file's first sync.
+//! Call it before the first sync of a file that is reused after an unclean shutdown.
 
 use alloc::vec;
 

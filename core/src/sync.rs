@@ -21,7 +21,7 @@ pub use real::{
     AtomicUsize, Fixed, Held, Mutex, MutexGuard, Ordering, RwLock, spin_loop, thread_number,
 };
 
-/// An `Arc` of one's own where others only look: what an `ArcSlot` gives without `arc-swap`.
+/// An owned `Arc` that stands in for the `ArcSlot` guard in builds without `arc-swap`.
 #[cfg(any(loom, shuttle, not(feature = "std")))]
 pub struct Kept<T>(Arc<T>);
 
@@ -41,7 +41,7 @@ impl<T> core::ops::Deref for Kept<T> {
     }
 }
 
-/// An array of the same new value, over and over: a constant, except where `loom` counts each atomic.
+/// Builds an array by repeating an initializer. It is `const` except under `loom`, which tracks each atomic.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! each_new {
