@@ -171,7 +171,25 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
         if self.batch.is_empty() {
             return Ok(since);
         }
-        for key in &self.read {
+        self.require_reads_unchanged();
+        self.db.write(self.batch, options)
+    }
+
+    /// Like [`Transaction::commit`], but may be called again after `DeadlineExceeded`. Drop the transaction after any
+    /// other result.
+    #[doc(hidden)]
+    pub fn try_commit(&mut self, options: &WriteOptions) -> Result<Seq> {
+        if self.batch.is_empty() {
+            return Ok(self.snapshot.seq());
+        }
+        self.require_reads_unchanged();
+        self.db.write(self.batch.clone(), options)
+    }
+
+    /// Moves the read set into the batch's preconditions.
+    fn require_reads_unchanged(&mut self) {
+        let since = self.snapshot.seq();
+        for key in std::mem::take(&mut self.read) {
             self.batch.require_unchanged(key.cf, &key.user_key, since);
         }
         let (ranges, expires_at) = self.state.take_reads();
@@ -179,6 +197,5 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
             self.batch.require_range_unchanged(cf, &start, end.as_deref(), since);
         }
         expires_at.into_iter().for_each(|at| self.batch.require_before(at));
-        self.db.write(self.batch, options)
     }
 }
