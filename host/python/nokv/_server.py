@@ -1,48 +1,65 @@
 """`serve`: one Redis server for each directory, shared by the processes that hold a handle to it.
 
-The only state is three `flock` locks, which the system releases when their holders die:
-
-    lock on            held by                                      means
-    DIR                each handle, shared                          the server is in use
-                       whoever stops the server, exclusively        no handle can appear meanwhile
-    DIR/.serve         `serve` and `close`, exclusively             one of them at a time
-    DIR/.serve/alive   the server, exclusively                      its process exists
-
-`serve` takes the first before the second. `close` holds the second while it waits for the first, but only for the
-watchdog (`_watchdog.py`), which never takes the second. The engine ignores names that start with a dot.
+`_served.py` describes the shared state.
 """
 
 from __future__ import annotations
 
 import contextlib
 import fcntl
+import numbers
 import os
+import posix
+import re
 import signal
-import socket
-import struct
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
-from ._errors import ClosedError, ServerError
-from ._watchdog import STOP_SECONDS_MAX, socket_path
+from . import _settings
+from ._errors import ClosedError, InvalidArgumentError, ServerError
+from ._served import POLL_SECONDS, STOP_SECONDS_MAX, Served, is_locked, opened, try_lock
 
 if TYPE_CHECKING:
-    from typing import Self
+    from typing_extensions import Self  # noqa: UP035
 
-_POLL_SECONDS = 0.005
-_FIXED_SETTINGS = {"daemonize", "dir", "unixsocket", "unixsocketperm", "workdir"}
+    _Setting = bool | float | str | os.PathLike[str]
+
+# A healthy server gets this long to stop, however short the timeout is.
+_STOP_SECONDS_MIN = 2
+# A longer timeout would overflow in system calls.
+_TIMEOUT_SECONDS_MAX = 1_000_000
 
 
-def serve(path: str | os.PathLike[str], *, timeout: float = 60, **settings: bool | int | str) -> Server:
+class _Deadline:
+    def __init__(self, seconds: float, message: str) -> None:
+        self._end = time.monotonic() + seconds
+        self._message = message
+
+    def left(self) -> float:
+        """Return the remaining seconds, or raise ServerError."""
+        left = self._end - time.monotonic()
+        if left <= 0:
+            raise ServerError(self._message)
+        return left
+
+    def pause(self) -> None:
+        time.sleep(min(POLL_SECONDS, self.left()))
+
+    def lock(self, descriptor: int) -> None:
+        while not try_lock(descriptor, fcntl.LOCK_EX):
+            self.pause()
+
+
+def serve(path: str | os.PathLike[str], *, timeout: float = 60, **settings: _Setting) -> Server:
     """Start a Redis server for the directory `path`, or join the one that runs there.
 
     The server runs until every handle, in every process, is closed or its process has ended. It listens on a Unix
-    socket that only the current user can reach.
+    socket that only the current user can reach. After a crash, it restarts with the same settings.
 
     Keyword arguments are `redis.conf` settings, with `_` for `-`. A caller that joins must pass the settings of the
     running server, or none. Raises ServerError if the server fails to start, or does not answer in `timeout` seconds.
@@ -54,35 +71,41 @@ class Server:
     """A handle to a running server, returned by `serve`. Garbage collection does not close it."""
 
     path: Path
-    """The absolute path of the database's directory."""
+    """The absolute path of the database's directory when this handle was created."""
     pid: int
     """The server's process id when this handle was created."""
 
-    def __init__(self, path: str | os.PathLike[str], *, timeout: float = 60, **settings: bool | int | str) -> None:
-        flags = _flags(settings)
-        self.path = Path(path).resolve()
-        self._state = self.path / ".serve"
+    def __init__(self, path: str | os.PathLike[str], *, timeout: float = 60, **settings: _Setting) -> None:
+        parsed = _settings.parse(settings)
+        self._timeout = _seconds(timeout)
+        if not isinstance(os.fspath(path) if isinstance(path, os.PathLike) else path, str):
+            raise TypeError(f"path must be str or os.PathLike[str], not {type(path).__name__}")
+        # `Path` would take the name of an enum's member.
+        self.path = Path(str.__str__(os.fspath(path))).resolve()
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
-        self._state.mkdir(mode=0o700, exist_ok=True)
-        status = self._state.lstat()
-        if status.st_uid != os.geteuid() or status.st_mode & 0o077:
-            raise ServerError(f"{self._state} must be a directory that only the current user can access")
-        self._directory: int | None = os.open(self.path, os.O_RDONLY)
-        try:
-            fcntl.flock(self._directory, fcntl.LOCK_SH)
-            with _locked(self._state):
-                self.pid = self._start_or_join(flags, time.monotonic() + timeout)
-        except BaseException:
-            # The watchdog stops the server if nobody else uses it.
-            os.close(self._directory)
-            raise
+        (self.path / ".serve").mkdir(mode=0o700, exist_ok=True)
+        deadline = self._deadline(self._timeout, f"answer within timeout={self._timeout:g}")
+        self._served = Served(self.path)
+        # After a failure, the watchdog stops the server if nobody else uses it.
+        with contextlib.ExitStack() as undo:
+            undo.callback(self._served.close)
+            directory = os.open(self._served.root, os.O_RDONLY)
+            undo.callback(posix.close, directory)
+            undo.callback(fcntl.flock, directory, fcntl.LOCK_UN)
+            with opened(self._served.state) as turn:
+                deadline.lock(turn)
+                while not self._try_attach(directory):
+                    deadline.pause()
+                self.pid = self._start_or_join(parsed, settings, deadline)
+            self._directory: int | None = directory
+            undo.pop_all()
 
     @property
     def socket(self) -> str:
         """The path of the server's Unix socket. It is valid while this handle is open."""
         if self._directory is None:
             raise ClosedError("the server handle is closed")
-        return socket_path(str(self.path), self._directory)
+        return self._served.address()
 
     @property
     def url(self) -> str:
@@ -91,23 +114,12 @@ class Server:
 
     def close(self) -> None:
         """Release the handle. If it was the last one, stop the server and wait until it has exited."""
-        if self._directory is None:
-            return
-        with contextlib.ExitStack() as stack:
-            try:
-                stack.enter_context(_locked(self._state))
-                # A new descriptor: a forked process may share the old one, and with it the shared lock.
-                directory = stack.enter_context(_opened(self.path))
-            except FileNotFoundError:
-                # The directory was deleted. The watchdog still stops the server.
-                return
-            finally:
-                self._release()
-            if _try_lock(directory, fcntl.LOCK_EX):
-                self._stop(socket_path(str(self.path), directory))
-            else:
-                # Returns at once if other handles exist, and otherwise when the watchdog has stopped the server.
-                fcntl.flock(directory, fcntl.LOCK_SH)
+        directory, self._directory = self._directory, None
+        if directory is not None:
+            with contextlib.closing(self._served):
+                # Without an unlock: a forked process may share the descriptor, and with it the lock.
+                posix.close(directory)
+                self._stop_if_unused()
 
     def __enter__(self) -> Self:
         return self
@@ -121,86 +133,105 @@ class Server:
     def __repr__(self) -> str:
         return f"<nokv.Server {str(self.path)!r}{' (closed)' if self._directory is None else ''}>"
 
-    def _release(self) -> None:
-        directory, self._directory = self._directory, None
-        if directory is not None:
-            os.close(directory)
+    def _deadline(self, seconds: float, action: str) -> _Deadline:
+        return _Deadline(seconds, f"the server of {self.path} does not {action}: see {self.path / '.serve/log'}")
 
-    def _is_alive(self) -> bool:
-        try:
-            with _opened(self._state / "alive") as alive:
-                return not _try_lock(alive, fcntl.LOCK_SH)
-        except FileNotFoundError:
-            return False
+    def _try_attach(self, directory: int) -> bool:
+        """Take the shared lock of a handle, unless the server of earlier handles is about to stop."""
+        if try_lock(directory, fcntl.LOCK_EX):
+            if is_locked(self._served.watchdog):
+                fcntl.flock(directory, fcntl.LOCK_UN)
+                return False
+            if not self._served.is_running():
+                self._served.remove_launch()
+        return try_lock(directory, fcntl.LOCK_SH)
 
-    def _start_or_join(self, flags: list[str], deadline: float) -> int:
-        record = self._state / "settings"
-        pid = self._wait_until_ready(deadline)
-        if pid is not None:
-            if flags and record.read_bytes() != os.fsencode("\n".join(flags)):
-                raise ServerError(f"the server of {self.path} is already running with other settings")
+    def _start_or_join(self, settings: dict[str, str], arguments: Iterable[str], deadline: _Deadline) -> int:
+        served = self._served
+        launch = served.load_launch()
+        current = launch["settings"] if launch else {}
+        if settings and settings != current and (launch or served.is_running()):
+            names = ", ".join(sorted({name.replace("-", "_") for name, _ in settings.items() ^ current.items()}))
+            raise ServerError(f"the server of {self.path} is already running with other settings: {names}")
+        if (pid := self._wait_until_ready(deadline)) is not None:
             return pid
-        record.write_bytes(os.fsencode("\n".join(flags)))
-        log = self._state / "log"
-        with log.open("wb") as output:
-            # Returns once `alive` is locked. In its own session, the server does not get the terminal's Ctrl-C.
-            subprocess.run(
-                [sys.executable, "-I", "-S", Path(__file__).with_name("_watchdog.py"), _program(), self.path, *flags],
+        if launch is None:
+            served.save_launch({"settings": settings, "cwd": os.readlink("/proc/self/cwd")})
+        self._start_watchdog(deadline)
+        if (pid := self._wait_until_ready(deadline)) is not None:
+            return pid
+        if launch is None:
+            served.remove_launch()
+        log = (served.state / "log").read_text(errors="replace").strip()
+        flags = re.findall(r"--([\w-]+)", log)
+        hint = "".join(f" (check {name})" for name in arguments if name.replace("_", "-") in flags)
+        raise ServerError(f"the server of {self.path} did not start{hint}:\n{log}")
+
+    def _start_watchdog(self, deadline: _Deadline) -> None:
+        """Return once the watchdog holds its lock, or has failed."""
+        script = Path(__file__).with_name("_watchdog.py")
+        with (self._served.state / "log").open("wb") as log:
+            # In its own session, the server does not get the terminal's Ctrl-C.
+            launcher = subprocess.Popen(
+                [sys.executable, "-I", "-S", script, _program(), self._served.path()],
                 stdin=subprocess.DEVNULL,
-                stdout=output,
-                stderr=output,
+                stdout=log,
+                stderr=log,
                 env={name: value for name, value in os.environ.items() if not _is_for_other_servers(name)},
                 start_new_session=True,
-                check=False,
             )
-        pid = self._wait_until_ready(deadline)
-        if pid is None:
-            raise ServerError(f"the server of {self.path} did not start:\n{log.read_text(errors='replace').strip()}")
-        return pid
+        with launcher:
+            try:
+                while launcher.poll() is None:
+                    deadline.pause()
+            finally:
+                launcher.kill()
 
-    def _wait_until_ready(self, deadline: float) -> int | None:
-        """Return the server's process id once it answers, or None once no server process exists."""
-        while self._is_alive():
-            left = deadline - time.monotonic()
-            if left <= 0:
-                raise ServerError(f"the server of {self.path} does not answer: see {self._state / 'log'}")
-            # It may not listen yet, or be exiting.
-            with contextlib.suppress(OSError), _connect(self.socket, left) as connection:
-                connection.sendall(b"PING\r\n")
-                # An error, such as NOAUTH, is an answer too.
-                if connection.recv(1):
-                    return _peer(connection)
-            time.sleep(_POLL_SECONDS)
+    def _wait_until_ready(self, deadline: _Deadline) -> int | None:
+        """Return the server's process id once it answers, or None once there is no server to wait for."""
+        while self._served.is_running():
+            if (pid := self._served.server_pid(deadline.left(), ping=True)) is not None:
+                return pid
+            deadline.pause()
         return None
 
-    def _stop(self, address: str) -> None:
-        """Stop the server without relying on the watchdog, which may have been killed."""
-        deadline = time.monotonic() + STOP_SECONDS_MAX
-        pid = None
-        while self._is_alive():
-            # It may be exiting already. A peer in another PID namespace has the id 0, and is left to its watchdog.
-            with contextlib.suppress(OSError):
-                if pid is None:
-                    with _connect(address, 1) as connection:
-                        pid = _peer(connection)
-                    if pid == 0:
+    def _stop_if_unused(self) -> None:
+        served, sent = self._served, None
+        kill_at = time.monotonic() + min(max(self._timeout, _STOP_SECONDS_MIN), STOP_SECONDS_MAX)
+        deadline = self._deadline(STOP_SECONDS_MAX + _STOP_SECONDS_MIN, "stop")
+        with opened(served.root) as directory:
+            while True:
+                with opened(served.closing) as turn:
+                    deadline.lock(turn)
+                    is_exclusive = try_lock(directory, fcntl.LOCK_EX)
+                    if not is_exclusive and not is_locked(served.root):
+                        # Another handle is open, or the watchdog has just exited.
                         return
-                    os.kill(pid, signal.SIGTERM)
-                elif time.monotonic() > deadline:
-                    os.kill(pid, signal.SIGKILL)
-            if pid is None and time.monotonic() > deadline:
-                raise ServerError(f"the server of {self.path} does not stop: see {self._state / 'log'}")
-            time.sleep(_POLL_SECONDS)
+                if not served.is_running():
+                    if is_exclusive:
+                        served.remove_launch()
+                    return
+                wanted = None
+                if is_locked(served.watchdog):
+                    # The watchdog stops the server when it gets this lock.
+                    fcntl.flock(directory, fcntl.LOCK_UN)
+                elif is_exclusive:
+                    wanted = signal.SIGTERM
+                if time.monotonic() > kill_at:
+                    wanted = signal.SIGKILL
+                if wanted and wanted != sent and (pid := served.server_pid(1, ping=False)):
+                    sent = wanted
+                    with contextlib.suppress(ProcessLookupError):
+                        os.kill(pid, wanted)
+                deadline.pause()
 
 
-def _flags(settings: Mapping[str, bool | int | str]) -> list[str]:
-    flags = []
-    for name, value in sorted(settings.items()):
-        if name in _FIXED_SETTINGS:
-            raise ServerError(f"serve chooses the setting {name} itself")
-        text = ("yes" if value else "no") if isinstance(value, bool) else str(value)
-        flags += [f"--{name.replace('_', '-')}", text]
-    return flags
+def _seconds(timeout: object) -> float:
+    if isinstance(timeout, bool) or not isinstance(timeout, numbers.Real):
+        raise TypeError(f"timeout must be a number of seconds, not {type(timeout).__name__}")
+    if not float(timeout) >= 0:
+        raise InvalidArgumentError(f"timeout must be at least 0, not {timeout}")
+    return min(float(timeout), _TIMEOUT_SECONDS_MAX)
 
 
 def _is_for_other_servers(variable: str) -> bool:
@@ -220,44 +251,3 @@ def _program() -> Path:
         if program.is_file():
             return program
     raise ServerError("the program nokv is missing: install the wheel again")
-
-
-@contextlib.contextmanager
-def _opened(path: Path) -> Iterator[int]:
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        yield descriptor
-    finally:
-        # Closing would not release a lock if another thread has forked meanwhile.
-        fcntl.flock(descriptor, fcntl.LOCK_UN)
-        os.close(descriptor)
-
-
-@contextlib.contextmanager
-def _locked(path: Path) -> Iterator[None]:
-    with _opened(path) as descriptor:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
-
-
-def _try_lock(descriptor: int, mode: int) -> bool:
-    try:
-        fcntl.flock(descriptor, mode | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True
-
-
-@contextlib.contextmanager
-def _connect(address: str, timeout: float) -> Iterator[socket.socket]:
-    with socket.socket(socket.AF_UNIX) as connection:
-        connection.settimeout(timeout)
-        connection.connect(address)
-        yield connection
-
-
-def _peer(connection: socket.socket) -> int:
-    """Return the id of the process that listens. Unlike a pidfile, this cannot be stale."""
-    credentials = struct.Struct("iII")
-    pid: int = credentials.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, credentials.size))[0]
-    return pid

@@ -1,57 +1,129 @@
-"""Runs the server of `serve`, and stops it when no handle is left: `_watchdog.py PROGRAM DIR [FLAG...]`.
+"""Runs the server of `serve`, restarts it after a crash, and stops it when unused: `_watchdog.py PROGRAM DIR`.
 
-It runs as a script in a process of its own, so it also notices handles whose processes were killed. `_server.py`
+It runs as a script in a process of its own, so it also notices handles whose processes were killed. `_served.py`
 describes the locks.
 """
 
+from __future__ import annotations
+
 import fcntl
 import os
+import signal
 import subprocess
 import sys
 import threading
+import time
+from pathlib import Path
 
-# After this time the server is killed, which loses no acknowledged write.
-STOP_SECONDS_MAX = 60
-# The size of `sun_path`, without its terminator.
-_SOCKET_PATH_BYTES_MAX = 107
+if __name__ == "__main__":
+    sys.path.append(str(Path(__file__).parent.parent))
+
+from nokv import _settings
+from nokv._served import POLL_SECONDS, STOP_SECONDS_MAX, Served
+
+_BACKOFF_FIRST_SECONDS = 0.05
+_BACKOFF_SECONDS_MAX = 3
+# A server that ran this long resets the backoff.
+_STABLE_SECONDS = 10
+_FAILED_STARTS_MAX = 8
 
 
-def socket_path(path: str, directory: int) -> str:
-    """Return the address of the server of `path`, which this process has open as `directory`."""
-    address = f"{path}/.serve/redis.sock"
-    if len(os.fsencode(address)) <= _SOCKET_PATH_BYTES_MAX:
-        return address
-    # A shorter name for the same file. Not /proc/self, because other processes use it too.
-    return f"/proc/{os.readlink('/proc/self')}/fd/{directory}/.serve/redis.sock"
+class _Watchdog:
+    def __init__(self, program: str, served: Served) -> None:
+        self._program, self._served = program, served
+        self._unused = threading.Event()
+        # Held to start a server and to set `_unused`, so that none starts afterwards.
+        self._starting = threading.Lock()
+        self._server: subprocess.Popen[bytes] | None = None
+
+    def supervise(self) -> None:
+        backoff, failed_starts, is_restart = _BACKOFF_FIRST_SECONDS, 0, False
+        while server := self._start():
+            start = time.monotonic()
+            failed_starts = 0 if self._becomes_ready(server) else failed_starts + 1
+            status = server.wait()
+            # SHUTDOWN is no crash, and `serve` reports a server that refuses to start.
+            if status == 0 or (status > 0 and failed_starts and not is_restart):
+                return
+            print(f"the server ended with status {status}", file=sys.stderr)
+            if time.monotonic() - start > _STABLE_SECONDS:
+                backoff = _BACKOFF_FIRST_SECONDS
+            if failed_starts == _FAILED_STARTS_MAX or self._unused.wait(backoff):
+                return
+            backoff, is_restart = min(2 * backoff, _BACKOFF_SECONDS_MAX), True
+
+    def stop_when_unused(self) -> None:
+        # Held until this process exits.
+        fcntl.flock(os.open(self._served.root, os.O_RDONLY), fcntl.LOCK_EX)
+        with self._starting:
+            try:
+                self._served.remove_launch()
+            except OSError as error:
+                print(f"cannot remove the saved settings: {error}", file=sys.stderr)
+            self._unused.set()
+        if self._server is not None:
+            self._server.terminate()
+            time.sleep(STOP_SECONDS_MAX)
+            self._server.kill()
+
+    def _becomes_ready(self, server: subprocess.Popen[bytes]) -> bool:
+        while server.poll() is None:
+            if self._served.server_pid(1, ping=True) is not None:
+                return True
+            time.sleep(POLL_SECONDS)
+        return False
+
+    def _start(self) -> subprocess.Popen[bytes] | None:
+        with self._starting:
+            launch = self._served.load_launch()
+            # The settings are also gone if the directory was deleted.
+            if launch is None or self._unused.is_set():
+                return None
+            cwd = launch["cwd"] if os.access(launch["cwd"], os.X_OK) else None
+            with self._served.alive.open() as alive:
+                fcntl.flock(alive, fcntl.LOCK_EX)
+                self._server = subprocess.Popen(self._command(launch["settings"]), pass_fds=[alive.fileno()], cwd=cwd)
+            return self._server
+
+    def _command(self, settings: dict[str, str]) -> list[str]:
+        served = self._served
+        # The server must remain this process's child, whatever a configuration file says.
+        command = [self._program, "redis", "--workdir", served.path(), "--daemonize", "no", "--port", "0"]
+        # The server unlinks this path when it exits. By then, the usual one may be the socket of another server.
+        command += ["--unixsocket", served.shared_path("redis.sock"), "--unixsocketperm", "600"]
+        secrets = b""
+        for name, text in settings.items():
+            if _settings.is_secret(name):
+                secrets += _settings.line(name, text)
+            else:
+                command += [f"--{name}", self._file_or_copy(name, text) if name in ("config", "include") else text]
+        if secrets:
+            served.write("launch-secrets.conf", secrets)
+            command += ["--include", served.shared_path("launch-secrets.conf")]
+        return command
+
+    def _file_or_copy(self, name: str, path: str) -> str:
+        """Return `path`, or its copy from an earlier start if it was a temporary file."""
+        copy = f"launch-{name}{Path(path).suffix}"
+        if os.path.isfile(path) and os.access(path, os.R_OK):
+            self._served.write(copy, Path(path).read_bytes())
+        elif (self._served.state / copy).exists():
+            return self._served.shared_path(copy)
+        return path
 
 
-def main(program: str, path: str, *flags: str) -> None:
-    directory = os.open(path, os.O_RDONLY)
-    alive = os.open(f"{path}/.serve/alive", os.O_RDONLY | os.O_CREAT, 0o600)
-    try:
-        fcntl.flock(alive, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        # A caller was killed just after it had started another watchdog.
-        return
+def main(program: str, path: str) -> None:
+    # Both are inherited from the caller. If SIGCHLD is ignored, every exit status reads as 0.
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, [])
+    served = Served(Path(path))
+    fcntl.flock(os.open(served.watchdog, os.O_RDONLY), fcntl.LOCK_EX)
     # The caller waits for the parent, so it is left with no child process to reap.
     if os.fork():
         os._exit(0)
-    listen = ["--port", "0", "--unixsocket", socket_path(path, directory), "--unixsocketperm", "600"]
-    # The server must remain this process's child, whatever a configuration file says.
-    command = [program, "redis", "--workdir", path, "--daemonize", "no", *listen, *flags]
-    server = subprocess.Popen(command, pass_fds=[alive])
-    os.close(alive)
-
-    def stop_when_unused() -> None:
-        fcntl.flock(directory, fcntl.LOCK_EX)
-        server.terminate()
-        try:
-            server.wait(STOP_SECONDS_MAX)
-        except subprocess.TimeoutExpired:
-            server.kill()
-
-    threading.Thread(target=stop_when_unused, daemon=True).start()
-    server.wait()
+    watchdog = _Watchdog(program, served)
+    threading.Thread(target=watchdog.stop_when_unused, daemon=True).start()
+    watchdog.supervise()
 
 
 if __name__ == "__main__":
