@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
+import os
 import random
 import time
-from collections.abc import Callable, ItemsView, Iterator, Mapping, MutableMapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, MutableMapping, ValuesView
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from . import _fork, _nokv
-from ._errors import ConflictError
+from ._errors import ClosedError, ConflictError, NotFoundError
 
 if TYPE_CHECKING:
     from os import PathLike
-    from typing import Self
 
-    _Range = tuple[bytes | None, bytes | None, bytes | None, bool]
+    from _typeshed import SupportsKeysAndGetItem
+    from typing_extensions import Self  # noqa: UP035
+
+    from ._nokv import _Bytes, _Range
+
+    _Key = TypeVar("_Key", bound=_Bytes)
 
 _T = TypeVar("_T")
 _ALL = (None, None, None, False)
@@ -34,13 +39,20 @@ class _Sorted(Mapping[bytes, bytes]):
     if TYPE_CHECKING:
 
         def _scan(self, range: _Range, columns: Literal["keys", "values", "items"]) -> _nokv.Scan[Any]: ...
+        @overload
+        def get(self, key: _Bytes, default: None = None) -> bytes | None: ...
+        @overload
+        def get(self, key: _Bytes, default: bytes) -> bytes: ...
+        @overload
+        def get(self, key: _Bytes, default: _T) -> bytes | _T: ...
+        def get(self, key: _Bytes, default: object = None) -> object: ...
 
     def scan(
         self,
-        start: bytes | None = None,
-        stop: bytes | None = None,
+        start: _Bytes | None = None,
+        stop: _Bytes | None = None,
         *,
-        prefix: bytes | None = None,
+        prefix: _Bytes | None = None,
         reverse: bool = False,
     ) -> _nokv.Scan[tuple[bytes, bytes]]:
         """Iterate over the (key, value) pairs with `start <= key < stop` whose keys begin with `prefix`.
@@ -51,10 +63,10 @@ class _Sorted(Mapping[bytes, bytes]):
 
     def scan_keys(
         self,
-        start: bytes | None = None,
-        stop: bytes | None = None,
+        start: _Bytes | None = None,
+        stop: _Bytes | None = None,
         *,
-        prefix: bytes | None = None,
+        prefix: _Bytes | None = None,
         reverse: bool = False,
     ) -> _nokv.Scan[bytes]:
         """As `scan`, but read only the keys."""
@@ -77,6 +89,37 @@ class _Sorted(Mapping[bytes, bytes]):
 
     def values(self) -> ValuesView[bytes]:
         return _Values(self)
+
+
+class _Mutable(_Sorted, MutableMapping[bytes, bytes]):
+    """Widens the inherited methods to all types of byte strings."""
+
+    __slots__ = ()
+
+    if TYPE_CHECKING:
+
+        @overload
+        def pop(self, key: _Bytes, /) -> bytes: ...
+        @overload
+        def pop(self, key: _Bytes, /, default: bytes) -> bytes: ...
+        @overload
+        def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
+        def pop(self, key: _Bytes, /, default: object = ...) -> object: ...
+        def __setitem__(self, key: _Bytes, value: _Bytes, /) -> None: ...
+        def __getitem__(self, key: _Bytes, /) -> bytes: ...
+
+        # Without keyword arguments, whose keys would be text.
+        def update(
+            self, other: SupportsKeysAndGetItem[_Key, _Bytes] | Iterable[tuple[_Bytes, _Bytes]] = (), /
+        ) -> None: ...
+
+    def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
+        if (value := self.get(key)) is not None:
+            return value
+        if not isinstance(default, (bytes, bytearray, memoryview)):
+            raise TypeError(f"default must be bytes, not {'None' if default is _REQUIRED else type(default).__name__}")
+        self[key] = default
+        return self[key]
 
 
 # The standard views look up each key again, which is slower and fails if the key was deleted meanwhile.
@@ -130,7 +173,7 @@ class Batch(_nokv.Batch):
         _finish(self, exception)
 
 
-class Transaction(_nokv.Transaction, _Sorted, MutableMapping[bytes, bytes]):
+class Transaction(_nokv.Transaction, _Mutable):
     """A snapshot plus the transaction's own writes. A `with` block commits them, unless it raises.
 
     The commit raises ConflictError if another writer changed a key or a range that the transaction read.
@@ -149,17 +192,53 @@ class Transaction(_nokv.Transaction, _Sorted, MutableMapping[bytes, bytes]):
         _finish(self, exception)
 
 
-class Db(_nokv.Db, _Sorted, MutableMapping[bytes, bytes]):
+class Db(_nokv.Db, _Mutable):
     """A database in the directory `path`: a sorted, persistent mapping of bytes to bytes that threads may share.
 
     Keyword arguments are the engine's options, such as `read_only=True` or `block_cache_bytes="64MiB"`. A write
     survives a crash of the process. It survives a power failure after `sync` or `close`, or with `sync_writes=True`.
+
+    A read-only database shows the data as of its open. A forked child can use it, and unpickling opens it again.
     """
 
     __slots__ = ("__weakref__",)
 
-    def __init__(self, path: str | PathLike[str], **options: bool | float | str) -> None:
+    def __new__(cls, /, *arguments: Any, **options: Any) -> Self:
+        # These are the arguments of a subclass's constructor, which may mean anything.
+        path = arguments[0] if arguments else options.pop("path", None)
+        is_complete = path is not None and len(arguments) <= 1
+        self = super().__new__(cls, (path, options) if is_complete else None)
         _fork.watch(self)
+        if is_complete and cls.__new__ is not Db.__new__:
+            # The subclass chose them.
+            _nokv.Db._open(self, path, options)
+        return self
+
+    def __init__(self, path: str | PathLike[str], **options: bool | float | str) -> None:
+        current = self._open_options()
+        if current is None:
+            _nokv.Db._open(self, path, options)
+            return
+        is_open_by_new = type(self).__new__ is not Db.__new__
+        if is_open_by_new and type(self).__init__ is Db.__init__:
+            return
+        ignored = [name for name, value in options.items() if (name, value) not in current.items()]
+        if not is_open_by_new and os.path.abspath(path) != os.path.abspath(self.path):
+            ignored.append("path")
+        if ignored:
+            raise TypeError(f"the database is already open, so {', '.join(ignored)} cannot be changed")
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        is_closed, options, directory = self.closed, self._open_options(), self._directory_descriptor()
+        if not (options and options.get("read_only")):
+            raise TypeError("only a Db with read_only=True can be pickled or copied: writers share nokv.serve")
+        if is_closed or directory is None:
+            raise ClosedError("the database is closed")
+        if os.fstat(directory).st_nlink == 0:
+            raise NotFoundError(f"{self.path} was deleted")
+        # The attributes of a subclass. `object` has the method from Python 3.11.
+        state = self.__getstate__() if hasattr(self, "__getstate__") else getattr(self, "__dict__", None)
+        return _reopen, (type(self), os.readlink(f"/proc/self/fd/{directory}"), options), state
 
     def snapshot(self) -> Snapshot:
         """Return a read-only view of the current state. It retains old data until it is closed."""
@@ -189,12 +268,12 @@ class Db(_nokv.Db, _Sorted, MutableMapping[bytes, bytes]):
 
     # Programs rely on these three being atomic among threads, as they are for a dict.
     @overload
-    def pop(self, key: bytes, /) -> bytes: ...
+    def pop(self, key: _Bytes, /) -> bytes: ...
     @overload
-    def pop(self, key: bytes, /, default: bytes) -> bytes: ...
+    def pop(self, key: _Bytes, /, default: bytes) -> bytes: ...
     @overload
-    def pop(self, key: bytes, /, default: _T) -> bytes | _T: ...
-    def pop(self, key: bytes, /, default: object = _REQUIRED) -> object:
+    def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
+    def pop(self, key: _Bytes, /, default: object = _REQUIRED) -> object:
         """Atomically delete `key` and return its value. If it is absent, return `default` or raise KeyError."""
         return self.transact(lambda tx: tx.pop(key) if default is _REQUIRED else tx.pop(key, default))
 
@@ -205,7 +284,7 @@ class Db(_nokv.Db, _Sorted, MutableMapping[bytes, bytes]):
                 return key, value
         raise KeyError("the database is empty")
 
-    def setdefault(self, key: bytes, /, default: bytes) -> bytes:
+    def setdefault(self, key: _Bytes, default: _Bytes = _REQUIRED) -> bytes:
         """Atomically set `key` to `default` if it is absent, and return its value."""
         return self.transact(lambda tx: tx.setdefault(key, default))
 
@@ -223,4 +302,13 @@ class Db(_nokv.Db, _Sorted, MutableMapping[bytes, bytes]):
         self.close()
 
     def __repr__(self) -> str:
+        if self._open_options() is None:
+            return "<nokv.Db (not open)>"
         return f"<nokv.Db {str(self.path)!r}{' (closed)' if self.closed else ''}>"
+
+
+def _reopen(cls: type[Db], path: str, options: dict[str, Any]) -> Db:
+    """Unpickle a read-only database. As usual for pickle, a subclass's constructor does not run."""
+    db = Db.__new__(cls)
+    _nokv.Db._open(db, path, options)
+    return db

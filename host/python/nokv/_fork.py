@@ -1,13 +1,14 @@
 """Closes a forked child's copies of the lock files.
 
 A lock lasts until every copy of its descriptor is closed. Without this, the workers of a parent that was killed would
-keep its databases locked. The child never drops the engine's objects (`src/fork.rs`), so nothing closes them twice.
+keep its databases locked. The child never drops a writable engine (`src/fork.rs`), so nothing closes them twice.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import posix
 import weakref
 
 from . import _nokv
@@ -23,9 +24,10 @@ def watch(db: _nokv.Db) -> None:
 def _close_lock_files() -> None:
     locks = []
     for db in _databases.values():
-        # A closed database may have been deleted.
-        with contextlib.suppress(OSError):
-            locks.append(os.stat(db.path / "LOCK"))
+        if (directory := db._directory_descriptor()) is not None:
+            # The database may have been deleted.
+            with contextlib.suppress(FileNotFoundError):
+                locks.append(os.stat("LOCK", dir_fd=directory))
     _databases.clear()
     if not locks or not os.path.isdir("/dev/fd"):
         return
@@ -34,7 +36,8 @@ def _close_lock_files() -> None:
         with contextlib.suppress(OSError):
             file = os.fstat(descriptor)
             if any(os.path.samestat(file, lock) for lock in locks):
-                os.close(descriptor)
+                # Not `os.close`, which gevent defers.
+                posix.close(descriptor)
 
 
 os.register_at_fork(after_in_child=_close_lock_files)

@@ -1,48 +1,90 @@
-//! Conversions of Python arguments: byte strings, TTLs and options.
+//! Conversions of Python arguments: byte strings, flags, paths, TTLs and options. Each error names its argument.
 
 use std::fmt::Write;
 use std::ops::Deref;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use nokv_db::{Error, Expiry, Options};
-use pyo3::exceptions::PyTypeError;
+use pyo3::exceptions::{PyOverflowError, PyTypeError, PyValueError};
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyByteArray, PyBytes, PyDelta, PyDict, PyFloat, PyInt, PyMemoryView, PyString};
 
 use crate::error::{invalid, raise};
 
-/// A key or a value. Mutable buffers are copied, because another thread could change them once the GIL is released.
-#[derive(Clone)]
-pub struct Bytes<'py>(Bound<'py, PyBytes>);
+#[cold]
+fn wrong_type(name: &str, expected: &str, object: &Bound<'_, PyAny>) -> PyErr {
+    match object.get_type().name() {
+        Ok(found) => PyTypeError::new_err(format!("{name} must be {expected}, not {found}")),
+        Err(error) => error,
+    }
+}
 
-impl<'py> FromPyObject<'_, 'py> for Bytes<'py> {
+const NAMES: [&str; 5] = ["key", "value", "start", "stop", "prefix"];
+pub type Key<'py> = Bytes<'py, 0>;
+pub type NewValue<'py> = Bytes<'py, 1>;
+pub type Start<'py> = Bytes<'py, 2>;
+pub type Stop<'py> = Bytes<'py, 3>;
+pub type Prefix<'py> = Bytes<'py, 4>;
+
+/// The argument `NAMES[NAME]`. Mutable buffers are copied, because another thread could change them once the GIL is
+/// released.
+#[derive(Clone)]
+pub struct Bytes<'py, const NAME: usize>(Bound<'py, PyBytes>);
+
+impl<'py, const NAME: usize> FromPyObject<'_, 'py> for Bytes<'py, NAME> {
     type Error = PyErr;
 
     #[inline]
     fn extract(object: Borrowed<'_, 'py, PyAny>) -> PyResult<Self> {
         match object.cast_exact::<PyBytes>() {
             Ok(bytes) => Ok(Self(bytes.to_owned())),
-            Err(_) => convert(&object).map(Self),
+            Err(_) => convert(NAMES[NAME], &object).map(Self),
         }
     }
 }
 
 #[cold]
-fn convert<'py>(object: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
+fn convert<'py>(name: &str, object: &Bound<'py, PyAny>) -> PyResult<Bound<'py, PyBytes>> {
     if let Ok(bytes) = object.cast::<PyBytes>() {
         return Ok(bytes.clone());
     }
     if object.is_instance_of::<PyByteArray>() || object.is_instance_of::<PyMemoryView>() {
         return Ok(object.py().get_type::<PyBytes>().call1((object,))?.cast_into()?);
     }
-    Err(PyTypeError::new_err(format!("keys and values must be bytes, not {}", object.get_type().name()?)))
+    Err(wrong_type(name, "bytes", object))
 }
 
-impl Deref for Bytes<'_> {
+impl<const NAME: usize> Deref for Bytes<'_, NAME> {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
         self.0.as_bytes()
+    }
+}
+
+pub fn flag(name: &str, object: &Bound<'_, PyAny>) -> PyResult<bool> {
+    object.extract().map_err(|_| wrong_type(name, "bool", object))
+}
+
+/// Returns the argument `path` as an absolute path, because the program may change its directory.
+pub fn path(object: &Bound<'_, PyAny>) -> PyResult<String> {
+    let path: PathBuf =
+        object.extract().map_err(|error| named(error, "path", "str or os.PathLike[str]", object))?;
+    let absolute = std::path::absolute(&path).map_err(|error| invalid(format!("path {path:?}: {error}")))?;
+    let text = absolute.components().collect::<PathBuf>().into_os_string().into_string();
+    text.map_err(|path| invalid(format!("path {path:?} is not UTF-8")))
+}
+
+/// Adds the argument's name to the error of a conversion.
+fn named(error: PyErr, name: &str, expected: &str, object: &Bound<'_, PyAny>) -> PyErr {
+    let py = object.py();
+    if error.is_instance_of::<PyTypeError>(py) {
+        wrong_type(name, expected, object)
+    } else if error.is_instance_of::<PyOverflowError>(py) || error.is_instance_of::<PyValueError>(py) {
+        invalid(format!("{name}: {}", error.value(py)))
+    } else {
+        error
     }
 }
 
@@ -53,12 +95,14 @@ impl FromPyObject<'_, '_> for Ttl {
     type Error = PyErr;
 
     fn extract(object: Borrowed<'_, '_, PyAny>) -> PyResult<Self> {
+        const EXPECTED: &str = "a number of seconds or a timedelta";
         let seconds: f64 = match object.extract() {
+            Ok(_) if object.is_instance_of::<PyBool>() => return Err(wrong_type("ttl", EXPECTED, &object)),
             Ok(seconds) => seconds,
             Err(_) if object.is_instance_of::<PyDelta>() => {
                 object.call_method0("total_seconds")?.extract()?
             }
-            Err(error) => return Err(error),
+            Err(error) => return Err(named(error, "ttl", EXPECTED, &object)),
         };
         if !(seconds > 0.0 && seconds.is_finite()) {
             return Err(invalid(format!("ttl must be positive and finite, not {}", *object)));
@@ -69,10 +113,11 @@ impl FromPyObject<'_, '_> for Ttl {
 }
 
 /// Parses keyword arguments as the lines of an options file, so that both have the same names, units and checks.
-pub fn options(keywords: Option<&Bound<'_, PyDict>>) -> PyResult<Options> {
+pub fn options(keywords: &Bound<'_, PyDict>) -> PyResult<Options> {
     const SOURCE: &str = "options";
+    const EXPECTED: &str = "bool, int, float or str";
     let mut text = String::new();
-    for (name, value) in keywords.into_iter().flatten() {
+    for (name, value) in keywords {
         let name: String = name.extract()?;
         if name == "work_dir" {
             return Err(invalid("work_dir is not an option: the first argument is the directory".to_owned()));
@@ -80,14 +125,13 @@ pub fn options(keywords: Option<&Bound<'_, PyDict>>) -> PyResult<Options> {
         let value = if value.is_instance_of::<PyBool>() {
             toml::Value::Boolean(value.extract()?)
         } else if value.is_instance_of::<PyInt>() {
-            toml::Value::Integer(value.extract()?)
+            toml::Value::Integer(value.extract().map_err(|error| named(error, &name, EXPECTED, &value))?)
         } else if value.is_instance_of::<PyFloat>() {
             toml::Value::Float(value.extract()?)
         } else if value.is_instance_of::<PyString>() {
-            toml::Value::String(value.extract()?)
+            toml::Value::String(value.extract().map_err(|error| named(error, &name, EXPECTED, &value))?)
         } else {
-            let found = value.get_type().name()?;
-            return Err(PyTypeError::new_err(format!("{name} must be bool, int, float or str, not {found}")));
+            return Err(wrong_type(&name, EXPECTED, &value));
         };
         write!(text, "{}", toml::Table::from_iter([(name, value)]))
             .expect("a table of one scalar has a text");
@@ -95,7 +139,11 @@ pub fn options(keywords: Option<&Bound<'_, PyDict>>) -> PyResult<Options> {
     Options::from_toml_str(&text, SOURCE).map_err(|error| match error {
         // The caller wrote no file, so drop the location.
         Error::InvalidArgument(what) if what.starts_with(SOURCE) => {
-            invalid(what.split_once(": ").map_or(&*what, |(_, rest)| rest).to_owned())
+            let what = what.split_once(": ").map_or(&*what, |(_, rest)| rest);
+            invalid(match what.split_once(" cannot be set in a file") {
+                Some((name, _)) => format!("{name} is an option of the Rust library only"),
+                None => what.to_owned(),
+            })
         }
         other => raise(other),
     })

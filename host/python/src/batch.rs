@@ -1,9 +1,9 @@
 //! Write batches. Adding to one only copies bytes, so it keeps the GIL.
 
-use nokv_db::{CfId, WriteBatch, WriteOptions};
+use nokv_db::{CfId, WriteBatch};
 use pyo3::prelude::*;
 
-use crate::arguments::{Bytes, Ttl};
+use crate::arguments::{Key, NewValue, Start, Stop, Ttl, flag};
 use crate::db::Db;
 use crate::error::{closed, raise};
 
@@ -25,18 +25,19 @@ impl Batch {
 #[pymethods]
 impl Batch {
     #[new]
-    fn new(db: Py<Db>, sync: Option<bool>) -> PyResult<Self> {
+    fn new(db: Py<Db>, sync: Option<&Bound<'_, PyAny>>) -> PyResult<Self> {
+        let sync = sync.map(|sync| flag("sync", sync)).transpose()?;
         db.get().check()?;
         Ok(Self { batch: Some(WriteBatch::new()), sync, db })
     }
 
-    fn __setitem__(&mut self, key: Bytes<'_>, value: Bytes<'_>) -> PyResult<()> {
+    fn __setitem__(&mut self, key: Key<'_>, value: NewValue<'_>) -> PyResult<()> {
         self.set(key, value, None)
     }
 
     /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires that long after this call.
     #[pyo3(signature = (key, value, *, ttl = None))]
-    fn set(&mut self, key: Bytes<'_>, value: Bytes<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+    fn set(&mut self, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
         let expires_at = match ttl {
             Some(Ttl(expiry)) => self.db.get().engine()?.expires_at(expiry),
             None => 0,
@@ -44,25 +45,24 @@ impl Batch {
         self.add(|batch| batch.put_expiring(CfId::DEFAULT, &key, &value, expires_at))
     }
 
-    fn __delitem__(&mut self, key: Bytes<'_>) -> PyResult<()> {
+    fn __delitem__(&mut self, key: Key<'_>) -> PyResult<()> {
         self.delete(key)
     }
 
     /// Delete `key`. An absent key is not an error.
-    fn delete(&mut self, key: Bytes<'_>) -> PyResult<()> {
+    fn delete(&mut self, key: Key<'_>) -> PyResult<()> {
         self.add(|batch| batch.delete(CfId::DEFAULT, &key))
     }
 
     /// Delete the keys from `start` up to, but not including, `stop`.
-    fn delete_range(&mut self, start: Bytes<'_>, stop: Bytes<'_>) -> PyResult<()> {
+    fn delete_range(&mut self, start: Start<'_>, stop: Stop<'_>) -> PyResult<()> {
         self.add(|batch| batch.delete_range(CfId::DEFAULT, &start, &stop))
     }
 
     /// Write the batch atomically, and close it.
     fn commit(&mut self, py: Python<'_>) -> PyResult<()> {
         let batch = self.batch.take().ok_or_else(|| closed("batch"))?;
-        let options = WriteOptions { sync: self.sync, ..WriteOptions::default() };
-        self.db.get().run(py, |db| db.write(batch, &options).map(drop))
+        self.db.get().write(py, self.sync, |db, options| db.write(batch.clone(), options))
     }
 
     /// Discard the batch, and close it.

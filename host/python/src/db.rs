@@ -1,74 +1,140 @@
 //! The database. Snapshots, batches, transactions and iterators hold a reference to it, which keeps it open.
 
+use std::fs::File;
+use std::os::fd::{AsRawFd, RawFd};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Instant;
 
 use nokv_db::core::engine::ReadMode;
 use nokv_db::core::read::ReadBudget;
-use nokv_db::{BuiltinIndex, CfId, Error, StdFs, Value};
+use nokv_db::{BuiltinIndex, CfId, Error, Seq, Value, WriteBatch, WriteOptions};
+use pyo3::exceptions::PyTypeError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyDict};
 
-use crate::arguments::{self, Bytes, Ttl};
-use crate::error::{closed, invalid, missing, raise};
-use crate::fork::ProcessLocal;
+use crate::arguments::{self, Key, NewValue, Start, Stop, Ttl};
+use crate::error::{closed, missing, raise};
+use crate::files::Files;
+use crate::fork::{Access, ProcessLocal};
+use crate::open::{self, Engine};
 use crate::scan::{Columns, Range, Scan, Source};
+use crate::wait;
 
 /// The largest value that is read and verified without releasing the GIL.
 const QUICK_VALUE_BYTES_MAX: u64 = 64 << 10;
 
+/// The arguments of `Db(path, **options)`.
+type Arguments = (Py<PyAny>, Py<PyDict>);
+
 #[pyclass(module = "nokv._nokv", frozen, subclass, mapping)]
 pub struct Db {
-    /// `None` after `close`, which frees the caches and files although Python still has the object. Each call works on a
-    /// clone, and the engine's `close` waits for the calls that write.
-    engine: ProcessLocal<Mutex<Option<nokv_db::Db>>>,
+    /// Set by `__init__`, so that a subclass can choose the arguments.
+    opened: OnceLock<Opened>,
+    /// The arguments of `__new__`. They apply if a subclass uses the database without calling `__init__`.
+    fallback: Mutex<Option<Arguments>>,
     is_closed: AtomicBool,
     /// Used only with the GIL held.
     budget: Arc<ReadBudget>,
-    /// The absolute path of the database's directory.
-    #[pyo3(get)]
+}
+
+struct Opened {
+    /// `None` after `close`, which frees the caches and files although Python still has the object. Each call works on a
+    /// clone, and the engine's `close` waits for the calls that write.
+    engine: ProcessLocal<Mutex<Option<Engine>>>,
+    access: Access,
     path: PathBuf,
+    options: Py<PyDict>,
+    /// Finds the directory after a rename. `None` after `close`. Locked only with the GIL held.
+    directory: Mutex<Option<File>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Db {
-    fn slot(&self) -> PyResult<MutexGuard<'_, Option<nokv_db::Db>>> {
-        Ok(self.engine.get()?.lock().unwrap_or_else(PoisonError::into_inner))
+    #[inline]
+    fn opened(&self) -> PyResult<&Opened> {
+        self.opened.get().map_or_else(|| self.open_fallback(), Ok)
+    }
+
+    #[cold]
+    fn open_fallback(&self) -> PyResult<&Opened> {
+        let fallback = lock(&self.fallback).take();
+        if let Some((path, options)) = fallback {
+            Python::attach(|py| self._open(path.bind(py), options.bind(py)))?;
+        }
+        self.opened.get().ok_or_else(|| closed("database"))
+    }
+
+    pub fn access(&self) -> PyResult<Access> {
+        Ok(self.opened()?.access)
     }
 
     /// Raises `ForkError` or `ClosedError` unless the database is usable.
     #[inline]
     pub fn check(&self) -> PyResult<()> {
-        self.engine.get()?;
+        self.opened()?.engine.get()?;
         if self.is_closed.load(Ordering::Relaxed) { Err(closed("database")) } else { Ok(()) }
     }
 
     /// The engine, for the duration of one call.
-    pub fn engine(&self) -> PyResult<nokv_db::Db> {
-        let engine = self.slot()?.clone();
+    pub fn engine(&self) -> PyResult<Engine> {
+        let engine = lock(self.opened()?.engine.get()?).clone();
         engine.ok_or_else(|| closed("database"))
+    }
+
+    /// Repeats `attempt` for as long as it misses its deadline. An interrupted write has written nothing.
+    pub fn write(
+        &self,
+        py: Python<'_>,
+        sync: Option<bool>,
+        mut attempt: impl FnMut(&Engine, &WriteOptions) -> nokv_db::Result<Seq> + Send,
+    ) -> PyResult<()> {
+        loop {
+            let deadline = Some(Instant::now() + wait::SLICE);
+            let options = WriteOptions { sync, deadline, ..WriteOptions::default() };
+            match self.run(py, |db| Ok(attempt(db, &options)))? {
+                Err(Error::DeadlineExceeded) => wait::pause(py)?,
+                result => return result.map(drop).map_err(raise),
+            }
+        }
+    }
+
+    fn write_one(
+        &self,
+        py: Python<'_>,
+        fill: impl Fn(&Engine, &mut WriteBatch) -> nokv_db::Result<()> + Sync,
+    ) -> PyResult<()> {
+        self.write(py, None, |db, options| {
+            let mut batch = WriteBatch::new();
+            fill(db, &mut batch)?;
+            db.write(batch, options)
+        })
     }
 
     /// Runs `call` with the GIL released.
     pub fn run<T: Send>(
         &self,
         py: Python<'_>,
-        call: impl FnOnce(&nokv_db::Db) -> nokv_db::Result<T> + Send,
+        call: impl FnOnce(&Engine) -> nokv_db::Result<T> + Send,
     ) -> PyResult<T> {
         let engine = self.engine()?;
-        py.detach(move || call(&engine)).map_err(raise)
+        self.access()?.detach(py, move || call(&engine)).map_err(raise)
     }
 
     /// Runs `read` with the GIL held if the data is in memory, and otherwise again with the GIL released.
     fn read<T: Send>(
         &self,
         py: Python<'_>,
-        read: impl Fn(&nokv_db::Db, ReadMode<'_, StdFs, BuiltinIndex>) -> nokv_db::Result<T> + Send,
+        read: impl Fn(&Engine, ReadMode<'_, Files, BuiltinIndex>) -> nokv_db::Result<T> + Send,
     ) -> PyResult<T> {
         let engine = self.engine()?;
         self.budget.refill();
         match read(&engine, ReadMode::NonBlocking(&self.budget)) {
-            Err(Error::WouldBlock) => py.detach(move || read(&engine, ReadMode::Latest)),
+            Err(Error::WouldBlock) => self.access()?.detach(py, move || read(&engine, ReadMode::Latest)),
             result => result,
         }
         .map_err(raise)
@@ -102,22 +168,47 @@ pub fn or_key_error<'py>(py: Python<'py>, value: Option<Value>, key: &[u8]) -> P
 #[pymethods]
 impl Db {
     #[new]
-    #[pyo3(signature = (path, **options))]
-    fn new(py: Python<'_>, path: PathBuf, options: Option<&Bound<'_, PyDict>>) -> PyResult<Self> {
-        let mut options = arguments::options(options)?;
-        // The engine opens files by name for as long as it runs, and the program may change its directory.
-        let path = std::path::absolute(&path).map_err(|error| invalid(format!("path {path:?}: {error}")))?;
-        options.work_dir.clone_from(&path);
-        let engine = py.detach(|| nokv_db::Db::open(options)).map_err(raise)?;
-        Ok(Self {
-            engine: ProcessLocal::new(Mutex::new(Some(engine))),
+    fn new(fallback: Option<Arguments>) -> Self {
+        Self {
+            opened: OnceLock::new(),
+            fallback: Mutex::new(fallback),
             is_closed: AtomicBool::new(false),
             budget: Arc::new(ReadBudget::new(u64::MAX, QUICK_VALUE_BYTES_MAX)),
-            path,
-        })
+        }
     }
 
-    fn __getitem__<'py>(&self, py: Python<'py>, key: Bytes<'py>) -> PyResult<Bound<'py, PyBytes>> {
+    fn _open(&self, path: &Bound<'_, PyAny>, options: &Bound<'_, PyDict>) -> PyResult<()> {
+        let _unused = lock(&self.fallback).take();
+        let (path, parsed) = (arguments::path(path)?, arguments::options(options)?);
+        let access = if parsed.read_only { Access::ReadOnly } else { Access::ReadWrite };
+        let engine = open::engine(options.py(), &path, parsed)?;
+        let opened = Opened {
+            engine: ProcessLocal::new(access, Mutex::new(Some(engine))),
+            access,
+            directory: Mutex::new(Some(File::open(&path)?)),
+            path: path.into(),
+            options: options.clone().unbind(),
+        };
+        self.opened.set(opened).map_err(|_| PyTypeError::new_err("the database is already open"))
+    }
+
+    /// The absolute path at which the database was opened.
+    #[getter]
+    fn path(&self) -> PyResult<&PathBuf> {
+        Ok(&self.opened()?.path)
+    }
+
+    /// Return the options, or None before the open.
+    fn _open_options(&self) -> Option<&Py<PyDict>> {
+        self.opened.get().map(|opened| &opened.options)
+    }
+
+    /// Return a descriptor of the directory, or None unless it is open. Works in a forked child too.
+    fn _directory_descriptor(&self) -> Option<RawFd> {
+        lock(&self.opened.get()?.directory).as_ref().map(File::as_raw_fd)
+    }
+
+    fn __getitem__<'py>(&self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
         or_key_error(py, self.value(py, &key)?, &key)
     }
 
@@ -126,51 +217,54 @@ impl Db {
     fn get<'py>(
         &self,
         py: Python<'py>,
-        key: Bytes<'py>,
+        key: Key<'py>,
         default: Option<Bound<'py, PyAny>>,
     ) -> PyResult<Option<Bound<'py, PyAny>>> {
         Ok(self.value(py, &key)?.map(|value| PyBytes::new(py, &value).into_any()).or(default))
     }
 
-    fn __contains__(&self, py: Python<'_>, key: Bytes<'_>) -> PyResult<bool> {
+    fn __contains__(&self, py: Python<'_>, key: Key<'_>) -> PyResult<bool> {
         Ok(self.lifetime_ms(py, &key)?.is_some())
     }
 
     /// Return the seconds until `key` expires, or None if it never does. Raise KeyError if it is absent.
-    fn ttl(&self, py: Python<'_>, key: Bytes<'_>) -> PyResult<Option<f64>> {
+    fn ttl(&self, py: Python<'_>, key: Key<'_>) -> PyResult<Option<f64>> {
         let lifetime = self.lifetime_ms(py, &key)?.ok_or_else(|| missing(py, &key))?;
         Ok(lifetime.map(|ms| ms as f64 / 1000.0))
     }
 
-    fn __setitem__(&self, py: Python<'_>, key: Bytes<'_>, value: Bytes<'_>) -> PyResult<()> {
+    fn __setitem__(&self, py: Python<'_>, key: Key<'_>, value: NewValue<'_>) -> PyResult<()> {
         self.set(py, key, value, None)
     }
 
     /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires after that time.
     #[pyo3(signature = (key, value, *, ttl = None))]
-    fn set(&self, py: Python<'_>, key: Bytes<'_>, value: Bytes<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+    fn set(&self, py: Python<'_>, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
         let (key, value) = (&*key, &*value);
-        self.run(py, |db| match ttl {
-            None => db.set(key, value),
-            Some(Ttl(expiry)) => db.set_with_ttl(key, value, expiry),
+        self.write_one(py, |db, batch| match ttl {
+            None => batch.put(CfId::DEFAULT, key, value),
+            Some(Ttl(expiry)) => batch.put_expiring(CfId::DEFAULT, key, value, db.expires_at(expiry)),
         })
     }
 
-    fn __delitem__(&self, py: Python<'_>, key: Bytes<'_>) -> PyResult<()> {
+    fn __delitem__(&self, py: Python<'_>, key: Key<'_>) -> PyResult<()> {
         self.lifetime_ms(py, &key)?.ok_or_else(|| missing(py, &key))?;
         self.delete(py, key)
     }
 
     /// Delete `key` without reading it. An absent key is not an error.
-    fn delete(&self, py: Python<'_>, key: Bytes<'_>) -> PyResult<()> {
+    fn delete(&self, py: Python<'_>, key: Key<'_>) -> PyResult<()> {
         let key = &*key;
-        self.run(py, |db| db.del(key))
+        self.write_one(py, |_, batch| batch.delete(CfId::DEFAULT, key))
     }
 
     /// Delete the keys from `start` up to, but not including, `stop` in one write.
-    fn delete_range(&self, py: Python<'_>, start: Bytes<'_>, stop: Bytes<'_>) -> PyResult<()> {
+    fn delete_range(&self, py: Python<'_>, start: Start<'_>, stop: Stop<'_>) -> PyResult<()> {
         let (start, stop) = (&*start, &*stop);
-        self.run(py, |db| db.delete_range(CfId::DEFAULT, start, stop))
+        if start >= stop {
+            return self.check();
+        }
+        self.write_one(py, |_, batch| batch.delete_range(CfId::DEFAULT, start, stop))
     }
 
     fn _scan(this: &Bound<'_, Self>, range: Range<'_>, columns: Columns) -> PyResult<Scan> {
@@ -190,27 +284,34 @@ impl Db {
     }
 
     /// Write a consistent copy of the database into `path`, a missing or empty directory.
-    fn checkpoint(&self, py: Python<'_>, path: PathBuf) -> PyResult<()> {
-        let path = path.to_str().ok_or_else(|| invalid(format!("path {path:?} is not UTF-8")))?;
-        self.run(py, |db| db.checkpoint(path).map(drop))
-    }
-
-    /// Wait for running writes, sync, and release the directory. Does nothing if closed, or in a forked child.
-    fn close(&self, py: Python<'_>) -> PyResult<()> {
-        let Ok(slot) = self.engine.get() else { return Ok(()) };
-        let lock = || slot.lock().unwrap_or_else(PoisonError::into_inner);
-        // The slot stays filled meanwhile, so that a concurrent `close` also waits for the end.
-        let Some(engine) = lock().clone() else { return Ok(()) };
-        self.is_closed.store(true, Ordering::Relaxed);
-        py.detach(move || {
-            let result = engine.close();
-            *lock() = None;
-            result
-        })
+    fn checkpoint(&self, py: Python<'_>, path: &Bound<'_, PyAny>) -> PyResult<()> {
+        let (path, engine) = (arguments::path(path)?, self.engine()?);
+        let call = move || engine.checkpoint(&path).map(drop);
+        match self.access()? {
+            Access::ReadWrite => wait::on_thread(py, call)?,
+            Access::ReadOnly => Access::ReadOnly.detach(py, call),
+        }
         .map_err(raise)
     }
 
-    /// Whether the database is closed, or belongs to the parent of this forked process.
+    /// Wait for running writes, sync, and release the directory. Does nothing if `closed` is true.
+    fn close(&self, py: Python<'_>) -> PyResult<()> {
+        let _unused = lock(&self.fallback).take();
+        let Some(opened) = self.opened.get() else { return Ok(()) };
+        let Ok(slot) = opened.engine.get() else { return Ok(()) };
+        // The slot stays filled meanwhile, so that a concurrent `close` also waits for the end.
+        let Some(engine) = lock(slot).clone() else { return Ok(()) };
+        self.is_closed.store(true, Ordering::Relaxed);
+        let result = opened.access.detach(py, move || {
+            let result = engine.close();
+            *lock(slot) = None;
+            result
+        });
+        *lock(&opened.directory) = None;
+        result.map_err(raise)
+    }
+
+    /// Whether the database is closed, or is writable and belongs to the parent of this forked process.
     #[getter]
     fn closed(&self) -> bool {
         self.check().is_err()

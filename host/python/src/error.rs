@@ -55,7 +55,7 @@ pub fn closed(what: &str) -> PyErr {
 
 #[cold]
 pub fn forked() -> PyErr {
-    let text = "the database belongs to the process that opened it, and a forked child cannot use it: \
+    let text = "a writable database belongs to the process that opened it, and a forked child cannot use it: \
                 open it again with read_only=True, or share data through nokv.serve";
     exception("ForkError", (text,))
 }

@@ -5,23 +5,28 @@
 //!    computing, so point reads first try without waiting, and iterators read many rows at a time.
 //! 2. No lock is held while the GIL is taken back: Python stops a daemon thread there when the interpreter exits.
 //! 3. The engine's threads never call Python.
-//! 4. A forked child neither uses nor drops an engine object of its parent: see [`fork`].
+//! 4. A forked child neither uses nor drops a writable engine of its parent: see [`fork`].
 #![forbid(unsafe_code)]
 
 mod arguments;
 mod batch;
 mod db;
 mod error;
+mod files;
 mod fork;
+mod open;
+mod pin;
 mod scan;
 mod snapshot;
 mod transaction;
+mod wait;
 
 use pyo3::prelude::*;
 
 #[pymodule(gil_used = true)]
 fn _nokv(module: &Bound<'_, PyModule>) -> PyResult<()> {
     error::load_classes(module.py())?;
+    fork::register_hooks(module)?;
     module.add_class::<batch::Batch>()?;
     module.add_class::<db::Db>()?;
     module.add_class::<scan::Scan>()?;

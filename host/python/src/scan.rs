@@ -5,15 +5,17 @@
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
-use nokv_db::{BuiltinIndex, Error, IterOptions, StdFs, TransactionIter};
+use nokv_db::{BuiltinIndex, Error, IterOptions, TransactionIter};
 use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBytes, PyTuple};
 
-use crate::arguments::Bytes;
+use crate::arguments::{Prefix, Start, Stop, flag};
 use crate::db::Db;
 use crate::error::raise;
+use crate::files::Files;
 use crate::fork::ProcessLocal;
+use crate::open::Engine;
 
 const CHUNK_ROWS_MIN: usize = 8;
 const CHUNK_ROWS_MAX: usize = 4096;
@@ -22,13 +24,20 @@ const CHUNK_BYTES_MAX: usize = 256 << 10;
 
 /// The bounds and direction of a scan: start, stop, prefix, reverse.
 #[derive(FromPyObject)]
-pub struct Range<'py>(Option<Bytes<'py>>, Option<Bytes<'py>>, Option<Bytes<'py>>, bool);
+pub struct Range<'py>([Bound<'py, PyAny>; 4]);
 
 impl Range<'_> {
-    fn options(self, columns: Columns) -> IterOptions {
-        let [lower, upper, prefix] = [self.0, self.1, self.2].map(|bound| bound.map(|bytes| bytes.to_vec()));
-        let key_only = columns == Columns::Keys;
-        IterOptions { lower, upper, prefix, reverse: self.3, key_only, ..IterOptions::default() }
+    /// Converts here and not during extraction, where PyO3 would name the tuple in place of the user's argument.
+    fn options(self, columns: Columns) -> PyResult<IterOptions> {
+        let [start, stop, prefix, reverse] = self.0;
+        Ok(IterOptions {
+            lower: start.extract::<Option<Start<'_>>>()?.map(|bytes| bytes.to_vec()),
+            upper: stop.extract::<Option<Stop<'_>>>()?.map(|bytes| bytes.to_vec()),
+            prefix: prefix.extract::<Option<Prefix<'_>>>()?.map(|bytes| bytes.to_vec()),
+            reverse: flag("reverse", &reverse)?,
+            key_only: columns == Columns::Keys,
+            ..IterOptions::default()
+        })
     }
 }
 
@@ -73,7 +82,7 @@ impl Chunk {
 
 /// One of the engine's iterators.
 pub enum Source {
-    Stored { iter: Box<nokv_db::Iter<StdFs, BuiltinIndex>>, reverse: bool },
+    Stored { iter: Box<nokv_db::Iter<Files, BuiltinIndex>>, reverse: bool },
     Transaction(Box<TransactionIter>),
 }
 
@@ -144,9 +153,9 @@ impl Scan {
         db: &Bound<'_, Db>,
         range: Range<'_>,
         columns: Columns,
-        open: impl FnOnce(&nokv_db::Db, IterOptions) -> nokv_db::Result<Source> + Send,
+        open: impl FnOnce(&Engine, IterOptions) -> nokv_db::Result<Source> + Send,
     ) -> PyResult<Self> {
-        let options = range.options(columns);
+        let options = range.options(columns)?;
         let reader = db.get().run(db.py(), |engine| {
             let source = Some(open(engine, options)?);
             let chunk =
@@ -155,7 +164,11 @@ impl Scan {
             reader.refill();
             Ok(reader)
         })?;
-        Ok(Self { reader: ProcessLocal::new(Mutex::new(reader)), columns, db: db.clone().unbind() })
+        Ok(Self {
+            reader: ProcessLocal::new(db.get().access()?, Mutex::new(reader)),
+            columns,
+            db: db.clone().unbind(),
+        })
     }
 
     fn reader(&mut self) -> PyResult<&mut Reader> {
@@ -166,11 +179,11 @@ impl Scan {
     #[inline]
     fn chunk(&mut self, py: Python<'_>) -> PyResult<&mut Chunk> {
         self.db.get().check()?;
-        let reader = self.reader()?;
+        let (access, reader) = (self.db.get().access()?, self.reader()?);
         if reader.chunk.rows.is_empty() && reader.source.is_some() {
             // `list(scan)` runs no bytecode, so Python itself would not notice Ctrl-C.
             py.check_signals()?;
-            py.detach(|| reader.refill());
+            access.detach(py, || reader.refill());
         }
         if reader.chunk.rows.is_empty()
             && let Some(error) = reader.failure.take()

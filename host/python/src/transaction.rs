@@ -1,16 +1,17 @@
 //! Transactions. Their writes only copy bytes, so they keep the GIL.
 
-use nokv_db::{BuiltinIndex, CfId, StdFs, WriteOptions};
+use nokv_db::{BuiltinIndex, CfId};
 use pyo3::prelude::*;
 use pyo3::types::PyBytes;
 
-use crate::arguments::{Bytes, Ttl};
+use crate::arguments::{Key, NewValue, Ttl, flag};
 use crate::db::{Db, or_key_error};
 use crate::error::{closed, raise};
+use crate::files::Files;
 use crate::fork::ProcessLocal;
 use crate::scan::{Columns, Range, Scan, Source};
 
-type Open = nokv_db::Transaction<'static, StdFs, BuiltinIndex>;
+type Open = nokv_db::Transaction<'static, Files, BuiltinIndex>;
 
 #[pyclass(module = "nokv._nokv", subclass, mapping)]
 pub struct Transaction {
@@ -30,23 +31,24 @@ impl Transaction {
 #[pymethods]
 impl Transaction {
     #[new]
-    fn new(db: Py<Db>, sync: Option<bool>) -> PyResult<Self> {
+    fn new(db: Py<Db>, sync: Option<&Bound<'_, PyAny>>) -> PyResult<Self> {
+        let sync = sync.map(|sync| flag("sync", sync)).transpose()?;
         let transaction = db.get().engine()?.begin().map_err(raise)?.into_owned();
-        Ok(Self { transaction: ProcessLocal::new(Some(transaction)), sync, db })
+        Ok(Self { transaction: ProcessLocal::new(db.get().access()?, Some(transaction)), sync, db })
     }
 
-    fn __getitem__<'py>(&mut self, py: Python<'py>, key: Bytes<'py>) -> PyResult<Bound<'py, PyBytes>> {
-        let (transaction, key) = (self.open()?, &*key);
-        or_key_error(py, py.detach(|| transaction.get(CfId::DEFAULT, key)).map_err(raise)?, key)
+    fn __getitem__<'py>(&mut self, py: Python<'py>, key: Key<'py>) -> PyResult<Bound<'py, PyBytes>> {
+        let (access, transaction, key) = (self.db.get().access()?, self.open()?, &*key);
+        or_key_error(py, access.detach(py, || transaction.get(CfId::DEFAULT, key)).map_err(raise)?, key)
     }
 
-    fn __setitem__(&mut self, key: Bytes<'_>, value: Bytes<'_>) -> PyResult<()> {
+    fn __setitem__(&mut self, key: Key<'_>, value: NewValue<'_>) -> PyResult<()> {
         self.set(key, value, None)
     }
 
     /// Set `key` to `value`. With `ttl` (seconds or a timedelta), the key expires that long after this call.
     #[pyo3(signature = (key, value, *, ttl = None))]
-    fn set(&mut self, key: Bytes<'_>, value: Bytes<'_>, ttl: Option<Ttl>) -> PyResult<()> {
+    fn set(&mut self, key: Key<'_>, value: NewValue<'_>, ttl: Option<Ttl>) -> PyResult<()> {
         let transaction = self.open()?;
         match ttl {
             None => transaction.set(CfId::DEFAULT, &key, &value),
@@ -55,13 +57,13 @@ impl Transaction {
         .map_err(raise)
     }
 
-    fn __delitem__<'py>(&mut self, py: Python<'py>, key: Bytes<'py>) -> PyResult<()> {
+    fn __delitem__<'py>(&mut self, py: Python<'py>, key: Key<'py>) -> PyResult<()> {
         self.__getitem__(py, key.clone())?;
         self.delete(key)
     }
 
     /// Delete `key` without reading it. An absent key is not an error.
-    fn delete(&mut self, key: Bytes<'_>) -> PyResult<()> {
+    fn delete(&mut self, key: Key<'_>) -> PyResult<()> {
         self.open()?.del(CfId::DEFAULT, &key).map_err(raise)
     }
 
@@ -75,9 +77,8 @@ impl Transaction {
 
     /// Commit and close the transaction. Raise ConflictError if something that it read has changed.
     fn commit(&mut self, py: Python<'_>) -> PyResult<()> {
-        let transaction = self.transaction.get_mut()?.take().ok_or_else(|| closed("transaction"))?;
-        let options = WriteOptions { sync: self.sync, ..WriteOptions::default() };
-        self.db.get().run(py, |_| transaction.commit(&options).map(drop))
+        let mut transaction = self.transaction.get_mut()?.take().ok_or_else(|| closed("transaction"))?;
+        self.db.get().write(py, self.sync, |_, options| transaction.try_commit(options))
     }
 
     /// Discard the writes, and close the transaction.

@@ -43,7 +43,19 @@ db["text"] = b""  # type: ignore[index]
 db.snapshot()[b""] = b""  # type: ignore[index]
 value: bytes = db.get(b"")  # type: ignore[assignment]
 key: str = next(db.transaction().scan_keys())  # type: ignore[assignment]
+nokv.Db("db", read_only=None)  # type: ignore[arg-type]
+nokv.serve("db", requirepass=None)  # type: ignore[arg-type]
 """
+    right = """import nokv, pathlib
+db, array, view = nokv.Db("db"), bytearray(), memoryview(b"")
+db[array] = db.batch()[view] = db.transaction()[view] = array
+db.update({b"": array})
+db.transaction().update([(array, view)])
+db.scan(array, view, prefix=array)
+values: list[bytes] = [db.snapshot().get(view, b""), db.transaction().pop(array), db.setdefault(view, array)]
+nokv.serve("db", config=pathlib.Path("redis.conf"))
+"""
+    (tmp_path / "right.py").write_text(right)
     (tmp_path / "wrong.py").write_text(wrong)
     succeeds(tmp_path, "-m", "mypy", "--strict", ".")
     succeeds(tmp_path, "-m", "mypy.stubtest", "nokv._nokv")
