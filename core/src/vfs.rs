@@ -13,6 +13,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use core::panic::{RefUnwindSafe, UnwindSafe};
 
 /// What kind of failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -38,6 +39,8 @@ pub enum IoErrorKind {
     InvalidInput,
     /// Anything else.
     Other,
+    /// An [anchored](Vfs::anchor) directory, or its lock file, was deleted or replaced.
+    Stale,
 }
 
 /// A failed call, without its file: the caller adds that.
@@ -69,6 +72,7 @@ impl fmt::Display for IoError {
             IoErrorKind::Unsupported => "not supported by this file system",
             IoErrorKind::InvalidInput => "invalid input",
             IoErrorKind::Other => "input/output error",
+            IoErrorKind::Stale => "the directory or its lock file was deleted or replaced while in use",
         };
         f.write_str(text)?;
         if self.code != 0 { write!(f, " (code {})", self.code) } else { Ok(()) }
@@ -174,6 +178,36 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// Files take space in multiples of this many bytes. [`Store`](crate::Store) sizes its reserve by it.
     fn allocation_bytes(&self) -> u64 {
         4096
+    }
+
+    /// Opens the directory `dir`. Until the [`Anchor`] is dropped, the returned file system resolves `dir` and the paths
+    /// below it in that directory, even if the name comes to mean another one. Once a lock file that it holds there is
+    /// deleted or replaced, its calls and syncs there fail with [`IoErrorKind::Stale`].
+    ///
+    /// The default suits a file system whose directories never move. A wrapper should forward the call.
+    fn anchor(&self, _dir: &str) -> IoResult<(Self, Anchor)> {
+        Ok((self.clone(), Anchor::default()))
+    }
+}
+
+/// Keeps the directory of [`Vfs::anchor`] open.
+#[derive(Default)]
+pub struct Anchor(Option<Box<dyn Fn() -> IoResult<()> + Send + Sync + UnwindSafe + RefUnwindSafe>>);
+
+impl Anchor {
+    /// `check` owns the open directory, and implements [`Anchor::check`].
+    pub fn new(
+        check: impl Fn() -> IoResult<()> + Send + Sync + UnwindSafe + RefUnwindSafe + 'static,
+    ) -> Self {
+        Self(Some(Box::new(check)))
+    }
+
+    /// Checks that the directory may still be written.
+    ///
+    /// # Errors
+    /// [`IoErrorKind::Stale`] if it was deleted or replaced.
+    pub fn check(&self) -> IoResult<()> {
+        self.0.as_ref().map_or(Ok(()), |check| check())
     }
 }
 

@@ -17,7 +17,7 @@ use core::ops::Range;
 
 use nokv_core::sync::{Arc, Mutex};
 use nokv_core::vfs::{
-    Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap,
+    Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap,
 };
 
 /// The calls that can fail.
@@ -353,6 +353,11 @@ impl<V: Vfs> Vfs for FaultFs<V> {
 
     fn lock(&self, path: &str) -> IoResult<Self::Lock> {
         self.faults.call(Op::Lock, [path; 2], || self.inner.lock(path))
+    }
+
+    fn anchor(&self, dir: &str) -> IoResult<(Self, Anchor)> {
+        let (inner, anchor) = self.inner.anchor(dir)?;
+        Ok((Self { inner, faults: self.faults.clone() }, anchor))
     }
 
     fn free_space(&self, dir: &str) -> IoResult<u64> {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsFile, VfsMap};
 
 use crate::nowait::NoWait;
+use crate::root::Root;
 use crate::sys::{self, from_io};
 
 /// Zeros that are written at a time where the file system cannot reserve.
@@ -28,6 +29,8 @@ pub struct StdFile {
     writable: bool,
     maps: bool,
     nowait: NoWait,
+    /// The anchored directory that the file is in.
+    root: Option<Arc<Root>>,
 }
 
 const fn fail<T>(kind: IoErrorKind) -> IoResult<T> {
@@ -50,8 +53,8 @@ pub(crate) fn write_all(file: &File, mut bytes: &[u8], mut offset: u64) -> IoRes
 }
 
 impl StdFile {
-    pub(crate) fn new(file: File, writable: bool, maps: bool) -> Self {
-        Self { file: Arc::new(file), writable, maps, nowait: NoWait::default() }
+    pub(crate) fn new(file: File, writable: bool, maps: bool, root: Option<Arc<Root>>) -> Self {
+        Self { file: Arc::new(file), writable, maps, nowait: NoWait::default(), root }
     }
 
     fn check_writable(&self) -> IoResult<()> {
@@ -155,7 +158,13 @@ impl VfsFile for StdFile {
 
     /// `fdatasync` on Linux, `fcntl(F_FULLFSYNC)` on macOS, `FlushFileBuffers` on Windows.
     fn sync(&self) -> IoResult<()> {
-        if self.writable { sys::sync_data(&self.file) } else { sys::sync_read_only(&self.file) }
+        if self.writable {
+            sys::sync_data(&self.file)?
+        } else {
+            sys::sync_read_only(&self.file)?
+        }
+        // The system also syncs a deleted file without complaint.
+        self.root.as_deref().map_or(Ok(()), Root::check)
     }
 
     fn size(&self) -> IoResult<u64> {
@@ -171,7 +180,7 @@ impl VfsFile for StdFile {
             return fail(IoErrorKind::InvalidInput);
         }
         #[cfg(all(feature = "mmap", target_os = "linux"))]
-        return Ok(Box::new(crate::map::StdMap::new(&self.file, len)?));
+        return Ok(Box::new(crate::map::StdMap::new(&self.file, len, self.root.clone())?));
         #[cfg(not(all(feature = "mmap", target_os = "linux")))]
         return fail(IoErrorKind::Unsupported);
     }

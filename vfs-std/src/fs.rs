@@ -1,15 +1,19 @@
 //! [`StdFs`]: the [`Vfs`] of the operating system.
 
-use nokv_core::vfs::{Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs};
+use std::sync::Arc;
+
+use nokv_core::vfs::{Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs};
 
 use crate::file::StdFile;
 use crate::lock::{self, StdLock};
+use crate::root::{Root, RootRef};
 use crate::sys::{self, Open, from_io};
 
 /// The file system of the operating system.
 #[derive(Debug, Clone, Copy)]
 pub struct StdFs {
     maps: bool,
+    root: Option<RootRef>,
 }
 
 impl Default for StdFs {
@@ -24,12 +28,12 @@ impl StdFs {
     /// Whether they work in a given directory depends on its file system: [`nokv_core::VfsFile::map`] answers
     /// [`IoErrorKind::Unsupported`] where stores to allocated blocks could still run out of space.
     pub const fn new() -> Self {
-        Self { maps: cfg!(all(feature = "mmap", target_os = "linux")) }
+        Self { maps: cfg!(all(feature = "mmap", target_os = "linux")), root: None }
     }
 
     /// Without maps: everything goes through positional writes.
     pub const fn without_maps() -> Self {
-        Self { maps: false }
+        Self { maps: false, root: None }
     }
 
     /// Says who holds the lock file `path`, without taking the lock and without writing: an answer for tools that
@@ -39,7 +43,7 @@ impl StdFs {
     /// [`IoErrorKind::WouldBlock`] if it is held, with the process id as its code, as [`Vfs::lock`] gives it;
     /// [`IoErrorKind::PermissionDenied`] and others if the file cannot be read.
     pub fn probe_lock(&self, path: &str) -> IoResult<()> {
-        lock::probe(path)
+        lock::probe(&self.name(path)?)
     }
 
     /// Adds a note to the lock file `path`, which this process holds: one line that tells others what it does, such as
@@ -48,18 +52,30 @@ impl StdFs {
     /// # Errors
     /// The file cannot be written.
     pub fn set_lock_note(&self, path: &str, note: &str) -> IoResult<()> {
-        lock::set_note(path, note)
+        lock::set_note(&self.name(path)?, note)
     }
 
     /// The note of the process that holds the lock file `path`; `None` if it left none, or nobody holds the lock.
     pub fn lock_note(&self, path: &str) -> Option<String> {
-        lock::note(path)
+        lock::note(&self.name(path).ok()?)
     }
-}
 
-/// The empty path is the working directory.
-fn dir_path(dir: &str) -> &str {
-    if dir.is_empty() { "." } else { dir }
+    /// Returns the system's name for `path`, and the anchored directory that it is in, if any.
+    fn resolve(&self, path: &str) -> IoResult<(sys::NameBuf, Option<Arc<Root>>)> {
+        match self.root.and_then(RootRef::upgrade).and_then(|root| root.resolve(path)) {
+            Some((name, root)) => root.check().map(|()| (name, Some(root))),
+            None => Ok((path.into(), None)),
+        }
+    }
+
+    fn name(&self, path: &str) -> IoResult<sys::NameBuf> {
+        Ok(self.resolve(path)?.0)
+    }
+
+    /// The empty path is the working directory.
+    fn dir_name(&self, dir: &str) -> IoResult<sys::NameBuf> {
+        self.name(if dir.is_empty() { "." } else { dir })
+    }
 }
 
 impl Vfs for StdFs {
@@ -71,64 +87,75 @@ impl Vfs for StdFs {
     }
 
     fn create(&self, path: &str) -> IoResult<StdFile> {
-        Ok(StdFile::new(sys::open(path, Open::Create)?, true, self.maps))
+        let (name, root) = self.resolve(path)?;
+        Ok(StdFile::new(sys::open(&name, Open::Create)?, true, self.maps, root))
     }
 
     fn open(&self, path: &str, mode: OpenMode) -> IoResult<StdFile> {
         let writable = mode == OpenMode::ReadWrite;
-        let file = sys::open(path, if writable { Open::Write } else { Open::Read })?;
+        let (name, root) = self.resolve(path)?;
+        let file = sys::open(&name, if writable { Open::Write } else { Open::Read })?;
         // A directory opens for reading; it is no file all the same.
         if !file.metadata().map_err(from_io)?.is_file() {
             return Err(IoError::new(IoErrorKind::InvalidInput));
         }
-        Ok(StdFile::new(file, writable, self.maps))
+        Ok(StdFile::new(file, writable, self.maps, root))
     }
 
     fn create_dir_all(&self, path: &str) -> IoResult<()> {
-        sys::create_dir_all(dir_path(path))
+        sys::create_dir_all(&self.dir_name(path)?)
     }
 
     fn rename(&self, from: &str, to: &str) -> IoResult<()> {
-        sys::rename(from, to)
+        sys::rename(&self.name(from)?, &self.name(to)?)
     }
 
     /// In one step where the system can: by a flag of the rename, or by a second name and the removal of the first. A
     /// crash between these two leaves both names of one file, which the caller's rules for names cover. exFAT,
     /// folders that a virtual machine shares and some network drives can do neither: [`IoErrorKind::Unsupported`].
     fn rename_noreplace(&self, from: &str, to: &str) -> IoResult<()> {
-        sys::rename_noreplace(from, to)
+        sys::rename_noreplace(&self.name(from)?, &self.name(to)?)
     }
 
     fn link(&self, from: &str, to: &str) -> IoResult<()> {
-        sys::link(from, to)
+        sys::link(&self.name(from)?, &self.name(to)?)
     }
 
     fn unlink(&self, path: &str) -> IoResult<()> {
-        sys::unlink(path)
+        sys::unlink(&self.name(path)?)
     }
 
     /// Names that are not UTF-8 cannot be the engine's and are left out.
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
-        sys::list(dir_path(dir))
+        sys::list(&self.dir_name(dir)?)
     }
 
     fn size(&self, path: &str) -> IoResult<u64> {
-        let meta = sys::metadata(path)?;
-        if meta.is_file() { Ok(meta.len()) } else { Err(IoError::new(IoErrorKind::InvalidInput)) }
+        sys::file_size(&self.name(path)?)?.ok_or(IoError::new(IoErrorKind::InvalidInput))
     }
 
     /// Where a file system cannot sync a single directory, Linux syncs the whole file system instead.
     fn sync_dir(&self, dir: &str) -> IoResult<()> {
-        sys::sync_dir(dir_path(dir))
+        sys::sync_dir(&self.dir_name(dir)?)
     }
 
     fn lock(&self, path: &str) -> IoResult<StdLock> {
-        let lock = StdLock::take(path)?;
-        sys::recover_names(path)?;
+        let (name, root) = self.resolve(path)?;
+        let lock = StdLock::take(&name)?;
+        sys::recover_names(&name)?;
+        if let Some(root) = root {
+            root.watch_lock(&lock.file, name);
+        }
         Ok(lock)
     }
 
+    fn anchor(&self, dir: &str) -> IoResult<(Self, Anchor)> {
+        let opened = sys::Dir::open(&self.dir_name(dir)?)?;
+        let (root, anchor) = RootRef::new(Root::new(dir, opened, self.root.and_then(RootRef::upgrade)));
+        Ok((Self { root: Some(root), ..*self }, anchor))
+    }
+
     fn free_space(&self, dir: &str) -> IoResult<u64> {
-        sys::free_space(dir_path(dir))
+        sys::free_space(&self.dir_name(dir)?)
     }
 }

@@ -12,6 +12,7 @@ mod lock;
 #[cfg(all(feature = "mmap", target_os = "linux"))]
 mod map;
 mod nowait;
+mod root;
 mod sys;
 #[cfg(test)]
 mod tests;

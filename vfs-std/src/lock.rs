@@ -15,6 +15,7 @@
 //! Who takes the lock tells such an instant from a holder, which shares with nobody, and tries again.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
@@ -37,12 +38,12 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// A held lock file.
 #[derive(Debug)]
 pub struct StdLock {
-    file: File,
+    pub(crate) file: Arc<File>,
 }
 
 impl StdLock {
     /// Takes the lock, or says who has it.
-    pub(crate) fn take(path: &str) -> IoResult<Self> {
+    pub(crate) fn take(path: &sys::Name) -> IoResult<Self> {
         for attempt in 0..ATTEMPTS {
             let file = sys::open(path, Open::WriteOrCreate)?;
             if !sys::try_lock(&file, Lock::Exclusive)? {
@@ -62,7 +63,7 @@ impl StdLock {
                 if file.set_len(0).is_ok() {
                     let _ = write_all(&file, format!("{}\n", std::process::id()).as_bytes(), 0);
                 }
-                return Ok(Self { file });
+                return Ok(Self { file: Arc::new(file) });
             }
         }
         Err(IoError::new(IoErrorKind::WouldBlock))
@@ -71,7 +72,7 @@ impl StdLock {
 
 /// Says who holds the lock at `path`: [`IoErrorKind::WouldBlock`] with the process id; fine if nobody does, or if
 /// there is no such file.
-pub(crate) fn probe(path: &str) -> IoResult<()> {
+pub(crate) fn probe(path: &sys::Name) -> IoResult<()> {
     match sys::open(path, Open::Read) {
         Ok(file) => probe_open(&file),
         Err(error) if error.kind == IoErrorKind::NotFound => Ok(()),
@@ -96,14 +97,14 @@ fn holder(file: &File) -> i32 {
 }
 
 /// Adds a note to the lock file at `path`, which this process holds. It goes away with the lock.
-pub(crate) fn set_note(path: &str, note: &str) -> IoResult<()> {
+pub(crate) fn set_note(path: &sys::Name, note: &str) -> IoResult<()> {
     let file = sys::open(path, Open::Write)?;
     let text = format!("{:<width$}\n{note}\n", std::process::id(), width = NOTE_AT - 1);
     write_all(&file, text.as_bytes(), 0)
 }
 
 /// The note of whoever holds the lock at `path`.
-pub(crate) fn note(path: &str) -> Option<String> {
+pub(crate) fn note(path: &sys::Name) -> Option<String> {
     let file = sys::open(path, Open::Read).ok()?;
     // What a process left that died means nothing.
     probe_open(&file).err()?;
@@ -130,7 +131,7 @@ mod tests {
     fn a_lock_that_was_let_go_is_free_although_a_new_process_has_a_copy_of_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("LOCK");
-        let path = path.to_str().unwrap();
+        let path = &sys::NameBuf::from(path.to_str().unwrap());
         let lock = StdLock::take(path).unwrap();
         let inherited = lock.file.try_clone().unwrap();
         drop(lock);
@@ -149,7 +150,7 @@ mod tests {
                 std::thread::sleep(Duration::from_millis(200));
                 drop(probed);
             });
-            StdLock::take(path.to_str().unwrap()).unwrap();
+            StdLock::take(&sys::NameBuf::from(path.to_str().unwrap())).unwrap();
         });
     }
 }

@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsMap};
 
+use crate::root::Root;
 use crate::sys::{from_errno, from_io};
 
 /// `f_type` of ext2, ext3, ext4 (one number), f2fs, tmpfs.
@@ -40,6 +41,7 @@ const POSITIONAL_STORES: u8 = 64;
 pub(crate) struct StdMap {
     map: MmapRaw,
     file: Arc<File>,
+    root: Option<Arc<Root>>,
     /// Small flushes since the last large one, as far as they matter.
     small_flushes: AtomicU8,
     /// What is left of [`POSITIONAL_STORES`].
@@ -50,7 +52,7 @@ pub(crate) struct StdMap {
 
 impl StdMap {
     /// Maps the first `len` bytes, which the file has.
-    pub(crate) fn new(file: &Arc<File>, len: u64) -> IoResult<Self> {
+    pub(crate) fn new(file: &Arc<File>, len: u64, root: Option<Arc<Root>>) -> IoResult<Self> {
         let stat = rustix::fs::fstatfs(&**file).map_err(from_errno)?;
         if !HONOURED.contains(&(stat.f_type as u64 & 0xffff_ffff)) {
             return Err(IoError::new(IoErrorKind::Unsupported));
@@ -65,6 +67,7 @@ impl StdMap {
         Ok(Self {
             map,
             file: Arc::clone(file),
+            root,
             small_flushes: 0.into(),
             positional: 0.into(),
             flushed_to: 0.into(),
@@ -173,7 +176,8 @@ impl VfsMap for StdMap {
             self.let_go(new_from, end - new_from);
         }
         // Within the map, whose length is a `usize`.
-        self.map.flush_range(offset as usize, len as usize).map_err(from_io)
+        self.map.flush_range(offset as usize, len as usize).map_err(from_io)?;
+        self.root.as_deref().map_or(Ok(()), Root::check)
     }
 
     fn len(&self) -> u64 {

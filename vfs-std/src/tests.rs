@@ -167,6 +167,6 @@ fn directories_without_a_sync_of_their_own_are_synced_with_their_file_system() {
 fn unknown_file_systems_are_not_mapped() {
     // proc is no place for a database, and nobody knows what its blocks are.
     let file = fs::File::open("/proc/self/stat").unwrap();
-    let error = crate::map::StdMap::new(&std::sync::Arc::new(file), 1).err().unwrap();
+    let error = crate::map::StdMap::new(&std::sync::Arc::new(file), 1, None).err().unwrap();
     assert_eq!(error.kind, IoErrorKind::Unsupported);
 }

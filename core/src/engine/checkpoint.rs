@@ -46,9 +46,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut state = install.manifest.state().clone();
         let tables = join(target, TABLE_DIR);
         fs.create_dir_all(&tables).at("create directory", &tables)?;
+        let (fs, _anchor) = &fs.anchor(target).at("open", target)?;
         for (_, _, meta) in state.tables() {
             let name = table_name(meta.id);
-            self.link_or_copy(&self.table_path(meta.id), &join(&tables, &name), meta.file_bytes)?;
+            self.link_or_copy(fs, &self.table_path(meta.id), &join(&tables, &name), meta.file_bytes)?;
         }
         fs.sync_dir(&tables).at("sync", &tables)?;
         let mut extra = Vec::new();
@@ -61,11 +62,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 fs.create_dir_all(dir).at("create directory", dir)?;
             }
             if segment.settled {
-                self.link_or_copy(&from, &to, segment.size)?;
+                self.link_or_copy(fs, &from, &to, segment.size)?;
             } else {
                 // The size includes in-flight appends that no table references, so the file may be shorter.
                 let there = fs.size(&from).at("get size of", &from)?;
-                self.copy(&from, &to, segment.size.min(there))?;
+                self.copy(fs, &from, &to, segment.size.min(there))?;
             }
             if let Some((dir, _)) = to.rsplit_once('/') {
                 fs.sync_dir(dir).at("sync", dir)?;
@@ -89,20 +90,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(state.flushed_seq)
     }
 
-    fn link_or_copy(&self, from: &str, to: &str, bytes: u64) -> Result<()> {
-        if self.fs.capabilities().hard_links {
-            match self.fs.link(from, to) {
+    fn link_or_copy(&self, fs: &V, from: &str, to: &str, bytes: u64) -> Result<()> {
+        if fs.capabilities().hard_links {
+            match fs.link(from, to) {
                 Ok(()) => return Ok(()),
                 // Except on a full disk, fall back to copying, e.g. across file systems.
                 Err(error) if error.kind == IoErrorKind::NoSpace => return Err(Error::io("link", to, error)),
                 Err(_) => {}
             }
         }
-        self.copy(from, to, bytes)
+        self.copy(fs, from, to, bytes)
     }
 
-    fn copy(&self, from: &str, to: &str, bytes: u64) -> Result<()> {
-        copy_file(&self.fs, from, to, bytes, &mut |n| self.signals.background_io(n))
+    fn copy(&self, fs: &V, from: &str, to: &str, bytes: u64) -> Result<()> {
+        copy_file(fs, from, to, bytes, &mut |n| self.signals.background_io(n))
     }
 }
 

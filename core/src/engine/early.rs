@@ -98,6 +98,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The host calls this periodically when idle. If nothing was written since the last call and the memtable
     /// holds many deletes, seals it so that compaction can reclaim the space soon.
     pub fn look_when_idle(&self) {
+        if self.check_directory().is_err() {
+            return;
+        }
         let last = self.publisher.published().0;
         if self.idle_at.swap(last, Ordering::Relaxed) != last {
             return;

@@ -18,7 +18,7 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::error::{Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
 use crate::manifest::{Manifest, ManifestState, RaftPointer, RegionMeta};
@@ -27,7 +27,7 @@ use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
 use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering};
 use crate::table::{Table, TableShared};
-use crate::vfs::{Vfs, join};
+use crate::vfs::{Anchor, Vfs, join};
 use crate::vlog::ValueLog;
 use crate::wal::{BatchLog, Position, Tally};
 use crate::write::publish::Publisher;
@@ -72,7 +72,7 @@ pub use gc::{
 };
 pub use ingest::ReplacedRange;
 pub use open::{Environment, OpenReport};
-pub(crate) use open::{list_or_empty, sync_parents, take_lock};
+pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;
 pub use raft::REWRITE_BYTES_MAX;
 #[doc(hidden)]
@@ -167,6 +167,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) scan_buffers: Mutex<Vec<MergeBuffers>>,
     pub(crate) lock: Mutex<Option<V::Lock>>,
     pub(crate) open_report: OpenReport,
+    anchor: Anchor,
 }
 
 /// State needed to install a new version of the tree.
@@ -338,6 +339,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             None => Ok(()),
             Some(cause) => Err(Error::ReadOnly(cause.to_string())),
         }
+    }
+
+    /// Makes the database read-only if its directory was deleted or replaced. Writes to open files do not notice that.
+    fn check_directory(&self) -> Result<()> {
+        self.anchor.check().at("write to", &self.dir).inspect_err(|error| self.poison(error))
     }
 
     pub(crate) fn path(&self, name: &str) -> String {

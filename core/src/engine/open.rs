@@ -39,7 +39,7 @@ use crate::planted::{self, Bug};
 use crate::read::view::View;
 use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex};
 use crate::table::{Table, TableShared};
-use crate::vfs::{IoErrorKind, Vfs, join};
+use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
 use crate::wal::batch_log::SEGMENT_EXT;
 use crate::wal::{Cut, Tally, remove_temporaries};
@@ -102,8 +102,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Arc<Self>> {
         options.validate()?;
         let started_ns = environment.clock.monotonic_ns();
-        let lock =
-            if options.read_only { None } else { Some(take_lock(&fs, dir, options.create_if_missing)?) };
+        let (fs, anchor) = open_dir(&fs, dir, options.create_if_missing && !options.read_only)?;
+        let lock = if options.read_only { None } else { Some(take_lock(&fs, dir)?) };
         let mut report = OpenReport::default();
         if !probe(&fs, dir)? {
             if options.read_only || !options.create_if_missing {
@@ -267,6 +267,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             scan_buffers: Mutex::new(Vec::new()),
             lock: Mutex::new(lock),
             open_report: report,
+            anchor,
             options,
         };
         if !engine.options.read_only {
@@ -281,11 +282,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<V::Lock> {
-    let is_missing = matches!(fs.list(dir), Err(error) if error.kind == IoErrorKind::NotFound);
-    if create && is_missing {
+/// Anchors a database's directory. With `create`, a missing one is created first.
+pub(crate) fn open_dir<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<(V, Anchor)> {
+    if create && matches!(fs.list(dir), Err(error) if error.kind == IoErrorKind::NotFound) {
         fs.create_dir_all(dir).at("create directory", dir)?;
     }
+    fs.anchor(dir).at("open", dir)
+}
+
+pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str) -> Result<V::Lock> {
     let path = join(dir, "LOCK");
     fs.lock(&path).map_err(|error| match error.kind {
         IoErrorKind::WouldBlock => {

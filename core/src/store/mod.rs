@@ -38,9 +38,9 @@ use self::log::Log;
 use self::manifest::Manifest;
 use self::memtable::Memtable;
 use self::table::Cache;
-use crate::engine::take_lock;
+use crate::engine::{open_dir, take_lock};
 use crate::error::{Error, Result};
-use crate::vfs::{IoError, IoErrorKind, Vfs};
+use crate::vfs::{Anchor, IoError, IoErrorKind, Vfs};
 
 /// An open store. Writes are durable when they return, so there is nothing to close.
 ///
@@ -68,6 +68,7 @@ pub struct Store<V: Vfs> {
     /// Why writes are refused.
     failure: Option<String>,
     _lock: V::Lock,
+    _anchor: Anchor,
 }
 
 impl<V: Vfs> Store<V> {
@@ -82,7 +83,8 @@ impl<V: Vfs> Store<V> {
     /// [`Error::Unsupported`] if the engine has stored more than plain keys and values in the database.
     pub fn open(fs: V, dir: &str, ram_bytes: usize, storage_bytes: u64) -> Result<Self> {
         let limits = Limits::new(ram_bytes, storage_bytes)?;
-        let lock = take_lock(&fs, dir, true)?;
+        let (fs, anchor) = open_dir(&fs, dir, true)?;
+        let lock = take_lock(&fs, dir)?;
         let files = Files { fs, dir: dir.to_string() };
         let manifest = Manifest::open(&files)?;
         let mut memtable = Memtable::default();
@@ -98,6 +100,7 @@ impl<V: Vfs> Store<V> {
             is_swept: false,
             failure: None,
             _lock: lock,
+            _anchor: anchor,
         })
     }
 

@@ -91,6 +91,7 @@ impl<V: Vfs> Log<V> {
             return Err(Error::InvalidArgument(format!("{dir} is the directory of the log itself")));
         }
         make_dir(&self.fs, dir)?;
+        let (fs, _anchor) = &self.fs.anchor(dir).at("open", dir)?;
         let mut copies = BTreeMap::new();
         let (segments, pins) = self.pinned(choose)?;
         if segments.is_empty() {
@@ -99,17 +100,18 @@ impl<V: Vfs> Log<V> {
         let mut bytes = Vec::new();
         let mut copied = Ok(());
         for info in &segments {
-            copied = self.backup_one(info, dir, &mut bytes).map(|path| _ = copies.insert(info.number, path));
+            copied =
+                self.backup_one(fs, info, dir, &mut bytes).map(|path| _ = copies.insert(info.number, path));
             if copied.is_err() {
                 break;
             }
         }
         drop(pins);
-        self.fs.sync_dir(dir).at("sync_dir", dir)?;
+        fs.sync_dir(dir).at("sync_dir", dir)?;
         copied.map(|()| copies)
     }
 
-    fn backup_one(&self, info: &SegmentInfo, dir: &str, bytes: &mut Vec<u8>) -> Result<String> {
+    fn backup_one(&self, fs: &V, info: &SegmentInfo, dir: &str, bytes: &mut Vec<u8>) -> Result<String> {
         let path = self.segment_path(info.number);
         let file = SegmentFile { number: info.number, path, file_bytes: info.file_bytes, links: 1 };
         let found = survey_segment(&self.fs, &file, false)?;
@@ -131,9 +133,9 @@ impl<V: Vfs> Log<V> {
         }
         let mut index = Vec::new();
         encode_index(entries, &mut index);
-        write_whole(&self.fs, &join(dir, &index_file_name(info.number, &self.ext)), &index)?;
+        write_whole(fs, &join(dir, &index_file_name(info.number, &self.ext)), &index)?;
         let to = join(dir, &segment_file_name(info.number, &self.ext));
-        write_whole(&self.fs, &to, bytes)?;
+        write_whole(fs, &to, bytes)?;
         Ok(to)
     }
 }

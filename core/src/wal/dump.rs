@@ -14,8 +14,8 @@ use nokv_formats::walfs::{Found, Position, Scanner};
 use super::open::rebuild_headers;
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, read_segment, survey_segment};
 use super::truncate::{pending, pretend};
-use crate::error::Result;
-use crate::vfs::Vfs;
+use crate::error::{IoContext, Result};
+use crate::vfs::{Anchor, Vfs};
 
 /// How a log ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -132,6 +132,7 @@ pub struct Dump<V: Vfs> {
     which: usize,
     offset: usize,
     ordinal: u64,
+    _anchor: Anchor,
 }
 
 /// Looks at the log in `dir` whose segment files end in `ext`.
@@ -139,6 +140,7 @@ pub struct Dump<V: Vfs> {
 /// # Errors
 /// What the file system says; damage is not an error here but an [`EndState`].
 pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
+    let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
     let mut segments = Vec::new();
     for found in list_segments(&fs, dir, ext)? {
         segments.push(survey_segment(&fs, &found, false)?);
@@ -168,7 +170,17 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
     if let EndState::TornTail { segment, .. } | EndState::Damage { segment, .. } = &end {
         segments.retain(|s| s.number <= *segment);
     }
-    Ok(Dump { fs, segments, end, bytes: Vec::new(), loaded: None, which: 0, offset: 0, ordinal: 0 })
+    Ok(Dump {
+        fs,
+        segments,
+        end,
+        bytes: Vec::new(),
+        loaded: None,
+        which: 0,
+        offset: 0,
+        ordinal: 0,
+        _anchor: anchor,
+    })
 }
 
 impl<V: Vfs> Dump<V> {

@@ -23,7 +23,7 @@ use super::survey::{Damage, SegmentInfo};
 use super::tail::{Reach, Tail};
 use crate::error::{Error, Result};
 use crate::sync::{Arc, AtomicU32, AtomicU64, Mutex, Ordering};
-use crate::vfs::Vfs;
+use crate::vfs::{Anchor, Vfs};
 
 /// Name of the lock file in a log's directory.
 pub const LOCK_FILE_NAME: &str = "walfs.lock";
@@ -88,6 +88,7 @@ pub struct Log<V: Vfs> {
     pub(super) unsynced: AtomicU64,
     pub(super) counted_syncs: AtomicU64,
     pub(super) queue: Mutex<BTreeSet<u32>>,
+    _anchor: Anchor,
 }
 
 pub(super) struct LastIndex {
@@ -116,7 +117,14 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    pub(super) fn assemble(fs: V, dir: &str, options: LogOptions, mode: Mode<V>, report: OpenReport) -> Self {
+    pub(super) fn assemble(
+        fs: V,
+        anchor: Anchor,
+        dir: &str,
+        options: LogOptions,
+        mode: Mode<V>,
+        report: OpenReport,
+    ) -> Self {
         let active = match &mode {
             Mode::Writing { tail, .. } => tail.state().end().segment,
             Mode::Reading { .. } => 0,
@@ -139,6 +147,7 @@ impl<V: Vfs> Log<V> {
             unsynced: AtomicU64::new(0),
             counted_syncs: AtomicU64::new(0),
             queue: Mutex::new(BTreeSet::new()),
+            _anchor: anchor,
         }
     }
 

@@ -26,6 +26,7 @@ use crate::vfs::{IoErrorKind, OpenMode, Vfs, join};
 
 impl<V: Vfs> Log<V> {
     pub(super) fn open_read_only(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
+        let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
         let mut surveyed = survey(&fs, dir, &options.ext)?;
         check_markers(&surveyed, &options)?;
         if let Some(truncation) = pending(&fs, dir)? {
@@ -43,7 +44,7 @@ impl<V: Vfs> Log<V> {
         };
         let segments = surveyed.iter().map(Surveyed::info).collect();
         let mode = Mode::Reading { segments, damage };
-        let log = Self::assemble(fs, dir, options, mode, report);
+        let log = Self::assemble(fs, anchor, dir, options, mode, report);
         log.load_positions()?;
         Ok(log)
     }
@@ -54,6 +55,7 @@ impl<V: Vfs> Log<V> {
         if options.create {
             make_dir(&fs, dir)?;
         }
+        let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
         let lock_path = join(dir, LOCK_FILE_NAME);
         let lock = fs.lock(&lock_path).map_err(|e| match e.kind {
             IoErrorKind::WouldBlock => Error::Locked {
@@ -94,7 +96,7 @@ impl<V: Vfs> Log<V> {
         let (active, settled) = resume(&fs, &config, surveyed, options.create)?;
         let tail = Box::new(Tail::new(fs.clone(), config, active, settled));
         let mode = Mode::Writing { tail, _lock: lock };
-        let log = Self::assemble(fs, dir, options, mode, report);
+        let log = Self::assemble(fs, anchor, dir, options, mode, report);
         log.load_positions()?;
         Ok(log)
     }

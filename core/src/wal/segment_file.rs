@@ -29,7 +29,7 @@ use super::survey::{
 use super::tail::{Config, Rotated, index_of, write_index};
 use crate::error::{Error, IoContext, Result};
 use crate::sync::Mutex;
-use crate::vfs::{IoErrorKind, OpenMode, Vfs, join};
+use crate::vfs::{Anchor, IoErrorKind, OpenMode, Vfs, join};
 
 /// See the module.
 ///
@@ -60,6 +60,7 @@ pub struct SegmentFile<V: Vfs> {
     pub(super) flush: Mutex<()>,
     pub(super) state: Mutex<State<V>>,
     pub(super) lock: Mutex<Option<V::Lock>>,
+    _anchor: Anchor,
 }
 
 pub(super) struct State<V: Vfs> {
@@ -93,6 +94,7 @@ impl<V: Vfs> SegmentFile<V> {
         if options.create && !options.read_only {
             make_dir(&fs, dir)?;
         }
+        let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
         let lock = if options.read_only { None } else { Some(take_lock(&fs, &path)?) };
         let found = list_segments(&fs, dir, &options.ext)?.into_iter().find(|f| f.number == number);
         let surveyed = found.map(|f| survey_segment(&fs, &f, true)).transpose()?;
@@ -125,6 +127,7 @@ impl<V: Vfs> SegmentFile<V> {
             flush: Mutex::new(()),
             state: Mutex::new(state),
             lock: Mutex::new(lock),
+            _anchor: anchor,
         };
         let index = segment.load_index()?;
         segment.state.lock().index = index;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nokv_db::core::vfs::{Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, VfsFile, VfsMap};
+use nokv_db::core::vfs::{Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, VfsFile, VfsMap};
 use nokv_db::{StdFs, Vfs};
 
 use crate::pin::Permit;
@@ -105,6 +105,11 @@ impl Vfs for Files {
     fn size(&self, path: &str) -> IoResult<u64> {
         let is_pinned = self.pins().files.contains_key(path);
         if is_pinned { self.open(path, OpenMode::Read)?.size() } else { self.fs.size(path) }
+    }
+
+    fn anchor(&self, dir: &str) -> IoResult<(Self, Anchor)> {
+        let (fs, anchor) = self.fs.anchor(dir)?;
+        Ok((Self { fs, pins: self.pins.clone() }, anchor))
     }
 
     forward! { fs:

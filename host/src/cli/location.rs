@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use nokv_core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv_core::vfs::{Anchor, Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
 
 use super::store::{Failure, Result};
 use crate::{Error, StdFs};
@@ -92,6 +92,14 @@ macro_rules! forward {
 impl Vfs for Location {
     type File = File;
     type Lock = Box<dyn Send + Sync>;
+
+    fn anchor(&self, dir: &str) -> IoResult<(Self, Anchor)> {
+        match self {
+            Self::Local(fs) => fs.anchor(dir).map(|(fs, anchor)| (Self::Local(fs), anchor)),
+            #[cfg(feature = "s3")]
+            Self::S3(_) => Ok((self.clone(), Anchor::default())),
+        }
+    }
 
     forward! {
         fn capabilities() -> Capabilities;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use nokv_db::core::vfs::{Capabilities, DirEntry, IoResult, OpenMode, ReadRequest, Vfs, VfsFile, VfsMap};
+use nokv_db::core::vfs::{
+    Anchor, Capabilities, DirEntry, IoResult, OpenMode, ReadRequest, Vfs, VfsFile, VfsMap,
+};
 
 /// Any [`Vfs`].
 #[derive(Clone)]
@@ -66,6 +68,7 @@ erase! {
     fn lock(path: &str) -> IoResult<AnyLock> => |lock| Box::new(lock) as AnyLock;
     fn free_space(dir: &str) -> IoResult<u64>;
     fn allocation_bytes() -> u64;
+    fn anchor(dir: &str) -> IoResult<(AnyFs, Anchor)> => |(fs, anchor)| (AnyFs::new(fs), anchor);
 }
 
 #[deny(clippy::missing_trait_methods)]

@@ -28,12 +28,3 @@ pub(crate) enum Open {
     /// For writing. The name must be free.
     Create,
 }
-
-impl Open {
-    fn options(self) -> std::fs::OpenOptions {
-        let mut options = std::fs::OpenOptions::new();
-        options.read(true).write(self != Self::Read);
-        options.create(self == Self::WriteOrCreate).create_new(self == Self::Create);
-        options
-    }
-}

@@ -14,7 +14,7 @@ use super::values::Values;
 use super::{LogBounds, RepairPlan, Work};
 use crate::engine::TABLE_DIR;
 use crate::engine::checkpoint::copy_file;
-use crate::engine::open::take_lock;
+use crate::engine::open::{open_dir, take_lock};
 use crate::error::{Error, IoContext, Result};
 use crate::manifest::{Manifest, ManifestState, VlogSegmentState};
 use crate::sync::Arc;
@@ -28,7 +28,8 @@ use crate::vlog::list_segments;
 /// [`Error::Locked`]; [`Error::InvalidArgument`] if the directory is not as it was when the plan was made: nothing was
 /// changed then. I/O errors: plan again.
 pub fn apply_repair<V: Vfs>(fs: &V, dir: &str, plan: &RepairPlan) -> Result<()> {
-    let _lock = take_lock(fs, dir, false)?;
+    let (fs, _anchor) = &open_dir(fs, dir, false)?;
+    let _lock = take_lock(fs, dir)?;
     let now = plan_repair(fs, dir)?;
     if now.is_empty() {
         return Ok(());

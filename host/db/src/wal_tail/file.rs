@@ -17,7 +17,7 @@ use nokv_core::formats::walfs::{
     FRAME_HEAD_BYTES, Found, HEADER_BYTES, Position, SegmentHeader, frame_at, frame_len,
     parse_segment_file_name, segment_file_name,
 };
-use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
+use nokv_core::vfs::{Anchor, IoErrorKind, OpenMode, Vfs, VfsFile, join};
 use nokv_core::wal::Record;
 use nokv_core::{Error, Result};
 
@@ -35,6 +35,7 @@ pub struct FileTail<V: Vfs> {
     first_index: Option<u64>,
     open: Option<Open<V::File>>,
     buf: Vec<u8>,
+    _anchor: Anchor,
 }
 
 struct Open<F> {
@@ -69,9 +70,20 @@ impl<V: Vfs> FileTail<V> {
     /// `after`.
     pub fn new(fs: V, dir: &str, ext: &str, after: Option<Position>) -> Result<Self> {
         fs.list(dir).at("list", dir)?;
+        let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
         let at = Position { segment: 0, offset: HEADER_BYTES as u64 };
         let (dir, ext) = (dir.into(), ext.into());
-        let mut tail = Self { fs, dir, ext, at, ordinal: 0, first_index: None, open: None, buf: Vec::new() };
+        let mut tail = Self {
+            fs,
+            dir,
+            ext,
+            at,
+            ordinal: 0,
+            first_index: None,
+            open: None,
+            buf: Vec::new(),
+            _anchor: anchor,
+        };
         if let Some(after) = after {
             tail.skip_to(after)?;
         }

@@ -77,11 +77,12 @@ impl<V: Vfs> Backups<V> {
         if stored.is_some_and(|stored| stored.cluster != cluster.id() || stored.to.timestamp() >= now) {
             return Err(BackupError::OtherCluster);
         }
-        let _lock = lock(&self.fs, &dir)?;
-        for entry in self.fs.list(&dir).map_err(|e| Error::io("list", &dir, e))? {
+        let (this, _anchor) = &self.anchored()?;
+        let _lock = lock(&this.fs, &dir)?;
+        for entry in this.fs.list(&dir).map_err(|e| Error::io("list", &dir, e))? {
             if entry.name.ends_with(".feed.tmp") {
                 let path = join(&dir, &entry.name);
-                self.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
+                this.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
             }
         }
         let open = |number, from: Position| {
@@ -91,7 +92,7 @@ impl<V: Vfs> Backups<V> {
             let pending = client.wait(feed.next())?.into();
             Ok((feed, pending, Segment::empty(number, cluster.id(), from, cluster.clock_offset()), pin))
         };
-        let tail = self.tail()?;
+        let tail = this.tail()?;
         let last = tail.as_ref().and_then(|tail| tail.segment.as_ref());
         let continued = match last.map(|last| open(last.name.number + 1, last.to.clone())) {
             Some(Err(ClusterError::HistoryGone(_))) => None,
@@ -100,8 +101,8 @@ impl<V: Vfs> Backups<V> {
         let is_base = |backup: &Backup| tail.as_ref().is_some_and(|tail| tail.run_start <= backup.timestamp);
         let backup = match newest.filter(|newest| continued.is_some() && is_base(newest)) {
             Some(newest) => newest,
-            None if is_full => self.take_full(client, progress)?,
-            None => self.take(client, progress)?,
+            None if is_full => this.take_full(client, progress)?,
+            None => this.take(client, progress)?,
         };
         let gap = tail.as_ref().filter(|_| continued.is_none()).map(|Tail { name, .. }| {
             name.offset().to_wall(unix_ms(last.map_or(name.start, |last| last.to.timestamp())))
@@ -113,7 +114,7 @@ impl<V: Vfs> Backups<V> {
                 open(number, Position::after(backup.timestamp).in_cluster(cluster.id()))?
             }
         };
-        Ok(Follower { backups: self, client, backup, gap, feed, pending, segment, pin, _lock })
+        Ok(Follower { backups: this, client, backup, gap, feed, pending, segment, pin, _lock })
     }
 
     fn tail(&self) -> Result<Option<Tail>> {

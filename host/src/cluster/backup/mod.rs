@@ -13,7 +13,7 @@
 //! ```
 
 use nokv_client::{BlockingNet, Client, ClusterError, Pair, SnapshotPin, Span};
-use nokv_core::vfs::{Vfs, VfsFile, join};
+use nokv_core::vfs::{Anchor, Vfs, VfsFile, join};
 
 use crate::{Error, StdFs};
 
@@ -111,6 +111,12 @@ impl<V: Vfs> Backups<V> {
     /// Like [`Backups::new`], on the file system `fs`.
     pub fn on(fs: V, dir: &str) -> Self {
         Self { fs, dir: dir.to_owned() }
+    }
+
+    /// Returns a handle that stays in the present directory, whatever happens to its path, while the anchor lives.
+    fn anchored(&self) -> crate::Result<(Self, Anchor)> {
+        let (fs, anchor) = self.fs.anchor(&self.dir).map_err(|e| Error::io("open", &self.dir, e))?;
+        Ok((Self::on(fs, &self.dir), anchor))
     }
 
     /// Reads and verifies every file needed to restore backup `number`, or the newest backup if `number` is `None`.

@@ -149,12 +149,13 @@ impl<V: Vfs> Backups<V> {
     /// read or written. The call can then be repeated.
     pub fn recover(&self, survivors: &Survivors, progress: Progress<'_>) -> Result<Recovery> {
         create_dir(&self.fs, &self.dir)?;
-        let _lock = lock(&self.fs, &self.dir)?;
+        let (this, _anchor) = &self.anchored()?;
+        let _lock = lock(&this.fs, &this.dir)?;
         // A recovered backup is not a snapshot, and may be older than an existing one, so it joins no chain.
-        if !self.numbers()?.is_empty() {
-            return Err(BackupError::Occupied(self.dir.clone()));
+        if !this.numbers()?.is_empty() {
+            return Err(BackupError::Occupied(this.dir.clone()));
         }
-        self.remove_unfinished(1, 0)?;
+        this.remove_unfinished(1, 0)?;
         let mut rows = 0;
         let mut tick = || {
             rows += 1;
@@ -162,7 +163,7 @@ impl<V: Vfs> Backups<V> {
         };
         let mut losses = survivors.audit(&mut tick)?;
         let mut timestamp = last_timestamp_of(survivors.window.time_ms);
-        let mut tables = Writer::new(self, Backup::empty(1, survivors.cluster, timestamp, None));
+        let mut tables = Writer::new(this, Backup::empty(1, survivors.cluster, timestamp, None));
         let mut pairs = survivors.pairs(&KeyRange { start: FIRST_KEY, end: Bytes::new() }, false);
         let mut is_colocated = false;
         while let Some((key, value)) = pairs.next()? {
@@ -182,8 +183,8 @@ impl<V: Vfs> Backups<V> {
             backup.format = FORMAT_COLOCATED;
         }
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
-        sync_dir(&self.fs, &self.dir)?;
-        self.write_manifest(&backup)?;
+        sync_dir(&this.fs, &this.dir)?;
+        this.write_manifest(&backup)?;
         Ok(Recovery { backup, stores: survivors.stores.clone(), losses })
     }
 }

@@ -106,29 +106,30 @@ impl<V: Vfs> Backups<V> {
         create_dir(&self.fs, &self.dir)?;
         // On an object store, taking the lock stops a running backup. A mistaken command must not get that far.
         let _admitted = self.admit(client, given, is_full)?;
-        let _lock = lock(&self.fs, &self.dir)?;
-        let (at, _pin, last) = self.admit(client, given, is_full)?;
-        let chain = last.as_ref().map_or(Ok(Vec::new()), |last| self.chain(last))?;
+        let (this, _anchor) = &self.anchored()?;
+        let _lock = lock(&this.fs, &this.dir)?;
+        let (at, _pin, last) = this.admit(client, given, is_full)?;
+        let chain = last.as_ref().map_or(Ok(Vec::new()), |last| this.chain(last))?;
         let layers: usize = chain.iter().map(|backup| backup.layers.len() + 1).sum();
         let (cluster, base) = (client.cluster().id(), last.filter(|_| layers < CHAIN_MAX));
-        let number = self.numbers()?.last().map_or(1, |last| last + 1);
+        let number = this.numbers()?.last().map_or(1, |last| last + 1);
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
         let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
-        let backup = match self.resume(client, &backup, progress) {
+        let backup = match this.resume(client, &backup, progress) {
             Ok(Some(resumed)) => resumed,
             Err(error) if !is_damage(&error) => return Err(error),
             // Damage in the files of an interrupted run must not block backups. If it lies in an earlier backup instead,
             // this attempt reports it.
             _ => {
-                self.remove_unfinished(number, 0)?;
-                let before = base.map_or(Ok(Content::empty()), |base| self.content(&base))?;
-                self.write_difference(client, backup, before, progress)?
+                this.remove_unfinished(number, 0)?;
+                let before = base.map_or(Ok(Content::empty()), |base| this.content(&base))?;
+                this.write_difference(client, backup, before, progress)?
             }
         };
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
-        sync_dir(&self.fs, &self.dir)?;
-        self.write_manifest(&backup)?;
-        self.remove_partial(number)?;
+        sync_dir(&this.fs, &this.dir)?;
+        this.write_manifest(&backup)?;
+        this.remove_partial(number)?;
         Ok(backup)
     }
 

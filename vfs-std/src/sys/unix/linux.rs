@@ -5,10 +5,10 @@
 use std::fs::File;
 
 use nokv_core::vfs::IoResult;
-use rustix::fs::{CWD, FallocateFlags, RenameFlags, fallocate, renameat_with};
+use rustix::fs::{FallocateFlags, RenameFlags, fallocate, renameat_with};
 use rustix::io::Errno;
 
-use super::from_errno;
+use super::{Name, from_errno};
 
 /// Syncs bytes and all metadata.
 pub(super) fn sync_all(file: &File) -> IoResult<()> {
@@ -36,8 +36,8 @@ pub(crate) fn reserve(file: &File, offset: u64, len: u64) -> IoResult<bool> {
 }
 
 /// Renames unless `to` exists. Returns false if the file system does not know the flag.
-pub(super) fn rename_noreplace(from: &str, to: &str) -> IoResult<bool> {
-    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+pub(super) fn rename_noreplace(from: &Name, to: &Name) -> IoResult<bool> {
+    match renameat_with(from.dir(), &from.path, to.dir(), &to.path, RenameFlags::NOREPLACE) {
         Ok(()) => Ok(true),
         Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => Ok(false),
         Err(errno) => Err(from_errno(errno)),

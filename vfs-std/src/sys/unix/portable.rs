@@ -8,7 +8,7 @@ use std::fs::File;
 
 use nokv_core::vfs::IoResult;
 
-use super::from_io;
+use super::{Name, from_io};
 
 pub(super) fn sync_all(file: &File) -> IoResult<()> {
     file.sync_all().map_err(from_io)
@@ -27,6 +27,6 @@ pub(crate) const fn reserve(_file: &File, _offset: u64, _len: u64) -> IoResult<b
     Ok(false)
 }
 
-pub(super) const fn rename_noreplace(_from: &str, _to: &str) -> IoResult<bool> {
+pub(super) const fn rename_noreplace(_from: &Name, _to: &Name) -> IoResult<bool> {
     Ok(false)
 }

@@ -36,6 +36,38 @@ use error::{at, code, retry};
 /// The offset of the byte that is locked in a lock file.
 const LOCK_AT: u32 = 1 << 30;
 
+impl Open {
+    fn options(self) -> OpenOptions {
+        let mut options = OpenOptions::new();
+        options.read(true).write(self != Self::Read);
+        options.create(self == Self::WriteOrCreate).create_new(self == Self::Create);
+        options
+    }
+}
+
+pub(crate) type Name = str;
+pub(crate) type NameBuf = String;
+
+/// A directory, by its final path. Windows refuses to rename a directory while a file below it is open.
+#[derive(Debug)]
+pub(crate) struct Dir(String);
+
+impl Dir {
+    pub(crate) fn open(path: &str) -> IoResult<Self> {
+        let path = native(path);
+        if !retry(|| fs::metadata(&path)).map_err(at(&path))?.is_dir() {
+            return Err(IoError::new(IoErrorKind::InvalidInput));
+        }
+        // Some RAM disks and network drives cannot report a final path.
+        let path = fs::canonicalize(&path).or_else(|_| std::path::absolute(&path)).map_err(from_io)?;
+        path.into_os_string().into_string().map(Self).map_err(|_| IoError::new(IoErrorKind::InvalidInput))
+    }
+
+    pub(crate) fn join(&self, rest: &str) -> NameBuf {
+        if rest.is_empty() { self.0.clone() } else { nokv_core::vfs::join(&self.0, rest) }
+    }
+}
+
 /// The engine joins names with `/`, which is no separator in a verbatim path such as `canonicalize` returns.
 fn native(path: &str) -> Cow<'_, Path> {
     match path.split_once('/') {
@@ -172,10 +204,11 @@ pub(crate) fn list(dir: &str) -> IoResult<Vec<DirEntry>> {
     Ok(entries)
 }
 
-/// The metadata of the name itself, not of the target of a symbolic link.
-pub(crate) fn metadata(path: &str) -> IoResult<fs::Metadata> {
+/// The length of a regular file; `None` for anything else, a symbolic link included.
+pub(crate) fn file_size(path: &Name) -> IoResult<Option<u64>> {
     let path = native(path);
-    retry(|| fs::symlink_metadata(&path)).map_err(at(&path))
+    let meta = retry(|| fs::symlink_metadata(&path)).map_err(at(&path))?;
+    Ok(meta.is_file().then_some(meta.len()))
 }
 
 /// Flushes a handle of the directory. Where the file system has no such call, as on some network shares, names are as

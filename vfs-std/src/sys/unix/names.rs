@@ -1,0 +1,189 @@
+//! Calls that take a name. Each is relative to an open directory or to the working directory.
+
+use std::fs::File;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::path::Path;
+use std::sync::Arc;
+
+use nokv_core::vfs::{DirEntry, IoError, IoErrorKind, IoResult};
+use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};
+use rustix::io::{Errno, retry_on_intr};
+
+use super::{from_errno, kernel};
+use crate::sys::Open;
+
+/// An open directory.
+#[derive(Debug, Clone)]
+pub(crate) struct Dir(Arc<OwnedFd>);
+
+impl Dir {
+    pub(crate) fn open(name: &Name) -> IoResult<Self> {
+        Ok(Self(Arc::new(open_dir(name)?)))
+    }
+
+    pub(crate) fn join(&self, rest: &str) -> NameBuf {
+        Name { dir: Some(self.clone()), path: if rest.is_empty() { "." } else { rest }.to_owned() }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Name {
+    /// `None` is the working directory.
+    dir: Option<Dir>,
+    pub(super) path: String,
+}
+
+pub(crate) type NameBuf = Name;
+
+impl From<&str> for Name {
+    fn from(path: &str) -> Self {
+        Self { dir: None, path: path.to_owned() }
+    }
+}
+
+impl Name {
+    pub(super) fn dir(&self) -> BorrowedFd<'_> {
+        self.dir.as_ref().map_or(fs::CWD, |dir| dir.0.as_fd())
+    }
+
+    fn open(&self, flags: OFlags) -> IoResult<OwnedFd> {
+        let mode = Mode::from_raw_mode(0o666);
+        retry_on_intr(|| fs::openat(self.dir(), &self.path, flags | OFlags::CLOEXEC, mode))
+            .map_err(from_errno)
+    }
+
+    fn stat(&self) -> Result<Stat, Errno> {
+        retry_on_intr(|| fs::statat(self.dir(), &self.path, AtFlags::SYMLINK_NOFOLLOW))
+    }
+
+    fn link(&self, to: &Self) -> Result<(), Errno> {
+        fs::linkat(self.dir(), &self.path, to.dir(), &to.path, AtFlags::empty())
+    }
+}
+
+/// Opens a file. A symbolic link in the last part of the path is not followed.
+pub(crate) fn open(name: &Name, mode: Open) -> IoResult<File> {
+    let flags = match mode {
+        Open::Read => OFlags::RDONLY,
+        Open::Write => OFlags::RDWR,
+        Open::WriteOrCreate => OFlags::RDWR | OFlags::CREATE,
+        Open::Create => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
+    };
+    name.open(flags | OFlags::NOFOLLOW).map(File::from)
+}
+
+fn open_dir(name: &Name) -> IoResult<OwnedFd> {
+    name.open(OFlags::RDONLY | OFlags::DIRECTORY)
+}
+
+fn is_dir(stat: &Stat) -> bool {
+    FileType::from_raw_mode(stat.st_mode).is_dir()
+}
+
+pub(crate) fn create_dir_all(name: &Name) -> IoResult<()> {
+    fn create(dir: BorrowedFd<'_>, path: &Path) -> Result<(), Errno> {
+        let make = || match fs::mkdirat(dir, path, Mode::from_raw_mode(0o777)) {
+            Err(_) if fs::statat(dir, path, AtFlags::empty()).is_ok_and(|stat| is_dir(&stat)) => Ok(()),
+            result => result,
+        };
+        match (make(), path.parent()) {
+            (Err(Errno::NOENT), Some(parent)) => create(dir, parent).and_then(|()| make()),
+            (result, _) => result,
+        }
+    }
+    create(name.dir(), Path::new(&name.path)).map_err(from_errno)
+}
+
+pub(crate) fn rename(from: &Name, to: &Name) -> IoResult<()> {
+    fs::renameat(from.dir(), &from.path, to.dir(), &to.path).map_err(from_errno)
+}
+
+/// Uses a flag of the rename, or else a second name and the removal of the first.
+pub(crate) fn rename_noreplace(from: &Name, to: &Name) -> IoResult<()> {
+    if kernel::rename_noreplace(from, to)? {
+        return Ok(());
+    }
+    match from.link(to) {
+        Ok(()) => unlink(from),
+        Err(errno) if has_no_links(errno) => Err(IoError::new(IoErrorKind::Unsupported)),
+        Err(errno) => Err(from_errno(errno)),
+    }
+}
+
+/// Does a refused link mean that the file system has no links, or none that a file can get?
+const fn has_no_links(errno: Errno) -> bool {
+    matches!(errno, Errno::PERM | Errno::MLINK | Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL)
+}
+
+pub(crate) fn link(from: &Name, to: &Name) -> IoResult<()> {
+    from.link(to).map_err(from_errno)
+}
+
+pub(crate) fn unlink(name: &Name) -> IoResult<()> {
+    fs::unlinkat(name.dir(), &name.path, AtFlags::empty()).map_err(from_errno)
+}
+
+pub(crate) fn list(dir: &Name) -> IoResult<Vec<DirEntry>> {
+    let mut dir = fs::Dir::new(open_dir(dir)?).map_err(from_errno)?;
+    let mut entries = Vec::new();
+    while let Some(entry) = dir.read() {
+        let entry = entry.map_err(from_errno)?;
+        let Some(name) = entry.file_name().to_str().ok().filter(|name| !matches!(*name, "." | "..")) else {
+            continue;
+        };
+        let stat = match dir.fd().and_then(|dir| fs::statat(dir, name, AtFlags::SYMLINK_NOFOLLOW)) {
+            Ok(stat) => stat,
+            // Removed since the name was read.
+            Err(Errno::NOENT) => continue,
+            Err(errno) => return Err(from_errno(errno)),
+        };
+        let is_dir = is_dir(&stat);
+        let links = u32::try_from(u128::from(stat.st_nlink)).unwrap_or(u32::MAX);
+        let (size, links) = if is_dir { (0, 1) } else { (stat.st_size as u64, links) };
+        entries.push(DirEntry { name: name.to_owned(), size, is_dir, links });
+    }
+    Ok(entries)
+}
+
+/// The length of a regular file; `None` for anything else, a symbolic link included.
+pub(crate) fn file_size(path: &Name) -> IoResult<Option<u64>> {
+    let stat = path.stat().map_err(from_errno)?;
+    Ok(FileType::from_raw_mode(stat.st_mode).is_file().then_some(stat.st_size as u64))
+}
+
+/// Some file systems cannot sync a single directory: squashfs, autofs, procfs, folders that a virtual machine shares.
+/// There the whole file system is synced instead.
+pub(crate) fn sync_dir(dir: &Name) -> IoResult<()> {
+    let dir = File::from(open_dir(dir)?);
+    match kernel::sync_all(&dir) {
+        // Of an open directory the system says these only where its file system has no such call.
+        Err(error) if matches!(error.kind, IoErrorKind::InvalidInput | IoErrorKind::Unsupported) => {
+            kernel::sync_file_system(&dir)
+        }
+        other => other,
+    }
+}
+
+pub(crate) fn free_space(name: &Name) -> IoResult<u64> {
+    let stat = match &name.dir {
+        None => fs::statvfs(&name.path),
+        Some(_) if name.path == "." => fs::fstatvfs(name.dir()),
+        Some(_) => fs::fstatvfs(open_dir(name)?),
+    };
+    stat.map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize)).map_err(from_errno)
+}
+
+/// Returns whether `name` leads to `file`.
+pub(crate) fn is_named(file: &File, name: &Name) -> IoResult<bool> {
+    let ours = fs::fstat(file).map_err(from_errno)?;
+    match name.stat() {
+        Ok(there) => Ok((there.st_dev, there.st_ino) == (ours.st_dev, ours.st_ino)),
+        Err(Errno::NOENT | Errno::STALE) => Ok(false),
+        Err(errno) => Err(from_errno(errno)),
+    }
+}
+
+/// A crash leaves nothing to clean up: renames and deletions take one step.
+pub(crate) const fn recover_names(_lock: &Name) -> IoResult<()> {
+    Ok(())
+}
