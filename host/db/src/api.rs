@@ -234,6 +234,13 @@ impl<V: Vfs, I: MemIndex> CoreApi for Db<V, I> {
         Ok(Box::new(DbTransaction(Self::begin(self)?)))
     }
 
+    fn transaction(&self, body: &mut dyn FnMut(&mut dyn CoreTransaction) -> Result<()>) -> Result<()> {
+        self.retry_conflicts(|tx| {
+            let mut tx = DbTransaction(tx);
+            Ok((body(&mut tx)?, tx.0))
+        })
+    }
+
     fn stats(&self) -> Result<StatsSnapshot> {
         Ok(Self::stats(self))
     }

@@ -78,7 +78,7 @@ pub use options::{OPTION_FIELDS, OptionField, OptionKind, Options, page as optio
 pub use stats::{Health, RegionMetrics, StatsCollector, StatsSnapshot};
 pub use table_writer::TableWriter;
 #[doc(hidden)]
-pub use transaction::{ScannedRange, ScannedRow, TransactionState};
+pub use transaction::{Attempts, ScannedRange, ScannedRow, TransactionState};
 pub use transaction::{Transaction, TransactionIter};
 pub use versions::{StoredVersion, Versions};
 pub use wal::Wal;
@@ -176,6 +176,7 @@ struct Inner<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     signals: Arc<HostSignals>,
     queue: CommitQueue<I>,
+    admission: Arc<transaction::WriteAdmission>,
     hot: Arc<HotRings>,
     /// The background threads. `None` if the database is read-only or `background_threads` is off.
     workers: Option<Workers>,
@@ -344,6 +345,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 engine,
                 signals,
                 queue: CommitQueue::new(options.to_queue(), clock),
+                admission: Arc::default(),
                 workers,
                 periodic,
                 options,

@@ -12,10 +12,13 @@ use nokv_core::{MemIndex, Result, Vfs};
 use super::{Db, Entry, Expiry, IterOptions, Snapshot, WriteOptions, expiry_of};
 
 mod iter;
+mod priority;
 mod ranges;
 mod state;
 
 pub use iter::{ScannedRow, TransactionIter};
+pub use priority::Attempts;
+pub(crate) use priority::WriteAdmission;
 pub use ranges::ScannedRange;
 pub use state::TransactionState;
 

@@ -5,8 +5,7 @@ use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::commit::CommitParams;
-use super::transaction::ATTEMPTS_MAX;
-use super::{Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
+use super::{Attempts, Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Sets `key` to `value`.
@@ -208,6 +207,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     #[inline]
     fn commit(&self, batch: &WriteBatch, options: &WriteOptions) -> Result<Seq> {
+        let _admitted = self.inner.admission.admit(options.deadline)?;
         let _entered = self.enter()?;
         if options.disable_wal && options.sync == Some(true) {
             let text = "sync and disable_wal exclude each other: there is no log record to sync";
@@ -248,6 +248,9 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Runs `body` in an optimistic transaction and commits its writes if nothing that it read has changed. On
     /// [`Error::Conflict`] it runs `body` again, up to 100 attempts in total.
     ///
+    /// After three conflicts the transaction gets priority: the writes of other threads wait until it has committed. If
+    /// `body` then takes much longer than before, for example because it waits for one of those threads, they continue.
+    ///
     /// # Errors
     /// The error returned by `body`; [`Error::Conflict`] after the last attempt; otherwise as [`Db::write`].
     ///
@@ -267,16 +270,29 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # }
     /// ```
     pub fn transaction<T>(&self, mut body: impl FnMut(&mut Transaction<'_, V, I>) -> Result<T>) -> Result<T> {
-        for attempt in 1.. {
-            let mut tx = self.begin()?;
-            let value = body(&mut tx)?;
+        self.retry_conflicts(|mut tx| Ok((body(&mut tx)?, tx)))
+    }
+
+    /// Commits the transaction that `attempt` returns, and starts again after a conflict.
+    pub(crate) fn retry_conflicts<'db, T>(
+        &'db self,
+        mut attempt: impl FnMut(Transaction<'db, V, I>) -> Result<(T, Transaction<'db, V, I>)>,
+    ) -> Result<T> {
+        let mut attempts = self.attempts();
+        loop {
+            attempts.wait(None)?;
+            let (value, tx) = attempt(self.begin()?)?;
             match tx.commit(&WriteOptions::default()) {
-                Ok(_) => return Ok(value),
-                Err(Error::Conflict) if attempt < ATTEMPTS_MAX => {}
-                Err(error) => return Err(error),
+                Err(Error::Conflict) if attempts.retry() => {}
+                result => return result.map(|_| value),
             }
         }
-        Err(Error::Conflict)
+    }
+
+    /// The retry policy of [`Db::transaction`], for bindings that run the loop themselves.
+    #[doc(hidden)]
+    pub fn attempts(&self) -> Attempts {
+        Attempts::new(self.inner.admission.clone())
     }
 
     /// Begins an optimistic transaction. The caller commits it with [`Transaction::commit`].

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 _ALL = (None, None, None, False)
 _REQUIRED: Any = object()
-_ATTEMPTS_MAX = 100
 _BACKOFF_FIRST_SECONDS = 0.00002
 _BACKOFF_SECONDS_MAX = 0.05
 # Not the global generator, whose sequence the program may depend on.
@@ -253,18 +252,25 @@ class Db(_nokv.Db, _Mutable):
         return Transaction(self, sync)
 
     def transact(self, function: Callable[[Transaction], _T], *, sync: bool | None = None) -> _T:
-        """Call `function` in a transaction and return its result. After a conflict, retry up to 100 times in total."""
-        attempts = 1
-        while True:
-            try:
-                with self.transaction(sync=sync) as transaction:
-                    return function(transaction)
-            except ConflictError:
-                if attempts == _ATTEMPTS_MAX:
-                    raise
-            # Without a pause, the order in which threads get the GIL lets one of them lose every time.
-            time.sleep(_jitter.uniform(0, min(attempts**2 * _BACKOFF_FIRST_SECONDS, _BACKOFF_SECONDS_MAX)))
-            attempts += 1
+        """Call `function` in a transaction and return its result. After a conflict, retry up to 100 times in total.
+
+        After three conflicts, the writes of other threads wait until the transaction has committed.
+        """
+        attempts, conflicts = _nokv.Attempts(self), 0
+        try:
+            while True:
+                try:
+                    with self.transaction(sync=sync) as transaction:
+                        return function(transaction)
+                except ConflictError:
+                    if not attempts.retry():
+                        raise
+                conflicts += 1
+                # Priority does not hold back the greenlets of this thread, so they take turns by chance.
+                time.sleep(_jitter.uniform(0, min(conflicts**2 * _BACKOFF_FIRST_SECONDS, _BACKOFF_SECONDS_MAX)))
+                attempts.wait()
+        finally:
+            attempts.release()
 
     # Programs rely on these three being atomic among threads, as they are for a dict.
     @overload

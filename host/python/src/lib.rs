@@ -9,6 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod arguments;
+mod attempts;
 mod batch;
 mod db;
 mod error;
@@ -27,6 +28,7 @@ use pyo3::prelude::*;
 fn _nokv(module: &Bound<'_, PyModule>) -> PyResult<()> {
     error::load_classes(module.py())?;
     fork::register_hooks(module)?;
+    module.add_class::<attempts::Attempts>()?;
     module.add_class::<batch::Batch>()?;
     module.add_class::<db::Db>()?;
     module.add_class::<scan::Scan>()?;
