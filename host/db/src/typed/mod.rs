@@ -27,6 +27,7 @@
 
 mod bounds;
 mod catalog;
+mod digest;
 mod key;
 mod range;
 mod table;

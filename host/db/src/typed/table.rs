@@ -24,12 +24,13 @@ pub struct Table<K, T, V: Vfs = StdFs, I: MemIndex = BuiltinIndex> {
     pub(super) db: Db<V, I>,
     pub(super) name: Arc<str>,
     pub(super) cf: CfId,
+    pub(super) read_back: value::ReadBack,
     types: PhantomData<fn() -> (K, T)>,
 }
 
 impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V, I> {
     pub(super) fn new(db: Db<V, I>, name: &str, cf: CfId) -> Self {
-        Self { db, name: name.into(), cf, types: PhantomData }
+        Self { db, name: name.into(), cf, read_back: value::read_back::<T>, types: PhantomData }
     }
 
     /// The name that the table was opened with.
@@ -81,8 +82,8 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
     /// Sets `key` to `value`, which is a `&T` or a borrowed form such as `&str`. Does not read the old value.
     ///
     /// # Errors
-    /// [`InvalidArgument`](crate::Error::InvalidArgument) if `value` fails to serialize or is nested more than 128 levels
-    /// deep; otherwise as [`Db::set_cf`].
+    /// [`InvalidArgument`](crate::Error::InvalidArgument) if `value` fails to serialize, could not be read back, or is
+    /// nested more than 128 levels deep; otherwise as [`Db::set_cf`].
     pub fn insert<B: Serialize + ?Sized>(&self, key: impl AsKey<K>, value: &B) -> Result<()>
     where
         T: Borrow<B>,
@@ -145,7 +146,7 @@ impl<K: Key, T: Serialize + DeserializeOwned, V: Vfs, I: MemIndex> Table<K, T, V
 
 impl<K, T, V: Vfs, I: MemIndex> Clone for Table<K, T, V, I> {
     fn clone(&self) -> Self {
-        Self { db: self.db.clone(), name: self.name.clone(), cf: self.cf, types: PhantomData }
+        Self { db: self.db.clone(), name: self.name.clone(), ..*self }
     }
 }
 

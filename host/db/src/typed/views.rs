@@ -94,7 +94,11 @@ impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
     where
         T: Borrow<B>,
     {
-        self.batch.put(self.table.cf, &row_key(&key), &value::encode(&self.table.name, value)?)
+        self.batch.put(
+            self.table.cf,
+            &row_key(&key),
+            &value::encode(&self.table.name, value, self.table.read_back)?,
+        )
     }
 
     /// As [`Table::insert_with_ttl`]. A TTL counts from this call, not from the commit.
@@ -108,7 +112,12 @@ impl<K: Key, T, V: Vfs, I: MemIndex> BatchTable<'_, K, T, V, I> {
         T: Borrow<B>,
     {
         let Table { db, name, cf, .. } = self.table;
-        self.batch.put_expiring(*cf, &row_key(&key), &value::encode(name, value)?, db.expires_at(expiry))
+        self.batch.put_expiring(
+            *cf,
+            &row_key(&key),
+            &value::encode(name, value, self.table.read_back)?,
+            db.expires_at(expiry),
+        )
     }
 
     /// As [`Table::remove`].
@@ -166,7 +175,7 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, 
     where
         T: Borrow<B>,
     {
-        self.write(&row_key(&key), &value::encode(&self.table.name, value)?, NEVER)
+        self.write(&row_key(&key), &value::encode(&self.table.name, value, self.table.read_back)?, NEVER)
     }
 
     /// As [`Table::insert_with_ttl`]. A TTL counts from this call, not from the commit.
@@ -180,7 +189,7 @@ impl<K: Key, T: DeserializeOwned, V: Vfs, I: MemIndex> TransactionTable<'_, '_, 
         T: Borrow<B>,
     {
         let Table { db, name, .. } = self.table;
-        self.write(&row_key(&key), &value::encode(name, value)?, db.expires_at(expiry))
+        self.write(&row_key(&key), &value::encode(name, value, self.table.read_back)?, db.expires_at(expiry))
     }
 
     /// As [`Table::remove`].
