@@ -1,13 +1,13 @@
-//! The seam for file systems.
+//! The virtual file system traits.
 //!
-//! Paths are strings with `/` between parts, relative or absolute as the host likes; the engine only joins
-//! names of its own to the directory it was given. What is durable when:
+//! Paths are `/`-separated strings, relative or absolute. The engine only appends its own file names to the
+//! directory it was given. Durability guarantees:
 //! - file bytes and length: after [`VfsFile::sync`] (or [`VfsMap::flush`] for bytes stored through a map)
 //!   returned `Ok`;
 //! - the existence of a name: after [`Vfs::sync_dir`] of its directory returned `Ok`;
 //! - a rename is atomic where [`Capabilities::atomic_rename`] says so.
 //!
-//! After a failed write or sync the caller treats the file as dead; no implementation retries a sync.
+//! After a failed write or sync, the caller must stop using the file. Implementations never retry a sync.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -23,11 +23,11 @@ pub enum IoErrorKind {
     NotFound,
     /// The name is taken.
     AlreadyExists,
-    /// No space, or over quota: clean, may pass.
+    /// Disk full or quota exceeded. Transient.
     NoSpace,
     /// Not allowed.
     PermissionDenied,
-    /// Too many open files: may pass.
+    /// Too many open files. Transient.
     TooManyFiles,
     /// Another process holds the lock; `code` is its process id, 0 if unknown.
     WouldBlock,
@@ -35,7 +35,7 @@ pub enum IoErrorKind {
     UnexpectedEof,
     /// The file system cannot do this.
     Unsupported,
-    /// The arguments make no sense.
+    /// Invalid arguments.
     InvalidInput,
     /// Anything else.
     Other,
@@ -43,17 +43,17 @@ pub enum IoErrorKind {
     Stale,
 }
 
-/// A failed call, without its file: the caller adds that.
+/// An I/O error. The caller adds the file name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct IoError {
     /// What kind of failure.
     pub kind: IoErrorKind,
-    /// The system's own number, 0 if there is none.
+    /// The OS error code; 0 if there is none.
     pub code: i32,
 }
 
 impl IoError {
-    /// A failure without a number.
+    /// An error without an OS code.
     pub const fn new(kind: IoErrorKind) -> Self {
         Self { kind, code: 0 }
     }
@@ -84,14 +84,14 @@ impl core::error::Error for IoError {}
 /// Result of file-system calls.
 pub type IoResult<T> = core::result::Result<T, IoError>;
 
-/// What a file system can do.
+/// The features that the file system supports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Capabilities {
     /// [`VfsFile::map`] works, and stores to a map over allocated blocks are safe.
     pub maps: bool,
     /// A rename over an existing name leaves the old or the new file after a crash, never neither.
     pub atomic_rename: bool,
-    /// [`Vfs::sync_dir`] makes names durable. Where it is false, names are durable at once.
+    /// Directory entries need [`Vfs::sync_dir`] to become durable. If false, they are durable immediately.
     pub directory_sync: bool,
     /// [`Vfs::link`] works.
     pub hard_links: bool,
@@ -106,7 +106,7 @@ pub enum OpenMode {
     ReadWrite,
 }
 
-/// One name in a directory.
+/// A directory entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirEntry {
     /// The name, without its directory.
@@ -115,7 +115,7 @@ pub struct DirEntry {
     pub size: u64,
     /// Is it a directory?
     pub is_dir: bool,
-    /// How many names the file has (1 where the system has no links).
+    /// The hard link count; 1 if links are unsupported.
     pub links: u32,
 }
 
@@ -124,7 +124,7 @@ pub struct DirEntry {
 pub struct ReadRequest<'a> {
     /// Where to start, in bytes.
     pub offset: u64,
-    /// Filled whole, or it is an error.
+    /// The destination. A short read is an error.
     pub buf: &'a mut [u8],
 }
 
@@ -132,10 +132,10 @@ pub struct ReadRequest<'a> {
 pub trait Vfs: Clone + Send + Sync + 'static {
     /// An open file.
     type File: VfsFile;
-    /// Holds a lock file; dropping it lets go.
+    /// A file lock guard, released on drop.
     type Lock: Send + Sync + 'static;
 
-    /// What it can do.
+    /// The features that the file system supports.
     fn capabilities(&self) -> Capabilities;
 
     /// Makes a new, empty file for reading and writing; [`IoErrorKind::AlreadyExists`] if the name is taken.
@@ -154,7 +154,7 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// cannot do both in one step.
     fn rename_noreplace(&self, from: &str, to: &str) -> IoResult<()>;
 
-    /// Gives the file `from` a second name `to`.
+    /// Creates `to` as a hard link to `from`.
     fn link(&self, from: &str, to: &str) -> IoResult<()>;
 
     /// Removes a name. An open file stays readable until it is closed.
@@ -166,7 +166,7 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// The length of a file by name, in bytes.
     fn size(&self, path: &str) -> IoResult<u64>;
 
-    /// Makes the names in `dir` durable.
+    /// Makes the entries of `dir` durable.
     fn sync_dir(&self, dir: &str) -> IoResult<()>;
 
     /// Takes the lock file `path`, made if it is missing; [`IoErrorKind::WouldBlock`] if it is held.
@@ -213,8 +213,7 @@ impl Anchor {
 
 /// An open file. All offsets are absolute; there is no position.
 pub trait VfsFile: Send + Sync + 'static {
-    /// Reads up to `buf.len()` bytes at `offset`; fewer only at the end of the file. A read wholly behind the
-    /// end gives 0.
+    /// Reads up to `buf.len()` bytes at `offset`; fewer only at the end of the file. Returns 0 past the end.
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize>;
 
     /// Fills `buf`, or [`IoErrorKind::UnexpectedEof`].
@@ -271,8 +270,8 @@ pub trait VfsMap: Send + Sync + 'static {
     /// Copies from `offset` into `buf`. Must lie within the map.
     fn load(&self, offset: u64, buf: &mut [u8]);
 
-    /// Makes `len` bytes at `offset` durable, file metadata included. The log names all of its segment so far, for the header and
-    /// the newest records: write only what changed.
+    /// Makes `len` bytes at `offset` durable, including file metadata. The WAL passes the entire used range to
+    /// cover both the header and the newest records, so write only what is dirty.
     fn flush(&self, offset: u64, len: u64) -> IoResult<()>;
 
     /// Length of the map in bytes.
