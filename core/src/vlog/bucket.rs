@@ -1,6 +1,6 @@
-//! One bucket of the value log: its head, and what is known of its other segments.
+//! The state of one value-log bucket: its head segment and its sealed segments.
 //!
-//! Who may call it: [`super::ValueLog`], under the bucket's lock.
+//! Used by [`super::ValueLog`] under the bucket's lock.
 //!
 //! *Marks* are offsets at which records of a segment start, about [`MARKS`] of them spread over its length. They are kept
 //! for segments that this process wrote, so that a sample can start in the middle of one; records have no index.
@@ -18,7 +18,7 @@ const MARKS: u64 = 64;
 
 pub(super) struct Bucket<V: Vfs> {
     pub(super) head: Option<Arc<Segment<V>>>,
-    /// Values that the head took.
+    /// Number of values in the head.
     pub(super) entries: u32,
     /// Marks of the head, ascending.
     marks: Vec<u64>,
@@ -29,7 +29,7 @@ pub(super) struct Bucket<V: Vfs> {
     /// Marks of sealed segments.
     sealed_marks: BTreeMap<u32, Box<[u64]>>,
     pub(super) next_segment: u32,
-    /// Names of this bucket are not durable yet.
+    /// Whether the bucket has unsynced directory entries.
     pub(super) new_names: bool,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Segment<V: Vfs> {
     pub(super) file: V::File,
     /// Where the next record goes.
     pub(super) end: AtomicU64,
-    /// Appends that returned, counted; compared with `synced` to know whether there is anything to sync.
+    /// Number of completed appends. The segment is dirty if it differs from `synced`.
     pub(super) written: AtomicU64,
     pub(super) synced: AtomicU64,
 }
@@ -58,7 +58,7 @@ impl<V: Vfs> Bucket<V> {
         }
     }
 
-    /// A record starts at `offset` of the head.
+    /// Counts a record appended at `offset` of the head, and adds a mark if one is due.
     pub(super) fn appended(&mut self, offset: u64, segment_bytes: u64) {
         self.entries = self.entries.saturating_add(1);
         let apart = (segment_bytes / MARKS).max(1);
@@ -69,7 +69,7 @@ impl<V: Vfs> Bucket<V> {
         }
     }
 
-    /// The head takes no more appends; those under way go on.
+    /// Seals the head. In-flight appends still complete.
     pub(super) fn seal(&mut self) {
         if let Some(head) = self.head.take() {
             self.sealed.insert(head.number, head.end.load(Ordering::Relaxed));
@@ -93,7 +93,7 @@ impl<V: Vfs> Bucket<V> {
         Some(self.unsynced.remove(at))
     }
 
-    /// One of the marks of a sealed segment, by turns.
+    /// Picks a mark of a sealed segment, round-robin by `turn`.
     pub(super) fn mark(&self, segment: u32, turn: u64) -> Option<u64> {
         let marks = self.sealed_marks.get(&segment).filter(|marks| !marks.is_empty())?;
         marks.get((turn % marks.len() as u64) as usize).copied()

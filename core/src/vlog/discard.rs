@@ -1,7 +1,7 @@
 //! How much of each value-log segment is dead, and which segments are worth collecting.
 //!
-//! Who may call it: the engine, tools. Pure. Dead bytes are the size of a segment minus what the tables say they name in
-//! it, so the count cannot drift. The engine adds what its memtables name.
+//! Pure. Dead bytes are a segment's size minus the bytes that tables reference, so the count cannot drift. The
+//! engine adds the references from memtables.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,14 +18,14 @@ pub struct SegmentUse {
     pub segment: u32,
     /// Bytes of records, the segment's header not counted.
     pub bytes: u64,
-    /// Bytes of records that are named.
+    /// Bytes of referenced records.
     pub live: u64,
-    /// Does it take appends?
+    /// Whether this is the bucket's head segment.
     pub head: bool,
 }
 
 impl SegmentUse {
-    /// Bytes that no table names.
+    /// Unreferenced bytes.
     pub fn dead(&self) -> u64 {
         self.bytes.saturating_sub(self.live)
     }
@@ -61,7 +61,7 @@ pub fn discard_stats<'a>(
     segments.into_iter().map(use_of).collect()
 }
 
-/// The segments of which at least `discard_ratio` (0 to 1) is dead, the deadest first.
+/// Segments with a garbage ratio of at least `discard_ratio` (0 to 1), highest first.
 pub fn pick_victims(stats: &[SegmentUse], discard_ratio: f64) -> Vec<SegmentUse> {
     let at_least = (discard_ratio.clamp(0.0, 1.0) * 1000.0) as u64;
     let worth = |s: &&SegmentUse| s.dead_per_mille() >= at_least.max(1);
@@ -70,7 +70,7 @@ pub fn pick_victims(stats: &[SegmentUse], discard_ratio: f64) -> Vec<SegmentUse>
     victims
 }
 
-/// The deadest first; of equals the longer.
+/// Sort key: highest garbage ratio first, then largest size.
 pub(super) fn dead_order(s: &SegmentUse) -> impl Ord + use<> {
     (core::cmp::Reverse(s.dead_per_mille()), core::cmp::Reverse(s.bytes), s.bucket, s.segment)
 }

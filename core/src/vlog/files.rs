@@ -1,6 +1,6 @@
 //! Names of value-log files, and the segments that a directory holds.
 //!
-//! Who may call it: the value log, tools, checkpoints.
+//! Used by the value log, tools and checkpoints.
 
 use alloc::format;
 use alloc::string::String;
@@ -32,7 +32,7 @@ fn number<T: core::str::FromStr>(digits: &str, width: usize) -> Option<T> {
     if plain && shortest { digits.parse().ok() } else { None }
 }
 
-/// All segments below `dir`, ascending: (bucket, segment, length). Foreign names are passed over.
+/// Lists all segments under `dir` as (bucket, segment, length), ascending. Ignores other files.
 pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<(u16, u32, u64)>> {
     let root = root_dir(dir);
     let buckets = match fs.list(&root) {

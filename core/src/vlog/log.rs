@@ -1,9 +1,9 @@
 //! Appending, reading and syncing.
 //!
-//! Who may call it: any thread; see [`super`].
+//! Thread-safe; see [`super`].
 //!
-//! Locks: the turn to sync or to start a segment, then a bucket's state, then the others. Only the turns are held across
-//! I/O. Reads take neither, and an append takes the second only when its bucket needs a new segment.
+//! Lock order: `sync_turn` or `start_turns`, then a bucket's state, then the rest. Only the two turn locks are held
+//! across I/O. Reads take neither, and an append takes `start_turns` only to create a segment.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -22,10 +22,10 @@ use crate::read::budget::{ReadTier, read_from_memory};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
-/// Encoding buffers that are kept for the next append, and how large they may be.
+/// Limits on the number and size of pooled encoding buffers.
 const SPARE_BUFFERS: usize = 8;
 const SPARE_BUFFER_BYTES: usize = 1 << 20;
-/// Rotations that are kept for a report.
+/// Maximum number of unreported rotation events.
 const ROTATIONS_KEPT: usize = 64;
 
 /// Options of the value log.
@@ -33,8 +33,8 @@ const ROTATIONS_KEPT: usize = 64;
 pub struct ValueLogOptions {
     /// A segment that is at least this long takes no more appends, in bytes.
     pub segment_bytes: u64,
-    /// A segment that has so many values takes no more appends; 0 = no limit. Each opening starts new segments, so
-    /// the number is always known.
+    /// Number of values at which a segment is rotated; 0 = no limit. Each open starts new segments, so the count is
+    /// always known.
     pub max_entries: u32,
     /// How many buckets values are spread over.
     pub buckets: u16,
@@ -59,7 +59,7 @@ pub struct SegmentInfo {
     pub segment: u32,
     /// Length of the file in bytes, appends under way included.
     pub size: u64,
-    /// Does it take appends?
+    /// Whether this is the bucket's head segment.
     pub head: bool,
     /// Takes no appends and was synced since the last: `size` is final, and may be recorded as such.
     pub settled: bool,
@@ -79,9 +79,9 @@ pub struct Rotation {
     pub bucket: u16,
     /// Its new head.
     pub segment: u32,
-    /// The head before, if appends left one for it: number and length.
+    /// Number and length of the previous head, if it was rotated for being full.
     pub left: Option<(u32, u64)>,
-    /// Values that it took.
+    /// Number of values in the previous head.
     pub entries: u32,
 }
 
@@ -99,10 +99,11 @@ pub struct ValueLog<V: Vfs> {
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
     readers: Mutex<Readers<V>>,
     buffers: Mutex<heapless::Vec<Vec<u8>, SPARE_BUFFERS>>,
-    /// Segments of the process before that it may not have synced, and from where on they are written again first.
+    /// Segments that the previous process may not have synced, with the offset from which to rewrite them before a
+    /// sync.
     pub(super) not_settled: Mutex<BTreeMap<(u16, u32), u64>>,
     pub(super) dead: AtomicBool,
-    /// Segments started since they were last asked for, and whether there are any.
+    /// Unreported rotation events, and a lock-free flag for their presence.
     rotations: Mutex<Vec<Rotation>>,
     has_rotations: AtomicBool,
     head_updates: AtomicU64,
@@ -111,9 +112,9 @@ pub struct ValueLog<V: Vfs> {
 }
 
 struct Readers<V: Vfs> {
-    /// With the tick of its last use.
+    /// Open segments with their last-use tick.
     open: BTreeMap<(u16, u32), Used<V>>,
-    /// Counts uses, to close the one that was not used for longest.
+    /// Logical clock for LRU eviction.
     tick: u64,
 }
 
@@ -127,13 +128,13 @@ pub(super) struct Reader<V: Vfs> {
 }
 
 impl<V: Vfs> ValueLog<V> {
-    /// Opens the value log of the database in `dir`, of which the manifest says `state`. Writes nothing.
-    /// Unless the database was closed cleanly (`clean`), the first [`ValueLog::sync`] also syncs every segment found that
-    /// the manifest does not name as sealed: the process before may have died before it did.
+    /// Opens the value log in `dir` and checks it against the manifest `state`. Writes nothing. Unless `clean`, the
+    /// first [`ValueLog::sync`] also syncs every segment that the manifest does not list as sealed, since the
+    /// previous process may not have.
     ///
     /// # Errors
-    /// `InvalidArgument` for options that cannot be; `Corrupt` if a segment that the manifest names is missing or has
-    /// the wrong length; `Io`.
+    /// `InvalidArgument` for invalid options; `Corrupt` if a segment in the manifest is missing or has the wrong
+    /// length; `Io`.
     pub fn open(
         fs: V,
         dir: &str,
@@ -166,7 +167,7 @@ impl<V: Vfs> ValueLog<V> {
                 }
             }
         }
-        // No number is given twice, even if the file is gone.
+        // Never reuse a segment number, even if its file was deleted.
         for (bucket, segment) in &state.vlog_heads {
             if let Some(state) = buckets.get_mut(usize::from(*bucket))
                 && !planted::is(Bug::SegmentNumberReused)
@@ -194,7 +195,7 @@ impl<V: Vfs> ValueLog<V> {
         })
     }
 
-    /// A record of the log that no table holds yet names this value: that it can be read does not say that it is
+    /// Marks a value that an unflushed WAL record points to for rewriting: being readable does not prove it
     /// durable.
     pub fn found_in_log(&self, ptr: &ValuePtr) {
         if let Some(from) = self.not_settled.lock().get_mut(&(ptr.bucket, ptr.segment)) {
@@ -215,7 +216,7 @@ impl<V: Vfs> ValueLog<V> {
     /// Appends a value. When it returned the record is in the kernel; it is durable after the next [`ValueLog::sync`].
     ///
     /// # Errors
-    /// `KeyTooLarge`, `ValueTooLarge`; a full disk is clean and may pass; `ReadOnly` after a failed sync.
+    /// `KeyTooLarge`, `ValueTooLarge`; a recoverable disk-full error; `ReadOnly` after a failed sync.
     pub fn append(
         &self,
         cf: CfId,
@@ -245,14 +246,14 @@ impl<V: Vfs> ValueLog<V> {
             record.encode(location, &mut buffer);
             file.write_at(&buffer, offset)
         } else {
-            // A large value is not copied. A crash between the two writes leaves bytes that no pointer names.
+            // Avoid copying a large value. A crash between the two writes leaves only unreferenced bytes.
             record.encode_head(location, &mut buffer);
             file.write_at(&buffer, offset).and_then(|()| file.write_at(value, offset + buffer.len() as u64))
         };
         let written = written.at("write", &segment.path);
         segment.written.fetch_add(1, Ordering::Release);
         if buffer.capacity() <= SPARE_BUFFER_BYTES {
-            // Dropped where enough are kept.
+            // The buffer is dropped if the pool is full.
             let _ = self.buffers.lock().push(buffer);
         }
         if let Err(error) = written {
@@ -268,7 +269,7 @@ impl<V: Vfs> ValueLog<V> {
         Ok(ValuePtr { bucket, segment: segment.number, offset, value_len })
     }
 
-    /// Room for `len` bytes in the head of the bucket, or in a new one.
+    /// Reserves `len` bytes in the bucket's head, rotating it if needed.
     fn reserve(&self, bucket: u16, len: u64) -> Result<(Arc<Segment<V>>, u64)> {
         let at = usize::from(bucket);
         let (Some(state), Some(turn)) = (self.buckets.get(at), self.start_turns.get(at)) else {
@@ -286,7 +287,7 @@ impl<V: Vfs> ValueLog<V> {
         drop(locked);
         let _turn = turn.lock();
         let mut locked = state.lock();
-        // The previous holder of the turn may have started one.
+        // Another thread may have created a head while this one waited.
         if let Some(head) = self.usable_head(&locked) {
             return reserve_in(head, &mut locked);
         }
@@ -317,14 +318,14 @@ impl<V: Vfs> ValueLog<V> {
         }
         let path = segment_path(&self.dir, bucket, number);
         let file = match self.fs.create(&path) {
-            // The manifest's head is known, but its directory went with its files.
+            // The manifest records a head, but the bucket directory was removed along with its files.
             Err(error) if error.kind == IoErrorKind::NotFound => {
                 self.fs.create_dir_all(&dir).at("create directory", &dir)?;
                 self.fs.create(&path).at("create", &path)?
             }
             other => other.at("create", &path)?,
         };
-        // Whatever comes of it, the number is used up.
+        // The number is consumed even if the header write fails.
         let next = number
             .checked_add(1)
             .ok_or_else(|| Error::corrupt(&path, 0, "expected a segment number below 2^32 - 1"))?;
@@ -332,7 +333,7 @@ impl<V: Vfs> ValueLog<V> {
         let header = SegmentHeader { db_id: self.db_id, bucket, segment: number };
         if let Err(error) = file.write_at(&header.to_bytes(), 0).at("write", &path) {
             drop(file);
-            // No pointer can name it; if it cannot be removed it is a segment without records.
+            // Nothing references the file. If the unlink fails, it remains as an empty segment.
             let _ = self.fs.unlink(&path);
             state.lock().new_names = true;
             return Err(error);
@@ -347,10 +348,10 @@ impl<V: Vfs> ValueLog<V> {
         }))
     }
 
-    /// The value that `ptr` names, which must be that of `key` at `version`.
+    /// Reads the value at `ptr` and checks that it belongs to `key` at `version`.
     ///
     /// # Errors
-    /// `Corrupt` if the record there is damaged or another one, or not there; `Io`.
+    /// `Corrupt` if the record is missing, corrupt or belongs to another entry; `Io`.
     pub fn read(&self, ptr: &ValuePtr, key: KeyRef<'_>, version: Version) -> Result<Vec<u8>> {
         let mut buf = Vec::new();
         let value_at = self.read_into(ptr, key, version, &mut buf)?;
@@ -486,7 +487,7 @@ impl<V: Vfs> ValueLog<V> {
         self.has_rotations.store(true, Ordering::Release);
     }
 
-    /// Segments started since the last call, for reports; those that nobody asks for in time are left out.
+    /// Takes the rotation events since the last call. Events beyond a fixed limit are dropped.
     #[inline]
     pub fn take_rotations(&self) -> Vec<Rotation> {
         if !self.has_rotations.load(Ordering::Acquire) {
@@ -501,7 +502,7 @@ impl<V: Vfs> ValueLog<V> {
         self.head_updates.load(Ordering::Relaxed)
     }
 
-    /// A record of a sealed segment starts here; `None` if this process did not write it.
+    /// A record offset in a sealed segment; `None` if this process did not write the segment.
     pub(super) fn mark(&self, bucket: u16, segment: u32, turn: u64) -> Option<u64> {
         self.buckets.get(usize::from(bucket))?.lock().mark(segment, turn)
     }
@@ -542,7 +543,7 @@ impl<V: Vfs> ValueLog<V> {
         all
     }
 
-    /// Unlinks a segment that nothing names any more, by an edit of the manifest that is durable.
+    /// Deletes an unreferenced segment. Its removal from the manifest must already be durable.
     ///
     /// # Errors
     /// `InvalidArgument` for a head, `Io`; a file that is gone already is fine.
@@ -600,7 +601,7 @@ impl<V: Vfs> Source<V> {
     }
 }
 
-/// Every segment that the manifest names is there with its length.
+/// Checks that every segment in the manifest exists with the recorded length.
 fn check_named(dir: &str, state: &ManifestState, found: &[(u16, u32, u64)]) -> Result<()> {
     for ((bucket, segment), named) in &state.vlog_segments {
         let corrupt = |at, what: &'static str| Error::corrupt(segment_path(dir, *bucket, *segment), at, what);

@@ -1,7 +1,7 @@
 //! The value log: large values, outside of the tables.
 //!
-//! Who may call it: any number of threads append, read and sync at once. Garbage collection is a compaction that the
-//! engine runs; what to collect is worked out in [`discard_stats`] and [`pick_victims`].
+//! Any number of threads may append, read and sync concurrently. The engine runs GC as a compaction;
+//! [`discard_stats`] and [`pick_victims`] select the segments.
 //!
 //! Files: `vlog/bucket-XXX/NNNNN.vlog` below the database directory (see `formats::vlog`), numbered from 1 in each
 //! bucket. A bucket's directory is made when the bucket is first used.
@@ -11,15 +11,15 @@
 //! 2. After a full disk a segment takes no more appends, so that a hole in it is never reused; the next append of the
 //!    bucket starts a new one. What was written before stays readable, and [`ValueLog::sync`] still syncs it.
 //! 3. After any other failed write and after a failed sync nothing more is synced or appended until the database is reopened.
-//! 4. When [`ValueLog::sync`] returned, every record whose append had returned before is durable: its bytes, its
-//!    segment's header, the names of segment, bucket and `vlog` directory.
+//! 4. [`ValueLog::sync`] makes all completed appends durable: their bytes, the segment headers, and the directory
+//!    entries of the segments, buckets and `vlog`.
 //! 5. Opening writes nothing. The first append of each bucket starts a new segment, above every number found.
 //!
 //! # Sync
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. segments synced | bytes behind names that may be missing |
+//! | a. segments synced | durable data whose directory entries may be missing |
 //! | b. bucket directories, then `vlog`, then the database directory synced, if names are new | everything |
 //!
 //! Nothing points to a record before b: log records and tables that hold pointers are synced afterwards.

@@ -1,49 +1,48 @@
-//! When values are collected, how much at once, and which segments.
+//! Value-log GC policy: when to run, with what concurrency, and on which segments.
 //!
-//! Who may call it: the engine, tools. Pure: the same numbers give the same plan.
+//! All functions are pure.
 //!
 //! # Which segments
-//! A segment that is dead by `discard_ratio` is collected. That alone bounds little: with 0.5, every segment may stay
-//! just below half dead, and the log at twice what lives. So the dead share of the *whole log* has a goal too,
-//! [`goal_of`] = 0.4 x the ratio (0.2 by default: 1.25 times what lives). While the log is above it the deadest segments are taken, whatever
-//! their share. The deadest is at least as dead as the average, so above the goal g a freed byte costs at most
-//! (1 - g) / g moved ones (4 by default); where overwrites are skewed, far fewer.
+//! A segment is collected once its garbage ratio reaches `discard_ratio`. That alone is a weak bound: at 0.5, space
+//! amplification can stay just below 2. So the *whole log* also has a target garbage ratio, [`goal_of`] = 0.4 x
+//! `discard_ratio` (by default 0.2, a space amplification of 1.25). While the log exceeds it, GC takes the segments
+//! with the highest ratios, however low. The highest is at least the average, so for a target g, freeing a byte
+//! relocates at most (1 - g) / g bytes (4 by default), and far fewer with skewed overwrites.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::discard::{SegmentUse, dead_order};
 
-/// The goal of the whole log as a share of the discard ratio.
+/// The whole log's target garbage ratio, as a fraction of the discard ratio.
 const GOAL_OF_RATIO: f64 = 0.4;
-/// A head is left for a collection only if it has at least this share of a segment's bytes.
+/// A head is sealed for GC only once it reaches `1 / HEAD_SHARE` of the segment size.
 const HEAD_SHARE: u64 = 16;
-/// Memtables that name at least this share of a segment's bytes may be worth a flush.
+/// A memtable is flushed for GC only if it may shadow at least `1 / FLUSH_SHARE` of the segment size.
 const FLUSH_SHARE: u64 = 16;
-/// A job moves about so many segments' worth of live bytes at most.
+/// Approximate limit on the live bytes that one job relocates, in segments.
 const MOVE_SEGMENTS: u64 = 2;
 
-/// Options of collection.
+/// Value-log GC options.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct GcOptions {
-    /// Dead share of a segment, between 0 and 1, from which automatic collection takes it.
+    /// Garbage ratio, between 0 and 1, at which automatic GC collects a segment.
     pub discard_ratio: f64,
     /// Jobs at once, each in a bucket of its own; at least 1.
     pub parallelism: usize,
-    /// From this compaction score on, in thousandths, half as many jobs run.
+    /// Compaction score, in thousandths, at which GC concurrency is halved.
     pub reduce_score: u64,
-    /// From this compaction score on, in thousandths, none does.
+    /// Compaction score, in thousandths, at which GC pauses.
     pub skip_score: u64,
-    /// From so many waiting flushes and due compactions on, half as many jobs run.
+    /// Number of pending flushes and compactions at which GC concurrency is halved.
     pub reduce_backlog: usize,
-    /// From so many on, none does.
+    /// Number of pending flushes and compactions at which GC pauses.
     pub skip_backlog: usize,
     /// Share of a segment's bytes that is verified before it is collected, between 0 and 1.
     pub sample_size_ratio: f64,
-    /// Share of the values that a segment may have, between 0 and 1, at which that also ends; without effect where
-    /// their number has no limit.
+    /// Caps the sample at this fraction (0 to 1) of a segment's maximum entry count. Ignored if that is unlimited.
     pub sample_count_ratio: f64,
-    /// Verify from the first record on, not from a place that changes.
+    /// Sample from the first record instead of from a varying offset.
     pub sample_from_head: bool,
 }
 
@@ -63,7 +62,7 @@ impl Default for GcOptions {
     }
 }
 
-/// What else the engine has to do.
+/// The background load that GC competes with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct GcLoad {
     /// The highest compaction score, in thousandths.
@@ -72,14 +71,14 @@ pub struct GcLoad {
     pub backlog: usize,
 }
 
-/// How much collection goes on now.
+/// The GC concurrency allowed under the current load.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum GcPlan {
     /// None: flushes and compactions need the disk.
     Skip,
-    /// So many jobs at once, at least 1.
+    /// GC may run.
     Run {
-        /// Jobs.
+        /// Number of concurrent jobs; at least 1.
         parallelism: usize,
         /// Fewer than the options allow, because of the load?
         reduced: bool,
@@ -108,13 +107,13 @@ impl GcPlan {
     }
 }
 
-/// Dead share of the whole log, in thousandths, above which automatic collection goes on.
+/// The whole log's target garbage ratio, in thousandths.
 pub fn goal_of(discard_ratio: f64) -> u64 {
     (discard_ratio.clamp(0.0, 1.0) * GOAL_OF_RATIO * 1000.0) as u64
 }
 
-/// The segments that automatic collection takes, the deadest first; see the module. A head is taken from a sixteenth
-/// of `segment_bytes` on: the caller leaves it for a new one first.
+/// Picks victims for automatic GC, highest garbage ratio first. A head qualifies from a sixteenth of
+/// `segment_bytes`; the caller must seal it.
 pub fn pick_automatic(stats: &[SegmentUse], discard_ratio: f64, segment_bytes: u64) -> Vec<SegmentUse> {
     let at_least = ((discard_ratio.clamp(0.0, 1.0) * 1000.0) as u64).max(1);
     let goal = goal_of(discard_ratio);
@@ -137,8 +136,8 @@ pub fn pick_automatic(stats: &[SegmentUse], discard_ratio: f64, segment_bytes: u
     taken
 }
 
-/// The segments of each bucket's job, in the order of `picked`: as many as have about two segments of live bytes
-/// together, and at least one. What is left comes with the next jobs, when their dead share is known better.
+/// Groups `picked` into one job per bucket, keeping the order. Each job gets at least one segment and up to about
+/// two segments' worth of live bytes. The rest wait for a later pass, with fresher statistics.
 pub fn jobs_of(picked: &[SegmentUse], segment_bytes: u64) -> BTreeMap<u16, Vec<SegmentUse>> {
     let mut jobs: BTreeMap<u16, Vec<SegmentUse>> = BTreeMap::new();
     for s in picked {
@@ -151,8 +150,8 @@ pub fn jobs_of(picked: &[SegmentUse], segment_bytes: u64) -> BTreeMap<u16, Vec<S
     jobs
 }
 
-/// Is a memtable that may hide `memtable_bytes` worth a flush before the dead bytes are counted? Values that it names may
-/// be overwritten by others that it names, or take the place of some in tables; nothing of that is seen before the flush.
+/// Whether to flush a memtable that may shadow `memtable_bytes` before counting garbage. Its overwrites, of its own
+/// values or of those in tables, are not accounted for before the flush.
 pub fn flush_first(memtable_bytes: u64, log_bytes: u64, discard_ratio: f64, segment_bytes: u64) -> bool {
     let share = u128::from(memtable_bytes) * 2000;
     memtable_bytes >= segment_bytes / FLUSH_SHARE

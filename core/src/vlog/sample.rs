@@ -1,10 +1,10 @@
-//! Reading a part of a sealed segment record by record, without pointers: to verify what is believed of it.
+//! Sequentially samples the records of a sealed segment, to verify its live-byte accounting.
 //!
-//! Who may call it: value-log collection, tools. Any thread; the segment must not take appends.
+//! Used by GC and tools from any thread. The segment must be sealed.
 //!
-//! Records stand side by side, so a scan can only start where one starts: at the first, at a mark that was noted when
-//! the segment was written, or some records behind the first. It ends at bytes that are no record: an append that failed
-//! or was cut off leaves such, and no pointer names them.
+//! A scan must start at a record boundary: the first record, a mark saved when the segment was written, or a few
+//! records after the first. It stops at invalid bytes, which a failed or torn append leaves and no pointer
+//! references.
 
 use alloc::vec::Vec;
 
@@ -15,19 +15,19 @@ use crate::error::{IoContext, Result};
 use crate::read::budget::ReadTier;
 use crate::vfs::{Vfs, VfsFile};
 
-/// Read at once.
+/// Read buffer size.
 const CHUNK_BYTES: usize = 128 << 10;
-/// Records that a scan without marks steps over at most, to start at a changing place.
+/// Maximum number of records skipped to vary the start offset in a segment without marks.
 const STEP_OVER_MAX: u64 = 1024;
 
 /// How much is read, and from where.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SampleLimit {
-    /// The sample ends behind the record that reaches so many bytes. At least one record is read.
+    /// Stop after the record that reaches this many bytes. At least one record is read.
     pub bytes: u64,
-    /// It ends after so many records; at least 1.
+    /// Maximum number of records; at least 1.
     pub records: u64,
-    /// A place that differs with the number; `None`: the first record.
+    /// Selects the start offset; `None` starts at the first record.
     pub turn: Option<u64>,
 }
 
@@ -36,7 +36,7 @@ pub struct SampleLimit {
 pub struct Sampled {
     /// Offset of its first record.
     pub from: u64,
-    /// Offset behind its last one.
+    /// End offset of its last record.
     pub to: u64,
     /// Records.
     pub records: u64,
@@ -45,11 +45,10 @@ pub struct Sampled {
 }
 
 impl<V: Vfs> ValueLog<V> {
-    /// Visits whole records of a sealed segment with their offsets and lengths, from a record on and one after the
-    /// other.
+    /// Visits consecutive valid records of a sealed segment, with their offsets and lengths.
     ///
     /// # Errors
-    /// `Corrupt` if the segment is missing or its header is another one's; `Io`; what `visit` gives.
+    /// `Corrupt` if the segment is missing or has the wrong header; `Io`; errors from `visit`.
     pub fn sample(
         &self,
         bucket: u16,
@@ -134,7 +133,7 @@ impl<F: VfsFile> Scan<'_, F> {
         Ok(Record::decode(self.bytes(offset, len)?, location).ok())
     }
 
-    /// Where the record `count` behind the first starts; the first if there are not so many.
+    /// The offset after skipping `count` records; that of the first record if there are too few.
     fn step_over(&mut self, count: u64) -> Result<u64> {
         let mut at = SEGMENT_HEADER_BYTES;
         for _ in 0..count {
@@ -143,7 +142,7 @@ impl<F: VfsFile> Scan<'_, F> {
                 None => return Ok(SEGMENT_HEADER_BYTES),
             }
         }
-        // What stands there may be no record: lengths that were stepped over were not verified.
+        // The skipped lengths were not checksummed, so this may not be a record boundary.
         Ok(if self.record(at)?.is_some() { at } else { SEGMENT_HEADER_BYTES })
     }
 }

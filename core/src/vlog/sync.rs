@@ -1,6 +1,6 @@
 //! Making the value log durable; the order is in [`super`].
 //!
-//! Who may call it: any thread, while others append.
+//! Safe to call concurrently with appends.
 
 use alloc::vec::Vec;
 
@@ -14,7 +14,7 @@ use crate::rewrite::write_again;
 use crate::sync::{Arc, AtomicBool, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
-/// Dropped with an error or a panic: what was not synced is not known any more.
+/// Poisons the value log when dropped by an error or a panic, which loses track of what is unsynced.
 struct Unfinished<'a>(&'a AtomicBool);
 
 impl Drop for Unfinished<'_> {
@@ -45,7 +45,7 @@ impl<V: Vfs> ValueLog<V> {
             match self.fs.open(&path, OpenMode::ReadWrite) {
                 Ok(file) => {
                     if from != u64::MAX {
-                        // Values without a log record may lie between the header and the first that is named.
+                        // Values without a WAL record may lie between the header and the first logged value.
                         write_again(&file, &path, 0, SEGMENT_HEADER_BYTES)?;
                         write_again(&file, &path, from, u64::MAX)?;
                     }
@@ -77,7 +77,7 @@ impl<V: Vfs> ValueLog<V> {
             }
             dirty.iter().try_for_each(|segment| settle(state, segment))?;
         }
-        // ORDER: names after bytes; a name without bytes is a segment without records.
+        // ORDER: sync data before directory entries. An entry without data is an empty segment.
         if self.fs.capabilities().directory_sync && !new_names.is_empty() {
             for bucket in new_names {
                 let dir = bucket_dir(&self.dir, bucket);
@@ -96,7 +96,7 @@ fn settle<V: Vfs>(state: &Mutex<Bucket<V>>, segment: &Arc<Segment<V>>) -> Result
     {
         let state = state.lock();
         let synced = segment.synced.load(Ordering::Acquire);
-        // A segment that took its last append may still have one under way; it stays until that is synced.
+        // A sealed segment may still have an in-flight append. It stays unsynced until a sync covers that.
         if !state.unsynced.iter().any(|s| s.number == segment.number)
             || Arc::strong_count(segment) > 2
             || segment.written.load(Ordering::Acquire) != synced
@@ -104,7 +104,7 @@ fn settle<V: Vfs>(state: &Mutex<Bucket<V>>, segment: &Arc<Segment<V>>) -> Result
             return Ok(());
         }
     }
-    // Less than what was given out, if the last write failed.
+    // Shorter than the reserved length if the last write failed.
     let size = segment.file.size().at("get size of", &segment.path)?;
     let mut state = state.lock();
     // It may have been removed meanwhile.
