@@ -1,6 +1,6 @@
-//! What running compactions hold: their input tables, and the key ranges that their outputs will take.
+//! The input tables and output key ranges reserved by running compactions.
 //!
-//! Who may call it: the engine under its version lock; pickers read it.
+//! The engine updates the set under its `install` lock; the picker reads it.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -10,12 +10,12 @@ use nokv_formats::{KeyBuf, KeyRef, TableId};
 use super::choice::{Choice, LevelSet};
 use crate::level::{TableInfo, Version};
 
-/// Names a claim, to release it.
+/// A handle for releasing a claim.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use = "an unreleased claim blocks compaction of its tables forever"]
 pub struct Ticket(u64);
 
-/// What running compactions hold.
+/// The input tables and output key ranges reserved by running compactions.
 #[derive(Debug, Default)]
 pub struct BusySet {
     tables: BTreeSet<TableId>,
@@ -33,7 +33,7 @@ struct Claim {
 }
 
 impl BusySet {
-    /// Nothing runs.
+    /// An empty set.
     pub fn new() -> Self {
         Self::default()
     }
@@ -55,7 +55,7 @@ impl BusySet {
         Some(Ticket(ticket))
     }
 
-    /// The compaction of `ticket` was installed, or given up.
+    /// Releases the claim of a finished or aborted compaction.
     pub fn release(&mut self, ticket: Ticket) {
         if let Some(at) = self.claims.iter().position(|claim| claim.ticket == ticket.0) {
             for id in self.claims.swap_remove(at).tables {
@@ -74,7 +74,7 @@ impl BusySet {
         self.claims.len()
     }
 
-    /// How many of them take tables of `level_set`, which is an ingest set.
+    /// The number of running compactions with inputs in the ingest set `level_set`.
     pub(super) fn running_in<T: TableInfo>(&self, version: &Version<T>, level_set: LevelSet) -> usize {
         if self.claims.is_empty() {
             return 0;
@@ -84,9 +84,8 @@ impl BusySet {
         self.claims.iter().filter(takes).count()
     }
 
-    /// May data of `smallest..=largest` go from `from` to `to` beside the running compactions? Not if one of them
-    /// will put data of that range between the two level sets, which would then stand above newer data, nor if both
-    /// write into the same sorted level there.
+    /// Whether `smallest..=largest` may move from `from` to `to`. False if a running compaction writes an
+    /// overlapping range between the two, which would put older data above newer, or into the same sorted level.
     pub(super) fn leaves_free(
         &self,
         from: LevelSet,

@@ -1,4 +1,4 @@
-//! What a picker may choose, and the options it chooses by.
+//! The compaction picker's results and options.
 
 use alloc::vec::Vec;
 
@@ -42,7 +42,7 @@ pub struct Input {
     pub id: TableId,
 }
 
-/// Why a merge was chosen.
+/// The trigger of a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// Level 0 has too many tables or bytes.
@@ -66,7 +66,7 @@ pub enum Reason {
 pub enum Choice {
     /// Nothing.
     Idle,
-    /// Tables change their level set, as they are: a manifest edit and no more.
+    /// A trivial move, which needs only a manifest edit.
     Move {
         /// The tables.
         tables: Vec<TableId>,
@@ -81,7 +81,7 @@ pub enum Choice {
         inputs: Vec<Input>,
         /// Where the outputs go.
         to: LevelSet,
-        /// Why.
+        /// The trigger of a compaction.
         reason: Reason,
     },
 }
@@ -109,7 +109,7 @@ pub struct PickOptions {
     pub ingest_merge_score: u64,
     /// Compactions that take tables from one ingest set at once; at least 1.
     pub ingest_parallel: usize,
-    /// How much the value-log bytes that a level names add to its score, in thousandths: see
+    /// Weight of a level's referenced value-log bytes in its score, in thousandths: see
     /// [`value_score`](super::value_score).
     pub value_weight: u64,
 }

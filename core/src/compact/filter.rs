@@ -1,18 +1,18 @@
-//! What a flush or compaction may drop: the twin of `read::resolve`, over all seqs that reads stand at.
+//! Decides which entries a flush or compaction may drop. Applies the rules of `read::resolve` for all snapshots at
+//! once.
 //!
-//! The horizon cuts commit order into *stripes*: two seqs are in one stripe when no read stands between them,
-//! so every read that sees the older one sees the newer one too. Per key, entries come version descending, then
-//! seq descending.
+//! The snapshot seqs (the horizon) divide commit order into *stripes*. Two seqs share a stripe if no snapshot lies
+//! between them, so a read that sees the older also sees the newer. A key's entries arrive by descending version,
+//! then descending seq.
 //!
-//! 1. An entry is *dead* when an entry with a higher seq in its stripe hides it: one of the same version, a
-//!    delete (or an entry expired at the cut) of the same or a higher version, a range delete.
-//! 2. A dead entry goes, unless it hides something itself that its hider does not: a delete hides lower
-//!    versions too, and so will an entry that expires one day. Those stay while a lower version may exist.
-//! 3. An entry that expired at the cut becomes a delete.
-//! 4. A delete or purge in the oldest stripe goes when nothing that it hides can be in an older source: what it
-//!    hides among the inputs is dead by 1. A purge stays if an entry of its version stays by 2: without the purge
-//!    that entry would show again.
-//! 5. One in a newer stripe stays, whatever it hides: a transaction that began before it learns from it that its key changed.
+//! 1. An entry is *dead* if a higher seq in its stripe shadows it: an entry of the same version, a tombstone (or an
+//!    entry expired at the cutoff) of the same or a higher version, or a range tombstone.
+//! 2. A dead entry is dropped, unless it shadows more than the entry that shadows it. Tombstones also shadow lower
+//!    versions, as do entries once they expire, so both are kept while a lower version may exist.
+//! 3. An entry that has expired at the cutoff becomes a tombstone.
+//! 4. A tombstone or purge in the oldest stripe is dropped if no older source can hold anything it shadows; rule 1
+//!    handles the inputs. A purge is kept if rule 2 keeps an entry of its version, which would otherwise reappear.
+//! 5. A tombstone or purge in a newer stripe is kept, because older transactions need it to detect conflicts.
 
 use alloc::vec::Vec;
 
@@ -27,43 +27,43 @@ pub enum Fate {
     Keep,
     /// Write it as a delete of its version.
     KeepAsDelete,
-    /// Leave the purge out, unless a value of its version below it is kept: then write it before that.
+    /// Drop the purge, unless an older value of its version is kept; then write it before that value.
     KeepWithNext,
     /// Leave it out.
     Drop,
 }
 
-/// What may lie in sources older than the inputs.
+/// Queries the sources that are older than the inputs.
 pub trait Older {
     /// May an entry of `key` with a version up to `version` and a seq below `seq` be there?
     fn may_hold(&mut self, key: KeyRef<'_>, version: Version, seq: Seq) -> bool;
 }
 
-/// Decides over the entries of one key after the other.
+/// Decides, key by key, which entries to keep.
 pub struct Filter<'a> {
-    /// Seqs that reads stand at, ascending.
+    /// Snapshot seqs, ascending.
     horizon: &'a [Seq],
     cut_ms: u64,
     /// The lowest version in any input.
     inputs_version_min: Version,
     previous: Option<(Version, Seq)>,
     deletes: Vec<Seq>,
-    /// The highest seq of a delete or purge that was dropped because it was done.
+    /// The highest seq of a tombstone, purge or expired entry that was dropped as obsolete.
     dropped: Seq,
 }
 
 impl<'a> Filter<'a> {
-    /// For one run.
+    /// Creates a filter for one flush or compaction.
     pub const fn new(horizon: &'a [Seq], cut_ms: u64, inputs_version_min: Version) -> Self {
         Self { horizon, cut_ms, inputs_version_min, previous: None, deletes: Vec::new(), dropped: Seq::ZERO }
     }
 
-    /// The highest seq of a delete, purge or expired entry that was dropped because it was done.
+    /// The highest seq of a tombstone, purge or expired entry that was dropped as obsolete.
     pub const fn dropped(&self) -> Seq {
         self.dropped
     }
 
-    /// The next entries belong to another key.
+    /// Resets the state for a new key.
     #[inline]
     pub fn begin_key(&mut self) {
         self.previous = None;
@@ -78,13 +78,13 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Does a hider with seq `by` make an entry with seq `seq` dead?
+    /// Whether `by` is newer than `seq` and in the same stripe.
     #[inline]
     fn kills(&self, by: Seq, seq: Seq) -> bool {
         by > seq && self.stripe(by) == self.stripe(seq)
     }
 
-    /// What becomes of the next entry of the key; `ranges` are the range deletes over the key.
+    /// Decides on the key's next entry. `ranges` holds the seqs of the range tombstones that cover the key.
     #[inline]
     pub fn decide(
         &mut self,
@@ -104,7 +104,7 @@ impl<'a> Filter<'a> {
             self.deletes.push(entry.seq);
         }
         if hidden_whole {
-            // Its hider hides all that it hides.
+            // The newer tombstone covers everything that this entry shadows.
             return Fate::Drop;
         }
         if !is_delete && entry.kind != Kind::Purge {

@@ -1,11 +1,11 @@
-//! How much of what is read most lies in each level set of the tree.
+//! The distribution of hot keys over the levels and ingest sets.
 //!
-//! Who may call it: whoever asks the picker. Pure: a version and a list of keys.
+//! A pure function of a version and a list of keys.
 //!
-//! A read looks into every level set whose range holds its key until it finds it, so a level set with hot keys costs more than
-//! its bytes say. Its score rises by up to a quarter ([`Scores::heated`]): of two level sets that want compaction about as
-//! much the hot one goes first, and a sorted level with nothing but hot keys is emptied down to 4/5 of its target.
-//! It cannot make work for ever: what a heated score starts moves data deeper as ever, until the raw score is below 4/5.
+//! A lookup probes every level set whose range covers its key until it finds it, so a set with hot keys costs more
+//! than its size suggests. Its score rises by up to a quarter ([`Scores::heated`]). The hotter of two similar sets
+//! is compacted first, and a sorted level that covers all hot keys shrinks to 4/5 of its target. This terminates:
+//! each compaction moves data down, until the raw score is below 4/5.
 
 use nokv_formats::KeyBuf;
 
@@ -13,7 +13,7 @@ use super::score::Scores;
 use crate::level::{TableInfo, Version};
 use crate::limits::LEVELS;
 
-/// A level set whose ranges hold all hot keys has a score that is higher by so many thousandths.
+/// Score bonus, in thousandths, for a level set that covers all hot keys.
 const BONUS_MAX: u64 = 250;
 
 /// For each level set, how many thousandths of the hot keys its ranges hold.

@@ -1,13 +1,13 @@
-//! Which compaction to run next.
+//! The compaction picker.
 //!
-//! Who may call it: anyone. Pure: one version, one busy set, one time and one set of options give one choice.
+//! A pure function of a version, a busy set, a time and options.
 //!
 //! # Why the source invariant survives
 //! For one key, seqs fall from each source to the next: level 0 (by seq), ingest 1, level 1, ingest 2, ... A choice takes
 //! data of key range R from level set `from` to a deeper level set `to`. It keeps the invariant if no source between the two, and
 //! none at `to`, is left with data of R older than what moves:
-//! - *Within the set that is drained* (level 0 or an ingest set), a table leaves only with every table of the set that
-//!   overlaps it and may hold a lower seq: `seq_min` of the one below `seq_max` of the other ([`close`]).
+//! - *Within the source set* (level 0 or an ingest set): an input pulls in every overlapping table that may hold a
+//!   lower seq, i.e. whose `seq_min` is below the input's `seq_max` ([`close`]).
 //! - *Between*: a target below another level is taken only if the levels between hold nothing of R
 //!   ([`Picker::target_of_zero`]); from level n it is level n + 1, and between them stands ingest n + 1, whose
 //!   overlapping tables come along, closed as above.
@@ -15,13 +15,13 @@
 //! - *In flight*: an input of a running compaction is never an input, and [`BusySet::leaves_free`] refuses a choice when
 //!   a running one will put data of R between `from` and `to`, or into the same sorted level.
 //!
-//! What was newer and stays (newer tables of the set, ingest n above level n) stands above `to` before and after.
-//! Hulls grow only by tables at `to`; what lies above them in the grown part is newer and stays above.
+//! Newer data that is not compacted (newer tables of the set, or ingest n above level n) remains above `to`. The
+//! key range grows only through tables at `to`, and anything above them in the added part is newer.
 //!
 //! # Why it comes to an end
-//! Each choice moves data to a deeper level set, or merges several tables of an ingest set into one, or rewrites a table
-//! of which something goes: expired or dead, with nothing below it and no snapshot that still sees it. A table that was
-//! rewritten has to be stepped over anew before that counts again.
+//! Each choice moves data deeper, merges several tables of an ingest set into one, or rewrites a table to drop
+//! expired entries or tombstones that no lower level or snapshot needs. A rewrite resets the table's scan skip
+//! count.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -36,19 +36,20 @@ use crate::level::{TableInfo, Version};
 use crate::limits::LEVELS;
 
 const LAST: u8 = LEVELS as u8 - 1;
-/// Steps of scans over dead keys of a table from which on it may be merged for them: about a millisecond.
+/// Minimum number of dead keys that scans must skip in a table to trigger its compaction: about a millisecond of
+/// work.
 const SKIPPED_MIN: u64 = 16 << 10;
 
-/// What the picker is told beside the version.
+/// Runtime inputs to the picker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pressure {
     /// The time at which expiry is judged, in Unix milliseconds: the engine's, or that of the oldest snapshot.
     pub now_ms: u64,
     /// Seq of the oldest snapshot; [`Seq::MAX`] if there is none. Newer deletes cannot go yet.
     pub oldest_snapshot: Seq,
-    /// Writers wait for level 0: tables leave it by a move where a merge is not possible at once.
+    /// Writes are stalled on level 0, so prefer a trivial move to a merge.
     pub writers_wait: bool,
-    /// Where the keys lie that are read most.
+    /// The distribution of hot keys.
     pub heat: LevelHeat,
 }
 
@@ -68,7 +69,7 @@ pub fn pick<T: TableInfo>(
         wants.push((picker.scores.ingest[at], LevelSet { level: n, ingest: true }));
     }
     wants.retain(|(score, _)| *score >= 1000);
-    // The worst first; of equals the upper one, which holds up writers.
+    // Highest score first. Ties go to the upper level, which is the one that stalls writers.
     wants.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
     wants
         .iter()
@@ -77,9 +78,9 @@ pub fn pick<T: TableInfo>(
         .unwrap_or(Choice::Idle)
 }
 
-/// Chooses the next step of a compaction of all data of `range` down to the deepest level that is in use. Call it
-/// until it is [`Choice::Idle`]; with running compactions in the way it is that too. Tables that hold nothing up to seq
-/// `up_to` stay where they are unless they must come along: beside steady writers it comes to an end.
+/// Picks the next step of a manual compaction of `range` down to the deepest level in use. Returns [`Choice::Idle`]
+/// when done or when blocked by running compactions. Tables entirely newer than `up_to` are included only where
+/// overlap requires it, so it terminates under continuous writes.
 pub fn pick_range<T: TableInfo>(
     version: &Version<T>,
     busy: &BusySet,
@@ -106,7 +107,7 @@ pub fn pick_range<T: TableInfo>(
                     .filter(|table| hits(table.meta()))
                     .find_map(|table| picker.push_down(n, table.meta(), Reason::Manual)),
             };
-            // Upper data first, or it would have to come down again.
+            // Finish upper levels first, or the lower ones would need a second compaction.
             return choice.unwrap_or(Choice::Idle);
         }
     }
@@ -128,7 +129,7 @@ fn meet(a: &TableMeta, b: &TableMeta) -> bool {
     overlap(a, b.props.smallest.as_ref(), b.props.largest.as_ref())
 }
 
-/// The smallest range that holds the ranges of all tables; there is at least one.
+/// The key range that spans all `tables`; `None` if there are none.
 fn hull<'a>(tables: &[&'a TableMeta]) -> Option<(KeyRef<'a>, KeyRef<'a>)> {
     let smallest = tables.iter().map(|meta| meta.props.smallest.as_ref()).min()?;
     let largest = tables.iter().map(|meta| meta.props.largest.as_ref()).max()?;
@@ -156,7 +157,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         set.iter().map(TableInfo::meta).collect()
     }
 
-    /// What makes the score of `level_set` smaller.
+    /// Picks a compaction that lowers the score of `level_set`.
     fn relieve(&self, level_set: LevelSet, score: u64, pressure: &Pressure) -> Option<Choice> {
         match level_set {
             LevelSet { level: 0, .. } => {
@@ -178,7 +179,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                 seeds.retain(|meta| !self.busy.holds(meta.id));
                 seeds.sort_by_key(|meta| (self.overlap_per_mille(level + 1, meta), meta.id));
                 let push = seeds.iter().find_map(|meta| self.push_down(level, meta, Reason::LevelFull));
-                // All that is too much may still be in the ingest set.
+                // The excess may be entirely in the ingest set.
                 push.or_else(|| self.drain(LevelSet { level, ingest: true }, Reason::LevelFull, |_| true))
             }
         }
@@ -203,9 +204,9 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         (1..self.scores.base_level).find(holds).unwrap_or(self.scores.base_level)
     }
 
-    /// Tables of level 0 or of an ingest set that `wanted` accepts go down, the oldest first.
+    /// Picks tables of level 0 or an ingest set that match `wanted` for compaction, oldest first.
     fn drain(&self, from: LevelSet, reason: Reason, wanted: impl Fn(&TableMeta) -> bool) -> Option<Choice> {
-        // A set is drained by so many compactions at once; level 0 by as many as its ranges allow.
+        // Ingest sets have a concurrency limit. Level 0 is limited only by key overlap.
         if from.ingest && self.busy.running_in(self.version, from) >= self.opts.ingest_parallel.max(1) {
             return None;
         }
@@ -222,15 +223,15 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         })
     }
 
-    /// The table `seed` of a set that is ordered newest first, closed, and newer ones that overlap it, up to
-    /// `input_bytes`. `None` if one of those that must come along is busy.
+    /// Expands `seed` with the older tables it requires, then with newer overlapping ones up to `input_bytes`.
+    /// `set` is ordered newest first. `None` if a required table is busy.
     fn take(&self, set: &[&'a TableMeta], seed: usize) -> Option<Vec<&'a TableMeta>> {
         let mut taken = Vec::from([*set.get(seed)?]);
         close(set, &mut taken);
         if taken.iter().any(|meta| self.busy.holds(meta.id)) {
             return None;
         }
-        // Older first, so that one which cannot come keeps back those above it.
+        // Oldest first, so that an excluded table also excludes the newer ones that depend on it.
         for meta in set.iter().take(seed).rev() {
             let bytes: u64 = taken.iter().map(|t| t.file_bytes).sum();
             let (smallest, largest) = hull(&taken)?;
@@ -250,7 +251,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         Some(taken)
     }
 
-    /// A table of level `n` >= 1 goes into level `n + 1`.
+    /// Picks a compaction of a table from level `n` >= 1 into level `n + 1`.
     fn push_down(&self, n: u8, meta: &'a TableMeta, reason: Reason) -> Option<Choice> {
         if n >= LAST || self.busy.holds(meta.id) {
             return None;
@@ -258,7 +259,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         self.merge_into(LevelSet { level: n, ingest: false }, Vec::from([meta]), n + 1, reason)
     }
 
-    /// `taken`, which may leave the set `from`, goes into level `to`, with what must come along.
+    /// Builds a compaction of `taken` from `from` into level `to`, adding the overlapping tables there.
     fn merge_into(
         &self,
         from: LevelSet,
@@ -295,7 +296,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         })
     }
 
-    /// The oldest tables of level 0 go into an ingest set, as they are.
+    /// Trivially moves the oldest level-0 tables into an ingest set.
     fn move_to_ingest(&self) -> Option<Choice> {
         if !self.opts.use_ingest {
             return None;
@@ -329,7 +330,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     fn ingest_target(&self, from: LevelSet, taken: &[&TableMeta]) -> Option<LevelSet> {
         let (smallest, largest) = hull(taken)?;
         let to = LevelSet { level: self.target_of_zero(smallest, largest), ingest: true };
-        // Twice that and they are as many to look through as in level 0.
+        // Cap the set's size, or reads would probe as many tables as in level 0.
         let set = self.set(to);
         let waiting = set.iter().filter(|meta| !self.busy.holds(meta.id)).count();
         let full = waiting >= self.opts.ingest_tables.max(1).saturating_mul(4);
@@ -339,8 +340,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         free.then_some(to)
     }
 
-    /// Neighbours in an ingest set become one, the oldest first. Only a run without a busy table in between: what is
-    /// merged must not come to stand on both sides, in seq, of a table that overlaps it.
+    /// Merges adjacent tables of an ingest set, oldest first. The run stops at a busy table, because the output's
+    /// seqs must not straddle those of an overlapping table.
     fn merge_ingest(&self, level_set: LevelSet) -> Option<Choice> {
         if self.busy.running_in(self.version, level_set) >= self.opts.ingest_parallel.max(1) {
             return None;
@@ -359,7 +360,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         Some(merge(inputs, level_set, Reason::IngestMerge))
     }
 
-    /// Space that expired and deleted entries hold comes back, also of tables that nothing else touches.
+    /// Picks a compaction to reclaim expired and deleted entries, even in tables that no score selects.
     fn reclaim(&self, pressure: &Pressure) -> Option<Choice> {
         for source in self.version.sources() {
             let meta = source.table.meta();
@@ -386,21 +387,21 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if self.busy.holds(meta.id) || props.seq_max > pressure.oldest_snapshot {
             return None;
         }
-        // Half of the span has passed, so at a steady rate about half of what expires has. What is left has a span of
-        // its own: a table is rewritten a bounded number of times.
+        // Halfway through the expiry span, about half of evenly spread entries have expired. Each rewrite shortens
+        // the span, which bounds the number of rewrites.
         let half = props.expiry_min + (props.expiry_max.saturating_sub(props.expiry_min)) / 2;
         if props.expiry_min != 0 && half <= pressure.now_ms {
             return Some(Reason::Expired);
         }
-        // Purges do not count: one stays as long as a value that will expire needs it, and would be chosen for ever.
+        // Ignore purges: one is kept while an expiring value needs it, so its table would be picked forever.
         let dead = props.deletes + props.range_deletes;
         let all = props.entries().saturating_add(props.range_deletes).max(1);
         let share = dead.saturating_mul(100) / all;
         if dead > 0 && share >= self.opts.dead_percent {
             return Some(Reason::Dead);
         }
-        // A few deletes that lie close together are in the way, too. Scans stepped over them as often as a merge has entries
-        // to read: now it costs no more than they did.
+        // Even a few clustered tombstones slow scans. Compact once scans have skipped as many entries as the
+        // compaction would read.
         let expired = props.expiry_min != 0 && props.expiry_min <= pressure.now_ms;
         let steps = table.skipped();
         if steps < SKIPPED_MIN || (dead == 0 && !expired) {
@@ -413,7 +414,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         (u128::from(steps) >= merged).then_some(reason)
     }
 
-    /// Holds no level set below `level` anything in the range of the table?
+    /// Whether no deeper level overlaps the table.
     fn is_lowest(&self, level: u8, meta: &TableMeta) -> bool {
         let below = self.version.levels().iter().skip(usize::from(level) + 1);
         below.flat_map(|l| l.ingest.iter().chain(&*l.tables)).all(|other| !meet(other.meta(), meta))

@@ -20,28 +20,28 @@ use crate::sync::Arc;
 use crate::table::{Table, TableBuilder};
 use crate::vfs::{Vfs, VfsFile};
 
-/// Entries between two looks at whether to go on.
+/// Entries between cancellation checks.
 const CANCEL_LOOK: u64 = 4096;
 
-/// What a run must respect.
+/// Parameters of a flush or compaction.
 pub struct Job<'a> {
-    /// Seqs that reads stand at, ascending.
+    /// Snapshot seqs, ascending.
     pub horizon: &'a [Seq],
-    /// Entries that expired up to here are deletes.
+    /// Entries that expired by this time are treated as tombstones.
     pub cut_ms: u64,
     /// The lowest version in any input.
     pub version_min: Version,
-    /// Dropped families: their entries go.
+    /// Dropped column families, whose entries are discarded.
     pub dropped: &'a BTreeMap<CfId, Seq>,
     /// An output is closed at this size, in bytes.
     pub split_bytes: u64,
-    /// Asked now and then: is the run to be given up?
+    /// Polled periodically for cancellation.
     pub is_cancelled: &'a dyn Fn() -> bool,
 }
 
-/// Moves values that a pointer names; `None` leaves the pointer as it is.
+/// Relocates value-log records during a merge.
 pub trait Relocate {
-    /// The new place of the value.
+    /// Returns the value's new pointer, or `None` to keep the old one.
     fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>>;
 }
 
@@ -60,7 +60,7 @@ pub trait Outputs {
     type File: VfsFile;
     /// A builder for the next output.
     fn create(&mut self) -> Result<TableBuilder<Self::File>>;
-    /// So many more bytes of the output were written.
+    /// Reports additional bytes written to the output.
     fn wrote(&mut self, bytes: u64) {
         let _ = bytes;
     }
@@ -74,7 +74,7 @@ pub struct OlderTables<V: Vfs> {
 }
 
 impl<V: Vfs> OlderTables<V> {
-    /// Of `tables`.
+    /// Wraps `tables`.
     pub const fn new(tables: Vec<Arc<Table<V>>>) -> Self {
         Self { tables }
     }
@@ -98,7 +98,7 @@ impl<V: Vfs> Older for OlderTables<V> {
                 && props.version_min <= version
                 && props.smallest.as_ref() <= key
                 && key <= props.largest.as_ref()
-                // A filter rules out nearly all keys that are not there: what was written and deleted since leaves nothing.
+                // The filter rules out nearly all absent keys, so a short-lived key leaves no tombstone.
                 && t.may_hold(*hash.get_or_insert_with(|| key_hash(key)))
         })
     }
@@ -111,7 +111,7 @@ pub struct RunStats {
     pub entries_in: u64,
     /// Entries written.
     pub entries_out: u64,
-    /// The highest seq of a delete, purge, range delete or expired entry that was dropped because it was done.
+    /// The highest seq of a tombstone, purge, range tombstone or expired entry that was dropped as obsolete.
     pub dropped: Seq,
 }
 
@@ -190,11 +190,11 @@ const fn without_value(kind: Kind, version: Version, seq: Seq) -> EntryRef<'stat
     EntryRef { version, seq, kind, meta: 0, expires_at: 0, value: &[] }
 }
 
-/// The range deletes of the inputs: all of them, to judge entries by, and those that go on.
+/// The inputs' range tombstones: all of them, for filtering entries, and those to write out.
 struct Ranges<'a> {
     all: &'a RangeSet,
     kept: RangeSet,
-    /// The highest seq of one that was dropped because it was done.
+    /// The highest seq of one that was dropped as obsolete.
     dropped: Seq,
 }
 
@@ -207,7 +207,7 @@ fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderT
         let mut previous_stripe = None;
         for seq in &f.seqs {
             let stripe = job.horizon.partition_point(|s| s < seq);
-            // The newest of a stripe hides all that the others of it hide.
+            // The newest tombstone in a stripe makes the others redundant.
             let covered = previous_stripe == Some(stripe);
             previous_stripe = Some(stripe);
             let is_early = planted::is(Bug::RangeDeleteDroppedEarly);
@@ -222,11 +222,11 @@ fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderT
     Ranges { all, kept, dropped }
 }
 
-/// Writes entries into outputs and deals the range deletes out to them.
+/// Writes entries to output tables and splits range tombstones among them.
 struct Writer<'a, O: Outputs> {
     outputs: &'a mut O,
     builder: Option<TableBuilder<O::File>>,
-    /// Bytes of the open output that `outputs` was told of.
+    /// Bytes of the current output already reported to `outputs`.
     reported_bytes: u64,
     ranges: &'a RangeSet,
     /// Where the open output starts; `None`: at the very beginning.

@@ -1,11 +1,11 @@
-//! How large each level should be, and how far each is from that.
+//! Level size targets and compaction scores.
 //!
-//! Who may call it: the picker, back-pressure, statistics. Pure.
+//! Pure. Used by the picker, backpressure and statistics.
 //!
-//! The last level holds what it holds, and each level above it may hold a tenth (`multiplier`) of the one below,
-//! up to the *base level*, the first whose target is at most `base_bytes`. Level 0 merges into the base level; the levels
-//! between are empty. With a multiplier of 10 the levels above the last hold at most 1/10 + 1/100 + ... < 1/8 of
-//! it, so that old versions of the same keys take at most that much more space.
+//! Targets are dynamic. The last level is unbounded, and each level above targets `1 / multiplier` of the one
+//! below, up to the *base level*: the first whose target is at most `base_bytes`. Level 0 compacts into the base
+//! level, and the levels between are empty. With a multiplier of 10, the upper levels hold at most 1/10 + 1/100 +
+//! ... < 1/8 of the last, which bounds space amplification.
 
 use super::busy::BusySet;
 use super::choice::PickOptions;
@@ -25,7 +25,7 @@ pub struct Scores {
     pub level_bytes: [u64; LEVELS],
     /// Score of each level; 0 for the last one, which cannot be too large.
     pub level: [u64; LEVELS],
-    /// Value-log bytes that it names, without inputs of running compactions.
+    /// Referenced value-log bytes per level, excluding inputs of running compactions.
     pub value_bytes: [u64; LEVELS],
     /// Score of each level's ingest set.
     pub ingest: [u64; LEVELS],
@@ -80,7 +80,7 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
         };
         let value = |here| value_score(here, bytes, all_values, opts.value_weight);
         scores.ingest[n] = scores.ingest[n].saturating_add(value(in_ingest));
-        // The deepest level that names values hides none.
+        // The deepest level with value pointers shadows no separated values.
         if n < LAST && (n < deepest || n == 0) {
             scores.level[n] = scores.level[n].saturating_add(value(in_level));
         }
@@ -89,10 +89,10 @@ pub fn scores<T: TableInfo>(version: &Version<T>, busy: &BusySet, opts: &PickOpt
     scores
 }
 
-/// What the value-log bytes that a level names add to its score. Tables of pointers are small beside what they name:
-/// by their own size alone they would stay above the tables whose values they hide for long, and those values with them.
-/// `weight` (in thousandths) x share of values among the level's bytes x tenths of all named values, of which two
-/// count at most: a level that names a fifth of all values and little else gets twice the weight.
+/// The score bonus for a level's referenced value-log bytes. Pointer tables are small, so by size alone they would
+/// rarely be compacted, and the values they shadow would stay live. The bonus is `weight` (in thousandths) x the
+/// level's value density x its share of all values in tenths, capped at two. A level with a fifth of all values and
+/// little else gets twice the weight.
 pub fn value_score(value_bytes: u64, table_bytes: u64, all_value_bytes: u64, weight: u64) -> u64 {
     let density = density_of(value_bytes, table_bytes);
     let tenths = u128::from(per_mille(value_bytes, all_value_bytes)).min(200);
@@ -105,8 +105,8 @@ pub fn density_of(value_bytes: u64, table_bytes: u64) -> u64 {
     (u128::from(value_bytes) * 1000).checked_div(all).unwrap_or(0) as u64
 }
 
-/// The weight, in thousandths, at which a level of this density that names a fifth of all values is due by that alone;
-/// 0 while its density is not above `alert` (in thousandths; 0 = never).
+/// The weight, in thousandths, that alone triggers compaction of a level with this density and a fifth of all
+/// values. Returns 0 unless the density exceeds `alert` (in thousandths; 0 = never).
 pub fn suggested_weight(density: u64, alert: u64) -> u64 {
     if alert == 0 || density <= alert { 0 } else { 500_000_u64.div_ceil(density) }
 }
@@ -136,7 +136,7 @@ fn targets(bytes: &[u64; LEVELS], opts: &PickOptions) -> (usize, [u64; LEVELS]) 
     (1, target)
 }
 
-/// What is above its target moves down, and takes about as much along from the next level as that one is larger.
+/// Estimates pending compaction bytes: each level's excess plus a proportional share of the next level.
 fn debt(scores: &Scores) -> u64 {
     let mut debt = 0u64;
     let mut carry = if scores.level[0] >= 1000 { scores.level_bytes[0] } else { 0 };
