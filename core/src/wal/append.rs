@@ -12,18 +12,18 @@ use crate::error::{Error, Result};
 use crate::sync::{MutexGuard, Ordering};
 use crate::vfs::Vfs;
 
-/// So many segments may be rotated away and not sealed: each is an open file, and stays for good.
+/// Maximum number of rotated but unsealed segments. Each holds a file open until it is sealed.
 pub(super) const UNSEALED_MAX: usize = 4;
 
 impl<V: Vfs> Log<V> {
     /// Appends a record with log index `log_index`, 0 for none. It survives the death of the process when this
     /// returns, and a power cut after the next [`Log::sync`].
     ///
-    /// A record replaces, for every look by log index, the earlier ones with the same index or a higher one.
+    /// For lookups by log index, a record supersedes all earlier records with the same or a higher index.
     ///
     /// # Errors
-    /// A payload larger than a segment; the highest number as log index, which none could follow; a full disk (clean);
-    /// or a failed write, after which the log is dead.
+    /// Fails if the payload exceeds a segment, the log index is `u64::MAX`, or the disk is full (recoverable). Any
+    /// other write error poisons the log.
     pub fn append(&self, payload: &[u8], log_index: u64) -> Result<Position> {
         let tail = self.tail()?;
         let stored = self.store_record(tail, tail.state(), payload, log_index);
@@ -97,7 +97,7 @@ impl<V: Vfs> Log<V> {
         Ok(())
     }
 
-    /// What follows an append, with no lock held: the hooks, and a sync where the options ask for one.
+    /// Runs the hooks and any automatic sync after an append. Call with no lock held.
     #[inline]
     fn appended(&self, tail: &Tail<V>, bytes: u64) -> Result<()> {
         self.changed();
@@ -117,7 +117,7 @@ impl<V: Vfs> Log<V> {
         if bytes != 0 && unsynced >= self.options.bytes_per_sync {
             let taken = self.unsynced.swap(0, Ordering::Relaxed);
             self.sync_appended(tail).inspect_err(|_| {
-                // The next append asks again.
+                // The next append retries the sync.
                 self.unsynced.fetch_add(taken, Ordering::Relaxed);
             })?;
             self.counted_syncs.fetch_add(1, Ordering::Relaxed);
@@ -125,7 +125,8 @@ impl<V: Vfs> Log<V> {
         Ok(())
     }
 
-    /// A sync for records that are in the log already: appending them again because of a full disk would double them.
+    /// Syncs appended records. Reports a full disk as an unknown outcome, since retrying the append would duplicate
+    /// them.
     fn sync_appended(&self, tail: &Tail<V>) -> Result<()> {
         match tail.sync() {
             Err(e) if e.is_no_space() => Err(Error::OutcomeUnknown(e.to_string())),
@@ -133,7 +134,7 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    /// Tells the hook that readers may find something new. Call with no lock held.
+    /// Calls the change hook. Call with no lock held.
     #[inline]
     pub(super) fn changed(&self) {
         if let Some(hook) = &self.options.on_change {
@@ -141,7 +142,7 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    /// Tells the hook of each new active segment, once. Call with no lock held.
+    /// Calls the rotation hook once per new active segment. Call with no lock held.
     #[inline]
     pub(super) fn announce(&self, tail: &Tail<V>) {
         if tail.active_number.load(Ordering::Acquire) > self.announced.load(Ordering::Acquire) {
@@ -168,7 +169,7 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    /// Stores one record. The usual one goes on in a segment that has records and room: nothing is to be decided.
+    /// Stores one record. The fast path continues a non-empty segment that has enough space.
     #[inline]
     fn store_record<'t>(
         &self,
@@ -190,11 +191,11 @@ impl<V: Vfs> Log<V> {
         Ok((state, position))
     }
 
-    /// Stores one record, in a new segment where its index or length asks for one.
+    /// Stores one record, rotating first if its index or length requires it.
     ///
-    /// A power cut may take the end of a segment that is not sealed yet and leave the next one. Where the log indexes go
-    /// on, the next header shows that; where they do not (or there are none) the old segment is sealed first. A log that
-    /// nobody syncs is sealed too, some segments late.
+    /// A power failure may lose the tail of an unsealed segment but keep the next one. With consecutive log
+    /// indexes, the next header reveals the loss; otherwise the old segment is sealed first. Segments of a log that
+    /// is never synced are also sealed, a few rotations late.
     #[cold]
     fn store_record_slow<'t>(
         &self,
@@ -251,7 +252,7 @@ impl<V: Vfs> Log<V> {
         Ok(position)
     }
 
-    /// Remembers where a record is, under the appenders' lock.
+    /// Adds a record to the in-memory index. The caller holds the append lock.
     #[inline]
     fn note(&self, log_index: u64, goes_on: bool, position: Position) {
         if log_index == 0 || !self.options.log_index {

@@ -1,10 +1,10 @@
 //! Copies of sealed segments in another directory.
 //!
-//! Who may call it: anyone, through [`Log`], also while the log is written. Rules
+//! Available through [`Log`], also during writes. Invariants:
 //! 1. A segment is copied only when it is sealed, and only after all of its records were checked.
-//! 2. A copy has its name only when it is whole and durable: temporary file, sync, rename; index file first. At the
-//!    end the directory is synced.
-//! 3. Cleaning and truncation leave alone what is being copied.
+//! 2. Each copy is published atomically (temporary file, sync, rename), the index file first. The directory is
+//!    synced at the end.
+//! 3. Segments being copied are protected from retention and truncation.
 
 use alloc::collections::BTreeMap;
 use alloc::format;
@@ -47,24 +47,24 @@ impl<V: Vfs> Log<V> {
     /// the paths of the copies. The active segment is never among them.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if a segment is damaged: it is not copied, those before it are. A `dir` that is the log's
-    /// own; what the file system says.
+    /// [`Error::Corrupt`] for a corrupt segment, after copying the earlier ones. Also fails if `dir` is the log's
+    /// own directory, or on an I/O error.
     pub fn backup_segments_after(&self, after: u32, dir: &str) -> Result<BTreeMap<u32, String>> {
         self.backup(|segments| segments.retain(|info| info.number > after), dir)
     }
 
-    /// The sealed segments that `choose` leaves. None of them goes or is cut while the pins are there.
+    /// Returns the sealed segments that `choose` retains, pinned against deletion and truncation.
     fn pinned(
         &self,
         choose: impl FnOnce(&mut Vec<SegmentInfo>),
     ) -> Result<(Vec<SegmentInfo>, Option<[Pin<'_>; 2]>)> {
         let state = match &self.mode {
             Mode::Writing { tail, .. } => {
-                // What was rotated away is complete: it only lacks its seal.
+                // Rotated segments are complete and only need sealing.
                 if !tail.state().is_closed() {
                     tail.seal_rotated()?;
                 }
-                // ORDER: held until the pins are in: who cuts or removes decides under this lock.
+                // ORDER: hold the lock until the pins are registered. Truncation and deletion decide under it.
                 Some(tail.state())
             }
             Mode::Reading { .. } => None,
@@ -79,7 +79,7 @@ impl<V: Vfs> Log<V> {
         choose(&mut segments);
         let pin = |at| Pin { readers: &self.readers, slot: self.readers.enter(at) };
         let pins = segments.first().zip(segments.last()).map(|(first, last)| {
-            // Behind the end: a cut there would open the last segment again.
+            // Pin past the end, since truncating at the end would reopen the last segment.
             let behind = Position { segment: last.number, offset: last.end.saturating_add(1) };
             [pin(Position::start_of(first.number)), pin(behind)]
         });
@@ -123,7 +123,7 @@ impl<V: Vfs> Log<V> {
         }
         read_segment(&self.fs, &file.path, bytes)?;
         let entries = index_of(bytes);
-        // What is copied was checked itself, not only what was read before.
+        // Validate the bytes being copied, not only the earlier read.
         if entries.len() as u64 != found.entries {
             return Err(Error::corrupt(
                 file.path,

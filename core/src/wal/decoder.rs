@@ -1,6 +1,6 @@
-//! What a reader does with a record's bytes before it hands them out.
+//! Payload decoding hooks for log readers.
 //!
-//! Who may call it: programs whose records carry a wrapper, through [`LogReader::with_decoder`].
+//! For applications that wrap their records: see [`LogReader::with_decoder`].
 //!
 //! [`LogReader::with_decoder`]: super::LogReader::with_decoder
 
@@ -23,14 +23,14 @@ use crate::error::Result;
 /// # assert_eq!(Untag.decode(b"-x", &mut Vec::new()).unwrap(), b"x");
 /// ```
 pub trait RecordDecoder: Send + Sync {
-    /// Gives a part of `payload`, or what it put into `scratch`, which comes empty.
+    /// Returns a slice of `payload` or of `scratch`, which is initially empty.
     ///
     /// # Errors
-    /// The reader gives the error and stays at the record.
+    /// The reader returns the error without advancing.
     fn decode<'a>(&self, payload: &'a [u8], scratch: &'a mut Vec<u8>) -> Result<&'a [u8]>;
 }
 
-/// Hands records out as they are.
+/// Returns payloads unchanged.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoopDecoder;
 

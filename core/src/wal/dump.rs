@@ -30,10 +30,10 @@ pub enum EndState {
         offset: u64,
         /// What was expected there.
         what: &'static str,
-        /// Whole records behind it, which go with it.
+        /// Valid records after it, which are truncated too.
         whole_records_behind: u64,
     },
-    /// At damage: opening for writing refuses.
+    /// At corruption, which makes opening for writing fail.
     Damage {
         /// The segment.
         segment: u32,
@@ -41,7 +41,7 @@ pub enum EndState {
         offset: u64,
         /// What was expected there.
         what: &'static str,
-        /// Whole records behind it.
+        /// Valid records after it.
         whole_records_behind: u64,
     },
 }
@@ -60,9 +60,9 @@ pub struct DumpRecord<'a> {
 /// A section of a record of the engine's own log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DumpSection {
-    /// Its kind: a number of [`nokv_formats::envelope`].
+    /// The section kind, as defined in [`nokv_formats::envelope`].
     pub kind: u8,
-    /// Whose it is; 0 for the engine itself.
+    /// The group id; 0 for the engine itself.
     pub group: u64,
     /// Length of its bytes.
     pub bytes: u64,
@@ -82,7 +82,7 @@ impl DumpSection {
     }
 }
 
-/// What the envelope of a record of the engine's own log says.
+/// The decoded envelope of an engine WAL record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OwnRecord {
     /// Number of the record.
@@ -93,18 +93,18 @@ pub struct OwnRecord {
     pub part: u32,
     /// Is it the batch's last part?
     pub last_part: bool,
-    /// The sections that start in it; none in a later part, where it cannot be told.
+    /// The sections that start in it. Empty for continuation parts, whose section boundaries are unknown.
     pub sections: Vec<DumpSection>,
 }
 
 impl DumpRecord<'_> {
-    /// The record as one of the engine's own log; `None` if it is none.
+    /// Decodes the record as an engine WAL record, if it is one.
     pub fn own(&self) -> Option<OwnRecord> {
         own_record(self.payload, self.position)
     }
 }
 
-/// A payload at `position` as a record of the engine's own log; `None` if it is none.
+/// Decodes the payload at `position` as an engine WAL record, if it is one.
 pub fn own_record(payload: &[u8], position: Position) -> Option<OwnRecord> {
     let (envelope, mut chunk) = Envelope::decode(payload).ok()?;
     if envelope.at != position {
@@ -135,10 +135,10 @@ pub struct Dump<V: Vfs> {
     _anchor: Anchor,
 }
 
-/// Looks at the log in `dir` whose segment files end in `ext`.
+/// Opens the log in `dir`, with segment extension `ext`, for inspection.
 ///
 /// # Errors
-/// What the file system says; damage is not an error here but an [`EndState`].
+/// I/O errors. Corruption is reported as an [`EndState`].
 pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
     let (fs, anchor) = fs.anchor(dir).at("open", dir)?;
     let mut segments = Vec::new();
@@ -151,7 +151,7 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
     rebuild_headers(&mut segments, 0);
     let end = match classify(&segments) {
         Verdict::Clean => EndState::Clean,
-        // What an opener may cut is still worth an error to one who looks, if there is something behind it.
+        // Report a torn tail followed by valid records as corruption, even though open would truncate it.
         Verdict::Torn { segment, damage, behind: behind @ 0 } => EndState::TornTail {
             segment,
             offset: damage.offset,
@@ -197,7 +197,7 @@ impl<V: Vfs> Dump<V> {
     /// The next record; `None` at the end.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Returns any I/O error.
     #[expect(clippy::should_implement_trait, reason = "lends its buffer and can fail")]
     pub fn next(&mut self) -> Result<Option<DumpRecord<'_>>> {
         loop {

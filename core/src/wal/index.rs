@@ -1,11 +1,11 @@
-//! Where the record of a log index is: a map from index to position for many threads, made for indexes that lie
-//! close together.
+//! A concurrent map from log index to position, optimized for dense indexes.
 //!
-//! Who may call it: anyone. [`Log`](super::Log) keeps one of its own records. Invariants
+//! [`Log`](super::Log) keeps one for its records. Invariants:
 //! 1. A page holds the 64 indexes with the same upper 58 bits; pages are spread over shards by number. An entry costs
 //!    12 bytes, a page with one entry 800.
-//! 2. No page is empty, so removing a range takes time for the pages that are there, never for the numbers in it.
-//! 3. A call that looks at all shards sees each as it is at that moment, not all at one moment.
+//! 2. No page is empty, so the cost of a range removal depends on the existing pages, not on the width of the
+//!    range.
+//! 3. Operations that span shards are not atomic.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -29,7 +29,7 @@ const _: () = assert!(PAGE_ENTRIES == u64::BITS as u64);
 
 type Shard = BTreeMap<u64, Box<Page>>;
 
-/// See the module.
+/// A concurrent map from log index to position, optimized for dense indexes.
 ///
 /// ```
 /// use nokv_core::wal::{Position, ShardedIndex};
@@ -103,7 +103,7 @@ impl ShardedIndex {
         self.len.fetch_add(added, Ordering::Relaxed);
     }
 
-    /// Sets several; runs of neighbours cost one look for their page.
+    /// Sets several entries, with one page lookup per run of neighbours.
     pub fn set_batch(&self, entries: &[(u64, Position)]) {
         for run in entries.chunk_by(|a, b| page_of(a.0) == page_of(b.0)) {
             let Some(number) = run.first().map(|entry| page_of(entry.0)) else { continue };
@@ -114,7 +114,7 @@ impl ShardedIndex {
         }
     }
 
-    /// Removes one; was it there?
+    /// Removes `index` and returns whether it was present.
     pub fn delete(&self, index: u64) -> bool {
         self.delete_range(index, index) == 1
     }
@@ -139,7 +139,7 @@ impl ShardedIndex {
         self.len.load(Ordering::Relaxed)
     }
 
-    /// Is there none?
+    /// Whether the index is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -180,7 +180,7 @@ impl ShardedIndex {
         let lowest = |shard: &RwLock<Shard>| shard.read().range(from..).next().map(|(number, _)| *number);
         loop {
             let number = self.shards.iter().filter_map(lowest).min()?;
-            // Removed between the two looks: look again.
+            // Retry if the page was removed between the two lookups.
             if let Some(page) = self.shard(number).read().get(&number) {
                 return Some((number, Page::clone(page)));
             }

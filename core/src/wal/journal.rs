@@ -1,13 +1,13 @@
 //! The operation journal: entries of (operation, entity, key, data, time) on a walfs log, appended by any number of
 //! threads, replayed in order, truncated as a whole.
 //!
-//! Who may call it: anyone, from any thread; one process at a time has a journal open. Rules
+//! Thread-safe. Only one process may have a journal open. Invariants:
 //! 1. An entry is one log record (see [`nokv_formats::journal`]): it is there whole or not at all.
 //! 2. An append that returned survives the death of the process; with [`SyncMode::Always`] a power cut too.
-//! 3. A truncation is one record, the mark: once it is durable nothing before it is ever replayed, and before that
-//!    everything is. Removing the segments before it only gives space back.
-//! 4. The end of the log that a stop tore is removed by [`Journal::open`] and reported by [`Journal::replay`].
-//!    Damage anywhere else is [`Error::Corrupt`] and changes nothing.
+//! 3. A truncation is a single marker record. Once it is durable, no earlier entry is replayed; until then, all
+//!    are. Deleting the earlier segments only reclaims space.
+//! 4. A torn tail is truncated by [`Journal::open`] and reported by [`Journal::replay`]. Any other corruption
+//!    returns [`Error::Corrupt`] and changes nothing.
 //!
 //! | crash in truncate | journal afterwards |
 //! |---|---|
@@ -67,46 +67,45 @@ pub enum SyncMode {
     /// When the entry is durable. Appends at the same time share syncs.
     #[default]
     Always,
-    /// When the entry is in the operating system: a power cut may take the last entries.
+    /// When the entry reaches the OS. A power failure may lose the latest entries.
     None,
 }
 
-/// What [`Journal::replay`] saw.
+/// The result of [`Journal::replay`].
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ReplayReport {
     /// Entries that were given to the callback.
     pub entries: u64,
-    /// The end that a stop tore and that opening removed, if there was one.
+    /// The torn tail that was truncated at open, if any.
     pub torn: Option<TornTail>,
 }
 
-/// The end of a journal that a stop tore.
+/// A journal tail torn by a crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TornTail {
-    /// Where the first entry stood that is not there any more.
+    /// The position of the first lost entry.
     pub at: Position,
     /// What was expected there.
     pub what: &'static str,
-    /// Whole entries behind it: a power cut can keep a later unsynced entry and lose an earlier one.
+    /// Valid entries after it. A power failure can keep a later unsynced entry and lose an earlier one.
     pub whole_entries_behind: u64,
 }
 
-/// See the module.
+/// An append-only journal of operations.
 pub struct Journal<V: Vfs> {
     log: Log<V>,
     sync: SyncMode,
-    /// Behind the last durable mark: replay starts here.
+    /// The end of the last durable truncation marker, where replay starts.
     start: Mutex<Position>,
     /// A buffer to encode in; taken out while it is used.
     spare: Mutex<Vec<u8>>,
 }
 
 impl<V: Vfs> Journal<V> {
-    /// Opens the journal in `dir`, made if it is missing, with segments of 16 MiB: the bound of an entry.
+    /// Opens or creates the journal in `dir`. Segments are 16 MiB, which limits the entry size.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for damage before what is known to be durable, [`Error::Locked`] if it is open elsewhere,
-    /// and what the file system says.
+    /// [`Error::Corrupt`] if synced data is corrupt; [`Error::Locked`] if it is open elsewhere; I/O errors.
     pub fn open(fs: V, dir: &str, sync: SyncMode) -> Result<Self> {
         Self::open_with(fs, dir, sync, LogOptions::default())
     }
@@ -114,7 +113,7 @@ impl<V: Vfs> Journal<V> {
     /// [`Journal::open`] with the log's own options.
     ///
     /// # Errors
-    /// As [`Journal::open`]; a journal is not opened for reading only.
+    /// As [`Journal::open`]. Read-only mode is rejected.
     pub fn open_with(fs: V, dir: &str, sync: SyncMode, options: LogOptions) -> Result<Self> {
         if options.read_only {
             let text = "a journal cannot be opened read-only: open it as a `Log` to inspect it";
@@ -122,7 +121,7 @@ impl<V: Vfs> Journal<V> {
         }
         let log = Log::open(fs, dir, options)?;
         let start = last_mark(&log)?.map_or(Position::start_of(0), behind_mark);
-        // What a truncation that was interrupted did not get to.
+        // Finish an interrupted truncation.
         log.release_below(start.segment)?;
         Ok(Self { log, sync, start: Mutex::new(start), spare: Mutex::new(Vec::new()) })
     }
@@ -130,8 +129,8 @@ impl<V: Vfs> Journal<V> {
     /// Appends an entry. It is durable when this returns, or in the operating system: see [`SyncMode`].
     ///
     /// # Errors
-    /// An entry larger than a segment; a full disk (clean); or a failed write or sync, after which the journal is dead
-    /// and whether the entry survives is unknown.
+    /// Fails if the entry exceeds a segment or the disk is full (recoverable). Any other write or sync error
+    /// poisons the journal and leaves the outcome unknown.
     pub fn append(&self, entry: &Entry<'_>) -> Result<Position> {
         let mut bytes = core::mem::take(&mut *self.spare.lock());
         bytes.clear();
@@ -142,7 +141,7 @@ impl<V: Vfs> Journal<V> {
         }
         if self.sync == SyncMode::Always && appended.is_ok() {
             match self.log.sync() {
-                // The entry is in the journal: appending it again because of a full disk would double it.
+                // The entry was appended, so a retry would duplicate it.
                 Err(e) if e.is_no_space() => return Err(Error::OutcomeUnknown(e.to_string())),
                 synced => synced.map(drop)?,
             }
@@ -153,7 +152,7 @@ impl<V: Vfs> Journal<V> {
     /// Makes every entry appended before the call durable.
     ///
     /// # Errors
-    /// A failed flush, after which the journal is dead.
+    /// A failed sync poisons the log.
     pub fn sync(&self) -> Result<()> {
         self.log.sync().map(|_| ())
     }
@@ -161,8 +160,8 @@ impl<V: Vfs> Journal<V> {
     /// Gives every entry that was there when the call began to `visit`, in order. `visit` may append and truncate.
     ///
     /// # Errors
-    /// What `visit` gives: nothing more is read then. [`Error::Corrupt`] at damage, after the entries before it.
-    /// [`Error::Busy`] if the journal was truncated meanwhile.
+    /// Stops at the first error from `visit`. [`Error::Corrupt`] after visiting the entries before the corruption;
+    /// [`Error::Busy`] on a concurrent truncation.
     pub fn replay<E: From<Error>>(
         &self,
         mut visit: impl FnMut(Entry<'_>) -> core::result::Result<(), E>,
@@ -177,7 +176,7 @@ impl<V: Vfs> Journal<V> {
             }
             let next = match reader.next() {
                 Ok(next) => next,
-                // Its segment went away between the look and the read.
+                // A truncation deleted the segment after the check above.
                 Err(_) if *self.start.lock() != start => continue,
                 Err(e) => return Err(e.into()),
             };
@@ -193,7 +192,7 @@ impl<V: Vfs> Journal<V> {
         }
     }
 
-    /// What [`Journal::open`] removed from the end.
+    /// The torn tail that was truncated at open, if any.
     pub fn torn(&self) -> Option<TornTail> {
         let report = self.log.report();
         Some(TornTail {
@@ -206,20 +205,21 @@ impl<V: Vfs> Journal<V> {
     /// Removes all entries that were appended before the call, durably. A crash meanwhile leaves all of them or none.
     ///
     /// # Errors
-    /// A full disk before the mark is stored: nothing happened. An error of removing files: the entries are gone all
-    /// the same, and the next truncation or opening removes the files. Any other: the journal is dead, and the next
-    /// opening shows all entries or none.
+    /// A full disk before the marker is stored has no effect. If deleting files fails, the entries are still
+    /// removed, and the next truncation or open deletes the files. Any other error poisons the journal; the next
+    /// open shows all entries or none.
     pub fn truncate(&self) -> Result<()> {
         if *self.start.lock() >= end_of(&self.log) {
             return Ok(());
         }
-        // In a segment of its own, so that all before it can go. Without space for one it goes where it fits.
+        // Put the marker in a new segment so that all earlier ones can be deleted. On a full disk, use the current
+        // one.
         match self.log.rotate() {
             Err(e) if e.is_no_space() => {}
             other => other?,
         }
         let position = self.log.append(&mark(), 0)?;
-        // ORDER: the mark is durable before replay starts behind it and before anything is removed.
+        // ORDER: the marker is durable before the replay start advances and before any segment is deleted.
         self.log.sync()?;
         {
             let mut start = self.start.lock();
@@ -236,7 +236,7 @@ impl<V: Vfs> Journal<V> {
         self.log.close().map(|_| ())
     }
 
-    /// The log that the journal stands in.
+    /// The underlying log.
     pub const fn log(&self) -> &Log<V> {
         &self.log
     }
@@ -246,7 +246,7 @@ impl<V: Vfs> Journal<V> {
     }
 }
 
-/// Behind the last record.
+/// The end of the last record.
 fn end_of<V: Vfs>(log: &Log<V>) -> Position {
     log.segments().last().map_or(Position::default(), |s| Position { segment: s.number, offset: s.end })
 }
@@ -270,8 +270,8 @@ fn segment_path<V: Vfs>(log: &Log<V>, segment: u32) -> String {
     join(&log.dir, &segment_file_name(segment, &log.ext))
 }
 
-/// The last mark of the log. The newest segment is looked at first: what lies before a mark is on its way out, and
-/// whether it can be read does not matter.
+/// Finds the last truncation marker. Searches the newest segment first, since data before a marker is obsolete and
+/// need not be readable.
 fn last_mark<V: Vfs>(log: &Log<V>) -> Result<Option<Position>> {
     for segment in log.segments().iter().rev().filter(|s| s.entries > 0) {
         let mut found = None;

@@ -1,12 +1,11 @@
-//! A general log over walfs files: what the original writes opens here, what this writes opens there.
+//! A general-purpose log whose files are interchangeable with those of the original walfs.
 //!
-//! Who may call it: anyone, from any thread. One process at a time may have a log open for writing: a lock file
-//! sees to that. Rules
-//! 1. A record's log index is its segment's first index plus its place; an index that does not follow the one
-//!    before starts a new segment. 0 means "no index".
-//! 2. Opening for reading writes nothing. Opening for writing changes nothing when it refuses.
+//! Thread-safe. A lock file allows only one writing process. Invariants:
+//! 1. A record's log index is its segment's first index plus its ordinal. A non-consecutive index starts a new
+//!    segment. 0 means "no index".
+//! 2. A read-only open writes nothing, and neither does an open that rejects the log.
 //! 3. A database's own log is not opened for writing: see `owner.rs`.
-//! 4. Opening for writing durably zeros what lies behind the last record before it takes new ones.
+//! 4. Opening for writing durably zeroes the space after the last record before accepting appends.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -28,14 +27,14 @@ use crate::vfs::{Anchor, Vfs};
 /// Name of the lock file in a log's directory.
 pub const LOCK_FILE_NAME: &str = "walfs.lock";
 
-/// What opening found and did.
+/// The result of log recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct OpenReport {
-    /// Where the log was cut, if it was.
+    /// The truncation point, if any.
     pub cut_at: Option<Position>,
     /// What was expected there.
     pub cut_what: Option<&'static str>,
-    /// Whole records that were removed with it.
+    /// Valid records discarded by the truncation.
     pub records_cut: u64,
     /// Segments whose header was damaged; it is rebuilt from the records.
     pub headers_rebuilt: Vec<u32>,
@@ -46,7 +45,7 @@ pub(crate) enum Mode<V: Vfs> {
     Reading { segments: Vec<SegmentInfo>, damage: Option<(u32, Damage, u64)> },
 }
 
-/// A log. See the module.
+/// A segmented write-ahead log.
 ///
 /// ```
 /// use nokv_core::wal::{Log, LogOptions, Next};
@@ -78,13 +77,13 @@ pub struct Log<V: Vfs> {
     pub(super) positions: ShardedIndex,
     /// Segments up to this one are not in `positions` any more.
     pub(super) cleared_to: AtomicU32,
-    /// The index file looked into last, for lookups that `positions` has no answer for.
+    /// The most recently used index file, for lookups that miss `positions`.
     pub(super) last_index: Mutex<Option<LastIndex>>,
     pub(super) committed: Mutex<Position>,
-    /// The newest segment that the rotation hook heard of.
+    /// The newest segment reported to the rotation hook.
     pub(super) announced: AtomicU32,
     pub(super) rotations: AtomicU64,
-    /// Bytes appended since the last sync by count.
+    /// Bytes appended since the last `bytes_per_sync` sync.
     pub(super) unsynced: AtomicU64,
     pub(super) counted_syncs: AtomicU64,
     pub(super) queue: Mutex<BTreeSet<u32>>,
@@ -107,8 +106,8 @@ impl<V: Vfs> Log<V> {
     /// Opens the log in `dir`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for damage (see [`OnDamage`](super::OnDamage)), [`Error::Locked`] if another writer has it open,
-    /// [`Error::InvalidArgument`] for a database's own log to be written to, and what the file system says.
+    /// [`Error::Corrupt`] (see [`OnDamage`](super::OnDamage)); [`Error::Locked`] if another writer has it open;
+    /// [`Error::InvalidArgument`] when opening a database's WAL for writing; I/O errors.
     pub fn open(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
         if options.read_only {
             Self::open_read_only(fs, dir, options)
@@ -151,7 +150,7 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    /// What opening found and did.
+    /// The result of log recovery.
     pub fn report(&self) -> &OpenReport {
         &self.report
     }
@@ -162,7 +161,7 @@ impl<V: Vfs> Log<V> {
             Mode::Reading { .. } => Err(Error::ReadOnly("the log was opened read-only".into())),
         }
     }
-    /// Goes on in a new segment, unless the active one is empty.
+    /// Rotates to a new segment, unless the active one is empty.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -182,17 +181,18 @@ impl<V: Vfs> Log<V> {
         Ok(())
     }
 
-    /// Makes everything appended before the call durable; gives the position up to which it is.
+    /// Syncs everything appended before the call and returns the durable position.
     ///
     /// # Errors
-    /// A failed flush, after which the log is dead. A full disk where even overwriting a header takes space
-    /// ([`Error::is_no_space`]): nothing is promised of what was appended, the log goes on, and a later sync may succeed.
+    /// A failed sync poisons the log. The exception is a full disk on a file system where overwriting a header
+    /// needs space ([`Error::is_no_space`]): durability is not guaranteed, but the log stays usable and a later
+    /// sync may succeed.
     pub fn sync(&self) -> Result<Position> {
         let tail = self.tail()?;
         let was_alive = !tail.state().is_closed();
         let end = tail.sync().inspect_err(|_| {
             if was_alive {
-                // Readers that wait learn that it is dead now.
+                // Wake waiting readers so that they see the failure.
                 self.changed();
             }
         })?;
@@ -211,10 +211,10 @@ impl<V: Vfs> Log<V> {
         Ok(())
     }
 
-    /// Makes the next segment ahead of time, so that an append need not. For a background step.
+    /// Preallocates the next segment, off the append path. Returns false if it already exists.
     ///
     /// # Errors
-    /// A full disk is clean.
+    /// I/O errors. The log stays usable after a full disk.
     pub fn prepare_next(&self) -> Result<bool> {
         self.tail()?.prepare_next()
     }
@@ -229,16 +229,16 @@ impl<V: Vfs> Log<V> {
         closed
     }
 
-    /// Up to where the log is durable.
+    /// The position up to which the log is durable.
     pub fn durable(&self) -> Option<Position> {
         self.tail().ok().map(|tail| tail.durable())
     }
 
-    /// Removes the segments before `segment`, never the active one; gives the bytes of their files. Readers in them
-    /// read their file to its end; [`Log::clean_step`] waits for them.
+    /// Deletes the segments before `segment`, except the active one, and returns the bytes freed. Readers can
+    /// finish a file they have open. Use [`Log::clean_step`] to defer deletion for them.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Returns any I/O error.
     pub fn release_below(&self, segment: u32) -> Result<u64> {
         let tail = self.tail()?;
         {
@@ -265,7 +265,7 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    /// The segment that takes records, or the newest of a log opened for reading; `None` if that one has none.
+    /// The active segment, or the newest one of a read-only log; `None` if there are no segments.
     pub fn current(&self) -> Option<SegmentInfo> {
         match &self.mode {
             Mode::Writing { tail, .. } => Some(tail.state().active.info()),
@@ -278,18 +278,18 @@ impl<V: Vfs> Log<V> {
         matches!(self.mode, Mode::Reading { .. })
     }
 
-    /// How often the log went on in a new segment since it was opened.
+    /// The number of rotations since open.
     pub fn segment_rotated_count(&self) -> u64 {
         self.rotations.load(Ordering::Relaxed)
     }
 
-    /// How often [`LogOptions::bytes_per_sync`] caused a sync since the active segment became that.
+    /// The number of syncs triggered by [`LogOptions::bytes_per_sync`] since the last rotation.
     pub fn bytes_per_sync_count(&self) -> u64 {
         self.counted_syncs.load(Ordering::Relaxed)
     }
 
-    /// Lets readers pass the records up to the one at `position`, where [`LogOptions::commit_check`] holds them. Never
-    /// moves back, except that a truncation takes it back to the last record that remains.
+    /// Makes records up to the one at `position` visible to readers under [`LogOptions::commit_check`]. The commit
+    /// position only advances, except that a truncation resets it to the last remaining record.
     pub fn commit(&self, position: Position) {
         {
             let mut committed = self.committed.lock();
@@ -308,7 +308,7 @@ impl<V: Vfs> Log<V> {
         self.bounds_and_reach(0).0
     }
 
-    /// As [`Log::bounds`] and [`Log::reach`], at one moment.
+    /// Reads [`Log::bounds`] and [`Log::reach`] atomically.
     pub(crate) fn bounds_and_reach(&self, segment: u32) -> (Option<(u32, u32)>, Option<Reach>) {
         match &self.mode {
             Mode::Writing { tail, .. } => {
@@ -322,12 +322,12 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    /// May there be more records than there are?
+    /// Whether the log still accepts appends.
     pub(super) fn takes_records(&self) -> bool {
         matches!(&self.mode, Mode::Writing { tail, .. } if !tail.state().is_closed())
     }
 
-    /// How far the records of a segment go.
+    /// The readable extent of a segment.
     pub(crate) fn reach(&self, segment: u32) -> Option<Reach> {
         self.bounds_and_reach(segment).1
     }

@@ -1,8 +1,8 @@
-//! Log indexes: which a log has, and where the record of one is.
+//! Record lookup by log index.
 //!
-//! Who may call it: anyone through [`Log`]. Rules
-//! 1. A record replaces every earlier record whose index is the same or higher, as the log of a consensus group
-//!    does. So the indexes that count rise along the log, and files alone tell which they are.
+//! Invariants of the indexes in a [`Log`]:
+//! 1. As in a Raft log, a record supersedes all earlier records with the same or a higher index. Live indexes
+//!    therefore increase along the log and can be derived from the files alone.
 //! 2. The records of a segment have consecutive indexes from its first one on; between segments there may be gaps.
 
 use alloc::vec::Vec;
@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
 
-/// The log indexes of a segment that count: `first..=last`, never empty.
+/// A segment's live log indexes: `first..=last`, never empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Span {
     pub info: SegmentInfo,
@@ -64,8 +64,7 @@ impl<V: Vfs> Log<V> {
     ///
     /// # Errors
     /// [`Error::IndexNotYet`] above the highest index, [`Error::IndexTruncated`] below the lowest,
-    /// [`Error::IndexMissing`] in a gap between; [`Error::Corrupt`] and what the file system says where the place
-    /// must be read from the files.
+    /// [`Error::IndexMissing`] in a gap; [`Error::Corrupt`] or an I/O error if files must be read.
     pub fn position_for_index(&self, log_index: u64) -> Result<Position> {
         loop {
             if let Some(position) = self.positions.get(log_index) {
@@ -73,7 +72,7 @@ impl<V: Vfs> Log<V> {
             }
             let epoch = self.readers.epoch();
             let found = self.look_up(log_index, epoch);
-            // A truncation meanwhile: look again at what is there now.
+            // Retry after a concurrent truncation.
             if self.readers.epoch() == epoch {
                 return found;
             }
@@ -99,16 +98,15 @@ impl<V: Vfs> Log<V> {
         Ok(Position { segment: span.info.number, offset })
     }
 
-    /// Positions by log index that are in memory: all of them, unless [`LogOptions::log_index`] is off or segments
-    /// were cleared. What is missing there is looked up in the files; what a caller puts there is believed.
+    /// The in-memory index. It is complete unless [`LogOptions::log_index`] is off or segments were evicted. Misses
+    /// fall back to the files. Entries added by the caller are not validated.
     ///
     /// [`LogOptions::log_index`]: super::LogOptions::log_index
     pub const fn log_index(&self) -> &ShardedIndex {
         &self.positions
     }
 
-    /// Forgets the positions of a sealed segment, which are in its index file; false for a segment that is not
-    /// sealed, or not there.
+    /// Evicts a sealed segment from the in-memory index. Returns false if it is unsealed or does not exist.
     pub fn clear_index(&self, segment: u32) -> bool {
         let spans = self.spans();
         let is_sealed = self.extent(segment).is_some_and(|info| info.sealed);
@@ -124,7 +122,7 @@ impl<V: Vfs> Log<V> {
         self.positions.memory_bytes() + last
     }
 
-    /// Forgets the segments sealed since the last time, where the options say so.
+    /// Evicts newly sealed segments from the in-memory index, if configured.
     #[inline]
     pub(super) fn forget_sealed(&self) {
         if self.options.clear_index_on_flush && self.options.log_index {
@@ -160,7 +158,7 @@ impl<V: Vfs> Log<V> {
             let trusted = if span.info.sealed { self.trusted_index(&span.info, &mut bytes) } else { None };
             let entries = match trusted.map_or_else(|| self.scan_again(&span.info), Ok) {
                 Ok(entries) => entries,
-                // Damage is told to those who look there.
+                // Lookups in this segment will report the corruption.
                 Err(e) if e.is_corrupt() => continue,
                 Err(e) => return Err(e),
             };
@@ -177,7 +175,7 @@ impl<V: Vfs> Log<V> {
         Ok(())
     }
 
-    /// Places by the records of a segment; a sealed one gets its index file back.
+    /// Rebuilds a segment's index from its records, and rewrites the index file if it is sealed.
     fn scan_again(&self, info: &SegmentInfo) -> Result<Vec<IndexEntry>> {
         let entries = self.index_entries_of(info)?;
         if let (true, Mode::Writing { tail, .. }) = (info.sealed, &self.mode) {

@@ -1,7 +1,7 @@
 //! Opening a log, for reading and for writing.
 //!
-//! Who may call it: [`Log::open`]; the pieces also the engine's own log and [`super::truncate`]. Rules: those of
-//! [`super::log`].
+//! Implements [`Log::open`] under the invariants of [`super::log`]. The engine's WAL and [`super::truncate`] share
+//! the helpers.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -67,7 +67,7 @@ impl<V: Vfs> Log<V> {
         let mut surveyed = survey(&fs, dir, &options.ext)?;
         check_markers(&surveyed, &options)?;
         if let Some(truncation) = pending(&fs, dir)? {
-            // ORDER: the decision is durable before anything is removed because of it.
+            // ORDER: the truncation intent is durable before anything is removed.
             fs.sync_dir(dir).at("sync_dir", dir)?;
             finish(&fs, &config, &truncation)?;
             surveyed = survey(&fs, dir, &options.ext)?;
@@ -85,7 +85,7 @@ impl<V: Vfs> Log<V> {
         if damage.is_none() {
             remove_temporaries(&fs, dir, &options.ext)?;
         }
-        // ORDER: a name that a stopped process had not made durable yet is, before anything depends on it.
+        // ORDER: sync directory entries left unsynced by the previous process before depending on them.
         fs.sync_dir(dir).at("sync_dir", dir)?;
         if let Some(damage) = damage {
             report.cut_at = Some(Position { segment, offset: damage.offset });
@@ -108,8 +108,8 @@ pub(crate) fn is_own_file_name(name: &str, ext: &str) -> bool {
     parse_segment_file_name(name.strip_suffix(".idx").unwrap_or(name), ext).is_some()
 }
 
-/// Removes what a stop left of files that were being made, and gives how many there were. Not for an open that cuts
-/// something.
+/// Deletes temporary files left by a crash and returns their count. Do not call it from an open that truncates the
+/// log.
 pub(crate) fn remove_temporaries<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<u64> {
     let mut removed = 0;
     for entry in fs.list(dir).at("list", dir)? {
@@ -126,7 +126,7 @@ fn survey<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<Vec<Surveyed>> {
     list_segments(fs, dir, ext)?.iter().map(|f| survey_segment(fs, f, true)).collect()
 }
 
-/// The part of the options that the end of a log goes by.
+/// Validates the options and builds the writer's configuration.
 pub(super) fn config_of(dir: &str, options: &LogOptions) -> Result<Config> {
     let minimum = (HEADER_BYTES + FRAME_OVERHEAD_BYTES) as u64;
     if options.segment_bytes < minimum || !options.segment_bytes.is_multiple_of(8) {
@@ -154,8 +154,8 @@ fn check_markers(surveyed: &[Surveyed], options: &LogOptions) -> Result<()> {
     headers.into_iter().try_for_each(|(s, header)| check_marker(validator, &s.path, header.marker))
 }
 
-/// A torn header costs nothing: its records say where they end. Its first log index follows from the segment
-/// before, or is taken as it stands (a torn header store does not change it).
+/// Rebuilds torn headers from the records. The first log index is derived from the previous segment, or else read
+/// from the raw header, where a torn write leaves it unchanged.
 pub(crate) fn rebuild_headers(surveyed: &mut [Surveyed], marker: u32) -> OpenReport {
     let mut report = OpenReport::default();
     let mut follows = None;
@@ -163,7 +163,7 @@ pub(crate) fn rebuild_headers(surveyed: &mut [Surveyed], marker: u32) -> OpenRep
         if s.header.is_err() {
             report.headers_rebuilt.push(s.number);
             let index = follows.unwrap_or(s.raw_first_index);
-            // An index that its records cannot count on from was none.
+            // Discard a first index that would overflow.
             let index = log_index_of(index, s.entries.saturating_sub(1)).map_or(0, |_| index);
             s.header = Ok(SegmentHeader::new(0, index, marker));
             s.header_rebuilt = true;
@@ -176,8 +176,7 @@ pub(crate) fn rebuild_headers(surveyed: &mut [Surveyed], marker: u32) -> OpenRep
     report
 }
 
-/// Zeros, then removes, the segments behind `segment`, last first: a crash in the middle leaves a shorter log
-/// with the same end.
+/// Zeroes and deletes the segments after `segment`, newest first, so that a crash midway recovers to the same end.
 pub(crate) fn remove_behind<V: Vfs>(
     fs: &V,
     dir: &str,
@@ -204,7 +203,7 @@ fn resume<V: Vfs>(
 ) -> Result<(Rotated<V>, VecDeque<SegmentInfo>)> {
     let last = surveyed.pop();
     let mut settled: VecDeque<_> = VecDeque::new();
-    // Segments before the last that were not sealed: a stop came first.
+    // Seal earlier segments that a crash left unsealed.
     for s in surveyed {
         if !s.is_sealed() {
             open_surveyed(fs, config, &s)?.segment.seal(s.end, s.entries, config.now_ns())?;
@@ -232,7 +231,7 @@ pub(crate) fn fresh<V: Vfs>(segment: Segment<V>) -> Rotated<V> {
     Rotated { segment: Arc::new(segment), end: HEADER_BYTES as u64, entries: 0 }
 }
 
-/// Opens a segment that is not sealed (any more), zeroed behind its end, all of it durable.
+/// Opens a segment for appends, zeroes the space after its records and syncs it.
 pub(super) fn open_surveyed<V: Vfs>(fs: &V, config: &Config, s: &Surveyed) -> Result<Rotated<V>> {
     if s.links > 1 {
         copy_before_write(fs, &config.dir, &s.path)?;

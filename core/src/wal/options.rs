@@ -1,7 +1,7 @@
 //! How a log is opened.
 //!
-//! Who may call it: anyone who opens a [`Log`](super::Log). Directory entries are made durable by the file system
-//! that the log is given ([`Vfs::sync_dir`](crate::Vfs::sync_dir)): there is no option for it.
+//! Options for a [`Log`](super::Log). There is none for directory syncs, which always use
+//! [`Vfs::sync_dir`](crate::Vfs::sync_dir).
 
 use alloc::string::String;
 use core::fmt;
@@ -11,24 +11,24 @@ use crate::clock::Clock;
 use crate::error::{Error, Result};
 use crate::sync::Arc;
 
-/// What to do with damage that is more than an interrupted append, when a log is opened for writing.
+/// How opening for writing handles corruption other than a torn tail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OnDamage {
-    /// Give [`Error::Corrupt`] and change nothing.
+    /// Return [`Error::Corrupt`] and change nothing.
     #[default]
     Refuse,
-    /// Remove it and every record behind it.
+    /// Truncate the log at the corruption, discarding all later records.
     Cut,
 }
 
-/// Judges the marker in the header of a segment that is opened; the text says what is wrong with it.
+/// Validates a segment header's marker at open. The error string gives the reason for rejecting it.
 pub type MarkerValidator = Arc<dyn Fn(u32) -> core::result::Result<(), String> + Send + Sync>;
 
-/// Hears that a segment became the active one. No lock is held: it may call back into the log.
+/// Called when a segment becomes active. No lock is held, so it may call back into the log.
 pub type RotationHook = Arc<dyn Fn(u32) + Send + Sync>;
 
-/// Hears that readers may find something new: records, a commit, the end. No lock is held: it may call back into the
-/// log, but an append calls it again.
+/// Called after an append, commit or close. No lock is held, so it may call back into the log, but appending
+/// invokes it again.
 pub type ChangeHook = Arc<dyn Fn() + Send + Sync>;
 
 /// How to open a [`Log`](super::Log). Name what you want and take the rest from [`LogOptions::default`].
@@ -40,21 +40,21 @@ pub type ChangeHook = Arc<dyn Fn() + Send + Sync>;
 /// ```
 #[derive(Clone)]
 pub struct LogOptions {
-    /// Ending of the segment files, with its dot.
+    /// Segment file extension, including the dot.
     pub ext: String,
     /// Size of new segments, in bytes; those that exist keep theirs.
     pub segment_bytes: u64,
-    /// Word for the headers of new segments.
+    /// An application-defined value stored in the segment header.
     pub marker: u32,
-    /// Judges the markers of the segments that are there; a refusal is [`Error::MarkerRefused`].
+    /// Validates the markers of existing segments. A rejection returns [`Error::MarkerRefused`].
     pub marker_validator: Option<MarkerValidator>,
-    /// What to do with damage.
+    /// How opening for writing handles corruption other than a torn tail.
     pub on_damage: OnDamage,
     /// Make the directory and the first segment if there is none?
     pub create: bool,
     /// Open for reading only?
     pub read_only: bool,
-    /// Dates the headers; without one they say 0.
+    /// The source of header timestamps, which are 0 without it.
     pub clock: Option<Arc<dyn Clock>>,
     /// Sync before an append returns? A batch is synced once.
     pub sync_every_write: bool,
@@ -63,13 +63,13 @@ pub struct LogOptions {
     /// Keep the position of every log index in memory, at 12 bytes a record? Without, looking one up reads the
     /// segment's index file, or the segment if it has none yet.
     pub log_index: bool,
-    /// Forget the positions of a segment once it is sealed and its index file is written?
+    /// Evict a segment from the in-memory index once it is sealed and its index file is written.
     pub clear_index_on_flush: bool,
-    /// Let readers of this handle pass no record behind the one given to [`Log::commit`](super::Log::commit)?
+    /// Hide records after the [`Log::commit`](super::Log::commit) position from this handle's readers.
     pub commit_check: bool,
-    /// Hears of new active segments.
+    /// Called for each new active segment.
     pub on_rotate: Option<RotationHook>,
-    /// Hears of every append, commit and close, after it, so that a reader can wait for them.
+    /// Called after every append, commit and close, e.g. to wake readers.
     pub on_change: Option<ChangeHook>,
     /// Which old segments [`Log::clean_step`](super::Log::clean_step) may remove.
     pub retention: Retention,

@@ -1,11 +1,10 @@
-//! Whose log a directory holds: a program's own, or a database's.
+//! Prevents standalone logs from writing to a database's directories.
 //!
-//! Who may call it: whoever opens a general log or a segment for writing, before anything is changed. The engine
-//! writes its log without `walfs.lock`, and its records carry their own place and number: another writer there would
-//! cut what the engine just appended, and the engine could not read on behind foreign records. A directory is a
-//! database's if
+//! Checked before a log or segment is opened for writing. The engine does not take `walfs.lock`, and its records
+//! carry their own position and number. A second writer would truncate the engine's latest appends, and recovery
+//! could not read past its records. A directory belongs to a database if
 //! 1. its first record is the engine's; or
-//! 2. the directory that it lies in has a `CURRENT` file (also when the log has no record yet); or
+//! 2. its parent has a `CURRENT` file (even if the log is still empty); or
 //! 3. it is the database's own directory: it holds a `CURRENT` file or a manifest.
 
 use alloc::format;
@@ -56,7 +55,7 @@ enum First {
     Nothing,
 }
 
-/// Whose the first record of a segment is. Its head tells: also where the rest is damaged the engine wrote it.
+/// Identifies the writer of a segment's first record from its envelope alone, so the rest may be corrupt.
 fn first_record<V: Vfs>(fs: &V, segment: &SegmentFile) -> Result<First> {
     let file = fs.open(&segment.path, OpenMode::Read).at("open", &segment.path)?;
     let start = Position::start_of(segment.number);
@@ -73,7 +72,7 @@ fn first_record<V: Vfs>(fs: &V, segment: &SegmentFile) -> Result<First> {
 /// The path of a `CURRENT` file or manifest in `dir` itself.
 fn named_inside<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
     let entries = match fs.list(dir) {
-        // Also what is no directory: making the log's says so.
+        // If `dir` is not a directory, creating the log reports that.
         Err(e) if matches!(e.kind, IoErrorKind::NotFound | IoErrorKind::InvalidInput) => return Ok(None),
         listed => listed.at("list", dir)?,
     };
@@ -94,7 +93,7 @@ fn current_beside<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
                 Err(e) => return Err(Error::io("size", path, e)),
             }
         }
-        // A link, or a path that ends in dots, has its parent elsewhere. Hosts without `..` have neither.
+        // A symlink, or a path ending in dots, has a different real parent. File systems without `..` have neither.
         let path = join(&join(dir, ".."), name);
         if fs.size(&path).is_ok() {
             return Ok(Some(path));
@@ -103,7 +102,7 @@ fn current_beside<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
     Ok(None)
 }
 
-/// The parent as the path spells it; `None` where it does not.
+/// The lexical parent of `dir`, if it has one.
 fn parent_by_name(dir: &str) -> Option<&str> {
     let (parent, name) = crate::vfs::split(dir)?;
     (!matches!(name, "." | "..")).then_some(parent)

@@ -1,13 +1,11 @@
-//! Reads records of a log at any place, for who does so often: raft groups, indexes over a log. What was read near to
-//! each other stays in memory, and then a read costs its checksum and no call.
+//! Buffered random access to log records, for frequent readers such as Raft groups and indexes. Nearby records stay
+//! buffered, so reading one costs a checksum but no system call.
 //!
-//! Who may call it: who holds a [`Log`]; each reader by one thread. Invariants
+//! Each reader borrows a [`Log`] and is used by one thread. Invariants:
 //! 1. Every read checks the record's checksum.
-//! 2. What was remembered counts only while no truncation began and its segment is not being removed. The reader holds up
-//!    neither.
-//! 3. Reading ahead costs at most as much as the calls that it may save: a call that finds nothing in the window earns
-//!    [`READ_BYTES_MIN`], and the window grows only by what was earned. So reads that lie far apart cost a call each, and no
-//!    more.
+//! 2. A truncation, or deletion of the segment, invalidates the buffer. The reader blocks neither.
+//! 3. Readahead never costs more than the system calls it can save. Each miss earns [`READ_BYTES_MIN`] of credit,
+//!    and the window grows only by spending credit, so scattered reads cost one call each.
 
 use core::ops::Range;
 
@@ -19,7 +17,7 @@ use super::window::{READ_BYTES_MIN, Window};
 use crate::error::Result;
 use crate::vfs::Vfs;
 
-/// See the module.
+/// A buffered reader of records by position.
 ///
 /// ```
 /// use nokv_core::wal::{Log, Position};
@@ -36,10 +34,10 @@ use crate::vfs::Vfs;
 /// ```
 pub struct PointReader<'l, V: Vfs> {
     log: &'l Log<V>,
-    /// The log's epoch for which the rest holds.
+    /// The truncation epoch in which the cached state is valid.
     epoch: u64,
     segment: u32,
-    /// Where its records ended when that was looked at.
+    /// The last observed end of the segment's records.
     end: u64,
     file: Option<V::File>,
     window: Window,
@@ -96,11 +94,13 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         }
         let near = self.window.find(at.offset).map(Found::Near);
         let found = near.or_else(|| self.single.find(at.offset).map(Found::Single))?;
-        // ORDER: bytes that a truncation took count only if it began after they were found.
+        // ORDER: validate after the lookup, so that a truncated record is returned only if the truncation began
+        // later.
         self.is_there().then_some(found)
     }
 
-    /// Does what is remembered still hold? A removal of old segments ends no epoch, as readers in order read on.
+    /// Whether the buffers are still valid. Segment deletion does not advance the epoch, since sequential readers
+    /// continue.
     #[inline]
     fn is_there(&self) -> bool {
         let readers = &self.log.readers;
@@ -118,7 +118,7 @@ impl<'l, V: Vfs> PointReader<'l, V> {
                 self.single.forget();
             }
             let found = self.read_once(at);
-            // A truncation meanwhile: look again at what is there now.
+            // Retry after a concurrent truncation.
             if self.log.readers.epoch() == epoch {
                 return found;
             }
@@ -148,8 +148,8 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         Ok(Found::Single(payload))
     }
 
-    /// Takes the surroundings of `offset` into `near`, or starts it anew with them if they are far. Gives what it costs to
-    /// have all of it in the window: bytes to read, and bytes to forget.
+    /// Extends `near` around `offset`, or resets it if `offset` is too far. Returns the cost of buffering all of
+    /// it: bytes to read plus bytes to discard.
     fn grow_near(&mut self, offset: u64) -> u64 {
         let start = offset / READ_BYTES_MIN * READ_BYTES_MIN;
         let end = (start + READ_BYTES_MIN).min(self.end);

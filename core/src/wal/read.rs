@@ -1,4 +1,4 @@
-//! Reading a log at known places: one record, or the places of a segment's records.
+//! Reads by position, and per-segment record indexes.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -21,7 +21,7 @@ use crate::sync::Arc;
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
 impl<V: Vfs> Log<V> {
-    /// Places of a sealed segment's records: from its index file if that can be trusted, else from its records.
+    /// A sealed segment's record offsets, from its index file if valid and otherwise from a scan.
     ///
     /// # Errors
     /// No such segment, or it is not sealed; or [`Error::Corrupt`].
@@ -35,7 +35,7 @@ impl<V: Vfs> Log<V> {
         }
     }
 
-    /// Places of the first `info.entries` records of a segment.
+    /// The offsets of the first `info.entries` records of a segment.
     pub(super) fn index_entries_of(&self, info: &SegmentInfo) -> Result<Vec<IndexEntry>> {
         let mut bytes = Vec::new();
         if info.sealed
@@ -75,7 +75,7 @@ impl<V: Vfs> Log<V> {
         join(&self.dir, &segment_file_name(segment, &self.ext))
     }
 
-    /// The path of a segment, to be spelled out where an error names it.
+    /// A segment's path, formatted lazily for error messages.
     pub(super) const fn path_of(&self, segment: u32) -> SegmentPath<'_, V> {
         SegmentPath { log: self, segment }
     }
@@ -102,7 +102,7 @@ impl<V: Vfs> Log<V> {
         Ok(out)
     }
 
-    /// As [`Log::read`], into a buffer whose space is used again.
+    /// Like [`Log::read`], but reuses a buffer.
     ///
     /// # Errors
     /// As [`Log::read`].
@@ -110,7 +110,7 @@ impl<V: Vfs> Log<V> {
         loop {
             let epoch = self.readers.epoch();
             let found = self.read_once(position, epoch, out);
-            // A truncation meanwhile: look again at what is there now.
+            // Retry after a concurrent truncation.
             if self.readers.epoch() == epoch {
                 return found;
             }
@@ -138,7 +138,7 @@ impl<V: Vfs> Log<V> {
         read_payload(&*file, &self.path_of(at.segment), at.offset, end, out)
     }
 
-    /// For many reads by position: keeps what was read near to each other, up to `window_bytes` and a record.
+    /// Creates a reader for repeated reads by position. It buffers up to `window_bytes` plus one record.
     pub fn point_reader(&self, window_bytes: usize) -> PointReader<'_, V> {
         PointReader::new(self, window_bytes)
     }
@@ -197,7 +197,7 @@ pub(super) fn read_payload<F: VfsFile>(
     crate::buffer::resize_zeroed(out, free_bytes.min(READ_BYTES_MIN) as usize);
     let read = match file.read_at(out, offset) {
         Ok(read) => read,
-        // What cannot be read may lie behind the record: its head tells which bytes are its own.
+        // The unreadable bytes may be outside this record. Retry with only its header, which gives its length.
         Err(_) => {
             out.truncate(FRAME_HEAD_BYTES);
             file.read_at(out, offset).at("read", path)?
@@ -211,7 +211,7 @@ pub(super) fn read_payload<F: VfsFile>(
             Ahead::Damage(what) => return Err(damaged(what)),
         },
     };
-    // What was read of the record moves to the front, and the rest is read behind it.
+    // Move the payload read so far to the front, then read the rest.
     let here = read.min(head.frame_len);
     out.copy_within(FRAME_HEAD_BYTES..here, 0);
     let here = here - FRAME_HEAD_BYTES;

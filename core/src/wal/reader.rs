@@ -1,8 +1,7 @@
 //! Reads a log in order, also while it grows. Every record's checksum is checked on every read.
 //!
-//! A reader reads ahead, as far as the log told it that records go. It keeps the file it is in open, so a segment released
-//! meanwhile is read to its end. Its place is known to the log (`readers.rs`): truncation leaves alone what a reader
-//! stands behind.
+//! A reader reads ahead up to the known end of the records. It keeps its current file open, so it can finish a
+//! deleted segment. Its position is registered (`readers.rs`), and truncating before that position fails.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -19,7 +18,7 @@ use crate::error::{Error, Result};
 use crate::sync::Arc;
 use crate::vfs::Vfs;
 
-/// So much is read at a time by a reader that reads on and on.
+/// Maximum readahead for sequential reads.
 pub(super) const AHEAD_BYTES_MAX: u64 = 64 << 10;
 
 /// A record of a log.
@@ -44,11 +43,11 @@ pub enum Next<'a> {
     End,
 }
 
-/// See the module.
+/// A sequential log reader.
 pub struct LogReader<'l, V: Vfs> {
     log: &'l Log<V>,
     slot: Slot,
-    /// The log's epoch for which `file` and `known` hold.
+    /// The truncation epoch in which the cached state is valid.
     epoch: u64,
     at: Option<Position>,
     /// Records before `at` in its segment; `None` until counted.
@@ -60,7 +59,7 @@ pub struct LogReader<'l, V: Vfs> {
     last: Option<Position>,
     /// Does it read from the first record on, whichever that is?
     from_start: bool,
-    /// What is known of the segment at `at`: asked for again only at its end.
+    /// The cached extent of the current segment, refreshed on reaching its end.
     known: Option<Reach>,
     decoder: Option<Arc<dyn RecordDecoder>>,
     scratch: Vec<u8>,
@@ -72,11 +71,11 @@ enum Availability {
     Wait,
 }
 
-/// What one look at the log gave.
+/// The result of one read attempt.
 enum Look {
     Found(Step),
     Nothing,
-    /// The log changed meanwhile, or the place moved on to the next segment.
+    /// Retry: the log changed, or the reader moved to the next segment.
     Again,
 }
 
@@ -115,7 +114,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         }
     }
 
-    /// Hands out what `decoder` makes of the records.
+    /// Decodes each payload with `decoder`.
     #[must_use]
     pub fn with_decoder(mut self, decoder: Arc<dyn RecordDecoder>) -> Self {
         self.decoder = Some(decoder);
@@ -130,7 +129,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
     /// The next record, or why there is none.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] at damage, what the file system says, and what the decoder says: the reader stays there.
+    /// [`Error::Corrupt`], I/O errors and decoder errors. The reader does not advance.
     #[expect(clippy::should_implement_trait, reason = "lends its buffer and can fail")]
     pub fn next(&mut self) -> Result<Next<'_>> {
         let before = (self.at, self.ordinal, self.last);
@@ -144,7 +143,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
                 match decoder.decode(payload, &mut self.scratch) {
                     Ok(decoded) => decoded,
                     Err(e) => {
-                        // One step back never stands behind a truncation that allowed the step.
+                        // Moving back is safe: any truncation that allowed the later position allows this one.
                         self.slot.step_back(before.0.unwrap_or(step.at));
                         (self.at, self.ordinal, self.last) = before;
                         return Err(e);
@@ -155,11 +154,11 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         Ok(Next::Record(Record { position: step.at, log_index: step.log_index, payload }))
     }
 
-    /// Passes the next record without decoding it; gives its position, or `None` where [`LogReader::next`] would
-    /// say that there is none.
+    /// Skips the next record without decoding it. Returns its position, or `None` if [`LogReader::next`] would find
+    /// no record.
     ///
     /// # Errors
-    /// As [`LogReader::next`], but for the decoder.
+    /// As [`LogReader::next`], except for decoder errors.
     pub fn seek_next(&mut self) -> Result<Option<Position>> {
         Ok(self.step()?.map(|step| step.at))
     }
@@ -172,7 +171,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         if !is_over(self.log) {
             return Ok((None, false));
         }
-        // ORDER: what was appended between that look and the end of the log is seen by this one.
+        // ORDER: read again, to see records appended between the first attempt and the close.
         Ok((self.step()?, true))
     }
 
@@ -187,7 +186,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
                 Ok(Look::Found(step)) => return Ok(Some(step)),
                 Ok(Look::Nothing) => return Ok(None),
                 Ok(Look::Again) => {}
-                // A truncation that began meanwhile may be why.
+                // Retry if a concurrent truncation may have caused the error.
                 Err(e) if self.log.readers.epoch() == epoch && !self.starts_again() => return Err(e),
                 Err(_) => {}
             }
@@ -238,7 +237,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         stands
     }
 
-    /// Goes back to before the first segment, if that was removed before anything was read from it.
+    /// Restarts from the beginning if the first segment was deleted before any record was read.
     fn starts_again(&mut self) -> bool {
         let is_gone = |at: Position| at.segment < self.log.readers.floor();
         let again = self.from_start && self.last.is_none() && self.at.is_some_and(is_gone);
@@ -251,7 +250,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
     }
 
     fn availability(&self, at: Position) -> Result<Availability> {
-        // One look at both: a segment that is behind the newest one gets no more records.
+        // Read both atomically: a segment older than the newest gets no more records.
         let (bounds, reach) = self.log.bounds_and_reach(at.segment);
         let Some((first, last)) = bounds else { return Ok(Availability::Wait) };
         if let Some(reach) = reach
@@ -285,7 +284,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
             Some(ordinal) => ordinal,
             None => self.count_before(at, reach.end)?,
         };
-        // More records than a sealed segment's header says: that header lies.
+        // Overflow means that the sealed header understates the record count.
         let log_index = log_index_of(reach.first_log_index, ordinal).ok_or_else(|| {
             Error::corrupt(self.log.path_of(at.segment), at.offset, "expected a log index below u64::MAX")
         })?;
@@ -308,7 +307,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         let ahead_to = at.offset.saturating_add(self.ahead).min(end);
         let path = self.log.path_of(at.segment);
         let payload = self.window.read(file, &path, at.offset, at.offset..ahead_to, end)?;
-        // Who reads on gets more at a time, but little before a place that cannot be read: a disk takes long to say so.
+        // Double the readahead, but reset it near unreadable sectors, where disk errors are slow.
         let is_whole = self.window.span().end >= ahead_to;
         self.ahead = if is_whole { (self.ahead * 2).min(AHEAD_BYTES_MAX) } else { READ_BYTES_MIN };
         Ok(payload)

@@ -1,13 +1,12 @@
-//! Who reads a log, and where: what truncation and retention ask before they take something away.
+//! Registry of reader positions, consulted by truncation and retention.
 //!
-//! Who may call it: [`super::reader`] for its own slot; [`super::truncate`], [`super::retention`] and
-//! [`super::backup`] for all. Invariants
-//! 1. A reader moves to a new place only under its slot's lock, and only if no truncation began since it looked
-//!    at the log ([`Slot::stand`]). So a truncation that begins first, and then looks at the slots, sees every
-//!    reader at its last place.
-//! 2. No reader starts before the floor, and none enters unseen while it rises: both are under the lock of the list.
-//!    Who moves the floor holds the log's state, so it is never above the active segment.
-//! 3. The epoch only grows. What a reader remembers of the log is good for one epoch.
+//! [`super::reader`] updates its own slot; [`super::truncate`], [`super::retention`] and [`super::backup`] use the
+//! whole registry. Invariants:
+//! 1. A reader advances only under its slot's lock, and only if the epoch is unchanged ([`Slot::stand`]). A
+//!    truncation that advances the epoch and then scans the slots therefore sees every reader's final position.
+//! 2. The list lock serializes starting a reader with raising the floor, so no reader starts below the floor.
+//!    Moving the floor also requires the log's state lock, so it never passes the active segment.
+//! 3. The epoch only increases. A reader's cached state is valid for one epoch.
 
 use alloc::collections::BTreeMap;
 
@@ -18,7 +17,7 @@ use crate::sync::{Arc, AtomicU32, AtomicU64, Mutex, Ordering};
 #[derive(Default)]
 pub(crate) struct Readers {
     epoch: AtomicU64,
-    /// Segments before this one are gone, or go now. Changes only under the lock of the list.
+    /// Earlier segments are deleted or being deleted. Changes only under the list lock.
     floor: AtomicU32,
     state: Mutex<State>,
 }
@@ -29,7 +28,7 @@ struct State {
     slots: BTreeMap<u64, Arc<Mutex<Position>>>,
 }
 
-/// One reader's place. Leaves with [`Readers::leave`].
+/// A reader's registered position. Unregister it with [`Readers::leave`].
 pub(crate) struct Slot {
     id: u64,
     at: Arc<Mutex<Position>>,
@@ -41,12 +40,12 @@ impl Readers {
         self.epoch.load(Ordering::SeqCst)
     }
 
-    /// What readers remember is no longer true, or may not be.
+    /// Invalidates all readers' cached state.
     pub fn begin_epoch(&self) {
         self.epoch.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// A reader at `at`; [`Position::NIL`] for one that did not start.
+    /// Registers a reader at `at`; [`Position::NIL`] if it has not started.
     pub fn enter(&self, at: Position) -> Slot {
         let at = Arc::new(Mutex::new(at));
         let mut state = self.state.lock();
@@ -60,7 +59,7 @@ impl Readers {
         self.state.lock().slots.remove(&slot.id);
     }
 
-    /// How many readers stand behind `end`, and the newest segment that one stands in.
+    /// The newest segment and the count of the readers positioned past `end`, if any.
     pub fn behind(&self, end: Position) -> Option<(u32, usize)> {
         let state = self.state.lock();
         let positions = state.slots.values().map(|slot| *slot.lock()).filter(|at| *at > end);
@@ -70,24 +69,24 @@ impl Readers {
         })
     }
 
-    /// The oldest segment that a reader stands in.
+    /// The oldest segment with a reader.
     pub fn oldest(&self) -> Option<u32> {
         let state = self.state.lock();
         state.slots.values().map(|slot| slot.lock().segment).filter(|n| *n != 0).min()
     }
 
-    /// Segments before this one are gone, or go now.
+    /// Segments before this one are deleted or being deleted.
     pub fn floor(&self) -> u32 {
         self.floor.load(Ordering::SeqCst)
     }
 
-    /// The segments before `floor` go now.
+    /// Marks the segments before `floor` as being deleted.
     pub fn raise_floor(&self, floor: u32) {
         let _list = self.state.lock();
         self.floor.fetch_max(floor, Ordering::SeqCst);
     }
 
-    /// As [`Readers::raise_floor`], unless a reader stands before `floor`: then it gives false.
+    /// Like [`Readers::raise_floor`], but returns false instead if a reader is before `floor`.
     pub fn claim_below(&self, floor: u32) -> bool {
         let state = self.state.lock();
         let is_read = state.slots.values().any(|slot| (1..floor).contains(&slot.lock().segment));
@@ -97,7 +96,7 @@ impl Readers {
         !is_read
     }
 
-    /// Segment `first` is there again, or still.
+    /// Lowers the floor to `first` after a truncation or a failed deletion.
     pub fn lower_floor(&self, first: u32) {
         let _list = self.state.lock();
         self.floor.fetch_min(first, Ordering::SeqCst);
@@ -110,19 +109,19 @@ impl Readers {
 }
 
 impl Slot {
-    /// Moves the reader to a place that it was at before.
+    /// Moves the reader back to an earlier position.
     pub fn step_back(&self, to: Position) {
         *self.at.lock() = to;
     }
 
-    /// Stands at the start of a log whose first segment is `first`, as far as known, unless `epoch` is over.
+    /// Positions the reader at segment `first` or the floor, whichever is later. `None` if `epoch` is stale.
     pub fn start(&self, readers: &Readers, epoch: u64, first: u32) -> Option<Position> {
         let _list = readers.state.lock();
         let start = Position::start_of(first.max(readers.floor()));
         self.stand(readers, epoch, start).then_some(start)
     }
 
-    /// Moves the reader, unless `epoch` is over: then it must look again.
+    /// Moves the reader. Returns false if `epoch` is stale, in which case it must retry.
     pub fn stand(&self, readers: &Readers, epoch: u64, to: Position) -> bool {
         let mut at = self.at.lock();
         let is_current = readers.epoch() == epoch;

@@ -1,17 +1,15 @@
-//! The record log: records with consecutive ids, durable when appended, cut at either end. The log of a consensus
-//! group, for example.
+//! A log of records with consecutive ids, such as a Raft log. Appends are durable on return, and both ends can be
+//! truncated.
 //!
-//! Who may call it: anyone, from any thread. It stands on a walfs log: a record is one log record, its id the log index,
-//! and a log of the original with indexes that go on opens here. In memory it is the same code on a file system in
-//! memory. Rules
-//! 1. Ids are consecutive. The first record of an empty log may have any id from 1 on; 0 is "no index" in walfs files
-//!    and refused, and so is `u64::MAX`, behind which there is none.
-//! 2. An append that returned is durable. Of one that did not, a crash or a failure leaves a prefix: some of its first
-//!    records, in order, or none.
+//! Thread-safe. Each record is one walfs record with its id as the log index, so an original walfs log with
+//! consecutive indexes opens too. For an in-memory log, use an in-memory file system. Invariants:
+//! 1. Ids are consecutive, and an empty log may start at any valid id. 0 ("no index" in walfs) and `u64::MAX` (no
+//!    successor) are invalid.
+//! 2. A successful append is durable. A failed or interrupted one leaves a possibly empty prefix of its records.
 //! 3. A truncation is atomic: after a crash all of it happened or nothing. Trimming takes whole segments, oldest first,
 //!    never the newest; a crash leaves some of them.
-//! 4. An iterator whose place was truncated or trimmed away gives [`Error::RemovedUnderIterator`] when it moves, and
-//!    holds up neither.
+//! 4. Iterators block neither truncation nor trimming. One whose position was removed returns
+//!    [`Error::RemovedUnderIterator`].
 //!
 //! Lock order: `cutting`, `appending`, then those of the log, then `shared`. Whoever cuts the log holds `cutting`, and
 //! `appending` too where ids change; appenders hold `appending` while they store, not while they sync. `shared` is
@@ -73,7 +71,7 @@ pub struct Record<'a> {
     pub data: &'a [u8],
 }
 
-/// See the module.
+/// A durable log of records with consecutive ids.
 pub struct RecordLog<V: Vfs> {
     log: Log<V>,
     /// Id of the last record, 0 for none.
@@ -86,9 +84,8 @@ impl<V: Vfs> RecordLog<V> {
     /// Opens the log in `dir`, made if it is missing. A directory holds at most one.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for damage that is more than an interrupted append, and for records whose ids do not go on;
-    /// [`Error::Locked`] if it is open elsewhere; segments too small for the largest record, or `read_only`; and what
-    /// the file system says.
+    /// [`Error::Corrupt`] for corruption other than a torn tail, or non-consecutive ids; [`Error::Locked`] if it is
+    /// open elsewhere; I/O errors. Also rejects `read_only`, and segments too small for the largest record.
     pub fn open(fs: V, dir: &str, options: LogOptions) -> Result<Self> {
         if options.read_only {
             let text = "a record log cannot be opened read-only: open it as a `Log` to inspect it";
@@ -113,8 +110,8 @@ impl<V: Vfs> RecordLog<V> {
         self.log.index_bounds().map(|(_, last)| last)
     }
 
-    /// Reads from the record `start` on, or from the first one behind where it would be. Appending meanwhile is fine:
-    /// at the end the iterator gives nothing, and more when there is more.
+    /// Iterates from the first record with an id of at least `start`. At the end it returns `None`, and resumes
+    /// after further appends.
     pub fn iter(&self, start: u64) -> RecordIter<'_, V> {
         RecordIter::new(self, start)
     }
@@ -122,9 +119,9 @@ impl<V: Vfs> RecordLog<V> {
     /// Appends records and returns when they are durable. Appends at the same time share syncs.
     ///
     /// # Errors
-    /// [`Error::RecordTooBig`] and [`Error::NotSequential`]: nothing was written. A full disk is clean, but a prefix of
-    /// `records` may be there: see [`RecordLog::last_id`]. After a failed write or sync the log is dead, and which of
-    /// `records` survive is unknown. Earlier records are untouched by any of these.
+    /// [`Error::RecordTooBig`] and [`Error::NotSequential`] write nothing. A full disk is recoverable but may leave
+    /// a prefix of `records`: see [`RecordLog::last_id`]. Other write or sync errors poison the log and leave the
+    /// outcome unknown. Earlier records are never affected.
     pub fn append(&self, records: &[Record<'_>]) -> Result<()> {
         let Some(first) = records.first() else { return Ok(()) };
         if let Some(big) = records.iter().find(|r| r.data.len() > MAX_RECORD_DATA_LEN) {
@@ -145,11 +142,10 @@ impl<V: Vfs> RecordLog<V> {
         self.log.sync().map(|_| ())
     }
 
-    /// Removes the records behind `last_to_keep`, durably. After a crash either all of them are gone or none. A log
-    /// that is empty afterwards takes any id again.
+    /// Atomically and durably removes the records after `last_to_keep`. An emptied log accepts any next id.
     ///
     /// # Errors
-    /// What the file system says; after most failures the log is dead, and opening it shows all or none of the records.
+    /// I/O errors, most of which poison the log. After reopening, either all or none of the records are removed.
     pub fn truncate(&self, last_to_keep: u64) -> Result<()> {
         let _one_at_a_time = self.cutting.lock();
         let mut last = self.appending.lock();
@@ -163,18 +159,18 @@ impl<V: Vfs> RecordLog<V> {
         let mut shared = self.shared.lock();
         match &done {
             Ok(_) => shared.truncated(last_to_keep, old_last),
-            // Iterators look again at what is there.
+            // Invalidate the iterators' cached positions.
             Err(_) => shared.trimmed(),
         }
         drop(shared);
         done.map(|_| ())
     }
 
-    /// Says that the records up to `discard_up_to` are not needed any more. Segments that hold nothing else are removed,
-    /// never the newest: fewer records may go, or none.
+    /// Deletes the segments that hold only records up to `discard_up_to`, except the newest segment. Some or all of
+    /// those records may therefore remain.
     ///
     /// # Errors
-    /// What the file system says; the rest can be trimmed by another call.
+    /// I/O errors. Another call can delete the remaining segments.
     pub fn trim(&self, discard_up_to: u64) -> Result<()> {
         let is_needed = |s: &super::SegmentInfo| {
             s.entries == 0 || s.first_log_index.saturating_add(s.entries - 1) > discard_up_to
@@ -190,12 +186,12 @@ impl<V: Vfs> RecordLog<V> {
     /// Takes no more records. What was appended is durable already; iterators may go on.
     ///
     /// # Errors
-    /// A failed sync, after which the log is dead.
+    /// A failed sync poisons the log.
     pub fn close(&self) -> Result<()> {
         self.log.close().map(|_| ())
     }
 
-    /// The log that the records stand in.
+    /// The underlying log.
     pub const fn log(&self) -> &Log<V> {
         &self.log
     }
@@ -221,7 +217,7 @@ fn check_sequence(last: u64, records: &[Record<'_>]) -> Result<u64> {
     Ok(new_last)
 }
 
-/// The last id of a log whose ids go on from segment to segment; 0 without records.
+/// Checks that ids are consecutive across segments. Returns the last id, or 0 if the log is empty.
 fn check_ids<V: Vfs>(log: &Log<V>) -> Result<u64> {
     let mut last = 0u64;
     for s in log.segments().iter().filter(|s| s.entries > 0) {

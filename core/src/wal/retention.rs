@@ -1,11 +1,10 @@
-//! Removal of old segments, as a step that the host calls when it likes.
+//! Retention: deletes old segments in steps that the host schedules.
 //!
-//! Who may call it: anyone, through [`Log`]. Time comes as an argument. Invariants
-//! 1. Segments go oldest first and without a gap: numbers of a log are consecutive. So the first one that must stay
-//!    keeps all behind it.
-//! 2. The active segment stays, and never fewer than `min_segments` do.
-//! 3. No segment goes that a reader stands in, or stands before. The last look at the readers and the decision are
-//!    one step: a reader that comes later starts behind.
+//! Available through [`Log`]. The caller supplies the time. Invariants:
+//! 1. Segments are deleted oldest first, so numbers stay consecutive. Retaining one retains all later ones.
+//! 2. The active segment and at least `min_segments` in total are retained.
+//! 3. No segment at or after a reader's position is deleted. The final reader check is atomic with the decision, so
+//!    a later reader starts after the segment.
 
 use alloc::vec::Vec;
 
@@ -14,7 +13,7 @@ use super::survey::SegmentInfo;
 use crate::error::{Error, IoContext, Result};
 use crate::vfs::Vfs;
 
-/// Which segments a log may lose.
+/// The segment retention policy.
 ///
 /// ```
 /// use nokv_core::wal::{LogOptions, Retention};
@@ -23,17 +22,17 @@ use crate::vfs::Vfs;
 /// # assert_eq!(options.retention.max_segments, 100);
 /// ```
 ///
-/// Both limits are of "or" kind: a segment goes if it is too old, or one too many.
+/// A segment is deleted if either the age or the count limit is exceeded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Retention {
-    /// Mark segments at all?
+    /// Enables retention.
     pub enabled: bool,
-    /// Segments last written longer ago than this are too old, in milliseconds; 0 for no such limit. One without a
-    /// date in its header never is.
+    /// Maximum time since a segment's last write, in milliseconds; 0 = no limit. Segments without a timestamp never
+    /// expire.
     pub max_age_ms: u64,
-    /// So many segments stay in any case, the active one among them; 0 is as 1.
+    /// Minimum number of segments, including the active one; 0 means 1.
     pub min_segments: u32,
-    /// More segments than these are too many, the active one among them; 0 for no such limit.
+    /// Maximum number of segments, including the active one; 0 = no limit.
     pub max_segments: u32,
 }
 
@@ -80,7 +79,7 @@ impl Retention {
 }
 
 impl<V: Vfs> Log<V> {
-    /// Queues the segments that the retention policy gives up at `now_unix_ms`; gives how many are new.
+    /// Queues the segments that exceed the policy at `now_unix_ms`. Returns how many were newly queued.
     pub fn mark_for_deletion(&self, now_unix_ms: u64) -> usize {
         let chosen = self.options.retention.choose(&self.segments(), now_unix_ms);
         let mut queue = self.queue.lock();
@@ -92,17 +91,17 @@ impl<V: Vfs> Log<V> {
         self.queue.lock().iter().copied().collect()
     }
 
-    /// Seals what was rotated away, marks, then removes queued segments, oldest first, as long as no reader stands there and `can_delete` agrees,
-    /// which is asked with no lock held. What stays is looked at again by the next step.
+    /// Seals rotated segments, applies the policy, and deletes queued segments oldest first. Stops at one that a
+    /// reader needs or `can_delete` rejects; the next step retries it. `can_delete` is called with no lock held.
     ///
     /// # Errors
-    /// What the file system says; segments before the failure are gone. A failed seal: the log is dead.
+    /// I/O errors; earlier deletions stay in effect. A failed seal poisons the log.
     pub fn clean_step(&self, now_unix_ms: u64, can_delete: &dyn Fn(u32) -> bool) -> Result<Cleaned> {
         let tail = self.tail()?;
         if self.options.retention.enabled && !tail.state().is_closed() {
-            // Only sealed segments go, and nobody else may ever seal them.
+            // Only sealed segments are deleted, and nothing else is guaranteed to seal them.
             match self.seal() {
-                // A close came in between: it sealed all.
+                // A concurrent close has sealed them.
                 Ok(()) | Err(Error::Closed) => {}
                 Err(error) => return Err(error),
             }
@@ -139,10 +138,10 @@ impl<V: Vfs> Log<V> {
         Ok(cleaned)
     }
 
-    /// Forgets the oldest segments whose files somebody else removed; gives their numbers.
+    /// Drops the oldest segments whose files were deleted externally, and returns their numbers.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if a file is missing behind one that is there; what the file system says.
+    /// [`Error::Corrupt`] if a segment is missing in the middle; I/O errors.
     pub fn cleanup_stale(&self) -> Result<Vec<u32>> {
         let Mode::Writing { tail, .. } = &self.mode else { return Ok(Vec::new()) };
         let there: Vec<u32> = {

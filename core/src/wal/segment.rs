@@ -1,9 +1,7 @@
-//! One segment file that takes records, through a map where the file system has maps, else by positional
-//! writes.
+//! A writable segment file. Uses mmap if available, and positional writes otherwise.
 //!
-//! Who may call it: [`super::tail`] and recovery. Invariants
-//! 1. The file has its full size, allocated, from the moment it has its name; so a store through the map
-//!    cannot run out of space.
+//! Used by [`super::tail`] and recovery. Invariants:
+//! 1. The file is fully allocated before it is renamed into place, so an mmap store cannot run out of space.
 //! 2. The header is written whole, under its lock, in one 64-byte store.
 //! 3. Ranges stored at once by different threads never overlap: frames are stored under the append lock,
 //!    headers under the header's.
@@ -23,12 +21,12 @@ use crate::vfs::{IoError, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap,
 
 /// Zeros are written in pieces of this size.
 const ZERO_PIECE_BYTES: usize = 64 << 10;
-/// A sync of no more bytes than this gains by zeros that were written ahead.
+/// Syncs up to this size benefit from pre-zeroing.
 const SMALL_SYNC_BYTES: u64 = 16 << 10;
-/// How far ahead.
+/// Bytes to pre-zero.
 const AHEAD_BYTES: u64 = 64 << 10;
 
-/// What a new segment is made of.
+/// Parameters of a new segment.
 pub(crate) struct Shape<'a> {
     pub dir: &'a str,
     pub ext: &'a str,
@@ -38,13 +36,13 @@ pub(crate) struct Shape<'a> {
 
 pub(crate) struct Segment<V: Vfs> {
     pub number: u32,
-    /// Bytes of the file: records never go behind it.
+    /// The file size, which records never exceed.
     pub capacity: u64,
     pub path: String,
     file: V::File,
     map: Option<Box<dyn VfsMap>>,
     header: Mutex<SegmentHeader>,
-    /// The header's, for appenders, who ask at each record.
+    /// A lock-free copy of the header field, read on every append.
     first_log_index: AtomicU64,
     /// Everything before this is durable. Written by the holder of the flush lock only.
     flushed: AtomicU64,
@@ -53,16 +51,16 @@ pub(crate) struct Segment<V: Vfs> {
 }
 
 impl<V: Vfs> Segment<V> {
-    /// Makes segment `number`: under a temporary name first, so that a segment that has its name is whole.
+    /// Creates segment `number` atomically, through a temporary file.
     ///
-    /// ORDER: space, header, sync of the file; the name; sync of the directory. Nothing may be acknowledged
-    /// that depends on the segment before this returned.
+    /// ORDER: allocate, write the header, sync the file, rename, sync the directory. No write to the segment may be
+    /// acknowledged before this returns.
     pub fn create(fs: &V, shape: &Shape<'_>, number: u32) -> Result<Self> {
         let path = join(shape.dir, &segment_file_name(number, shape.ext));
         let temporary = format!("{path}.tmp");
         let file = match fs.create(&temporary) {
             Err(e) if e.kind == IoErrorKind::AlreadyExists => {
-                // Left behind by a stop in the middle of this function.
+                // Left by a crash during this function.
                 fs.unlink(&temporary).at("unlink", &temporary)?;
                 fs.create(&temporary)
             }
@@ -110,7 +108,7 @@ impl<V: Vfs> Segment<V> {
     /// Opens a segment for more records. A file that is shorter than its allocated size should be grown first.
     pub fn open(fs: &V, path: String, number: u32, capacity: u64, header: SegmentHeader) -> Result<Self> {
         let file = fs.open(&path, OpenMode::ReadWrite).at("open", &path)?;
-        // Blocks must be there before a map stores to them; without that ability the file stays unmapped.
+        // mmap stores need allocated blocks. Without preallocation support, the file stays unmapped.
         let map = if fs.capabilities().maps {
             match file.allocate(0, capacity) {
                 Ok(()) => map_of(fs, &file, capacity),
@@ -146,12 +144,11 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Stores the zeros behind `end` that are there already, if a small sync comes: a file system notes of each block of an
-    /// allocated file that it was written, and a sync that is the first to write one waits for that note. Holder of the
-    /// append lock only.
+    /// Pre-zeroes the space after `end` before a small sync. The first write to a preallocated block updates file
+    /// system metadata, which its sync must wait for; this batches those updates. The caller holds the append lock.
     pub fn write_ahead(&self, end: u64) {
         if planted::is(Bug::TornTailStays) {
-            // It would clean up behind that bug, as far as it reaches.
+            // Pre-zeroing would mask that bug.
             return;
         }
         let Some(map) = &self.map else { return };
@@ -167,7 +164,7 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Removes what a failed positional write left at and behind `end`. A map is never written in part.
+    /// Truncates a failed positional write at `end`. mmap stores are never partial.
     pub fn cut_to(&self, end: u64) -> Result<()> {
         match &self.map {
             Some(_) => Ok(()),
@@ -175,8 +172,9 @@ impl<V: Vfs> Segment<V> {
         }
     }
 
-    /// Makes everything before `end` durable, the header too. That says where the flush before this one ended, so recovery can
-    /// tell rot from an append that a stop interrupted. Records say it as well, but damage may take them all at once.
+    /// Syncs everything before `end`, including the header. The header records where the previous sync ended, so
+    /// recovery can tell corruption from a torn tail. Records carry that position too, but corruption may destroy
+    /// them all.
     pub fn flush(&self, end: u64) -> Result<()> {
         if end <= self.flushed.load(Ordering::Acquire) {
             return Ok(());
@@ -243,7 +241,7 @@ impl<V: Vfs> Segment<V> {
         self.first_log_index.load(Ordering::Acquire)
     }
 
-    /// Writes `from..to` again: it may only look durable.
+    /// Rewrites `from..to`, which may exist only in the page cache.
     pub fn write_again(&self, from: u64, to: u64) -> Result<()> {
         crate::rewrite::write_again(&self.file, &self.path, from, to)
     }
@@ -254,11 +252,11 @@ impl<V: Vfs> Segment<V> {
     }
 }
 
-/// Gives a new segment its name where the file system cannot refuse a taken one in the same step.
+/// Emulates a no-replace rename with an existence check.
 ///
-/// | stop | leaves |
+/// | crash | leaves |
 /// |---|---|
-/// | after the look | the temporary file, which the next open removes |
+/// | after the check | the temporary file, which the next open removes |
 /// | after the rename | the segment |
 ///
 /// Another process cannot make `path` in between: whoever makes segments holds the lock file of the log.
@@ -271,19 +269,19 @@ fn rename_after_look<V: Vfs>(fs: &V, temporary: &str, path: &str) -> IoResult<()
 }
 
 fn map_of<V: Vfs>(fs: &V, file: &V::File, len: u64) -> Option<Box<dyn VfsMap>> {
-    // Any failure to map is answered by positional writes: same bytes, same order.
+    // If mapping fails, positional writes produce the same bytes in the same order.
     if fs.capabilities().maps { file.map(len).ok().filter(|map| map.len() >= len) } else { None }
 }
 
-/// Makes a directory and its name durable. Names of directories further up are the host's.
+/// Creates a directory and syncs its parent. The host is responsible for higher ancestors.
 pub(crate) fn make_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     fs.create_dir_all(dir).at("create_dir_all", dir)?;
-    // Not ".", which a file system that is a map of paths has no name for.
+    // Use "", since a file system backed by a map of paths has no ".".
     let parent = crate::vfs::split(dir).map_or("", |(parent, _)| parent);
     fs.sync_dir(parent).at("sync_dir", parent)
 }
 
-/// Gives `path` an inode of its own, durably: another name of the file must not see what is written next.
+/// Durably replaces `path` with a copy, so that other hard links do not see later writes.
 pub(crate) fn copy_before_write<V: Vfs>(fs: &V, dir: &str, path: &str) -> Result<()> {
     let temporary = format!("{path}.tmp");
     match fs.unlink(&temporary) {

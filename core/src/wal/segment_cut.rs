@@ -1,9 +1,10 @@
-//! How records leave a segment that is used directly, and how it goes itself.
+//! Truncation and deletion of a standalone segment.
 //!
-//! Who may call it: anyone, through [`SegmentFile`]. Rules: those of [`super::segment_file`].
+//! Part of [`SegmentFile`]; see [`super::segment_file`] for the invariants.
 //!
-//! Truncation: header (active, write offset at the cut), durable; a zero head at the cut, durable: from here on
-//! opening finds the new end, and clears the rest as the torn tail that it is; zeros behind it, durable.
+//! Truncation has three steps, each synced. First, mark the header active with the new write offset. Second, zero
+//! the frame header there; from then on, recovery finds the new end and treats the rest as a torn tail. Third, zero
+//! the rest.
 
 use nokv_formats::walfs::{FLAG_ACTIVE, FRAME_HEAD_BYTES, Position, index_file_name};
 
@@ -15,7 +16,7 @@ use crate::error::{Error, IoContext, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
 
 impl<V: Vfs> SegmentFile<V> {
-    /// Keeps the records up to `log_index` and removes the rest for good. A sealed segment takes records again.
+    /// Durably removes the records after `log_index`. A sealed segment that loses records becomes writable again.
     ///
     /// # Errors
     /// [`Error::IndexTruncated`] and [`Error::IndexNotYet`] if the segment has no such record,
@@ -73,7 +74,7 @@ impl<V: Vfs> SegmentFile<V> {
         Ok(())
     }
 
-    /// A sealed segment, to be written again.
+    /// Reopens a sealed segment for writing.
     fn reopen(&self, info: &SegmentInfo) -> Result<Rotated<V>> {
         let index = join(&self.config.dir, &index_file_name(self.number, &self.config.ext));
         match self.fs.unlink(&index) {
@@ -98,7 +99,7 @@ impl<V: Vfs> SegmentFile<V> {
     /// Removes the files once the last reader has left: now, if there is none. Gives whether they are gone.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Returns any I/O error.
     pub fn mark_for_deletion(&self) -> Result<bool> {
         self.writable()?;
         self.state.lock().doomed = true;
@@ -108,7 +109,7 @@ impl<V: Vfs> SegmentFile<V> {
     /// Removes the segment and its index, durably. Its readers keep their file.
     ///
     /// # Errors
-    /// [`Error::ReadersBehind`] while somebody reads it; what the file system says.
+    /// [`Error::ReadersBehind`] if it has readers; I/O errors.
     pub fn remove(&self) -> Result<()> {
         match self.readers.count() {
             0 => self.mark_for_deletion().map(|_| ()),
@@ -131,7 +132,7 @@ impl<V: Vfs> SegmentFile<V> {
             return Err(e);
         }
         if self.lock.lock().take().is_some() {
-            // The name of a lock means nothing: it may stay.
+            // A leftover lock file is harmless.
             let _ = self.fs.unlink(&lock_path(&self.path));
         }
         Ok(true)

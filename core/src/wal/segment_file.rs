@@ -1,11 +1,11 @@
 //! One segment file, used directly: for programs that manage segments themselves.
 //!
-//! Who may call it: anyone, from any thread, but not for a segment of a directory that a [`Log`](super::Log) has
-//! open for writing. A lock file beside the segment keeps out a second writer. Invariants
+//! Thread-safe. Do not use it in a directory that a [`Log`](super::Log) has open for writing. A per-segment lock
+//! file excludes other writers. Invariants:
 //! 1. Frames, header, recovery and index file are those of the log.
 //! 2. Records have consecutive log indexes from the first one on, or none has one.
 //! 3. One thread at a time syncs, seals or truncates (`flush`, taken before `state`): headers are stored in order.
-//! 4. After a failed write or sync the segment is dead until it is opened again.
+//! 4. A failed write or sync poisons the segment until it is reopened.
 
 use alloc::format;
 use alloc::string::String;
@@ -31,7 +31,7 @@ use crate::error::{Error, IoContext, Result};
 use crate::sync::Mutex;
 use crate::vfs::{Anchor, IoErrorKind, OpenMode, Vfs, join};
 
-/// See the module.
+/// A standalone log segment.
 ///
 /// ```
 /// use nokv_core::wal::{LogOptions, SegmentFile};
@@ -80,8 +80,8 @@ impl<V: Vfs> SegmentFile<V> {
     /// Opens segment `number` of `dir`, or makes it. A sealed one with a whole header is not read to its end.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for damage (see [`OnDamage`]), [`Error::Locked`], [`Error::MarkerRefused`], a database's own
-    /// log to be written to; what the file system says.
+    /// [`Error::Corrupt`] (see [`OnDamage`]), [`Error::Locked`], [`Error::MarkerRefused`] and I/O errors. Also
+    /// refuses to open a database's WAL for writing.
     pub fn open(fs: V, dir: &str, number: u32, options: &LogOptions) -> Result<Self> {
         if number == 0 {
             return Err(Error::InvalidArgument("segments are numbered from 1".into()));
@@ -221,7 +221,7 @@ impl<V: Vfs> SegmentFile<V> {
         let follows = if first == 0 { 0 } else { first.saturating_add(open.entries) };
         let mut stored = Ok(());
         if open.entries == 0 && index != first {
-            // ORDER: the index is durable before a record takes its own from it.
+            // ORDER: the first log index is durable before any record whose index derives from it.
             stored = open.segment.update_header(|h| h.first_log_index = index);
             stored = stored.and_then(|()| open.segment.flush_header());
         } else if index != follows {
@@ -232,7 +232,7 @@ impl<V: Vfs> SegmentFile<V> {
         encode_frame(payload, frame);
         let at = Position { segment: self.number, offset: open.end };
         let stored = stored.and_then(|()| {
-            // What a short write left must not stand behind the end.
+            // Remove the remains of a short write.
             open.segment.store(at.offset, frame).inspect_err(|_| _ = open.segment.cut_to(at.offset))
         });
         if let Err(e) = stored {
@@ -246,7 +246,7 @@ impl<V: Vfs> SegmentFile<V> {
         Ok(at)
     }
 
-    /// The record at `offset`, and the position behind it.
+    /// Returns the record at `offset` and the position after it.
     ///
     /// # Errors
     /// An offset where no record is; [`Error::Corrupt`].
@@ -262,10 +262,10 @@ impl<V: Vfs> SegmentFile<V> {
         Ok((buf, Position { segment: self.number, offset: next }))
     }
 
-    /// Makes everything written before durable, then says so in the header.
+    /// Syncs all earlier writes, then updates the header's write offset.
     ///
     /// # Errors
-    /// A failed flush, after which the segment is dead.
+    /// A failed sync poisons the segment.
     pub fn sync(&self) -> Result<()> {
         let _one_at_a_time = self.flush.lock();
         let open = {
@@ -315,10 +315,10 @@ impl<V: Vfs> SegmentFile<V> {
         frame_len(payload_len).is_none_or(|len| len as u64 > info.file_bytes.saturating_sub(info.end))
     }
 
-    /// Places of the records: from memory, or from the files once [`SegmentFile::clear_index`] was called.
+    /// The record offsets: from memory, or from the file after [`SegmentFile::clear_index`].
     ///
     /// # Errors
-    /// [`Error::Corrupt`] and what the file system says, after clearing.
+    /// [`Error::Corrupt`] or an I/O error, if the file must be read.
     pub fn index_entries(&self) -> Result<Vec<IndexEntry>> {
         let (info, index) = {
             let state = self.state.lock();
@@ -335,7 +335,7 @@ impl<V: Vfs> SegmentFile<V> {
         Ok(entries)
     }
 
-    /// Frees the memory of the places of a sealed segment; false for one that takes records.
+    /// Frees a sealed segment's in-memory index. Returns false if the segment is not sealed.
     pub fn clear_index(&self) -> bool {
         let mut state = self.state.lock();
         if state.info.sealed {
@@ -365,23 +365,23 @@ impl<V: Vfs> SegmentFile<V> {
         &self.path
     }
 
-    /// Takes no more records, without saying so on disk.
+    /// Rejects further appends without sealing the file on disk.
     pub fn mark_sealed_in_memory(&self) {
         self.state.lock().sealed_in_memory = true;
     }
 
-    /// Was it marked so, or sealed?
+    /// Whether the segment is sealed, in memory or on disk.
     pub fn is_sealed_in_memory(&self) -> bool {
         let state = self.state.lock();
         state.sealed_in_memory || state.info.sealed
     }
 
-    /// Does a reader read it?
+    /// Whether the segment has readers.
     pub fn has_active_readers(&self) -> bool {
         self.readers.count() != 0
     }
 
-    /// Syncs, header included, and lets go. There is no reader left: they borrow the segment.
+    /// Syncs the data and the header, and closes the segment. Readers borrow it, so none can remain.
     ///
     /// # Errors
     /// As [`SegmentFile::sync`].

@@ -1,7 +1,7 @@
 //! Reads one segment file in order, also while it is written. Every record's checksum is checked.
 //!
-//! Who may call it: who holds a [`SegmentFile`]; each reader by one thread. It keeps the file open and is counted by
-//! the segment, which is not removed or truncated under it.
+//! Each reader borrows a [`SegmentFile`] and is used by one thread. It keeps the file open, and prevents deletion
+//! and truncation before its position.
 
 use nokv_formats::walfs::{Position, frame_len};
 
@@ -12,11 +12,11 @@ use super::window::Window;
 use crate::error::{IoContext, Result};
 use crate::vfs::{OpenMode, Vfs};
 
-/// See the module.
+/// A sequential reader of one segment.
 pub struct SegmentReader<'s, V: Vfs> {
     segment: &'s SegmentFile<V>,
     slot: Slot,
-    /// The segment's epoch for which `file` and `window` hold.
+    /// The truncation epoch in which the cached state is valid.
     epoch: u64,
     at: Position,
     ordinal: u64,
@@ -38,17 +38,17 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
         self.last
     }
 
-    /// The next record; [`Next::End`] behind the last one of a sealed segment, [`Next::NoNewData`] of one that takes
-    /// records.
+    /// The next record. After the last, returns [`Next::End`] if the segment is sealed and [`Next::NoNewData`]
+    /// otherwise.
     ///
     /// # Errors
-    /// [`Error::Corrupt`](crate::Error::Corrupt) at damage: the reader stays there. What the file system says.
+    /// [`Error::Corrupt`](crate::Error::Corrupt) and I/O errors. The reader does not advance.
     #[expect(clippy::should_implement_trait, reason = "lends its buffer and can fail")]
     pub fn next(&mut self) -> Result<Next<'_>> {
         loop {
             let epoch = self.segment.readers.epoch();
             if epoch != self.epoch {
-                // After a truncation; the file may be another.
+                // A truncation may have replaced the file.
                 (self.epoch, self.file) = (epoch, None);
                 self.window.forget();
             }
@@ -91,7 +91,7 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
 impl<V: Vfs> Drop for SegmentReader<'_, V> {
     fn drop(&mut self) {
         self.segment.readers.leave(&self.slot);
-        // A failure is told by the next call that asks for the removal.
+        // The next explicit removal reports any failure.
         let _ = self.segment.remove_if_doomed();
     }
 }

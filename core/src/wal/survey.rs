@@ -1,5 +1,4 @@
-//! What lies in a log's directory, before anything is decided: segments, their headers, where their records
-//! end and why. Writes nothing.
+//! A read-only scan of a log directory before recovery: segments, headers, and where and why their records end.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -32,16 +31,16 @@ pub struct SegmentInfo {
     pub modified_ns: u64,
     /// Is it sealed?
     pub sealed: bool,
-    /// The owner's own word in its header.
+    /// An application-defined value stored in the segment header.
     pub marker: u32,
 }
 
-/// A place where a segment's bytes are not what they should be.
+/// Invalid data in a segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Damage {
     pub offset: u64,
     pub what: &'static str,
-    /// Whole records behind it, in this segment.
+    /// Valid records after it in this segment.
     pub behind: u64,
 }
 
@@ -101,7 +100,7 @@ fn too_large(path: &str) -> String {
     alloc::format!("{path} does not fit in memory")
 }
 
-/// No record has it: none could follow. So the index behind the last one is always a number.
+/// A reserved index, so that every record's index has a successor.
 pub(crate) const NO_LOG_INDEX: u64 = u64::MAX;
 
 /// Refuses [`NO_LOG_INDEX`].
@@ -112,8 +111,8 @@ pub(crate) fn check_log_index(log_index: u64) -> Result<()> {
     Ok(())
 }
 
-/// The log index of the record `ordinal` of a segment whose first one has `first`, 0 for none; `None` if it would be
-/// none.
+/// The log index of record `ordinal` in a segment that starts at `first`. Returns 0 for an unindexed segment and
+/// `None` on overflow.
 pub(crate) fn log_index_of(first: u64, ordinal: u64) -> Option<u64> {
     match first {
         0 => Some(0),
@@ -121,7 +120,7 @@ pub(crate) fn log_index_of(first: u64, ordinal: u64) -> Option<u64> {
     }
 }
 
-/// A segment with what its bytes say.
+/// The result of scanning a segment.
 #[derive(Debug, Clone)]
 pub(crate) struct Surveyed {
     pub number: u32,
@@ -131,7 +130,7 @@ pub(crate) struct Surveyed {
     pub header: core::result::Result<SegmentHeader, Malformed>,
     /// Was the header damaged, and made up from the records?
     pub header_rebuilt: bool,
-    /// The header's first log index as it stands, checked or not.
+    /// The header's raw first log index, even if its checksum failed.
     pub raw_first_index: u64,
     pub end: u64,
     pub entries: u64,
@@ -143,7 +142,7 @@ impl Surveyed {
         self.header.as_ref().is_ok_and(SegmentHeader::is_sealed)
     }
 
-    /// No record can follow: its log index would be the highest number, which is none.
+    /// Whether log indexes are exhausted.
     fn is_counted_out(&self) -> bool {
         let first = self.header.as_ref().map_or(0, |h| h.first_log_index);
         first != 0 && first.saturating_add(self.entries) == NO_LOG_INDEX
@@ -173,7 +172,7 @@ impl Surveyed {
     }
 }
 
-/// Looks at one segment. With `trust_seal`, a sealed one with a whole header is not read to its end.
+/// Scans one segment. With `trust_seal`, skips the records of a sealed segment with a valid header.
 pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bool) -> Result<Surveyed> {
     let mut surveyed = Surveyed {
         number: found.number,
@@ -194,7 +193,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         if let Ok(header) = SegmentHeader::decode(&head[..read])
             && header.is_sealed()
             && header.write_offset <= found.file_bytes
-            // More records than fit: the header lies, so the records are counted.
+            // If the header's count is impossible, count the records instead.
             && header.entry_count <= header.write_offset / FRAME_OVERHEAD_BYTES as u64
             && log_index_of(header.first_log_index, header.entry_count.saturating_sub(1)).is_some()
         {
@@ -243,7 +242,7 @@ fn short_of_header(s: &Surveyed) -> Option<Damage> {
     wrong.then_some(Damage { offset: s.end, what, behind: 0 })
 }
 
-/// Records missing between a segment that was not sealed and the next: its log indexes say so.
+/// Detects the lost tail of an unsealed segment from a gap in the log indexes.
 fn lost_end(s: &Surveyed, next: Option<&Surveyed>) -> Option<Damage> {
     let (first, next_first) = (s.info().first_log_index, next?.info().first_log_index);
     let follows = first.saturating_add(s.entries);
@@ -260,16 +259,16 @@ fn lost_end(s: &Surveyed, next: Option<&Surveyed>) -> Option<Damage> {
 pub(crate) enum Verdict {
     /// At the end of the last segment, or before zeros.
     Clean,
-    /// At bytes that no sync ever covered: an append that a stop interrupted.
+    /// At a torn tail: an unsynced append interrupted by a crash.
     Torn { segment: u32, damage: Damage, behind: u64 },
-    /// At damage to what should be there.
+    /// At corruption.
     Corrupt { segment: u32, damage: Damage, behind: u64 },
 }
 
-/// Judges a general log, whose records carry no proof of their own: damage is a torn tail if nothing whole
-/// lies behind it, or if it lies behind everything that a header claims. A record that no log index is left for was
-/// never appended, so that is no torn tail. (The original moves the write offset
-/// with every append, ours only after a sync: both are claims that damage before it is not a torn append.)
+/// Classifies the end of a general log, whose records carry no durable position. Invalid data is a torn tail if no
+/// valid record follows it, or if it lies past every header's write offset. A record beyond the last possible log
+/// index is always corruption. (The original walfs advances the write offset on every append, this one only after a
+/// sync; both are treated as proof of durability.)
 pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
     let mut previous: Option<u32> = None;
     let claim = segments.iter().filter_map(Surveyed::durable_claim).max().unwrap_or_default();
@@ -286,7 +285,7 @@ pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
         let behind = damage.behind.saturating_add(later);
         let segment = s.number;
         let before_claim = Position { segment, offset: damage.offset } < claim;
-        // A rebuilt header claims nothing, which is not the same as claiming that nothing was durable.
+        // With a rebuilt header, the durable position is unknown, not zero.
         let is_torn =
             !s.is_sealed() && !s.is_counted_out() && (behind == 0 || !(s.header_rebuilt || before_claim));
         return if is_torn {

@@ -1,13 +1,13 @@
-//! The end of a log that takes records: append and rotate here, syncs and seals in `durable`, new segments in `ahead`.
-//! Shared by [`super::Log`] and [`super::BatchLog`]; each puts its own rules on top.
+//! The log writer shared by [`super::Log`] and [`super::BatchLog`]. Appending and rotation are here, syncing and
+//! sealing in `durable`, and preallocation in `ahead`.
 //!
 //! Invariants
 //! 1. Frames are stored in order under the `state` lock; a frame is one store.
 //! 2. `durable` moves only after a flush returned, and covers every earlier segment. Earlier segments are sealed,
 //!    durably, before it moves past them: so an unsealed segment before a durable position is damage.
 //! 3. The active header's write offset is stored only after the flush that covers it.
-//! 4. After a failed write or flush the tail is dead: every later call gives that error. A full disk while a
-//!    segment is made is clean: nothing was half done.
+//! 4. A failed write or sync poisons the writer: every later call returns that error. A full disk during segment
+//!    creation is recoverable and has no effect.
 
 mod ahead;
 mod durable;
@@ -36,14 +36,14 @@ pub(crate) struct Config {
     pub segment_bytes: u64,
     /// Size of the first segment that is made after a start.
     pub first_segment_bytes: u64,
-    /// The segment that took records when the log was opened; `u32::MAX` until that is known.
+    /// The active segment at open; `u32::MAX` until known.
     pub first_segment: u32,
     pub marker: u32,
     /// Write an `.idx` beside each sealed segment?
     pub write_index: bool,
     /// Make a changed first log index durable before a record depends on it?
     pub strict_first_index: bool,
-    /// Are headers the only proof of what was durable? Then a sync that no header claims is none.
+    /// Whether only headers record the durable position. If so, a sync fails unless a header records it.
     pub only_headers_prove: bool,
     pub clock: Option<Arc<dyn Clock>>,
 }
@@ -103,7 +103,7 @@ impl<V: Vfs> Rotated<V> {
     }
 }
 
-/// What readers must know of a segment.
+/// The readable extent of a segment.
 #[derive(Clone, Copy)]
 pub(crate) struct Reach {
     pub number: u32,
@@ -124,11 +124,11 @@ pub(crate) struct State<V: Vfs> {
     pub rotated: VecDeque<Rotated<V>>,
     /// Sealed, oldest first.
     pub settled: VecDeque<SegmentInfo>,
-    /// The frame being built; kept for its space.
+    /// Reusable buffer for the frame being built.
     pub frame: Vec<u8>,
     /// Number of the next record, for a log that numbers its records.
     pub record_no: u64,
-    /// What its records hold, for a log that counts that.
+    /// Section counts, for a log that tracks them.
     pub tally: Tally,
     dead: Option<Error>,
     closed: bool,
@@ -152,7 +152,7 @@ impl<V: Vfs> State<V> {
         }
     }
 
-    /// No more calls succeed: `e` left something half done.
+    /// Poisons the writer after `e` left an operation incomplete.
     pub fn kill(&mut self, e: &Error) {
         self.dead.get_or_insert_with(|| e.clone());
     }
@@ -175,7 +175,7 @@ impl<V: Vfs> State<V> {
             .and_then(|i| self.settled.get(i).cloned())
     }
 
-    /// As [`State::info_of`], and asks no header.
+    /// Like [`State::info_of`], but without locking a header.
     pub fn reach_of(&self, number: u32) -> Option<Reach> {
         if let Some(r) =
             core::iter::once(&self.active).chain(&self.rotated).find(|r| r.segment.number == number)
@@ -208,7 +208,7 @@ impl<V: Vfs> State<V> {
     pub fn store_frame(&mut self) -> Result<Position> {
         let at = self.end();
         if let Err(e) = self.active.segment.store(at.offset, &self.frame) {
-            // What a short write left must not stand behind the end: a later segment would be cut with it.
+            // Remove the remains of a short write, or recovery would truncate later segments along with them.
             if !e.is_no_space() || self.active.segment.cut_to(at.offset).is_err() {
                 self.dead = Some(e.clone());
             }
@@ -225,7 +225,7 @@ pub(crate) struct Tail<V: Vfs> {
     pub config: Config,
     pub(super) state: Mutex<State<V>>,
     pub(super) flush: Mutex<()>,
-    /// Segments made ahead of time, in order.
+    /// Preallocated segments, in order.
     pub(super) next: Mutex<VecDeque<Segment<V>>>,
     /// Number of the active segment; changes only under `next`.
     pub(super) active_number: AtomicU32,
@@ -233,7 +233,7 @@ pub(crate) struct Tail<V: Vfs> {
 }
 
 impl<V: Vfs> Tail<V> {
-    /// Takes records at the end of `active`; everything before is durable.
+    /// Creates a writer that appends to `active`. All existing records must be durable.
     pub fn new(fs: V, config: Config, active: Rotated<V>, settled: VecDeque<SegmentInfo>) -> Self {
         let number = active.segment.number;
         let durable = Position { segment: number, offset: active.end };
@@ -265,8 +265,7 @@ impl<V: Vfs> Tail<V> {
         *self.durable.lock()
     }
 
-    /// Goes on in the next segment, whose first record will have `first_log_index`. An empty active segment of
-    /// full size is that segment already.
+    /// Rotates to a segment that starts at `first_log_index`. An empty, full-size active segment is reused.
     pub fn rotate(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
         if state.active.entries == 0 {
             self.set_first_index(state, first_log_index)?;
@@ -296,11 +295,11 @@ impl<V: Vfs> Tail<V> {
         }
         let mut set = segment.update_header(|h| h.first_log_index = first_log_index);
         if self.config.strict_first_index {
-            // ORDER: the index is durable before a record that takes its own from it.
+            // ORDER: the first log index is durable before any record whose index derives from it.
             set = set.and_then(|()| segment.flush_header());
         }
         set.inspect_err(|e| {
-            // A header that found no space is as it was: the next append tries again.
+            // On a full disk the header is unchanged, and the next append retries.
             if !is_refused(e) {
                 state.dead = Some(e.clone());
             }
@@ -309,7 +308,7 @@ impl<V: Vfs> Tail<V> {
 
     /// Removes the segments before `segment`, oldest first, never the active one.
     pub fn release_below(&self, segment: u32) -> Result<u64> {
-        // A sealer may be at work on one of them.
+        // Another thread may be sealing one of them.
         let _one_at_a_time = self.flush.lock();
         let mut removed = 0;
         loop {
@@ -339,7 +338,8 @@ impl<V: Vfs> Tail<V> {
     }
 }
 
-/// Did a write find no space? A header is then as it was: only bytes behind the end of a file are ever written in part.
+/// Whether a write failed on a full disk. A header is then unchanged, since only writes past the end of a file can
+/// be partial.
 fn is_refused(e: &Error) -> bool {
     matches!(e, Error::Io { op: "write", source, .. } if source.kind == IoErrorKind::NoSpace)
 }
@@ -377,14 +377,14 @@ pub(crate) fn write_index<V: Vfs>(fs: &V, config: &Config, number: u32) -> Resul
     write_whole(fs, &join(&config.dir, &index_file_name(number, &config.ext)), &index)
 }
 
-/// Gives `path` the content `bytes`: temporary file, sync, rename. The name is not made durable.
+/// Replaces `path` with `bytes`: temporary file, sync, rename. Does not sync the directory.
 pub(crate) fn write_whole<V: Vfs>(fs: &V, path: &str, bytes: &[u8]) -> Result<()> {
     let temporary = write_temporary(fs, path, bytes)?;
     fs.rename(&temporary, path).at("rename", path)
 }
 
-/// Makes a file of the content `bytes`, durable but for its name, to be renamed to `path`; gives its own path. After an
-/// error there is none that counts.
+/// Writes and syncs a temporary file to be renamed to `path`, and returns its path. A file left by an error is
+/// ignored.
 pub(crate) fn write_temporary<V: Vfs>(fs: &V, path: &str, bytes: &[u8]) -> Result<String> {
     let temporary = alloc::format!("{path}.tmp");
     let file = match fs.create(&temporary) {

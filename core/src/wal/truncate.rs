@@ -1,6 +1,6 @@
-//! Truncation of a log: everything behind a place goes, at once and for good.
+//! Atomic, durable truncation of a log's suffix.
 //!
-//! Who may call it: [`Log::truncate_after`]; opening finishes what a stop interrupted ([`finish`], [`pretend`]).
+//! Implements [`Log::truncate_after`]. Opening completes an interrupted truncation ([`finish`], [`pretend`]).
 //!
 //! Order of the steps; each is durable before the next:
 //! a. what stays is synced and looked at: records end where the cut is to be     nothing changed
@@ -9,14 +9,14 @@
 //! d. the segment of the cut: index file removed, header active again, zeros behind the cut
 //! e. `walfs.truncate` is removed
 //!
-//! | stop after | the next open finds |
+//! | crash after | the next open finds |
 //! |---|---|
-//! | a, or inside b | the old log; or the new one, if the name got to the disk |
-//! | b, c, d | `walfs.truncate`: does c to e again, which ends in the same place; readers see the new log |
+//! | a, or inside b | the old log; or the new one, if the rename reached the disk |
+//! | b, c, d | `walfs.truncate`: repeats c to e, which are idempotent; readers see the new log |
 //! | e | the new log, or as after d |
 //!
-//! Nothing is appended between b and e: the appenders' lock is held. A failure behind b leaves a log that is dead
-//! until it is opened again; one before b changes nothing.
+//! The append lock is held from b to e. A failure before b changes nothing; a later one poisons the log until it is
+//! reopened.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -37,15 +37,15 @@ use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs, join};
 
 impl<V: Vfs> Log<V> {
-    /// Keeps what lies before and at the newest record whose log index is `log_index` or lower, and removes the
-    /// rest for good; 0 removes everything, and the log starts again with segment 1. Gives the new end.
+    /// Durably removes everything after the newest record with an index of at most `log_index`, and returns the new
+    /// end. 0 empties the log and restarts at segment 1.
     ///
     /// Nothing is removed if no record has a higher index. After a crash the log is the old or the new one, whole.
     ///
     /// # Errors
-    /// [`Error::IndexTruncated`] if the records up to `log_index` are gone already, [`Error::ReadersBehind`] if a
-    /// reader stands behind the new end: both change nothing. What the file system says, after which the log is
-    /// dead until it is opened again.
+    /// [`Error::IndexTruncated`] if the records up to `log_index` were already removed, and
+    /// [`Error::ReadersBehind`] if a reader is past the new end; neither changes anything. An I/O error may poison
+    /// the log until it is reopened.
     pub fn truncate_after(&self, log_index: u64) -> Result<Position> {
         let tail = self.tail()?;
         let last_kept = Cell::new(Position::NIL);
@@ -53,7 +53,7 @@ impl<V: Vfs> Log<V> {
             |state| {
                 let truncation = self.plan(state, log_index, &last_kept)?;
                 if let Some(truncation) = &truncation {
-                    // From here on a reader that moves looks again first, and then waits for the state's lock.
+                    // From here on, a reader must revalidate before advancing, which blocks on the state lock.
                     self.readers.begin_epoch();
                     let end = new_end(truncation);
                     if let Some((segment, readers)) = self.readers.behind(end) {
@@ -66,7 +66,7 @@ impl<V: Vfs> Log<V> {
         )
     }
 
-    /// Where to cut, if anywhere; tells what the commit position falls back to.
+    /// Finds the truncation point, if any, and stores the fallback commit position in `last_kept`.
     fn plan(
         &self,
         state: &State<V>,
@@ -87,7 +87,7 @@ impl<V: Vfs> Log<V> {
             return Err(Error::IndexTruncated { index: log_index, first });
         }
         let Some(span) = spans.iter().rev().find(|span| span.first <= log_index) else {
-            // No index remains, also none that a removed record had replaced.
+            // Remove all indexed records, including superseded ones.
             let first = state.infos().find(|info| info.first_log_index != 0 && info.entries != 0);
             let segment = first.map_or(1, |info| info.number);
             return Ok(Some(Truncation::Cut { end: Position::start_of(segment), entries: 0 }));
@@ -122,7 +122,7 @@ impl<V: Vfs> Log<V> {
         })
     }
 
-    /// Drops what is remembered of records behind `end`.
+    /// Invalidates cached state for records after `end`.
     fn forget_behind(&self, log_index: u64, end: Position, last_kept: Position) {
         if log_index == 0 {
             self.positions.clear();
@@ -133,7 +133,7 @@ impl<V: Vfs> Log<V> {
         *self.last_index.lock() = None;
         self.queue.lock().retain(|segment| *segment < end.segment);
         self.announced.store(end.segment, Ordering::Release);
-        // The segment of the cut is active again, and those behind it will be others.
+        // The truncated segment is active again, and later segment numbers will be reused.
         self.cleared_to.fetch_min(end.segment.saturating_sub(1), Ordering::AcqRel);
         self.readers.lower_floor(end.segment);
         let mut committed = self.committed.lock();
@@ -151,8 +151,8 @@ fn new_end(truncation: &Truncation) -> Position {
 }
 
 impl<V: Vfs> Tail<V> {
-    /// Carries out what `plan` says about the log as it is when nobody appends or syncs; `done` then hears the
-    /// new end, before anybody appends again. Appenders wait meanwhile.
+    /// Runs `plan` and applies its truncation with appends and syncs blocked. Calls `done` with the new end before
+    /// appends resume.
     pub fn truncate(
         &self,
         plan: impl FnOnce(&State<V>) -> Result<Option<Truncation>>,
@@ -193,7 +193,7 @@ impl<V: Vfs> Tail<V> {
     }
 }
 
-/// What a failure inside step b left.
+/// The outcome of a failure in step b.
 enum Undecided {
     /// The temporary file was not made: the log is as it was.
     Unchanged(Error),
@@ -201,7 +201,7 @@ enum Undecided {
     Unknown(Error),
 }
 
-/// Do records end where the log is to end? Changes nothing.
+/// Checks that the truncation point is a record boundary.
 fn check<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -> Result<()> {
     let Truncation::Cut { end, entries } = truncation else { return Ok(()) };
     let path = join(&config.dir, &nokv_formats::walfs::segment_file_name(end.segment, &config.ext));
@@ -227,7 +227,7 @@ fn check<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -> Result<()>
     Ok(())
 }
 
-/// Step b.
+/// Step b: persists the truncation intent.
 fn decide<V: Vfs>(fs: &V, dir: &str, truncation: &Truncation) -> core::result::Result<(), Undecided> {
     if planted::is(Bug::CutNotDecided) {
         return Ok(());
@@ -238,7 +238,7 @@ fn decide<V: Vfs>(fs: &V, dir: &str, truncation: &Truncation) -> core::result::R
     named.and_then(|()| fs.sync_dir(dir).at("sync_dir", dir)).map_err(Undecided::Unknown)
 }
 
-/// The truncation that a stop interrupted, if there is one.
+/// Reads the intent of an interrupted truncation, if any.
 pub(crate) fn pending<V: Vfs>(fs: &V, dir: &str) -> Result<Option<Truncation>> {
     let path = join(dir, TRUNCATION_FILE_NAME);
     let mut bytes = Vec::new();
@@ -250,7 +250,7 @@ pub(crate) fn pending<V: Vfs>(fs: &V, dir: &str) -> Result<Option<Truncation>> {
     Truncation::decode(&bytes).map(Some).map_err(|m| Error::malformed(path, 0, m))
 }
 
-/// Steps c to e; gives the segment that takes records. Doing it again changes nothing.
+/// Steps c to e. Idempotent. Returns the active segment.
 pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -> Result<Rotated<V>> {
     let keep = match truncation {
         Truncation::Reset => 0,
@@ -260,7 +260,7 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
         }
     };
     let mut found = list_segments(fs, &config.dir, &config.ext)?;
-    // ORDER: the newest first, each durably, so that what is left is the start of the log at any moment.
+    // ORDER: delete newest first, each durably, so that a prefix of the log always remains.
     while let Some(last) = found.pop_if(|f| f.number > keep) {
         remove_segment(fs, &config.dir, &config.ext, last.number)?;
     }
@@ -305,7 +305,7 @@ pub(crate) fn pretend(surveyed: &mut Vec<Surveyed>, truncation: &Truncation) {
 
 fn cut_view(s: &mut Surveyed, truncation: &Truncation) {
     let Truncation::Cut { end, entries } = truncation else { return };
-    // Fewer records than that is damage, which stays.
+    // A segment that ends earlier is corrupt and must still be reported.
     if s.end >= end.offset {
         (s.end, s.entries, s.damage) = (end.offset, *entries, None);
         s.header = s.header.map(|h| SegmentHeader {

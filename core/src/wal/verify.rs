@@ -1,4 +1,4 @@
-//! Looks at every segment of a log, also behind damage, for tools. Writes nothing and takes no lock.
+//! Verifies every segment of a log, continuing past corruption. Writes nothing and takes no lock.
 
 use alloc::vec::Vec;
 
@@ -18,18 +18,18 @@ pub enum IndexState {
     Absent,
     /// It agrees with its segment.
     Good,
-    /// It does not, or its segment is not sealed: nobody believes it, and it is made again.
+    /// It is inconsistent or its segment is unsealed, so it is ignored and rebuilt.
     Ignored,
 }
 
-/// What a segment's file holds.
+/// The verification result of one segment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SegmentCheck {
-    /// The segment, as far as its records are whole.
+    /// Segment info, up to the last valid record.
     pub info: SegmentInfo,
-    /// What is wrong with its header. The records say the rest.
+    /// The result of decoding the header. On error, the other fields come from the records.
     pub header: core::result::Result<(), Malformed>,
-    /// Where its bytes are not what they should be, what was expected, and how many whole records lie behind.
+    /// The offset of any corruption, what was expected there, and the number of valid records after it.
     pub damage: Option<(u64, &'static str, u64)>,
     /// The index file.
     pub index: IndexState,
@@ -45,7 +45,7 @@ pub struct Verified {
 }
 
 impl Verified {
-    /// Is there damage that is more than an append that was interrupted?
+    /// Whether there is corruption other than a torn tail.
     pub fn is_damaged(&self) -> bool {
         matches!(self.end, EndState::Damage { .. }) || self.segments.iter().any(|s| s.header.is_err())
     }
@@ -54,7 +54,7 @@ impl Verified {
 /// Checks every record, header and index of the log in `dir` whose segment files end in `ext`.
 ///
 /// # Errors
-/// What the file system says; damage is a finding.
+/// I/O errors. Corruption is reported in the result.
 pub fn verify<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Verified> {
     let mut bytes = Vec::new();
     let mut surveyed = Vec::new();
@@ -64,7 +64,7 @@ pub fn verify<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Verified> {
         indexes.push(index_state(&fs, dir, ext, &segment, &mut bytes)?);
         surveyed.push(segment);
     }
-    // What a truncation that was interrupted removes at the next opening is not part of the log.
+    // Ignore records that a pending truncation will remove.
     if let Some(truncation) = pending(&fs, dir)? {
         pretend(&mut surveyed, &truncation);
     }

@@ -1,10 +1,10 @@
-//! A stretch of one segment's file in memory, and the records in it: what a reader has read once costs it no call.
+//! A read buffer over part of a segment file.
 //!
-//! Who may call it: the readers of this folder, each with a window of its own. Invariants
-//! 1. It holds only bytes that lie before an end which the log told. Frames there are whole and never change, until a
-//!    truncation: then, and with another file, its owner forgets it.
-//! 2. Every look checks the record's checksum. What fails is forgotten, and read from the file again the next time.
-//! 3. A record is given if its own bytes can be read, whatever lies around it.
+//! Each reader has its own. Invariants:
+//! 1. It holds only bytes before the log's known end, where frames are complete and immutable. The owner clears it
+//!    after a truncation and when switching files.
+//! 2. Every lookup verifies the checksum. Bytes that fail are discarded and read again next time.
+//! 3. A record is readable even if the bytes around it are not.
 
 use alloc::vec::Vec;
 use core::fmt::Display;
@@ -15,15 +15,15 @@ use nokv_formats::walfs::{Ahead, FRAME_HEAD_BYTES, Found, frame_at};
 use crate::error::{Error, IoContext, Result};
 use crate::vfs::VfsFile;
 
-/// So much is read at least: most records cost one call then.
+/// Minimum read size, so that most records need one system call.
 pub(super) const READ_BYTES_MIN: u64 = 4096;
 
-/// See the module.
+/// A read buffer over part of a segment file.
 #[derive(Default)]
 pub(super) struct Window {
     /// Where in the file `bytes` begin.
     start: u64,
-    /// So many of `bytes` were read; the rest is only space.
+    /// Length of the valid prefix of `bytes`.
     len: usize,
     bytes: Vec<u8>,
 }
@@ -38,13 +38,13 @@ impl Window {
         self.start..self.start + self.len as u64
     }
 
-    /// Bytes that [`Window::find`] or [`Window::read`] told of.
+    /// The bytes of a range returned by [`Window::find`] or [`Window::read`].
     #[inline]
     pub fn get(&self, payload: Range<usize>) -> &[u8] {
         self.bytes.get(payload).unwrap_or_default()
     }
 
-    /// The payload of the record at `offset`, if it is here as a whole.
+    /// The payload range of the record at `offset`, if it is fully buffered and valid.
     #[inline]
     pub fn find(&self, offset: u64) -> Option<Range<usize>> {
         let at = usize::try_from(offset.checked_sub(self.start)?).ok()?;
@@ -57,8 +57,8 @@ impl Window {
         }
     }
 
-    /// Reads the part `span` of the file, as far as it lies before `limit`, and gives the payload of the record at
-    /// `offset` within; reads on where that record is longer. What is here from before `offset` is not read again.
+    /// Buffers `span`, clamped to `limit` and extended to the end of the record at `offset`, and returns that
+    /// record's payload range. Reuses buffered bytes before `offset`.
     pub fn read<F: VfsFile>(
         &mut self,
         file: &F,
@@ -67,13 +67,13 @@ impl Window {
         span: Range<u64>,
         limit: u64,
     ) -> Result<Range<usize>> {
-        // What is here of the record did not do: it is read again, as damage may have been mended.
+        // The buffered copy was incomplete or invalid. Read it again, as the corruption may have been repaired.
         let before = usize::try_from(offset.saturating_sub(self.start)).unwrap_or(usize::MAX);
         self.len = self.len.min(before);
         let up_to = |bytes| limit.min(offset.saturating_add(bytes));
         let mut span = span.start..span.end.min(limit).max(up_to(READ_BYTES_MIN));
         if self.cover(file, path, &span).is_err() {
-            // What cannot be read may lie beside the record: its head tells which bytes are its own.
+            // The unreadable bytes may be outside this record. Retry with only its header, which gives its length.
             span = offset..up_to(FRAME_HEAD_BYTES as u64);
             self.cover(file, path, &span)?;
         }
@@ -102,7 +102,7 @@ impl Window {
         self.bytes.get(..self.len).unwrap_or_default()
     }
 
-    /// Holds the part `span` of the file, or as much of it as the file has.
+    /// Buffers `span`, up to the end of the file.
     fn cover<F: VfsFile>(&mut self, file: &F, path: &dyn Display, span: &Range<u64>) -> Result<()> {
         let here = self.span();
         if here.contains(&span.start) {

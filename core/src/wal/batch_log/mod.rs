@@ -1,7 +1,7 @@
-//! The engine's own log: batches, each whole or absent, on walfs segments.
+//! The engine's WAL: atomic batches stored in walfs segments.
 //!
-//! Who may call it: the engine, from any thread. A batch is one record, or several parts where it does not fit
-//! a segment; each record starts with an envelope (see [`nokv_formats::envelope`]). Rules
+//! Thread-safe. A batch is one record, or several parts if it does not fit a segment. Each record starts with an
+//! envelope (see [`nokv_formats::envelope`]). Invariants:
 //! 1. Records are numbered without holes, in the order of the log; the number is the walfs log index too.
 //! 2. No sync ends inside a batch: a batch is stored under one hold of the append lock, and its segments are
 //!    made before its first part is stored.
@@ -34,9 +34,9 @@ use crate::error::{Error, Result};
 use crate::sync::{AtomicU64, Ordering};
 use crate::vfs::Vfs;
 
-/// Ending of the batch log's segment files.
+/// File extension of WAL segments.
 pub const SEGMENT_EXT: &str = ".wal";
-/// The rest of a segment is worth a part of a large batch from this size on.
+/// Minimum free space for starting a multi-part batch in the active segment.
 const PART_FREE_BYTES_MIN: u64 = 4096;
 /// Size of the first segment after a start, in bytes, if `segment_bytes` is not smaller.
 const FIRST_SEGMENT_BYTES: u64 = 1 << 20;
@@ -46,12 +46,12 @@ const SEGMENT_BYTES_MIN: u64 = 512;
 const _: () =
     assert!(SEGMENT_BYTES_MIN as usize >= HEADER_BYTES + FRAME_OVERHEAD_BYTES + ENVELOPE_BYTES + 64);
 
-/// What a batch log must know of its database.
+/// Configuration of a batch log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchLogConfig {
     /// Size of new segments, in bytes, a multiple of 8. The first few after a start are smaller.
     pub segment_bytes: u64,
-    /// Number of the database, in every record.
+    /// The database id, stored in every record.
     pub db_id: u64,
 }
 
@@ -75,7 +75,7 @@ impl BatchLogConfig {
             write_index: false,
             // Records carry their own numbers.
             strict_first_index: false,
-            // ... and how far the log was durable.
+            // Records also carry the durable position.
             only_headers_prove: false,
             clock: None,
         }
@@ -85,9 +85,9 @@ impl BatchLogConfig {
 /// A section of a batch to append.
 #[derive(Debug, Clone, Copy)]
 pub struct Section<'a> {
-    /// What it holds: a number of [`nokv_formats::envelope`].
+    /// The section kind, as defined in [`nokv_formats::envelope`].
     pub kind: u8,
-    /// Whose it is, at most [`nokv_formats::envelope::GROUP_MAX`]; 0 for the engine itself.
+    /// The group id, at most [`nokv_formats::envelope::GROUP_MAX`]; 0 for the engine itself.
     pub group: u64,
     /// Its bytes, in pieces.
     pub parts: &'a [&'a [u8]],
@@ -103,12 +103,12 @@ impl Section<'_> {
     }
 }
 
-/// Where a batch went.
+/// The position of an appended batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Appended {
     /// Its first frame.
     pub start: Position,
-    /// Behind its last frame: durable once [`BatchLog::durable`] is at least this.
+    /// The end of its last frame. The batch is durable once [`BatchLog::durable`] reaches it.
     pub end: Position,
     /// Segment of its first frame: must not be released while the batch is needed.
     pub segment: u32,
@@ -123,14 +123,14 @@ impl Appended {
     }
 }
 
-/// A batch, as recovery gives it.
+/// A batch read from the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct BatchLogRecord<'a> {
     /// Seq of its first operation.
     pub first_seq: Seq,
     /// Its first frame.
     pub start: Position,
-    /// Behind its last frame.
+    /// The end of its last frame.
     pub end: Position,
     /// Number of its last record.
     pub record_no: u64,
@@ -145,7 +145,7 @@ impl<'a> BatchLogRecord<'a> {
     }
 }
 
-/// See the module.
+/// The engine's write-ahead log.
 pub struct BatchLog<V: Vfs> {
     tail: Tail<V>,
     db_id: u64,
@@ -156,7 +156,7 @@ impl<V: Vfs> BatchLog<V> {
     /// Starts an empty batch log in `dir` with segment number `first_segment`.
     ///
     /// # Errors
-    /// A segment of that number exists, or what the file system says.
+    /// Fails if the segment already exists, or on an I/O error.
     pub fn create(fs: &V, dir: &str, config: BatchLogConfig, first_segment: u32) -> Result<Self> {
         config.check()?;
         make_dir(fs, dir)?;
@@ -171,7 +171,7 @@ impl<V: Vfs> BatchLog<V> {
     /// returns, and a power cut once [`BatchLog::durable`] reached its end.
     ///
     /// # Errors
-    /// A full disk is clean: nothing was appended. After any other failure the batch log is dead.
+    /// On a full disk nothing is appended and the log stays usable. Other write errors poison it.
     pub fn append(&self, first_seq: Seq, sections: &[Section<'_>]) -> Result<Appended> {
         let body_len = body_len(sections);
         let mut guard = self.tail.state();
@@ -223,7 +223,7 @@ impl<V: Vfs> BatchLog<V> {
             uncovered = uncovered.saturating_sub(part_body(self.free_bytes_of_next(state, segments)).max(1));
             segments += 1;
         }
-        // ORDER: all space is there before the first part is stored, so a full disk leaves no half batch.
+        // ORDER: reserve all space before storing the first part, so that a full disk leaves no partial batch.
         self.tail.reserve(state, segments as usize, 0)?;
         if first_body == 0 {
             let record_no = state.record_no;
@@ -259,7 +259,7 @@ impl<V: Vfs> BatchLog<V> {
                 finish_frame(&mut state.frame, 0);
                 state.store_frame()
             });
-            // A batch that stops half way must be the last thing in the log. A full disk at its first part left nothing.
+            // Nothing may follow a partial batch, so poison the log. A full disk on the first part wrote nothing.
             let at = stored.inspect_err(|e| {
                 if part > 0 || !e.is_no_space() {
                     state.kill(e);
@@ -278,7 +278,7 @@ impl<V: Vfs> BatchLog<V> {
         }
     }
 
-    /// Bytes for records in the segment that comes `ahead` segments behind the active one.
+    /// Record capacity of the segment `ahead` positions after the active one.
     fn free_bytes_of_next(&self, state: &State<V>, ahead: u32) -> u64 {
         let number = state.active.segment.number.saturating_add(ahead);
         self.tail.config.bytes_of(number) - HEADER_BYTES as u64
@@ -311,25 +311,25 @@ impl<V: Vfs> BatchLog<V> {
         Ok(())
     }
 
-    /// Makes every batch appended before the call durable; gives the position up to which the log is. Callers
-    /// at the same time share flushes; appends go on meanwhile.
+    /// Syncs all batches appended before the call and returns the durable position. Concurrent callers share a
+    /// sync, and appends are not blocked.
     ///
     /// # Errors
-    /// A failed flush: whether the batches survive is unknown, and the batch log is dead.
+    /// A failed sync poisons the log and leaves the batches' durability unknown.
     pub fn sync(&self) -> Result<Position> {
         self.tail.sync()
     }
 
-    /// [`BatchLog::sync`], where `before` makes durable what batches point to, before they are. What is appended
-    /// while it runs is not claimed.
+    /// Like [`BatchLog::sync`], but first calls `before` to sync the data that batches point to. Batches appended
+    /// while it runs are not marked durable.
     ///
     /// # Errors
-    /// As [`BatchLog::sync`], and what `before` gives.
+    /// As [`BatchLog::sync`], plus errors from `before`.
     pub fn sync_after(&self, before: impl FnOnce() -> Result<()>) -> Result<Position> {
         self.tail.sync_after(before)
     }
 
-    /// Up to where the log is durable.
+    /// The position up to which the log is durable.
     pub fn durable(&self) -> Position {
         self.tail.durable()
     }
@@ -357,25 +357,25 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.state().free_bytes()
     }
 
-    /// Size of the segment behind the active one, in bytes.
+    /// Size of the next segment in bytes.
     pub(crate) fn next_bytes(&self) -> u64 {
         self.tail.config.bytes_of(self.tail.state().active.segment.number.saturating_add(1))
     }
 
-    /// Is the active segment in its last quarter, and no next one there?
+    /// Whether the active segment is in its last quarter and no segment is preallocated.
     pub(crate) fn is_running_out(&self) -> bool {
         self.tail.is_running_out()
     }
 
-    /// Unlinks the segment that was made ahead of time, if there is one.
+    /// Deletes the preallocated segment, if any.
     pub(crate) fn drop_next(&self) {
         self.tail.drop_next();
     }
 
-    /// Background step: makes the next segment ahead of time, so that an append need not. False if it is there.
+    /// Preallocates the next segment, off the append path. Returns false if it already exists.
     ///
     /// # Errors
-    /// A full disk is clean.
+    /// I/O errors. The log stays usable after a full disk.
     pub fn prepare_next(&self) -> Result<bool> {
         self.tail.prepare_next()
     }
@@ -385,14 +385,14 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.prepare_next_if_wanted()
     }
 
-    /// Removes the segments before `segment`, never the active one; gives the bytes of their files.
+    /// Deletes the segments before `segment`, except the active one. Returns the bytes freed.
     ///
     /// # Errors
-    /// What the file system says; the rest can be released by another call.
+    /// I/O errors. Another call can delete the remaining segments.
     pub fn release_below(&self, segment: u32) -> Result<u64> {
         let first = self.tail.state().first_number();
         let removed = self.tail.release_below(segment);
-        // Also after an error: some may be gone. Segments are numbered without a hole.
+        // Some segments may have been deleted even on error. Their numbers are consecutive.
         let mut state = self.tail.state();
         let now_first = state.first_number();
         state.tally.forget_below(now_first);
@@ -406,7 +406,7 @@ impl<V: Vfs> BatchLog<V> {
         self.segments_removed.load(Ordering::Relaxed)
     }
 
-    /// What kinds of sections the log holds, by segment and group.
+    /// Section counts by segment and group.
     pub fn tally(&self) -> Tally {
         self.tail.state().tally.clone()
     }
@@ -431,7 +431,7 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.state().tally.newest_state(group)
     }
 
-    /// The first segment with records of a group, where `first_of` says from where on those of each count, if any do.
+    /// The first segment that any group needs. `first_of` returns a group's first needed position, if any.
     pub(crate) fn first_typed_segment(
         &self,
         first_of: impl Fn(u64, &GroupSpan) -> Option<Position>,
@@ -441,21 +441,21 @@ impl<V: Vfs> BatchLog<V> {
         firsts.map(|at| at.segment).min()
     }
 
-    /// What the groups for which `is_meant` have in segments before `segment` does not count any more.
+    /// Stops tracking records before `segment` for the groups that match `is_meant`.
     pub(crate) fn forget_groups_below(&self, segment: u32, is_meant: impl Fn(u64) -> bool) {
         self.tail.state().tally.forget_groups_below(segment, is_meant);
     }
 
-    /// What the log holds of `group` before `before` does not count any more.
+    /// Stops tracking the records of `group` that precede `before`.
     pub(crate) fn forget_group(&self, group: u64, before: Position) {
         self.tail.state().tally.forget_group(group, before);
     }
 
-    /// The log as it is now, from segment `from` on, to be read while it grows. The caller sees to it that nothing is
-    /// released during this call; later it may.
+    /// Takes a snapshot of the log from segment `from` on. The caller must prevent segment deletion during this
+    /// call only.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Returns any I/O error.
     pub fn snapshot(&self, from: u32) -> Result<LogSnapshot<V>> {
         let infos: Vec<_> = self.tail.state().infos().filter(|info| info.number >= from).collect();
         LogSnapshot::open(&self.tail.fs, &self.tail.config.dir, self.db_id, infos)

@@ -1,6 +1,6 @@
 //! Reads batches by WAL position, and checks whether a position is a batch boundary.
 //!
-//! Who may call it: the engine, which sees to it that nothing is released meanwhile.
+//! The engine must prevent segment deletion during these calls.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,10 +14,11 @@ use crate::frames::{Frames, Look};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
 impl<V: Vfs> BatchLog<V> {
-    /// Does a batch start at `at`, or do records end there? The caller sees to it that nothing is released meanwhile.
+    /// Whether `at` is the start of a batch or the end of a segment's records. The caller must prevent segment
+    /// deletion.
     ///
     /// # Errors
-    /// What the file system says.
+    /// Returns any I/O error.
     pub fn is_batch_boundary(&self, at: Position) -> Result<bool> {
         let Some(info) = self.tail.state().info_of(at.segment) else { return Ok(false) };
         if at.offset == info.end || at.offset == HEADER_BYTES as u64 {
@@ -31,7 +32,7 @@ impl<V: Vfs> BatchLog<V> {
         let mut bytes = [0; FRAME_HEAD_BYTES + ENVELOPE_BYTES];
         let read = file.read_at(&mut bytes, at.offset).at("read", &path)?;
         let payload = bytes.get(FRAME_HEAD_BYTES..read).unwrap_or_default();
-        // A record names its own place, so bytes within one do not pass for a start.
+        // A record stores its own position, so payload bytes are not mistaken for a record start.
         Ok(Envelope::decode(payload).is_ok_and(|(envelope, _)| {
             envelope.at == at && envelope.part == 0 && envelope.db_id == self.db_id
         }))
@@ -40,7 +41,7 @@ impl<V: Vfs> BatchLog<V> {
     /// The sections of the batch that starts at `at`, as [`nokv_formats::envelope::Sections`] reads them.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if no whole batch starts there; what the file system says.
+    /// [`Error::Corrupt`] if no valid batch starts there; I/O errors.
     pub(crate) fn body_at(&self, at: Position) -> Result<Vec<u8>> {
         let mut body = Vec::new();
         let (mut position, mut part) = (at, 0);

@@ -1,11 +1,10 @@
-//! Opening a batch log: torn tail or rot?
+//! WAL recovery: distinguishes a torn tail from corruption.
 //!
-//! The *chain* is the run of records, from the floor on, that are whole, in their own place, of this database,
-//! and numbered without a hole. The *mark* is the highest position that anything found proves to have been durable:
-//! a durable position in a record (also in whole records behind the chain), the write offset of a header that
-//! moved, the end that a clean close recorded. The chain ends before the mark: *rot*, an error, nothing is
-//! changed. Else what lies behind the last complete batch is a *torn tail*: appends that no known sync covered, some
-//! sectors of which may have reached the disk.
+//! The *chain* is the run of records from the floor on that are valid, consecutively numbered, and carry the right
+//! position and database id. The *mark* is the highest position proven durable: by the durable position in any
+//! valid record (even past the chain), by a header whose write offset advanced, or by a clean close. A chain that
+//! ends before the mark is *corruption*: recovery fails and changes nothing. Otherwise, anything after the last
+//! complete batch is a *torn tail*: unsynced appends, of which some sectors may have reached the disk.
 //!
 //! ```text
 //! crash after                                        the next recovery finds
@@ -42,7 +41,7 @@ use crate::wal::segment::{Segment, copy_before_write};
 use crate::wal::survey::{SegmentFile, SegmentInfo, Surveyed, list_segments};
 use crate::wal::tail::{Config, Rotated, Tail};
 
-/// No segment is longer: the options allow none.
+/// The largest segment size that the options allow.
 const SEGMENT_BYTES_MAX: u64 = 1 << 32;
 
 /// Where recovery starts, and what is known from elsewhere.
@@ -52,15 +51,15 @@ pub struct RecoverFrom {
     pub floor_segment: u32,
     /// What [`BatchLog::seal_for_close`] gave, if the database was closed cleanly and not opened since.
     pub clean_end: Option<Position>,
-    /// A record from which on nothing counts, though it is whole: the prefix ends before it. Only behind the last
-    /// durable mark; before it, it is rot.
+    /// Ends recovery before this record even though it is valid. A position before the durable mark is reported as
+    /// corruption.
     pub end_before: Option<Position>,
 }
 
-/// What recovery removed behind the last durable mark.
+/// The torn tail that recovery truncated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cut {
-    /// From here on.
+    /// The truncation point.
     pub at: Position,
     /// Where the chain of records ended.
     pub broken_at: Position,
@@ -68,11 +67,11 @@ pub struct Cut {
     pub what: &'static str,
     /// Bytes that were not zero.
     pub bytes: u64,
-    /// Whole records of this batch log.
+    /// Valid records discarded.
     pub records: u64,
 }
 
-/// What recovery found and did.
+/// The result of log recovery.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RecoveryReport {
     /// Batches delivered.
@@ -83,7 +82,7 @@ pub struct RecoveryReport {
     pub segments: u64,
     /// Bytes of the records in them.
     pub bytes: u64,
-    /// Behind the last complete batch.
+    /// The end of the last complete batch.
     pub end: Position,
     /// How far the log is proved to have been durable.
     pub durable_mark: Position,
@@ -91,7 +90,7 @@ pub struct RecoveryReport {
     pub cut: Option<Cut>,
     /// Segments with a damaged header; rebuilt from the records.
     pub headers_rebuilt: Vec<u32>,
-    /// What the batches hold, by segment and group.
+    /// Section counts by segment and group.
     pub tally: Tally,
 }
 
@@ -108,25 +107,24 @@ struct Broken {
     what: &'static str,
 }
 
-/// The walk over all segments.
+/// The state of the recovery scan.
 struct Walk {
     db_id: u64,
     /// Number of the next record; `None` until one was seen.
     expected: Option<u64>,
-    /// No record was seen, and a segment that is neither sealed nor says what its first record's number is may have lost
-    /// some.
+    /// No record has been seen yet, and an unsealed segment without a first record number may have lost some.
     is_open_start: bool,
     partial: Option<Partial>,
     end_before: Option<Position>,
-    /// Where the chain is.
+    /// The current end of the chain.
     at: Position,
     broken: Option<Broken>,
     mark: Position,
-    /// Behind the last complete batch, with the records of its segment before it, and the next number.
+    /// The end of the last complete batch, its segment's record count up to there, and the next record number.
     good: Position,
     good_entries: u64,
     good_next: Option<u64>,
-    /// Whole records behind `good`.
+    /// Valid records after `good`.
     behind: u64,
     report: RecoveryReport,
 }
@@ -138,7 +136,7 @@ impl Walk {
         self.broken.get_or_insert(Broken { at, what });
     }
 
-    /// A record that counts, though not for the chain: whole, in its own place, of this database.
+    /// Decodes the envelope and checks its database id and position, regardless of the chain.
     fn own(&self, payload: &[u8], at: Position) -> core::result::Result<Envelope, &'static str> {
         let (envelope, _) = Envelope::decode(payload).map_err(|m| m.what)?;
         if envelope.db_id != self.db_id {
@@ -150,7 +148,7 @@ impl Walk {
         Ok(envelope)
     }
 
-    /// Takes the next record of the chain, or says why it is none.
+    /// Adds a record to the chain, or returns what was expected instead.
     fn link(
         &mut self,
         payload: &[u8],
@@ -212,7 +210,7 @@ impl Walk {
         let record_no = envelope.record_no;
         let batch =
             BatchLogRecord { first_seq: partial.first_seq, start: partial.start, end, record_no, body };
-        // A section that cannot be read is for `visit` to complain of.
+        // `visit` reports malformed sections.
         for section in batch.sections().map_while(core::result::Result::ok) {
             self.report.tally.add(batch.start, section.kind, section.group);
         }
@@ -248,8 +246,8 @@ impl Walk {
         let mut behind_from = HEADER_BYTES as u64;
         if self.broken.is_none() {
             behind_from = self.records(s, frames, visit)?;
-            // Its records were synced before its header said so: no crash leaves others, and no later write mends it.
-            // Where the chain broke before the write offset, that is behind the break and makes it rot.
+            // Records are synced before their segment is sealed, so a mismatch cannot come from a crash. A chain
+            // that broke before the write offset is reported as corruption by the check against the mark.
             let sealed = header.filter(SegmentHeader::is_sealed);
             if self.broken.is_none()
                 && sealed.is_some_and(|h| (h.write_offset, h.entry_count) != (s.end, s.entries))
@@ -262,7 +260,7 @@ impl Walk {
             }
         }
         self.is_open_start |= self.expected.is_none() && !s.is_sealed();
-        // What lies behind the write offset of a whole sealed segment is nothing to anybody.
+        // Bytes past the write offset of an intact sealed segment are ignored.
         if self.broken.is_none() && s.is_sealed() {
             return Ok(());
         }
@@ -274,7 +272,8 @@ impl Walk {
                 continue;
             };
             if self.broken.is_none() {
-                // Beside a writer, which has gone on since the zeros before this record were read, it is the chain's.
+                // A concurrent writer may have filled the gap since it was read as zeros. If so, the chain
+                // continues.
                 frames.refresh();
                 if matches!(frames.look(s.end)?, Look::Record(_)) {
                     behind_from = self.records(s, frames, visit)?;
@@ -288,7 +287,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Follows the chain through a segment; gives from where on there may be records that are not of it.
+    /// Follows the chain through a segment. Returns the offset from which to search for records outside the chain.
     fn records<F: VfsFile>(
         &mut self,
         s: &mut Surveyed,
@@ -297,7 +296,7 @@ impl Walk {
     ) -> Result<u64> {
         let sealed_at = s.header.as_ref().ok().filter(|h| h.is_sealed()).map(|h| h.write_offset);
         loop {
-            // The end of a sealed segment: what lies behind is no record, whatever it looks like.
+            // Ignore everything past the end of a sealed segment.
             if sealed_at.is_some_and(|end| s.end >= end) {
                 return Ok(s.end);
             }
@@ -338,15 +337,15 @@ impl Walk {
     ) -> Result<()> {
         let first = header.map_or(0, |h| h.first_log_index);
         match self.expected {
-            // The header says what the first record's number is: a check on the end of the segment before.
+            // The header's first record number reveals a lost tail in the previous segment.
             Some(expected) if first != 0 && first != expected => {
                 self.break_at(self.at, "records up to the start of the next segment");
                 return Ok(());
             }
             Some(_) => {}
             None if number > self.good.segment && (first == 0 || self.is_open_start) => {
-                // Nothing was seen so far: what should have come first cannot be known to be there. That this segment
-                // says what its own first record is proves nothing: the header before may be lost with its records.
+                // No record has been seen, so earlier ones may be lost. This segment's first record number proves
+                // nothing, because the previous header may have been lost with its records.
                 if matches!(frames.look(HEADER_BYTES as u64)?, Look::Record(_)) {
                     self.break_at(self.at, "records in the first segment");
                     return Ok(());
@@ -372,7 +371,7 @@ fn walk<V: Vfs>(
     visit: Visit<'_>,
 ) -> Result<(Walk, Vec<Surveyed>, Vec<SegmentFile>, u64)> {
     let listed = match list_segments(fs, dir, SEGMENT_EXT) {
-        // Who recovers a log knows that there was one.
+        // The caller knows that a log existed, so this is corruption.
         Err(Error::Io { source, .. }) if source.kind == IoErrorKind::NotFound => {
             return Err(Error::corrupt(dir, 0, "the directory of the log is missing"));
         }
@@ -407,7 +406,7 @@ fn walk<V: Vfs>(
     let mut last_number = None;
     for found in live {
         if found.file_bytes < HEADER_BYTES as u64 {
-            // A segment gets its name when it is whole, and no crash makes it shorter than its header.
+            // Segments are renamed into place when complete, so a crash cannot leave one shorter than its header.
             return Err(Error::corrupt(
                 &found.path,
                 found.file_bytes,
@@ -443,7 +442,7 @@ fn walk<V: Vfs>(
             damage: None,
         };
         walk.segment(&mut s, &mut frames, visit)?;
-        // How much lies behind the chain, for the report.
+        // Count the bytes past the chain for the report.
         if !s.is_sealed() || walk.broken.is_some() {
             cut_bytes = cut_bytes.saturating_add(frames.used_from(s.end)? - s.end);
         }
@@ -465,7 +464,7 @@ fn walk<V: Vfs>(
         .sum();
     cut_bytes = cut_bytes.saturating_add(incomplete);
     let chain_end = walk.broken.as_ref().map_or(walk.at, |b| b.at);
-    // No sync ends inside a batch, so one that began before the mark is all before it.
+    // A sync never ends inside a batch, so a batch that starts before the mark must be complete.
     if chain_end < walk.mark || (walk.partial.is_some() && walk.good < walk.mark) {
         let what = walk.broken.as_ref().map_or("records up to the last durable position", |b| b.what);
         let text = alloc::format!(
@@ -516,13 +515,13 @@ pub(crate) fn replay_with_window<V: Vfs>(
 }
 
 impl<V: Vfs> BatchLog<V> {
-    /// Opens the batch log in `dir`: delivers every complete batch in order to `visit`, removes a torn tail, and takes
-    /// batches behind it. See the module for the order of writes. `before_writing` is called once, when every batch was
-    /// delivered and nothing was changed yet: what batches refer to becomes durable there.
+    /// Recovers the log in `dir`: passes every complete batch to `visit` in order, truncates a torn tail and opens
+    /// the log for appends. See the module for the order of writes. `before_writing` runs once, after the last
+    /// batch and before any change, to sync the data that batches point to.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for rot, before anything was changed; what the callbacks return; what the file system says.
-    /// After an error batches may have been delivered: drop what was made of them.
+    /// [`Error::Corrupt`], before any change; callback errors; I/O errors. On error, discard any batches already
+    /// delivered.
     pub fn recover(
         fs: &V,
         dir: &str,
@@ -535,9 +534,9 @@ impl<V: Vfs> BatchLog<V> {
         let (walk, mut segments, stale, _) = walk(fs, dir, config, from, WINDOW_BYTES, visit)?;
         before_writing()?;
         let mut tail_config = config.tail_config(dir);
-        // ORDER: a name that the stopped process had not made durable yet is, before anything depends on it.
+        // ORDER: sync directory entries left unsynced by the previous process before depending on them.
         fs.sync_dir(dir).at("sync_dir", dir)?;
-        // Segments behind the cut, or empty ones behind the first empty one.
+        // Remove the segments after the truncation point, or the empty ones after the first empty one.
         let is_cut = walk.report.cut.is_some();
         let keep = if is_cut {
             walk.good.segment
@@ -567,8 +566,8 @@ impl<V: Vfs> BatchLog<V> {
     }
 }
 
-/// Zeros behind the kept records, last segment first, all durable; then seals, first segment first; gives the
-/// segment that takes records.
+/// Durably zeroes the space after the kept records, newest segment first, then seals segments oldest first. Returns
+/// the active segment.
 fn settle<V: Vfs>(
     fs: &V,
     config: &Config,
@@ -578,7 +577,7 @@ fn settle<V: Vfs>(
     settled: &mut VecDeque<SegmentInfo>,
 ) -> Result<Rotated<V>> {
     let mut open = Vec::new();
-    // Number of the first record of the segment looked at: a header that is made anew states it.
+    // The current segment's first record number, for a rebuilt header.
     let mut first = record_no;
     for s in segments.into_iter().rev() {
         first = first.saturating_sub(s.entries);
@@ -639,7 +638,7 @@ fn settle<V: Vfs>(
     Ok(Rotated { segment: Arc::new(segment), end: s.end, entries: s.entries })
 }
 
-/// A segment before the floor: nothing is read of it.
+/// Placeholder info for a segment below the floor, which is not read.
 fn stale_info(file: &SegmentFile) -> SegmentInfo {
     SegmentInfo {
         number: file.number,

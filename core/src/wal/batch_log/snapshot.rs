@@ -1,8 +1,7 @@
-//! Reads the batch log up to one moment while it grows and is released.
+//! Reads a fixed prefix of the WAL concurrently with appends and segment deletion.
 //!
-//! Who may call it: the engine, which takes a [`LogSnapshot`] by [`super::BatchLog::snapshot`]. It holds the files
-//! open, so a segment that is released meanwhile is read to its end. What was appended before the moment is whole: any
-//! damage is an error, never an end.
+//! A [`LogSnapshot`] from [`super::BatchLog::snapshot`] keeps its files open, so deleted segments stay readable.
+//! All its records are complete, so invalid data is an error, never a torn tail.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -15,7 +14,7 @@ use crate::error::{Error, IoContext, Result};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 use crate::wal::survey::SegmentInfo;
 
-/// See the module.
+/// A point-in-time view of the WAL.
 pub struct LogSnapshot<V: Vfs> {
     db_id: u64,
     segments: Vec<Open<V>>,
@@ -23,7 +22,7 @@ pub struct LogSnapshot<V: Vfs> {
 
 struct Open<V: Vfs> {
     number: u32,
-    /// Where its records ended at the moment.
+    /// The end of its records when the snapshot was taken.
     end: u64,
     path: String,
     file: V::File,
@@ -47,10 +46,10 @@ impl<V: Vfs> LogSnapshot<V> {
         Ok(Self { db_id, segments })
     }
 
-    /// Gives all whole batches that start at `from` or behind it, in order.
+    /// Visits all complete batches that start at or after `from`, in order.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] for damage; what `visit` gives; I/O errors.
+    /// [`Error::Corrupt`]; errors from `visit`; I/O errors.
     pub fn visit(
         &self,
         from: Position,
@@ -117,7 +116,7 @@ fn record<'b>(first: &Envelope, last: &Envelope, end: Position, body: &'b [u8]) 
 }
 
 impl<V: Vfs> Open<V> {
-    /// Reads the records that were there at the moment.
+    /// Reads the segment up to the snapshot's end offset.
     fn read(&self, buf: &mut Vec<u8>) -> Result<()> {
         let len = usize::try_from(self.end)
             .map_err(|_| Error::InvalidArgument(alloc::format!("{} does not fit in memory", self.path)))?;

@@ -1,9 +1,9 @@
-//! What kinds of sections a log holds, by segment and by group: kept while it is appended to, made again by replay.
+//! WAL section counts by segment and group. Updated on append and rebuilt by replay.
 //!
-//! Who may call it: `batch_log`, under its append lock. A segment before the floor is not replayed, so after an
-//! open it counts nothing; it holds nothing that is needed, and the open removes it.
+//! Guarded by the append lock. Segments below the floor are obsolete, so open neither replays nor counts them, and
+//! deletes them.
 //!
-//! A batch counts in the segment of its first record, where a release must stop for its sake.
+//! A batch is counted in the segment of its first record, the oldest one it pins.
 
 use alloc::collections::BTreeMap;
 use core::ops::AddAssign;
@@ -45,7 +45,7 @@ impl RecordCounts {
             SECTION_RAFT_ENTRIES => &mut self.raft_entries,
             SECTION_RAFT_STATE => &mut self.raft_states,
             SECTION_RAFT_SNAPSHOT => &mut self.raft_snapshots,
-            // Says how to read what follows; holds nothing.
+            // A marker without a payload.
             SECTION_COPIES => return,
             _ => &mut self.other,
         };
@@ -75,7 +75,7 @@ pub struct GroupSpan {
     pub records: u64,
 }
 
-/// See the module.
+/// Section counts by segment and group.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Tally {
     segments: BTreeMap<u32, RecordCounts>,
@@ -85,7 +85,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// A batch at `at` has a section.
+    /// Counts a section of the batch at `at`.
     #[inline]
     pub(crate) fn add(&mut self, at: Position, kind: u8, group: u64) {
         match self.segments.last_entry() {
@@ -103,13 +103,13 @@ impl Tally {
         }
     }
 
-    /// Segments before `segment` are gone.
+    /// Drops the counts of the segments before `segment`.
     pub(crate) fn forget_below(&mut self, segment: u32) {
         self.segments = self.segments.split_off(&segment);
         self.forget_groups_below(segment, |_| true);
     }
 
-    /// What the groups for which `is_meant` have in segments before `segment` does not count any more.
+    /// Stops tracking records before `segment` for the groups that match `is_meant`.
     pub(crate) fn forget_groups_below(&mut self, segment: u32, is_meant: impl Fn(u64) -> bool) {
         self.groups.retain(|group, span| span.last.segment >= segment || !is_meant(*group));
         for (_, span) in self.groups.iter_mut().filter(|(group, _)| is_meant(**group)) {
@@ -118,7 +118,7 @@ impl Tally {
         self.states.retain(|group, at| at.segment >= segment || !is_meant(*group));
     }
 
-    /// What the log holds of `group` before `before` does not count any more.
+    /// Stops tracking the records of `group` that precede `before`.
     pub(crate) fn forget_group(&mut self, group: u64, before: Position) {
         if let Some(span) = self.groups.get_mut(&group) {
             if span.last < before {
@@ -137,12 +137,12 @@ impl Tally {
         Self { segments: self.segments.clone(), ..Self::default() }
     }
 
-    /// What one segment holds.
+    /// The counts of one segment.
     pub fn of_segment(&self, segment: u32) -> RecordCounts {
         self.segments.get(&segment).copied().unwrap_or_default()
     }
 
-    /// What the log holds.
+    /// The counts of the whole log.
     pub fn total(&self) -> RecordCounts {
         self.segments.values().fold(RecordCounts::default(), |mut sum, counts| {
             sum += *counts;

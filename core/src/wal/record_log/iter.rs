@@ -1,10 +1,10 @@
-//! Reads a record log in order, while it grows and while it is cut.
+//! Iterates over a record log concurrently with appends, truncation and trimming.
 //!
 //! Invariants
-//! 1. Every cut of the log is followed by a new epoch. What an iterator remembers of places is good for one epoch.
-//! 2. An iterator commits a move only if the epoch is still the one in which it found the record. So it gives either
-//!    a record as it was before a cut, or looks again.
-//! 3. The ids of live iterators are known to the log: a truncation marks those whose place it took.
+//! 1. Every truncation or trim advances the epoch. Cached positions are valid for one epoch.
+//! 2. An iterator advances only if the epoch is unchanged since it located the record. It either returns the record
+//!    as it was before a truncation, or retries.
+//! 3. Iterators register their next id, and a truncation invalidates those whose position it removes.
 
 use alloc::vec::Vec;
 
@@ -15,10 +15,10 @@ use crate::error::{Error, Result};
 use crate::vfs::Vfs;
 use crate::wal::PointReader;
 
-/// What an iterator keeps of the file around its place.
+/// Size of an iterator's read buffer.
 const WINDOW_BYTES: usize = 64 << 10;
 
-/// What iterators and cuts know of each other.
+/// The epoch and the registry of iterators.
 #[derive(Default)]
 pub(super) struct Shared {
     epoch: u64,
@@ -34,11 +34,11 @@ struct Slot {
 }
 
 impl Shared {
-    /// The records behind `kept` were removed, of which the last was `old_last`.
+    /// Records the truncation of the ids after `kept`, up to `old_last`.
     pub(super) fn truncated(&mut self, kept: u64, old_last: u64) {
         self.epoch += 1;
         for slot in &mut self.slots {
-            // One that gives the first removed id next stands before the cut, and goes on with what is appended.
+            // An iterator about to return the first removed id stays valid and continues with new appends.
             let after_cut = |id: u64| id > kept.saturating_add(1) && id <= old_last.saturating_add(1);
             slot.is_lost |= slot.next_id.is_some_and(after_cut);
         }
@@ -58,12 +58,12 @@ impl Shared {
 #[derive(Clone, Copy)]
 struct RecordLocation {
     position: Position,
-    /// Where its segment's records ended when that was looked at.
+    /// The last observed end of the segment's records.
     segment_end: u64,
     epoch: u64,
 }
 
-/// See the module.
+/// An iterator over a record log.
 pub struct RecordIter<'l, V: Vfs> {
     log: &'l RecordLog<V>,
     slot: u64,
@@ -83,7 +83,7 @@ impl<V: Vfs> Drop for RecordIter<'_, V> {
 
 impl<'l, V: Vfs> RecordIter<'l, V> {
     pub(super) fn new(log: &'l RecordLog<V>, start: u64) -> Self {
-        // A cut between the look and the entry would not be told: nothing is cut meanwhile.
+        // Block truncation until the iterator is registered, or it would miss the invalidation.
         let _no_cut = log.cutting.lock();
         let bounds = log.log.index_bounds();
         let next_id = bounds.map_or(start, |(first, _)| start.max(first));
@@ -99,8 +99,8 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
     /// The next record; `None` where there is none yet.
     ///
     /// # Errors
-    /// [`Error::RemovedUnderIterator`] if the log was cut where the iterator stands: it stays so. [`Error::Corrupt`] at
-    /// damage: it does not move on. What the file system says.
+    /// [`Error::RemovedUnderIterator`], permanently, if its position was removed; [`Error::Corrupt`], without
+    /// advancing; I/O errors.
     #[expect(clippy::should_implement_trait, reason = "lends its buffer and can fail")]
     pub fn next(&mut self) -> Result<Option<Record<'_>>> {
         let id = loop {
@@ -112,7 +112,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
                     self.buf.extend_from_slice(data);
                 }
                 Err(e) => {
-                    // A cut under way took it: wait for its end and look again.
+                    // A concurrent truncation may have removed the record. Wait for it, then retry.
                     drop(self.log.cutting.lock());
                     if self.log.shared.lock().epoch != epoch {
                         continue;
@@ -127,7 +127,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         Ok(Some(Record { id, data: &self.buf }))
     }
 
-    /// The epoch, unless the iterator's place is gone.
+    /// Returns the epoch, or an error if the iterator was invalidated.
     fn look(&mut self) -> Result<u64> {
         let mut shared = self.log.shared.lock();
         let epoch = shared.epoch;
@@ -148,7 +148,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         let Some((first, last)) = self.log.log.index_bounds() else { return Ok(None) };
         if self.next_id < first {
             if self.is_positioned {
-                // It stays so, also when the log is empty later.
+                // The error is permanent, even if the log is emptied later.
                 if let Some(slot) = self.log.shared.lock().slot(self.slot) {
                     slot.is_lost = true;
                 }
@@ -160,7 +160,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
             return Ok(None);
         }
         let log = &self.log.log;
-        // The segment may have got more since.
+        // The segment may have grown.
         let grown = self.location.filter(|p| {
             let end = log.extent(p.position.segment).map_or(0, |info| info.end);
             p.epoch == epoch && p.position.offset < end
@@ -169,7 +169,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
             Some(location) => location.position,
             None => match log.position_for_index(self.next_id) {
                 Ok(position) => position,
-                // Cut between the two looks, or while the files were looked at: any error may come of that.
+                // A concurrent truncation can cause any error here.
                 Err(e) => return self.find_again(epoch, e),
             },
         };
@@ -179,14 +179,14 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
         Ok(Some(location))
     }
 
-    /// After a cut that was under way; `failed` stands if there was none.
+    /// Waits for a concurrent truncation and retries. Returns `failed` if there was none.
     fn find_again(&mut self, epoch: u64, failed: Error) -> Result<Option<RecordLocation>> {
         drop(self.log.cutting.lock());
         let now = self.look()?;
         if now == epoch { Err(failed) } else { self.find(now) }
     }
 
-    /// Moves behind the record at `location`, if nothing was cut since it was found; gives its id.
+    /// Advances past the record at `location` and returns its id, unless the epoch has changed.
     fn commit(&mut self, location: RecordLocation) -> Option<u64> {
         let id = self.next_id;
         let mut shared = self.log.shared.lock();

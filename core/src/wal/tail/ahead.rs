@@ -1,4 +1,4 @@
-//! Segments that are made before an append needs them.
+//! Segment preallocation.
 
 use super::{State, Tail};
 use crate::error::{Error, Result};
@@ -6,8 +6,8 @@ use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs};
 
 impl<V: Vfs> Tail<V> {
-    /// Sees to it that the next `count` rotations cannot fail for want of space. `first_log_index` is a guess for
-    /// the first segment made.
+    /// Preallocates segments so that the next `count` rotations cannot run out of space. `first_log_index` is a
+    /// guess for the first one.
     pub fn reserve(&self, state: &mut State<V>, count: usize, first_log_index: u64) -> Result<()> {
         let mut next = self.next.lock();
         while next.len() < count {
@@ -18,7 +18,7 @@ impl<V: Vfs> Tail<V> {
         Ok(())
     }
 
-    /// Is the active segment half full, and no next one there?
+    /// Whether the active segment is half full and no segment is preallocated.
     pub fn wants_next(&self) -> bool {
         let half_full = {
             let state = self.state.lock();
@@ -27,7 +27,7 @@ impl<V: Vfs> Tail<V> {
         half_full && self.next.try_lock().is_some_and(|next| next.is_empty())
     }
 
-    /// Is the active segment in its last quarter, and no next one there?
+    /// Whether the active segment is in its last quarter and no segment is preallocated.
     pub fn is_running_out(&self) -> bool {
         let state = self.state.lock();
         let is_last_quarter = state.free_bytes() < state.active.segment.capacity / 4;
@@ -35,10 +35,10 @@ impl<V: Vfs> Tail<V> {
         is_last_quarter && self.next.try_lock().is_some_and(|next| next.is_empty())
     }
 
-    /// Unlinks the segments that were made ahead of time, the last one first. One that stays is empty, and the next attempt to
-    /// make it, or the next open, finds it.
+    /// Deletes preallocated segments, newest first. One that cannot be deleted is empty, and a later preallocation
+    /// or open finds it.
     pub fn drop_next(&self) {
-        // Not while a batch in several parts is stored: it counts on the segments that were reserved for it.
+        // Block appends: a multi-part batch relies on its reserved segments.
         let _no_append = self.state.lock();
         let mut next = self.next.lock();
         while let Some(segment) = next.pop_back() {
@@ -51,13 +51,13 @@ impl<V: Vfs> Tail<V> {
         }
     }
 
-    /// Makes the next segment ahead of time. Does nothing if it is there.
+    /// Preallocates the next segment, off the append path. Returns false if it already exists.
     pub fn prepare_next(&self) -> Result<bool> {
         self.state.lock().alive()?;
         self.prepare_behind(None)
     }
 
-    /// As [`Tail::prepare_next`], but only behind a segment that is half full. An append may have rotated since
+    /// Like [`Tail::prepare_next`], but only if the active segment is half full. An append may have rotated since
     /// [`Tail::wants_next`] was true.
     pub fn prepare_next_if_wanted(&self) -> Result<bool> {
         let state = self.state.lock();
@@ -67,7 +67,7 @@ impl<V: Vfs> Tail<V> {
         if half_full.is_none() { Ok(false) } else { self.prepare_behind(half_full) }
     }
 
-    /// Makes the next segment, unless it is there or the active one is another than `expected`.
+    /// Creates the next segment, unless it exists or the active segment is not `expected`.
     fn prepare_behind(&self, expected: Option<u32>) -> Result<bool> {
         let mut next = self.next.lock();
         // Stable while `next` is held.
@@ -98,7 +98,7 @@ fn next_number(number: u32) -> Result<u32> {
     number.checked_add(1).ok_or_else(|| Error::InvalidArgument("the log is out of segment numbers".into()))
 }
 
-/// Making a segment may fail cleanly (no space, no handles); a failed sync may not.
+/// Poisons the writer after a failed write, rename or sync. Running out of space or file handles is recoverable.
 fn poison_unless_clean<V: Vfs>(state: &mut State<V>, e: &Error) {
     if let Error::Io { op: "sync" | "sync_dir" | "write" | "rename", source, .. } = e
         && source.kind != IoErrorKind::NoSpace

@@ -9,19 +9,19 @@ use crate::error::Result;
 use crate::planted::{self, Bug};
 use crate::vfs::Vfs;
 
-/// The log up to one moment.
+/// The log state that a sync will cover.
 struct Snapshot<V: Vfs> {
     rotated: VecDeque<Rotated<V>>,
     active: Rotated<V>,
     end: Position,
 }
 
-/// What a flush did.
+/// The result of a sync.
 struct Flushed<V: Vfs> {
     /// Everything before is durable.
     end: Position,
     active: Rotated<V>,
-    /// An error is a header that found no space: its segment waits for a later flush to seal it.
+    /// An error if a full disk prevented a header update. A later sync seals that segment.
     sealed: Result<()>,
 }
 
@@ -31,7 +31,7 @@ impl<V: Vfs> Tail<V> {
         *durable = to.max(*durable);
     }
 
-    /// Declares the tail dead if `result` is a failure of a write or sync.
+    /// Poisons the writer if `result` is an error.
     fn poison<T>(&self, result: Result<T>) -> Result<T> {
         if let Err(e) = &result {
             self.state.lock().dead.get_or_insert_with(|| e.clone());
@@ -39,10 +39,10 @@ impl<V: Vfs> Tail<V> {
         result
     }
 
-    /// Makes everything appended before the call durable, after `before` did its part. Callers share flushes.
+    /// Calls `before`, then syncs everything appended before the call. Concurrent callers share a sync.
     ///
-    /// `before` makes durable what records point to. It runs behind the look at the end of the log, and nothing
-    /// behind that end is claimed: a record that is appended meanwhile may point to what `before` did not see.
+    /// `before` syncs the data that records point to. The end of the log is captured first and nothing later is
+    /// marked durable, since a later record may point to data that `before` missed.
     pub fn sync_after(&self, before: impl FnOnce() -> Result<()>) -> Result<Position> {
         let wanted = {
             let state = self.state.lock();
@@ -60,18 +60,18 @@ impl<V: Vfs> Tail<V> {
         }
         let snapshot = self.snapshot(false)?;
         before()?;
-        // Seals that found no space are left to a later flush: the bytes are durable.
+        // The data is durable, so seals that failed on a full disk can wait for a later sync.
         self.flush_snapshot(snapshot).map(|flushed| flushed.end)
     }
 
-    /// Makes everything appended before the call durable. Callers share flushes. A full disk may leave no space for the
-    /// proof, where headers are the only one; the log goes on then.
+    /// Syncs everything appended before the call. Concurrent callers share a sync. If only headers record
+    /// durability, a full disk can fail the header update; the log stays usable.
     pub fn sync(&self) -> Result<Position> {
         self.sync_after(|| Ok(()))
     }
 
-    /// Seals what was rotated, so that the next sync need not. Data up to the end is flushed with it: a seal claims
-    /// durability, and a claim may not end inside a batch that goes on in the next segment.
+    /// Seals rotated segments ahead of the next sync. Also syncs the active segment: a seal marks a durable
+    /// position, which must not fall inside a batch that spans segments.
     pub fn seal_rotated(&self) -> Result<()> {
         let _one_at_a_time = self.flush.lock();
         let nothing_to_do = {
@@ -99,14 +99,14 @@ impl<V: Vfs> Tail<V> {
         Ok(end)
     }
 
-    /// Holder of `flush` only. With `closing`, the closed flag is not an error.
+    /// The caller holds `flush`. With `closing`, the closed flag is not an error.
     pub(in crate::wal) fn flush_to_end(&self, closing: bool) -> Result<(Position, Rotated<V>)> {
         let snapshot = self.snapshot(closing)?;
         let Flushed { end, active, sealed } = self.flush_snapshot(snapshot)?;
         sealed.map(|()| (end, active))
     }
 
-    /// What a flush will cover.
+    /// The log state that a sync will cover.
     fn snapshot(&self, closing: bool) -> Result<Snapshot<V>> {
         let state = self.state.lock();
         if !closing || state.dead.is_some() {
@@ -118,13 +118,13 @@ impl<V: Vfs> Tail<V> {
         Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end() })
     }
 
-    /// Holder of `flush` only.
+    /// The caller holds `flush`.
     fn flush_snapshot(&self, snapshot: Snapshot<V>) -> Result<Flushed<V>> {
         let Snapshot { rotated, active, end } = snapshot;
         if planted::is(Bug::EndBeforeBytes) {
             self.poison(active.segment.update_header(|h| h.write_offset = active.end))?;
         }
-        // ORDER: all data, then the seals, then the durable position; so no claim ends inside a batch.
+        // ORDER: all data, then the seals, then the durable position, so that no durable mark falls inside a batch.
         for old in rotated.iter().chain([&active]) {
             self.poison(old.segment.flush(old.end))?;
         }
@@ -139,7 +139,7 @@ impl<V: Vfs> Tail<V> {
         let mut claimed = sealed.clone();
         if active.entries > 0 {
             let now = self.config.now_ns();
-            // It claims the segments before it too, sealed or not.
+            // This also marks all earlier segments durable, sealed or not.
             claimed = active.segment.update_header(|h| {
                 h.write_offset = active.end;
                 h.entry_count = active.entries;
@@ -150,8 +150,8 @@ impl<V: Vfs> Tail<V> {
             }
         }
         if self.config.only_headers_prove {
-            // Durable or not: later damage to what no header claims would pass for an append that a stop interrupted. The
-            // next sync tries again.
+            // Fail even though the data is synced: without the header, later corruption would look like a torn
+            // tail. The next sync retries.
             claimed?;
             self.advance_durable(end);
         }
@@ -176,8 +176,7 @@ impl<V: Vfs> Tail<V> {
         }
         self.poison(sealed)?;
         if self.config.write_index {
-            // The index can be rebuilt from the records at any time: failing to write it loses nothing, and no
-            // reader believes one that is wrong.
+            // Ignore errors: readers validate the index file, and it can be rebuilt from the records.
             let _ = write_index(&self.fs, &self.config, old.segment.number);
         }
         Ok(())
