@@ -1,4 +1,4 @@
-//! A batch of writes: the operations in the very bytes that the log will hold.
+//! Write batches, stored in their WAL encoding.
 //!
 //! A batch is atomic across families: after a crash it is there as a whole or not at all.
 
@@ -45,9 +45,9 @@ pub struct WriteBatch {
     ops: Vec<u8>,
     count: u32,
     value_bytes_max: usize,
-    /// The highest number of a family.
+    /// The highest column family id.
     family_max: CfId,
-    /// Of each: family, end of its key in `condition_keys`, seq.
+    /// Per precondition: family, end of its key in `condition_keys`, seq.
     conditions: Vec<(CfId, usize, Seq)>,
     condition_keys: Vec<u8>,
     /// Boxed, so that other batches pay one word and one comparison.
@@ -203,7 +203,7 @@ impl WriteBatch {
         })
     }
 
-    /// Has it preconditions of any kind?
+    /// Whether the batch has any preconditions.
     pub const fn is_conditional(&self) -> bool {
         !self.conditions.is_empty() || self.scans.is_some()
     }
@@ -228,7 +228,7 @@ impl WriteBatch {
         self.value_bytes_max
     }
 
-    /// The highest number of a family that an operation names; `default` without operations.
+    /// The highest column family id in the batch; `default` if it is empty.
     pub const fn family_max(&self) -> CfId {
         self.family_max
     }

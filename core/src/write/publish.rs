@@ -7,8 +7,8 @@
 //! 1. Tickets are handed out under the commit lock; at most [`RING`] are in flight, so a slot is free again
 //!    before it is used again.
 //! 2. A slot holds 0, or the last seq of the ticket that is done in it.
-//! 3. Advancing is done by whoever holds `advancing`; one that finds it taken leaves, because the holder
-//!    looks again after letting go.
+//! 3. Only the thread that holds `advancing` advances. Others return at once, because the holder rechecks after
+//!    releasing it.
 
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 use alloc::boxed::Box;
@@ -19,7 +19,7 @@ use nokv_formats::Seq;
 /// Tickets that may be in flight at once.
 pub const RING: u64 = if cfg!(loom) { 4 } else { 1024 };
 
-/// The order in which batches become visible.
+/// Makes batches visible in commit order.
 pub struct Publisher {
     done: Box<[AtomicU64]>,
     /// Number of the next ticket to publish.
@@ -57,7 +57,7 @@ impl Publisher {
         self.next.load(Ordering::Acquire) == ticket
     }
 
-    /// The batch of `ticket`, which ends at `last`, is in the memtable. True if `published` moved.
+    /// Marks the batch of `ticket`, ending at `last`, as inserted. Returns true if `published` advanced.
     #[inline]
     pub fn done(&self, ticket: u64, last: Seq) -> bool {
         // Release: the memtable inserts before it are seen by whoever advances past it.
@@ -84,8 +84,8 @@ impl Publisher {
                 self.next.store(next, Ordering::Release);
                 moved = true;
             }
-            // A swap and not a store: it reads what the last one to find it taken wrote, and so sees that one's slot.
-            // That is weaker to ask of a machine than one order of all these accesses, and what `loom` can check.
+            // A swap, unlike a store, synchronizes with the last thread that failed to take the flag, and so sees
+            // its slot. This needs no total order of the accesses, which lets `loom` check it.
             self.advancing.swap(false, Ordering::SeqCst);
             // Someone may have marked this slot and left because `advancing` was taken.
             if self.done[(next % RING) as usize].load(Ordering::SeqCst) == 0 {
