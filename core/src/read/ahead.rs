@@ -1,4 +1,4 @@
-//! Brings what the reads of several keys will touch into the processor's cache.
+//! Batched CPU cache prefetching for point lookups.
 //!
 //! Each step is taken for all keys before the next one, so their misses overlap. It reads no file, counts nothing and changes nothing
 //! in any cache of the engine: a read that follows does the same as without it.
@@ -19,7 +19,7 @@ pub(crate) struct Few<'a> {
 }
 
 impl<'a> Few<'a> {
-    /// The first of `keys`, as many as fit.
+    /// Takes as many of `keys` as fit.
     pub(crate) fn of(keys: impl Iterator<Item = KeyRef<'a>>) -> Self {
         let mut few = Self { keys: [KeyRef::new(CfId::DEFAULT, &[]); KEYS_MAX], len: 0 };
         for (slot, key) in few.keys.iter_mut().zip(keys) {
@@ -34,7 +34,7 @@ impl<'a> Few<'a> {
     }
 }
 
-/// For the first source that may hold each key. Keys behind [`KEYS_MAX`] are left out.
+/// Prefetches the first source that may hold each key. Ignores keys beyond [`KEYS_MAX`].
 pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_>]) {
     if !WORKS {
         return;

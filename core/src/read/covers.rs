@@ -1,8 +1,8 @@
 //! The range deletes that cover the keys of a scan.
 //!
-//! Each source is asked by a binary search, and the answer is kept for as far as it holds in all of them. So a scan pays
-//! for the range deletes that it crosses, not for all that exist. A memtable is asked while it takes writes: those have
-//! seqs above the scan's, and only split its fragments.
+//! Each source is binary-searched, and the result is cached for the key span over which it holds in all sources. A
+//! scan therefore pays only for the range tombstones it crosses. Concurrent memtable writes are harmless: they have
+//! higher seqs and only split fragments.
 
 use alloc::vec::Vec;
 

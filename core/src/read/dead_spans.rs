@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{KeyBuf, KeyRef, Seq};
 
-/// Bytes of the spans of one memtable. Beyond them all are forgotten, and scans find them again.
+/// Memory limit for one memtable's spans. Exceeding it clears them all, and scans rediscover them.
 const BYTES_MAX: usize = 256 << 10;
 
 /// Keys that are dead for scans from a view, a seq and a time on.

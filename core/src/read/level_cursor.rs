@@ -21,7 +21,7 @@ pub struct LevelCursor<V: Vfs> {
 }
 
 impl<V: Vfs> LevelCursor<V> {
-    /// Over `tables`, sorted and disjoint. Not yet on a key.
+    /// Creates an unpositioned cursor over sorted, disjoint `tables`.
     pub const fn new(tables: Arc<Vec<Arc<Table<V>>>>, options: CursorOptions) -> Self {
         Self::from_tier(tables, options, ReadTier::Disk)
     }
@@ -35,7 +35,7 @@ impl<V: Vfs> LevelCursor<V> {
         Self { tables, options, tier, open: None }
     }
 
-    /// The table that it stands in.
+    /// The current table.
     pub fn table(&self) -> Option<&Arc<Table<V>>> {
         self.open.as_ref().map(|(_, cursor)| cursor.table())
     }

@@ -1,11 +1,11 @@
 //! A merge of cursors over the keys of several sources, newest source first.
 //!
-//! At a key it names the sources that hold the key, in source order (newest first); the caller reads their
-//! entries. It merges keys, not entries: what a reader sees of a key is `resolve`'s business.
+//! For each key, it exposes the sources that hold it, newest first. It merges keys only; `resolve` decides which
+//! entry is visible.
 //!
 //! Invariants
-//! 1. `at` holds the sources that stand on the current key, ascending; all others that are valid are in
-//!    `heap` and stand behind it in the direction of travel.
+//! 1. `at` holds the sources positioned on the current key, ascending. All other valid sources are in `heap`, past
+//!    that key in the direction of travel.
 //! 2. The heap orders by key in the direction of travel, then by source number.
 
 use alloc::vec::Vec;
@@ -33,8 +33,8 @@ struct Slot {
     prefix: u128,
 }
 
-/// The first sixteen bytes of a key, big-endian, zero-padded: orders as the key does where it differs. Eight are too few:
-/// keys that are neighbours begin alike.
+/// The first sixteen bytes of a key, big-endian and zero-padded. Distinct prefixes order as their keys do. Eight
+/// bytes are too few, since adjacent keys share long prefixes.
 #[inline]
 fn prefix_of(key: &[u8]) -> u128 {
     match key.first_chunk::<16>() {
@@ -70,7 +70,7 @@ pub struct MergeCursor<C> {
 }
 
 impl<C: Cursor> MergeCursor<C> {
-    /// Merges `sources`, the newest first. Not yet on a key.
+    /// Creates an unpositioned merge of `sources`, given newest first.
     pub fn new(sources: Vec<C>) -> Self {
         Self { sources, heap: Vec::new(), at: Vec::new(), direction: Direction::Forward }
     }
@@ -87,13 +87,13 @@ impl<C: Cursor> MergeCursor<C> {
         MergeBuffers { heap: core::mem::take(&mut self.heap), at: core::mem::take(&mut self.at) }
     }
 
-    /// Stands on a key?
+    /// Whether the cursor is positioned.
     #[inline]
     pub fn valid(&self) -> bool {
         !self.at.is_empty()
     }
 
-    /// The key it stands on. Must be valid.
+    /// The current key. The cursor must be valid.
     #[inline(always)]
     pub fn key(&self) -> KeyRef<'_> {
         self.sources[self.at[0] as usize].key()
@@ -118,17 +118,17 @@ impl<C: Cursor> MergeCursor<C> {
         &mut self.sources[self.at[i] as usize]
     }
 
-    /// To the first key of all.
+    /// Seeks to the first key.
     pub fn seek_first(&mut self) -> Result<()> {
         self.seek_all(Direction::Forward, |c| c.seek_first())
     }
 
-    /// To the last key of all.
+    /// Seeks to the last key.
     pub fn seek_last(&mut self) -> Result<()> {
         self.seek_all(Direction::Backward, |c| c.seek_last())
     }
 
-    /// To the first key at or after `key`.
+    /// Seeks to the first key at or after `key`.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         if crate::prefetch::WORKS && self.sources.len() > 1 {
             self.sources.iter_mut().for_each(|source| source.prepare_seek(key));
@@ -136,7 +136,7 @@ impl<C: Cursor> MergeCursor<C> {
         self.seek_all(Direction::Forward, |c| c.seek(key))
     }
 
-    /// To the last key at or before `key`.
+    /// Seeks to the last key at or before `key`.
     pub fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.seek_all(Direction::Backward, |c| c.seek_for_prev(key))
     }
@@ -155,7 +155,7 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
-    /// To the next key. Must be valid.
+    /// Moves to the next key. The cursor must be valid.
     #[inline]
     pub fn next_key(&mut self) -> Result<()> {
         if self.direction == Direction::Backward {
@@ -164,7 +164,7 @@ impl<C: Cursor> MergeCursor<C> {
         self.step(C::next_key)
     }
 
-    /// To the previous key. Must be valid.
+    /// Moves to the previous key. The cursor must be valid.
     pub fn prev_key(&mut self) -> Result<()> {
         if self.direction == Direction::Forward {
             self.turn(Direction::Backward)?;
@@ -172,8 +172,8 @@ impl<C: Cursor> MergeCursor<C> {
         self.step(C::prev_key)
     }
 
-    /// From a key that only one source holds, where a read up to `seq` sees a delete, to the next key at which it may see more.
-    /// Keys up to `limit` are looked at; those behind it need not be.
+    /// Skips tombstones to the next key that may be visible at `seq`. The current key must be deleted and held by
+    /// one source only. The search may stop at `limit`.
     pub fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         if self.direction == Direction::Backward {
             self.turn(Direction::Forward)?;
@@ -195,7 +195,7 @@ impl<C: Cursor> MergeCursor<C> {
         step: impl FnOnce(&mut C, Option<KeyRef<'_>>) -> Result<()>,
     ) -> Result<()> {
         let &[n] = &self.at[..] else { unreachable!("a key of one source") };
-        // Deletes matter where an older source has the key: up to the first key of those they may be left out.
+        // A tombstone may shadow a key of an older source, so skip only up to the nearest such key.
         let older = self.heap.iter().filter(|slot| slot.source > n);
         let nearest = older.reduce(|a, b| if self.before(b, a) { b } else { a }).map(|slot| slot.source);
         let (newer, older) = self.sources.split_at_mut(n as usize + 1);
@@ -215,8 +215,8 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
-    /// To the next key in the direction of travel, leaving out what all sources but the newest hold before `target`, which
-    /// lies ahead. Must be valid.
+    /// Advances in the current direction, seeking all sources but the newest ahead to `target`. The cursor must be
+    /// valid.
     pub(crate) fn skip_older_to(&mut self, target: KeyRef<'_>) -> Result<()> {
         let (direction, newest_is_at_key) = (self.direction, self.at.first() == Some(&0));
         let mut is_newest = true;
@@ -231,7 +231,7 @@ impl<C: Cursor> MergeCursor<C> {
         })
     }
 
-    /// Moves the sources that stand on the key, and finds the next one.
+    /// Advances the sources on the current key and finds the next key.
     #[inline]
     fn step(&mut self, mut step: impl FnMut(&mut C) -> Result<()>) -> Result<()> {
         if let &[n] = &self.at[..] {
@@ -273,7 +273,7 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
-    /// After an error: `at` is empty, so the cursor is invalid; the buffer is kept.
+    /// Puts the cleared buffer back. This leaves the cursor invalid if an error follows.
     fn recycle(&mut self, mut at: Vec<u32>) {
         at.clear();
         self.at = at;
@@ -308,7 +308,7 @@ impl<C: Cursor> MergeCursor<C> {
         Ok(())
     }
 
-    /// Takes every source that stands on the first key of the heap.
+    /// Moves all sources on the heap's top key into `at`.
     #[inline]
     fn gather(&mut self) {
         match self.pop() {
@@ -317,7 +317,7 @@ impl<C: Cursor> MergeCursor<C> {
         }
     }
 
-    /// The same, where the `first` of them has left the heap already.
+    /// Like `gather`, with `first` already popped.
     #[inline]
     fn gather_from(&mut self, first: Slot) {
         self.at.clear();
@@ -359,7 +359,7 @@ impl<C: Cursor> MergeCursor<C> {
         }
     }
 
-    /// The heap item of a source that stands on a key.
+    /// The heap item for a source; `None` if it is exhausted.
     #[inline(always)]
     fn slot(&self, source: u32) -> Option<Slot> {
         let cursor = &self.sources[source as usize];

@@ -17,24 +17,24 @@ use crate::vfs::Vfs;
 /// Values from this length on are pinned in their block, not copied.
 pub const PINNED_BYTES_MIN: usize = 1024;
 
-/// A value that was read: bytes of its own, or a hold on the block it lies in.
+/// A value that is either owned or pinned in its block.
 #[derive(Clone)]
 pub struct Value(Repr);
 
 #[derive(Clone)]
 enum Repr {
-    /// The bytes from there on.
+    /// A buffer and the value's start offset in it.
     Owned(Vec<u8>, usize),
     Pinned(Arc<Block>, Range<usize>),
 }
 
 impl Value {
-    /// Bytes of its own.
+    /// Wraps an owned buffer.
     pub const fn owned(bytes: Vec<u8>) -> Self {
         Self(Repr::Owned(bytes, 0))
     }
 
-    /// What `bytes` hold from `start` on, which must lie within.
+    /// Wraps `bytes[start..]`. `start` must be in bounds.
     pub(crate) const fn tail(bytes: Vec<u8>, start: usize) -> Self {
         Self(Repr::Owned(bytes, start))
     }
@@ -108,7 +108,7 @@ pub struct Hit {
     pub seq: Seq,
     /// Put or pointer.
     pub kind: Kind,
-    /// The caller's byte.
+    /// The user metadata byte.
     pub meta: u8,
     /// Unix milliseconds, 0 = never.
     pub expires_at: u64,

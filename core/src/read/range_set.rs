@@ -63,7 +63,7 @@ impl RangeSet {
         if start >= end {
             return;
         }
-        // Everything that ends behind `start`, up to everything that starts before `end`.
+        // The fragments that overlap `start..end`.
         let from = self.fragments.partition_point(|f| (f.cf, f.end.as_slice()) <= (cf, start));
         let to = self.fragments.partition_point(|f| (f.cf, f.start.as_slice()) < (cf, end));
         let mut pieces = Vec::with_capacity((to - from) * 2 + 1);
@@ -115,7 +115,7 @@ impl RangeSet {
         self.covering(key).iter().copied().find(|s| *s <= seq)
     }
 
-    /// The index of the first fragment that ends behind `key`.
+    /// The index of the first fragment that ends after `key`.
     fn reaching(&self, key: KeyRef<'_>) -> usize {
         self.fragments.partition_point(|f| KeyRef::new(f.cf, &f.end) <= key)
     }
@@ -149,7 +149,7 @@ impl RangeSet {
         self.fragments.iter().map(|f| f.seqs.len()).sum()
     }
 
-    /// All range deletes as the fragments say them.
+    /// One range tombstone per fragment and seq.
     pub fn to_deletes(&self) -> impl Iterator<Item = RangeDelete> + '_ {
         self.fragments.iter().flat_map(|f| {
             f.seqs.iter().map(|seq| RangeDelete {

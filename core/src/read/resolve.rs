@@ -1,5 +1,5 @@
-//! Which entry of a key a read sees. One rule, used by point reads and iterators; compaction's rule
-//! (`compact::filter`) is its twin over all snapshots at once.
+//! The visibility rules for point reads and iterators. `compact::filter` applies the same rules for all snapshots
+//! at once.
 //!
 //! An entry is *visible* at (seq S, time T) when it has a value, its seq is at most S, it has not expired at T,
 //! and no entry or range delete with a higher seq, up to S, hides it:
@@ -20,7 +20,7 @@ use nokv_formats::{EntryRef, Kind, Seq, Version};
 
 use crate::planted::{self, Bug};
 
-/// What a read is bounded by.
+/// The version and seq limits of a read.
 #[derive(Debug, Clone, Copy)]
 pub struct Bounds {
     /// The highest version wanted.
@@ -32,9 +32,9 @@ pub struct Bounds {
 /// What to do after an entry or a source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// Show the next entry of this source.
+    /// Push this source's next entry.
     Entry,
-    /// This source has nothing more to say.
+    /// Skip the rest of this source.
     Source,
     /// No older source can change the answer.
     Done,
@@ -64,7 +64,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// Nothing seen yet.
+    /// Creates a resolver for a read within `bounds`.
     #[inline]
     pub const fn new(bounds: Bounds) -> Self {
         Self {
@@ -104,9 +104,9 @@ impl Resolver {
         self.best.is_none_or(|best| version_max > best)
     }
 
-    /// Starts the next older source; `range_delete` is its newest range delete over the key up to the read's
-    /// seq. A source `is_plain` if all entries up to that seq are of version MAX; false always works, but then a key
-    /// that was deleted costs all that it ever was in this source.
+    /// Starts the next older source. `range_delete` is its newest visible range tombstone over the key. `is_plain`
+    /// means that all its entries up to the read's seq have version MAX. False is always correct, but a deleted key
+    /// then costs a walk over all its entries.
     #[inline]
     pub fn begin_source(&mut self, range_delete: Option<Seq>, is_plain: bool) {
         self.is_plain = is_plain;
@@ -139,8 +139,8 @@ impl Resolver {
         if entry.kind == Kind::Delete || expired {
             self.delete_seq = self.delete_seq.max(entry.seq);
             self.delete_version = self.delete_version.max(Some(entry.version));
-            // A delete of version MAX hides all that is older. What follows is, where no lower version can follow that is
-            // newer.
+            // In a plain source, all remaining entries are older, so the tombstone covers them. Otherwise a lower
+            // version with a higher seq may follow.
             return if self.is_plain { Next::Done } else { Next::Entry };
         }
         if entry.kind == Kind::Purge {
@@ -158,15 +158,15 @@ impl Resolver {
         if entry.version == self.bounds.version { Next::Done } else { Next::Source }
     }
 
-    /// Ends the current source: must the next older one be asked?
+    /// Ends the current source and returns whether the next older one is needed.
     #[inline]
     pub fn end_source(&mut self) -> Next {
         let done = self.end_hidden() || self.range_seq > Seq::ZERO;
         if done { Next::Done } else { Next::Source }
     }
 
-    /// Ends the current source, where the range deletes of all sources were given with the first: is
-    /// everything older hidden, or beaten?
+    /// Ends the current source, for callers that passed all range tombstones with the first source. Returns true if
+    /// no older source can change the result.
     #[inline]
     pub fn end_hidden(&mut self) -> bool {
         self.hidden_to = self.hidden_to.max(self.delete_version);

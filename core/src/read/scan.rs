@@ -1,6 +1,6 @@
-//! Iterators over what is visible: both ways, bounded, at one seq and one time for their whole life.
+//! Bounded, bidirectional iterators over the entries visible at a fixed seq and time.
 //!
-//! A scan owns its view, so what it reads stays; it holds up nobody.
+//! A scan holds a view, which pins its data without blocking writes or compactions.
 
 use alloc::vec::Vec;
 
@@ -21,13 +21,13 @@ use crate::sync::Arc;
 use crate::table::{CursorOptions, TableCursor};
 use crate::vfs::Vfs;
 
-/// Keys that a scan steps over in vain count for the sources that hold them, one for so many.
+/// Sampling interval for attributing skipped keys to their sources.
 const COUNTED_ONE_IN: u64 = 64;
 /// Deleted keys in a row that a scan steps over one by one. Then it asks the memtable where they end.
 const TOMBSTONES_BEFORE_SEEK: u64 = 8;
-/// Dead keys of older sources that a scan steps over between two looks for a [`DeadSpan`].
+/// Number of dead keys skipped in older sources between [`DeadSpan`] lookups.
 const DEAD_KEYS_PER_LOOK: u64 = 8;
-/// So many in a row are recorded as a span.
+/// Minimum run of dead keys that is recorded as a span.
 const DEAD_KEYS_TO_RECORD: u64 = 3 * DEAD_KEYS_PER_LOOK;
 
 /// The keys that one move has stepped over.
@@ -151,9 +151,9 @@ pub struct Scan<V: Vfs, I: MemIndex> {
     resolver: Resolver,
     /// Bit n: source n is a memtable whose entries are all of version MAX.
     plain: u64,
-    /// Which of the sources that hold the merge's key stands on the entry that is seen; none: it stands on nothing.
+    /// Index of the source with the visible entry, among those that hold the current key; `None` if invalid.
     stands: Option<usize>,
-    /// Keys that it stepped over because it sees nothing of them.
+    /// Number of invisible keys skipped.
     skipped: u64,
     /// Set if the scan is non-blocking.
     budget: Option<Arc<ReadBudget>>,
@@ -161,10 +161,10 @@ pub struct Scan<V: Vfs, I: MemIndex> {
 }
 
 impl<V: Vfs, I: MemIndex> Scan<V, I> {
-    /// Over `range` of `view` as it was at `seq` and `now_ms`. Not yet on a key.
+    /// Creates an unpositioned scan of `range` in `view` at `seq` and `now_ms`.
     ///
     /// # Errors
-    /// What reading the range deletes of tables gives.
+    /// Fails if a table's range tombstones cannot be read.
     pub fn new(
         view: Arc<View<V, I>>,
         range: ScanRange,
@@ -203,12 +203,12 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         })
     }
 
-    /// Sees entries as if no time had come: those that expired are there as long as no merge took them out.
+    /// Includes expired entries that no merge has dropped yet.
     pub const fn see_expired(&mut self) {
         self.now_ms = 0;
     }
 
-    /// Sees of each key the newest version up to `version`, from the next move on.
+    /// From the next move on, returns each key's newest version up to `version`.
     pub fn see_version(&mut self, version: Version) {
         self.bounds.version = version;
         self.resolver = Resolver::new(self.bounds);
@@ -253,31 +253,31 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.bounds.seq
     }
 
-    /// Stands on an entry?
+    /// Whether the cursor is positioned.
     pub const fn valid(&self) -> bool {
         self.stands.is_some()
     }
 
-    /// The key it stands on.
+    /// The current key.
     #[inline]
     pub fn key(&self) -> Option<KeyRef<'_>> {
         self.stands.map(|_| self.merge.key())
     }
 
-    /// The entry it stands on; for a [`Kind::Pointer`] the value is the encoded pointer.
+    /// The current entry. For a [`Kind::Pointer`], the value is the encoded pointer.
     #[inline(always)]
     pub fn entry(&self) -> Option<EntryRef<'_>> {
         self.merge.source(self.stands?).1.entry()
     }
 
-    /// To the first entry.
+    /// Seeks to the first entry.
     pub fn seek_first(&mut self) -> Result<()> {
         self.clear();
         self.merge.seek(self.range.lower.as_ref())?;
         self.find_forward()
     }
 
-    /// To the last entry.
+    /// Seeks to the last entry.
     pub fn seek_last(&mut self) -> Result<()> {
         self.clear();
         match &self.range.upper {
@@ -292,14 +292,14 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.find_backward()
     }
 
-    /// To the first entry at or after `key`.
+    /// Seeks to the first entry at or after `key`.
     pub fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.clear();
         self.merge.seek(key.max(self.range.lower.as_ref()))?;
         self.find_forward()
     }
 
-    /// To the last entry at or before `key`.
+    /// Seeks to the last entry at or before `key`.
     pub fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
         if self.range.upper.as_ref().is_some_and(|upper| key >= upper.as_ref()) {
             return self.seek_last();
@@ -309,7 +309,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.find_backward()
     }
 
-    /// To the next entry; ends behind the last one. Does nothing when it stands on none.
+    /// Moves to the next entry, becoming invalid after the last. Does nothing if already invalid.
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<()> {
         if self.stands.is_none() {
@@ -320,7 +320,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.find_forward()
     }
 
-    /// To the previous entry.
+    /// Moves to the previous entry.
     pub fn prev(&mut self) -> Result<()> {
         if self.stands.is_none() {
             return Ok(());
@@ -355,7 +355,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         found
     }
 
-    /// Is the merge past the range, or on a visible key? Takes it if so.
+    /// Returns true if the merge is past the range or on a visible key, which then becomes current.
     #[inline(always)]
     fn ends_here<const FORWARD: bool>(&mut self) -> Result<bool> {
         let is_past = !self.merge.valid()
@@ -428,7 +428,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
     }
 
-    /// Nothing of the merge's key is seen.
+    /// Counts the current key as skipped.
     #[inline]
     fn skip(&mut self) {
         self.skipped += 1;
@@ -437,7 +437,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
     }
 
-    /// Sources that are stepped over much are flushed or merged before it is their turn.
+    /// Attributes skips to their sources, so that heavily skipped ones are flushed or compacted early.
     #[cold]
     fn count_skipped(&self) {
         self.covers.add_skipped(self.merge.key(), COUNTED_ONE_IN);
@@ -454,12 +454,12 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
     }
 
-    /// Keys that it stepped over because it sees nothing of them, since the last call.
+    /// Returns and resets the number of invisible keys skipped.
     pub const fn take_skipped(&mut self) -> u64 {
         core::mem::replace(&mut self.skipped, 0)
     }
 
-    /// Is there a visible entry at the merge's key? Takes it if so.
+    /// Positions the scan on the current key's visible entry. Returns false if there is none.
     #[inline(always)]
     fn resolve(&mut self) -> Result<bool> {
         // The common cases: one source has the key, and its highest version is a value that nothing can hide, or a delete
@@ -481,7 +481,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.resolve_all()
     }
 
-    /// Does one memtable alone hold the merge's key, and there it is deleted? All of its entries are of version MAX.
+    /// Whether the current key exists only in one unversioned memtable, as a tombstone.
     fn is_deleted_in_memtable(&self) -> bool {
         let (n, source) = self.merge.source(0);
         self.merge.width() == 1
@@ -495,7 +495,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         u32::try_from(n).is_ok_and(|n| self.plain.checked_shr(n).is_some_and(|bits| bits & 1 != 0))
     }
 
-    /// As [`Scan::resolve`], by the rule for all.
+    /// The general case of [`Scan::resolve`].
     #[inline(never)]
     fn resolve_all(&mut self) -> Result<bool> {
         self.resolver.reset();
@@ -510,7 +510,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
                 let mut is_best = false;
                 let next = self.resolver.push(&entry, || now_ms, &mut is_best);
                 if is_best {
-                    // It stays on it: nothing that follows in this source is asked for.
+                    // The source stays on this entry, since its later ones are never requested.
                     debug_assert!(next != Next::Entry, "an older entry of the best one's source");
                     best = Some(i);
                 }

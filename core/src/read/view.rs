@@ -1,4 +1,4 @@
-//! What a read looks at: one set of memtables and tables, fixed for the life of the view.
+//! Read views: a fixed set of memtables and tables, like RocksDB's `SuperVersion`.
 //!
 //! Sources, newest first: the active memtable, the sealed ones, level 0 by seq, then for each level its ingest
 //! set by seq and its sorted tables.
@@ -41,9 +41,9 @@ pub type Tables<V> = TableVersion<Arc<Table<V>>>;
 pub struct View<V: Vfs, I> {
     /// Number of the view; a later view has a higher one.
     pub id: u64,
-    /// Takes the writes.
+    /// The mutable memtable.
     pub active: Arc<Memtable<I>>,
-    /// Full memtables on their way to tables, newest first.
+    /// Immutable memtables awaiting flush, newest first.
     pub sealed: Vec<Arc<Memtable<I>>>,
     /// The tables.
     pub tables: Arc<Tables<V>>,
@@ -60,8 +60,8 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         core::iter::once(&self.active).chain(&self.sealed)
     }
 
-    /// The range deletes of all sources together; `None` if there are none. Entries are judged by seq alone,
-    /// so they need not be kept apart. Each is a step that the reader makes in vain.
+    /// The merged range tombstones of all sources; `None` if there are none. Coverage depends only on seq, so their
+    /// sources do not matter. Each fragment counts as a skipped key of its source.
     pub fn ranges(&self) -> Result<Option<RangeSet>> {
         let mut all: Option<RangeSet> = None;
         let mut add = |set: &RangeSet| {
@@ -88,7 +88,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         Ok(all)
     }
 
-    /// Asks for the filters of all sources that may hold `key`, so that a read waits for them once.
+    /// Prefetches the filters of all sources that may hold `key`, overlapping the cache misses.
     #[inline]
     pub(crate) fn prefetch_filters(&self, key: KeyRef<'_>, hash: u64) {
         self.memtables().for_each(|memtable| memtable.prefetch_filter(hash));
@@ -125,7 +125,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
                     return Ok(());
                 }
             }
-            // Two where a range delete of the one ends at the first key of the other.
+            // Two tables match if a range tombstone in one ends at the other's first key.
             for table in reaching(&level.tables, key).iter().take_while(|t| covers(t, key)) {
                 if !visit(table)? {
                     return Ok(());
@@ -149,7 +149,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         tier: ReadTier,
     ) -> Result<Option<Seq>> {
         for memtable in self.memtables() {
-            // Of one version the newest comes first.
+            // With a single version, the first entry is the newest.
             let looked = if memtable.is_plain() { 1 } else { usize::MAX };
             let entries = memtable.may_hold(hash).then(|| memtable.index().entries(key).take(looked));
             let entry = entries.and_then(|entries| entries.map(|e| e.seq).max());
@@ -160,8 +160,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         }
         let mut newest = None;
         self.tables_for(key, |table| {
-            // Tables of level 0 come newest first, but a foreign table may stand anywhere: ask all that are
-            // newer than `since`.
+            // An ingested table may be at any position, so check all tables newer than `since`.
             if table.meta().props.seq_max <= since {
                 return Ok(true);
             }
