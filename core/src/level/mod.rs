@@ -1,7 +1,6 @@
-//! The tree of tables: immutable versions, lookups in them, and the rules that each new one must keep.
+//! The LSM tree's table layout: immutable versions, lookups and invariants.
 //!
-//! Who may call it: the engine, the picker, tools. A [`Version`] never changes; installing a change makes a new one, and
-//! readers keep the one that they have.
+//! A [`Version`] is immutable. Installing a change creates a new one, and readers keep the one they hold.
 
 pub mod rules;
 mod version;

@@ -1,14 +1,14 @@
-//! Named rules that every install must keep, as functions over the old and the new version.
+//! Named invariants of a version change, as functions of the old and the new version.
 //!
-//! Who may call it: the engine before each install and after each open; `check`; tests.
+//! Checked before each install, after each open, and by `check`.
 //!
 //! The *source invariant* is per key: for one (cf, user key), every seq in a source is higher than every seq in the
 //! next source. Metadata knows ranges, not keys, and two tables whose ranges overlap may have no key in common, with
 //! any seqs. So the invariant itself cannot be checked here. What can be:
 //! - tables of level 0 were each flushed from one memtable, and no batch spans two: their seq ranges are disjoint
 //!   (tables with a global seq were installed with a seq of their own, so that holds for them as well);
-//! - a move changes no data: within the tables of `old`, no table may come to stand below another that overlaps it, had
-//!   lower seqs throughout, and stood below it before.
+//! - a move changes no data, so no table of `old` may move below an overlapping table that has only lower seqs and
+//!   was below it before.
 
 use alloc::format;
 use alloc::string::String;
@@ -20,25 +20,25 @@ use super::version::{TableInfo, Version, overlaps};
 /// What an install changes, beside the version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Install {
-    /// First log segment needed, before.
+    /// The WAL floor before the install.
     pub wal_floor_old: u32,
-    /// And after.
+    /// The WAL floor after the install.
     pub wal_floor_new: u32,
-    /// Flushed seq before.
+    /// The flushed seq before the install.
     pub flushed_seq_old: Seq,
-    /// And after.
+    /// The flushed seq after the install.
     pub flushed_seq_new: Seq,
     /// Table numbers below this were given out before the work of this install began; a table that is new in the
     /// version has a number at or above it. `TableId(0)` if that is not known.
     pub first_new_id: TableId,
 }
 
-/// A table without its type, so that rules are plain functions.
+/// A version with type-erased tables, so that rules are plain functions.
 type View<'a> = Version<&'a dyn Meta>;
 
 /// Object-safe [`TableInfo`].
 pub trait Meta {
-    /// What the manifest says of it.
+    /// The table's manifest metadata.
     fn meta(&self) -> &nokv_formats::TableMeta;
 }
 
@@ -182,7 +182,7 @@ fn moves_keep_order(old: &View<'_>, new: &View<'_>, _: &Install) -> Result<(), S
         let (start, end) = (meta.props.smallest.as_ref(), meta.props.largest.as_ref());
         for other in new.sources() {
             let older = Meta::meta(*other.table);
-            // What stood above it already has no key of it, whatever their ranges.
+            // An older table that was already above shares no key with this one, even if their ranges overlap.
             let stood_below = |depth: u16| depth > was || (depth == was && has_order(was));
             if depth(other.level, other.ingest) < now
                 && older.id != meta.id

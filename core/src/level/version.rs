@@ -1,6 +1,6 @@
-//! One state of the tree, and who may hold a key in it.
+//! An immutable version of the LSM tree, with lookups by key and range.
 //!
-//! Who may call it: anyone; a version is immutable and cheap to share behind an `Arc`.
+//! A version is cheap to share behind an `Arc`.
 //!
 //! Order of sources, newest first: level 0 by seq, then for each level its ingest set, then the level.
 //! 1. `Level::tables` of level 0 and every `Level::ingest` are ordered by highest seq, descending, then by number,
@@ -17,17 +17,17 @@ use crate::limits::LEVELS;
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
 
-/// Something that stands for a table: its metadata alone, or an open table.
+/// A table handle: either its metadata alone or an open table.
 pub trait TableInfo: Clone {
-    /// What the manifest says of it.
+    /// The table's manifest metadata.
     fn meta(&self) -> &TableMeta;
 
-    /// Value-log bytes that it names.
+    /// Value-log bytes that the table references.
     fn value_bytes(&self) -> u64 {
         self.meta().props.live.iter().fold(0, |sum, l| sum.saturating_add(l.bytes))
     }
 
-    /// Steps that scans made over its keys without seeing anything.
+    /// Number of invisible keys that scans skipped in this table since it was opened.
     fn skipped(&self) -> u64 {
         0
     }
@@ -42,9 +42,9 @@ impl TableInfo for Arc<TableMeta> {
 /// The tables of one level.
 #[derive(Debug, Clone)]
 pub struct Level<T> {
-    /// Tables that came from above and are not sorted in yet. Empty for level 0.
+    /// Tables moved down but not yet merged into the sorted run. Empty for level 0.
     pub ingest: Vec<T>,
-    /// The level's own tables. Shared, so that a cursor over a level holds them by one count.
+    /// The level's own tables. In an `Arc`, so that a level cursor pins them all with one reference.
     pub tables: Arc<Vec<T>>,
 }
 
@@ -54,7 +54,7 @@ impl<T> Default for Level<T> {
     }
 }
 
-/// A table and where it stands.
+/// A table and its position in the tree.
 #[derive(Debug)]
 pub struct Source<'a, T> {
     /// Its level.
@@ -78,7 +78,7 @@ impl<T: TableInfo> Default for Version<T> {
 }
 
 impl<T: TableInfo> Version<T> {
-    /// The version with these tables: (level, ingest, table). Whether it keeps the rules is for [`super::check`] to say.
+    /// Builds a version from (level, ingest, table) triples. Use [`super::check`] to validate it.
     ///
     /// # Panics
     /// If a level is not below [`LEVELS`]: the manifest has checked that.
@@ -204,7 +204,7 @@ impl<T: TableInfo> Level<T> {
         self.ingest.iter().filter(move |table| overlaps(table.meta(), start, end))
     }
 
-    /// Value-log bytes that the level's tables name, ingest included.
+    /// Value-log bytes that the level references, including its ingest set.
     pub fn value_bytes(&self) -> u64 {
         self.ingest.iter().chain(&*self.tables).map(T::value_bytes).fold(0, u64::saturating_add)
     }
