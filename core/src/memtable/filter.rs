@@ -1,22 +1,22 @@
-//! Says of most keys that a memtable does not hold them: a read then touches one line of memory instead of one for each step
-//! down the index.
+//! The memtable Bloom filter. It rejects most absent keys with one cache line access instead of an index descent.
 //!
-//! A key sets four bits of one word. Keys are added while others look: what was added before a look began is seen.
+//! Each key sets four bits of one word. Inserts and lookups may be concurrent; a lookup sees all inserts completed
+//! before it.
 
 use alloc::boxed::Box;
 
 use crate::sync::{AtomicU64, Ordering};
 
-/// One byte of filter for so many bytes of entries.
+/// Memtable bytes per filter byte.
 const SHARE: usize = 64;
-/// It is made, and zeroed, while writers wait.
+/// Capped because the filter is allocated and zeroed while writers wait.
 const BYTES_MAX: usize = 4 << 20;
 
 pub(super) struct KeyFilter {
     words: Box<[AtomicU64]>,
 }
 
-/// The bits of a key: six bits of its hash name each.
+/// A key's four bits, each selected by six bits of its hash.
 #[inline]
 const fn bits_of(hash: u64) -> u64 {
     1 << (hash & 63) | 1 << (hash >> 6 & 63) | 1 << (hash >> 12 & 63) | 1 << (hash >> 18 & 63)
@@ -31,7 +31,7 @@ impl KeyFilter {
 
     #[inline]
     fn word(&self, hash: u64) -> &AtomicU64 {
-        // The high half of the hash; the low one names the bits.
+        // The high half of the hash selects the word; the low half selects the bits.
         let at = ((hash >> 32) * self.words.len() as u64) >> 32;
         &self.words[at as usize]
     }
