@@ -1,12 +1,12 @@
-//! The entries of one key as a linked list in an arena, newest first: what hangs at a leaf of an index.
+//! An arena-allocated linked list of one key's entries, newest first. Each index leaf holds one.
 //!
 //! Any number of threads insert and read at once, without a lock; nothing is ever removed.
 //!
 //! 1. An entry is written whole before the release CAS that links it; readers follow links with acquire. So a
 //!    reader sees all of an entry or nothing of it. The link an entry starts with was itself loaded with
 //!    acquire by its writer, so the rest of the list is visible too.
-//! 2. Links only ever get a new entry in between. So after a failed CAS the place to go on from is the same
-//!    link: everything before it still sorts before the new entry.
+//! 2. Entries are only inserted, so a failed CAS resumes from the same link: everything before it still sorts
+//!    before the new entry.
 //! 3. The usual write is the newest of its key and costs one CAS at the head. An older one walks past those
 //!    that are newer.
 #![allow(unsafe_code)]
@@ -78,7 +78,7 @@ impl EntryList {
         Self { head: AtomicPtr::new(first.0.as_ptr()) }
     }
 
-    /// Links `new` at its place.
+    /// Inserts `new` in sorted order.
     ///
     /// # Safety
     /// The arena that `new` lies in outlives every reference to the list.
@@ -112,14 +112,14 @@ impl EntryList {
         Entries { at: self.first(), list: PhantomData }
     }
 
-    /// Asks for the memory of the newest entry and of a short value.
+    /// Prefetches the newest entry and the start of its value.
     #[inline]
     pub fn prefetch(&self) {
         let start = self.head.load(Ordering::Relaxed).addr();
         (0..3).for_each(|line| prefetch::line(start.wrapping_add(line * prefetch::LINE_BYTES)));
     }
 
-    /// The newest entry's place.
+    /// The position of the newest entry.
     #[inline]
     pub fn first(&self) -> EntryPosition {
         EntryPosition(self.head.load(Ordering::Acquire))
@@ -136,16 +136,16 @@ unsafe impl Send for EntryPosition {}
 unsafe impl Sync for EntryPosition {}
 
 impl EntryPosition {
-    /// Behind the last entry.
+    /// The position after the last entry.
     pub const END: Self = Self(ptr::null());
 
-    /// The entry here, `None` behind the last.
+    /// The entry at this position; `None` at the end.
     ///
     /// # Safety
     /// The arena of the list lives at least as long as `'a`.
     #[inline]
     pub unsafe fn get<'a>(self) -> Option<EntryRef<'a>> {
-        // SAFETY: a place is null or points to a linked entry of the list, which is in the arena.
+        // SAFETY: a position is null or points to a linked entry of the list, which is in the arena.
         let entry = unsafe { self.0.as_ref() }?;
         // SAFETY: the value lies behind the head in the same block; `self.0` has the block's provenance, as
         // it was made from the arena's pointer. It was written before the entry was linked.
@@ -161,7 +161,7 @@ impl EntryPosition {
         })
     }
 
-    /// The place of the next older entry; the end stays the end.
+    /// The position of the next older entry. The end maps to itself.
     ///
     /// # Safety
     /// The arena of the list is alive.

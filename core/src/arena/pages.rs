@@ -1,10 +1,10 @@
-//! Large pages for large chunks.
+//! Transparent huge pages for large arena chunks.
 //!
-//! A read of a memtable jumps from node to node: with pages of 4 KiB each jump costs a walk of the page tables beside the
-//! miss itself. Linux gives large pages to who asks, where its administrator allows that.
+//! Memtable lookups chase pointers, and with 4 KiB pages each hop costs a TLB miss on top of the cache miss. Linux
+//! provides huge pages through `madvise` if they are enabled.
 //!
-//! They are mapped here and not taken from the allocator: to align so much, an allocator may keep as much again beside it,
-//! which the system may fill with large pages too.
+//! They are mapped directly. For this alignment, an allocator may reserve as much again, which the kernel may back
+//! with huge pages too.
 #![allow(unsafe_code)]
 
 pub(super) use system::{map, unmap};
@@ -20,15 +20,15 @@ mod system {
 
     use super::LARGE_PAGE_BYTES;
 
-    /// A large page of fresh memory, or as many small ones in its place if the system has none to give.
+    /// Maps one huge page, backed by normal pages if the kernel has none.
     pub fn map() -> Option<NonNull<u8>> {
         let (access, flags) = (ProtFlags::READ | ProtFlags::WRITE, MapFlags::PRIVATE);
-        // SAFETY: a new mapping where the system wants it.
+        // SAFETY: a new anonymous mapping at an address that the kernel chooses.
         let whole = unsafe { mmap_anonymous(null_mut(), 2 * LARGE_PAGE_BYTES, access, flags) };
         let whole = whole.ok()?.cast::<u8>();
         let before = whole.align_offset(LARGE_PAGE_BYTES);
-        // SAFETY: `before` is less than a large page, so the aligned one lies within the mapping. What is cut off on both
-        // sides is whole small pages, which nobody has. The advice changes no content; without it all is as well.
+        // SAFETY: `before` is less than a huge page, so the aligned page lies within the mapping. The trimmed ends
+        // are whole, unused normal pages. The advice changes no content, and its failure is harmless.
         unsafe {
             let page = whole.add(before);
             if before > 0 {
@@ -40,7 +40,7 @@ mod system {
         }
     }
 
-    /// Gives back what `map` gave.
+    /// Unmaps a page returned by `map`.
     ///
     /// # Safety
     /// `page` came from [`map`], and nobody uses it any more.
@@ -54,7 +54,7 @@ mod system {
 mod system {
     use core::ptr::NonNull;
 
-    /// There are none here.
+    /// Huge pages are not supported in this build.
     pub fn map() -> Option<NonNull<u8>> {
         None
     }
