@@ -1,6 +1,6 @@
 //! Reading and replacing `CURRENT`, in the form that the file system allows.
 //!
-//! Who may call it: `store` and [`crate::Store`]; the engine calls [`probe`] before it opens or creates a database.
+//! Used by `store` and [`crate::Store`]. The engine calls [`probe`] before it opens or creates a database.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -17,7 +17,7 @@ use crate::vfs::{DirEntry, IoErrorKind, OpenMode, Vfs, VfsFile, join};
 pub(crate) const TMP: &str = "CURRENT.tmp";
 /// Enough for a slot with 120 value-log buckets, and small enough for a microcontroller.
 const SLOT_PIECE_BYTES: usize = 2048;
-/// A manifest of a database in which nothing was stored is shorter.
+/// Upper bound on the manifest size of a newly created database.
 const FRESH_MANIFEST_BYTES_MAX: u64 = 4096;
 
 /// Is there a database in `dir`? `false` means that one may be made there: `dir` is missing or empty, or holds
@@ -78,7 +78,7 @@ fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Resu
     })
 }
 
-/// What `CURRENT` says; an error if there is none.
+/// Reads `CURRENT`. Fails if it is missing.
 pub(super) fn read<V: Vfs>(fs: &V, dir: &str) -> Result<Current> {
     let entries = fs.list(dir).at("list", dir)?;
     match read_from(fs, dir, &entries)? {
@@ -117,7 +117,7 @@ pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Resu
             Err(m) => return Err(damaged(dir, SLOTS[0], m)),
         }
     };
-    // Both forms stand side by side only while a database moves to a file system of the other kind.
+    // Both forms coexist only while a database moves between file systems with and without atomic rename.
     Ok(match (single, slot) {
         (Some(single), Some(slot)) if slot.generation > single.generation => Some(slot),
         (Some(single), _) => Some(single),
@@ -149,7 +149,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<
         let (tmp, path) = (join(dir, TMP), join(dir, NAME));
         unlink_if_there(fs, &tmp)?;
         let file = fs.create(&tmp).at("create", &tmp)?;
-        // ORDER: the bytes are durable before the name is.
+        // ORDER: sync the contents before the rename.
         let written = file.write_at(&current.to_bytes(), 0).at("write", &tmp);
         if let Err(error) = written {
             drop(file);
@@ -164,17 +164,18 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<
         drop(file);
         fs.rename(&tmp, &path).at("rename", &path)?;
         sync_dir(fs, dir)?;
-        // What stands beside it is older, and read as such: failing to remove it must not look like failing to replace it.
+        // Leftover slots have a lower generation and are ignored, so failing to delete them must not fail the
+        // update.
         let _ = unlink_all(fs, dir, &SLOTS);
         return Ok(());
     }
-    // The slot with the older state first: the other one stays right until this one is.
+    // Overwrite the older slot first, so that one slot is always valid.
     let older = match SLOTS.map(|name| read_slot(fs, dir, name)) {
         [Some(a), Some(b)] if b < a => 1,
         [Some(_), None] => 1,
         _ => 0,
     };
-    // ORDER: the slot that stays is durable before the other one is touched: who wrote it may have died before its sync.
+    // ORDER: sync the newer slot before overwriting the older one. Its writer may have crashed before syncing it.
     let stays = join(dir, SLOTS[1 - older]);
     match fs.open(&stays, OpenMode::ReadWrite) {
         Ok(file) => {

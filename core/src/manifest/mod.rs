@@ -1,6 +1,6 @@
 //! The manifest: which files the database consists of, and how that changes atomically.
 //!
-//! Who may call it: the engine, under its install lock (one writer); tools open it read-only.
+//! The engine is the only writer, under its `install` lock. Tools open it read-only.
 //!
 //! Files in the database directory: `MANIFEST-NNNNNN` (see `formats::manifest`), and `CURRENT`, or the slots
 //! `CURRENT-A` and `CURRENT-B` where the file system cannot rename atomically (see `formats::current`).
@@ -9,23 +9,23 @@
 //!    the caller makes it after it has checked that every named file is there.
 //! 2. [`ManifestState`] is the fold of the edits. [`ManifestState::apply`] checks each against the rules; an edit that breaks
 //!    one is refused before it is written, and is damage when it is read.
-//! 3. After a failed write or sync the manifest is dead until the database is reopened. A full disk is different: the
-//!    part that was written is cut off again, durably, and the next append may succeed.
+//! 3. A failed write or sync poisons the manifest until the database is reopened. On a full disk, the partial write
+//!    is durably rolled back instead, and the next append may succeed.
 //!
 //! # Append
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. the group's frame is written behind the end | a torn or whole group; not acknowledged, so either is right |
+//! | a. the group's frame is appended | a torn or complete group; it was not acknowledged, so either is valid |
 //! | b. the file is synced | the group, always |
 //!
 //! # Rewrite, when the file grew past the threshold, and at the first write after an unclean stop
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. a new file with the whole state as group 0, synced | an unnamed file, removed by [`Manifest::sweep`] |
+//! | a. a new file with the whole state as group 0, synced | an orphan file, removed by [`Manifest::sweep`] |
 //! | b. the directory is synced | the same |
-//! | c. `CURRENT` names the new file, durably | the new state; the old file is unnamed |
+//! | c. `CURRENT` names the new file, durably | the new state; the old file is an orphan |
 //! | d. the old file is unlinked | nothing to do |
 //!
 //! After an unclean stop the bytes that were read may live in the page cache only, even if a sync of them failed.

@@ -1,6 +1,6 @@
-//! Reading a manifest: the groups of the file, and the decision whether its damaged end is torn or rotten.
+//! Manifest replay: reads the edit groups and distinguishes a torn tail from corruption.
 //!
-//! Who may call it: `store`, `salvage`, `current_file`, [`crate::Store`]. Writes nothing.
+//! Read-only. Used by `store`, `salvage`, `current_file` and [`crate::Store`].
 
 use alloc::format;
 
@@ -12,21 +12,21 @@ use crate::error::{Error, Result};
 use crate::frames::{Frames, Look};
 use crate::vfs::VfsFile;
 
-/// What a manifest holds.
+/// The result of replaying a manifest.
 pub(super) struct Replayed {
     pub state: ManifestState,
     /// Number of the next group.
     pub next_group: u64,
-    /// Length of the whole groups.
+    /// Total length of the valid groups.
     pub whole_bytes: u64,
-    /// Is there anything behind them?
+    /// Whether a torn tail follows them.
     pub torn: bool,
 }
 
-/// What [`replay_prefix`] gives.
+/// The result of [`replay_prefix`].
 pub(super) struct Prefix {
     pub state: ManifestState,
-    /// How many groups are whole.
+    /// Number of valid groups.
     pub groups: u64,
     /// Their length.
     pub whole_bytes: u64,
@@ -92,7 +92,7 @@ pub(crate) fn walk<F: VfsFile>(
     Ok(End { next_group, whole_bytes: at, torn: false })
 }
 
-/// The error for the frame at `at`, whose checksum is right and whose data is no group.
+/// The error for a frame at `at` that has a valid checksum but does not decode.
 pub(crate) fn undecodable(file: &str, at: u64, m: Malformed) -> Error {
     match m.what {
         UNKNOWN_EDIT | UNKNOWN_FORMAT => {
@@ -118,8 +118,7 @@ pub(crate) fn check_place(file: &str, group: &Group, db_id: u64, at: u64, number
     Ok(())
 }
 
-/// The longest whole prefix of a manifest, for repair: what [`replay`] refuses ends it. Without `db_id` the database
-/// is the one that group 0 names.
+/// Replays the longest prefix that [`replay`] would accept, for repair. Without `db_id`, uses the id in group 0.
 ///
 /// # Errors
 /// `Unsupported` for groups of a later format.
@@ -164,7 +163,7 @@ pub(super) fn replay_prefix<F: VfsFile>(
     Ok(Prefix { state, groups, whole_bytes: at, problem })
 }
 
-/// The frame at `at` does not check. It is a torn end if no whole group behind it says that it was synced.
+/// Classifies the invalid frame at `at`. It is a torn tail unless a later valid group records it as synced.
 ///
 /// Group 0 is synced before `CURRENT` names the file, so it cannot be torn.
 fn check_torn<F: VfsFile>(

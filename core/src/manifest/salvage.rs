@@ -1,6 +1,6 @@
-//! What a database is when its `CURRENT` or its manifest cannot be read whole. Writes nothing.
+//! Recovers the best available state from a corrupt `CURRENT` or manifest. Writes nothing.
 //!
-//! Who may call it: repair. Opening never comes here: it refuses what it cannot read.
+//! Used only by repair. A normal open fails instead.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -24,22 +24,22 @@ pub(crate) struct Problem {
     pub what: String,
     /// What that loses.
     pub lost: String,
-    /// Is the file there, and to be kept aside?
+    /// Whether the file exists and should be backed up.
     pub keep: bool,
 }
 
-/// What there is to know of a database.
+/// The salvaged database state.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Found {
     /// The state; `None` if no manifest has a readable start.
     pub state: Option<ManifestState>,
-    /// What the last clean close left, where `CURRENT` can be read.
+    /// The clean shutdown record, if `CURRENT` is readable and has one.
     pub clean: Option<CleanClose>,
-    /// The database's number, where `CURRENT` can be read.
+    /// The database id, if `CURRENT` is readable.
     pub db_id: Option<u64>,
     /// The state is older than the files: a manifest was cut or is lost.
     pub cut: bool,
-    /// The manifest ended in a group that was not written whole, as a crash leaves it.
+    /// Whether the manifest has a torn tail.
     pub torn: bool,
     /// What is wrong; empty if the manifest opens.
     pub problems: Vec<Problem>,
@@ -135,7 +135,7 @@ fn damaged_current<V: Vfs>(fs: &V, dir: &str, cause: &Error) -> Result<Vec<Probl
     Ok(problems)
 }
 
-/// The state of one manifest as far as it is whole, with what is wrong with it.
+/// Replays one manifest's valid prefix and records its problems.
 fn try_manifest<V: Vfs>(
     fs: &V,
     dir: &str,
@@ -170,7 +170,7 @@ fn try_manifest<V: Vfs>(
         let what = format!("use its first {groups} edit groups: expected {what} at byte {at}");
         problems.push(problem(what, &format!("the edits in the {behind} bytes from there on"), true));
     } else if named {
-        // Whole groups, and yet it does not open: it is not what the clean close left.
+        // All groups are valid but opening failed, so the file does not match the clean shutdown record.
         let what = format!("use its {groups} edit groups: {cause}");
         problems.push(problem(what, "later edits, if any", true));
     }

@@ -1,6 +1,6 @@
-//! What a database is: the fold of its manifest's edits, each checked against the rules.
+//! The database state that results from validating and applying the manifest's edits.
 //!
-//! Who may call it: anyone; it is plain data.
+//! Plain data; does no I/O.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -49,15 +49,15 @@ pub struct VlogSegmentState {
     pub size: u64,
 }
 
-/// What a database is.
+/// The database state recorded in the manifest.
 ///
 /// A value-log segment above its bucket's head may exist without being named here: it was started after the last
 /// edit. Its number is then higher than the head's.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ManifestState {
-    /// The database; 0 before the first edit.
+    /// The database id; 0 before the first edit.
     pub db_id: u64,
-    /// All families that ever were, dropped ones included: their numbers are not used again.
+    /// All column families, including dropped ones, whose ids are never reused.
     pub families: BTreeMap<CfId, Family>,
     /// The live tables.
     pub levels: [LevelTables; LEVELS],
@@ -65,9 +65,9 @@ pub struct ManifestState {
     pub wal_floor: u32,
     /// Tables hold every write up to this seq.
     pub flushed_seq: Seq,
-    /// No seq up to this one is given again. Never below `flushed_seq` or a table's highest seq.
+    /// Seqs up to this one are never reused. At least `flushed_seq` and every table's highest seq.
     pub last_seq: Seq,
-    /// The engine's time never goes below this, in Unix milliseconds.
+    /// The highest expiry cutoff that a flush or compaction has recorded, in Unix milliseconds.
     pub expiry_cut: u64,
     /// File numbers below this were given out. Always above every table's number.
     pub next_file_id: u64,
@@ -76,14 +76,14 @@ pub struct ManifestState {
     pub vlog_heads: BTreeMap<u16, u32>,
     /// The value-log segments, by (bucket, segment).
     pub vlog_segments: BTreeMap<(u16, u32), VlogSegmentState>,
-    /// Where the logs of raft groups stand.
+    /// The WAL pointers of Raft groups.
     pub raft: BTreeMap<u64, RaftPointer>,
-    /// Groups that were removed: what the log holds of them before this place is not needed. Forgotten once the log
-    /// floor is past it.
+    /// The removal positions of Raft groups, before which their WAL records are obsolete. An entry is dropped once
+    /// the WAL floor passes it.
     pub raft_removed: BTreeMap<u64, Position>,
     /// The regions of this store.
     pub regions: BTreeMap<u64, RegionMeta>,
-    /// Tables removed since the state was last written whole: their numbers must not come back.
+    /// Tables removed since the last manifest rewrite. Their numbers must not be reused.
     pub(super) retired: BTreeSet<TableId>,
 }
 
@@ -91,7 +91,7 @@ pub struct ManifestState {
 pub(crate) const BUILT_IN_FAMILIES: [(CfId, &str); 3] =
     [(CfId::DEFAULT, "default"), (CfId::LOCK, "lock"), (CfId::WRITE, "write")];
 
-/// Why an edit cannot be: its place in the group and the rule.
+/// An invalid edit's index in its group, and the rule it violates.
 type Broken = (usize, &'static str);
 
 impl ManifestState {
@@ -138,7 +138,7 @@ impl ManifestState {
         edits.push(Edit::Database { id: self.db_id });
         for (id, family) in &self.families {
             edits.push(Edit::CreateFamily { id: *id, name: family.name.clone() });
-            // At once, so that a later family may have taken the name.
+            // Drop it immediately, because a later family may reuse the name.
             if let Some(at_seq) = family.dropped_at {
                 edits.push(Edit::DropFamily { id: *id, at_seq });
             }
@@ -169,19 +169,19 @@ impl ManifestState {
         edits
     }
 
-    /// Is it the database `db_id`, with what every database has from its first group on?
+    /// Checks the database id and that the built-in column families exist.
     pub(super) fn check_database(&self, db_id: u64) -> core::result::Result<(), &'static str> {
         must(self.db_id == db_id, "the database that CURRENT names")?;
         let are_there = BUILT_IN_FAMILIES.iter().all(|(id, name)| self.family(name) == Some(*id));
         must(are_there, "the families default, lock and write")
     }
 
-    /// Was this table removed since the state was last written whole?
+    /// Whether the table was removed since the last manifest rewrite.
     pub(crate) fn is_retired(&self, id: TableId) -> bool {
         self.retired.contains(&id)
     }
 
-    /// After the state was written whole: earlier numbers are all below `next_file_id`.
+    /// Clears the removed set after a rewrite. Its numbers are all below `next_file_id`.
     pub(super) fn forget_retired(&mut self) {
         self.retired.clear();
     }
@@ -344,7 +344,7 @@ impl ManifestState {
     }
 }
 
-/// What the rules need to know of a group while it is applied.
+/// Validation state for the edit group being applied.
 #[derive(Default)]
 struct GroupScope {
     heads_before: BTreeMap<u16, u32>,

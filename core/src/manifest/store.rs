@@ -1,6 +1,6 @@
 //! The manifest file and its one writer.
 //!
-//! Who may call it: the engine, under its install lock. Write orders: see the tables in [`super`].
+//! The engine calls it under its `install` lock. See [`super`] for the write ordering.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -18,7 +18,7 @@ use crate::frames::Frames;
 use crate::planted::{self, Bug};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
-/// A manifest longer than this is rewritten, unless told otherwise.
+/// The default size above which the manifest is rewritten.
 pub const MANIFEST_REWRITE_BYTES: u64 = 4 << 20;
 /// A manifest that is longer than this is damaged.
 pub(super) const MANIFEST_BYTES_MAX: u64 = 1 << 32;
@@ -37,14 +37,14 @@ pub fn manifest_name(number: u64) -> String {
     format!("MANIFEST-{number:06}")
 }
 
-/// What [`Manifest::open`] gives.
+/// The result of [`Manifest::open`].
 pub struct Opened<V: Vfs> {
     /// The manifest, which holds the state.
     pub manifest: Manifest<V>,
-    /// What the last clean close left; `None` if the database was not closed cleanly.
+    /// The clean shutdown record; `None` after an unclean shutdown.
     pub clean: Option<CleanClose>,
-    /// The manifest ended in a group that was not written whole and is left out, at this offset. The state must
-    /// match the files all the same, and nothing may be swept.
+    /// The offset of a torn last group, which was ignored. The state must still match the files, and no orphan may
+    /// be deleted.
     pub torn_at: Option<u64>,
 }
 
@@ -57,7 +57,7 @@ pub struct Manifest<V: Vfs> {
     /// `None` for a read-only manifest, and before [`Manifest::begin_writes`].
     file: Option<V::File>,
     read_only: bool,
-    /// What was read may not be on the disk, or may not be written into.
+    /// Rewrite before appending, because the file may not be durable or has other hard links.
     rewrite_first: bool,
     torn: bool,
     len: u64,
@@ -88,7 +88,8 @@ impl<V: Vfs> Manifest<V> {
         Self::create_with(fs, dir, &edits)
     }
 
-    /// Makes the database that `edits` say, with `CURRENT` naming it. The files that they name are durable already.
+    /// Creates a manifest from `edits` and points `CURRENT` at it. The files they reference must already be
+    /// durable.
     ///
     /// # Errors
     /// As [`Manifest::create`]; [`Error::InvalidArgument`] for edits that break a rule.
@@ -227,7 +228,7 @@ impl<V: Vfs> Manifest<V> {
         Ok(())
     }
 
-    /// What the database is.
+    /// The database state recorded in the manifest.
     pub fn state(&self) -> &ManifestState {
         &self.state
     }
@@ -250,13 +251,14 @@ impl<V: Vfs> Manifest<V> {
     /// Adds a group of edits, durably.
     ///
     /// # Errors
-    /// `InvalidArgument` if an edit breaks a rule, and an I/O error `NoSpace`: nothing was changed. After any other
-    /// error it is not known whether the group survives, and the manifest takes no more.
+    /// `InvalidArgument` for an invalid edit, and `NoSpace`; neither changes anything. Other write errors poison
+    /// the manifest and leave the outcome unknown.
     pub fn append(&mut self, edits: &[Edit]) -> Result<()> {
         self.append_with(edits, true)
     }
 
-    /// [`Manifest::append`]; without `sync` the group is durable with the next one that is, or [`Manifest::sync`].
+    /// Like [`Manifest::append`]. Without `sync`, the group becomes durable at the next synced append or
+    /// [`Manifest::sync`].
     ///
     /// # Errors
     /// As [`Manifest::append`].
@@ -318,7 +320,7 @@ impl<V: Vfs> Manifest<V> {
     /// Makes every group durable that was added without a sync.
     ///
     /// # Errors
-    /// After an error the manifest takes no more.
+    /// A failed sync poisons the manifest.
     pub fn sync(&mut self) -> Result<()> {
         self.check_alive()?;
         if self.durable == self.len {
@@ -355,11 +357,11 @@ impl<V: Vfs> Manifest<V> {
         self.write_current()
     }
 
-    /// Removes manifest files that nothing names: what crashed rewrites left. Removes nothing in an open that cut a
-    /// torn end. Gives how many it removed.
+    /// Deletes orphan manifests left by interrupted rewrites and returns their count. Does nothing if this open
+    /// found a torn tail.
     ///
     /// # Errors
-    /// `Io`; the rest stays.
+    /// `Io`; the remaining files are left in place.
     pub fn sweep(&mut self) -> Result<usize> {
         self.check_alive()?;
         if self.torn || self.file.is_none() {
@@ -375,7 +377,7 @@ impl<V: Vfs> Manifest<V> {
         Ok(removed)
     }
 
-    /// Why the manifest takes no more, if so.
+    /// The error that poisoned the manifest, if any.
     pub fn dead(&self) -> Option<&str> {
         self.dead.as_deref()
     }
@@ -454,7 +456,8 @@ impl<V: Vfs> Manifest<V> {
         self.crc = crc::crc32c(&frame);
         self.next_group = 1;
         self.state.forget_retired();
-        // ORDER: the old file goes only now that CURRENT durably names the new one. If that fails, a sweep will.
+        // ORDER: delete the old file only once CURRENT durably names the new one. If this fails, a later sweep
+        // deletes it.
         if let Some(old) = old.filter(|_| !self.torn) {
             let _ = self.fs.unlink(&old);
         }
