@@ -1,4 +1,4 @@
-//! A data block in memory: verified, decompressed, and where its parts lie.
+//! A verified, decompressed data block and its layout.
 
 use alloc::vec::Vec;
 use core::ops::{Deref, Range};
@@ -17,14 +17,14 @@ use crate::sync::{AtomicU8, Ordering};
 pub struct Block {
     bytes: Vec<u8>,
     layout: Layout,
-    /// Hits in the cache that still count.
+    /// Saturating hit counter for cache eviction.
     uses: AtomicU8,
 }
 
-/// More hits than these tell nothing more.
+/// Cap on the hit counter.
 const USES_MAX: u8 = 3;
 
-/// So far behind the start of an entry a usual key has ended.
+/// Typical distance from an entry's start to the end of its key.
 const KEY_END_BYTES: usize = 32;
 
 /// Where a stored block comes from.
@@ -54,8 +54,8 @@ impl BlockOrigin<'_> {
     }
 }
 
-/// Gives `bytes` room for a block of `len` bytes. Blocks come in few sizes, so that an allocator finds the memory of one that was
-/// evicted fit for the next one, and does not search.
+/// Reserves `len` bytes, rounded up to a size class so that the allocator can reuse evicted blocks' memory without
+/// searching.
 pub(super) fn reserve_block(bytes: &mut Vec<u8>, len: usize) {
     let step = (len.next_power_of_two() / 16).clamp(1, 1024);
     bytes.reserve_exact(len.next_multiple_of(step).saturating_sub(bytes.len()));
@@ -66,7 +66,7 @@ impl Block {
         Self { bytes, layout, uses: AtomicU8::new(0) }
     }
 
-    /// It was found in the cache. Writes only while that is news; hits at once may count as one.
+    /// Counts a cache hit. Skips the write once saturated. Concurrent hits may count as one.
     #[inline]
     pub(super) fn note_use(&self) {
         let uses = self.uses.load(Ordering::Relaxed);
@@ -75,7 +75,7 @@ impl Block {
         }
     }
 
-    /// Were there hits? One less counts afterwards.
+    /// Decrements the hit counter and returns whether it was non-zero.
     pub(super) fn spend_use(&self) -> bool {
         let uses = self.uses.load(Ordering::Relaxed);
         self.uses.store(uses.saturating_sub(1), Ordering::Relaxed);
@@ -93,7 +93,7 @@ impl Block {
         Self::copy(&stored, Vec::new(), origin)
     }
 
-    /// Verifies a stored block and copies or decompresses it into `bytes`, whose old content goes.
+    /// Verifies a stored block and copies or decompresses it into `bytes`, overwriting them.
     pub(super) fn copy(stored: &[u8], mut bytes: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
         let (tag, body) = unseal(stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
         match origin.codec(tag)? {
@@ -113,7 +113,7 @@ impl Block {
         Ok(Self::new(bytes, layout))
     }
 
-    /// Gives the buffer back, to be filled again.
+    /// Returns the buffer for reuse.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         self.bytes
     }
@@ -128,19 +128,19 @@ impl Block {
         &self.layout
     }
 
-    /// [`BlockRef::find`], with fewer waits for memory.
+    /// [`BlockRef::find`] with prefetching.
     #[inline]
     pub(super) fn find(&self, key: KeyRef<'_>, hash: u64) -> core::result::Result<Option<Entry>, Malformed> {
         self.view().find_with_prefetch(key, hash, |runs| self.prefetch_runs(runs))
     }
 
-    /// [`BlockRef::seek_restart`], likewise.
+    /// [`BlockRef::seek_restart`] with prefetching.
     pub(super) fn seek_restart(&self, key: KeyRef<'_>) -> core::result::Result<usize, Malformed> {
         self.prefetch_runs(0..self.layout.restarts());
         self.view().seek_restart(key)
     }
 
-    /// Asks for one run, or for the first keys of several.
+    /// Prefetches one restart interval, or the first keys of several.
     #[inline]
     pub(super) fn prefetch_runs(&self, runs: Range<usize>) {
         if runs.len() == 1 {
@@ -155,8 +155,7 @@ impl Block {
         }
     }
 
-    /// Where in the block `part` lies, if it is a part of it (for instance the value of an entry that a read
-    /// showed with this block).
+    /// The range of `part` within the block, if it is a subslice, such as an entry's value.
     pub fn range_of(&self, part: &[u8]) -> Option<Range<usize>> {
         let start = (part.as_ptr() as usize).checked_sub(self.bytes.as_ptr() as usize)?;
         let end = start.checked_add(part.len())?;

@@ -24,13 +24,13 @@ use crate::vfs::VfsFile;
 pub struct TableOptions {
     /// A block is closed before its payload passes this many bytes; one entry may be larger.
     pub block_bytes: usize,
-    /// A whole key at least each so many keys.
+    /// Maximum number of keys between restart points.
     pub restart_interval: u32,
     /// Filter bits for each user key; 0 for no filter.
     pub bloom_bits_per_key: u32,
     /// Codec of the data blocks.
     pub compression: Compression,
-    /// Bytes that are collected before they are written.
+    /// Write buffer size in bytes.
     pub write_bytes: usize,
     /// The seqs that most entries will have: blocks store seqs in as few bytes as this range needs. An entry
     /// outside of it is fine and makes the rest of the table a little larger.
@@ -144,8 +144,8 @@ impl<F: VfsFile> TableBuilder<F> {
     /// Adds an entry: keys ascend, the entries of a key come newest first.
     ///
     /// # Errors
-    /// [`Error::Io`] of a write; every later call then fails too. [`Error::Corrupt`] for a pointer that is
-    /// none, and for entries out of order: that would make a table that lies.
+    /// [`Error::Io`] if a write fails, after which all calls fail. [`Error::Corrupt`] for an invalid value pointer
+    /// or out-of-order entries.
     ///
     /// # Panics
     /// If key, value or seq are above the limits.
@@ -167,7 +167,7 @@ impl<F: VfsFile> TableBuilder<F> {
                 (last.cf, theirs) < (key.cf, mine)
             };
             if !ascends {
-                // Merges read tables, and a table with right checksums may lie.
+                // A compaction input can be out of order despite valid checksums.
                 let what = "the input entries of this table are out of order";
                 return Err(self.failed.insert(Error::corrupt(&self.path, self.written, what)).clone());
             }
@@ -245,7 +245,7 @@ impl<F: VfsFile> TableBuilder<F> {
         }
         self.block.begin(&mut self.out, self.seq_base, self.seq_width);
         if !self.block.fits(seq) {
-            // Outside of the range that was promised: any seq fits from here on.
+            // The seq is outside the expected range. Use full-width seqs from here on.
             (self.seq_base, self.seq_width) = (Seq::ZERO, 7);
             self.out.truncate(self.out.len() - block::HEADER_BYTES);
             self.block.begin(&mut self.out, self.seq_base, self.seq_width);
@@ -298,7 +298,7 @@ impl<F: VfsFile> TableBuilder<F> {
         self.ranges.push(range.clone());
     }
 
-    /// Entries and range deletes so far.
+    /// Whether no entry or range tombstone has been added.
     pub fn is_empty(&self) -> bool {
         self.last_stamp.is_none() && self.ranges.is_empty()
     }

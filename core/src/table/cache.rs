@@ -1,16 +1,16 @@
 //! Block cache: bounded in bytes, in shards, resistant to scans.
 //!
-//! Cached blocks are found in the [`BlockSlots`] of their table. What the cache itself holds only decides who comes and who leaves.
+//! Lookups go through each table's [`BlockSlots`]. The cache itself handles only admission and eviction.
 //!
-//! While a shard has free space it takes every block. A full one turns a block away at its first miss: most are not asked for again, and
-//! eviction costs about as much as reading. So a scan pushes out nothing. A block that is soon missed again is taken; one that
-//! is missed again late, only in place of one that is not used. Blocks leave in the order in which they came; each hit, up to a
-//! bound, is worth another round.
+//! A shard with free space admits every block. A full shard rejects a block on its first miss, since most are never
+//! read again and an eviction costs about as much as a read. A scan therefore evicts nothing. A block that misses
+//! again soon is admitted; one that misses again late replaces only unused blocks. Eviction is FIFO with
+//! reinsertion: each hit, up to a cap, earns another pass through the queue.
 //!
 //! 1. A shard's `bytes` are those of its blocks, and at most its share of the capacity after each insert.
-//! 2. A full slot stands in the queue of its shard. The slots go with their table and give their bytes back: the queue only
-//!    knows where they were.
-//! 3. The hash is fixed: the same calls give the same content.
+//! 2. Every occupied slot is in its shard's queue. Dropping a table frees its slots and their charge; the queue
+//!    holds only weak references.
+//! 3. The hash is fixed, so the cache is deterministic.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
@@ -25,13 +25,13 @@ use crate::sync::{AtomicU64, Held, Mutex, MutexGuard, Ordering, thread_number};
 const SHARDS_MAX: usize = 64;
 const SHARD_BYTES_MIN: usize = 512 << 10;
 const COUNTERS: usize = 16;
-/// Time counts in blocks that a shard turns away. *Late* is before these are as many as it holds; *soon* is before they are one in
-/// so many of that, or [`SOON_MIN`].
+/// Time is measured in a shard's rejections. A second miss is *soon* within `blocks / SOON_SHARE` rejections (at
+/// least [`SOON_MIN`]), and *late* within `blocks`.
 const SOON_SHARE: usize = 8;
 const SOON_MIN: usize = 16;
 /// Blocks that are read together, see [`BlockCache::worth_reading`].
 const NEIGHBOURS: usize = 16;
-/// That needs one in so many bytes to be free, and free space for two blocks.
+/// Reading neighbours requires `1 / FREE_SHARE` of the shard to be free, and space for at least two blocks.
 const FREE_SHARE: usize = 16;
 
 /// Hits and misses of one class of reads.
@@ -54,7 +54,7 @@ pub struct CacheStats {
     pub blocks: usize,
     /// Bytes they hold.
     pub bytes: usize,
-    /// Blocks that had to leave.
+    /// Blocks evicted.
     pub evictions: u64,
 }
 
@@ -68,7 +68,7 @@ fn charge(block: &Block) -> usize {
     block.memory_bytes() + size_of::<Queued>()
 }
 
-/// What is freed outside the lock: a block that left, and its slots if their table went meanwhile.
+/// Dropped outside the lock: an evicted block, and its table's slots in case this is their last reference.
 type Freed = (Arc<BlockSlots>, Option<Arc<Block>>);
 
 #[derive(PartialEq, Eq)]
@@ -84,7 +84,7 @@ struct Shard {
     queue: VecDeque<Queued>,
     blocks: usize,
     bytes: usize,
-    /// Blocks that were turned away. It wraps.
+    /// Number of rejected blocks. Wraps around.
     refusals: u32,
     evictions: u64,
 }
@@ -92,7 +92,7 @@ struct Shard {
 #[repr(align(128))]
 struct Padded<T>(T);
 
-/// A power of two of them, at least one.
+/// The cache's shards. Their number is a power of two.
 pub(super) struct Shards(Box<[Padded<Mutex<Shard>>]>);
 
 impl Shards {
@@ -103,7 +103,7 @@ impl Shards {
         self.0[(hash >> 16) as usize & (self.0.len() - 1)].0.lock()
     }
 
-    /// A block goes with its table.
+    /// Releases the charge of a block whose table was dropped.
     pub(super) fn release(&self, table: u64, number: usize, block: &Block) {
         self.of(table, number).discharge(block);
     }
@@ -135,7 +135,7 @@ impl BlockCache {
         }
     }
 
-    /// The bound, in bytes.
+    /// The capacity in bytes.
     pub fn capacity(&self) -> usize {
         self.capacity
     }
@@ -174,7 +174,7 @@ impl BlockCache {
     /// Offers a block that was missed. Gives it back, or the one that another thread added in the meantime.
     pub(super) fn offer(&self, slots: &Arc<BlockSlots>, number: usize, block: Arc<Block>) -> Arc<Block> {
         let Some(slot) = slots.of(number) else { return block };
-        // Declared first, so dropped behind the lock.
+        // Declared first, so that it is dropped after the lock is released.
         let mut freed = Vec::new();
         let mut shard = self.shards.of(slots.table, number);
         if let Some(theirs) = slot.get() {
@@ -186,7 +186,7 @@ impl BlockCache {
         block
     }
 
-    /// Adds a block that nobody asked for. False if another one would have to leave for it.
+    /// Inserts a readahead block. Returns false if that would require an eviction.
     pub(super) fn add_spare(&self, slots: &Arc<BlockSlots>, number: usize, block: Block) -> bool {
         let mut shard = self.shards.of(slots.table, number);
         let has_space = shard.has_space(charge(&block));
@@ -219,13 +219,13 @@ impl Shard {
         bytes <= self.capacity - self.bytes
     }
 
-    /// Is a block of `bytes` taken into this slot? Then there is free space for it. If not, the slot remembers.
+    /// Decides whether to admit a block of `bytes`, evicting as needed. Records a rejection in the slot.
     fn admit(&mut self, slot: &BlockSlot, bytes: usize, freed: &mut Vec<Freed>) -> bool {
         let refused_at = slot.refused_at.swap(0, Ordering::Relaxed);
         if refused_at != 0 && bytes <= self.capacity {
             let since = self.refusals.wrapping_sub(refused_at) as usize;
             if since < (self.blocks / SOON_SHARE).max(SOON_MIN) {
-                // Readers may raise counters meanwhile: after so many turns nobody is spared.
+                // Readers may keep raising hit counters, so bound the number of second chances.
                 let mut spared = 4 * self.queue.len();
                 while !self.has_space(bytes) && self.turn(spared > 0, freed).is_some() {
                     spared = spared.saturating_sub(1);
@@ -256,7 +256,7 @@ impl Shard {
         self.bytes -= charge(block);
     }
 
-    /// The oldest block leaves, or goes another round if it has a hit to pay with and `may_spare`. `None` if there is none.
+    /// Evicts the oldest block, or requeues it if `may_spare` and it has a hit left. `None` if the queue is empty.
     fn turn(&mut self, may_spare: bool, freed: &mut Vec<Freed>) -> Option<Turn> {
         let queued = self.queue.pop_front()?;
         let Some(slots) = queued.slots.upgrade() else { return Some(Turn::Left) };

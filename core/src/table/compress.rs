@@ -29,10 +29,10 @@ pub(super) const fn name(codec: Compression) -> &'static str {
     }
 }
 
-/// Blocks in a row that did not shrink, from which on only one in so many is tried.
+/// After this many consecutive incompressible blocks, only one in this many is attempted.
 const IN_VAIN_MAX: u64 = 8;
 
-/// Data that does not shrink comes in long stretches, and trying takes a third of the time of a merge.
+/// Compression backoff. Incompressible data comes in long runs, and attempting it takes a third of compaction time.
 #[derive(Default)]
 pub(super) struct Tries {
     /// Blocks since the last one that shrank.

@@ -15,17 +15,17 @@ use crate::read::budget::ReadTier;
 use crate::sync::Held;
 use crate::vfs::Vfs;
 
-/// Neighbours of more stored bytes than these are not read together.
+/// Maximum size of one read of neighbouring blocks.
 const TOGETHER_BYTES_MAX: u64 = 128 << 10;
 
 impl Loaded {
-    /// Number of the first block that may hold `key` or a later one. Its place in the cache is on its way.
+    /// The first block that may hold `key` or a later key. Prefetches its cache slot.
     #[inline]
     pub(super) fn block_of(&self, key: KeyRef<'_>) -> usize {
         self.index.find_with_prefetch(key, |near| self.cached.prefetch(near))
     }
 
-    /// Asks for a part of block `i`, if that is cached.
+    /// Prefetches part of block `i`, if it is cached.
     #[inline]
     pub(super) fn prefetch(&self, i: usize, part: Part) {
         if let Some(slot) = self.cached.of(i) {
@@ -41,7 +41,7 @@ impl<V: Vfs> Table<V> {
         extent.ok_or_else(|| Error::corrupt(self.path(), 0, "the block number is out of range"))
     }
 
-    /// A block is at least a trailer and says of its first key what the index says.
+    /// Checks that the block and the index agree on whether its first key continues from the previous block.
     pub(super) fn agrees(&self, loaded: &Loaded, i: usize, offset: u64, layout: &Layout) -> Result<()> {
         if layout.continues() == loaded.index.continues(i) {
             return Ok(());
@@ -84,7 +84,8 @@ impl<V: Vfs> Table<V> {
         Ok(self.cache(loaded, i, Arc::new(block)))
     }
 
-    /// Block `i`, if the cache wants its neighbours too. One of those that is damaged is left to the read that needs it.
+    /// Reads block `i` with its neighbours if the cache has space for them. A corrupt neighbour is ignored until a
+    /// read needs it.
     pub(super) fn read_with_neighbours(
         &self,
         loaded: &Loaded,

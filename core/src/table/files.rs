@@ -1,8 +1,7 @@
 //! Open file handles of tables, bounded.
 //!
-//! A handle that was not used for a round of the clock is closed when another needs its place. A handle that
-//! is in use at that moment stays open until its reader is done, so the number of open files may pass the
-//! bound by the number of readers.
+//! Handles are evicted by the CLOCK algorithm. One that is in use stays open until its reader finishes, so the
+//! limit may be exceeded by the number of readers.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -21,7 +20,7 @@ struct Slot {
 #[derive(Default)]
 struct Inner {
     slots: Vec<Slot>,
-    /// Key and place in `slots`.
+    /// Maps a key to its index in `slots`.
     by_key: HashTable<(u64, usize)>,
     hand: usize,
 }
@@ -103,7 +102,7 @@ impl FileCache {
         drop(core::mem::take(&mut evicted));
         let file: Arc<dyn VfsFile> = match open() {
             Err(e) if e.kind == IoErrorKind::TooManyFiles => {
-                // Others may hold the limit; ours are the only ones that can be let go of.
+                // Other code may have exhausted the descriptors, but only this cache's can be closed.
                 self.close_all();
                 Arc::new(open()?)
             }

@@ -1,16 +1,16 @@
-//! The filters of open tables, bounded.
+//! A bounded cache of table filters.
 //!
-//! Who may call it: a table puts its filter here when it is loaded, asks it, and takes it back when it goes.
+//! A table registers its filter on load and removes it on drop.
 //!
-//! A filter has one of two homes. Up to half of the bound, filters *stay* with their table for as long as it is
-//! open: asking one is a plain read. The filters of all further tables stand on a *clock*: one that was not asked for
-//! a round of the hand leaves when another needs its room, and is read again on demand. Without a bound all stay.
+//! Up to half of the capacity, filters are *pinned* while their table is open, and probing one is a plain read.
+//! Further filters are evicted by the CLOCK algorithm and reloaded on demand. With no capacity limit, all are
+//! pinned.
 //!
-//! 1. The filters of both homes together are at most the bound after each call; one that does not fit beside those
-//!    that stay is not kept, and its table is searched without it.
-//! 2. Asking writes to a line that threads share only if the mark `used` is clear: once a round of the hand.
-//! 3. A filter that left is read again when the searches without it have cost about as much as reading it does. So a
-//!    bound that is too small costs at most about twice what having no filters costs.
+//! 1. The total size is within the capacity after every call. A filter that does not fit beside the pinned ones is
+//!    dropped, and its table is searched without it.
+//! 2. A probe writes to a shared cache line only if `used` is clear: once per clock sweep.
+//! 3. An evicted filter is reloaded once lookups without it have cost about as much as the reload. An undersized
+//!    cache thus costs at most about twice as much as having no filters.
 //! 4. The lock is a leaf. No file is read under it and no memory freed.
 
 use alloc::vec::Vec;
@@ -22,7 +22,7 @@ use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU64, AtomicUsize, Mutex, Order
 /// About what one search without a filter reads, in bytes.
 const SEARCH_BYTES: u64 = 4 << 10;
 
-/// The filters at one moment. Counts start at 0 with each open.
+/// Filter cache statistics. Counters reset on open.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FilterStats {
@@ -30,9 +30,9 @@ pub struct FilterStats {
     pub filters: usize,
     /// Bytes they hold.
     pub bytes: usize,
-    /// Filters that left because others needed their room.
+    /// Filters evicted.
     pub evictions: u64,
-    /// Filters that left and were read again.
+    /// Evicted filters that were reloaded.
     pub reloads: u64,
 }
 
@@ -40,17 +40,17 @@ pub struct FilterStats {
 pub(super) enum Home {
     /// The table has none, or it is too large to be kept.
     None,
-    /// Stays with the table.
+    /// Pinned while the table is open.
     Stays(Filter),
-    /// On the clock.
+    /// Evictable.
     Clock(Arc<Slot>),
 }
 
-/// The place of one filter on the clock.
+/// The cache slot of an evictable filter.
 pub(super) struct Slot {
     filter: ArcCell<Option<Filter>>,
     used: AtomicBool,
-    /// Bytes that searches without it have cost since it left.
+    /// Estimated bytes read by unfiltered lookups since the eviction.
     owed: AtomicU64,
     is_loading: AtomicBool,
     /// Index in the ring; `usize::MAX` when it is not there. Changed under the ring's lock only.
@@ -62,7 +62,7 @@ pub(super) struct Slot {
 const AWAY: usize = usize::MAX;
 
 impl Slot {
-    /// What the filter says of a key; `None` if it is not in memory.
+    /// Probes the filter; `None` if it was evicted.
     #[inline]
     pub(super) fn ask(&self, key_hash: u64) -> Option<bool> {
         let held = self.filter.load();
@@ -74,14 +74,14 @@ impl Slot {
         Some(filter.may_contain(key_hash))
     }
 
-    /// Is it worth reading again now? Counts one more search without it. At most one caller at a time is told yes, and
-    /// then calls [`Slot::loaded`] or [`Slot::postpone`].
+    /// Counts an unfiltered lookup and returns whether to reload the filter. Only one caller at a time gets true,
+    /// and must then call [`Slot::loaded`] or [`Slot::postpone`].
     pub(super) fn is_due(&self) -> bool {
         let owed = self.owed.fetch_add(SEARCH_BYTES, Ordering::Relaxed).saturating_add(SEARCH_BYTES);
         owed >= self.bytes as u64 && !self.is_loading.swap(true, Ordering::Acquire)
     }
 
-    /// The reading that [`Slot::is_due`] asked for is over, however it went.
+    /// Ends the reload that [`Slot::is_due`] requested, whether or not it succeeded.
     pub(super) fn loaded(&self) {
         self.owed.store(0, Ordering::Relaxed);
         self.is_loading.store(false, Ordering::Release);
@@ -102,9 +102,9 @@ impl Slot {
 struct Ring {
     slots: Vec<Arc<Slot>>,
     hand: usize,
-    /// Bytes of the filters on the clock.
+    /// Bytes of evictable filters.
     bytes: usize,
-    /// Filters that stay, and their bytes.
+    /// Count and bytes of pinned filters.
     staying: usize,
     staying_bytes: usize,
 }
@@ -133,7 +133,7 @@ impl Ring {
         Some(slot)
     }
 
-    /// Takes out the first filter that was not asked since the hand last passed it.
+    /// Evicts the first filter not probed since the clock hand last passed it.
     fn evict(&mut self) -> Option<Arc<Slot>> {
         // After one round all marks are clear, unless readers set them again meanwhile.
         for _ in 0..=2 * self.slots.len() {
@@ -159,12 +159,12 @@ impl FilterCache {
         }
     }
 
-    /// The bound, in bytes; 0 = none.
+    /// The capacity in bytes; 0 = unlimited.
     pub fn bound(&self) -> usize {
         self.bound
     }
 
-    /// Gives a filter that was just read a home.
+    /// Pins, caches or drops a newly read filter.
     pub(super) fn admit(&self, filter: Option<Filter>) -> Home {
         let Some(filter) = filter else { return Home::None };
         let bytes = filter.memory_bytes();
@@ -194,7 +194,7 @@ impl FilterCache {
         Home::Clock(slot)
     }
 
-    /// Puts a filter that was read again back.
+    /// Reinserts a reloaded filter.
     pub(super) fn put_back(&self, slot: &Arc<Slot>, filter: Filter) {
         self.reloads.fetch_add(1, Ordering::Relaxed);
         self.insert(slot, filter);
@@ -208,14 +208,14 @@ impl FilterCache {
         }
         let evicted = self.evict_for(&mut ring, slot.bytes);
         if ring.staying_bytes + ring.bytes + slot.bytes > self.bound {
-            // Those that stay leave too little room.
+            // Pinned filters leave too little space.
             return;
         }
         slot.at.store(ring.slots.len(), Ordering::Relaxed);
         slot.used.store(true, Ordering::Relaxed);
         ring.slots.push(slot.clone());
         ring.bytes += slot.bytes;
-        // Under the lock: who takes it out again empties it behind us.
+        // Store under the lock, so that an eviction cannot clear the slot first.
         slot.filter.store(filter);
         drop(ring);
         drop(evicted);
@@ -233,7 +233,7 @@ impl FilterCache {
         evicted
     }
 
-    /// The table of a filter goes.
+    /// Removes the filter of a dropped table.
     pub(super) fn remove(&self, home: &Home) {
         let mut ring = self.ring.lock();
         let gone = match home {
@@ -252,7 +252,7 @@ impl FilterCache {
         drop(gone);
     }
 
-    /// The filters now, and the counts.
+    /// Returns current statistics.
     pub fn stats(&self) -> FilterStats {
         let ring = self.ring.lock();
         FilterStats {

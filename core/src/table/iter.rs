@@ -21,8 +21,7 @@ use crate::vfs::Vfs;
 pub struct CursorOptions {
     /// Look for blocks in the cache and offer it what was read. Without it the cache is not touched.
     pub fill_cache: bool,
-    /// Bytes of one read, at most, when blocks are read one behind the other: it begins with 8 KiB and doubles. 0 reads each
-    /// by itself.
+    /// Maximum readahead in bytes for sequential reads. It starts at 8 KiB and doubles; 0 disables it.
     pub read_ahead: usize,
 }
 
@@ -42,7 +41,7 @@ impl Default for CursorOptions {
 /// Bytes of the first read ahead: a short scan needs no more.
 const FIRST_AHEAD_BYTES: usize = 8 << 10;
 
-/// Bytes of a cached block that are asked for ahead of the cursor, at most.
+/// Maximum bytes of a cached block to prefetch ahead of the cursor.
 const FETCHED_BYTES: usize = 1536;
 
 /// A cursor that owns its table. See [`Cursor`].
@@ -57,21 +56,21 @@ struct Open<'t, V: Vfs> {
     loaded: &'t Loaded,
 }
 
-/// Where a cursor stands. It is apart from the table, so that a move need not clone that: all threads would write its count.
+/// The cursor's position. Separate from the table so that a move need not clone its contended `Arc`.
 struct Walk {
     options: CursorOptions,
     tier: ReadTier,
     /// The block with the number `number`; only meaningful while there is one.
     block: Option<Arc<Block>>,
     number: usize,
-    /// The entry it stands on; `None` behind the key's last.
+    /// The current entry; `None` after the key's last.
     entry: Option<Entry>,
-    /// Offset in the block behind the entry.
+    /// The block offset after the current entry.
     next: usize,
     /// Where the first entry of the key lies.
     head_number: usize,
     head_at: usize,
-    /// The block's bytes before this offset were asked for, or need not be.
+    /// Bytes before this block offset need no further prefetching.
     fetched: usize,
     key: KeyBuf,
     valid: bool,
@@ -168,7 +167,7 @@ impl Walk {
             return Ok(());
         }
         let (offset, len) = open.table.block_extent(open.loaded, i)?;
-        // A block that nobody pinned and no cache holds gives its buffer to the next one.
+        // Reuse the previous block's buffer unless it is pinned or cached.
         let bytes = old.and_then(Arc::into_inner).map_or_else(Vec::new, Block::into_bytes);
         let sequential = offset == self.read_end;
         self.read(open.table, offset, len, sequential)?;
@@ -192,7 +191,7 @@ impl Walk {
         self.tier.check_len(len)?;
         let mut want = len;
         if sequential {
-            // Not behind the file: its length was checked when the index was loaded.
+            // Clamp to the file length, which was verified when the index was loaded.
             let left = table.meta().file_bytes.saturating_sub(offset);
             let ahead = self.next_ahead.min(self.options.read_ahead);
             want = want.max(ahead.min(usize::try_from(left).unwrap_or(usize::MAX)));
@@ -218,8 +217,8 @@ impl Walk {
         }
     }
 
-    /// To the key that starts at `at` of the current block; the key buffer holds the key before it, unless a
-    /// restart is there.
+    /// Moves to the key at offset `at` of the current block. The key buffer must hold the previous key, unless `at`
+    /// is a restart point.
     #[inline]
     fn enter(&mut self, loaded: Option<&Loaded>, at: usize) -> core::result::Result<(), Malformed> {
         let block = self.block.as_ref().ok_or(Malformed::new(at, "block"))?;
@@ -259,7 +258,7 @@ impl Walk {
         self.enter(Some(open.loaded), at).map_err(|m| self.damaged(open, m))
     }
 
-    /// Where the key behind the current one starts in this block, or the end of its entries.
+    /// Returns the offset of the next key in this block and the end of its entries; equal if there is no next key.
     #[inline]
     fn behind(&self) -> core::result::Result<(usize, usize), Malformed> {
         let block = self.block.as_ref().ok_or(Malformed::new(0, "block"))?;
@@ -285,7 +284,7 @@ impl Walk {
             if !open.loaded.index.continues(i) {
                 return self.enter_or(open, at);
             }
-            // The block begins with older versions of the key it stands on.
+            // The block begins with older versions of the current key.
             let first = self.block.as_ref().map(|block| block.view().entry(at));
             match first {
                 Some(Ok(first)) => self.next = first.next(),
@@ -303,7 +302,7 @@ impl Walk {
         open.loaded.index.find(KeyRef::new(self.key.cf, &successor)).saturating_sub(1)
     }
 
-    /// To the last key that starts before offset `before` of the current block.
+    /// Moves to the last key that starts before offset `before` of the current block.
     fn last_before<V: Vfs>(&mut self, open: &Open<'_, V>, before: usize) -> Result<()> {
         let Some(block) = &self.block else { return Ok(()) };
         let view = block.view();
@@ -319,7 +318,7 @@ impl Walk {
         }
     }
 
-    /// To the last key that starts in block `i` or before.
+    /// Moves to the last key that starts in or before block `i`.
     fn last_of<V: Vfs>(&mut self, open: &Open<'_, V>, mut i: usize, mut before: usize) -> Result<()> {
         loop {
             self.valid = false;
@@ -402,7 +401,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
     #[inline]
     fn next_key(&mut self) -> Result<()> {
         debug_assert!(self.walk.valid);
-        // The common case: the next entry stands in this block and has a new key.
+        // Fast path: the next entry is in this block and has a new key.
         if let Some(block) = &self.walk.block
             && self.walk.next < block.layout().entries_end()
             && !block.view().is_older(self.walk.next)
@@ -431,7 +430,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
 
     fn next_entry(&mut self) -> Result<()> {
         debug_assert!(self.walk.valid && self.walk.entry.is_some());
-        // The common case: this block says what follows.
+        // Fast path: the next entry is in this block.
         if let Some(block) = &self.walk.block
             && self.walk.next < block.layout().entries_end()
         {

@@ -1,4 +1,4 @@
-//! A value that is made on first use, by a step that may fail.
+//! Lazy initialization that may fail.
 
 use crate::error::Result;
 use crate::sync::Mutex;

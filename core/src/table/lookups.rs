@@ -1,7 +1,7 @@
-//! Counts of look-ups in tables: how many filters and indexes were asked, and how often one had to be read first.
+//! Counters of filter and index probes and their cache misses.
 //!
-//! A point read counts in a [`Lookups`] of its own, on its stack, and adds it up once at its end: one or two additions
-//! on a line that few threads share, however many tables it asked.
+//! A point read accumulates a [`Lookups`] on its stack and publishes it once. That costs a few additions on a
+//! rarely shared cache line, however many tables it probed.
 
 use crate::sync::{AtomicU64, Ordering};
 
@@ -9,20 +9,21 @@ const SHARDS: usize = 16;
 
 /// Counts of one point read, or sums of all.
 ///
-/// - *Filter hit rate*: the share of the filters asked for that were in memory, [`Lookups::filter_hit_rate`].
-/// - *Index hit rate*: the share of the indexes asked for that were in memory, [`Lookups::index_hit_rate`]. An index is
-///   asked for when the filter does not exclude the key. It is read with the first use of its table, then stays.
+/// - *Filter hit rate*: the fraction of filter probes that found the filter in memory,
+///   [`Lookups::filter_hit_rate`].
+/// - *Index hit rate*: the same for indexes, [`Lookups::index_hit_rate`]. An index is probed unless the filter
+///   excludes the key. It is loaded on the table's first use and then pinned.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lookups {
-    /// Filters that were asked for.
+    /// Filter probes.
     pub filters: u64,
-    /// Of these, those that excluded the key.
+    /// Filter probes that excluded the key.
     pub filter_excluded: u64,
-    /// Of these, those that were not in memory: read first, or done without.
+    /// Probes whose filter was not in memory, and was reloaded or skipped.
     pub filter_misses: u64,
-    /// Indexes that were asked for.
+    /// Index probes.
     pub indexes: u64,
-    /// Of these, those that were read first.
+    /// Index loads.
     pub index_misses: u64,
 }
 
@@ -31,12 +32,12 @@ fn share(of: u64, misses: u64) -> f64 {
 }
 
 impl Lookups {
-    /// Share of the filters asked for that were in memory; 0 if none was asked for.
+    /// The fraction of filter probes served from memory; 0 if there were none.
     pub fn filter_hit_rate(&self) -> f64 {
         share(self.filters, self.filter_misses)
     }
 
-    /// Share of the indexes asked for that were in memory; 0 if none was asked for.
+    /// The fraction of index probes served from memory; 0 if there were none.
     pub fn index_hit_rate(&self) -> f64 {
         share(self.indexes, self.index_misses)
     }

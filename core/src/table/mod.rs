@@ -1,7 +1,7 @@
 //! Tables: immutable sorted files.
 //!
-//! Who may call it: flush, compaction and ingest build them ([`TableBuilder`]); reads, compaction and check
-//! open them ([`Table`]). The bytes are described in `formats::{block, table, filter, table_props}`.
+//! Flush, compaction and ingest write them with [`TableBuilder`]; reads, compaction and check use [`Table`]. The
+//! format is in `formats::{block, table, filter, table_props}`.
 //!
 //! 1. A table never changes once its builder has finished it.
 //! 2. [`Table::new`] does no I/O. Index and filter are read and verified on first use, each block's checksum
@@ -9,7 +9,7 @@
 //! 3. A read that finds its block in the cache touches no file handle.
 //! 4. No lock of this module is held across a sync; a lock is held across reads only while one table's index
 //!    is loaded, and non-blocking reads never take that one.
-//! 5. Filters may leave the memory and be read again (`filters`); indexes stay with their table.
+//! 5. Filters may be evicted and reloaded (`filters`). Indexes are pinned while their table is open.
 
 mod block;
 mod build;
@@ -109,8 +109,8 @@ impl TableShared {
         self.pinned_bytes.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    /// A number for one open table, never given twice: two databases may share a cache, and a table number may
-    /// return after a repair.
+    /// A unique cache key for an open table. Table numbers will not do: databases may share a cache, and repair may
+    /// reuse a number.
     pub(crate) fn new_key(&self) -> u64 {
         self.next_key.fetch_add(1, Ordering::Relaxed)
     }

@@ -32,7 +32,7 @@ pub struct Table<V: Vfs> {
     fs: V,
     path: String,
     meta: TableMeta,
-    /// Value-log bytes that it names: the sum of a list that may be long.
+    /// Cached sum of the referenced value-log bytes, whose per-segment list may be long.
     value_bytes: u64,
     pub(super) shared: Arc<TableShared>,
     key: u64,
@@ -51,7 +51,7 @@ pub(super) struct Loaded {
     pub(super) filter_at: Range<u64>,
     pub(super) ranges: Arc<[RangeDelete]>,
     range_set: Arc<RangeSet>,
-    /// Of all but the filter.
+    /// Memory usage, excluding the filter.
     memory_bytes: usize,
 }
 
@@ -131,7 +131,7 @@ fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
 }
 
 impl<V: Vfs> Table<V> {
-    /// A table by its file and what the manifest says of it. Touches nothing yet.
+    /// Creates a handle from a path and manifest metadata. Does no I/O.
     pub fn new(fs: V, path: &str, meta: TableMeta, shared: Arc<TableShared>) -> Self {
         let key = shared.new_key();
         let path = path.to_string();
@@ -149,13 +149,13 @@ impl<V: Vfs> Table<V> {
         }
     }
 
-    /// Value-log bytes that it names.
+    /// Value-log bytes that the table references.
     #[inline]
     pub const fn value_bytes(&self) -> u64 {
         self.value_bytes
     }
 
-    /// Steps that scans made over its keys without seeing anything, since it was opened.
+    /// Number of invisible keys that scans skipped in this table since it was opened.
     #[inline]
     pub fn skipped(&self) -> u64 {
         self.skipped.load(Ordering::Relaxed)
@@ -165,9 +165,8 @@ impl<V: Vfs> Table<V> {
         self.skipped.fetch_add(steps, Ordering::Relaxed);
     }
 
-    /// What a table file says of itself, with its length and checksum: for ingest and repair, which have no
-    /// manifest to ask. Reads the whole file; [`Table::verify`] is still needed to trust its blocks. `id` is
-    /// 0.
+    /// Derives a table's metadata, length and checksum from its file, for ingest and repair. Reads the whole file,
+    /// but only [`Table::verify`] validates its blocks. `id` is 0.
     ///
     /// # Errors
     /// [`Error::Corrupt`], [`Error::Unsupported`] for a later format, [`Error::Io`].
@@ -179,7 +178,7 @@ impl<V: Vfs> Table<V> {
         Ok(TableMeta { file_bytes, checksum, props, ..TableMeta::default() })
     }
 
-    /// What the manifest says of it.
+    /// The table's manifest metadata.
     pub fn meta(&self) -> &TableMeta {
         &self.meta
     }
@@ -194,12 +193,12 @@ impl<V: Vfs> Table<V> {
         &self.fs
     }
 
-    /// Tells on which level it is, for the counters of the cache. 0 until told.
+    /// Sets the level used for cache statistics. Initially 0.
     pub fn set_level(&self, level: u32) {
         self.level.store(level, Ordering::Relaxed);
     }
 
-    /// The level it was last told to be on.
+    /// The level last set.
     pub fn level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }
@@ -208,7 +207,7 @@ impl<V: Vfs> Table<V> {
     /// nothing and is an error.
     ///
     /// # Errors
-    /// Those of the first load.
+    /// Fails if the table cannot be loaded.
     #[inline]
     pub fn may_contain(&self, key_hash: u64) -> Result<bool> {
         let loaded = self.loaded()?;
@@ -218,7 +217,7 @@ impl<V: Vfs> Table<V> {
         may
     }
 
-    /// As [`Table::may_contain`], for merges: counts as no look-up, and what cannot be read may hold anything.
+    /// Like [`Table::may_contain`], for compaction: does not count as a lookup, and returns true on error.
     pub(crate) fn may_hold(&self, key_hash: u64) -> bool {
         let answer = self
             .loaded()
@@ -258,7 +257,7 @@ impl<V: Vfs> Table<V> {
         Ok(may)
     }
 
-    /// The filter left the memory: reads it again if that is worth it, or does without.
+    /// Reloads and probes an evicted filter if a reload is due. Otherwise returns true.
     #[cold]
     fn ask_again(&self, loaded: &Loaded, key_hash: u64, tier: ReadTier) -> Result<bool> {
         let Home::Clock(slot) = &loaded.filter else { return Ok(true) };
@@ -299,7 +298,7 @@ impl<V: Vfs> Table<V> {
     /// The range deletes, ascending by family, start, end, seq.
     ///
     /// # Errors
-    /// Those of the first load; a table that has none is not loaded for this.
+    /// Fails if the table cannot be loaded. A table without range tombstones is not loaded.
     pub fn range_deletes(&self) -> Result<Arc<[RangeDelete]>> {
         if self.meta.props.range_deletes == 0 {
             return Ok(Arc::from([]));
@@ -310,7 +309,7 @@ impl<V: Vfs> Table<V> {
     /// The range deletes, cut into fragments.
     ///
     /// # Errors
-    /// Those of the first load.
+    /// Fails if the table cannot be loaded.
     pub fn range_set(&self) -> Result<Arc<RangeSet>> {
         self.range_set_from(ReadTier::Disk).cloned()
     }
@@ -319,7 +318,7 @@ impl<V: Vfs> Table<V> {
         Ok(&self.loaded_from(tier)?.range_set)
     }
 
-    /// Which share of the table's data lies in `lower..upper`, by blocks; 1 where it cannot be told.
+    /// The fraction of the table's blocks in `lower..upper`; 1 if unknown.
     pub fn share_of(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> f64 {
         match (self.blocks_in(lower, upper), self.loaded.get()) {
             (Ok(within), _) if within.is_empty() => 0.0,
@@ -331,7 +330,7 @@ impl<V: Vfs> Table<V> {
     /// Numbers of the blocks that may hold keys of `lower..upper`.
     ///
     /// # Errors
-    /// Those of the first load; a table outside of the range is not loaded for this.
+    /// Fails if the table cannot be loaded. A table outside the range is not loaded.
     pub(crate) fn blocks_in(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<Range<usize>> {
         let props = &self.meta.props;
         let end = upper.map(|upper| KeyRef::new(lower.cf, upper));
@@ -350,7 +349,7 @@ impl<V: Vfs> Table<V> {
         Ok(index.find(lower).min(to)..to)
     }
 
-    /// Cuts the blocks of `lower..upper` into pieces of `stride` blocks: a key behind each, and its bytes.
+    /// Visits the blocks of `lower..upper` in groups of `stride`, with each group's upper separator key and size.
     ///
     /// # Errors
     /// As [`Table::blocks_in`].
@@ -415,7 +414,7 @@ impl<V: Vfs> Table<V> {
         }
     }
 
-    /// Reads and verifies everything but the data blocks. The filter has no home yet.
+    /// Reads and verifies everything but the data blocks. The caller adds the filter to the cache.
     pub(super) fn load(&self) -> Result<(Loaded, Option<Filter>)> {
         let path = &self.path;
         let file = self.file()?;
@@ -498,7 +497,7 @@ impl<V: Vfs> Table<V> {
         BlockOrigin { file: &self.path, uid: self.meta.props.uid, offset }
     }
 
-    /// An entry as this table means it: a foreign table's have one seq.
+    /// Applies an ingested table's global seq to `entry`.
     #[inline]
     pub(super) fn stamped<'a>(&self, mut entry: EntryRef<'a>) -> EntryRef<'a> {
         if let Some(seq) = self.meta.global_seq {

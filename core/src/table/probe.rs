@@ -17,13 +17,13 @@ use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 impl<V: Vfs> Table<V> {
-    /// Adds up what a read counted in tables that share what this one does.
+    /// Adds a read's counts to the counters shared by all tables.
     #[inline]
     pub(crate) fn count_lookups(&self, counts: &Lookups) {
         self.shared.lookups.add(counts);
     }
 
-    /// Asks for the line of the filter that a lookup will read.
+    /// Prefetches the filter's cache line for a lookup.
     #[inline]
     pub(crate) fn prefetch_filter(&self, key_hash: u64) {
         if let Some(Home::Stays(filter)) = self.loaded.get().map(|loaded| &loaded.filter) {
@@ -31,7 +31,7 @@ impl<V: Vfs> Table<V> {
         }
     }
 
-    /// Where the cache has the block of `key`, if at all, unless a filter that is at hand excludes the key.
+    /// The cache slot for the block of `key`, unless a pinned filter excludes the key.
     #[inline]
     pub(crate) fn likely_slot(&self, key: KeyRef<'_>, key_hash: u64) -> Option<&BlockSlot> {
         let loaded = self.loaded.get()?;
@@ -41,10 +41,9 @@ impl<V: Vfs> Table<V> {
         loaded.cached.of(loaded.index.find(key)).inspect(|slot| prefetch::start_of(*slot))
     }
 
-    /// Shows `visit` the entries of exactly `key`, newest first, until it breaks, each with the block that it
-    /// lies in: a caller that keeps the block and [`Block::range_of`] the value has the value without a copy.
-    /// `key_hash` is `formats::key::key_hash` of the key. The filter is asked here; there is no need to call
-    /// [`Table::may_contain`] before.
+    /// Visits the entries of `key`, newest first, until `visit` breaks. Each comes with its block, so that the
+    /// caller can pin the value with [`Block::range_of`] instead of copying it. `key_hash` is
+    /// `formats::key::key_hash` of the key. This probes the filter, so [`Table::may_contain`] is unnecessary.
     ///
     /// # Errors
     /// `Corrupt`, `Unsupported` (a codec that is not compiled in), `Io`.
@@ -104,7 +103,7 @@ impl<V: Vfs> Table<V> {
             }
             let mut at = entry.next();
             if at == block.layout().entries_end() {
-                // More versions of the key may stand in the next block.
+                // More versions of the key may follow in the next block.
                 i += 1;
                 if !loaded.index.continues(i) {
                     return Ok(());

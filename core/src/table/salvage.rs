@@ -1,8 +1,7 @@
-//! Reads what can be read of a damaged table.
+//! Salvages the readable entries of a corrupt table.
 //!
-//! Who may call it: repair. A data block checks by itself (its checksum covers the table's uid and its place) and
-//! starts with a whole key, so each one can be read without the others. Where the index cannot be read, the end of
-//! a block is where its checksum comes out right.
+//! Used by repair. Data blocks are self-contained: each starts with a full key, and its checksum covers the table's
+//! uid and the block's offset. Without a readable index, block ends are found by searching for a matching checksum.
 //!
 //! Nothing that is delivered is a guess: entries come from blocks whose checksum is right, in ascending order and
 //! within the ranges that the manifest states.
@@ -24,7 +23,7 @@ use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 /// A file is read in pieces of this size, so that an unreadable sector costs no more than that.
 const PIECE_BYTES: usize = 4096;
-/// How far the end of a block is looked for from a start that may not be one.
+/// Maximum distance to search for a block's end from a candidate start.
 const BLOCK_SEARCH_BYTES: usize = 64 << 10;
 
 /// What was found in a damaged table.
@@ -40,13 +39,13 @@ pub(crate) struct Salvaged {
     pub ranges: Option<Vec<RangeDelete>>,
 }
 
-/// Takes an entry.
+/// Visitor for salvaged entries.
 pub(crate) type Take<'t> = &'t mut dyn FnMut(KeyRef<'_>, &EntryRef<'_>) -> Result<()>;
 
 /// Delivers to `take` every entry of the table at `path` that is in a whole block.
 ///
 /// # Errors
-/// What `take` gives; an I/O error that is not about the bytes of this file.
+/// Errors from `take`; I/O errors other than unreadable data.
 pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'_>) -> Result<Salvaged> {
     let bytes = read_what_can_be_read(fs, path)?;
     let mut walk =
@@ -97,7 +96,7 @@ fn footer_of(bytes: &[u8]) -> Option<Footer> {
     Footer::decode(bytes.get(at..)?, bytes.len() as u64).ok()
 }
 
-/// The body of a section that checks.
+/// The body of a section, if its checksum is valid.
 fn section(bytes: &[u8], uid: u128, range: core::ops::Range<u64>) -> Option<&[u8]> {
     let (start, end) = (usize::try_from(range.start).ok()?, usize::try_from(range.end).ok()?);
     let (codec, body) = nokv_formats::block::unseal(bytes.get(start..end)?, uid, range.start).ok()?;
@@ -130,7 +129,7 @@ fn ranges_of(
         let body = section(bytes, footer.uid, footer.ranges())?;
         return decode_range_deletes(body).ok().filter(fits).map(stamped);
     }
-    // Without a footer: the section that checks and holds as many.
+    // Without a footer, search for a valid section with the expected number of tombstones.
     let mut at = blocks_end.and_then(|end| usize::try_from(end).ok()).unwrap_or(0);
     let mut head = Vec::new();
     varint::encode(count, &mut head);
@@ -151,11 +150,11 @@ fn ranges_of(
     None
 }
 
-/// May a data block start here? Looked at before its end is searched for: else every byte of a damaged file would cost a
-/// search, and a long run of zeros hours.
+/// A cheap test for a plausible block start. Without it, every corrupt byte would trigger a checksum search, and a
+/// long run of zeros would take hours.
 fn may_be_block(rest: &[u8]) -> bool {
     let Some((header, first)) = rest.split_first_chunk::<HEADER_BYTES>() else { return false };
-    // Width of seqs, and the flag of a whole key; or the length that a compressed block will have.
+    // Expect a seq width and a restart flag, or a compressed block's uncompressed length.
     let is_plain = header[HEADER_BYTES - 1] <= 7 && first.first().is_some_and(|flags| flags & 0x80 != 0);
     is_plain || split_raw_len(rest).is_ok_and(|(raw_len, _)| raw_len > HEADER_BYTES)
 }
@@ -205,7 +204,7 @@ impl Walk<'_> {
 
     fn by_checksum(&mut self, bytes: &[u8]) -> Result<()> {
         let (mut at, mut lost_from) = (0, None);
-        // Behind the last entry come sections that hold no entries.
+        // Stop after the last entry; only metadata sections follow.
         while at < bytes.len() && self.found.entries < self.meta.props.entries() {
             let rest = bytes.get(at..).unwrap_or_default();
             let end = if may_be_block(rest) { sealed_end(bytes, at, self.meta.props.uid) } else { None };

@@ -1,10 +1,10 @@
-//! Where a table's cached blocks are found: one slot for each of its blocks.
+//! Per-table block cache slots, one for each block.
 //!
 //! A hit takes one load and writes nothing that threads share. Which slots are full is decided by [`super::cache`], under
 //! the lock of the block's shard.
 //!
-//! Filling or emptying a slot makes sure that no thread is just looking at it, which costs by the threads there are. So it is
-//! done for blocks that come and go alone, and never for a slot that stayed empty.
+//! Replacing or dropping a slot's content synchronizes with all readers, at a cost linear in the number of threads.
+//! Slots that stayed empty therefore skip it.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -17,14 +17,14 @@ use crate::sync::{ArcSlot, AtomicU32, AtomicUsize, Held, Ordering};
 
 /// The cached blocks of one open table, each in the slot of its number.
 pub(super) struct BlockSlots {
-    /// No other table ever has it.
+    /// The table's unique cache key.
     pub(super) table: u64,
     blocks: Box<[BlockSlot]>,
     /// Where they are charged.
     shards: Arc<Shards>,
 }
 
-/// The slot of one block. Its addresses are hints: with them, a block is asked for without a look at it.
+/// One block's cache slot. Its addresses are hints for prefetching the block without dereferencing it.
 #[derive(Default)]
 #[cfg_attr(feature = "std", repr(align(32)))]
 pub(crate) struct BlockSlot {
@@ -34,24 +34,24 @@ pub(crate) struct BlockSlot {
     /// Address and length of its bytes.
     start: AtomicUsize,
     len: AtomicU32,
-    /// When a full cache last turned the block away, by its shard's count of such misses; 0 for never.
+    /// The shard's rejection count when this block was last refused admission; 0 = never.
     pub(super) refused_at: AtomicU32,
 }
 
 impl BlockSlot {
-    /// The block, which is not touched yet.
+    /// Returns the block without accessing its memory.
     #[inline]
     pub(super) fn get(&self) -> Option<Held<Block>> {
         self.block.get()
     }
 
-    /// Was there a block a moment ago?
+    /// A racy check for whether the slot is occupied.
     #[inline]
     pub(super) fn seems_full(&self) -> bool {
         self.head.load(Ordering::Relaxed) != 0
     }
 
-    /// Puts a block here, or none; gives the one that was.
+    /// Replaces the block and returns the previous one.
     pub(super) fn replace(&self, block: Option<Arc<Block>>) -> Option<Arc<Block>> {
         self.head.store(block.as_ref().map_or(0, |block| Arc::as_ptr(block).addr()), Ordering::Relaxed);
         if let Some(block) = &block {
@@ -62,14 +62,14 @@ impl BlockSlot {
         self.block.replace(block)
     }
 
-    /// Asks for the block's head and for the `part` of its bytes. It counts as no use.
+    /// Prefetches the block's struct and `part` of its bytes. Does not count as a hit.
     #[inline]
     pub(crate) fn prefetch(&self, part: Part) {
         let head = self.head.load(Ordering::Relaxed);
         if head == 0 {
             return;
         }
-        // The counts of its `Arc` stand before it.
+        // The `Arc` reference counts precede the struct.
         prefetch::line(head - 2 * size_of::<usize>());
         prefetch::line(head + size_of::<Block>() - 1);
         let (start, len) = (self.start.load(Ordering::Relaxed), self.len.load(Ordering::Relaxed) as usize);
@@ -81,7 +81,7 @@ impl BlockSlot {
         prefetch::lines(start.wrapping_add(from), bytes);
     }
 
-    /// Asks for what the lookup of a key with this hash reads behind [`Part::End`].
+    /// Prefetches the entries that a lookup of this hash reads after [`Part::End`].
     #[inline]
     pub(crate) fn prefetch_entry(&self, key_hash: u64) {
         if let Some(block) = self.block.get() {
@@ -90,14 +90,14 @@ impl BlockSlot {
     }
 }
 
-/// What of a block is about to be read.
+/// The part of a block to prefetch.
 #[derive(Clone, Copy)]
 pub(crate) enum Part {
     /// The first entries.
     Start,
     /// Restarts and hash table, where a search begins.
     End,
-    /// The end, and entries from anywhere on, as by a scan. Of a block above the usual size only the end is asked for.
+    /// The whole block, for a scan. For an unusually large block, only the end.
     All,
 }
 
@@ -111,19 +111,19 @@ impl BlockSlots {
         Arc::new(Self { table, blocks: (0..blocks).map(|_| BlockSlot::default()).collect(), shards })
     }
 
-    /// That of block `number`.
+    /// The slot of block `number`.
     #[inline]
     pub(super) fn of(&self, number: usize) -> Option<&BlockSlot> {
         self.blocks.get(number)
     }
 
-    /// Those of `numbers` that there are.
+    /// The slots of `numbers`, clamped to the table.
     #[inline]
     pub(super) fn within(&self, numbers: Range<usize>) -> &[BlockSlot] {
         self.blocks.get(numbers.start..numbers.end.min(self.blocks.len())).unwrap_or_default()
     }
 
-    /// Asks for the slots of `numbers`.
+    /// Prefetches the slots of `numbers`.
     #[inline]
     pub(super) fn prefetch(&self, numbers: Range<usize>) {
         let slots = self.within(numbers);

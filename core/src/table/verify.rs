@@ -71,7 +71,7 @@ impl<V: Vfs> Table<V> {
         Error::corrupt(self.path(), offset, alloc::format!("expected {what}"))
     }
 
-    /// Is the key under the cursor found where it is?
+    /// Checks that the filter, the index and the hash index all lead to the current key.
     fn verify_key(&self, loaded: &Loaded, filter: Option<&Filter>, cursor: &TableCursor<V>) -> Result<()> {
         let (key, hash) = (cursor.key(), key_hash(cursor.key()));
         let (number, at) = cursor.head();
@@ -130,7 +130,7 @@ impl<V: Vfs> Table<V> {
         Ok(())
     }
 
-    /// Are the properties what was seen?
+    /// Checks the stored properties against those computed from the entries.
     fn compare(&self, loaded: &Loaded, mut seen: TableProps) -> Result<()> {
         let has_entries = seen.entries() > 0;
         for (i, range) in loaded.ranges.iter().enumerate() {
@@ -148,8 +148,8 @@ impl<V: Vfs> Table<V> {
         if seen.expiry_max == NEVER {
             seen.expiry_min = NEVER;
         }
-        // How long value-log records are is the value log's to say; that each pointer's segment is listed
-        // was checked above.
+        // Record lengths are defined by the value log and not checked here. Each pointer's segment was checked
+        // above.
         seen.live = self.meta().props.live.clone();
         if seen != self.meta().props {
             let at =
