@@ -1,10 +1,10 @@
-//! The same locks and cells, as the checkers `loom` (all schedules of something small) and `shuttle` (many schedules of
-//! something large) provide them. Only builds with `--cfg loom` or `--cfg shuttle` have this module.
+//! Synchronization primitives for the model checkers `loom` (exhaustive, small tests) and `shuttle` (randomized,
+//! large tests). Compiled only with `--cfg loom` or `--cfg shuttle`.
 //!
-//! Who may call it: the crates of this workspace, through their own `sync` modules. Invariants
-//! 1. Nothing here looks at the time or at the thread of the system: a schedule alone decides what happens.
-//! 2. A wait with a limit never sleeps for good: it lets others run some times and then says that the time is up. So
-//!    whoever relies on a limit to go on is never called stuck, and whoever relies on being woken must wait without.
+//! The workspace's crates use these through their own `sync` modules. Invariants:
+//! 1. Nothing depends on the clock or the OS thread, so the schedule alone determines a run.
+//! 2. A timed wait yields a few times and then times out. Code that relies on a timeout is thus never reported as
+//!    deadlocked, and code that relies on a wakeup must use an untimed wait.
 
 #[cfg(loom)]
 use loom as checker;
@@ -142,7 +142,7 @@ impl<T> ArcCell<T> {
     }
 }
 
-/// A place for an `Arc`, empty at first.
+/// An atomically replaceable `Option<Arc<T>>`, initially empty.
 pub struct ArcSlot<T>(Mutex<Option<Arc<T>>>);
 
 /// What [`ArcSlot::get`] gives.
@@ -155,19 +155,19 @@ impl<T> Default for ArcSlot<T> {
 }
 
 impl<T> ArcSlot<T> {
-    /// What is in it, for a short read.
+    /// The current value, for a short read.
     pub fn get(&self) -> Option<Held<T>> {
         self.0.lock().clone().map(Held::from)
     }
 
-    /// Puts `value` in it, or empties it; gives what was there.
+    /// Replaces the value and returns the previous one.
     pub fn replace(&self, value: Option<Arc<T>>) -> Option<Arc<T>> {
         core::mem::replace(&mut *self.0.lock(), value)
     }
 }
 
-/// A field that is written once, before a pointer to it is handed out. A read that is not ordered behind the write fails
-/// the test, with `loom`.
+/// A field written once before it is published. Under `loom`, a read that does not happen after the write fails the
+/// test.
 pub struct Fixed<T> {
     value: T,
     #[cfg(loom)]
@@ -204,29 +204,29 @@ pub fn thread_number() -> usize {
     0
 }
 
-/// A condition to wait for.
+/// A condition variable.
 #[cfg(shuttle)]
 #[derive(Debug, Default)]
 pub struct Condvar {
     base: base::Condvar,
-    /// Calls so far, for waits with a limit.
+    /// Notification count, for timed waits.
     calls: core::sync::atomic::AtomicU64,
 }
 
 #[cfg(shuttle)]
 impl Condvar {
-    /// Nobody waits.
+    /// Creates a condition variable.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Waits for a call.
+    /// Waits for a notification.
     pub fn wait<T>(&self, guard: &mut MutexGuard<'_, T>) {
         let held = guard.held.take().expect("a guard that does not wait");
         guard.held = Some(self.base.wait(held).unwrap_or_else(|poisoned| poisoned.into_inner()));
     }
 
-    /// Waits for a call for some time; false if none came (rule 2).
+    /// Waits with a simulated timeout (rule 2). Returns false if not notified.
     pub fn wait_some<T>(&self, guard: &mut MutexGuard<'_, T>) -> bool {
         use shuttle::rand::Rng;
         let seen = self.calls.load(Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! What builds use: `parking_lot` and `arc-swap` with `std`, spin locks without, and under Miri: `parking_lot` makes
-//! pointers from numbers when threads wait, which strict provenance forbids.
+//! Production primitives: `parking_lot` and `arc-swap` with `std`, spin locks without. Miri also uses spin locks,
+//! because `parking_lot` casts integers to pointers under contention, which strict provenance forbids.
 
 use super::Arc;
 
@@ -13,8 +13,8 @@ pub use parking_lot::{Mutex, MutexGuard, RwLock};
 #[cfg(any(not(feature = "std"), miri))]
 pub use spin::{Mutex, MutexGuard, RwLock};
 
-/// A field that is written once, before a pointer to it is handed out. It is the value itself; only `loom` asks, at each
-/// read, whether the write came before.
+/// A field written once before it is published. A plain value here; `loom` checks that each read happens after the
+/// write.
 #[repr(transparent)]
 pub struct Fixed<T>(T);
 
@@ -32,14 +32,14 @@ impl<T: Copy> Fixed<T> {
     }
 }
 
-/// A small number for the calling thread: threads count in turn, so few that run at once share one.
+/// A small id for the calling thread, assigned round-robin so that concurrent threads rarely share one.
 #[cfg(feature = "std")]
 #[inline]
 pub fn thread_number() -> usize {
     use core::cell::Cell;
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     std::thread_local!(static MINE: Cell<usize> = const { Cell::new(usize::MAX) });
-    // A thread that ends has no number any more: any will do.
+    // Thread-locals may be gone during thread exit. Any id will do then.
     MINE.try_with(|mine| match mine.get() {
         usize::MAX => {
             let number = NEXT.fetch_add(1, Ordering::Relaxed) % 1024;
@@ -122,7 +122,7 @@ impl<T> ArcCell<T> {
     }
 }
 
-/// A place for an `Arc`, empty at first. Looking into it writes to no line that readers share (with `std`).
+/// An atomically replaceable `Option<Arc<T>>`, initially empty. With `std`, loads write to no shared cache line.
 #[cfg(feature = "std")]
 pub struct ArcSlot<T>(arc_swap::ArcSwapOption<T>);
 
@@ -139,14 +139,14 @@ impl<T> Default for ArcSlot<T> {
 
 #[cfg(feature = "std")]
 impl<T> ArcSlot<T> {
-    /// What is in it, for a short read.
+    /// The current value, for a short read.
     #[inline]
     pub fn get(&self) -> Option<Held<T>> {
         let held = self.0.load();
         held.is_some().then(|| Held(held))
     }
 
-    /// Puts `value` in it, or empties it; gives what was there.
+    /// Replaces the value and returns the previous one.
     pub fn replace(&self, value: Option<Arc<T>>) -> Option<Arc<T>> {
         self.0.swap(value)
     }
@@ -172,7 +172,7 @@ impl<T> core::ops::Deref for Held<T> {
     }
 }
 
-/// A place for an `Arc`, empty at first.
+/// An atomically replaceable `Option<Arc<T>>`, initially empty.
 #[cfg(not(feature = "std"))]
 pub struct ArcSlot<T>(Mutex<Option<Arc<T>>>);
 
@@ -189,12 +189,12 @@ impl<T> Default for ArcSlot<T> {
 
 #[cfg(not(feature = "std"))]
 impl<T> ArcSlot<T> {
-    /// What is in it, for a short read.
+    /// The current value, for a short read.
     pub fn get(&self) -> Option<Held<T>> {
         self.0.lock().clone().map(Held::from)
     }
 
-    /// Puts `value` in it, or empties it; gives what was there.
+    /// Replaces the value and returns the previous one.
     pub fn replace(&self, value: Option<Arc<T>>) -> Option<Arc<T>> {
         core::mem::replace(&mut *self.0.lock(), value)
     }
