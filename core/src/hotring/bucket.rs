@@ -1,19 +1,16 @@
-//! Finding a key's node in its bucket, and giving it one.
+//! Lookup, insertion and replacement of keys in a bucket.
 //!
-//! Who may call it: `ring`. All of it may run on any number of threads at once.
+//! Used by `ring`. Thread-safe.
 //!
-//! **Places fill in order.** A bucket's places are a fixed sequence. A new key takes the first free one by a
-//! compare-and-swap of its tag; who loses looks at what was put there and goes on. A place that is taken never
-//! becomes free again (but by [`Bucket::clear`]), so all threads meet at the same first free place, and one key cannot
-//! come to stand in two.
+//! **Insertion.** A bucket's slots fill in a fixed order. A new key claims the first free one with a CAS on its
+//! tag; the loser of a race checks the winner's key and continues. Only [`Bucket::clear`] frees slots, so all
+//! threads agree on the first free one and no key gets two.
 //!
-//! **Then the coldest gives way** (only with a cap: without, the sequence goes on for ever). A touch of a key without
-//! a node takes the place of the bucket's coldest, of rank `m`, with a probability of `1 / (m + 1)`, and starts with a
-//! rank of `m + 1`, like the counters of Space-Saving, but seldom enough that passing keys do not push each other
-//! out (randomized admission: Ben Basat et al., INFOCOM 2017). A key that is touched often is
-//! drawn soon; a long tail of cold keys hardly moves anything. The draw is a mix of the bucket's own
-//! count of draws and the tag: the same touches in the same order give the same ring. One thread at a time changes
-//! hands in a bucket; the others do not wait, their touch counts as dropped.
+//! **Replacement** happens only with a node cap; otherwise the bucket grows. An untracked key replaces the coldest
+//! node, of rank `m`, with probability `1 / (m + 1)` and starts at rank `m + 1`. This is Space-Saving with
+//! randomized admission (Ben Basat et al., INFOCOM 2017): a hot key is admitted quickly, while a long tail of cold
+//! keys causes little churn. The random value mixes the bucket's draw count with the tag, so results are
+//! deterministic. One thread at a time replaces a node in a bucket; the others drop their touch instead of waiting.
 
 use alloc::boxed::Box;
 
@@ -25,17 +22,17 @@ use super::window;
 use crate::splitmix;
 use crate::sync::{AtomicU64, Mutex, Ordering};
 
-/// A bucket but for its nodes. On a line of its own: only touches of keys without a node write it.
+/// A bucket's admission state. It has its own cache line, which touches of tracked keys do not write.
 #[repr(align(64))]
 #[derive(Default)]
 pub(super) struct Door {
-    /// Held while a place changes hands, and while a key is marked as removed or the mark is taken off.
+    /// Held while replacing a node, and while setting or clearing a key's removed mark.
     pub(super) claim: Mutex<()>,
-    /// Rank of the coldest node when it was last looked for (a window word).
+    /// The cached rank of the coldest node, as a window word.
     coldest: AtomicU64,
-    /// Touches that found no place.
+    /// Touches of keys that were not admitted.
     pub(super) drops: AtomicU64,
-    /// Touches of keys that left.
+    /// Touches of evicted keys.
     pub(super) retired: AtomicU64,
 }
 
@@ -44,7 +41,7 @@ pub(super) struct Door {
 pub(super) struct Bucket<'r> {
     pub(super) head: &'r OnceBox<Head>,
     pub(super) door: &'r Door,
-    /// Places that it may have.
+    /// Maximum number of slots.
     pub(super) ways: usize,
     pub(super) window_slots: u32,
     pub(super) sample_mask: u64,
@@ -54,25 +51,25 @@ pub(super) struct Bucket<'r> {
 enum Probe<'r> {
     Here(At<'r>),
     Free(At<'r>),
-    /// There are no places yet.
+    /// No slots are allocated yet.
     NoHead,
-    /// So many groups of places end here, and there may be more.
+    /// The end of the allocated groups, with their count. The bucket may still grow.
     End(&'r OnceBox<Block>, usize),
     Full,
 }
 
-/// How a key came to its node.
+/// The result of finding or inserting a key.
 pub(super) enum Entered<'r> {
     Was(At<'r>),
-    /// Took a free place.
+    /// Took a free slot.
     New(At<'r>),
-    /// Took the place of another key.
+    /// Replaced another key.
     Instead(At<'r>),
     Dropped,
 }
 
 impl<'r> Bucket<'r> {
-    /// The node of `print`, if it is among the first: those that came early, so most of the hot ones.
+    /// Searches only the first group, which holds the earliest keys and so most hot ones.
     #[inline]
     pub(super) fn find_first(self, print: Print) -> Option<At<'r>> {
         self.head.get()?.group.find(print)
@@ -113,7 +110,7 @@ impl<'r> Bucket<'r> {
         }
     }
 
-    /// The node of `print`, which takes a place if it has none. For keys that [`Bucket::find_first`] does not find.
+    /// Finds or inserts `print`. The slow path after [`Bucket::find_first`].
     #[inline(never)]
     pub(super) fn enter(self, print: Print, key: KeyRef<'_>, tick: u32) -> Entered<'r> {
         let mut probe = self.locate(print);
@@ -133,7 +130,7 @@ impl<'r> Bucket<'r> {
                     self.head.get_or_fill(Box::new(Head { group, next: OnceBox::new() }));
                 }
                 Probe::End(link, groups) => {
-                    // As many again as there are; the last block ends where the places do.
+                    // Double the capacity, up to the limit.
                     let left = self.ways.div_ceil(GROUP) - groups;
                     link.get_or_fill(Block::new(groups.min(left), self.window_slots));
                 }
@@ -197,7 +194,7 @@ impl<'r> Bucket<'r> {
         head.map(|head| &head.group).into_iter().chain(blocks.flat_map(|block| block.groups.iter()))
     }
 
-    /// Shows every place that is taken.
+    /// Visits every occupied slot.
     pub(super) fn each(self, mut visit: impl FnMut(At<'r>)) {
         for group in self.groups() {
             for at in (0..GROUP).map(|way| group.at(way)) {
@@ -209,20 +206,20 @@ impl<'r> Bucket<'r> {
         }
     }
 
-    /// The coldest must be looked for again.
+    /// Invalidates the cached coldest rank.
     pub(super) fn forget_coldest(self) {
         self.door.coldest.store(0, Ordering::Relaxed);
     }
 
     /// Shifts every count.
     pub(super) fn decay(self, shift: u32) {
-        // No place changes hands meanwhile: what is cut is the count of one key.
+        // Block replacements, so that each decay applies to one key's count.
         let _claim = self.door.claim.lock();
         self.each(|at| at.decay(shift));
         self.forget_coldest();
     }
 
-    /// Frees every place; gives how many held a key. Touches that run meanwhile may be lost.
+    /// Frees every slot and returns the number of keys removed. Concurrent touches may be lost.
     pub(super) fn clear(self) -> u64 {
         let _claim = self.door.claim.lock();
         self.forget_coldest();
@@ -246,7 +243,7 @@ impl<'r> Bucket<'r> {
     }
 }
 
-/// Looks for `print` in the first `ways` places of `group`. `None`: these are taken by others.
+/// Searches the first `ways` slots of `group`. `None` if other keys occupy them all.
 #[inline]
 fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Probe<'r>> {
     for (way, tag) in group.tags.iter().enumerate() {
@@ -262,7 +259,7 @@ fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Probe<'r>> {
             return Some(Probe::Free(at));
         }
         let check = at.node().check.load(Ordering::Acquire);
-        // 0: being written; another key with the same tag is not worth waiting for.
+        // 0 means that an insert is in progress. Assume a match instead of waiting to rule out a tag collision.
         if check == print.check || check == 0 {
             return Some(Probe::Here(at));
         }

@@ -1,18 +1,19 @@
-//! What is kept of one key, and the blocks that nodes lie in.
+//! Per-key state and its memory layout.
 //!
 //! ```text
 //! bucket -> head: one group -> block: one group -> block: two -> block: four -> ...
 //!           group: 8 tags | 8 nodes | 8 windows      tag = half of the key's print; 0: the place is free
 //! ```
-//! Who may call it: `bucket`, `report`.
-//! 1. A node is never freed before its ring, so a reader that stands on one cannot dangle; what it holds may
-//!    change to another key under the reader, which then counts one touch for the wrong key and harms nothing else.
-//! 2. A touch is one addition. Without a window it is to `touches`, which only rises while a key holds the node: the
-//!    count is `touches - base`, and decay and removal write only `base`. With a window it is to a word of that, and
-//!    `touches` takes up what leaves the words, for the ring's total.
-//! 3. `base == REMOVED`: the key was removed. Its tag stays, so that it cannot come to stand in two places. The mark is
-//!    set and taken off under the bucket's claim: a place that just changes hands is never marked for its old key.
-//! 4. The key's bytes are for reports; touches compare prints (128 bits). Nobody waits for `key` while touching.
+//! Used by `bucket` and `report`.
+//! 1. Nodes live as long as their ring, so references cannot dangle. If a node is reassigned concurrently, at worst
+//!    one touch is counted for the wrong key.
+//! 2. A touch is one increment. Without a window it increments `touches`; the count is `touches - base`, and decay
+//!    and removal write only `base`. With a window it increments a window word, and `touches` accumulates expired
+//!    counts for the ring's total.
+//! 3. `base == REMOVED` marks a removed key. Its tag remains, so that the key cannot get a second slot. The mark
+//!    changes under the bucket's `claim` lock, so a reassigned slot is never marked for its old key.
+//! 4. Key bytes are kept only for reports; touches compare 128-bit fingerprints. Touching a tracked key never locks
+//!    `key`.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -26,14 +27,14 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// Nodes of a group.
 pub(super) const GROUP: usize = 8;
-/// Tag of a place whose node is being given to another key.
+/// The tag of a slot that is being reassigned.
 pub(super) const BUSY: u64 = u64::MAX;
 /// `base` of a key that was removed.
 pub(super) const REMOVED: u64 = u64::MAX;
 /// Longer keys are counted, but reports leave them out: their bytes are not kept.
 pub const REPORTED_KEY_BYTES_MAX: usize = 1024;
 
-/// What stands for a key: 128 bits of hash.
+/// A key's 128-bit fingerprint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Print {
     /// The tag: neither 0 nor [`BUSY`]. Its low bits decide sampling, those from bit 32 on choose the bucket.
@@ -52,18 +53,17 @@ impl Print {
 
 /// The state of one key.
 pub(super) struct Node {
-    /// Second half of the print; 0 while the key that took a free place is still being written.
+    /// Second half of the fingerprint; 0 while an insert is in progress.
     pub(super) check: AtomicU64,
     pub(super) touches: AtomicU64,
     pub(super) base: AtomicU64,
-    /// What the key was credited with when it took another key's place (a window word; tick 0 without a window).
-    /// Counts for its rank among the coldest only.
+    /// The rank inherited from the replaced key, as a window word (tick 0 without a window). Affects only eviction.
     pub(super) head_start: AtomicU64,
     /// Family and user key; empty when too long.
     pub(super) key: Mutex<Box<[u8]>>,
 }
 
-/// Nodes with their tags in front: finding one reads one line.
+/// A group of nodes whose tags share one cache line for searching.
 #[repr(C, align(64))]
 pub(super) struct Group {
     pub(super) tags: [AtomicU64; GROUP],
@@ -76,19 +76,19 @@ pub(super) struct Group {
 #[cfg(not(any(loom, shuttle)))]
 const _: () = assert!(size_of::<[AtomicU64; GROUP]>() == 64);
 
-/// The first group of a bucket, and the block behind it.
+/// A bucket's first group, and a link to the next block.
 pub(super) struct Head {
     pub(super) group: Group,
     pub(super) next: OnceBox<Block>,
 }
 
-/// More groups, and the block behind it.
+/// Overflow groups, and a link to the next block.
 pub(super) struct Block {
     pub(super) groups: Box<[Group]>,
     pub(super) next: OnceBox<Block>,
 }
 
-/// A node in its place. Two words: searches hand it on in registers.
+/// A reference to a slot. Two words, so that it is passed in registers.
 #[derive(Clone, Copy)]
 pub(super) struct At<'r> {
     group: &'r Group,
@@ -118,13 +118,13 @@ impl Group {
         }
     }
 
-    /// The place `way`, which is below [`GROUP`].
+    /// The slot `way`, which must be below [`GROUP`].
     #[inline]
     pub(super) const fn at(&self, way: usize) -> At<'_> {
         At { group: self, way }
     }
 
-    /// The place of `print`, if it is one of these and written whole.
+    /// The slot of `print`, if it is in this group and fully inserted.
     #[inline]
     pub(super) fn find(&self, print: Print) -> Option<At<'_>> {
         for (way, tag) in self.tags.iter().enumerate() {
@@ -173,7 +173,7 @@ impl<'r> At<'r> {
             && self.node().check.load(Ordering::Acquire) == print.check
     }
 
-    /// The key's print; `None` for a free place, and while the place changes hands.
+    /// The key's fingerprint; `None` if the slot is free or being reassigned.
     pub(super) fn print(self) -> Option<Print> {
         let tag = self.tag().load(Ordering::Acquire);
         let check = self.node().check.load(Ordering::Acquire);
@@ -197,7 +197,7 @@ impl<'r> At<'r> {
         }
     }
 
-    /// By what the coldest is chosen: the count and the head start, while that is in the window.
+    /// The eviction rank: the count plus the inherited rank, while that is within the window.
     pub(super) fn rank(self, tick: u32) -> u64 {
         let word = self.node().head_start.load(Ordering::Relaxed);
         self.count(tick) + u64::from(window::counted(word, tick, self.window().slots.max(1)))
@@ -208,7 +208,7 @@ impl<'r> At<'r> {
         *self.node().key.lock() = encoded(key);
     }
 
-    /// Shows `visit` the key of `print`, unless the place has another one by now or the key is too long.
+    /// Calls `visit` with the key of `print`, unless the slot was reassigned or the key was too long to store.
     pub(super) fn with_key<T>(
         &self,
         print: Print,
@@ -240,7 +240,7 @@ impl<'r> At<'r> {
         self.node().touches.load(Ordering::Relaxed) + self.window().all()
     }
 
-    /// Forgets counts and touches; gives the touches.
+    /// Resets the counters and returns the previous touch total.
     pub(super) fn reset(self, head_start: u64) -> u64 {
         let touches = self.node().touches.swap(0, Ordering::Relaxed);
         self.node().base.store(0, Ordering::Relaxed);

@@ -1,10 +1,10 @@
-//! A place that is filled once, by whoever comes first, and never waits.
+//! A lock-free, write-once box. The first writer wins.
 //!
-//! Who may call it: the blocks of a ring.
+//! Links the blocks of a ring.
 //! 1. The pointer is null, or came from `Box::into_raw` and is owned by the cell.
 //! 2. It changes once, from null, by a compare-and-swap; so a reference to what it points to is good for as long
 //!    as the cell is borrowed.
-//! 3. It is written with release and read with acquire: who sees the pointer sees what it points to, whole.
+//! 3. Release stores and acquire loads ensure that a thread that sees the pointer sees the initialized value.
 #![allow(unsafe_code)]
 
 use alloc::boxed::Box;
@@ -13,7 +13,7 @@ use core::ptr;
 
 use crate::sync::{AtomicPtr, Ordering};
 
-/// See the module.
+/// A lock-free, write-once box. The first writer wins.
 pub(super) struct OnceBox<T> {
     filled: AtomicPtr<T>,
     // Owns a `Box<T>`: as shareable as one that is handed out by reference.
@@ -30,7 +30,7 @@ impl<T> OnceBox<T> {
         Self { filled: AtomicPtr::new(ptr::null_mut()), owns: PhantomData }
     }
 
-    /// What it was filled with.
+    /// The value, if it is set.
     #[inline]
     pub(super) fn get(&self) -> Option<&T> {
         let at = self.filled.load(Ordering::Acquire);
@@ -39,7 +39,7 @@ impl<T> OnceBox<T> {
         unsafe { at.as_ref() }
     }
 
-    /// Fills it, unless another thread was first; gives what is in it.
+    /// Sets the value unless another thread already has, and returns the stored one.
     pub(super) fn get_or_fill(&self, value: Box<T>) -> &T {
         let new = Box::into_raw(value);
         let swapped = self.filled.compare_exchange(ptr::null_mut(), new, Ordering::AcqRel, Ordering::Acquire);

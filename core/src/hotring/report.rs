@@ -21,7 +21,7 @@ impl Found<'_> {
     }
 }
 
-/// All keys that count something; a key that is in several rings once, with the sum.
+/// All keys with a non-zero count, summed across the rings.
 fn collect<'r>(rings: &[&'r HotRing], now_ns: u64) -> Vec<Found<'r>> {
     let mut found = Vec::new();
     for ring in rings {
@@ -30,7 +30,7 @@ fn collect<'r>(rings: &[&'r HotRing], now_ns: u64) -> Vec<Found<'r>> {
             bucket.each(|at| {
                 let Some(print) = at.print() else { return };
                 let count = at.count(tick);
-                // Counted for another key if the place changed hands meanwhile.
+                // If the slot was reassigned meanwhile, the count belongs to another key.
                 if count > 0 && at.is(print) {
                     found.push(Found { print, count, at, seed: ring.seed() });
                 }
@@ -67,7 +67,7 @@ pub(super) fn top(rings: &[&HotRing], n: usize, now_ns: u64) -> Vec<HotKey> {
     for f in hotter.iter().filter(|f| f.count > bar) {
         top.extend(f.key().map(|key| HotKey { key, count: f.count }));
     }
-    // Of those that are just as hot as the last one, the first by key; the largest of them is on top of the heap.
+    // Break ties at the cutoff by smallest key, using a max-heap.
     let vacancies = n - top.len();
     let mut ties: BinaryHeap<KeyBuf> = BinaryHeap::new();
     for f in found.iter().filter(|f| f.count == bar) {

@@ -1,7 +1,6 @@
 //! One generation of a hot ring.
 //!
-//! Who may call it: any thread; nothing waits. Time is nanoseconds of a clock that never runs back; a thread that is
-//! a little late does no harm.
+//! Thread-safe. Times are nanoseconds of a monotonic clock; slightly stale values are harmless.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
@@ -14,10 +13,10 @@ use super::once::OnceBox;
 use super::{BITS_MAX, DEFAULT_BITS, RingOptions, RingStats, report};
 use crate::sync::{AtomicU64, Ordering};
 
-/// With a cap there are no more buckets than leave each so many nodes: the coldest is one of these.
+/// Minimum nodes per bucket under a cap, so that eviction has enough candidates.
 const WAYS_MIN: u64 = 16;
 
-/// What keys that come and go write: not on a line that every touch reads.
+/// Counters kept off the cache lines that every touch reads.
 #[repr(align(128))]
 #[derive(Default)]
 struct Counters {
@@ -74,12 +73,12 @@ impl HotRing {
         }
     }
 
-    /// Does it look at the time it is given?
+    /// Whether touches use their `now_ns` argument.
     pub const fn needs_time(&self) -> bool {
         self.options.window_slots > 0
     }
 
-    /// Counts a touch; gives the key's count with it, 0 if the key is not tracked.
+    /// Counts a touch and returns the key's new count; 0 if the key is not tracked.
     #[inline(always)] // A call would store the key and registers, and the addition waits for all stores.
     pub fn touch(&self, key: KeyRef<'_>, now_ns: u64) -> u64 {
         self.touch_print(self.print(key), key, now_ns)
@@ -94,7 +93,7 @@ impl HotRing {
         }
     }
 
-    /// Counts a touch and asks for nothing: cheaper than [`HotRing::touch`] with a window.
+    /// Counts a touch without computing the count. Cheaper than [`HotRing::touch`] with a window.
     #[inline]
     pub fn record(&self, key: KeyRef<'_>, now_ns: u64) {
         let tick = self.tick(now_ns);
@@ -103,9 +102,8 @@ impl HotRing {
         }
     }
 
-    /// Counts a touch unless the key is at `limit` (0 = no limit). Gives the count, and true if it was not counted for
-    /// the limit. Threads that touch the key at once never pass the limit together. A key that is not tracked is
-    /// not limited.
+    /// Counts a touch unless the key has reached `limit` (0 = no limit). Returns the count and whether the touch
+    /// was rejected. Concurrent touches cannot exceed the limit. Untracked keys are not limited.
     #[inline]
     pub fn touch_and_clamp(&self, key: KeyRef<'_>, limit: u64, now_ns: u64) -> (u64, bool) {
         self.clamp_print(self.print(key), key, limit, now_ns)
@@ -144,7 +142,7 @@ impl HotRing {
         self.counters.clamps.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Takes a touch back that was counted at `now_ns`, for what came to nothing after all.
+    /// Undoes a touch counted at `now_ns`, e.g. after a failed operation.
     pub fn untouch(&self, key: KeyRef<'_>, now_ns: u64) {
         let print = self.print(key);
         let Some(at) = self.bucket(print).find(print) else { return };
@@ -177,12 +175,12 @@ impl HotRing {
         report::above(&[self], threshold, now_ns)
     }
 
-    /// Forgets a key; false if it was not tracked. Its place is kept for it, or for the next key that needs one
-    /// at the cap.
+    /// Removes a key; false if it was not tracked. Its slot stays reserved until another key replaces it at the
+    /// cap.
     pub fn remove(&self, key: KeyRef<'_>) -> bool {
         let print = self.print(key);
         let bucket = self.bucket(print);
-        // The place does not change hands between the search and the mark: it would be another key's.
+        // Block replacements, so that the mark cannot land on another key.
         let _claim = bucket.door.claim.lock();
         let Some(at) = bucket.find(print) else { return false };
         *at.node().key.lock() = Box::default();
@@ -227,7 +225,7 @@ impl HotRing {
         }
     }
 
-    /// Looks at every node: not for each operation.
+    /// Computes statistics. Scans every node, so keep it off hot paths.
     pub fn stats(&self) -> RingStats {
         let (mut touches, mut drops) = (0u64, 0u64);
         for bucket in self.buckets() {
@@ -235,7 +233,7 @@ impl HotRing {
             touches += bucket.door.retired.load(Ordering::Relaxed);
             drops += bucket.door.drops.load(Ordering::Relaxed);
         }
-        // A key may be counted off before whoever brought it counted it.
+        // A removal may be counted before its insert, making the counter briefly negative.
         let nodes = (self.counters.nodes.load(Ordering::Relaxed) as i64).max(0) as u64;
         let interval = self.options.decay_interval_ns;
         RingStats {
@@ -364,11 +362,11 @@ impl HotRing {
         at.count(tick)
     }
 
-    /// A key that was removed is touched again. It stays removed for this touch if the bucket is just being changed.
+    /// Tracks a removed key again, unless the bucket is locked.
     #[cold]
     fn revive(&self, at: At<'_>, key: KeyRef<'_>) {
         let print = self.print(key);
-        // Whoever takes the place for another key first looks whether the mark is there, and counts accordingly.
+        // A replacement checks the removed mark under this lock to keep the node count right.
         let Some(_claim) = self.bucket(print).door.claim.try_lock() else { return };
         if !at.is(print) {
             return;
@@ -382,7 +380,7 @@ impl HotRing {
     }
 }
 
-/// What left the window words counts on in the ring's total.
+/// Adds expired window counts to the node's touch total.
 #[inline]
 fn keep_passed(at: At<'_>, passed: u32) {
     if passed > 0 {

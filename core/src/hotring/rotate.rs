@@ -1,12 +1,12 @@
 //! A ring of two generations.
 //!
-//! Each interval the active generation becomes the warm one, and the one before it starts anew, empty: keys
-//! that went cold are forgotten without anything being aged, and a key that stays hot is known through the change.
+//! At each interval, the active generation becomes the warm one, and the old warm one is cleared and becomes
+//! active. Cold keys drop out without per-key ageing, and hot keys stay tracked across the rotation.
 //! - frequency of a key: the larger of its two counts;
 //! - lists: the sum of the two, key by key.
 //!
-//! Who may call it: any thread. The two rings stand in fixed places, so a touch takes no reference to the active one; a
-//! thread that is late by a generation touches the warm one, which still counts.
+//! Thread-safe. Both rings have fixed addresses, so a touch needs no reference counting. A touch that races with a
+//! rotation lands in the warm ring and still counts.
 
 use alloc::vec::Vec;
 
@@ -15,7 +15,7 @@ use nokv_formats::KeyRef;
 use super::{HotKey, HotRing, RingOptions, RingStats, report};
 use crate::sync::{AtomicU64, Ordering};
 
-/// See the module. Without an interval it is one ring.
+/// A hot ring with two generations, or one if rotation is off.
 #[derive(Debug)]
 pub struct RotatingRing {
     even: HotRing,
@@ -38,7 +38,7 @@ impl RotatingRing {
         }
     }
 
-    /// Does it look at the time that touches are given?
+    /// Whether touches use their `now_ns` argument.
     #[inline]
     pub const fn needs_time(&self) -> bool {
         self.even.needs_time()
@@ -53,7 +53,7 @@ impl RotatingRing {
         }
     }
 
-    /// Counts a touch; gives the key's frequency with it.
+    /// Counts a touch and returns the key's new frequency.
     #[inline]
     pub fn touch(&self, key: KeyRef<'_>, now_ns: u64) -> u64 {
         let (active, warm) = self.generations();
@@ -63,7 +63,7 @@ impl RotatingRing {
         warm.map_or(count, |warm| count.max(warm.frequency_print(print, now_ns)))
     }
 
-    /// Counts a touch and asks for nothing.
+    /// Counts a touch without computing the frequency.
     #[inline]
     pub fn record(&self, key: KeyRef<'_>, now_ns: u64) {
         self.generations().0.record(key, now_ns);
@@ -83,7 +83,7 @@ impl RotatingRing {
         (count.max(warm), limited)
     }
 
-    /// Takes a touch back that was counted at `now_ns`.
+    /// Undoes a touch counted at `now_ns`, e.g. after a failed operation.
     pub fn untouch(&self, key: KeyRef<'_>, now_ns: u64) {
         self.generations().0.untouch(key, now_ns);
     }
@@ -135,7 +135,7 @@ impl RotatingRing {
         }
         let (active, warm) = self.generations();
         if passed > 1 {
-            // Nothing of the last whole interval is left.
+            // More than one interval has passed, so the active generation is stale too.
             active.clear();
         }
         if let Some(warm) = warm {

@@ -7,12 +7,12 @@
 //! 1. A word whose tick lies outside of the window counts nothing; nobody has to clear it.
 //! 2. A touch adds one to the word of its tick, or starts that word anew. No touch is lost, also when two threads
 //!    start the word at once. A count stops at [`COUNT_MAX`].
-//! 3. Ticks are compared by their distance, so that their turning over does no harm. A word that nobody touched
-//!    for exactly 2^32 ticks would count again: with slots of a millisecond after 49 days, for one window.
+//! 3. Tick comparison tolerates wraparound. A word untouched for exactly 2^32 ticks counts again for one window:
+//!    after 49 days with 1 ms slots.
 
 use crate::sync::{AtomicU64, Ordering};
 
-/// Where a slot stops counting.
+/// The count at which a slot saturates.
 pub(super) const COUNT_MAX: u32 = u32::MAX;
 
 /// Packs a word.
@@ -37,8 +37,7 @@ pub(super) struct Window<'r> {
     pub(super) slots: u32,
 }
 
-/// The word after one touch at `tick`. A thread that comes late, with an older tick than the word's, counts for
-/// the word's.
+/// The word after one touch at `tick`. A touch with an older tick counts towards the word's current tick.
 #[inline]
 const fn touched(old: u64, tick: u32) -> u64 {
     let behind = ((old >> 32) as u32).wrapping_sub(tick);
@@ -68,7 +67,7 @@ impl<'r> Window<'r> {
         self.words.iter().map(|word| u64::from(counted(word))).sum()
     }
 
-    /// Counts one touch at `tick`. Gives what the word counted for a slot that has passed.
+    /// Counts a touch at `tick`. Returns the expired count that it overwrote, if any.
     #[inline]
     pub(super) fn add(self, tick: u32) -> u32 {
         let Some(word) = self.word_of(tick) else { return 0 };
@@ -82,7 +81,8 @@ impl<'r> Window<'r> {
         }
     }
 
-    /// Counts one touch unless the window holds `limit`. Gives the sum, whether it did not count, and as `add`.
+    /// Counts a touch unless the sum has reached `limit`. Returns the sum, whether it was rejected, and the expired
+    /// count.
     #[inline]
     pub(super) fn add_below(self, tick: u32, limit: u64) -> (u64, bool, u32) {
         let Some(word) = self.word_of(tick) else { return (0, false, 0) };
@@ -107,7 +107,7 @@ impl<'r> Window<'r> {
         let _ = word.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
-    /// Halves every count `shift` times; gives what is gone.
+    /// Halves every count `shift` times and returns the total removed.
     pub(super) fn decay(self, shift: u32) -> u64 {
         let mut gone = 0;
         for word in self.words {
@@ -120,18 +120,18 @@ impl<'r> Window<'r> {
         gone
     }
 
-    /// All that the words count, of whatever time.
+    /// The sum of all words, including expired ones.
     pub(super) fn all(self) -> u64 {
         self.words.iter().map(|word| u64::from(word.load(Ordering::Relaxed) as u32)).sum()
     }
 
-    /// Forgets everything; gives all that was counted.
+    /// Clears all words and returns their sum.
     pub(super) fn clear(self) -> u64 {
         self.words.iter().map(|word| u64::from(word.swap(0, Ordering::Relaxed) as u32)).sum()
     }
 }
 
-/// What a word counted that was started anew.
+/// The old word's count if its tick was replaced; otherwise 0.
 #[inline]
 const fn passed(old: u64, new: u64) -> u32 {
     if old >> 32 == new >> 32 { 0 } else { old as u32 }
