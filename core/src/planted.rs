@@ -22,12 +22,12 @@ pub enum Bug {
     /// The directory is not synced between the rewritten manifest and the `CURRENT` that names it. A power cut leaves
     /// `CURRENT` alone: the database does not open.
     ManifestNameNotSynced,
-    /// `CURRENT.tmp` is renamed to `CURRENT` before its bytes are synced. A power cut leaves an empty `CURRENT`.
+    /// `CURRENT.tmp` is renamed to `CURRENT` before its bytes are synced. A power failure leaves an empty `CURRENT`.
     CurrentNotSynced,
-    /// An edit of the manifest counts as durable without a sync. A power cut takes the edit, and the log that it
+    /// An edit of the manifest counts as durable without a sync. A power failure takes the edit, and the log that it
     /// replaced is gone: flushed writes are lost.
     EditNotSynced,
-    /// A sync makes the log durable and not the value log before it. A power cut leaves pointers without values:
+    /// A sync makes the log durable and not the value log before it. A power failure leaves pointers without values:
     /// acknowledged large values are lost.
     PointerBeforeValue,
     /// A flush or GC installs tables before syncing the values they point to. A power failure leaves dangling

@@ -261,7 +261,7 @@ pub trait VfsFile: Send + Sync + 'static {
     fn map(&self, len: u64) -> IoResult<Box<dyn VfsMap>>;
 }
 
-/// A writable map of a file. Stores reach the kernel at once and survive the death of the process; they are
+/// A writable map of a file. Stores reach the kernel at once and survive a process crash; they are
 /// durable after [`VfsMap::flush`]. Reads of the file see them.
 pub trait VfsMap: Send + Sync + 'static {
     /// Copies `bytes` to `offset`. Must lie within the map. Callers never store overlapping ranges at once.

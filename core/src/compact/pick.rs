@@ -18,7 +18,7 @@
 //! Newer data that is not compacted (newer tables of the set, or ingest n above level n) remains above `to`. The
 //! key range grows only through tables at `to`, and anything above them in the added part is newer.
 //!
-//! # Why it comes to an end
+//! # Termination
 //! Each choice moves data deeper, merges several tables of an ingest set into one, or rewrites a table to drop
 //! expired entries or tombstones that no lower level or snapshot needs. A rewrite resets the table's scan skip
 //! count.

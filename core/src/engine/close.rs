@@ -3,7 +3,7 @@
 //! | step | crash after it leaves |
 //! |---|---|
 //! | a. memtables flushed | a flushed database |
-//! | b. value log synced, log sealed | an unclean stop with nothing to replay |
+//! | b. value log synced, log sealed | an unclean shutdown with nothing to replay |
 //! | c. manifest edit {log floor, value-log segments} | the same |
 //! | d. log segments below the floor unlinked | the same |
 //! | e. CURRENT with the clean mark | a clean database |

@@ -7,7 +7,7 @@
 //! | b. first log segment, durable | the same; the segment holds nothing and is made anew |
 //! | c. manifest edit {log floor 1} | an empty database |
 //! | any database: d. the torn tail of the log zeroed and removed | a shorter torn tail, the same prefix |
-//! | e. manifest rewritten, or CURRENT without its clean mark | an unclean stop with nothing lost |
+//! | e. manifest rewritten, or CURRENT without its clean mark | an unclean shutdown with nothing lost |
 //! | f. orphan tables, collected value-log segments and unfinished WAL segments deleted | fewer of them |
 //!
 //! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.

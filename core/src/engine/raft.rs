@@ -69,7 +69,7 @@ struct Live {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The pointers of all raft groups, by group.
+    /// The pointers of all Raft groups, by group.
     pub fn raft_pointers(&self) -> Vec<RaftPointer> {
         self.raft.lock().values().copied().collect()
     }
@@ -188,7 +188,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Copies the live records of a group to the end of the log and moves its pointer there, so that the segments
-    /// which held them can be released. Gives how many were copied. See the module for the order of writes.
+    /// which held them can be released. Returns how many were copied. See the module for the order of writes.
     ///
     /// # Errors
     /// [`Error::Busy`] if the group is written to or its pointer moves all the while: try again.
@@ -274,7 +274,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(next)
     }
 
-    /// Records a change of raft groups, with the log floor that it allows, and releases the log below.
+    /// Records a change of Raft groups, with the log floor that it allows, and releases the log below.
     fn record_group(&self, install: &mut Install<V>, mut edits: Vec<Edit>) -> Result<()> {
         let next = self.check_edits(install, &edits)?;
         let gone = edits.iter().find_map(|edit| match edit {

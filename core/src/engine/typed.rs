@@ -32,11 +32,11 @@ use crate::write::WriteBatch;
 /// The kind of a typed record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum RecordKind {
-    /// Entries of a raft group.
+    /// Entries of a Raft group.
     RaftEntries,
-    /// Hard state of a raft group.
+    /// Hard state of a Raft group.
     RaftState,
-    /// Snapshot mark of a raft group.
+    /// Snapshot mark of a Raft group.
     RaftSnapshot,
     /// A kind of the user's own, from 128 on.
     Other(u8),
@@ -157,7 +157,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// [`Engine::log`] for one batch, with `sections` in the same log record: all of it is there after a crash, or
-    /// nothing. Gives where the record starts.
+    /// nothing. Returns where the record starts.
     ///
     /// # Errors
     /// As [`Engine::log`] and [`Engine::append_typed`]; nothing was logged then.
@@ -348,7 +348,7 @@ impl KeptRecords {
         kept
     }
 
-    /// Gives the typed records of one log record that are kept.
+    /// Visits the retained typed records of one WAL record.
     ///
     /// Copies are skipped unless the group's pointer references them, since their rewrite never committed. Hard
     /// states are the exception: a copy was the latest state when it was made.

@@ -38,7 +38,7 @@ pub struct WatchdogOptions {
     pub max_batch: usize,
     /// Warn when Raft records reach this fraction of all records; 0 = never.
     pub warn_ratio: f64,
-    /// Segments with raft records above which it warns; 0 = never.
+    /// Segments with Raft records above which it warns; 0 = never.
     pub warn_segments: u64,
     /// Segments that a group may lag behind the active one without a warning; 0 = never warns. Counts also when the
     /// watchdog is off.
@@ -65,7 +65,7 @@ pub struct Inputs<'a> {
     pub segments: &'a [(u32, RecordCounts)],
     /// The active segment, which is never deleted.
     pub active: u32,
-    /// Segments below this one are not needed by any memtable or raft pointer.
+    /// Segments below this one are not needed by any memtable or Raft pointer.
     pub floor: u32,
 }
 
@@ -76,11 +76,11 @@ pub struct Decision {
     pub remove_below: Option<u32>,
     /// Obsolete segments.
     pub removable: usize,
-    /// Segments with raft records.
+    /// Segments with Raft records.
     pub segments_with_raft_records: usize,
     /// Obsolete segments with Raft records.
     pub removable_raft_segments: usize,
-    /// Share of raft records among all, from 0 to 1; 0 of an empty log.
+    /// Share of Raft records among all, from 0 to 1; 0 of an empty log.
     pub typed_record_ratio: f64,
     /// Whether Raft records exceed a warning threshold.
     pub warn: bool,
@@ -131,7 +131,7 @@ pub fn decide(inputs: &Inputs<'_>, options: &WatchdogOptions) -> Decision {
     decision
 }
 
-/// How far raft groups lag behind the log.
+/// How far Raft groups lag behind the log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct RaftStatus {
     /// Groups.
@@ -183,11 +183,11 @@ pub struct WalStatus {
     pub segments_removed: u64,
     /// Record counts of the WAL.
     pub record_counts: RecordCounts,
-    /// Segments with raft records.
+    /// Segments with Raft records.
     pub segments_with_raft_records: u64,
     /// Obsolete segments with Raft records.
     pub removable_raft_segments: u64,
-    /// Share of raft records among all.
+    /// Share of Raft records among all.
     pub typed_record_ratio: f64,
     /// Whether Raft records exceed a warning threshold.
     pub typed_record_warning: bool,
@@ -279,7 +279,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// How far raft groups lag. Takes no lock that is held across I/O.
+    /// How far Raft groups lag. Takes no lock that is held across I/O.
     pub fn raft_status(&self) -> RaftStatus {
         let (tally, active) = match &self.batch_log {
             Some(batch_log) => (batch_log.tally(), batch_log.end().segment),

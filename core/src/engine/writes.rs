@@ -175,7 +175,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// [`Engine::log`], with `extra` sections in the log record of the first batch; gives the last record.
+    /// [`Engine::log`], with `extra` sections in the log record of the first batch; returns the last record.
     pub(crate) fn log_locked(
         &self,
         commit: &mut Commit<I>,

@@ -6,8 +6,8 @@
 //! ```text
 //!  key -> print (128 bits of hash) -> bucket -> nodes, 8 tags to a cache line
 //!                                               found:  count it
-//!                                               free:   take the place
-//!                                               full:   maybe take the place of the coldest (see `bucket`)
+//!                                               free:   take the slot
+//!                                               full:   maybe replace the coldest (see `bucket`)
 //! ```
 //! 1. A count never exceeds the key's true touches in the window since its admission, except for touches that race
 //!    with a node replacement.

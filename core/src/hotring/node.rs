@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! bucket -> head: one group -> block: one group -> block: two -> block: four -> ...
-//!           group: 8 tags | 8 nodes | 8 windows      tag = half of the key's print; 0: the place is free
+//!           group: 8 tags | 8 nodes | 8 windows      tag = half of the key's print; 0: the slot is free
 //! ```
 //! Used by `bucket` and `report`.
 //! 1. Nodes live as long as their ring, so references cannot dangle. If a node is reassigned concurrently, at worst

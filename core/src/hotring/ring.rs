@@ -165,12 +165,12 @@ impl HotRing {
         self.bucket(print).find(print).map_or(0, |at| at.count(self.tick(now_ns)))
     }
 
-    /// The hottest keys, by falling count, then by key.
+    /// The hottest keys, by descending count, then by key.
     pub fn top_n(&self, n: usize, now_ns: u64) -> Vec<HotKey> {
         report::top(&[self], n, now_ns)
     }
 
-    /// All keys with a count of at least `threshold`, by falling count, then by key.
+    /// All keys with a count of at least `threshold`, by descending count, then by key.
     pub fn keys_above(&self, threshold: u64, now_ns: u64) -> Vec<HotKey> {
         report::above(&[self], threshold, now_ns)
     }
@@ -195,7 +195,7 @@ impl HotRing {
         was_there
     }
 
-    /// Runs a decay if one is due; call it now and then. `unix_s`: the time for [`RingStats::last_decay_unix`].
+    /// Runs a decay if one is due; call it periodically. `unix_s`: the time for [`RingStats::last_decay_unix`].
     /// Intervals that were missed are made up for.
     pub fn maintain(&self, now_ns: u64, unix_s: u64) {
         let interval = self.options.decay_interval_ns;

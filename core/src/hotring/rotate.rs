@@ -96,7 +96,7 @@ impl RotatingRing {
         warm.map_or(count, |warm| count.max(warm.frequency_print(print, now_ns)))
     }
 
-    /// The hottest keys by the sum of both generations, by falling count, then by key.
+    /// The hottest keys by the sum of both generations, by descending count, then by key.
     pub fn top_n(&self, n: usize, now_ns: u64) -> Vec<HotKey> {
         match self.generations() {
             (active, Some(warm)) => report::top(&[active, warm], n, now_ns),
@@ -104,7 +104,7 @@ impl RotatingRing {
         }
     }
 
-    /// All keys with a sum of at least `threshold`, by falling count, then by key.
+    /// All keys with a sum of at least `threshold`, by descending count, then by key.
     pub fn keys_above(&self, threshold: u64, now_ns: u64) -> Vec<HotKey> {
         match self.generations() {
             (active, Some(warm)) => report::above(&[active, warm], threshold, now_ns),
@@ -119,7 +119,7 @@ impl RotatingRing {
         active.remove(key) || was_warm
     }
 
-    /// Rotates and decays if due; call it now and then.
+    /// Rotates and decays if due; call it periodically.
     pub fn maintain(&self, now_ns: u64, unix_s: u64) {
         self.even.maintain(now_ns, unix_s);
         let Some(odd) = &self.odd else { return };

@@ -19,7 +19,7 @@
 //! | a. the group's frame is appended | a torn or complete group; it was not acknowledged, so either is valid |
 //! | b. the file is synced | the group, always |
 //!
-//! # Rewrite, when the file grew past the threshold, and at the first write after an unclean stop
+//! # Rewrite, when the file grew past the threshold, and at the first write after an unclean shutdown
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -28,7 +28,7 @@
 //! | c. `CURRENT` names the new file, durably | the new state; the old file is an orphan |
 //! | d. the old file is unlinked | nothing to do |
 //!
-//! After an unclean stop the bytes that were read may live in the page cache only, even if a sync of them failed.
+//! After an unclean shutdown the bytes that were read may live in the page cache only, even if a sync of them failed.
 //! They are therefore not trusted to be on the disk: they are written anew, into a new file.
 //!
 //! # `CURRENT`, with atomic rename
@@ -39,7 +39,7 @@
 //! | b. renamed over `CURRENT` | the old or the new |
 //! | c. the directory is synced | the new |
 //!
-//! # `CURRENT`, without
+//! # `CURRENT`, without atomic rename
 //!
 //! | step | crash after it leaves |
 //! |---|---|
@@ -50,9 +50,9 @@
 //!
 //! | step | crash after it leaves |
 //! |---|---|
-//! | a. the engine has synced log, value log and manifest | an unclean stop |
+//! | a. the engine has synced log, value log and manifest | an unclean shutdown |
 //! | b. `CURRENT` with the clean block replaces the one without | a clean database |
-//! | c. the next open replaces it by one without, before it writes anything else | an unclean stop |
+//! | c. the next open replaces it by one without, before it writes anything else | an unclean shutdown |
 //!
 //! # Known limit
 //!

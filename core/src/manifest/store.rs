@@ -206,7 +206,7 @@ impl<V: Vfs> Manifest<V> {
         Ok(Opened { manifest, clean, torn_at })
     }
 
-    /// The first write of an open: marks the database as not closed cleanly, and after an unclean stop writes the
+    /// The first write of an open: marks the database as not closed cleanly, and after an unclean shutdown writes the
     /// manifest anew. The caller has checked that the files are as the state says, and writes to none of them
     /// before. Does nothing the second time.
     ///

@@ -144,7 +144,7 @@ impl RangeSet {
         (before.last().map(|f| KeyRef::new(f.cf, &f.end)), start)
     }
 
-    /// How many range deletes [`RangeSet::to_deletes`] gives.
+    /// How many range deletes [`RangeSet::to_deletes`] returns.
     pub(crate) fn pieces(&self) -> usize {
         self.fragments.iter().map(|f| f.seqs.len()).sum()
     }

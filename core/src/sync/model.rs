@@ -117,7 +117,7 @@ impl<T> RwLock<T> {
 /// An `Arc` that is replaced as a whole.
 pub struct ArcCell<T>(Mutex<Arc<T>>);
 
-/// What [`ArcCell::load`] gives: derefs to `T`.
+/// What [`ArcCell::load`] returns: derefs to `T`.
 pub type ArcGuard<T> = Arc<T>;
 
 impl<T> ArcCell<T> {
@@ -145,7 +145,7 @@ impl<T> ArcCell<T> {
 /// An atomically replaceable `Option<Arc<T>>`, initially empty.
 pub struct ArcSlot<T>(Mutex<Option<Arc<T>>>);
 
-/// What [`ArcSlot::get`] gives.
+/// What [`ArcSlot::get`] returns.
 pub type Held<T> = super::Kept<T>;
 
 impl<T> Default for ArcSlot<T> {

@@ -63,7 +63,7 @@ pub fn thread_number() -> usize {
 #[cfg(feature = "std")]
 pub struct ArcCell<T>(arc_swap::ArcSwap<T>);
 
-/// What [`ArcCell::load`] gives: derefs to the `Arc`.
+/// What [`ArcCell::load`] returns: derefs to the `Arc`.
 #[cfg(feature = "std")]
 pub type ArcGuard<T> = arc_swap::Guard<Arc<T>>;
 
@@ -95,7 +95,7 @@ impl<T> ArcCell<T> {
 #[cfg(not(feature = "std"))]
 pub struct ArcCell<T>(Mutex<Arc<T>>);
 
-/// What [`ArcCell::load`] gives: derefs to `T`.
+/// What [`ArcCell::load`] returns: derefs to `T`.
 #[cfg(not(feature = "std"))]
 pub type ArcGuard<T> = Arc<T>;
 
@@ -126,7 +126,7 @@ impl<T> ArcCell<T> {
 #[cfg(feature = "std")]
 pub struct ArcSlot<T>(arc_swap::ArcSwapOption<T>);
 
-/// What [`ArcSlot::get`] gives: derefs to the `Arc`.
+/// What [`ArcSlot::get`] returns: derefs to the `Arc`.
 #[cfg(feature = "std")]
 pub struct Held<T>(arc_swap::Guard<Option<Arc<T>>>);
 
@@ -176,7 +176,7 @@ impl<T> core::ops::Deref for Held<T> {
 #[cfg(not(feature = "std"))]
 pub struct ArcSlot<T>(Mutex<Option<Arc<T>>>);
 
-/// What [`ArcSlot::get`] gives.
+/// What [`ArcSlot::get`] returns.
 #[cfg(not(feature = "std"))]
 pub type Held<T> = super::Kept<T>;
 

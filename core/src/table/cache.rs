@@ -171,7 +171,7 @@ impl BlockCache {
         from..missing.last().unwrap_or(from).max(number) + 1
     }
 
-    /// Offers a block that was missed. Gives it back, or the one that another thread added in the meantime.
+    /// Offers a block that was missed. Returns it, or the one that another thread added in the meantime.
     pub(super) fn offer(&self, slots: &Arc<BlockSlots>, number: usize, block: Arc<Block>) -> Arc<Block> {
         let Some(slot) = slots.of(number) else { return block };
         // Declared first, so that it is dropped after the lock is released.

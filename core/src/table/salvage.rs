@@ -286,7 +286,7 @@ impl Walk<'_> {
     }
 }
 
-/// Brings the key of the entry at `at` into `key`, which holds the key before it; gives where the next entry starts.
+/// Brings the key of the entry at `at` into `key`, which holds the key before it; returns where the next entry starts.
 fn next_key(block: &Block, at: usize, key: &mut KeyBuf) -> core::result::Result<usize, Malformed> {
     let view = block.view();
     let entry = view.entry(at)?;

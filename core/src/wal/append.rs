@@ -16,8 +16,8 @@ use crate::vfs::Vfs;
 pub(super) const UNSEALED_MAX: usize = 4;
 
 impl<V: Vfs> Log<V> {
-    /// Appends a record with log index `log_index`, 0 for none. It survives the death of the process when this
-    /// returns, and a power cut after the next [`Log::sync`].
+    /// Appends a record with log index `log_index`, 0 for none. It survives a process crash when this
+    /// returns, and a power failure after the next [`Log::sync`].
     ///
     /// For lookups by log index, a record supersedes all earlier records with the same or a higher index.
     ///

@@ -33,7 +33,7 @@ impl Drop for Pin<'_> {
 }
 
 impl<V: Vfs> Log<V> {
-    /// Copies the newest sealed segment and its index into `dir`, which is made; gives its number and the path of
+    /// Copies the newest sealed segment and its index into `dir`, which is made; returns its number and the path of
     /// the copy, `None` if no segment is sealed.
     ///
     /// # Errors
@@ -43,7 +43,7 @@ impl<V: Vfs> Log<V> {
         Ok(self.backup(newest, dir)?.pop_last())
     }
 
-    /// Copies every sealed segment with a number above `after`, and their indexes, into `dir`, which is made; gives
+    /// Copies every sealed segment with a number above `after`, and their indexes, into `dir`, which is made; returns
     /// the paths of the copies. The active segment is never among them.
     ///
     /// # Errors

@@ -63,7 +63,7 @@ impl Page {
         Some(Position { segment: *self.segments.get(slot)?, offset: *self.offsets.get(slot)? })
     }
 
-    /// Gives 1 if the entry is new.
+    /// Returns 1 if the entry is new.
     fn set(&mut self, slot: usize, position: Position) -> u64 {
         let is_new = self.used >> slot & 1 == 0;
         self.used |= 1 << slot;
@@ -119,7 +119,7 @@ impl ShardedIndex {
         self.delete_range(index, index) == 1
     }
 
-    /// Removes the indexes `min..=max`; gives how many there were.
+    /// Removes the indexes `min..=max`; returns how many there were.
     pub fn delete_range(&self, min: u64, max: u64) -> u64 {
         if min > max {
             return 0;
@@ -160,7 +160,7 @@ impl ShardedIndex {
         bounds
     }
 
-    /// Calls `visit` with every entry, lowest index first, until it gives false. No lock is held meanwhile: it may
+    /// Calls `visit` with every entry, lowest index first, until it returns false. No lock is held meanwhile: it may
     /// change the index, and sees such changes from the next 64 indexes on.
     pub fn range(&self, mut visit: impl FnMut(u64, Position) -> bool) {
         let mut from = Some(0);

@@ -3,7 +3,7 @@
 //!
 //! Thread-safe. Only one process may have a journal open. Invariants:
 //! 1. An entry is one log record (see [`nokv_formats::journal`]): it is there whole or not at all.
-//! 2. An append that returned survives the death of the process; with [`SyncMode::Always`] a power cut too.
+//! 2. An append that returned survives a process crash; with [`SyncMode::Always`] a power failure too.
 //! 3. A truncation is a single marker record. Once it is durable, no earlier entry is replayed; until then, all
 //!    are. Deleting the earlier segments only reclaims space.
 //! 4. A torn tail is truncated by [`Journal::open`] and reported by [`Journal::replay`]. Any other corruption
@@ -157,7 +157,7 @@ impl<V: Vfs> Journal<V> {
         self.log.sync().map(|_| ())
     }
 
-    /// Gives every entry that was there when the call began to `visit`, in order. `visit` may append and truncate.
+    /// Passes every entry that was there when the call began to `visit`, in order. `visit` may append and truncate.
     ///
     /// # Errors
     /// Stops at the first error from `visit`. [`Error::Corrupt`] after visiting the entries before the corruption;

@@ -96,7 +96,7 @@ impl<V: Vfs> SegmentFile<V> {
         open_surveyed(&self.fs, &self.config, &surveyed)
     }
 
-    /// Removes the files once the last reader has left: now, if there is none. Gives whether they are gone.
+    /// Removes the files once the last reader has left: now, if there is none. Returns whether they are gone.
     ///
     /// # Errors
     /// Returns any I/O error.

@@ -37,7 +37,7 @@ use crate::vfs::{Anchor, IoErrorKind, OpenMode, Vfs, join};
 /// use nokv_core::wal::{LogOptions, SegmentFile};
 /// use nokv_core::{Error, Result, Vfs};
 ///
-/// /// Gives how many of the records fit segment 1.
+/// /// Returns how many of the records fit segment 1.
 /// fn fill(fs: impl Vfs, records: &[&[u8]]) -> Result<usize> {
 ///     let segment = SegmentFile::open(fs, "wal", 1, &LogOptions::default())?;
 ///     let written = segment.write_batch(records, &vec![0; records.len()], &mut Vec::new());

@@ -3,10 +3,10 @@
 //! Implements [`Log::truncate_after`]. Opening completes an interrupted truncation ([`finish`], [`pretend`]).
 //!
 //! Order of the steps; each is durable before the next:
-//! a. what stays is synced and looked at: records end where the cut is to be     nothing changed
+//! a. what stays is synced; the truncation point is checked to be a boundary     nothing changed
 //! b. `walfs.truncate` gets its name: temporary file, sync, rename, sync of the directory
-//! c. segments behind the cut are removed, the newest first
-//! d. the segment of the cut: index file removed, header active again, zeros behind the cut
+//! c. segments after the cut are removed, the newest first
+//! d. the segment of the cut: index file removed, header active again, zeros after the cut
 //! e. `walfs.truncate` is removed
 //!
 //! | crash after | the next open finds |

@@ -107,7 +107,7 @@ impl WriteBatch {
         self.push(&plain(Kind::Put, cf, key, value))
     }
 
-    /// Sets `key` to `value` until `expires_at` (Unix milliseconds, 0 = for ever).
+    /// Sets `key` to `value` until `expires_at` (Unix milliseconds, 0 = forever).
     ///
     /// # Errors
     /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`].

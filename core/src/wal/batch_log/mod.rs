@@ -167,8 +167,8 @@ impl<V: Vfs> BatchLog<V> {
         Ok(Self { tail, db_id: config.db_id, segments_removed: AtomicU64::new(0) })
     }
 
-    /// Appends a batch whose first operation has `first_seq`. It survives the death of the process when this
-    /// returns, and a power cut once [`BatchLog::durable`] reached its end.
+    /// Appends a batch whose first operation has `first_seq`. It survives a process crash when this
+    /// returns, and a power failure once [`BatchLog::durable`] reached its end.
     ///
     /// # Errors
     /// On a full disk nothing is appended and the log stays usable. Other write errors poison it.
@@ -471,7 +471,7 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.state().infos().collect()
     }
 
-    /// Syncs and seals everything and takes no more batches; gives the end, for [`RecoverFrom::clean_end`].
+    /// Syncs and seals everything and takes no more batches; returns the end, for [`RecoverFrom::clean_end`].
     ///
     /// # Errors
     /// As [`BatchLog::sync`].

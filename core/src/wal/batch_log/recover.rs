@@ -8,7 +8,7 @@
 //!
 //! ```text
 //! crash after                                        the next recovery finds
-//! a. segments behind the cut zeroed, last first      a shorter tail behind the same cut; the mark is no higher
+//! a. segments after the cut zeroed, last first       a shorter tail after the same cut; the mark is no higher
 //! b. ... and their names removed                     the same, without gaps: each removal is durable
 //! c. the rest of the last segment zeroed, what the
 //!    mark does not cover written again, synced       the chain and zeros
@@ -361,7 +361,7 @@ impl Walk {
     }
 }
 
-/// Reads the segments from the floor on; gives them and what the walk found. Writes nothing.
+/// Reads the segments from the floor on; returns them and what the walk found. Writes nothing.
 fn walk<V: Vfs>(
     fs: &V,
     dir: &str,

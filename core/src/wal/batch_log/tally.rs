@@ -18,18 +18,18 @@ use nokv_formats::walfs::Position;
 pub struct RecordCounts {
     /// Batches of operations (a group of batches that were committed together is one).
     pub entries: u64,
-    /// Entries of raft groups.
+    /// Entries of Raft groups.
     pub raft_entries: u64,
-    /// Hard states of raft groups.
+    /// Hard states of Raft groups.
     pub raft_states: u64,
-    /// Snapshot marks of raft groups.
+    /// Snapshot marks of Raft groups.
     pub raft_snapshots: u64,
     /// Others.
     pub other: u64,
 }
 
 impl RecordCounts {
-    /// Sections of raft groups.
+    /// Sections of Raft groups.
     pub const fn raft(&self) -> u64 {
         self.raft_entries.saturating_add(self.raft_states).saturating_add(self.raft_snapshots)
     }
