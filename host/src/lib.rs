@@ -28,6 +28,7 @@
 //! | let data expire | [`Db::set_with_ttl`], [`Expiry`] |
 //! | use column families | [`Db::create_cf`], [`CfId`] |
 //! | keep old versions of a key | [`Db::set_versioned_entry`], [`Version`] |
+//! | give dead space back | [`Db::compact`] |
 //! | back up | [`Db::checkpoint`] |
 //! | bulk-load sorted data | [`TableWriter`], [`Db::ingest`] |
 //! | monitor the database | [`Db::health`], [`Db::stats`], [`metrics`] |

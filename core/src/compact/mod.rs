@@ -12,13 +12,16 @@ pub mod run;
 mod score;
 #[cfg(test)]
 mod tests;
+mod tiers;
 
 pub use busy::{BusySet, Ticket};
 pub use choice::{Choice, Input, LevelSet, PickOptions, Reason};
 pub use filter::{Fate, Filter, Older};
 pub use heat::LevelHeat;
+pub(crate) use pick::at_close::{AtClose, is_wasteful, stored_bytes};
 pub use pick::{Pressure, pick, pick_range};
 pub use score::{Scores, density_of, scores, suggested_weight, value_score};
+pub(crate) use tiers::neighbours_to_merge;
 
 #[allow(deprecated, reason = "keeps the former path")]
 pub use crate::deprecated::Place;

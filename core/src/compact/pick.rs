@@ -32,8 +32,10 @@ use super::busy::BusySet;
 use super::choice::{Choice, Input, LevelSet, PickOptions, Reason};
 use super::heat::LevelHeat;
 use super::score::{Scores, scores};
-use crate::level::{TableInfo, Version};
+use crate::level::{Source, TableInfo, Version};
 use crate::limits::LEVELS;
+
+pub(super) mod at_close;
 
 const LAST: u8 = LEVELS as u8 - 1;
 /// Minimum number of dead keys that scans must skip in a table to trigger its compaction: about a millisecond of
@@ -62,20 +64,7 @@ pub fn pick<T: TableInfo>(
 ) -> Choice {
     let scores = scores(version, busy, opts).heated(&pressure.heat);
     let picker = Picker { version, busy, opts, scores };
-    let mut wants: Vec<(u64, LevelSet)> = Vec::new();
-    for n in 0..=LAST {
-        let at = usize::from(n);
-        wants.push((picker.scores.level[at], LevelSet { level: n, ingest: false }));
-        wants.push((picker.scores.ingest[at], LevelSet { level: n, ingest: true }));
-    }
-    wants.retain(|(score, _)| *score >= 1000);
-    // Highest score first. Ties go to the upper level, which is the one that stalls writers.
-    wants.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
-    wants
-        .iter()
-        .find_map(|(score, level_set)| picker.relieve(*level_set, *score, pressure))
-        .or_else(|| picker.reclaim(pressure))
-        .unwrap_or(Choice::Idle)
+    picker.most_urgent(pressure).or_else(|| picker.reclaim(pressure)).unwrap_or(Choice::Idle)
 }
 
 /// Picks the next step of a manual compaction of `range` down to the deepest level in use. Returns [`Choice::Idle`]
@@ -151,6 +140,20 @@ fn close<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
 }
 
 impl<'a, T: TableInfo> Picker<'a, T> {
+    /// A compaction for the level or ingest set that is furthest over its limit.
+    fn most_urgent(&self, pressure: &Pressure) -> Option<Choice> {
+        let mut wants: Vec<(u64, LevelSet)> = Vec::new();
+        for n in 0..=LAST {
+            let at = usize::from(n);
+            wants.push((self.scores.level[at], LevelSet { level: n, ingest: false }));
+            wants.push((self.scores.ingest[at], LevelSet { level: n, ingest: true }));
+        }
+        wants.retain(|(score, _)| *score >= 1000);
+        // Highest score first. Ties go to the upper level, which is the one that stalls writers.
+        wants.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
+        wants.iter().find_map(|(score, level_set)| self.relieve(*level_set, *score, pressure))
+    }
+
     fn set(&self, level_set: LevelSet) -> Vec<&'a TableMeta> {
         let level = &self.version.levels()[usize::from(level_set.level)];
         let set = if level_set.ingest { &level.ingest } else { &level.tables };
@@ -363,21 +366,26 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     /// Picks a compaction to reclaim expired and deleted entries, even in tables that no score selects.
     fn reclaim(&self, pressure: &Pressure) -> Option<Choice> {
         for source in self.version.sources() {
-            let meta = source.table.meta();
             let Some(reason) = self.why_reclaim(source.level, source.table, pressure) else { continue };
-            let level_set = LevelSet { level: source.level, ingest: source.ingest };
-            let choice = if source.level == 0 || source.ingest {
-                self.drain(level_set, reason, |other| meet(other, meta))
-            } else if self.is_lowest(source.level, meta) {
-                self.rewrite(level_set, meta, reason)
-            } else {
-                self.push_down(source.level, meta, reason)
-            };
+            let choice = self.sink(&source, reason);
             if choice.is_some() {
                 return choice;
             }
         }
         None
+    }
+
+    /// Takes a table one step down, or rewrites it if nothing is below it.
+    fn sink(&self, source: &Source<'a, T>, reason: Reason) -> Option<Choice> {
+        let meta = source.table.meta();
+        let level_set = LevelSet { level: source.level, ingest: source.ingest };
+        if source.level == 0 || source.ingest {
+            self.drain(level_set, reason, |other| meet(other, meta))
+        } else if self.is_lowest(source.level, meta) {
+            self.rewrite(level_set, meta, reason)
+        } else {
+            self.push_down(source.level, meta, reason)
+        }
     }
 
     fn why_reclaim(&self, level: u8, table: &T, pressure: &Pressure) -> Option<Reason> {

@@ -102,7 +102,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn run_work(&self, work: Work<I>) -> Result<()> {
         let result = match work {
             Work::Flush(memtable) => self.run_flush(&memtable),
-            Work::Compact(claim) => self.run_compaction(claim),
+            Work::Compact(claim) => self.run_compaction(claim, &|| false),
             Work::Collect(step) => self.run_collect(step),
             Work::RemoveRetired => {
                 let result = self.remove_retired();
@@ -118,6 +118,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 result
             }
         };
+        self.finish_work(result)
+    }
+
+    /// Records the result of a background step.
+    pub(super) fn finish_work(&self, result: Result<()>) -> Result<()> {
         match &result {
             Ok(()) => *self.transient_error.lock() = None,
             // Cancelled by a close, or retryable: not a failure.

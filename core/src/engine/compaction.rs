@@ -10,6 +10,7 @@
 
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 pub use nokv_formats::names::table as table_name;
 use nokv_formats::{CfId, KeyRef, Seq, TableId, TableMeta};
@@ -143,7 +144,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Some(Claim { choice, token })
     }
 
-    fn pressure(&self, view: &View<V, I>) -> Pressure {
+    pub(super) fn pressure(&self, view: &View<V, I>) -> Pressure {
         let list = self.snapshots.lock();
         let (oldest_snapshot, time) = list.oldest();
         drop(list);
@@ -184,30 +185,30 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         upper: Option<&[u8]>,
         up_to: Seq,
     ) -> Result<bool> {
-        self.check_writable()?;
-        let claim = {
-            let mut install = self.install.lock();
-            let view = self.view.load();
-            let lower = KeyRef::new(cf, lower.unwrap_or_default());
-            let upper = match upper {
-                Some(upper) => KeyRef::new(cf, upper),
-                None => KeyRef::new(CfId(cf.0.saturating_add(1)), &[]),
-            };
-            let range = lower..=upper;
-            let choice = pick_range(&view.tables, &install.busy, &range, up_to, &self.options.pick);
-            if matches!(choice, Choice::Idle) {
-                if install.busy.running() > 0 {
-                    return Err(Error::Busy("compactions run"));
-                }
-                return Ok(true);
-            }
-            match install.busy.claim(&view.tables, &choice) {
-                Some(token) => Claim { choice, token },
-                None => return Ok(true),
-            }
+        let lower = KeyRef::new(cf, lower.unwrap_or_default());
+        let upper = match upper {
+            Some(upper) => KeyRef::new(cf, upper),
+            None => KeyRef::new(CfId(cf.0.saturating_add(1)), &[]),
         };
+        let Some(claim) = self.claim_range(&(lower..=upper), up_to)? else { return Ok(true) };
         self.run_work(crate::engine::Work::Compact(claim))?;
         Ok(false)
+    }
+
+    /// Claims the next step of a range compaction; `None` when it is complete.
+    pub(super) fn claim_range(
+        &self,
+        range: &RangeInclusive<KeyRef<'_>>,
+        up_to: Seq,
+    ) -> Result<Option<Claim>> {
+        self.check_writable()?;
+        let mut install = self.install.lock();
+        let view = self.view.load();
+        let choice = pick_range(&view.tables, &install.busy, range, up_to, &self.options.pick);
+        if matches!(choice, Choice::Idle) && install.busy.running() > 0 {
+            return Err(Error::Busy("compactions run"));
+        }
+        Ok(install.busy.claim(&view.tables, &choice).map(|token| Claim { choice, token }))
     }
 
     /// Claims a table for a rewrite within its level. Returns `None` if it is busy or has since moved.
@@ -229,12 +230,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.dropped_seq.fetch_max(seq.0, Ordering::SeqCst);
     }
 
-    pub(crate) fn run_compaction(&self, claim: Claim) -> Result<()> {
+    pub(crate) fn run_compaction(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
         let started = self.clock.monotonic_ns();
         let result = match &claim.choice {
             Choice::Idle => Ok(()),
             Choice::Move { tables, to, .. } => self.move_tables(tables, *to),
-            Choice::Merge { inputs, to, .. } => self.merge_tables(inputs, *to, &mut Stay),
+            Choice::Merge { inputs, to, .. } => self.merge_tables(inputs, *to, &mut Stay, is_cancelled),
         };
         self.install.lock().busy.release(claim.token);
         let took = self.clock.monotonic_ns().saturating_sub(started);
@@ -260,6 +261,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         inputs: &[Input],
         to: LevelSet,
         relocate: &mut impl Relocate,
+        is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
         let horizon = self.horizon();
         let view = self.view();
@@ -272,7 +274,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             dropped: families.dropped(),
             // Level 0 is ordered by table, so it gets a single output.
             split_bytes: if to.level == 0 { u64::MAX } else { self.options.table_bytes },
-            is_cancelled: &|| self.stopping.load(Ordering::Relaxed),
+            is_cancelled: &|| self.stopping.load(Ordering::Relaxed) || is_cancelled(),
         };
         let mut older = OlderTables::new(Self::possibly_older(&view.tables, inputs, to));
         let low = taken.iter().map(|t| t.meta().props.seq_min).min().unwrap_or_default();

@@ -382,6 +382,24 @@ impl<V: Vfs> Manifest<V> {
         self.dead.as_deref()
     }
 
+    /// Rewrites the file if most of it is history, which every open has to replay.
+    pub(crate) fn shrink(&mut self) -> Result<()> {
+        /// Replaying this much takes about as long as a rewrite.
+        const HISTORY_BYTES: u64 = 8 << 10;
+        self.check_alive()?;
+        if self.len > HISTORY_BYTES && self.len > HISTORY_BYTES + 2 * self.encode_state().len() as u64 {
+            self.write_whole()?;
+        }
+        Ok(())
+    }
+
+    fn encode_state(&self) -> Vec<u8> {
+        let mut frame = Vec::new();
+        Group { db_id: self.current.db_id, number: 0, durable: 0, edits: self.state.to_edits() }
+            .encode(&mut frame);
+        frame
+    }
+
     fn check_alive(&self) -> Result<()> {
         if let Some(cause) = &self.dead {
             return Err(Error::ReadOnly(cause.clone()));
@@ -417,9 +435,7 @@ impl<V: Vfs> Manifest<V> {
         let next_number = number
             .checked_add(1)
             .ok_or_else(|| Error::corrupt(path.clone(), 0, "expected a manifest number below 2^64"))?;
-        let mut frame = Vec::new();
-        Group { db_id: self.current.db_id, number: 0, durable: 0, edits: self.state.to_edits() }
-            .encode(&mut frame);
+        let frame = self.encode_state();
         let file = self.fs.create(&path).at("create", &path)?;
         self.next_number = next_number;
         if let Err(error) = file.write_at(&frame, 0).at("write", &path) {

@@ -270,9 +270,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     /// Flushes, syncs and closes the database. Idempotent. Afterwards, calls on any clone return [`Error::Closed`].
+    /// If small files or dead space have accumulated, it first does a bounded amount of compaction.
     ///
     /// # Errors
-    /// The error of the final flush or sync. The database is closed regardless, and the next open recovers it.
+    /// The error of the final flush, compaction or sync. The database is closed regardless, and the next open recovers it.
     pub fn close(&self) -> Result<()> {
         self.inner.close()
     }

@@ -27,6 +27,7 @@ mod index;
 mod iter;
 mod limit;
 mod mailbox;
+mod maintenance;
 mod options;
 mod periodic;
 mod random;
@@ -184,6 +185,8 @@ struct Inner<V: Vfs, I: MemIndex> {
     periodic: Option<PeriodicTasks>,
     options: Options,
     stats: stats::HostStats,
+    /// The engine's monotonic time when the database was opened.
+    opened_ns: u64,
     closing: AtomicBool,
     /// Held shared by every call that modifies the database, and exclusively by `close`.
     close_lock: CloseLock,
@@ -217,7 +220,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         if let Some(workers) = &self.workers {
             workers.stop(&self.signals);
         }
-        let closed = self.engine.close();
+        let closed = self.maintain_at_close().and(self.engine.close());
         self.signals.bump();
         *result = Some(closed.clone());
         drop(result);
@@ -342,6 +345,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         Ok(Self {
             inner: Arc::new(Inner {
+                opened_ns: engine.monotonic_ns(),
                 engine,
                 signals,
                 queue: CommitQueue::new(options.to_queue(), clock),

@@ -278,9 +278,12 @@ impl Db {
         self.run(py, |db| db.sync().map(drop))
     }
 
-    /// Compact the whole database now. Compaction also runs in the background.
+    /// Free the space of all overwritten, deleted and expired data now. Ctrl-C stops it.
     fn compact(&self, py: Python<'_>) -> PyResult<()> {
-        self.run(py, |db| db.compact_range(CfId::DEFAULT, None, None))
+        // An exception drops `waiting`, which cancels the compaction.
+        let (engine, waiting) = (self.engine()?, std::sync::Arc::new(()));
+        let caller = std::sync::Arc::downgrade(&waiting);
+        wait::on_thread(py, move || engine.compact_until(|| caller.strong_count() == 0))?.map(drop).map_err(raise)
     }
 
     /// Write a consistent copy of the database into `path`, a missing or empty directory.

@@ -162,7 +162,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 "discard_ratio {discard_ratio} is not between 0 and 1"
             )));
         }
-        let mut picked = crate::vlog::pick_victims(&self.collectable_segments(), discard_ratio);
+        self.gc_start_with(crate::vlog::pick_victims(&self.collectable_segments(), discard_ratio))
+    }
+
+    /// Starts a manual collection of those segments whose buckets have no job.
+    pub(super) fn gc_start_with(&self, mut picked: Vec<SegmentUse>) -> Result<Collection> {
         {
             let mut gc = self.gc.lock();
             if picked.is_empty() {
@@ -183,6 +187,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Err(Error::NothingToCollect);
         }
         Ok(Collection { job })
+    }
+
+    /// Ends the automatic jobs that are between two steps, which frees their buckets.
+    pub(super) fn gc_abandon_queued(&self) {
+        let mut gc = self.gc.lock();
+        core::mem::take(&mut gc.queue).iter().for_each(|job| gc.end(job));
     }
 
     fn gc_reject(&self) -> Error {
@@ -222,7 +232,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Returns the error of a failed table rewrite or manifest edit.
     pub fn gc_step(&self, gc: &mut Collection) -> Result<GcStep> {
-        let result = self.gc_step_inner(&mut gc.job);
+        self.gc_step_unless(gc, &|| false)
+    }
+
+    /// Like [`Engine::gc_step`]. A cancelled step ends the collection with [`Error::Busy`].
+    pub(super) fn gc_step_unless(
+        &self,
+        gc: &mut Collection,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<GcStep> {
+        let result = self.gc_step_inner(&mut gc.job, is_cancelled);
         if !matches!(result, Ok(GcStep::Wait | GcStep::Again)) {
             self.gc.lock().end(&gc.job);
         }
@@ -235,10 +254,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         result
     }
 
-    fn gc_step_inner(&self, job: &mut Job) -> Result<GcStep> {
+    fn gc_step_inner(&self, job: &mut Job, is_cancelled: &dyn Fn() -> bool) -> Result<GcStep> {
         self.check_writable()?;
         let Some(action) = self.gc_next_action(job)? else { return Ok(GcStep::Wait) };
-        self.gc_run_action(job, action)?;
+        self.gc_run_action(job, action, is_cancelled)?;
         if !job.victims.is_empty() {
             return Ok(GcStep::Again);
         }

@@ -33,7 +33,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// GC candidates with their live bytes. Omits retired segments, excluded segments and empty heads.
-    pub(super) fn collectable_segments(&self) -> Vec<SegmentUse> {
+    pub(in crate::engine) fn collectable_segments(&self) -> Vec<SegmentUse> {
         let mut uses = self.segment_uses();
         uses.retain(|s| {
             let overdrawn = s.live > s.bytes;

@@ -43,6 +43,7 @@ impl CollectStep {
 /// Moves values out of victims.
 struct Mover<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
+    is_cancelled: &'e dyn Fn() -> bool,
     victims: Arc<BTreeSet<SegmentId>>,
     moved_bytes: u64,
     /// Reusable read buffer.
@@ -59,7 +60,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
         }
         let engine = self.engine;
         // Values can be large, so check for cancellation on each.
-        if engine.stopping.load(Ordering::Relaxed) {
+        if engine.stopping.load(Ordering::Relaxed) || (self.is_cancelled)() {
             return Err(Error::Busy("the database is closing"));
         }
         let value_at = engine.vlog.read_into(ptr, key, version, &mut self.record).inspect_err(|error| {
@@ -124,23 +125,35 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Runs what [`Engine::gc_next_action`] gave.
-    pub(super) fn gc_run_action(&self, job: &mut Job, action: Action) -> Result<()> {
+    pub(super) fn gc_run_action(
+        &self,
+        job: &mut Job,
+        action: Action,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<()> {
         match action {
             Action::Verify => self.gc_verify(job),
-            Action::Merge(input, token) => self.gc_merge(job, input, token),
+            Action::Merge(input, token) => self.gc_merge(job, input, token, is_cancelled),
             Action::Remove(victims) => self.gc_remove(job, &victims),
         }
     }
 
-    fn gc_merge(&self, job: &mut Job, input: Input, token: Ticket) -> Result<()> {
+    fn gc_merge(
+        &self,
+        job: &mut Job,
+        input: Input,
+        token: Ticket,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<()> {
         // Relocated values are unreferenced until the outputs are installed, so other jobs must wait for this one.
         let in_flight = self.enter_flight();
         let victims = self.gc.lock().moving.clone();
-        let mut mover = Mover { engine: self, victims, moved_bytes: 0, record: Vec::new(), damaged: None };
+        let mut mover =
+            Mover { engine: self, is_cancelled, victims, moved_bytes: 0, record: Vec::new(), damaged: None };
         let (level, ingest) =
             if planted::is(Bug::CollectionOnTop) { (0, false) } else { (input.level, input.ingest) };
         let level_set = LevelSet { level, ingest };
-        let result = self.merge_tables(&[input], level_set, &mut mover);
+        let result = self.merge_tables(&[input], level_set, &mut mover, is_cancelled);
         drop(in_flight);
         self.install.lock().busy.release(token);
         let (moved_bytes, damaged) = (mover.moved_bytes, mover.damaged);
@@ -189,7 +202,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Runs a step of an automatic job, and requeues the job unless it has ended.
     pub(crate) fn run_collect(&self, step: CollectStep) -> Result<()> {
         let (mut job, action) = *step.0;
-        let result = self.gc_run_action(&mut job, action);
+        let result = self.gc_run_action(&mut job, action, &|| false);
         match &result {
             Ok(()) if job.victims.is_empty() => {
                 self.gc_ended(&job);

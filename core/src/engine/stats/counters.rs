@@ -316,7 +316,7 @@ impl Counters {
         self.shared.gc_segments.add(segments);
     }
 
-    pub(super) fn values(&self) -> CounterValues {
+    pub(crate) fn values(&self) -> CounterValues {
         let families = self.families();
         let sum =
             |f: fn(&Shard) -> &AtomicU64| self.shards.iter().map(|s| f(s).load(Ordering::Relaxed)).sum();

@@ -20,8 +20,6 @@ use crate::cli::store::{Failure, Result, Store, Visit, Walk};
 use crate::metrics::{self, MetricsOptions, MetricsServer};
 use crate::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
 
-/// `nokv compact` garbage-collects value-log segments with at least this fraction of dead bytes.
-const COMPACT_DISCARD_RATIO: f64 = 0.1;
 /// Interval between progress bar updates.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -308,24 +306,12 @@ impl Store for FileStore {
         self.db.flush().map_err(fail)?;
         let before = size();
         let measure = || self.db.stats().counter("compaction_read_bytes");
-        watch(progress, before.0, measure, || {
-            self.db.cfs().iter().try_for_each(|(_, cf)| self.db.compact_range(*cf, None, None))
-        })
-        .map_err(fail)?;
-        // The loop ends: each run frees at least one segment and rewrites fewer bytes than it frees.
-        let collected = watch(progress, before.0, measure, || {
-            let mut segments = 0;
-            loop {
-                match self.db.run_value_log_gc(COMPACT_DISCARD_RATIO) {
-                    Ok(report) => segments += report.segments,
-                    Err(Error::NothingToCollect) => return Ok(segments),
-                    Err(error) => return Err(error),
-                }
-            }
-        })
-        .map_err(fail)?;
+        let segments = self.db.engine().value_log().segments();
+        watch(progress, before.0, measure, || self.db.compact()).map_err(fail)?;
         self.db.wait_idle().map_err(fail)?;
-        let after = size();
+        let (after, left) = (size(), self.db.engine().value_log().segments());
+        let collected =
+            segments.iter().filter(|old| left.iter().all(|segment| segment.id() != old.id())).count();
         Ok(json!({
             "tables_before_bytes": before.0,
             "tables_after_bytes": after.0,

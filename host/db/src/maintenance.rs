@@ -1,0 +1,57 @@
+//! Reclaims space outside the background threads: on request, and a bounded share for each run of a program.
+
+use nokv_core::engine::Engine;
+use nokv_core::{MemIndex, Result, Vfs};
+
+use super::{Db, Inner, Options};
+
+/// After this long, the background threads have had time for the large jobs.
+const SHORT_RUN_NS: u64 = 60_000_000_000;
+/// The bytes that a short run may rewrite. It is enough to merge level 0 into a base level of the default size.
+const SHORT_RUN_BYTES: u64 = 256 << 20;
+/// It may also rewrite twice what it wrote, up to this much.
+const EARNED_BYTES_MAX: u64 = 768 << 20;
+const LONG_RUN_BYTES: u64 = 32 << 20;
+
+fn maintain<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Options, budget: u64) -> Result<()> {
+    if options.read_only || engine.failure().is_some() {
+        return Ok(());
+    }
+    engine.maintain(budget, !options.value_log_gc_interval.is_zero())
+}
+
+impl<V: Vfs, I: MemIndex> Inner<V, I> {
+    /// All calls and background threads must have ended.
+    pub(super) fn maintain_at_close(&self) -> Result<()> {
+        let budget = match self.engine.monotonic_ns().saturating_sub(self.opened_ns) {
+            ..SHORT_RUN_NS => {
+                SHORT_RUN_BYTES + self.engine.written_bytes().saturating_mul(2).min(EARNED_BYTES_MAX)
+            }
+            _ => LONG_RUN_BYTES,
+        };
+        maintain(&self.engine, &self.options, budget)
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// Rewrites the whole database, and frees the space of all overwritten, deleted and expired data that no open
+    /// snapshot or iterator needs. Blocks until done, while other threads can read and write.
+    ///
+    /// # Errors
+    /// As [`Db::flush`]. [`Closed`](crate::Error::Closed) if another thread closes the database meanwhile.
+    pub fn compact(&self) -> Result<()> {
+        self.compact_until(|| false).map(drop)
+    }
+
+    /// Like [`Db::compact`], but stops soon after `is_cancelled` returns true. Finished steps are kept. Returns whether
+    /// the compaction is complete.
+    ///
+    /// # Errors
+    /// As [`Db::compact`].
+    pub fn compact_until(&self, is_cancelled: impl Fn() -> bool) -> Result<bool> {
+        let _entered = self.enter()?;
+        self.flush()?;
+        let wait = || self.target().wait_for_work(self.inner.signals.epoch(), None);
+        self.inner.engine.compact_all(&is_cancelled, &wait)
+    }
+}
