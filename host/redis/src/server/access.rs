@@ -1,4 +1,4 @@
-//! May a request run: now, here, and by its user?
+//! Admission checks: authentication, connection state, ACL and `CLIENT PAUSE`.
 
 use std::time::{Duration, Instant};
 
@@ -12,13 +12,13 @@ use crate::resp::reply::Protocol;
 
 /// Why a request does not run.
 enum Objection {
-    /// For what the client is, or does.
+    /// The connection's state forbids the command.
     State(Fail),
-    /// For what its user may not do.
+    /// The user lacks an ACL permission.
     Rights(Denied),
 }
 
-/// May this client run this command now? Looks only.
+/// Returns why the client may not run this command now. Has no side effects.
 fn objection(client: &Client, entry: &Entry, args: &[&[u8]]) -> Option<Objection> {
     let (command, flags) = (entry.command, entry.command.flags);
     let Some(user) = &client.user else {
@@ -41,7 +41,7 @@ fn objection(client: &Client, entry: &Entry, args: &[&[u8]]) -> Option<Objection
     None
 }
 
-/// Does it write, or may it? Others hear of what is published.
+/// Returns whether the command counts as a write for `CLIENT PAUSE`. Publishing does.
 fn may_write<A: AsRef<[u8]>>(state: &State, command: &Command, args: &[A]) -> bool {
     match command.name {
         "eval" | "evalsha" | "fcall" => {
@@ -52,18 +52,18 @@ fn may_write<A: AsRef<[u8]>>(state: &State, command: &Command, args: &[A]) -> bo
     }
 }
 
-/// Does it change nothing, but for what others are told or a cache?
+/// Returns whether the command's only effect is to publish a message or update a cached value.
 pub(crate) fn is_told_to_others(command: &Command) -> bool {
     matches!(command.name, "publish" | "spublish" | "pfcount")
 }
 
-/// Is this the first line that a browser sends, or one of its headers?
+/// Detects an HTTP `POST` line or `Host:` header (cross-protocol scripting).
 pub(super) fn is_of_web_page(args: &[&[u8]]) -> bool {
     args.first().is_some_and(|word| word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:"))
 }
 
 impl Server {
-    /// Does this one wait, for CLIENT PAUSE? A wrong call is answered at once.
+    /// Returns whether `CLIENT PAUSE` delays this request. An invalid request is answered at once.
     pub fn is_postponed(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
         let Some(pause) = &self.state.pause else { return false };
         let Ok(entry) = self.state.table.resolve(args) else { return false };
@@ -81,10 +81,10 @@ impl Server {
             || (entry.command.name == "exec" && queue_writes())
     }
 
-    /// May it run? Notes that the client asked.
+    /// Records the client's activity and checks that the command may run.
     ///
     /// # Errors
-    /// Why not.
+    /// The connection state, the ACL or the server's role forbids the command.
     pub(super) fn may_run(
         &mut self,
         client: &ClientRef,
@@ -107,9 +107,9 @@ impl Server {
         }
     }
 
-    /// What a browser sent for a web page: its connection ends before its next lines run.
+    /// Closes a connection that sent an HTTP request, before its body can run as commands.
     pub(super) fn end_web_page(&mut self, client: &ClientRef) {
-        /// A page may try as often as it likes.
+        /// Rate limit of the warning, since a web page can retry indefinitely.
         const LOGGED_EVERY: Duration = Duration::from_secs(60);
         let mut client = client.borrow_mut();
         if self.state.web_page_logged.is_none_or(|last| last.elapsed() >= LOGGED_EVERY) {
@@ -124,16 +124,16 @@ impl Server {
 }
 
 impl State {
-    /// The flags of a command; of one that runs a script, as the script wants them.
+    /// Returns the command's flags, adjusted by the flags that its script declares, if any.
     pub fn flags_of<A: AsRef<[u8]>>(&self, command: &Command, args: &[A]) -> Flags {
         let said = args.get(1).and_then(|script| self.scripts.said_by(command.name, script.as_ref()));
         said.map_or(command.flags, |said| said.of_command(command.flags))
     }
 
-    /// May the client's user do this?
+    /// Checks the ACL permissions of the client's user.
     ///
     /// # Errors
-    /// What Redis says.
+    /// The Redis `NOPERM` error.
     pub fn check_access(
         &mut self,
         client: &ClientRef,
@@ -149,16 +149,16 @@ impl State {
         denied.map_err(|denied| self.refuse(client, entry, &denied, context))
     }
 
-    /// May a script do this, which runs for `caller`?
+    /// Checks the ACL permissions of `caller` for a command issued by its script.
     ///
     /// # Errors
-    /// What Redis says.
+    /// The Redis `NOPERM` error.
     pub fn check_script_access(&mut self, caller: &ClientRef, entry: &Entry, args: &[&[u8]]) -> Answer<()> {
         let denied = caller.borrow().user.as_ref().map_or(Ok(()), |user| user.check(entry, args));
         denied.map_err(|denied| self.refuse(caller, entry, &denied, "lua"))
     }
 
-    /// Notes that a user may not do something; gives what he is told.
+    /// Records a denial in the ACL log and the counters, and returns the error for the client.
     fn refuse(&mut self, client: &ClientRef, entry: &Entry, denied: &Denied, context: &'static str) -> Fail {
         let client = client.borrow();
         let Some(user) = &client.user else { return Fail::of("NOAUTH Authentication required.") };

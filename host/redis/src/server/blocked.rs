@@ -49,8 +49,8 @@ impl Server {
         }
     }
 
-    /// Runs the commands again that are blocked on keys which were written: key by key in the order of the writes, and for
-    /// each key in the order of arrival.
+    /// Runs the commands again that are blocked on keys which were written: key by key in the order of the
+    /// writes, and for each key in the order of arrival.
     pub fn serve_waiting(&mut self) {
         while !self.is_busy()
             && let Some(key) = self.state.common.waiting.next_ready()
@@ -115,7 +115,7 @@ impl Server {
         let args = borrowed(&owned);
         let Ok(entry) = self.state.table.resolve(&args) else { return Ok(()) };
         client.borrow_mut().is_asking = true;
-        // Its user may have lost the right since.
+        // The user's permission may have been revoked while the client was blocked.
         let answer = match self.state.check_access(client, entry, &args, false) {
             Ok(()) => self
                 .run_inline(client, Request { ready, ..Request::command(entry, &args) }, mode, true)
@@ -159,7 +159,7 @@ impl Task {
                 let Some(client) = self.server().next_blocked(key, &mut progress) else { break };
                 let Some(unit) = self.server().defer_retry(&client, key) else { continue };
                 client.borrow_mut().deadline_ms = None;
-                // Readers take nothing from each other, so they share their rounds.
+                // Readers consume nothing, so they run concurrently and share round trips.
                 if !unit.writes() {
                     self.scheduler.dispatch(&client, vec![unit]);
                     continue;
@@ -176,13 +176,13 @@ impl Task {
 }
 
 impl Call<'_> {
-    /// Which of the keys that a command takes from it is to try: all, or the one that it was woken for.
+    /// Returns the keys that a blocking command should try: all, or only the one that woke it.
     pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
         data::candidates(self.ready, keys)
     }
 
-    /// Lets the client wait until one of `keys` is written; the command runs again then. After `seconds` (0: never) it is
-    /// answered `otherwise`; at once within a transaction.
+    /// Blocks the client until one of `keys` is written, then reruns the command. Replies `otherwise` after
+    /// `seconds` (0: no timeout), or at once inside a transaction.
     pub fn wait_for(&mut self, keys: &[&[u8]], seconds: f64, otherwise: Reply) -> Reply {
         self.wait_as(self.args, keys, seconds, otherwise)
     }
@@ -194,10 +194,10 @@ impl Call<'_> {
         self.reply_or_block(reply, wait)
     }
 
-    /// Lets the client wait until the keys are counted; the command runs again then.
+    /// Blocks the client until the key counts are known, then reruns the command.
     ///
     /// # Errors
-    /// Within a transaction, which cannot wait.
+    /// Fails inside a transaction, which cannot block.
     pub fn wait_for_count(&mut self) -> Answer<Reply> {
         let (answer, wait) = self.in_session(&data::Command::NEW, |call| call.wait_for_count());
         answer.map(|reply| self.reply_or_block(reply, wait))

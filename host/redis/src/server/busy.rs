@@ -130,14 +130,14 @@ impl Server {
         result.map(Some)
     }
 
-    /// Lets the paused script of this client go on for a while.
+    /// Resumes this client's paused script for one time slice.
     pub fn go_on_with_script(&mut self, client: &ClientRef) {
         let Some(mut busy) = self.state.busy.take_if(|busy| busy.execution.is_some()) else { return };
         let Some(mut execution) = busy.execution.take() else { return };
         let args = borrowed(&busy.args);
         let request = Request { multi: busy.multi.as_ref(), ..Request::command(busy.entry, &args) };
         let answer = match self.attempt(client, request, Mode::default(), &mut execution) {
-            // Another writer of the database came between: from the beginning.
+            // The commit conflicted with another writer: restart the script.
             Ok(None) => {
                 execution = self.state.execution(&self.keys, client, false);
                 self.tries(client, request, Mode::default(), &mut execution)
@@ -161,7 +161,7 @@ impl Server {
         self.serve_waiting();
     }
 
-    /// A transaction that changed libraries of functions did not commit.
+    /// Reloads the function libraries if a transaction changed them but did not commit.
     pub(super) fn libraries_as_stored(&mut self) {
         let libraries = &mut self.state.scripts.libraries;
         if libraries.is_changed
@@ -171,7 +171,7 @@ impl Server {
         }
     }
 
-    /// A client is gone. If its script is slow, nothing of it stays.
+    /// Aborts the running script of a disconnected client and discards its changes.
     pub(super) fn abandon(&mut self, client: &ClientRef) {
         if let Some(scheduler) = self.state.scheduler.as_ref().filter(|_| client.borrow().in_flight) {
             scheduler.abort_scripts(Some(client.borrow().id));

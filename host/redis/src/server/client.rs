@@ -1,4 +1,4 @@
-//! What is known of a client. Its connection and whoever answers it later share it; borrows are brief.
+//! Per-client state, shared by the connection and the tasks that reply to it. Keep borrows short.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -19,19 +19,19 @@ use crate::resp::reply::{Protocol, Reply};
 /// A client, shared by its connection and the server.
 pub type ClientRef = Rc<RefCell<Client>>;
 
-/// What all clients share.
+/// State shared by all clients.
 #[derive(Debug)]
 pub struct Common {
-    /// Limits of replies that wait.
+    /// Output buffer limits.
     pub output: Cell<OutputLimits>,
-    /// Who waits for which key.
+    /// Blocked clients, by key.
     pub waiting: Waiting,
-    /// With `appendfsync always`: the seq of the last commit. What is told of it has to wait until it is durable.
+    /// With `appendfsync always`: the seq of the last commit. Push messages wait until it is durable.
     pub committed: Cell<u64>,
 }
 
 impl Common {
-    /// Nobody is there yet.
+    /// Creates the shared state with the given output limits.
     pub fn new(output: OutputLimits) -> Rc<Self> {
         Rc::new(Self { output: Cell::new(output), waiting: Waiting::default(), committed: Cell::new(0) })
     }
@@ -43,26 +43,26 @@ pub enum ReplyMode {
     /// All replies.
     #[default]
     On,
-    /// None until further notice.
+    /// No replies.
     Off,
-    /// Not the one of this command (`CLIENT REPLY SKIP` itself), nor of the next.
+    /// Suppress the replies to `CLIENT REPLY SKIP` itself and to the next command.
     SkipNext,
-    /// Not the next one.
+    /// Suppress the next reply.
     Skip,
 }
 
 /// Commands that wait for `EXEC`.
 #[derive(Debug, Default)]
 pub struct Queue {
-    /// Arguments of each.
+    /// The arguments of each command.
     pub commands: Vec<Vec<Vec<u8>>>,
-    /// One of them could not be queued: `EXEC` refuses.
+    /// A command could not be queued, so `EXEC` aborts.
     pub is_broken: bool,
-    /// Bytes of all.
+    /// Approximate total size in bytes.
     pub bytes: usize,
 }
 
-/// A command that waits for keys.
+/// A command blocked on keys.
 #[derive(Debug)]
 pub struct Blocked {
     /// Its arguments; it runs again when a key was written.
@@ -71,34 +71,33 @@ pub struct Blocked {
     pub db: u8,
     /// The keys.
     pub keys: Vec<Vec<u8>>,
-    /// When it gives up.
+    /// The deadline, if any.
     pub until: Option<Instant>,
-    /// What it is answered then.
+    /// The reply on timeout.
     pub otherwise: Reply,
-    /// Since when it waits.
+    /// When the command blocked.
     pub since: Instant,
-    /// How long it ran so far.
+    /// Execution time so far.
     pub spent: Duration,
     bytes: usize,
 }
 
-/// What an argument takes beside its bytes; a key that is waited for stands here and in the lists of all.
+/// Memory overhead per argument and per key. A key is stored both here and in the wait queues.
 const ARG_OVERHEAD: usize = 32;
 const KEY_OVERHEAD: usize = 128;
 
 impl Blocked {
-    /// What it takes, about.
     fn size(args: &[Vec<u8>], keys: &[Vec<u8>]) -> usize {
         let args: usize = args.iter().map(|arg| arg.len() + ARG_OVERHEAD).sum();
         args + keys.iter().map(|key| 2 * key.len() + KEY_OVERHEAD).sum::<usize>()
     }
 
-    /// What it takes, about.
+    /// Approximate memory usage.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// `args` wait for `keys` of a database from now on, until `until`, and are answered `otherwise` then.
+    /// Describes the command `args` blocked on `keys`, with the reply `otherwise` at the deadline `until`.
     pub fn new(
         args: &[&[u8]],
         db: u8,
@@ -113,76 +112,76 @@ impl Blocked {
     }
 }
 
-/// Room for the first replies.
+/// Initial capacity of the output buffer.
 const FIRST_OUT_BYTES: usize = 1 << 10;
 
-/// Why a connection is to end.
+/// When to close a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Close {
-    /// When all that is written has left.
+    /// After pending replies are sent.
     AfterReplies,
-    /// Now.
+    /// Immediately, discarding pending replies.
     Now,
 }
 
 /// A client.
 #[derive(Debug)]
 pub struct Client {
-    /// Its number.
+    /// The client id.
     pub id: u64,
-    /// Its address, and the server's that it came to.
+    /// The remote address.
     pub peer: String,
-    /// The server's address that it came to.
+    /// The local address.
     pub local: String,
-    /// The name that it gave itself.
+    /// Set by `CLIENT SETNAME`.
     pub name: Vec<u8>,
-    /// The library that it says it is.
+    /// Set by `CLIENT SETINFO LIB-NAME`.
     pub lib_name: Vec<u8>,
     /// The library's version.
     pub lib_version: Vec<u8>,
-    /// Its database.
+    /// The selected database.
     pub db: u8,
     /// The version of the protocol.
     pub protocol: Protocol,
     /// The user; `None` before AUTH where it is required.
     pub user: Option<Rc<User>>,
-    /// When it came.
+    /// When the client connected.
     pub created: Instant,
     /// When it last sent a command.
     pub active: Instant,
     /// The name of its last command.
     pub last_command: &'static str,
-    /// Bytes that have not left yet.
+    /// The output buffer.
     pub out: Vec<u8>,
-    /// Bytes that arrived and were not taken yet.
+    /// Unconsumed bytes in the query buffer.
     pub query_bytes: usize,
-    /// Those of them that are arguments of a command whose rest is still to come.
+    /// The part of `query_bytes` already parsed as arguments of an incomplete command.
     pub args_bytes: usize,
-    /// Room for more.
+    /// Free capacity of the query buffer.
     pub query_free: usize,
-    /// It sent nothing for a while: its connection is to let go of empty buffers.
+    /// The client is idle, so its connection should free empty buffers.
     pub is_idle: bool,
     /// Wakes its connection: there is something to send, or to do.
     pub wake: Rc<Notify>,
-    /// Its connection is to end.
+    /// Set once the connection should close.
     pub close: Option<Close>,
-    /// Which replies it wants.
+    /// Set by `CLIENT REPLY`.
     pub reply_mode: ReplyMode,
     /// Commands since MULTI.
     pub queue: Option<Queue>,
     /// Keys since WATCH.
     pub watched: Watches,
-    /// What it is told of keys that it caches.
+    /// The `CLIENT TRACKING` options, if enabled.
     pub tracks: Option<Box<Tracks>>,
     /// The command that waits for keys.
     pub blocked: Option<Blocked>,
-    /// Channels that it listens to.
+    /// Subscribed channels.
     pub channels: Names,
-    /// Patterns of channels that it listens to.
+    /// Subscribed patterns.
     pub patterns: Names,
-    /// Shard channels that it listens to.
+    /// Subscribed shard channels.
     pub shard_channels: Names,
-    /// It sees all commands.
+    /// The client is in `MONITOR` mode.
     pub is_monitor: bool,
     /// `CLIENT NO-EVICT`.
     pub no_evict: bool,
@@ -190,35 +189,35 @@ pub struct Client {
     pub no_touch: bool,
     /// The seq that must be durable before its replies leave.
     pub needs_durable: u64,
-    /// Since when it has had more to read than the soft limit allows.
+    /// When pending output rose above the soft limit.
     pub over_soft_limit: Option<Instant>,
-    /// What it shares with the others.
+    /// State shared by all clients.
     pub common: Rc<Common>,
-    /// Bytes that are on their way to the system.
+    /// Bytes taken from `out` but not yet written to the socket.
     pub sending: usize,
-    /// [`Client::bytes`] as the sum of all clients has it.
+    /// The value of [`Client::bytes`] last added to the total of all clients.
     pub counted: usize,
-    /// Since when it is to end.
+    /// When the close was first requested.
     pub closing: Option<Instant>,
-    /// The connection's number in the system, where there is one.
+    /// The socket's file descriptor, or -1.
     pub fd: i64,
-    /// It is encrypted.
+    /// The connection uses TLS.
     pub is_tls: bool,
-    /// It came by a socket in the file system.
+    /// The connection uses a Unix socket.
     pub is_unix: bool,
     /// It waits because of CLIENT PAUSE.
     pub is_postponed: bool,
     /// It is the master of this server.
     pub is_master: bool,
-    /// It is a replica: what it has to get before the stream.
+    /// For a replica: the data to send before the live replication stream.
     pub feed: Option<Box<Feed>>,
-    /// The offset of the stream behind its last command.
+    /// The replication offset after the client's last command.
     pub written_to: u64,
-    /// Its command runs. What it is told meanwhile comes after the reply.
+    /// A command is running. Push messages are held back until its reply is written.
     pub is_asking: bool,
-    /// That.
+    /// Push messages held back while `is_asking`.
     told: Vec<u8>,
-    /// What is left of its last reply.
+    /// The unwritten remainder of a streamed reply.
     pub rest: Option<Box<Rest>>,
     /// Its connection, unless it is encrypted.
     pub socket: Option<Socket>,
@@ -235,7 +234,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that just came.
+    /// Creates the state of a new connection.
     pub fn new(id: u64, peer: String, local: String, common: Rc<Common>) -> Self {
         let now = Instant::now();
         Self {
@@ -294,18 +293,18 @@ impl Client {
         }
     }
 
-    /// Is it one of this machine?
+    /// Returns whether the client uses loopback or a Unix socket.
     pub fn is_local(&self) -> bool {
         let is_loopback = |at: std::net::SocketAddr| at.ip().to_canonical().is_loopback();
         self.is_unix || self.peer.parse().is_ok_and(is_loopback)
     }
 
-    /// Channels and patterns that it listens to.
+    /// The number of channel, pattern and shard channel subscriptions.
     pub fn subscriptions(&self) -> usize {
         self.channels.len() + self.patterns.len() + self.shard_channels.len()
     }
 
-    /// Bytes of its buffers, and of what it watches, listens to and waits for.
+    /// Memory used by buffers, watches, subscriptions, tracking prefixes, and queued or blocked commands.
     pub fn bytes(&self) -> usize {
         let held = self.channels.bytes() + self.patterns.bytes() + self.shard_channels.bytes();
         let held = held + self.watched.bytes() + self.blocked.as_ref().map_or(0, |blocked| blocked.bytes);
@@ -322,23 +321,23 @@ impl Client {
             + held
     }
 
-    /// Bytes that it has to read yet.
+    /// Output bytes not yet written to the socket.
     pub fn waiting_bytes(&self) -> usize {
         let fed = self.feed.as_ref().map_or(0, |feed| feed.waiting_bytes());
         self.out.len() + self.told.len() + self.sending + fed
     }
 
-    /// Is it to end, with all of its last reply written?
+    /// Returns whether the client is closing and no streamed reply is unfinished.
     pub const fn is_done(&self) -> bool {
         self.close.is_some() && self.rest.is_none()
     }
 
-    /// Is it one that listens?
+    /// Returns whether the client is a subscriber or a monitor.
     pub fn is_listener(&self) -> bool {
         self.is_monitor || self.subscriptions() > 0
     }
 
-    /// Writes the reply of the command that ran, and what the client was told meanwhile.
+    /// Writes the command's reply, then the push messages held back while it ran.
     pub fn answer(&mut self, reply: &Reply) {
         self.reply(reply);
         if !matches!(reply, Reply::None) {
@@ -359,7 +358,7 @@ impl Client {
         self.answer_later();
     }
 
-    /// Adds bytes to its replies, without a copy if there are none.
+    /// Appends to the output buffer. A large reply replaces an empty buffer without a copy.
     pub(crate) fn append(&mut self, bytes: Vec<u8>) {
         if self.close == Some(Close::Now) {
             return;
@@ -372,7 +371,7 @@ impl Client {
         self.hold_to_limits();
     }
 
-    /// Its command has left the connection thread, or has its reply. Messages need not wait any longer.
+    /// Releases held-back push messages once the command has replied or left the connection thread.
     pub(crate) fn answer_later(&mut self) {
         self.is_asking = false;
         if !self.told.is_empty() {
@@ -385,8 +384,8 @@ impl Client {
         }
     }
 
-    /// Writes a reply where `CLIENT REPLY` allows it; what confirms a subscription always. The reply of a command that waits
-    /// comes later, and is what `CLIENT REPLY` speaks of.
+    /// Writes a reply unless `CLIENT REPLY` suppresses it; subscription confirmations are always written.
+    /// Does nothing while blocked: the reply mode applies to the eventual reply.
     pub fn reply(&mut self, reply: &Reply) {
         if self.blocked.is_some() {
             return;
@@ -402,14 +401,14 @@ impl Client {
         }
     }
 
-    /// Writes what was not asked for, and wakes its connection. What it tells of has to be durable first, as for replies.
-    /// One that is to end hears no more.
+    /// Queues a push message and wakes the connection. Like a reply, it waits for durability. A closing
+    /// client receives nothing.
     pub fn push(&mut self, message: &Reply) {
         self.needs_durable = self.needs_durable.max(self.common.committed.get());
         self.push_at_once(message);
     }
 
-    /// [`Client::push`] of what tells of no write.
+    /// As [`Client::push`], without waiting for durability.
     pub fn push_at_once(&mut self, message: &Reply) {
         if self.close.is_some() {
             return;
@@ -443,7 +442,7 @@ impl Client {
         }
     }
 
-    /// Lets it go if it has more to read than `client-output-buffer-limit` allows.
+    /// Disconnects the client if its pending output exceeds `client-output-buffer-limit`.
     pub fn hold_to_limits(&mut self) {
         let limit = self.output_limit();
         let waiting = self.waiting_bytes();
@@ -469,7 +468,7 @@ impl Client {
         self.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads())
     }
 
-    /// `CLIENT CACHING` speaks of one command, or of one transaction.
+    /// Resets `CLIENT CACHING`, which applies to one command or one transaction.
     pub fn forget_caching(&mut self) {
         if self.queue.is_none()
             && let Some(tracks) = &mut self.tracks
@@ -478,7 +477,7 @@ impl Client {
         }
     }
 
-    /// Ends its connection with what it has not read.
+    /// Closes the connection and discards pending output.
     pub fn drop_now(&mut self) {
         self.out = Vec::new();
         self.told = Vec::new();
@@ -486,8 +485,8 @@ impl Client {
         self.end(Close::Now);
     }
 
-    /// Ends its connection. All ways to an end lead here, so that one that is to end waits for nothing: no element goes to
-    /// whoever does not read it.
+    /// Marks the connection for closing and unblocks the client. Every close goes through here, so an element
+    /// is never popped for a client that will not read it.
     pub fn end(&mut self, close: Close) {
         self.closing.get_or_insert_with(Instant::now);
         if self.close != Some(Close::Now) {
@@ -497,7 +496,7 @@ impl Client {
         self.wake.notify_one();
     }
 
-    /// It waits for keys no more; gives what waited.
+    /// Removes the client from the wait queues and returns its blocked command.
     pub fn stop_waiting(&mut self) -> Option<Blocked> {
         let blocked = self.blocked.take()?;
         self.common.waiting.remove(self.id, &blocked);

@@ -1,23 +1,23 @@
-//! The time, as far as commands need it.
+//! The cached clock used by commands.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use crate::store::backend::Backend;
 
-/// The time, looked at once before what runs together, and once after each command.
+/// A clock sampled once before a batch of requests and once after each command.
 #[derive(Debug)]
 pub struct Clock {
-    /// When it was looked at first, and the time of the system then.
+    /// The monotonic and Unix times of the first sample.
     since: Instant,
     unix_ms: u64,
-    /// From then to the last look.
+    /// Time between the first and the latest sample.
     passed: Duration,
-    /// The time of a store that has a clock. It counts instead, and only the store moves it.
+    /// The store's time, if it has a clock. It overrides the system time, and only the store advances it.
     of_store: Option<u64>,
 }
 
 impl Clock {
-    /// Now.
+    /// Starts a clock at the system time.
     pub fn now() -> Self {
         Self { since: Instant::now(), unix_ms: now_ms(), passed: Duration::ZERO, of_store: None }
     }
@@ -33,34 +33,34 @@ impl Clock {
         Self { of_store: Some(unix_ms), ..Self::now() }
     }
 
-    /// A transaction has begun at this time.
+    /// Adopts a transaction's start time, if the store has a clock.
     pub(super) fn follow(&mut self, unix_ms: u64) {
         self.of_store = self.of_store.and(Some(unix_ms));
     }
 
-    /// Before the expiry of any key.
+    /// Starts a clock at the Unix epoch, so that no key is expired.
     pub fn before_all() -> Self {
         Self { since: Instant::now(), unix_ms: 0, passed: Duration::ZERO, of_store: None }
     }
 
-    /// The same by a clock that is so much ahead.
+    /// Shifts the clock by `ms`. Has no effect on a store's time.
     pub const fn ahead_by(mut self, ms: i64) -> Self {
         self.unix_ms = self.unix_ms.saturating_add_signed(ms);
         self
     }
 
-    /// The last look.
+    /// The latest sample.
     pub fn last(&self) -> Instant {
         self.since + self.passed
     }
 
-    /// Looks again; gives the time since the last look.
+    /// Takes a new sample and returns the time since the previous one.
     pub fn step(&mut self) -> Duration {
         let before = std::mem::replace(&mut self.passed, self.since.elapsed());
         self.passed.saturating_sub(before)
     }
 
-    /// The last look, in Unix milliseconds.
+    /// The latest sample, in Unix milliseconds.
     pub const fn unix_ms(&self) -> u64 {
         match self.of_store {
             Some(unix_ms) => unix_ms,

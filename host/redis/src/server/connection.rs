@@ -1,12 +1,13 @@
 //! One client's connection: bytes in, requests to the server, bytes out.
 //!
-//! 1. Requests are answered in order. While one waits for keys, those behind it stay in the buffer.
-//! 2. Requests are read and run also while replies wait to leave: a client may send all of its requests before it reads.
-//!    Behind [`OUT_PAUSE`] bytes of replies they wait in the buffer, which takes as much as `client-query-buffer-limit` says.
-//!    While a command waits reading goes on, so that the end of the stream is seen; a client over the limits is let go.
-//! 3. Plain requests that arrived together share a commit ([`super::pipeline`]). What is undone runs again from the buffer.
-//!    On a cluster, requests that arrived together are dispatched together.
-//! 4. With `appendfsync always` replies and messages leave when what they tell of is durable.
+//! 1. Requests are answered in order. While one is blocked, later ones stay in the query buffer.
+//! 2. Requests are read and run while replies are pending, since a client may send everything before it
+//!    reads. Above [`OUT_PAUSE`] bytes of pending replies, requests are only buffered, up to
+//!    `client-query-buffer-limit`. Reading continues while a command is blocked, to detect EOF. A client over
+//!    the limits is disconnected.
+//! 3. Cheap requests that arrived together share a commit ([`super::pipeline`]); after a rollback they rerun
+//!    from the buffer. On a cluster, requests that arrived together are dispatched together.
+//! 4. With `appendfsync always`, replies and messages are sent only once the writes they reflect are durable.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -27,25 +28,26 @@ use crate::resp::request::Parser;
 
 mod requests;
 
-/// Room for what arrives.
+/// Capacity reserved for each read.
 const READ_BYTES: usize = 16 << 10;
 /// Bytes that are read first from a client without a buffer.
 const FIRST_BYTES: usize = 256;
-/// A buffer for requests that was larger once is let go when it is empty.
+/// Largest capacity to which an empty, oversized query buffer is shrunk.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// The same for replies.
+/// Capacity to which an empty output buffer is shrunk.
 const KEPT_OUT_BYTES: usize = 16 << 10;
-/// Room for the rest of a large argument, in parts of what has arrived.
+/// For a large argument, reserve at most this multiple of the bytes received so far.
 const AHEAD: usize = 16;
-/// Replies that wait to leave before requests wait too: small requests may have large replies.
+/// Pending output above which execution pauses: small requests may have large replies.
 const OUT_PAUSE: usize = 32 << 20;
-/// The same while all clients together hold [`CROWD_BYTES`]: those who are slow are not to push each other out.
+/// The lower threshold while all clients together exceed [`CROWD_BYTES`], so that slow readers do not cause
+/// each other's eviction.
 const OUT_PAUSE_IN_CROWD: usize = 1 << 20;
 const CROWD_BYTES: usize = 512 << 20;
-/// How long the other side may take to hear that the connection ends.
+/// Timeout of the stream shutdown.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// Its connection is to end.
+/// Waits until the client is marked for closing.
 pub(super) async fn told_to_end(client: &ClientRef) {
     let wake = client.borrow().wake.clone();
     while client.borrow().close.is_none() {
@@ -78,12 +80,12 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: S,
 ) {
     talk(&shared, &client, &mut stream).await;
-    // Whoever goes in peace takes its last replies along.
+    // Flush pending replies on a graceful close.
     let _ = tokio::time::timeout(GOODBYE, stream.shutdown()).await;
     shared.server.borrow_mut().forget(&client);
 }
 
-/// Answers requests until the connection is to end.
+/// Answers requests until the connection should close.
 pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl AsyncRead + AsyncWrite) {
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut link = Link::new(shared, client);
@@ -92,7 +94,7 @@ pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl A
     shared.server.borrow().state.greet(client);
     loop {
         link.is_more = link.take_requests();
-        // What it tells of may have to be durable first.
+        // May wait for writes to become durable.
         if !link.flush(&mut reader, &mut writer, &mut durable).await {
             break;
         }
@@ -100,7 +102,7 @@ pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl A
             wake.notified().await;
             continue;
         }
-        // A flight may have ended during the flush.
+        // In-flight units may have finished during the flush.
         if std::mem::take(&mut link.was_in_flight) {
             continue;
         }
@@ -132,11 +134,11 @@ pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl A
             () = wake.notified() => {}
         }
     }
-    // It waits for nothing any more, while its goodbye may take a while.
+    // Unblock the client now, because the stream shutdown may take a while.
     client.borrow_mut().end(Close::Now);
 }
 
-/// Reads into the room that `input` has; without any, a few bytes.
+/// Reads into the spare capacity of `input`, or through a small stack buffer if it has none.
 async fn read_next(reader: &mut (impl AsyncRead + Unpin), input: &mut Vec<u8>) -> std::io::Result<usize> {
     if input.capacity() > input.len() {
         return reader.read_buf(input).await;
@@ -168,16 +170,16 @@ pub(super) struct Link<'s> {
     client: &'s ClientRef,
     parser: Parser,
     pub(super) input: Vec<u8>,
-    /// So many of its bytes were taken: they go when they are half of it, so that none is moved again and again.
+    /// Consumed bytes of `input`. They are removed once they exceed half of it, to amortize copying.
     taken: usize,
     /// Requests that ran and did not commit yet.
     pipeline: Pipeline,
-    /// Where the first of them begins.
+    /// Offset in `input` of the pipeline's first request.
     pipeline_from: usize,
-    /// Requests before this place join none: they were undone.
+    /// Requests before this offset were rolled back and must run individually.
     alone_to: usize,
     ahead: Ahead,
-    /// Requests before this place were looked at by it.
+    /// Requests before this offset have been prefetched.
     seen_to: usize,
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
@@ -188,7 +190,7 @@ pub(super) struct Link<'s> {
     was_in_flight: bool,
     /// There may be more to do without anything new from the client.
     is_more: bool,
-    /// The client sends nothing more.
+    /// The input has reached EOF or failed.
     is_at_end: bool,
 }
 
@@ -214,7 +216,7 @@ impl<'s> Link<'s> {
         }
     }
 
-    /// Takes note of what was read; false if the connection is to end now.
+    /// Handles the result of a read. Returns false if the connection must close now.
     fn has_read(&mut self, read: std::io::Result<usize>) -> bool {
         match read {
             Err(_) => {
@@ -239,13 +241,13 @@ impl<'s> Link<'s> {
         client.rest.is_none() && client.feed.is_none()
     }
 
-    /// May requests run, or do too many replies wait?
+    /// Returns whether pending output is small enough to run more requests.
     fn may_run(&self, server: &Server) -> bool {
         let is_crowded = server.state.clients_bytes > CROWD_BYTES;
         self.client.borrow().waiting_bytes() <= if is_crowded { OUT_PAUSE_IN_CROWD } else { OUT_PAUSE }
     }
 
-    /// Makes room for what comes next; none for a client that sent nothing yet, or not for a while.
+    /// Reserves capacity for the next read. New and idle clients get no buffer.
     fn make_room(&mut self) {
         let mut client = self.client.borrow_mut();
         if std::mem::take(&mut client.is_idle) && self.input.is_empty() && client.out.is_empty() {
@@ -254,7 +256,8 @@ impl<'s> Link<'s> {
         let arrived = self.input.len() - self.taken;
         let missing = self.parser.wanted(arrived);
         if missing > 0 && arrived + missing > KEPT_BYTES_MAX {
-            // Room for all of a large argument, as soon as enough of it has arrived: what is declared alone takes nothing.
+            // Grow in proportion to the bytes received, so that a declared length alone cannot force a large
+            // allocation.
             self.input.reserve_exact(missing.min(READ_BYTES.max(arrived.saturating_mul(AHEAD))));
         } else if self.input.capacity() > 0 {
             self.input.reserve(READ_BYTES);
@@ -262,13 +265,13 @@ impl<'s> Link<'s> {
         client.query_free = self.input.capacity() - self.input.len();
     }
 
-    /// How much more the buffer may take while replies wait.
+    /// Bytes left before the query buffer reaches its limit.
     fn room(&self) -> usize {
         let max = self.shared.server.borrow().state.config.query_bytes_max;
         max.saturating_sub(self.input.len() - self.taken)
     }
 
-    /// Notes what the buffers hold; false if it is too much.
+    /// Updates buffer accounting. Returns false if `client-query-buffer-limit` is exceeded.
     fn holds_to_limits(&self) -> bool {
         let state = &mut self.shared.server.borrow_mut().state;
         {
@@ -287,7 +290,7 @@ impl<'s> Link<'s> {
         true
     }
 
-    /// Sends what waits; false if the client is gone, or to go at once.
+    /// Sends pending output. Returns false if the connection must close now.
     async fn flush(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -300,7 +303,7 @@ impl<'s> Link<'s> {
                 if client.close == Some(Close::Now) {
                     return false;
                 }
-                // An empty one stays for the next reply.
+                // Keep the empty buffer for the next reply.
                 if client.out.is_empty() {
                     return true;
                 }
@@ -325,8 +328,8 @@ impl<'s> Link<'s> {
         }
     }
 
-    /// Writes `out`, and goes on with requests while the client does not take it; false if the client is gone, or to go at
-    /// once.
+    /// Writes `out`, and keeps processing requests while the socket is full. Returns false if the connection
+    /// must close now.
     async fn send(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -367,11 +370,11 @@ impl<'s> Link<'s> {
                 }
             }
         }
-        // What a layer of encryption holds back.
+        // Flush data buffered by TLS.
         writer.flush().await.is_ok() || self.outlives_peer()
     }
 
-    /// Waits until everything up to `seq` is durable; false if it never will be: then no reply may claim it.
+    /// Waits until `seq` is durable. Returns false if the sync failed; the replies must not be sent then.
     async fn become_durable(&self, seq: u64, durable: &mut watch::Receiver<Durable>) -> bool {
         self.shared.sync.now();
         durable

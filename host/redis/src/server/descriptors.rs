@@ -10,14 +10,14 @@ pub fn needed_by(backend: &dyn Backend) -> usize {
     backend.files_max() + OWN
 }
 
-/// How many clients there may be of `wanted`, when `kept` descriptors are for files. Raises the limit of the process as far as it
-/// has to and may.
+/// Returns how many of `wanted` clients fit with `kept` descriptors reserved for files. Raises the process
+/// limit as far as needed and permitted.
 pub fn room_for(wanted: usize, kept: usize) -> usize {
     let limit = nokv_net::raise_descriptor_limit(wanted.saturating_add(kept) as u64);
     clients_within(usize::try_from(limit).unwrap_or(usize::MAX), wanted, kept)
 }
 
-/// Where there are too few for both, files have half of them at most.
+/// If the limit is too low for both, files get at most half of it.
 fn clients_within(limit: usize, wanted: usize, kept: usize) -> usize {
     let room = limit.saturating_sub(kept).max(limit / 2);
     wanted.min(room.max(1))

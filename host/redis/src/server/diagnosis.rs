@@ -1,4 +1,4 @@
-//! What the server notes of its own slowness: slow commands, spikes, times of commands.
+//! Latency diagnostics: `SLOWLOG`, `LATENCY` events and per-command histograms.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,25 +13,25 @@ const SLOW_ARGS_MAX: usize = 32;
 const SLOW_ARG_BYTES_MAX: usize = 128;
 /// Keys of a slow command that the statistics show.
 const SHOWN_KEYS_MAX: usize = 4;
-/// Spikes of an event that are kept.
+/// Maximum samples kept per event.
 const SPIKES_MAX: usize = 160;
 
 /// A slow command.
 #[derive(Debug, Clone)]
 pub struct Slow {
-    /// Its number.
+    /// The entry id.
     pub id: u64,
     /// When, in seconds since the Unix epoch.
     pub at_unix: u64,
     /// How long it took.
     pub micros: u64,
-    /// Its arguments, cut.
+    /// The arguments, truncated.
     pub args: Vec<Vec<u8>>,
-    /// Whose it was.
+    /// The client's address.
     pub peer: String,
     /// The name of the client.
     pub name: Vec<u8>,
-    /// What the statistics show of it.
+    /// The form without values, for the statistics.
     pub shown: SlowCommand,
 }
 
@@ -44,7 +44,7 @@ pub struct SlowLog {
 }
 
 impl SlowLog {
-    /// Notes a command, and keeps `max`.
+    /// Adds an entry and keeps the newest `max`.
     pub fn note(&mut self, mut slow: Slow, max: usize) {
         slow.id = self.next;
         self.next += 1;
@@ -76,7 +76,7 @@ fn cut_one(arg: &[u8]) -> Vec<u8> {
 pub fn without_values(table: &Table, args: &[&[u8]], at_unix: u64, micros: u64) -> SlowCommand {
     let (command, keys) = match table.resolve(args) {
         Ok(entry) => (entry.full.clone(), entry.command.keys.positions(args).unwrap_or_default()),
-        // The name alone, as `pipeline` notes a commit.
+        // A pipeline commit is logged with only a command name.
         Err(_) => (args.first().map_or_else(String::new, |name| Shown(name).to_string()), Vec::new()),
     };
     let name = 1 + command.matches('|').count();
@@ -86,12 +86,12 @@ pub fn without_values(table: &Table, args: &[&[u8]], at_unix: u64, micros: u64) 
     SlowCommand { at_unix, micros, command, keys, hidden }
 }
 
-/// A kind of event that was too slow at times.
+/// The latency spikes of one event.
 #[derive(Debug, Clone, Default)]
 pub struct Spikes {
-    /// Second since the Unix epoch and the longest time in it, in milliseconds: the oldest first.
+    /// Pairs of Unix second and maximum latency in milliseconds, oldest first.
     pub samples: VecDeque<(u64, u64)>,
-    /// The longest ever.
+    /// The all-time maximum.
     pub max_ms: u64,
 }
 
@@ -120,18 +120,18 @@ impl Latency {
 /// 32 buckets for each power of two.
 type Buckets = nokv_core::histogram::Histogram<5>;
 
-/// Times of a command: counts by nanoseconds, each bucket 3 % wide.
+/// A command's latency histogram in nanoseconds. Each bucket is 3 % wide.
 #[derive(Debug, Clone, Default)]
 pub struct Histogram {
     buckets: Buckets,
-    /// How many there are.
+    /// The number of samples.
     pub count: u64,
 }
 
 impl Histogram {
-    /// Notes a time.
+    /// Records a sample.
     pub fn note(&mut self, spent: Duration) {
-        // An hour is as long as it gets.
+        // Clamp to one hour.
         let nanos = u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX).min(3_600_000_000_000);
         self.buckets.record(nanos);
         self.count += 1;
@@ -148,7 +148,7 @@ impl Histogram {
         self.buckets.cumulative()
     }
 
-    /// Powers of two in microseconds, and how many took at most so long.
+    /// Cumulative counts at power-of-two bounds in microseconds.
     pub fn by_power(&self) -> Vec<(u64, u64)> {
         let mut out: Vec<(u64, u64)> = Vec::new();
         for (nanos, seen) in self.buckets.cumulative() {

@@ -1,9 +1,11 @@
-//! A server on a cluster without sockets, threads or timers. Its caller brings streams, runs its tasks and gives it ticks.
+//! A cluster gateway for simulators, without sockets, threads or timers. The caller supplies streams, runs
+//! tasks and drives ticks.
 //!
-//! Who may call it: simulators. Connections and commands run the same code as under [`super::listen`].
+//! Connections and commands run the same code as under [`super::listen`].
 //!
-//! 1. What it asks of the cluster follows from these calls and the backend alone, unless a command draws random numbers.
-//! 2. Commands that need a thread or a timeout of their own must not be sent: saving, replication, `MIGRATE`, timed blocking.
+//! 1. Cluster requests depend only on these calls and the backend, unless a command uses random numbers.
+//! 2. Do not send commands that need their own thread or timer: saving, replication, `MIGRATE`, timed
+//!    blocking.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,14 +25,14 @@ use crate::config::Config;
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
 
-/// See the module.
+/// A gateway driven by a simulator.
 pub struct Driven(Rc<Shared>);
 
 impl Driven {
-    /// Starts with the default settings. It waits for news of other servers until `timeout` ends.
+    /// Starts with the default settings. Waits to discover the other gateways until `timeout` completes.
     ///
     /// # Errors
-    /// The backend is no cluster, or cannot be read.
+    /// The backend is not a cluster, or cannot be read.
     pub async fn start(
         backend: Arc<dyn Backend>,
         spawn: impl Fn(Later<()>) + 'static,
@@ -39,7 +41,8 @@ impl Driven {
         Self::start_with_workers(backend, spawn, |work| work(), timeout).await
     }
 
-    /// As [`Driven::start`]. `start_worker` runs blocking work beside the caller; `start` runs it on the caller's stack.
+    /// As [`Driven::start`]. `start_worker` runs blocking work beside the caller; `start` runs it on the
+    /// caller's stack.
     ///
     /// # Errors
     /// As [`Driven::start`].
@@ -76,7 +79,7 @@ impl Driven {
         });
     }
 
-    /// Does what is due in the cluster. Call it ten times a second.
+    /// Runs the periodic cluster tasks. Call it ten times a second.
     pub fn tick(&self) {
         let mut server = self.0.server.borrow_mut();
         server.look_at_clock();

@@ -10,13 +10,13 @@ use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::store::keyspace::Keyspace;
 
-/// The keys and what the clients share.
+/// The keyspace and the server-wide state.
 pub struct Server {
     /// The keys.
     pub keys: Keyspace,
-    /// The rest.
+    /// All state other than keys.
     pub state: State,
-    /// The time, as far as commands need it.
+    /// The cached clock.
     pub clock: Clock,
 }
 
@@ -26,14 +26,14 @@ impl Server {
         if let Some(unit) = self.submit(client, args, false) {
             self.fail(client, &unit, WOULD_BLOCK);
         }
-        // The first step of a reply that has several.
+        // Write the first chunk of a streamed reply.
         self.go_on(client);
     }
 
     /// Runs a request on this thread, or queues it.
     ///
     /// # Errors
-    /// Why it may not run, and as [`Server::run`].
+    /// An admission error, or as [`Server::run`].
     pub fn admit(&mut self, client: &ClientRef, args: &[&[u8]]) -> Answer<Reply> {
         match self.check(client, args)? {
             Admitted::Run(entry) => self.run(client, entry, args),
@@ -49,7 +49,7 @@ impl Server {
         self.start(client, entry, args, false).unwrap_or(Err(WOULD_BLOCK))
     }
 
-    /// A client is gone.
+    /// Removes a disconnected client.
     pub fn forget(&mut self, client: &ClientRef) {
         self.abandon(client);
         client.borrow_mut().stop_waiting();
@@ -72,8 +72,8 @@ impl State {
 }
 
 impl Call<'_> {
-    /// Runs `work` with an executor in this call's transaction, and applies what it leaves at once. This is for programs
-    /// that call handlers themselves; the server creates its executors in the module `dispatch`.
+    /// Runs `work` with an executor in this call's transaction, and applies what it leaves at once. This is
+    /// for programs that call handlers themselves; the server creates its executors in the module `dispatch`.
     pub(crate) fn with_executor(
         &mut self,
         work: impl FnOnce(&mut Executor<'_>) -> Answer<Reply>,
@@ -88,8 +88,9 @@ impl Call<'_> {
         answer.map(|reply| self.reply_or_block(reply, wait))
     }
 
-    /// Runs the commands of a queue as one transaction, after those that have `replies`, and returns the replies of all.
-    /// If a script among them pauses, [`crate::scripts::Scripts::replies`] has the replies so far.
+    /// Runs the commands of a queue as one transaction, after those that have `replies`, and returns the
+    /// replies of all. If a script among them pauses, [`crate::scripts::Scripts::replies`] has the replies so
+    /// far.
     ///
     /// # Errors
     /// A storage error, or an exceeded request limit: nothing was written then.

@@ -1,4 +1,4 @@
-//! Keys whose time has come go.
+//! Active and lazy expiry of keys.
 
 use std::time::Instant;
 
@@ -11,7 +11,7 @@ use crate::store::backend::CommitError;
 use crate::store::keyspace::Keyspace;
 
 impl Server {
-    /// May keys go that no master knows of?
+    /// Returns whether keys written locally on a replica may be expired now.
     const fn may_expire_own(&self) -> bool {
         self.state.config.active_expire
             && self.state.pause.is_none()
@@ -19,7 +19,7 @@ impl Server {
             && !self.is_busy()
     }
 
-    /// May keys go? A replica's master says when they do.
+    /// Returns whether expired keys may be deleted now. On a replica, the master decides.
     pub(super) fn may_expire(&self) -> bool {
         self.state.pause.is_none() && !self.state.is_replica() && self.state.loading.is_none()
     }
@@ -29,10 +29,10 @@ impl Server {
         self.may_expire()
     }
 
-    /// Takes up to `limit` keys out whose time has come; false if that may not have been all.
+    /// Deletes up to `limit` expired keys. Returns false if the caller should call again.
     ///
     /// # Errors
-    /// What the store met.
+    /// A storage error.
     pub fn expire_due(&mut self, limit: usize) -> Answer<bool> {
         if self.keys.next_own().is_some_and(|time| time <= self.clock.unix_ms()) && self.may_expire_own() {
             self.begin();
@@ -88,7 +88,7 @@ impl Server {
         }
     }
 
-    /// Deletes keys that reads have found expired. Those that do not go now stay hidden, and go in their turn.
+    /// Deletes keys that reads found expired. Any that remain stay hidden until active expiry reaches them.
     pub(crate) fn delete_expired(&mut self, met: Vec<SpaceKey>) {
         if !met.is_empty() && self.may_delete_now() {
             let _ = self.delete_or_clean_up(met, |keys, met| {
@@ -97,7 +97,8 @@ impl Server {
         }
     }
 
-    /// What is to be watched starts without what is over: that it goes later changes nothing.
+    /// Deletes already expired keys before `WATCH`, so that their later deletion does not abort the
+    /// transaction.
     pub(super) fn expire_watched(&mut self, db: u8, args: &[&[u8]]) -> Answer<()> {
         if !self.may_expire() || self.state.is_committing() {
             return Ok(());
@@ -109,7 +110,7 @@ impl Server {
         self.took_out().map(drop)
     }
 
-    /// Commits what went; false if it has to be tried again.
+    /// Commits the deletions and publishes their effects. Returns false on a conflict.
     pub(crate) fn took_out(&mut self) -> Answer<bool> {
         match self.keys.commit() {
             Ok(seq) => {

@@ -1,14 +1,13 @@
-//! What a client holds beside its buffers: names that it listens to, keys that it watches. Each knows its size, so that
-//! nobody walks it to count.
+//! A client's subscriptions and watched keys. Both collections track their memory usage incrementally.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Included, Unbounded};
 
 pub use nokv_redis_data::unit::Watched;
 
-/// What a subscription takes beside its name, which stands here and in the list of all listeners.
+/// Memory overhead per subscription. The name is stored both here and in the subscriber registry.
 const NAME_OVERHEAD: usize = 128;
-/// What a watched key takes beside its bytes.
+/// Memory overhead per watched key.
 const WATCH_OVERHEAD: usize = size_of::<Watched>();
 
 const fn name_bytes(name: &[u8]) -> usize {
@@ -30,41 +29,42 @@ impl Names {
         is_new
     }
 
-    /// A name that `prefix` begins with, or that begins with it. Of names that do not overlap themselves.
+    /// Finds a name that is a prefix of `prefix` or starts with it. The stored names must not overlap each
+    /// other.
     pub fn overlapping(&self, prefix: &[u8]) -> Option<&Vec<u8>> {
         let before = self.names.range::<[u8], _>((Unbounded, Included(prefix))).next_back();
         let behind = self.names.range::<[u8], _>((Included(prefix), Unbounded)).next();
         before.filter(|name| prefix.starts_with(name)).or(behind.filter(|name| name.starts_with(prefix)))
     }
 
-    /// Takes a name out; false if it was not there.
+    /// Removes a name. Returns false if it was absent.
     pub fn remove(&mut self, name: &[u8]) -> bool {
         let was_there = self.names.remove(name);
         self.bytes -= if was_there { name_bytes(name) } else { 0 };
         was_there
     }
 
-    /// Takes all out.
+    /// Removes all names.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// All, in order.
+    /// Iterates in sorted order.
     pub fn iter(&self) -> impl Iterator<Item = &Vec<u8>> {
         self.names.iter()
     }
 
-    /// How many.
+    /// The number of names.
     pub fn len(&self) -> usize {
         self.names.len()
     }
 
-    /// None?
+    /// Returns whether there are no names.
     pub fn is_empty(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// What they take, about.
+    /// Approximate memory usage.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }
@@ -78,38 +78,38 @@ pub struct Watches {
 }
 
 impl Watches {
-    /// Watches one more.
+    /// Adds a watch.
     pub fn push(&mut self, watched: Watched) {
         self.bytes += watched.condition.key.len() + WATCH_OVERHEAD;
         self.keys.push(watched);
     }
 
-    /// Watches none.
+    /// Removes all watches.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// All, in the order in which they came.
+    /// Iterates in insertion order.
     pub fn iter(&self) -> impl Iterator<Item = &Watched> {
         self.keys.iter()
     }
 
-    /// The one of this name.
+    /// Finds the watch on `key` in `db`.
     pub fn get_mut(&mut self, db: u8, key: &[u8]) -> Option<&mut Watched> {
         self.keys.iter_mut().find(|watched| watched.db == db && watched.condition.key == key)
     }
 
-    /// How many.
+    /// The number of watches.
     pub const fn len(&self) -> usize {
         self.keys.len()
     }
 
-    /// None?
+    /// Returns whether no key is watched.
     pub const fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    /// What they take, about.
+    /// Approximate memory usage.
     pub const fn bytes(&self) -> usize {
         self.bytes
     }

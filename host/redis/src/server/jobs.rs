@@ -1,4 +1,5 @@
-//! Work of a command that takes long and needs no keys: a thread does it, and only the client that asked waits.
+//! Background jobs: slow work that needs no keyspace access runs on its own thread and blocks only the
+//! calling client.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
@@ -10,7 +11,7 @@ use crate::commands::Call;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 
-/// What is left to do when the thread is done: it gives the reply.
+/// A job's completion callback. It runs on the connection thread and produces the reply.
 pub type End = Box<dyn FnOnce(&mut Server) -> Answer<Reply> + Send>;
 
 type Task = Box<dyn FnOnce() + Send>;
@@ -25,19 +26,19 @@ struct Job {
     end: Receiver<End>,
 }
 
-/// Threads that work for clients.
+/// The running background jobs.
 #[derive(Default)]
 pub struct Jobs {
     running: Vec<Job>,
-    /// One is done, or another thread that the server looks at.
+    /// Signalled when a job or another background thread finishes.
     pub done: Arc<Notify>,
 }
 
 impl Call<'_> {
-    /// Lets a thread `work`; the client gets its reply then. Not for commands of a transaction.
+    /// Runs `work` on a new thread and blocks the client until it finishes. Not for use in a transaction.
     ///
     /// # Errors
-    /// The system has no thread.
+    /// The thread cannot be spawned.
     pub fn work(&mut self, work: impl FnOnce() -> End + Send + 'static) -> Answer<Reply> {
         let (sender, end) = channel();
         let done = self.state.jobs.done.clone();
@@ -55,7 +56,7 @@ impl Call<'_> {
 }
 
 impl Server {
-    /// Answers those whose work is done.
+    /// Completes finished jobs and replies to their clients.
     pub fn look_at_jobs(&mut self) {
         let mut ended = Vec::new();
         self.state.jobs.running.retain(|job| {

@@ -38,7 +38,8 @@ impl State {
         })
     }
 
-    /// Pushes a message to one of many clients. Their connections would notice the memory only after all have their copy.
+    /// Pushes a message to one of many clients. Their connections would notice the memory only after all have
+    /// their copy.
     pub(super) fn push(&self, client: &ClientRef, message: &Reply, how: fn(&mut Client, &Reply)) {
         let grown = {
             let mut client = client.borrow_mut();
@@ -55,8 +56,8 @@ impl State {
         self.push_room.set(0);
     }
 
-    /// Disconnects the largest clients while all together are above `maxmemory-clients`. Returns what may be pushed until the next
-    /// check.
+    /// Disconnects the largest clients while all together are above `maxmemory-clients`. Returns what may be
+    /// pushed until the next check.
     fn shed_now(&self) -> usize {
         let max = self.config.clients_limit();
         if max == 0 {

@@ -1,4 +1,4 @@
-//! Accepts connections and runs the server until it is told to end.
+//! The accept loops, the periodic tick, startup and shutdown.
 
 use std::cell::RefCell;
 use std::io;
@@ -35,31 +35,31 @@ use crate::replication::{follow, load};
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
 
-/// How often the server looks at its clients and keys.
+/// The interval of periodic tasks.
 const TICK: Duration = Duration::from_millis(100);
-/// How much of that may go into taking expired keys out, and how many of them are taken at once.
+/// Active expiry: time budget per tick, and keys per transaction.
 const EXPIRE_TIME: Duration = Duration::from_millis(25);
 const EXPIRE_AT_ONCE: usize = 128;
 /// Scripts and JSON paths recurse as deep on a worker as on a main thread.
 const WORKER_STACK_BYTES: usize = 8 << 20;
 /// How long accepting pauses after it failed, for example for want of file descriptors.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How long a client may take until its connection is encrypted.
+/// The TLS handshake timeout.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// How long a start waits to hear which other servers there are.
+/// How long startup waits to discover the other gateways.
 const BEFORE_SERVING: Duration = Duration::from_secs(2);
 /// How long clients may take to read their last replies when the server ends.
 const GOODBYE: Duration = Duration::from_secs(1);
 
-/// Does it listen for connections without encryption?
+/// Returns whether the server needs a plaintext TCP listener.
 const fn has_plain(config: &Config, has_tls: bool) -> bool {
     config.port != 0 || (!has_tls && (config.unix_socket.is_none() || config.takes_free_port))
 }
 
-/// A server that listens, and answers nobody yet.
+/// A server that has bound its sockets but is not serving yet.
 pub struct Bound {
     listeners: Vec<std::net::TcpListener>,
-    /// Those for encrypted connections.
+    /// The TLS listeners.
     encrypted: Vec<std::net::TcpListener>,
     unix: Option<UnixSocket>,
     tls: Option<Tls>,
@@ -69,13 +69,13 @@ pub struct Bound {
     descriptors_kept: usize,
 }
 
-/// Why a server does not run.
+/// An error that stops the server or prevents its start.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum ServeError {
-    /// The system refuses.
+    /// An I/O error.
     Io(io::Error),
-    /// The store, or what stands in it, does not do.
+    /// The store failed, or its data or the configuration is unusable.
     Store(String),
 }
 
@@ -102,23 +102,23 @@ impl From<Fail> for ServeError {
     }
 }
 
-/// What the settings come to.
+/// The loaded TLS configuration and the resolved bind addresses.
 struct Checked {
     tls: Option<Tls>,
     hosts: Vec<Host>,
 }
 
 impl Bound {
-    /// Whether a server may run with these settings, wherever it can listen.
+    /// Validates the settings without binding any socket.
     ///
     /// # Errors
-    /// Other machines could come in without a password or a certificate; a user's rule makes no sense; the files for TLS do
-    /// not do, or the program was built without it.
+    /// Remote clients could connect without a password or certificate, an ACL rule is invalid, a required
+    /// host does not resolve, the TLS files are invalid, or the build lacks TLS.
     pub fn check(config: &Config) -> io::Result<()> {
         Self::checked(config).map(drop)
     }
 
-    /// Names are looked up once: what was asked about is what is listened at.
+    /// Resolves host names once, so that the addresses checked are the addresses bound.
     fn checked(config: &Config) -> io::Result<Checked> {
         let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
         let acl = Acl::new(config).map_err(wrong)?;
@@ -127,7 +127,7 @@ impl Bound {
         let is_known = tls.is_some() && config.tls.clients == TlsClients::Yes;
         let hosts = listeners::hosts(config)?;
         for Host { addresses, .. } in hosts.iter().filter(|_| has_plain || tls.is_some()) {
-            // Every address that a name has must be one of this machine.
+            // A host counts as local only if all its addresses are loopback.
             let open = addresses.iter().find(|at| !at.ip().is_loopback());
             if let Some(open) = open
                 && config.is_protected
@@ -147,7 +147,7 @@ impl Bound {
     /// Listens at the addresses of `config`. Clients that connect wait until it runs.
     ///
     /// # Errors
-    /// As [`Bound::check`]; what the system says.
+    /// As [`Bound::check`], or a socket cannot be bound.
     pub fn bind(config: Config) -> io::Result<Self> {
         let Checked { tls, hosts } = Self::checked(&config)?;
         let listen = |port: u16| listeners::listen(&hosts, port, config.backlog);
@@ -178,31 +178,32 @@ impl Bound {
         self.descriptors_kept = count;
     }
 
-    /// Where it listens; where it expects encryption comes last.
+    /// The bound TCP addresses, TLS last.
     pub fn local_addrs(&self) -> Vec<SocketAddr> {
         let all = self.listeners.iter().chain(&self.encrypted);
         all.filter_map(|listener| listener.local_addr().ok()).collect()
     }
 
-    /// Does it listen for encrypted connections alone?
+    /// Returns whether there are TLS listeners and no plaintext TCP ones.
     pub const fn is_encrypted(&self) -> bool {
         self.listeners.is_empty() && !self.encrypted.is_empty()
     }
 
-    /// The socket in the file system, if it listens at one.
+    /// The path of the Unix socket, if any.
     pub fn unix_socket(&self) -> Option<&std::path::Path> {
         self.config.unix_socket.as_deref()
     }
 
-    /// What whoever starts the server has to know before it serves `backend`: files of Redis that a new database does without.
+    /// Returns a startup warning if there are Redis data files that a new database will not load.
     ///
     /// # Errors
-    /// What the store met.
+    /// A storage error.
     pub fn warning(&self, backend: &dyn Backend) -> Result<Option<String>, ServeError> {
         Ok(unread::warning(backend, &self.config)?)
     }
 
-    /// Serves `backend` until `stop` is told, or dropped, or a client shuts it down. Takes the thread.
+    /// Serves `backend` until `stop` fires or is dropped, or a client sends `SHUTDOWN`. Blocks the calling
+    /// thread.
     ///
     /// # Errors
     /// [`ServeError`].
@@ -239,7 +240,7 @@ impl Bound {
         let server = Server { keys, state, clock };
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
         Scheduler::install(&shared, |work| drop(tokio::task::spawn_blocking(work)));
-        // Before anybody is served.
+        // Join the cluster before accepting clients.
         if let Some(cluster) = backend.clone().cluster() {
             let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
             others::join(
@@ -293,7 +294,7 @@ impl Bound {
         shared.server.borrow_mut().state.listeners.close();
         let clients: Vec<_> = shared.server.borrow().state.clients.values().cloned().collect();
         clients.iter().for_each(|client| client.borrow_mut().end(Close::AfterReplies));
-        // Replies that are written leave, where their reader takes them.
+        // Give clients time to read their pending replies.
         let until = Instant::now() + GOODBYE;
         while Instant::now() < until && !shared.server.borrow().state.clients.is_empty() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -308,7 +309,7 @@ impl Bound {
         let server = &mut *shared.server.borrow_mut();
         match server.state.failure.take() {
             None => server.finish(),
-            // It was stopped, and the next start goes on with it.
+            // Shutdown interrupted the load; the next start retries it.
             Some(_) if is_loading => {}
             Some(failure) => return Err(ServeError::Store(failure)),
         }
@@ -316,7 +317,7 @@ impl Bound {
     }
 }
 
-/// Waits for clients at new sockets.
+/// Spawns accept tasks for newly bound listeners.
 fn serve_fresh(shared: &Rc<Shared>) -> io::Result<()> {
     let fresh = shared.server.borrow_mut().state.listeners.take_fresh();
     for listener in fresh {
@@ -327,7 +328,7 @@ fn serve_fresh(shared: &Rc<Shared>) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes keys out whose time has come, and lets others in between.
+/// Runs one active expiry cycle, yielding between batches.
 async fn expire(shared: &Shared) {
     let (started, mut spent) = (Instant::now(), Duration::ZERO);
     while spent < EXPIRE_TIME && started.elapsed() < TICK {
@@ -351,12 +352,12 @@ async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
                 continue;
             }
         };
-        // Replies are small and awaited.
+        // Replies are small and latency-sensitive.
         let _ = stream.set_nodelay(true);
         let keepalive = shared.server.borrow().state.config.tcp_keepalive;
         if keepalive != 0 {
             let probes = TcpKeepalive::new().with_time(Duration::from_secs(keepalive));
-            // A socket that takes no probes serves all the same.
+            // The connection is usable without keepalive.
             let _ = SockRef::from(&stream).set_tcp_keepalive(&probes);
         }
         let local = stream.local_addr().map_or_else(|_| String::new(), |at| at.to_string());
@@ -364,8 +365,8 @@ async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
             let state = &mut shared.server.borrow_mut().state;
             if state.clients.len() >= state.config.clients_max {
                 state.counters.refused += 1;
-                // The socket's buffer is empty: it takes the line, or the client never knows. One that expects encryption
-                // could not read it.
+                // Best effort: the send buffer is empty, so the error should fit. A TLS client could not read
+                // it.
                 let _ = tls.is_none().then(|| stream.try_write(b"-ERR max number of clients reached\r\n"));
                 continue;
             }
@@ -395,7 +396,7 @@ async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
     }
 }
 
-/// Serves a client as soon as its connection is encrypted.
+/// Performs the TLS handshake, then serves the client.
 async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket) {
     let stream = tokio::select! {
         done = tokio::time::timeout(HANDSHAKE, tls.accept(stream)) => done.unwrap_or_else(|late| Err(late.into())),
@@ -411,7 +412,7 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket
 }
 
 impl Server {
-    /// What is due.
+    /// Runs the periodic tasks.
     fn tick(&mut self) {
         self.look_at_clock();
         self.state.resume_tasks();
@@ -426,7 +427,7 @@ impl Server {
         self.state.publish_counters();
     }
 
-    /// Once a second or so: the store adds many numbers up for it.
+    /// Samples memory usage only every 16 ticks, because the store has to sum many counters.
     fn look_at_memory(&mut self) {
         self.state.memory_ticks = self.state.memory_ticks.wrapping_add(1);
         if self.state.memory_ticks % 16 == 1 {
@@ -435,12 +436,12 @@ impl Server {
         }
     }
 
-    /// The clock of the store counts: all who use it agree on what has expired.
+    /// Refreshes the clock. The store's clock takes precedence, so that all its servers agree on expiry.
     pub(crate) fn look_at_clock(&mut self) {
         self.clock = Clock::of(self.keys.txn().backend().as_ref());
     }
 
-    /// Takes some keys out whose time has come; true if there are no more, or if it cannot be done now.
+    /// Runs one batch of expiry and eviction. Returns true if nothing more can be done now.
     pub(super) fn expire_some(&mut self) -> bool {
         self.state.look_for_watches();
         self.look_at_clock();
@@ -458,21 +459,21 @@ impl Server {
         is_done
     }
 
-    /// Threads may be done.
+    /// Polls replicas, the background save and background jobs.
     fn look_at_threads(&mut self) {
         // A snapshot for a replica has to match the replication offset. The next tick comes soon.
         if self.state.is_committing() {
             return;
         }
         self.look_at_replicas();
-        // What they ended with waits for a transaction of its own.
+        // Their completion needs its own transaction, so it waits for a paused script.
         if !self.is_busy() {
             self.look_at_saver();
             self.look_at_jobs();
         }
     }
 
-    /// Threads that read the database end.
+    /// Stops the threads that use the database.
     fn stop_threads(&mut self) {
         self.state.scheduler.iter().for_each(|scheduler| scheduler.abort_scripts(None));
         self.state.saver.stop();
@@ -491,7 +492,7 @@ impl Server {
         if self.state.is_routed() || self.state.is_committing() {
             return;
         }
-        // ORDER: the counts are the last write, and the one before it is this.
+        // ORDER: write the data size immediately before the key counts, which must be the last write.
         self.note_size();
         if self.keys.close(now_ms()).is_err() {
             tracing::warn!("the numbers of keys were not stored: the next start counts them");

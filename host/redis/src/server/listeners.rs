@@ -1,4 +1,4 @@
-//! The sockets at which clients arrive, and how `bind` and `port` change while the server runs.
+//! TCP listeners, and rebinding when `bind` or `port` changes at runtime.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -13,14 +13,14 @@ use tokio::task::AbortHandle;
 
 use crate::config::Config;
 
-/// An entry of `bind`, looked up.
+/// A resolved entry of `bind`.
 pub(super) struct Host {
     pub(super) addresses: Vec<SocketAddr>,
-    /// The server does without it where the machine has none such.
+    /// Skip this entry if its address is unavailable.
     pub(super) is_optional: bool,
 }
 
-/// An address of `bind`: the host, and whether the server does without it where the machine has none such (`-` before it).
+/// Parses a `bind` entry into its host and whether it is optional (prefix `-`).
 pub(super) fn host_of(address: &str) -> (&str, bool) {
     let (host, is_optional) = address.strip_prefix('-').map_or((address, false), |host| (host, true));
     let host = match host {
@@ -31,10 +31,10 @@ pub(super) fn host_of(address: &str) -> (&str, bool) {
     (host, is_optional)
 }
 
-/// Looks the names of `bind` up.
+/// Resolves the hosts of `bind`.
 ///
 /// # Errors
-/// What the system says of one that must be there.
+/// A required host does not resolve.
 pub(super) fn hosts(config: &Config) -> io::Result<Vec<Host>> {
     let mut hosts = Vec::new();
     for (host, is_optional) in config.bind.iter().map(|host| host_of(host)) {
@@ -47,14 +47,14 @@ pub(super) fn hosts(config: &Config) -> io::Result<Vec<Host>> {
     Ok(hosts)
 }
 
-/// Listens at the first address of each host that works.
+/// Binds the first usable address of each host.
 ///
 /// # Errors
-/// What the system says.
+/// A required host cannot be bound, an address is in use, or no host is available.
 pub(super) fn listen(hosts: &[Host], port: u16, backlog: i32) -> io::Result<Vec<std::net::TcpListener>> {
     let mut listeners: Vec<std::net::TcpListener> = Vec::new();
     for Host { addresses, is_optional } in hosts {
-        // A free port is the same one for all, if it can be.
+        // With port 0, try to use the same ephemeral port for all hosts.
         let first = listeners.first().and_then(|first| first.local_addr().ok()).map_or(port, |at| at.port());
         let mut opened = listen_at(addresses, first, backlog);
         if opened.is_err() && port == 0 && first != 0 {
@@ -99,60 +99,59 @@ fn listen_at(addresses: &[SocketAddr], port: u16, backlog: i32) -> io::Result<st
     Err(last)
 }
 
-/// A socket that can be closed while somebody waits for clients.
+/// A listener that can be closed during a pending accept.
 #[derive(Clone)]
 pub(super) struct Listening(Rc<RefCell<Option<TcpListener>>>);
 
 impl Listening {
-    /// Needs the runtime.
+    /// Must be called inside the Tokio runtime.
     pub(super) fn new(listener: std::net::TcpListener) -> io::Result<Self> {
         Ok(Self(Rc::new(RefCell::new(Some(TcpListener::from_std(listener)?)))))
     }
 
-    /// The next client.
     pub(super) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         poll_fn(|cx| match &*self.0.borrow() {
             Some(listener) => listener.poll_accept(cx),
-            // Whoever closed it ends the task, too.
+            // `Listeners::close` also aborts this task.
             None => Poll::Pending,
         })
         .await
     }
 }
 
-/// The sockets for connections without encryption.
+/// The plaintext TCP listeners.
 #[derive(Default)]
 pub struct Listeners {
-    /// Those at which somebody waits for clients.
+    /// Listeners with an accept task.
     open: Vec<(Listening, AbortHandle)>,
-    /// New ones.
+    /// Listeners without an accept task yet.
     fresh: Vec<std::net::TcpListener>,
     port: Option<u16>,
 }
 
 impl Listeners {
-    /// New sockets.
+    /// Registers newly bound listeners.
     pub(super) fn add(&mut self, fresh: Vec<std::net::TcpListener>) {
         self.port = fresh.first().and_then(|listener| listener.local_addr().ok()).map(|at| at.port());
         self.fresh = fresh;
     }
 
-    /// Those at which nobody waits yet.
+    /// Takes the listeners that need an accept task.
     pub(super) fn take_fresh(&mut self) -> Vec<std::net::TcpListener> {
         std::mem::take(&mut self.fresh)
     }
 
-    /// Somebody waits there now.
+    /// Registers a listener with its accept task.
     pub(super) fn serve(&mut self, listening: Listening, task: AbortHandle) {
         self.open.push((listening, task));
     }
 
-    /// The port of the first.
+    /// The port of the first listener.
     pub const fn port(&self) -> Option<u16> {
         self.port
     }
 
-    /// Closes all.
+    /// Closes all listeners and aborts their tasks.
     pub(super) fn close(&mut self) {
         for (listening, task) in self.open.drain(..) {
             *listening.0.borrow_mut() = None;
@@ -161,10 +160,10 @@ impl Listeners {
         self.fresh.clear();
     }
 
-    /// Listens where the settings say now, and no longer where they said before.
+    /// Rebinds to the addresses in `config` and closes the old listeners.
     ///
     /// # Errors
-    /// Why not; then it listens where it did.
+    /// Resolving or binding fails. The old addresses are then kept, or rebound if possible.
     pub fn listen_again(&mut self, config: &Config) -> Result<(), String> {
         if config.port == 0 {
             self.close();
@@ -211,7 +210,7 @@ mod tests {
 
     #[test]
     fn both_families_share_a_port() {
-        // Addresses of this machine alone stand for `* -::*`.
+        // Loopback addresses stand in for `* -::*`.
         let config = Config { bind: vec!["127.0.0.1".into(), "-::1".into()], port: 0, ..Config::default() };
         let listeners = listen(&hosts(&config).expect("hosts"), 0, 8).expect("sockets");
         let ports: Vec<u16> = listeners.iter().map(|l| l.local_addr().expect("an address").port()).collect();

@@ -1,4 +1,4 @@
-//! What MONITOR and SLOWLOG show of a command: without passwords.
+//! Formats commands for `MONITOR` and `SLOWLOG`, with credentials redacted.
 
 use std::borrow::Cow;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -10,7 +10,7 @@ use crate::resp::reply::Reply;
 
 const HIDDEN: &[u8] = b"(redacted)";
 
-/// Is the value of this setting nobody's business?
+/// Returns whether this setting's value must be redacted.
 fn is_secret(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
     let has = |word: &[u8]| name.windows(word.len()).any(|part| part == word);
@@ -19,7 +19,7 @@ fn is_secret(name: &[u8]) -> bool {
 
 /// Arguments with passwords hidden.
 pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
-    // The command may have another name here.
+    // The command may have been renamed.
     let name = args.first().and_then(|name| table.find(name)).map(|command| command.name.as_bytes());
     let word_at = |at: usize| if at == 0 { name.or(args.first().copied()) } else { args.get(at).copied() };
     let is = |at: usize, word: &str| word_at(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));

@@ -1,19 +1,19 @@
-//! In place of `tls.rs` in a build without the feature `tls`: whoever asks for encryption is refused.
+//! Stub for `tls.rs` in builds without the `tls` feature. Rejects any TLS setting.
 
 use std::io;
 
 use super::socket::Socket;
 use crate::config::TlsConfig;
 
-/// There is none of it.
+/// An uninhabited placeholder.
 #[derive(Clone)]
 pub(super) enum Tls {}
 
 impl Tls {
-    /// Nothing, if nothing is asked for.
+    /// Returns `None` if TLS is not configured.
     ///
     /// # Errors
-    /// Something is.
+    /// A TLS setting is present.
     pub(super) fn load(config: &TlsConfig) -> io::Result<Option<Self>> {
         if *config == TlsConfig::default() {
             return Ok(None);

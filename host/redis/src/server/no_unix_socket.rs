@@ -1,4 +1,4 @@
-//! In place of `unix_socket.rs` where the system has no such sockets: whoever asks for one is refused.
+//! Stub for `unix_socket.rs` on platforms without Unix sockets.
 
 use std::io;
 use std::rc::Rc;
@@ -6,14 +6,14 @@ use std::rc::Rc;
 use super::connection::Shared;
 use crate::config::Config;
 
-/// There is none of it.
+/// An uninhabited placeholder.
 pub(super) enum UnixSocket {}
 
 impl UnixSocket {
-    /// Nothing, if nothing is asked for.
+    /// Returns `None` if no Unix socket is configured.
     ///
     /// # Errors
-    /// Something is.
+    /// `unixsocket` is set.
     pub(super) fn listen(config: &Config) -> io::Result<Option<Self>> {
         match config.unix_socket {
             None => Ok(None),

@@ -1,4 +1,4 @@
-//! `oom-score-adj`: whom Linux ends first when memory runs out.
+//! `oom-score-adj`: the process's priority for the Linux OOM killer.
 
 use std::fs;
 
@@ -9,11 +9,11 @@ use crate::settings;
 
 const FILE: &str = "/proc/self/oom_score_adj";
 
-/// What the system had given this process, while another score holds.
+/// The original score, saved while it is overridden.
 static BEFORE: Mutex<Option<i64>> = Mutex::new(None);
 
-/// The score by the settings; `None`: they say nothing. Its values are for a master, a replica, and a process that saves, which
-/// there is none of here.
+/// Returns the configured score, or `None` if disabled. The three values are for a master, a replica and a
+/// background child process; this server has no such child.
 fn wanted(config: &Config, before: i64) -> Option<i64> {
     let value = |name| settings::find(name).map_or_else(String::new, |setting| setting.get(config));
     let place = usize::from(config.replicated.master.is_some());
@@ -26,10 +26,10 @@ fn wanted(config: &Config, before: i64) -> Option<i64> {
     .map(|score| score.clamp(-1000, 1000))
 }
 
-/// Does what the settings say. While they say nothing, the score is nobody's but the system's.
+/// Applies the configured score. When disabled, restores the original score once and then leaves it alone.
 ///
 /// # Errors
-/// The system refuses.
+/// The score cannot be written.
 pub fn apply(config: &Config) -> Result<(), String> {
     let mut kept = BEFORE.lock();
     if cfg!(not(unix)) || (kept.is_none() && wanted(config, 0).is_none()) {
@@ -48,7 +48,7 @@ pub fn apply(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// [`apply`] for a server that is a master now, or a replica.
+/// Calls [`apply`] after a role change and logs any failure.
 pub fn follow_role(config: &Config) {
     if let Err(error) = apply(config) {
         tracing::warn!(error, "oom-score-adj has no effect");

@@ -1,19 +1,20 @@
-//! Plain commands that a client sent in a row share one transaction and one batch of the database: each sees what those
-//! before it did, and the log is written once for all.
+//! Consecutive cheap commands of a client share one transaction and one write batch. Each sees the writes of
+//! the earlier ones, and the WAL is written once for all.
 //!
 //! ```text
-//! join    runs one more command in the transaction; its reply waits at the end of the client's buffer
-//! commit  writes what they changed; then the replies may leave, and the others are told
-//! undo    nothing of them ever was: the connection gives them to `Server::request`, one after another
+//! join    runs a command in the transaction and appends its reply to the output buffer
+//! commit  writes the changes and publishes their effects; the replies may then be sent
+//! undo    discards changes and replies; the connection reruns the commands one by one
 //! ```
-//! 1. Nothing else runs between the first of them and the commit, and nothing leaves the client's buffer.
-//! 2. A command that fails, a conflict with another writer, and a batch that the store refuses undo all of them: so a
-//!    failure concerns one command alone, and its rules are those of [`Server::request`]. Where it is not known whether the batch
-//!    was written, all of them are told so: run again, they might count twice.
-//! 3. Only those join that touch nothing but keys, give the same when they run again, and find what they need by its name
-//!    or at an end of a collection ([`Flags::CHEAP`]). SPOP stays out: for each member it would go through all changes so far.
-//! 4. None joins while somebody would be told, or served, between two commands: who waits for keys, MONITOR, a client that
-//!    listens itself, a SLOWLOG of all commands; nor while keys are due to expire.
+//! 1. Between the first command and the commit, nothing else runs and no output is sent.
+//! 2. A failed command, a write conflict or a rejected batch rolls back all commands. A failure therefore
+//!    affects only its own command, as in [`Server::request`]. If the commit's outcome is unknown, all
+//!    commands get that error, because a rerun could apply them twice.
+//! 3. A command joins only if it touches nothing but keys, is deterministic, and uses only point lookups or
+//!    the ends of a collection ([`Flags::CHEAP`]). `SPOP` is excluded: it would scan all pending changes for
+//!    each member.
+//! 4. Batching is off while anything must happen between two commands: a client is blocked, `MONITOR` is
+//!    active, this client is subscribed, `SLOWLOG` records every command, or keys are due to expire.
 
 use std::time::Duration;
 
@@ -27,12 +28,12 @@ use crate::executor::Request;
 use crate::fail::Fail;
 use crate::store::backend::CommitError;
 
-/// Most commands of a transaction: so many writes are looked through quickly.
+/// Maximum commands per transaction, which keeps lookups in its pending writes fast.
 const COMMANDS_MAX: usize = 32;
-/// A transaction takes no more commands behind this many bytes of changes.
+/// No more commands join once the changes exceed this size.
 const BYTES_MAX: usize = 64 << 10;
 
-/// May a command of this name join?
+/// Returns whether the named command may join a pipeline.
 pub fn is_plain(name: &str) -> bool {
     Table::shared()
         .find(name.as_bytes())
@@ -42,16 +43,16 @@ pub fn is_plain(name: &str) -> bool {
 /// The commands of a transaction that did not commit yet.
 #[derive(Default)]
 pub struct Pipeline {
-    /// Each with the time that it took.
+    /// Each command with its execution time.
     ran: Vec<(&'static Entry, Duration)>,
     /// Where their replies begin in the client's buffer.
     replies_from: usize,
-    /// Hits and misses of reads before the first of them.
+    /// The hit and miss counters to restore on rollback.
     reads_before: (u64, u64),
 }
 
 impl Pipeline {
-    /// None?
+    /// Returns whether no command has joined.
     pub const fn is_empty(&self) -> bool {
         self.ran.is_empty()
     }
@@ -62,15 +63,15 @@ impl Pipeline {
 pub enum Apart {
     /// It has to run alone, when those before it have committed.
     Alone,
-    /// It failed: all of them are to run alone, and [`Server::undo`] is next.
+    /// The command failed. Call [`Server::undo`], then rerun all commands individually.
     Failed,
 }
 
 impl Server {
-    /// Runs a request behind those of `pipeline`, if it may.
+    /// Runs a request in the transaction of `pipeline`, if it is eligible.
     ///
     /// # Errors
-    /// [`Apart`]: it did not run, or is to be undone.
+    /// [`Apart`]: the request did not run, or must be rolled back.
     pub fn join(&mut self, pipeline: &mut Pipeline, client: &ClientRef, args: &[&[u8]]) -> Result<(), Apart> {
         let is_full = pipeline.ran.len() == COMMANDS_MAX || self.keys.txn().changes().bytes() > BYTES_MAX;
         if !pipeline.is_empty() && is_full {
@@ -128,7 +129,7 @@ impl Server {
             && self.keys.next_due() > self.clock.unix_ms()
     }
 
-    /// May the command run now, and does its client simply wait for the reply?
+    /// Returns whether the command may run now and the client is in plain request-reply mode.
     fn is_ordinary(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
         let client = client.borrow();
         !self.is_busy()
@@ -142,7 +143,7 @@ impl Server {
             && (client.is_master || self.state.takes_all())
     }
 
-    /// Commits what joined, and answers; false if nothing was written: [`Server::undo`] is next.
+    /// Commits the pipeline. Returns false if nothing was written; call [`Server::undo`] then.
     pub fn commit(&mut self, pipeline: &mut Pipeline, client: &ClientRef) -> bool {
         if pipeline.is_empty() {
             return true;
@@ -159,7 +160,7 @@ impl Server {
             Err(_) => return false,
         };
         self.state.committed(&mut self.keys, client, seq);
-        // The last one waited for the store.
+        // Attribute the commit time to the last command.
         let waited = self.clock.step();
         if let Some((entry, spent)) = pipeline.ran.last_mut() {
             *spent += waited;
@@ -173,7 +174,7 @@ impl Server {
         true
     }
 
-    /// Answers all that joined with the same error.
+    /// Replaces every reply of the pipeline with the same error.
     fn fail_all(&mut self, pipeline: &mut Pipeline, client: &ClientRef, fail: &Fail) {
         client.borrow_mut().out.truncate(pipeline.replies_from);
         for (entry, spent) in pipeline.ran.drain(..) {
@@ -183,7 +184,7 @@ impl Server {
         }
     }
 
-    /// Forgets what joined, with its replies.
+    /// Discards the pipeline's commands and replies.
     pub fn undo(&mut self, pipeline: &mut Pipeline, client: &ClientRef) {
         pipeline.ran.clear();
         client.borrow_mut().out.truncate(pipeline.replies_from);

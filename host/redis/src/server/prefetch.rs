@@ -1,6 +1,6 @@
-//! A look at requests that wait behind the one that runs: the store fetches the memory of their keys together.
+//! Looks ahead at buffered requests so that the store can prefetch their keys into the CPU cache together.
 //!
-//! It is a guess, and changes no reply. What is wrong with a request is found when it is its turn.
+//! Prefetching is only a hint and changes no reply. An invalid request is reported when it runs.
 
 use std::ops::Range;
 
@@ -11,20 +11,20 @@ use crate::resp::request::{Limits, Parser};
 use crate::server::exec::Server;
 use crate::store::keyspace::Keyspace;
 
-/// Requests that one look covers, and their bytes, at most.
+/// Maximum requests and bytes per lookahead.
 const REQUESTS_MAX: usize = 32;
 const BYTES_MAX: usize = 32 << 10;
-/// Keys or members of one request that it covers. What more of them touch would not stay in the processor's cache.
+/// Maximum keys or members prefetched per request. More would not stay in the CPU cache.
 const NAMES_MAX: usize = 8 * KEYS_MAX;
-/// For fewer members of a collection it does not pay to read its head once more.
+/// With fewer members, the extra read of the collection's header does not pay off.
 const MEMBERS_MIN: usize = 4;
 
-/// Its parts are kept for their memory.
+/// Lookahead buffers, kept to reuse their allocations.
 #[derive(Default)]
 pub(super) struct Ahead {
     parser: Parser,
     keys: Vec<Range<usize>>,
-    /// Of the collection that is the last of `keys`.
+    /// Members of the last key in `keys`.
     members: Vec<Range<usize>>,
 }
 
@@ -56,7 +56,7 @@ pub(crate) fn for_command(keys: &Keyspace, db: u8, entry: &Entry, args: &[&[u8]]
 }
 
 impl Ahead {
-    /// Looks at the first requests of `bytes`. Gives how many bytes need no other look.
+    /// Prefetches for the first requests in `bytes`. Returns the number of bytes covered.
     pub(super) fn look(&mut self, server: &Server, db: u8, bytes: &[u8]) -> usize {
         let seen = self.gather(server, bytes);
         let names = |places: &'_ [Range<usize>], each: &dyn Fn(&[&[u8]])| {
@@ -77,7 +77,7 @@ impl Ahead {
         seen
     }
 
-    /// Notes the names in the first requests, and gives their bytes.
+    /// Collects the keys and members of the first requests. Returns the number of bytes covered.
     fn gather(&mut self, server: &Server, bytes: &[u8]) -> usize {
         let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
         let mut at = 0;
@@ -95,7 +95,7 @@ impl Ahead {
         at
     }
 
-    /// Notes the names in the request at `at`, and gives its length.
+    /// Collects the keys and members of the request at `at`, and returns its length.
     fn note(&mut self, server: &Server, bytes: &[u8], at: usize) -> Option<usize> {
         let request = bytes.get(at..).filter(|request| request.first() == Some(&b'*'))?;
         let len = self.parser.parse(request, &Limits::USUAL).ok()??.len;

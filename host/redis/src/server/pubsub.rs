@@ -1,4 +1,4 @@
-//! Who listens to which channel.
+//! The Pub/Sub subscriber registry and message delivery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::glob::Matcher;
 use crate::resp::reply::Reply;
 use crate::store::effects::Listeners;
 
-/// Listeners by channel and by pattern.
+/// Subscribers by channel and by pattern.
 #[derive(Debug, Default)]
 pub struct PubSub {
     /// Clients by channel.
@@ -20,7 +20,7 @@ pub struct PubSub {
 }
 
 impl PubSub {
-    /// Sends a message to those who listen to `channel`; gives their number.
+    /// Sends a message to the subscribers of `channel` and returns their number.
     pub fn publish(
         &self,
         clients: &BTreeMap<u64, ClientRef>,
@@ -31,8 +31,8 @@ impl PubSub {
         self.publish_by(clients, (to, channel, message), |client, reply| client.borrow_mut().push(reply))
     }
 
-    /// As [`PubSub::publish`], through `push`. A subscriber whose pattern is too expensive for this channel may miss the message, so it
-    /// gets an error and is disconnected.
+    /// As [`PubSub::publish`], through `push`. A subscriber whose pattern is too expensive for this channel
+    /// may miss the message, so it gets an error and is disconnected.
     pub(super) fn publish_by(
         &self,
         clients: &BTreeMap<u64, ClientRef>,
@@ -63,7 +63,7 @@ impl PubSub {
         told
     }
 
-    /// How many a message would be sent to.
+    /// The number of subscribers that a message would reach.
     pub fn count(&self, to: Listeners, channel: &[u8]) -> usize {
         self.subscribers(to, channel).filter(|(pattern, _)| pattern.is_ok()).map(|(_, ids)| ids.len()).sum()
     }
@@ -73,7 +73,8 @@ impl PubSub {
         self.subscribers(to, channel).map(|(pattern, ids)| pattern.map(|_| ids.len())).sum()
     }
 
-    /// Who listens to `channel`: first by its name, then by each pattern that matches or cannot be decided.
+    /// The subscribers of `channel`: first by name, then by each pattern that matches or is too expensive to
+    /// match.
     fn subscribers<'a>(
         &'a self,
         to: Listeners,
@@ -93,7 +94,7 @@ impl PubSub {
         by_name.get(channel).map(|ids| (Ok(None), ids)).into_iter().chain(by_pattern)
     }
 
-    /// A client listens to nothing any more.
+    /// Removes all subscriptions of a client.
     pub fn forget(&mut self, client: &Client) {
         let sides = [
             (&mut self.channels, &client.channels),
@@ -117,7 +118,7 @@ fn push_of(to: Listeners, pattern: Option<&[u8]>, channel: &[u8], message: &[u8]
     })
 }
 
-/// A client does not listen to this name any more.
+/// Removes one subscription.
 pub fn remove(listeners: &mut BTreeMap<Vec<u8>, BTreeSet<u64>>, name: &[u8], client: u64) {
     if let Some(ids) = listeners.get_mut(name) {
         ids.remove(&client);

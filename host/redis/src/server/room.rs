@@ -1,4 +1,5 @@
-//! Room for new data: keys go before a command that adds some, for a short time, and the rest of them between commands.
+//! Eviction for `maxmemory`. It runs for a bounded time before a command that adds data, and continues
+//! between commands.
 
 use std::time::{Duration, Instant};
 
@@ -14,39 +15,39 @@ use crate::store::backend::{Backend, CommitError, Table};
 use crate::store::keyspace::Keyspace;
 use crate::store::uses::Noted;
 
-/// No key takes less: where there is room for less, nothing fits.
+/// The minimum size of a key. Nothing fits under a lower limit.
 const KEY_BYTES_MIN: u64 = 8;
-/// Keys that go with one commit.
+/// Keys evicted per commit.
 const AT_ONCE: usize = 16;
-/// How much of `maxmemory` is free after keys went.
+/// Eviction frees this extra fraction of `maxmemory`, up to `SLACK_BYTES_MAX`.
 const SLACK_PARTS: u64 = 256;
 const SLACK_BYTES_MAX: u64 = 1 << 20;
 
-/// No room, and none to be had.
+/// The error when `maxmemory` is exceeded and nothing can be evicted.
 pub(crate) const NO_ROOM: Fail = Fail::of("OOM command not allowed when used memory > 'maxmemory'.");
 /// The same for a transaction that would add data.
 pub(crate) const NO_ROOM_FOR_ALL: Fail = Fail::of(
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
 );
 
-/// What came of making room.
+/// The result of an eviction run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Room {
-    /// The data fits.
+    /// The data fits, or the limit cannot be enforced now.
     Enough,
-    /// Keys go, and more will have to.
+    /// The time limit was reached; eviction continues later.
     Later,
-    /// No key may go.
+    /// No key can be evicted.
     None,
 }
 
 impl Server {
-    /// Makes room for a command, if it may add data.
+    /// Evicts keys before a command that may add data.
     ///
     /// # Errors
-    /// There is more data than `maxmemory`, and no key may go.
+    /// `maxmemory` is exceeded and no key can be evicted.
     pub(super) fn admit_data(&mut self, client: &ClientRef, command: &Command, args: &[&[u8]]) -> Answer<()> {
-        // A script that takes long has a transaction open; and what a master took in, its replicas do, too.
+        // A paused script has a transaction open, and a replica must accept every write of its master.
         if self.is_busy() || client.borrow().is_master {
             return Ok(());
         }
@@ -77,7 +78,7 @@ impl Server {
         Err(NO_ROOM)
     }
 
-    /// Does a transaction add data, and does it run scripts?
+    /// Returns whether the queued transaction adds data, and whether it runs scripts.
     fn queue_grows(&self, client: &ClientRef) -> (bool, bool) {
         let client = client.borrow();
         let queued = client.queue.iter().flat_map(|queue| &queue.commands);
@@ -88,15 +89,16 @@ impl Server {
         })
     }
 
-    /// Is there more data than there may be? Then commands run one by one, and each makes room.
+    /// Returns whether `maxmemory` is exceeded. Commands that add data then run individually, each evicting
+    /// first.
     pub(super) fn is_full(&mut self) -> bool {
         let most = self.state.config.eviction.bytes_max;
         most != 0 && self.keys.size().is_some_and(|size| !fits(size, most))
     }
 
-    /// Lets some more keys go between commands; true if there is nothing to do.
+    /// Evicts one batch between commands. Returns true if there is nothing more to do.
     pub(super) fn make_more_room(&mut self) -> bool {
-        // The master of a replica says what goes.
+        // On a replica, the master controls eviction.
         let is_quiet = self.state.config.eviction.bytes_max == 0
             || self.state.is_routed()
             || self.state.pause.is_some()
@@ -104,7 +106,7 @@ impl Server {
         is_quiet || self.make_room(Some(Duration::ZERO)) != Room::Later
     }
 
-    /// Notes the size of the data, for the next start.
+    /// Persists the data size for the next start.
     pub(super) fn note_size(&mut self) {
         self.keys.begin(now_ms());
         let seq = self.keys.txn().backend().seq();
@@ -117,7 +119,7 @@ impl Server {
     }
 
     fn make_room(&mut self, patience: Option<Duration>) -> Room {
-        // A script's transaction is open; a copy is loaded; or a master says which keys go.
+        // Do not evict during a paused script, during a load, or on a replica.
         if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
             return Room::Enough;
         }
@@ -126,25 +128,25 @@ impl Server {
         let started = Instant::now();
         loop {
             self.begin();
-            // While the data is measured nothing is known, and nothing is refused.
+            // Writes are admitted while the size is still being measured.
             if self.keys.size().is_none_or(|size| fits(size, most)) {
                 return Room::Enough;
             }
             if eviction.policy == Policy::NoEviction {
                 return Room::None;
             }
-            // A unit has the turn to commit. The next tick goes on.
+            // A unit holds the commit lock. Eviction resumes at the next tick.
             if self.state.excludes_writers() {
                 return Room::Enough;
             }
-            // A little more, so that not every command has to wait for one.
+            // Free some slack, so that not every command has to evict.
             let wanted = most - (most / SLACK_PARTS).min(SLACK_BYTES_MAX);
             let gone = self.keys.evict(eviction.policy, eviction.samples, wanted, AT_ONCE);
             match gone.and_then(|gone| self.keys.commit().map(|seq| (gone, seq)).map_err(failure)) {
                 Ok((0, _)) => return Room::None,
                 Ok((_, seq)) => self.tell(seq),
                 Err(fail) => {
-                    // The command meets the same trouble, and says so.
+                    // The command will hit the same error and report it.
                     tracing::debug!(error = %fail.line(), "no keys were evicted");
                     return Room::Enough;
                 }
@@ -167,7 +169,7 @@ fn failure(error: CommitError) -> Fail {
     }
 }
 
-/// May a server on this store have these settings?
+/// Checks that the store supports these eviction settings.
 ///
 /// # Errors
 /// `maxmemory` on a store that other servers write to. A gateway with a router has no such restriction.
@@ -178,10 +180,10 @@ pub fn check(backend: &dyn Backend, eviction: &Eviction) -> Answer<()> {
     Ok(())
 }
 
-/// The settings are these from now on.
+/// Applies new eviction settings.
 ///
 /// # Errors
-/// What the store met.
+/// A storage error.
 pub fn follow(keys: &mut Keyspace, eviction: &Eviction) -> Answer<()> {
     let now = keys.now();
     keys.uses().note(eviction.noted(), now);
@@ -206,7 +208,7 @@ pub(crate) fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
     keys.uses().note(config.eviction.noted(), now_ms);
 }
 
-/// A command begins: does it use the keys that it finds, or only ask about them?
+/// Disables LRU/LFU updates for a command that should not count as an access.
 pub fn look_at_uses(keys: &mut Keyspace, command: &Command, client: &ClientRef) {
     if keys.uses().noted() == Noted::Nothing {
         return;

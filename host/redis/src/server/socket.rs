@@ -1,7 +1,7 @@
-//! A client's socket: the runtime serves it, and it stays within reach of whoever keeps the thread for long.
+//! A client socket, driven by the runtime but also accessible to code that blocks the runtime's thread.
 //!
-//! A command that runs for seconds stops the runtime. Meanwhile [`Socket::plain`] reads and writes without it: as a plain
-//! non-blocking socket, whatever the runtime last knew of it. What is left there the runtime finds when it goes on.
+//! Such code can use [`Socket::plain`] for non-blocking I/O that ignores the runtime's readiness state. The
+//! runtime picks up any remaining data when it resumes.
 
 use std::cell::{Ref, RefCell};
 use std::io;
@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
 
-/// A socket of either family.
+/// A TCP or Unix stream.
 #[derive(Debug)]
 enum Stream {
     Tcp(TcpStream),
@@ -60,7 +60,7 @@ impl Socket {
         Plain(self.0.borrow())
     }
 
-    /// Its number in the system; -1 where there is none.
+    /// The file descriptor, or -1 on platforms without one.
     pub fn number(&self) -> i64 {
         #[cfg(unix)]
         return i64::from(std::os::fd::AsRawFd::as_raw_fd(&*self.plain().socket()));

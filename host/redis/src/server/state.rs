@@ -1,4 +1,4 @@
-//! What all clients share beside the keys.
+//! Server-wide state other than the keyspace.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -39,20 +39,20 @@ use crate::scripts::Scripts;
 use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
 use nokv_redis_data::unit::Calls;
 
-/// Longest time that a client which is to end may take to read its last replies.
+/// How long a closing client may take to read its pending replies.
 const LAST_REPLIES: Duration = Duration::from_secs(5);
-/// A client that sent nothing for so long keeps no empty buffers.
+/// Idle time after which a client's empty buffers are freed.
 const IDLE: Duration = Duration::from_secs(2);
-/// The statistics show so many commands with their times, so many slow ones, and new ones after so long.
+/// Command statistics: the number of top commands, the number of slow commands, and the refresh interval.
 const TOP_COMMANDS: usize = 8;
 const SLOW_SHOWN_MAX: usize = 16;
 const COMMANDS_EVERY: Duration = Duration::from_millis(500);
-/// What other machines are told while nobody needs a password.
+/// The error sent to remote clients in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode: the default user needs no password, so only this \
     machine may connect. Give it one (CONFIG SET requirepass, from this machine), or start the server with protected-mode \
     no.\r\n";
 
-/// What all clients share.
+/// Server-wide state, owned by the connection thread.
 pub struct State {
     /// The commands.
     pub table: &'static Table,
@@ -60,9 +60,9 @@ pub struct State {
     pub config: Config,
     /// The users.
     pub acl: Acl,
-    /// All clients by their numbers.
+    /// Connected clients by id.
     pub clients: BTreeMap<u64, ClientRef>,
-    /// Who listens to which channel.
+    /// Pub/Sub subscriptions.
     pub pubsub: PubSub,
     /// The cluster and its other servers, if the store is one.
     pub(crate) others: Option<Others>,
@@ -71,15 +71,15 @@ pub struct State {
     pub(crate) sentinel: Sentinel,
     /// When the log last said that expired keys cannot be deleted.
     pub(super) cleanup_warned: Option<Instant>,
-    /// Who caches which keys.
+    /// The `CLIENT TRACKING` table.
     pub tracking: Tracking,
-    /// What the transaction under way does to watched keys, beside what it writes.
+    /// Effects of the open transaction on watched keys, other than its writes.
     pub rewatched: Rewatched,
-    /// A client may watch keys.
+    /// Some client may be watching keys.
     pub has_watches: bool,
-    /// What they themselves know of each other.
+    /// State that every client references: output limits, wait queues and the last commit's seq.
     pub common: Rc<Common>,
-    /// Positions of SCAN and its like.
+    /// Cursors of the `SCAN` family.
     pub cursors: Cursors,
     /// Counters of `INFO`.
     pub counters: Counters,
@@ -91,25 +91,25 @@ pub struct State {
     pub started: Instant,
     /// A random number of this run, in hexadecimal.
     pub run_id: String,
-    /// Where it listens.
+    /// The plaintext TCP port.
     pub tcp_port: u16,
-    /// The sockets for connections without encryption.
+    /// The plaintext TCP listeners.
     pub listeners: Listeners,
-    /// Clients that see all commands.
+    /// The number of `MONITOR` clients.
     pub monitors: usize,
     /// Scripts and functions.
     pub scripts: Scripts,
-    /// The command whose script takes long.
+    /// The command whose script is paused on the connection thread.
     pub busy: Option<Busy>,
-    /// When the log last told of a web page that sent commands.
+    /// When the last warning about an HTTP request was logged.
     pub web_page_logged: Option<Instant>,
     /// File descriptors that clients must leave to the store.
     pub files_kept: usize,
     /// CLIENT PAUSE.
     pub pause: Option<Pause>,
-    /// The server is to end.
+    /// Shutdown was requested.
     pub shutdown: bool,
-    /// Threads that work for clients.
+    /// Background jobs.
     pub jobs: Jobs,
     /// Connections of MIGRATE.
     pub migrations: Arc<Connections>,
@@ -117,23 +117,23 @@ pub struct State {
     pub saver: Saver,
     /// Replicas, and the master.
     pub replication: Replication,
-    /// The database is being filled: no key can be looked at.
+    /// Set while an RDB is loading; keys are inaccessible meanwhile.
     pub loading: Option<Arc<Progress>>,
-    /// Why the server has to end.
+    /// The fatal error that stops the server.
     pub failure: Option<String>,
-    /// Whoever syncs.
+    /// The handle of the sync thread.
     pub sync: Option<SyncHandle>,
     /// Bytes of all clients' buffers.
     pub clients_bytes: usize,
-    /// Bytes in memory over time.
+    /// Sampled memory usage.
     pub memory: Memory,
-    /// Ticks, by which it is looked at.
+    /// The tick counter that paces memory sampling.
     pub memory_ticks: u8,
     /// Keys with an expiry.
     pub expiring: Expiring,
-    /// What the statistics show.
+    /// Metrics published to other threads.
     pub shared: Arc<Shared>,
-    /// When they were told last of the commands.
+    /// When the command statistics were last published.
     published: Option<Instant>,
     next_client: u64,
     /// The memory limit of a request where `maxmemory-clients` does not raise it.
@@ -144,12 +144,12 @@ pub struct State {
     pub(super) shed_by_push: Cell<u64>,
 }
 
-/// Clients are not served for a time.
+/// An active `CLIENT PAUSE`.
 #[derive(Debug, Clone, Copy)]
 pub struct Pause {
-    /// Until then.
+    /// When the pause ends.
     pub until: Instant,
-    /// Not only what writes.
+    /// All commands are paused, not only writes.
     pub is_for_all: bool,
 }
 
@@ -182,41 +182,41 @@ pub struct Counters {
     pub connections: u64,
     /// Connections that were refused.
     pub refused: u64,
-    /// Clients that were let go because all together took too much memory.
+    /// Clients disconnected by `maxmemory-clients`.
     pub evicted_clients: u64,
     /// Keys that expired.
     pub expired: u64,
     /// Commands that ran at the leader of a region.
     pub at_leaders: u64,
-    /// Keys that went to make room.
+    /// Keys evicted by `maxmemory`.
     pub evicted: u64,
-    /// Collections that went at once and whose elements the store clears away later.
+    /// Deleted collections whose elements are reclaimed later.
     pub freed_lazily: u64,
     /// Reads that found their key.
     pub hits: u64,
     /// Reads that did not.
     pub misses: u64,
-    /// Bytes that arrived.
+    /// Bytes received.
     pub bytes_in: u64,
-    /// Bytes that left.
+    /// Bytes sent.
     pub bytes_out: u64,
     /// AUTH that failed.
     pub auth_denied: u64,
-    /// Commands that a user may not run, and keys and channels that he may not use.
+    /// ACL denials of commands, keys and channels, in this order.
     pub acl_denied: [u64; 3],
-    /// Counters of each command, by its place in the table.
+    /// Per-command counters, by index in the command table.
     pub by_command: Vec<CommandCounters>,
     /// Error replies by their code.
     pub by_error: BTreeMap<String, u64>,
-    /// Commands in a second, lately.
+    /// Recent commands per second.
     pub rate: Rate,
-    /// Bytes that arrive in a second, lately.
+    /// Recent bytes received per second.
     pub rate_in: Rate,
-    /// Bytes that leave in a second, lately.
+    /// Recent bytes sent per second.
     pub rate_out: Rate,
 }
 
-/// How many in a second: over the last 16 looks.
+/// A per-second rate, averaged over the last 16 samples.
 #[derive(Debug, Default)]
 pub struct Rate {
     samples: [f64; 16],
@@ -225,7 +225,7 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Looks at a counter.
+    /// Samples the counter, at most once per 50 ms.
     pub fn look(&mut self, count: u64) {
         let now = Instant::now();
         if let Some((then, before)) = self.last {
@@ -254,23 +254,23 @@ impl Rate {
 /// Counters of one command.
 #[derive(Debug, Default, Clone)]
 pub struct CommandCounters {
-    /// It ran.
+    /// Executed calls.
     pub calls: u64,
-    /// Time in it.
+    /// Total execution time.
     pub nanos: u64,
-    /// It was refused before it ran.
+    /// Calls rejected before execution.
     pub rejected: u64,
-    /// It failed.
+    /// Calls that failed during execution.
     pub failed: u64,
-    /// How long it took.
+    /// The latency histogram.
     pub times: Histogram,
 }
 
 impl State {
-    /// A server's state at its start.
+    /// Creates the initial state.
     ///
     /// # Errors
-    /// A rule of a user makes no sense.
+    /// The ACL configuration is invalid.
     pub fn new(config: Config) -> Result<Self, String> {
         let table = Table::renamed(&config.renamed);
         let counters = Counters {
@@ -278,7 +278,7 @@ impl State {
             ..Counters::default()
         };
         let mut random = [0u8; 20];
-        // It is a name, not a secret.
+        // The run id is not a secret, so an RNG failure is harmless.
         let _ = getrandom::fill(&mut random);
         Ok(Self {
             table,
@@ -329,7 +329,7 @@ impl State {
         })
     }
 
-    /// A command ran.
+    /// Records an executed command in the counters, `SLOWLOG` and `LATENCY`.
     pub fn note_run(
         &mut self,
         client: &ClientRef,
@@ -380,7 +380,7 @@ impl State {
         slow.map(Duration::from_micros).into_iter().chain(spike).min()
     }
 
-    /// Keeps what took long for SLOWLOG and LATENCY.
+    /// Records a command in `SLOWLOG` and `LATENCY` if it reached their thresholds.
     pub fn note_slow(&mut self, client: &ClientRef, command: &Command, args: &[&[u8]], spent: Duration) {
         let micros = u64::try_from(spent.as_micros()).unwrap_or(u64::MAX);
         self.note_spike(if command.flags.has(Flags::FAST) { "fast-command" } else { "command" }, spent);
@@ -396,7 +396,7 @@ impl State {
         }
     }
 
-    /// Keeps an event that took long for LATENCY.
+    /// Records a `LATENCY` event if it reached the threshold.
     pub fn note_spike(&mut self, event: &'static str, spent: Duration) {
         let threshold = u128::from(self.config.latency_ms);
         if threshold != 0 && spent.as_millis() >= threshold {
@@ -404,20 +404,20 @@ impl State {
         }
     }
 
-    /// A command was refused.
+    /// Counts a rejected command.
     pub fn note_rejected(&mut self, entry: &Entry) {
         if let Some(counters) = self.counters.by_command.get_mut(entry.counted) {
             counters.rejected += 1;
         }
     }
 
-    /// An error was replied.
+    /// Counts an error reply.
     pub fn note_error(&mut self, line: &str) {
         self.count_errors(line.split(' ').next().unwrap_or_default(), 1);
     }
 
     pub(crate) fn count_errors(&mut self, code: &str, errors: u64) {
-        /// Codes that are counted one by one: a client could make up more of them.
+        /// Maximum distinct error codes, since a client can invent any number.
         const CODES_MAX: usize = 128;
         /// A script can return an error of any length, and codes are kept.
         const CODE_BYTES_MAX: usize = 256;
@@ -429,13 +429,14 @@ impl State {
         }
     }
 
-    /// The number of the next client.
+    /// Allocates a client id.
     pub const fn next_client(&mut self) -> u64 {
         self.next_client += 1;
         self.next_client
     }
 
-    /// Answers a client that waits for keys with `instead`, or with what it gets when it waited long enough.
+    /// Unblocks a client with the reply `instead`, or with its timeout reply. Returns false if it was not
+    /// blocked.
     pub fn stop_waiting(&mut self, client: &ClientRef, instead: Option<Reply>) -> bool {
         // A command in flight may have taken an element, which must not be lost.
         if client.borrow().in_flight && client.borrow().blocked.is_some() {
@@ -458,8 +459,8 @@ impl State {
         true
     }
 
-    /// A user is another one now: so are the clients that are logged in as him. Those who listen to what he may not hear any
-    /// more are let go; without a user (`None`) all are. `me` reads its replies first.
+    /// Applies a changed user to the clients authenticated as it. Disconnects those with subscriptions that
+    /// are now forbidden, or all if the user was deleted (`None`). `me` receives its pending replies first.
     pub fn replace_user(&mut self, me: &ClientRef, name: &str, user: Option<&Rc<User>>) {
         for other in self.clients.values() {
             let mut client = other.borrow_mut();
@@ -472,22 +473,22 @@ impl State {
         }
     }
 
-    /// Why a client from this address is not let in, as Redis' protected mode has it: while the default user needs no
-    /// password only this machine comes in. One that `is_known` has shown a certificate.
+    /// Returns the protected mode error for a non-loopback peer while the default user needs no password.
+    /// `is_known` exempts a peer that must present a client certificate.
     pub fn refusal(&self, peer: IpAddr, is_known: bool) -> Option<&'static [u8]> {
         let is_open = self.config.is_protected && self.acl.at_start().is_some();
         (is_open && !is_known && !peer.to_canonical().is_loopback()).then_some(PROTECTED)
     }
 
-    /// Notes how much a client's buffers hold.
+    /// Updates the client's share of `clients_bytes`.
     pub fn note_bytes(&mut self, client: &mut Client) {
-        // One that goes now takes nothing from the others any more.
+        // A client that is being dropped must not cause further evictions.
         let bytes = if client.close == Some(Close::Now) { 0 } else { client.bytes() };
         self.clients_bytes = (self.clients_bytes + bytes).saturating_sub(client.counted);
         client.counted = bytes;
     }
 
-    /// Lets the largest clients go while all together hold more than `maxmemory-clients`.
+    /// Disconnects the largest clients until the total is within `maxmemory-clients`.
     pub fn shed_clients(&mut self) {
         self.counters.evicted_clients += self.shed_by_push.take();
         let max = self.config.clients_limit();
@@ -511,7 +512,7 @@ impl State {
         }
     }
 
-    /// Looks at all clients: who idles, who does not read, how much they hold.
+    /// Periodic client checks: idle timeout, buffer limits, memory accounting and the end of `CLIENT PAUSE`.
     pub fn look_at_clients(&mut self) {
         let timeout = self.config.timeout;
         let clients: Vec<ClientRef> = self.clients.values().cloned().collect();
@@ -544,7 +545,7 @@ impl State {
         }
     }
 
-    /// Clients leave so many file descriptors to the store: there may be fewer of them than `maxclients` says.
+    /// Reserves `kept` file descriptors for the store, lowering `maxclients` if necessary.
     pub fn leave_files(&mut self, kept: usize) {
         self.files_kept = kept;
         let (wanted, most) = (self.config.clients_max, descriptors::room_for(self.config.clients_max, kept));
@@ -558,14 +559,14 @@ impl State {
         }
     }
 
-    /// Clients are served again.
+    /// Ends `CLIENT PAUSE` and wakes all clients.
     pub fn end_pause(&mut self) {
         self.pause = None;
         self.resume_tasks();
         self.clients.values().for_each(|client| client.borrow().wake.notify_one());
     }
 
-    /// Shows to other threads which commands are called most, and which were slow.
+    /// Publishes command statistics and slow commands to other threads.
     fn publish_commands(&self) {
         let called = self.table.entries().iter().zip(&self.counters.by_command);
         let mut called: Vec<_> = called.filter(|(_, counters)| counters.calls > 0).collect();
@@ -591,7 +592,7 @@ impl State {
         };
     }
 
-    /// Shows the counters to other threads.
+    /// Publishes the counters to other threads.
     pub fn publish_counters(&mut self) {
         self.counters.rate.look(self.counters.commands);
         self.counters.rate_in.look(self.counters.bytes_in);
@@ -640,7 +641,7 @@ mod tests {
         state.look_at_clients();
         assert_eq!((state.clients_bytes, state.counters.evicted_clients), (41, 1));
         assert_eq!(state.clients[&2].borrow().close, Some(Close::Now));
-        // Its connection looks once more before it ends: nobody else goes for it.
+        // The evicted connection reports its size once more; that must not evict another client.
         let gone = state.clients[&2].clone();
         state.note_bytes(&mut gone.borrow_mut());
         state.shed_clients();

@@ -1,9 +1,10 @@
-//! Replies that are written in steps: whoever asks for a million elements keeps nobody waiting.
+//! Streamed replies: a large reply is written in steps, so that it does not stall other clients.
 //!
-//! 1. The cursor sees one moment, so the reply is the one that a single step would give.
-//! 2. Until it is whole the client's next requests wait, and so does what it is told.
-//! 3. A cursor keeps old data from going, so steps wait for the client only when `UNREAD_BYTES_MAX` are unread.
-//! 4. A reply that is sent only when it is whole has the limits of any other, and ends with their error.
+//! 1. The cursor reads one snapshot, so the reply equals the unstreamed one.
+//! 2. The client's later requests and push messages wait until the reply is complete.
+//! 3. A cursor pins old data, so streaming waits for the client only once `UNREAD_BYTES_MAX` bytes are
+//!    unread.
+//! 4. A reply that must be buffered whole is subject to the usual reply limits, and fails with their error.
 
 pub use nokv_redis_data::steps::{FROM, Next, Rest, Write, name, value};
 
@@ -20,24 +21,25 @@ use crate::store::backend::Cursor;
 pub(super) const UNREAD_BYTES_MAX: usize = 128 << 20;
 
 impl Call<'_> {
-    /// May a reply of so many elements be written in steps? Not within a transaction, whose replies are one.
+    /// Returns whether a reply of `count` elements may be streamed. Never inside a transaction, which has one
+    /// combined reply.
     pub fn may_step(&self, count: u64) -> bool {
         count >= FROM && !self.in_exec && self.may_stream()
     }
 
-    /// Do the client and the store allow replies in steps?
+    /// Returns whether the client and the store allow streamed replies.
     pub(crate) fn may_stream(&self) -> bool {
         self.client.borrow().reply_mode == ReplyMode::On
-            // Its cursors may not keep their moment for long.
+            // A shared store may not keep a cursor's snapshot for long.
             && !self.keys.txn_ref().backend().is_shared()
     }
 
-    /// Replies with the next `count` elements of a cursor in steps, where [`Call::may_step`].
+    /// Streams the next `count` elements of a cursor. Requires [`Call::may_step`].
     pub fn in_steps(&self, shape: Shape, count: u64, cursor: Box<dyn Cursor>, write: Write) -> Reply {
         self.later(Rest::Elements { cursor, head: Some(shape), left: count, write })
     }
 
-    /// Replies with what `next` finds in steps, where [`Call::may_step`].
+    /// Builds the reply incrementally from the results of `next`. Requires [`Call::may_step`].
     pub fn find_in_steps(&self, next: Next) -> Reply {
         self.later(Rest::Found { next, count: 0, written: Vec::new() })
     }
@@ -49,7 +51,7 @@ impl Call<'_> {
 }
 
 impl Server {
-    /// Goes on with a reply that is written in steps; false if there is none, or no more.
+    /// Writes the next step of a streamed reply. Returns whether more steps remain.
     pub fn go_on(&mut self, client: &ClientRef) -> bool {
         let mut client = client.borrow_mut();
         let Some(mut rest) = client.rest.take() else { return false };
@@ -110,7 +112,7 @@ impl Server {
                 false
             }
             Err(fail) => {
-                // A part of it is on its way: there is no other end.
+                // Part of the reply may be sent already, so the only option is to disconnect.
                 tracing::error!(client = client.id, error = %fail.line(), "a reply breaks off; its client is let go");
                 client.drop_now();
                 false

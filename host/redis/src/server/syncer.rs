@@ -1,4 +1,4 @@
-//! Makes durable what was acknowledged, on a thread of its own: one sync serves all who wait.
+//! The sync thread, which implements `appendfsync`. One sync serves all waiting clients.
 
 use std::sync::Arc;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
@@ -10,33 +10,33 @@ use tokio::sync::watch;
 use crate::config::SyncPolicy;
 use crate::store::backend::Backend;
 
-/// What `everysec` means.
+/// The interval of `everysec`.
 const EVERY: Duration = Duration::from_secs(1);
 
 /// How far writes are durable.
 #[derive(Debug, Clone, Default)]
 pub struct Durable {
-    /// Everything up to this seq is.
+    /// All writes up to this seq are durable.
     pub seq: u64,
     /// When the last sync ended, in seconds since the Unix epoch; 0: there was none.
     pub at_unix: u64,
-    /// Syncs.
+    /// The number of completed syncs.
     pub syncs: u64,
-    /// A sync failed: nothing more will be.
+    /// The error of a failed sync. No later write becomes durable.
     pub failure: Option<String>,
 }
 
-/// What the thread is told.
+/// A request to the sync thread.
 enum Ask {
     /// Sync now.
     Now,
     /// Sync by this policy from now on.
     Policy(SyncPolicy),
-    /// End.
+    /// Stop the thread.
     End,
 }
 
-/// Whoever asks for syncs has one.
+/// A handle for requesting syncs and observing durability.
 #[derive(Clone)]
 pub struct SyncHandle {
     ask: Sender<Ask>,
@@ -51,17 +51,17 @@ impl SyncHandle {
 
     /// Asks for a sync.
     pub fn now(&self) {
-        // The thread is gone only when the server ends, which syncs.
+        // The thread exits only at shutdown, which syncs anyway.
         let _ = self.ask.send(Ask::Now);
     }
 
-    /// Another policy from now on.
+    /// Changes the sync policy.
     pub fn follow(&self, policy: SyncPolicy) {
         // As above.
         let _ = self.ask.send(Ask::Policy(policy));
     }
 
-    /// How far writes are durable, as it changes.
+    /// Subscribes to durability updates.
     pub(super) fn watch(&self) -> watch::Receiver<Durable> {
         self.durable.clone()
     }
@@ -72,7 +72,7 @@ impl SyncHandle {
     }
 }
 
-/// The thread.
+/// Owns the sync thread.
 pub(super) struct Syncer {
     handle: SyncHandle,
     thread: Option<JoinHandle<()>>,
@@ -86,7 +86,7 @@ impl Syncer {
             let mut synced = 0;
             loop {
                 let wait = if policy == SyncPolicy::EverySecond { EVERY } else { Duration::MAX };
-                // One sync serves all who asked by now.
+                // Coalesce all queued requests into one sync.
                 let mut is_asked = policy != SyncPolicy::No;
                 let mut next = asked.recv_timeout(wait);
                 loop {

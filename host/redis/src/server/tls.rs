@@ -15,7 +15,7 @@ use tokio_rustls::server::TlsStream;
 use super::socket::Socket;
 use crate::config::{TlsClients, TlsConfig};
 
-/// What makes connections encrypted.
+/// A TLS acceptor with reloadable certificates.
 #[derive(Clone)]
 pub(super) struct Tls {
     acceptor: Arc<Reloaded<TlsAcceptor>>,
@@ -25,7 +25,7 @@ impl Tls {
     /// Reads the files; `None` without a port.
     ///
     /// # Errors
-    /// What is missing or wrong, with the setting's name.
+    /// A file is missing or invalid. The message names its setting.
     pub(super) fn load(config: &TlsConfig) -> io::Result<Option<Self>> {
         if config.port == 0 {
             return Ok(None);
@@ -68,10 +68,10 @@ impl Tls {
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 
-    /// Encrypts a connection that just came.
+    /// Performs the server side of the TLS handshake.
     ///
     /// # Errors
-    /// The other side does not speak TLS, or shows no good certificate.
+    /// The peer does not speak TLS, or presents no valid certificate.
     pub(super) async fn accept(&self, stream: Socket) -> io::Result<TlsStream<Socket>> {
         self.acceptor.get().accept(stream).await.map_err(pem::explain_handshake)
     }

@@ -1,9 +1,10 @@
-//! Keys that clients cache: `CLIENT TRACKING`.
+//! Client-side caching: `CLIENT TRACKING`.
 //!
-//! 1. A key stands in the table while a client may cache it. A commit that changes the key takes it out and tells its readers.
-//! 2. Clients in broadcast mode have no keys there: they are told of all that begin with one of their prefixes.
-//! 3. The table is bounded. What has to go is told as if it had changed, so no client keeps what nobody watches.
-//! 4. While no client tracks, nothing is noted, neither here nor in a transaction.
+//! 1. A key is in the tracking table while a client may cache it. A commit that changes the key removes it
+//!    and sends invalidations to its readers.
+//! 2. Clients in broadcast mode need no entries: they get invalidations for all keys under their prefixes.
+//! 3. The table is bounded. An evicted entry is invalidated, so no client caches an untracked key.
+//! 4. While no client uses tracking, nothing is recorded, here or in transactions.
 //!
 //! A gateway learns of other writers later than of its own commits: see `cluster/tracking.rs`.
 
@@ -17,43 +18,43 @@ use crate::commands::{Command, Flags};
 use crate::resp::reply::{Protocol, Reply};
 use crate::store::effects::Effects;
 
-/// The channel on which clients of version 2 of the protocol hear of other clients' keys.
+/// The channel on which RESP2 clients receive redirected invalidations.
 const CHANNEL: &str = "__redis__:invalidate";
-/// Bytes that a key and the numbers of its readers may take on average, when the table is full.
+/// Average size allowed per entry (key and reader ids) in a full table.
 const KEY_BYTES: usize = 512;
-/// Keys that are taken out of a table that is too large, at once.
+/// Maximum entries evicted from the table per call.
 pub const EVICTED_AT_ONCE: usize = 1000;
 
-/// Which keys a client is told of.
+/// The keys for which a client receives invalidations.
 #[derive(Debug)]
 pub enum Mode {
-    /// Those that it reads.
+    /// All keys that it reads.
     Read,
-    /// Those that it reads behind `CLIENT CACHING YES`.
+    /// Keys read right after `CLIENT CACHING YES`.
     OptIn,
-    /// Those that it reads, but not behind `CLIENT CACHING NO`.
+    /// All keys read, except right after `CLIENT CACHING NO`.
     OptOut,
-    /// All that begin with one of these.
+    /// All keys with one of these prefixes.
     Broadcast(Names),
 }
 
-/// What a client asked for.
+/// A client's tracking options.
 #[derive(Debug)]
 pub struct Tracks {
-    /// The client that is told instead; 0: itself.
+    /// The id of the client that receives the invalidations; 0 for no redirection.
     pub redirect: u64,
-    /// That client is gone.
+    /// The redirect target has disconnected.
     pub is_broken: bool,
-    /// Which keys.
+    /// The tracking mode.
     pub mode: Mode,
-    /// It is not told of its own changes.
+    /// `NOLOOP`: no invalidations for the client's own writes.
     pub no_loop: bool,
-    /// `CLIENT CACHING` was given for what comes next.
+    /// `CLIENT CACHING` applies to the next command or transaction.
     pub is_asked: bool,
 }
 
 impl Tracks {
-    /// Is it told of what it reads now?
+    /// Returns whether the current command's reads are tracked.
     pub(super) const fn notes_reads(&self) -> bool {
         match self.mode {
             Mode::Read => true,
@@ -63,7 +64,8 @@ impl Tracks {
         }
     }
 
-    /// Is it told that a key changed which it read, by itself or by others?
+    /// Returns whether a write to a key that the client read is reported to it. `is_own`: the client is the
+    /// writer.
     const fn hears_of_reads(&self, is_own: bool) -> bool {
         let is_spared = self.no_loop && is_own;
         !is_spared && !matches!(self.mode, Mode::Broadcast(_))
@@ -79,30 +81,30 @@ struct Readers {
     expires_at: Option<u64>,
 }
 
-/// Who may cache which key.
+/// The tracking table.
 #[derive(Debug, Default)]
 pub struct Tracking {
-    /// Clients that track.
+    /// The number of clients with tracking enabled.
     pub clients: usize,
     keys: BTreeMap<Vec<u8>, Readers>,
     /// The keys that have [`Readers::expires_at`], by that time.
     expiries: BTreeSet<(u64, Vec<u8>)>,
-    /// Bytes of the keys and of their readers' numbers.
+    /// Total size of the keys and reader ids.
     bytes: usize,
-    /// Readers of all keys.
+    /// The number of (key, reader) pairs.
     items: usize,
     prefixes: BTreeMap<Vec<u8>, BTreeSet<u64>>,
-    /// The key that was taken out last for want of room: the next one is behind it.
+    /// The last evicted key. Eviction continues after it.
     evicted: Vec<u8>,
 }
 
 impl Tracking {
-    /// Does any client track?
+    /// Returns whether any client has tracking enabled.
     pub const fn is_on(&self) -> bool {
         self.clients > 0
     }
 
-    /// Keys, readers of all keys, prefixes.
+    /// The numbers of keys, (key, reader) pairs and prefixes.
     pub fn sizes(&self) -> [usize; 3] {
         [self.keys.len(), self.items, self.prefixes.len()]
     }
@@ -147,7 +149,7 @@ impl Tracking {
         (self.bytes, self.items) = (0, 0);
     }
 
-    /// Takes a key out if there are more than `max`, or if they take too much; each in its turn.
+    /// Evicts one key, round-robin, if the table exceeds `max` keys or its size limit.
     fn evict(&mut self, max: usize) -> Option<(Vec<u8>, Vec<u64>)> {
         if max == 0 || (self.keys.len() <= max && self.bytes <= max.saturating_mul(KEY_BYTES)) {
             return None;
@@ -160,7 +162,7 @@ impl Tracking {
         Some((key, readers))
     }
 
-    /// A client tracks as `tracks` says from now on. In broadcast mode it keeps the prefixes that it has.
+    /// Enables tracking or updates its options. Broadcast mode keeps the existing prefixes.
     pub fn start(&mut self, client: &mut Client, mut tracks: Tracks) {
         if let Mode::Broadcast(new) = &mut tracks.mode {
             for prefix in new.iter() {
@@ -177,7 +179,7 @@ impl Tracking {
         client.tracks = Some(Box::new(tracks));
     }
 
-    /// A client tracks no more. Keys that it read stay until they change.
+    /// Disables tracking for a client. Its table entries are removed lazily.
     pub fn stop(&mut self, client: &mut Client) {
         let Some(tracks) = client.tracks.take() else { return };
         if let Mode::Broadcast(prefixes) = tracks.mode {
@@ -194,26 +196,27 @@ impl Tracking {
 
 /// What a commit did to keys.
 pub struct Changed<'c> {
-    /// The client whose commands they were.
+    /// The id of the client that committed.
     pub by: Option<u64>,
     /// Keys that were written, in order.
     pub written: &'c [(u8, Vec<u8>)],
-    /// Places of those that expired: whoever is not told of its own changes is told of these.
+    /// Indexes in `written` of expired keys. These are invalidated even with `NOLOOP`.
     pub overdue: &'c [usize],
     /// Keys that the client read and may cache; each with the number of keys that were written before.
     pub read: Vec<(usize, Vec<u8>)>,
-    /// All keys are others now.
+    /// A flush or swap invalidated all keys.
     pub are_all: bool,
 }
 
-/// A command ran: notes, until the commit, which keys the client read and may cache.
+/// Records the keys that a command read and the client may cache. They enter the table at the commit.
 pub fn note_read(effects: &mut Effects, client: &Client, command: &Command, args: &[&[u8]]) {
     if command.flags.has(Flags::READ) && !command.runs_script() {
         note_keys(effects, client, command, args);
     }
 }
 
-/// Notes all keys of a call, as [`note_read`] does. For a script whose commands read: once, with the call of the script.
+/// Records all keys of a call, as [`note_read`] does. For a script that reads, call it once with the script's
+/// own arguments.
 pub fn note_keys(effects: &mut Effects, client: &Client, command: &Command, args: &[&[u8]]) {
     if client.tracks_reads() {
         note_cached(effects, command, args);
@@ -229,7 +232,7 @@ pub(crate) fn note_cached(effects: &mut Effects, command: &Command, args: &[&[u8
 }
 
 impl State {
-    /// Tells clients which keys they must not take from their caches any more.
+    /// Sends the invalidations for a commit and registers its reads.
     pub fn tell_trackers(&mut self, changed: Changed<'_>) {
         self.tell_trackers_at(None, changed);
     }
@@ -287,7 +290,8 @@ impl State {
         self.tracking.keys.get(key).is_some_and(|readers| readers.ids.binary_search(&id).is_ok())
     }
 
-    /// Tells clients of keys that others have written. Each comes with whether its readers have an older value.
+    /// Sends invalidations for other gateways' writes. Each key's flag says whether its readers have an older
+    /// value.
     pub(crate) fn tell_of_others(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
         for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
             let readers = self.tracking.take(key);
@@ -332,7 +336,7 @@ impl State {
         }
     }
 
-    /// Tells those who read `key`, but not in broadcast mode, which came later.
+    /// Invalidates `key` for its readers, except those that have since switched to broadcast mode.
     fn tell_readers(&self, readers: &[u64], key: &[u8], by: Option<u64>) {
         if readers.is_empty() {
             return;
@@ -348,7 +352,7 @@ impl State {
         }
     }
 
-    /// One message for each prefix.
+    /// Sends one invalidation per matching prefix to the clients in broadcast mode.
     fn broadcast(&self, written: &[(u8, Vec<u8>)], by: Option<u64>, is_own: impl Fn(usize) -> bool) {
         for (prefix, ids) in &self.tracking.prefixes {
             let places = written.iter().enumerate().filter(|(_, (_, key))| key.starts_with(prefix));
@@ -377,7 +381,7 @@ impl State {
         }
     }
 
-    /// Takes keys out of a table that is too large, some at a time.
+    /// Evicts a bounded number of keys from an oversized tracking table.
     pub fn shrink_tracking(&mut self) {
         for _ in 0..EVICTED_AT_ONCE {
             let Some((key, readers)) = self.tracking.evict(self.config.tracked_keys_max) else { return };
@@ -385,7 +389,7 @@ impl State {
         }
     }
 
-    /// Tells a client, or the one that hears for it, that `keys` changed: all, if they are [`Reply::Nil`].
+    /// Sends an invalidation to a client or its redirect target. [`Reply::Nil`] means all keys.
     fn invalidate(&self, id: u64, keys: &Reply) {
         let Some(client) = self.clients.get(&id) else { return };
         let redirect = client.borrow().tracks.as_ref().map_or(0, |tracks| tracks.redirect);

@@ -1,4 +1,4 @@
-//! Clients of this machine that come by a socket in the file system: `unixsocket`.
+//! The Unix socket listener (`unixsocket`).
 
 use std::cell::RefCell;
 use std::fs;
@@ -17,7 +17,7 @@ use super::listen::ACCEPT_PAUSE;
 use super::socket::Socket;
 use crate::config::Config;
 
-/// The socket; its file goes with it.
+/// A listener whose socket file is removed on drop.
 pub(super) struct UnixSocket {
     listener: std::os::unix::net::UnixListener,
     file: File,
@@ -33,10 +33,10 @@ impl Drop for File {
 }
 
 impl UnixSocket {
-    /// Listens where the settings say, if they do.
+    /// Binds the configured Unix socket, if any.
     ///
     /// # Errors
-    /// What the system says; another server listens there; another file has the name.
+    /// An I/O error, or the path is taken by a running server or by a file that is not a socket.
     pub(super) fn listen(config: &Config) -> io::Result<Option<Self>> {
         let Some(path) = &config.unix_socket else { return Ok(None) };
         let wrong = |error: io::Error| {
@@ -47,7 +47,7 @@ impl UnixSocket {
             let socket = socket2::Socket::new(Domain::UNIX, Type::STREAM, None)?;
             socket.bind(&SockAddr::unix(path)?)?;
             let file = File(path.clone());
-            // ORDER: nobody connects before the permissions are right.
+            // ORDER: set the permissions before listening, so that no client connects earlier.
             if config.unix_socket_mode != 0 {
                 fs::set_permissions(path, fs::Permissions::from_mode(config.unix_socket_mode))?;
             }
@@ -58,7 +58,7 @@ impl UnixSocket {
         open().map(Some).map_err(wrong)
     }
 
-    /// Serves whoever comes, until the task ends.
+    /// Accepts clients until the task is aborted.
     pub(super) async fn accept(self, shared: Rc<Shared>) {
         let listener = match UnixListener::from_std(self.listener) {
             Ok(listener) => listener,
@@ -98,7 +98,7 @@ impl UnixSocket {
     }
 }
 
-/// A server that was killed leaves its socket.
+/// Removes a stale socket file left by a killed server.
 fn remove_old(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),

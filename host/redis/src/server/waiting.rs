@@ -27,7 +27,7 @@ pub(crate) enum Class {
 /// Client ids by their order of arrival.
 type Queue = BTreeMap<u64, u64>;
 
-/// See the module.
+/// The wait queues of blocked clients.
 #[derive(Debug, Default)]
 pub struct Waiting {
     by_key: RefCell<BTreeMap<Key, BTreeMap<Class, Queue>>>,
@@ -75,7 +75,7 @@ impl Waiting {
         !by_key.is_empty() && by_key.contains_key(&(db, key.to_vec()))
     }
 
-    /// A client is blocked from now on. It is tried after every write of its keys.
+    /// Registers a blocked client, which is retried after every write to its keys.
     pub fn add(&self, client: u64, blocked: &Blocked) {
         self.add_in(client, blocked, Class::Each);
     }
@@ -95,7 +95,7 @@ impl Waiting {
         }
     }
 
-    /// A client is not blocked any more.
+    /// Removes a client from all wait queues.
     pub fn remove(&self, client: u64, blocked: &Blocked) {
         self.for_count.borrow_mut().remove(&client);
         let Some((class, arrival)) = self.clients.borrow_mut().remove(&client) else { return };
@@ -115,7 +115,7 @@ impl Waiting {
         }
     }
 
-    /// A client waits until the keys are counted.
+    /// Registers a client that waits for the key counts.
     pub fn add_for_count(&self, client: u64) {
         self.for_count.borrow_mut().insert(client);
     }
@@ -130,7 +130,7 @@ impl Waiting {
         self.for_count.take().into_iter().collect()
     }
 
-    /// Keys were written, in this order.
+    /// Marks written keys as ready, in the given order.
     pub fn note_ready(&self, keys: impl IntoIterator<Item = Key>) {
         let (by_key, mut ready) = (self.by_key.borrow(), self.ready.borrow_mut());
         for key in keys {
@@ -165,7 +165,7 @@ impl Waiting {
         keys.iter().map(expect).collect()
     }
 
-    /// Commands in flight for this key have to look again.
+    /// Makes the in-flight commands on this key retry.
     pub(crate) fn note_missed(&self, key: &Key) {
         if let Some((_, writes)) = self.expected.borrow_mut().get_mut(key) {
             *writes += 1;

@@ -1,11 +1,12 @@
-//! Watched keys that a flush or a swap of databases concerns.
+//! How a flush or `SWAPDB` affects watched keys.
 //!
-//! A watched key is a precondition of EXEC: nobody wrote it since. To the store, a flush writes every name there may be, and
-//! a swap puts other keys under all names. To clients, neither changes a key that is not there and does not come. So before
-//! a flush or swap such keys are noted, and once it has committed they are watched from then on.
+//! A watch is a precondition of `EXEC`: the key was not written since `WATCH`. To the store, a flush or swap
+//! changes every possible key. To clients, a key that is absent both before and after is unchanged. Such keys
+//! are recorded before the flush or swap, and their watches restart at its commit.
 //!
-//! 1. A key is noted only if it was not there at WATCH, and nobody wrote it since, nor the transaction under way.
-//! 2. What else a swap concerns is dirty: EXEC refuses. What else a flush concerns it has written.
+//! 1. A watch is spared only if the key was absent at `WATCH` and has not been written since, even by the
+//!    open transaction.
+//! 2. A swap marks all other affected watches dirty, so `EXEC` aborts. A flush counts as a write to them.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,14 @@ use crate::server::held::Watched;
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
 
-/// Client, database and key of what was noted; the table that the key is in then, `None` if it is dirty.
+/// Maps (client, database, key) to the key's table after the commit, or to `None` if the watch becomes dirty.
 pub type Rewatched = BTreeMap<(u64, u8, Vec<u8>), Option<Table>>;
 
 impl Call<'_> {
-    /// The keys of `dbs` are about to be deleted.
+    /// Records the watches that survive a flush of `dbs`. Call it before the flush.
     ///
     /// # Errors
-    /// What the store met.
+    /// A storage error.
     pub fn spare_watched(&mut self, dbs: &[u8]) -> Answer<()> {
         for (client, watched) in self.watched_in(dbs) {
             let table = self.untouched(client, &watched)?;
@@ -35,10 +36,10 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// Two databases are about to change places.
+    /// Records which watches survive a swap of two databases. Call it before the swap.
     ///
     /// # Errors
-    /// What the store met.
+    /// A storage error.
     pub fn swap_watched(&mut self, a: u8, b: u8) -> Answer<()> {
         for (client, watched) in self.watched_in(&[a, b]) {
             let other = if watched.db == a { b } else { a };
@@ -60,7 +61,7 @@ impl Call<'_> {
         all
     }
 
-    /// Where a watched key would stand, if it was not there at WATCH and nobody wrote it since.
+    /// Returns the table of a watched key that was absent at `WATCH` and has not been written since.
     fn untouched(&mut self, client: u64, watched: &Watched) -> Answer<Option<Table>> {
         let Watched { db, condition, existed, is_dirty } = watched;
         let noted = self.state.rewatched.get(&(client, *db, condition.key.clone())).copied();
@@ -81,12 +82,12 @@ impl Call<'_> {
 }
 
 impl State {
-    /// Once a client watched keys it is looked at from time to time whether one still does.
+    /// Clears `has_watches` once no client watches a key. Called periodically.
     pub fn look_for_watches(&mut self) {
         self.has_watches &= self.clients.values().any(|client| !client.borrow().watched.is_empty());
     }
 
-    /// A transaction committed with `changes`, the last of them at `seq`: what was noted holds.
+    /// Applies the recorded watch updates after `changes` committed at `seq`.
     pub fn rewatch(&mut self, changes: &Changes, seq: u64) {
         for ((client, db, key), table) in std::mem::take(&mut self.rewatched) {
             let Some(client) = self.clients.get(&client) else { continue };

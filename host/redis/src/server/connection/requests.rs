@@ -1,4 +1,4 @@
-//! Requests that arrived: run together where they may be, else one by one.
+//! Parses and runs buffered requests, in batches where possible.
 
 use super::{KEPT_BYTES_MAX, Link, READ_BYTES};
 use crate::resp::request::Limits;
@@ -6,26 +6,26 @@ use crate::server::dispatch::Pending;
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
 
-/// Requests run one after another before others get their turn.
+/// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
 /// The limits of the units that are dispatched together.
 const BATCH_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 256 << 10;
-/// Arguments for which a request needs no memory of its own.
+/// Argument lists up to this length stay on the stack.
 const FEW_ARGS: usize = 8;
 
-/// What came of looking for a request.
+/// The result of trying to run the next request.
 enum Step {
-    /// One ran.
+    /// A request was consumed.
     Ran,
-    /// Requests before it had to be settled: look again.
+    /// The pipeline had to be committed or rolled back first: parse again.
     Again,
-    /// None runs now.
+    /// No request can run now.
     End { is_more: bool },
 }
 
 impl Link<'_> {
-    /// Runs what has arrived whole; true if there may be more.
+    /// Runs the complete requests in the buffer. Returns true if there may be more work.
     pub(in crate::server) fn take_requests(&mut self) -> bool {
         let is_more = !self.client.borrow().in_flight && self.run_requests();
         self.was_in_flight = self.client.borrow().in_flight;
@@ -49,7 +49,7 @@ impl Link<'_> {
             match self.take_request(&mut server, done) {
                 Step::Ran => done += 1,
                 Step::Again => {}
-                // What joined the pipeline may have to run again.
+                // If the commit fails, the pipeline's requests run again.
                 Step::End { is_more } => {
                     if self.settle(&mut server) {
                         break is_more;
@@ -81,7 +81,7 @@ impl Link<'_> {
         }
     }
 
-    /// Runs the next request, if it has arrived whole: alone, or behind others of the pipeline.
+    /// Runs the next request if it is complete, either alone or as part of the pipeline.
     fn take_request(&mut self, server: &mut Server, done: usize) -> Step {
         if server.is_busy_for(self.client) {
             server.go_on_with_script(self.client);
@@ -214,7 +214,7 @@ impl Link<'_> {
         if is_last { Step::End { is_more: false } } else { Step::Ran }
     }
 
-    /// The next request begins at this place.
+    /// Moves the parser to offset `place`.
     fn go_to(&mut self, place: usize, step: Step) -> Step {
         self.taken = place;
         self.parser.clear();
@@ -230,7 +230,7 @@ impl Link<'_> {
         is_committed
     }
 
-    /// Goes back to the first request of the pipeline: those before `to` run again, each alone.
+    /// Rolls back the pipeline and rewinds to its first request. Requests before `to` rerun individually.
     fn undo(&mut self, server: &mut Server, to: usize) {
         server.undo(&mut self.pipeline, self.client);
         self.parser.clear();

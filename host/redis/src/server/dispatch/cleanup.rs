@@ -141,7 +141,7 @@ impl Task {
         };
         let keys = self.scheduler.met.borrow().clone();
         let transaction = self.begin_transaction(&**router, keys, self.deadline(&**router)).await?;
-        // The cluster may have got a master, which then says when keys go.
+        // The cluster may have become a replica; its master then controls expiry.
         self.load_newer_state(&**router).await?;
         transaction.allow_blocking();
         Ok(transaction)

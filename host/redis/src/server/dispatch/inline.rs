@@ -46,7 +46,7 @@ pub(crate) enum Deferral {
     Queued(Vec<SpaceKey>),
 }
 
-/// What an attempt leaves beside its reply and its changes.
+/// The session and journal produced by an attempt.
 pub(crate) struct Execution {
     pub(crate) session: Session,
     pub(crate) journal: Journal,
@@ -118,7 +118,7 @@ impl Server {
             false => self.tries(client, request, mode, &mut execution),
         };
         if let Some(user) = user.filter(|_| !matches!(answer, Ok(Ok(_)))) {
-            // An AUTH inside a transaction that has no effect has none either.
+            // Roll back an `AUTH` inside a transaction that did not commit.
             client.borrow_mut().user = user;
         }
         let answer = answer?;
@@ -151,7 +151,7 @@ impl Server {
         result
     }
 
-    /// Attempts a unit until no other writer of the database comes between its reads and its commit.
+    /// Runs a unit, retrying on commit conflicts up to `TRIES` times.
     pub(in crate::server) fn tries(
         &mut self,
         client: &ClientRef,

@@ -39,7 +39,8 @@ pub(crate) struct Ran {
     pub(crate) keys: Keyspace,
     pub(crate) units: Vec<Pending>,
     pub(crate) execution: Execution,
-    /// One for each unit. An error means that nothing may be committed; [`WOULD_BLOCK`], that the units need the server.
+    /// One for each unit. An error means that nothing may be committed; [`WOULD_BLOCK`], that the units need
+    /// the server.
     pub(crate) responses: Answer<Vec<Response>>,
 }
 

@@ -176,7 +176,8 @@ impl Task {
         attempts: &mut Attempts,
     ) -> Option<Option<Pending>> {
         let scheduler = &self.scheduler;
-        // ORDER: the worker before the turn. All workers may be taken by long scripts, and writers must not wait for those.
+        // ORDER: the worker before the turn. All workers may be taken by long scripts, and writers must not
+        // wait for those.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
         let mut turn = if attempts.is_exclusive { scheduler.turn().await } else { None };
         self.until_resumed(false).await;

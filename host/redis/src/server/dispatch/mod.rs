@@ -47,7 +47,7 @@ mod pending;
 mod publish;
 mod scheduler;
 
-/// The memory of a queued argument beside its bytes, about.
+/// Approximate memory overhead per queued argument.
 const ARG_OVERHEAD: usize = 32;
 /// A unit that conflicts with other writers this often fails with [`CONTENDED`].
 pub(crate) const TRIES: usize = 100;

@@ -27,7 +27,7 @@ struct Claim {
 
 type Queues = HashMap<Vec<u8>, VecDeque<Rc<Claim>>>;
 
-/// See the module.
+/// Per-key ownership queues.
 #[derive(Default)]
 pub(crate) struct Owners {
     queues: RefCell<[Queues; SPACES]>,
@@ -88,8 +88,9 @@ impl Ticket {
         self.claim.missing.get() == 0
     }
 
-    /// Chooses whether writers without a ticket may pass while this one is first. A unit that will finish in one step lets
-    /// them: otherwise they would join the queue as fast as it drains, and a busy key would never leave it.
+    /// Chooses whether writers without a ticket may pass while this one is first. A unit that will finish in
+    /// one step lets them: otherwise they would join the queue as fast as it drains, and a busy key would
+    /// never leave it.
     pub(super) fn admit_writers(&self, admits: bool) {
         self.claim.admits_writers.set(admits);
     }

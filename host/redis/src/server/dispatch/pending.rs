@@ -14,12 +14,12 @@ use crate::server::state::State;
 use crate::store::effects::Listeners;
 use crate::store::keyspace::Keyspace;
 
-/// The memory of an argument beside its bytes, about.
+/// Approximate memory overhead per argument.
 const ARG_BYTES: usize = 16;
 /// Every script takes the list of all subscriptions along while it is this small, in case it publishes.
 const AUDIENCE_BYTES_MAX: usize = 2048;
 
-/// See the module.
+/// A deferred unit with its routing requirements.
 pub(crate) struct Pending {
     pub(crate) entry: &'static Entry,
     pub(crate) unit: Unit,

@@ -26,7 +26,7 @@ const WORKERS: usize = 128;
 /// A piece of blocking work.
 pub type Work = Box<dyn FnOnce() + Send>;
 
-/// See the module.
+/// The worker pool and the coordination state of deferred units.
 pub(crate) struct Scheduler {
     shared: Weak<Shared>,
     /// The cluster, if the backend is one.
@@ -39,7 +39,7 @@ pub(crate) struct Scheduler {
     pub(crate) owners: Rc<Owners>,
     /// Keys whose blocked clients are being served. On a cluster, readers wait for these too.
     pub(crate) served: Rc<Owners>,
-    /// Embedded: the turn to commit. An inline commit needs it only while another unit has it.
+    /// Embedded: the commit lock ("turn"). An inline commit needs it only while another unit holds it.
     turn: Semaphore,
     /// A unit is using the turn. One that was only granted it excludes nobody yet, or a queue would never drain.
     is_turn_used: Cell<bool>,
@@ -181,7 +181,7 @@ impl Drop for ControlGuard<'_> {
     }
 }
 
-/// The turn to commit.
+/// A guard of the commit lock.
 pub(super) struct Turn<'s> {
     is_used: &'s Cell<bool>,
     _permit: SemaphorePermit<'s>,
@@ -193,7 +193,7 @@ impl Drop for Turn<'_> {
     }
 }
 
-/// The right to use one worker.
+/// A permit for one worker.
 pub(crate) struct Worker<'s> {
     scheduler: &'s Scheduler,
     _permits: (Option<SemaphorePermit<'s>>, Option<SemaphorePermit<'s>>),
@@ -255,7 +255,7 @@ impl Drop for Flight {
     }
 }
 
-/// What a task of the scheduler works with.
+/// The context of a scheduler task.
 #[derive(Clone)]
 pub(crate) struct Task {
     shared: Rc<Shared>,
