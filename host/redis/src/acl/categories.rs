@@ -1,4 +1,4 @@
-//! Categories of commands, as `+@read` names them: mostly what flags and group say.
+//! ACL command categories such as `@read`, mostly derived from a command's flags and group.
 
 use crate::commands::{Command, Flags};
 
@@ -42,7 +42,7 @@ impl Categories {
         Some(Self(1 << at))
     }
 
-    /// Has it any of these?
+    /// Returns whether the two sets intersect.
     pub const fn meets(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
@@ -52,7 +52,7 @@ impl Categories {
         NAMES.into_iter().enumerate().filter(move |(at, _)| self.0 >> at & 1 == 1).map(|(_, name)| name)
     }
 
-    /// Those of a command, which is `parent`'s subcommand if there is one.
+    /// The categories of a command. `parent` is set for a subcommand.
     pub fn of(command: &Command, parent: Option<&Command>) -> Self {
         let name = parent.map_or(command.name, |parent| parent.name);
         let has = |flag| command.flags.has(flag);

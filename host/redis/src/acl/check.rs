@@ -1,4 +1,4 @@
-//! May this user run this command with these arguments?
+//! ACL permission checks for commands, keys and channels.
 
 use super::selector::{Selector, Which};
 use super::user::User;
@@ -7,7 +7,7 @@ use crate::commands::{Command, Entry, Flags};
 use crate::glob;
 use crate::server::client::Client;
 
-/// Why not.
+/// The object to which access was denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Denied {
     /// The command.
@@ -19,7 +19,7 @@ pub enum Denied {
 }
 
 impl Denied {
-    /// The word of `ACL LOG`.
+    /// The `reason` field of `ACL LOG`.
     pub const fn reason(&self) -> &'static str {
         match self {
             Self::Command => "command",
@@ -39,7 +39,7 @@ impl Denied {
         }
     }
 
-    /// How far the command came: of several refusals the furthest is told.
+    /// The stage at which the check failed. Among several selectors, the latest stage is reported.
     const fn stage(&self) -> usize {
         match self {
             Self::Command => 0,
@@ -49,11 +49,11 @@ impl Denied {
     }
 }
 
-/// A refusal, and the place of the argument that it is about.
+/// A denial and the index of the offending argument.
 type Refused = (Denied, usize);
 
 impl User {
-    /// May it?
+    /// Checks that at least one selector permits the call.
     ///
     /// # Errors
     /// [`Denied`].
@@ -72,12 +72,12 @@ impl User {
         worst.map_or(Ok(()), |(denied, _)| Err(denied))
     }
 
-    /// May it run the command with some arguments, whatever the keys?
+    /// Returns whether the user may run the command, ignoring keys and channels.
     pub fn may_run(&self, entry: &Entry) -> bool {
         self.all_selectors().any(|selector| selector.may_run(entry, &[]))
     }
 
-    /// May it run the command, and read keys of any name by it?
+    /// Returns whether one selector permits both the command and reading every key.
     pub fn may_read_all(&self, entry: &Entry, args: &[&[u8]]) -> bool {
         let reads_all = |selector: &Selector| {
             selector.all_keys || selector.keys.iter().any(|keys| keys.reads && keys.pattern == b"*")
@@ -85,7 +85,7 @@ impl User {
         self.all_selectors().any(|selector| selector.may_run(entry, args) && reads_all(selector))
     }
 
-    /// May it have all of these subscriptions?
+    /// Returns whether the user is permitted all of the client's subscriptions.
     pub fn may_keep(&self, client: &Client) -> bool {
         let may_hear = |name: &[u8], is_pattern| self.all_selectors().any(|s| s.may_hear(name, is_pattern));
         client.channels.iter().chain(client.shard_channels.iter()).all(|name| may_hear(name, false))
@@ -95,7 +95,7 @@ impl User {
 
 impl Selector {
     fn check(&self, entry: &Entry, args: &[&[u8]]) -> Result<(), Refused> {
-        // Whoever may not log in may not do anything else, either.
+        // Commands that need no authentication, such as `AUTH`, are always permitted.
         if !self.may_run(entry, args) && !entry.command.flags.has(Flags::NO_AUTH) {
             return Err((Denied::Command, 0));
         }
@@ -132,7 +132,7 @@ impl Selector {
     }
 
     fn check_keys(&self, entry: &Entry, args: &[&[u8]]) -> Result<(), Refused> {
-        // Keys that cannot be told are nobody's.
+        // Deny access if the keys cannot be determined.
         let keys = key_access::keys(entry, args).ok_or_else(|| (Denied::Key(Vec::new()), 0))?;
         for (at, access) in keys {
             if let Some(key) = args.get(at)
@@ -159,7 +159,8 @@ impl Selector {
     fn may_hear(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_channels
             || self.channels.iter().any(|pattern| match is_pattern {
-                // A pattern within a pattern: only the same one is surely within.
+                // A subscription pattern must equal an allowed pattern; glob matching would not prove
+                // containment.
                 true => pattern == channel,
                 false => glob::matches(pattern, channel, false),
             })

@@ -1,7 +1,8 @@
-//! The file of users: `aclfile`. Each line is one of `ACL LIST`: `user NAME RULES...`, words by blanks, without quotes.
+//! The `aclfile`. Lines have the `ACL LIST` format, `user NAME RULES...`, separated by whitespace and
+//! unquoted.
 //!
-//! 1. It is taken as a whole or not at all.
-//! 2. It is replaced as a whole, by one that is durable ([`conf_file::replace`]).
+//! 1. Loading is all-or-nothing.
+//! 2. Saving is atomic and durable ([`conf_file::replace`]).
 
 use std::path::Path;
 
@@ -10,10 +11,10 @@ use crate::conf_file;
 use nokv_db::text;
 
 impl Acl {
-    /// Takes the users of a file in place of those that there are. The default user stays as it is if the file has none.
+    /// Replaces all users with those of a file. The default user is kept unless the file defines it.
     ///
     /// # Errors
-    /// What is wrong, each mistake with its line; then nothing has changed.
+    /// The file is unreadable, or has invalid lines, which the message lists. Nothing is changed.
     pub fn load(&mut self, file: &Path) -> Result<(), String> {
         let name = file.display();
         let bytes = conf_file::read_bounded(file, 0).map_err(|error| format!("aclfile {name}: {error}"))?;
@@ -56,7 +57,7 @@ impl Acl {
     /// Writes the users to a file.
     ///
     /// # Errors
-    /// What the system says; the file is as it was then, or has them.
+    /// An I/O error. The file then has either the old or the new contents.
     pub fn save(&self, file: &Path) -> std::io::Result<()> {
         let lines = self.all().flat_map(|user| [user.line(), b"\n".to_vec()]);
         conf_file::replace(file, &lines.collect::<Vec<_>>().concat())

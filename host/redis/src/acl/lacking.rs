@@ -1,5 +1,5 @@
-//! Commands of Redis that this server does not have, or did not have once: a rule about them is taken, so that users can be
-//! moved here as they are.
+//! Redis commands that this server lacks or once lacked. ACL rules may name them, so that users can be
+//! migrated unchanged.
 
 /// Commands without subcommands.
 const COMMANDS: &str = " eval eval_ro evalsha evalsha_ro fcall fcall_ro geoadd geodist geohash geopos georadius \
@@ -13,7 +13,7 @@ const OF_ARRAYS: &str = " arcount ardel ardelrange arget argetrange argrep arinf
 /// Commands of vector sets.
 const OF_VECTOR_SETS: &str =
     " vadd vcard vdim vemb vgetattr vinfo vismember vlinks vrandmember vrange vrem vsetattr vsim ";
-/// What stands before the dot in the commands of the other modules that come with Redis 8, and their feature.
+/// The command prefixes of the other Redis 8 modules, each with its feature name.
 const OF_MODULES: &[(&str, &str)] = &[
     ("_ft", "search index"),
     ("cf", "cuckoo filter"),
@@ -49,7 +49,7 @@ fn has(list: &str, name: &str) -> bool {
     list.split(' ').any(|word| !word.is_empty() && word == name)
 }
 
-/// Is it a command of Redis that may be missing here?
+/// Returns whether `name` is a Redis command that may be missing here.
 pub fn has_command(name: &str) -> bool {
     has(COMMANDS, name) || is_container(name) || unsupported_type(name).is_some()
 }
@@ -63,12 +63,12 @@ pub(crate) fn unsupported_type(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Is it one that has subcommands?
+/// Returns whether `name` is a listed command with subcommands.
 pub fn is_container(name: &str) -> bool {
     CONTAINERS.iter().any(|(container, _)| *container == name)
 }
 
-/// Has it this subcommand in Redis?
+/// Returns whether `sub` is a listed subcommand of `name`.
 pub fn has_sub(name: &str, sub: &str) -> bool {
     CONTAINERS.iter().any(|(container, subs)| *container == name && has(subs, sub))
 }

@@ -20,13 +20,13 @@ pub use user::User;
 
 use crate::config::Config;
 
-/// The name of the user that a client is without AUTH.
+/// The user of clients that have not sent `AUTH`.
 pub const DEFAULT: &str = "default";
 
 /// All users.
 pub struct Acl {
     users: BTreeMap<String, Rc<User>>,
-    /// Refusals, the newest first.
+    /// The `ACL LOG` entries, newest first.
     pub log: std::collections::VecDeque<Refusal>,
     next_refusal: u64,
     /// A new user may use all channels: `acl-pubsub-default`.
@@ -38,31 +38,31 @@ pub struct Acl {
 /// An entry of `ACL LOG`.
 #[derive(Debug, Clone)]
 pub struct Refusal {
-    /// Its number.
+    /// The entry id.
     pub id: u64,
-    /// How often.
+    /// The number of denials merged into this entry.
     pub count: u64,
     /// `auth`, `command`, `key`, `channel`.
     pub reason: &'static str,
-    /// `toplevel`, `multi`.
+    /// `toplevel`, `multi` or `lua`.
     pub context: &'static str,
-    /// What was refused.
+    /// The denied command, key or channel.
     pub object: Vec<u8>,
-    /// Who asked.
+    /// The user name.
     pub user: String,
-    /// The line of CLIENT LIST of the last one who did.
+    /// The `CLIENT LIST` line of the most recently denied client.
     pub client: String,
-    /// When it began, in Unix milliseconds.
+    /// The first denial, in Unix milliseconds.
     pub created_ms: u64,
-    /// When it was last.
+    /// The latest denial, in Unix milliseconds.
     pub updated_ms: u64,
 }
 
 impl Acl {
-    /// The users of the settings.
+    /// Builds the users from the settings or `aclfile`.
     ///
     /// # Errors
-    /// What is wrong with a rule.
+    /// A rule is invalid, the file is unreadable, or both sources define users.
     pub fn new(config: &Config) -> Result<Self, String> {
         let mut acl = Self::of_lines(config)?;
         if let Some(file) = &config.acl_file {
@@ -73,7 +73,7 @@ impl Acl {
             }
             acl.load(file)?;
         }
-        // A line about the default user says all of it.
+        // An explicit definition of the default user overrides `requirepass`.
         if config.password.is_some() && !acl.is_declared(DEFAULT) {
             acl.set_default_password(config.password.as_deref());
         }
@@ -83,7 +83,7 @@ impl Acl {
     /// The users that the settings themselves define, without those of `aclfile`.
     ///
     /// # Errors
-    /// What is wrong with a rule.
+    /// A user definition is invalid.
     pub fn of_lines(config: &Config) -> Result<Self, String> {
         let mut acl = Self::empty(config.all_channels);
         config.users.iter().try_for_each(|line| acl.add(line))?;
@@ -99,10 +99,10 @@ impl Acl {
         self.declared.iter().any(|declared| declared == name)
     }
 
-    /// Takes a user of a file: the name, then the rules.
+    /// Adds a user from a line of a file: the name, then the rules.
     ///
     /// # Errors
-    /// What is wrong with a rule.
+    /// The name is invalid or a duplicate, or a rule is invalid.
     pub(crate) fn add(&mut self, line: &[Vec<u8>]) -> Result<(), String> {
         let (name, rules) = line.split_first().ok_or("a user needs a name")?;
         let name = std::str::from_utf8(name).map_err(|_| "the name of a user is not UTF-8")?;
@@ -126,20 +126,20 @@ impl Acl {
         Ok(())
     }
 
-    /// The user of a name.
+    /// Finds a user by name.
     pub fn get(&self, name: &str) -> Option<&Rc<User>> {
         self.users.get(name)
     }
 
-    /// All, by name.
+    /// Iterates over the users in name order.
     pub fn all(&self) -> impl Iterator<Item = &Rc<User>> {
         self.users.values()
     }
 
-    /// Applies rules to a user, who is made if need be. All rules or none.
+    /// Applies rules to a user atomically, creating the user if needed.
     ///
     /// # Errors
-    /// What is wrong with a rule.
+    /// A rule is invalid.
     pub fn set(&mut self, name: &str, rules: &[&[u8]]) -> Result<Rc<User>, String> {
         self.changed(name, rules).map(|user| self.insert(user))
     }
@@ -182,7 +182,7 @@ impl Acl {
         self.users.remove(name).is_some()
     }
 
-    /// What `requirepass` says.
+    /// Applies `requirepass` to the default user.
     pub fn set_default_password(&mut self, password: Option<&str>) -> Option<Rc<User>> {
         let mut user = User::clone(self.users.get(DEFAULT)?);
         user.set_only_password(password);
@@ -191,23 +191,23 @@ impl Acl {
         Some(user)
     }
 
-    /// The user that a client is from the start.
+    /// The user of a new connection, or `None` if it must authenticate.
     pub fn at_start(&self) -> Option<Rc<User>> {
         self.users.get(DEFAULT).filter(|user| user.is_on && user.takes_any_password).cloned()
     }
 
-    /// The user of a name and password.
+    /// Returns the user if it is enabled and the password is valid.
     pub fn log_in(&self, name: &[u8], password: &[u8]) -> Option<Rc<User>> {
         let user = self.users.get(std::str::from_utf8(name).ok()?)?;
         (user.is_on && user.takes(password)).then(|| user.clone())
     }
 
-    /// Everybody needs a password.
+    /// Returns whether every enabled user needs a password.
     pub fn is_closed(&self) -> bool {
         self.users.values().all(|user| !user.is_on || !user.takes_any_password)
     }
 
-    /// Notes a refusal, and keeps `max`; one like an earlier one of the last minute counts there.
+    /// Logs a denial, keeping `max` entries. It is merged into a matching entry of the last minute.
     pub fn note(&mut self, mut refusal: Refusal, max: usize) {
         let is_same = |old: &Refusal| {
             old.reason == refusal.reason

@@ -1,6 +1,6 @@
-//! A set of rights that a command must fit as a whole: which commands, on which keys and channels.
+//! ACL selectors: sets of command, key and channel permissions. One selector must permit a call entirely.
 //!
-//! A user has one of his own, and may have more, each in parentheses.
+//! A user has a root selector and may have more, each written in parentheses.
 
 use super::categories::Categories;
 use super::lacking;
@@ -13,9 +13,9 @@ pub enum Which {
     All,
     /// Those of a category.
     Category(String, Categories),
-    /// One with its subcommands, or one of these: `config`, `config|get`.
+    /// A command with its subcommands, or one subcommand: `config`, `config|get`.
     Command(String),
-    /// One with this first argument: `select` and `0`.
+    /// A command with a specific first argument: `select` and `0`.
     First(String, String),
 }
 
@@ -30,10 +30,10 @@ pub struct Keys {
     pub writes: bool,
 }
 
-/// The rights.
+/// A set of permissions.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Selector {
-    /// Rules of commands: allowed or not, and which. None that matches: not allowed.
+    /// Command rules as (allowed, target). A command that matches none is denied.
     pub commands: Vec<(bool, Which)>,
     /// All keys; then there are no patterns.
     pub all_keys: bool,
@@ -56,15 +56,15 @@ impl Selector {
         Self { commands: vec![(true, Which::All)], all_keys: true, all_channels: true, ..Self::default() }
     }
 
-    /// May it use all commands, keys and channels?
+    /// Returns whether all commands, keys and channels are permitted.
     pub fn is_unrestricted(&self) -> bool {
         self.all_keys && self.all_channels && self.commands == [(true, Which::All)]
     }
 
-    /// The rights of `(...)`, which starts with none.
+    /// Parses a `(...)` selector, which starts without permissions.
     ///
     /// # Errors
-    /// What Redis says.
+    /// The Redis error for an invalid rule.
     pub fn parse(rule: &[u8]) -> Result<Self, String> {
         let inner = rule.strip_prefix(b"(").and_then(|rule| rule.strip_suffix(b")")).ok_or(SYNTAX)?;
         let mut selector = Self::default();
@@ -76,7 +76,7 @@ impl Selector {
     /// Applies one rule.
     ///
     /// # Errors
-    /// What Redis says.
+    /// The Redis error for an invalid rule.
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), String> {
         let lower = rule.to_ascii_lowercase();
         match (lower.as_slice(), rule) {
@@ -128,7 +128,7 @@ impl Selector {
     }
 
     fn add_command(&mut self, is_allowed: bool, what: &[u8]) -> Result<(), String> {
-        // Names in any case, as Redis takes them.
+        // Names are case-insensitive, as in Redis.
         let text = std::str::from_utf8(what).map_err(|_| UNKNOWN)?.to_ascii_lowercase();
         let which = match text.strip_prefix('@') {
             Some("all") => {
@@ -138,7 +138,7 @@ impl Selector {
             Some(name) => Which::Category(name.to_owned(), Categories::named(name).ok_or(UNKNOWN)?),
             None => which_command(&text, is_allowed)?,
         };
-        // A later rule on the same, or on all of its subcommands, takes the place of an earlier one.
+        // A new rule replaces earlier rules on the same target or its subcommands.
         self.commands.retain(|(_, old)| match (old, &which) {
             (Which::Command(old), Which::Command(new)) => {
                 old != new && !old.strip_prefix(new.as_str()).is_some_and(|rest| rest.starts_with('|'))
@@ -192,7 +192,7 @@ impl Selector {
         self.channels.iter().map(|pattern| [b"&", pattern.as_slice()].concat()).collect()
     }
 
-    /// Rules that make it of one without rights. They are bytes: patterns may be no UTF-8.
+    /// The rules that rebuild this selector from an empty one. Patterns need not be UTF-8.
     pub fn words(&self) -> Vec<Vec<u8>> {
         let mut words = self.key_rules();
         words.extend((!self.all_channels).then(|| b"resetchannels".to_vec()));

@@ -14,17 +14,17 @@ pub type Hash = [u8; 32];
 pub struct User {
     /// Its name.
     pub name: String,
-    /// It may log in.
+    /// The user is enabled.
     pub is_on: bool,
-    /// Every password will do.
+    /// `nopass`: any password is accepted.
     pub takes_any_password: bool,
-    /// What RESTORE is given is checked less in Redis. Here it always is.
+    /// `skip-sanitize-payload`. It has no effect: `RESTORE` payloads are always validated.
     pub skips_sanitize: bool,
     /// Hashes of its passwords.
     pub passwords: Vec<Hash>,
-    /// Its rights.
+    /// The root selector.
     pub root: Selector,
-    /// More rights: a command must fit one of them, or the first.
+    /// Additional selectors. One of these or the root must permit a call.
     pub selectors: Vec<Selector>,
 }
 
@@ -33,7 +33,7 @@ pub fn hash(password: &[u8]) -> Hash {
     Sha256::digest(password).into()
 }
 
-/// Hexadecimal digits.
+/// Encodes bytes as lowercase hexadecimal.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
@@ -57,22 +57,22 @@ impl User {
         Self { is_on: true, takes_any_password: true, root: Selector::everything(), ..Self::nothing(name) }
     }
 
-    /// All of its rights.
+    /// The root selector, then the additional ones.
     pub fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
         std::iter::once(&self.root).chain(&self.selectors)
     }
 
-    /// May it use all commands, keys and channels?
+    /// Returns whether the root selector permits all commands, keys and channels.
     pub fn is_unrestricted(&self) -> bool {
         self.root.is_unrestricted()
     }
 
-    /// Is it one of its passwords? Hashes are compared, so the time tells nothing of a password.
+    /// Checks a password. Only hashes are compared, so timing does not reveal the password.
     pub fn takes(&self, password: &[u8]) -> bool {
         self.takes_any_password || self.passwords.contains(&hash(password))
     }
 
-    /// Sets the one password, or that none is needed.
+    /// Replaces all passwords with one; `None` sets `nopass`.
     pub fn set_only_password(&mut self, password: Option<&str>) {
         self.passwords = password.iter().map(|password| hash(password.as_bytes())).collect();
         self.takes_any_password = password.is_none();
@@ -81,7 +81,7 @@ impl User {
     /// Applies one rule.
     ///
     /// # Errors
-    /// What Redis says.
+    /// The Redis error for an invalid rule.
     pub fn apply(&mut self, rule: &[u8]) -> Result<(), String> {
         let lower = rule.to_ascii_lowercase();
         match (lower.as_slice(), rule) {
@@ -134,7 +134,7 @@ impl User {
         flags
     }
 
-    /// Its name, and rules that make it of a user who may do nothing. They are bytes: patterns may be no UTF-8.
+    /// The name, then the rules that rebuild this user from an empty one. Patterns need not be UTF-8.
     pub fn words(&self) -> Vec<Vec<u8>> {
         let mut words = vec![self.name.clone().into_bytes()];
         words.extend(self.flags().into_iter().map(|flag| flag.as_bytes().to_vec()));
@@ -145,16 +145,16 @@ impl User {
         words
     }
 
-    /// The line of `ACL LIST`: the words as they are, so a pattern may have quotes in it.
+    /// The `ACL LIST` line. Nothing is escaped, so a pattern may contain quotes.
     pub fn line(&self) -> Vec<u8> {
         [b"user ", self.words().join(&b' ').as_slice()].concat()
     }
 }
 
-/// Words with those of `(...)` put together.
+/// Joins the words of each `(...)` selector into one rule.
 ///
 /// # Errors
-/// A parenthesis does not end.
+/// A parenthesis is not closed.
 pub fn merged(words: &[&[u8]]) -> Result<Vec<Vec<u8>>, String> {
     let mut out: Vec<Vec<u8>> = Vec::with_capacity(words.len());
     let mut open: Option<(&[u8], Vec<u8>)> = None;
