@@ -6,15 +6,15 @@ use std::path::{Component, Path, PathBuf};
 use super::{Reader, read_bounded};
 use crate::glob;
 
-/// Files that are included, all in all: a few that include each other twice would be read without end.
+/// Maximum includes in total. Files that each include the next twice would cause exponential work.
 const FILES_MAX: usize = 1000;
-/// Paths that are looked at, all in all: each `*/..` multiplies them.
+/// Maximum paths visited in total: each `*/..` multiplies them.
 const PATHS_MAX: usize = 100_000;
-/// Bytes of a pattern, as of a path on Linux.
+/// Maximum pattern length, equal to Linux's `PATH_MAX`.
 const PATTERN_BYTES_MAX: usize = 4096;
 
 impl Reader<'_> {
-    /// Reads the files of a pattern. One that names no file is an error, unless it is a pattern.
+    /// Reads the files that match `pattern`. A glob may match nothing, but a literal path must exist.
     pub(super) fn include(&mut self, pattern: &str) -> Result<(), String> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(format!("include: the path is longer than {PATTERN_BYTES_MAX} bytes"));
@@ -70,7 +70,7 @@ fn count(paths: &mut usize) -> Result<(), String> {
     }
 }
 
-/// The files that a path with patterns names, by name. `paths` counts the work.
+/// Expands a glob into sorted paths. `paths` counts the paths visited.
 fn matching(path: &Path, paths: &mut usize) -> Result<Vec<PathBuf>, String> {
     let mut found = vec![PathBuf::new()];
     for part in path.components() {

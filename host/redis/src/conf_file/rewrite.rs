@@ -1,4 +1,4 @@
-//! CONFIG REWRITE: the text of a file with other settings, and how a file is replaced.
+//! `CONFIG REWRITE`: generates the new text and replaces the file atomically.
 
 use std::fs::{self, File, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
@@ -11,7 +11,7 @@ use crate::rdb::save::sync_dir;
 use crate::settings;
 use nokv_db::text;
 
-/// The text of a file with the settings of `config` and these users, each as the words behind `user`.
+/// Returns `text` updated with `config` and `users`. Each user is the argument list of a `user` line.
 pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8> {
     let default = Config::default();
     let line_of = |setting: &settings::Setting| {
@@ -23,7 +23,7 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
         };
         format!("{} {value}", setting.name)
     };
-    // As it was read: without a mark, and UTF-16 as UTF-8.
+    // Decode as the parser does: strip the BOM and convert UTF-16 to UTF-8.
     let text = text::settings(text).unwrap_or(text.into());
     let mut out = Vec::new();
     let mut add = |line: &[u8]| out.extend_from_slice(&[line, b"\n"].concat());
@@ -53,7 +53,7 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
     out
 }
 
-/// A word of a line that reads back as these bytes.
+/// Quotes and escapes a word, if needed, so that it parses back unchanged.
 pub fn quoted(word: &[u8]) -> String {
     let is_plain = |b: &u8| b.is_ascii_graphic() && !matches!(b, b'"' | b'\'' | b'\\');
     let mut out = String::with_capacity(word.len() + 2);
@@ -73,12 +73,12 @@ pub fn quoted(word: &[u8]) -> String {
     out
 }
 
-/// Gives a file this text.
+/// Replaces a file's contents atomically and durably.
 ///
 /// # Errors
-/// What the system says; the file is as it was then, or has the new text.
+/// An I/O error. The file then has either the old or the new contents.
 pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
-    // A link goes on to lead to the file.
+    // Replace a symlink's target, not the link.
     let file = fs::canonicalize(file).unwrap_or_else(|_| file.to_owned());
     let mut beside = file.clone().into_os_string();
     beside.push(format!(".{:016x}.new", RandomState::new().hash_one(0)));
@@ -94,7 +94,7 @@ pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(error),
         }
-        // ORDER: the new text is durable before it takes the old one's name.
+        // ORDER: sync the contents before the rename.
         new.sync_all()?;
         fs::rename(&beside, &file)
     };
@@ -102,7 +102,7 @@ pub fn replace(file: &Path, text: &[u8]) -> io::Result<()> {
         let _ = fs::remove_file(&beside);
         return Err(error);
     }
-    // ORDER: the name is durable before anyone is told.
+    // ORDER: sync the directory before reporting success.
     sync_dir(file.parent())
 }
 
@@ -112,7 +112,7 @@ fn keep_owner_and_mode(new: &File, old: &fs::Metadata) -> io::Result<()> {
         use std::os::unix::fs::{MetadataExt, fchown};
         let mine = new.metadata()?;
         if (mine.uid(), mine.gid()) != (old.uid(), old.gid()) {
-            // Only who may give files away can; then the file is this process's own.
+            // Changing the owner needs privileges. Without them, this process's user keeps the file.
             let _ = fchown(new, Some(old.uid()), Some(old.gid()));
         }
     }
