@@ -1,37 +1,37 @@
-//! Settings of Redis that change no answer here: about snapshots, threads, defragmentation, the memory of other engines. They
-//! are checked as Redis checks them, and CONFIG GET shows what was said.
+//! Redis settings accepted only for compatibility: snapshots, threads, defragmentation, memory tuning. They
+//! affect no reply, but are validated as in Redis and returned by `CONFIG GET`.
 //!
-//! A setting that [`super::SETTINGS`] has as well is found there.
+//! An entry of the same name in [`super::SETTINGS`] takes precedence.
 
 use super::{How, Setting};
 
-/// What a value may be.
+/// The values that a setting accepts.
 pub enum Takes {
     /// `yes` or `no`.
     Truth,
     /// Any text.
     Text,
-    /// A whole number from the first to the second.
+    /// An integer in this inclusive range.
     Number(i64, i64),
-    /// Bytes, with a unit: from the first to the second.
+    /// A size with an optional unit, in this inclusive range.
     Memory(u64, u64),
     /// One of these.
     OneOf(&'static [&'static str]),
-    /// Several of these in a row.
+    /// One or more of these words.
     Some(&'static [&'static str]),
-    /// So many numbers.
+    /// A list of integers: count, minimum and maximum.
     Numbers(usize, i64, i64),
-    /// The title of the process: names in braces that Redis knows.
+    /// A process title template with Redis' `{variables}`.
     Title,
-    /// This value alone, and why.
+    /// The only supported value, and the reason.
     Only(&'static str, &'static str),
 }
 
 impl Takes {
-    /// The value as CONFIG GET shows it.
+    /// Validates a value and normalizes it for `CONFIG GET`.
     ///
     /// # Errors
-    /// What Redis says.
+    /// The value is invalid. The message follows Redis.
     pub fn read(&self, text: &str) -> Result<String, String> {
         match self {
             Self::Truth => super::truth(text).map(super::yes_or_no),
@@ -69,7 +69,8 @@ impl Takes {
     }
 }
 
-/// The setting that [`tls_protocols`] validates. [`Takes`] is released as an exhaustive enum, so it cannot get a variant.
+/// The setting that [`tls_protocols`] validates. [`Takes`] is released as an exhaustive enum, so it cannot
+/// get a variant.
 pub(super) const TLS_PROTOCOLS: &str = "tls-protocols";
 
 /// Validates a list of TLS versions, which must include the oldest that this server accepts.
@@ -82,7 +83,7 @@ pub(super) fn tls_protocols(text: &str) -> Result<String, String> {
     Ok(words.join(" "))
 }
 
-/// What a title may name.
+/// The variables of a process title template.
 const TITLE_NAMES: [&str; 7] =
     ["title", "listen-addr", "server-mode", "port", "tls-port", "unixsocket", "config-file"];
 
@@ -119,7 +120,7 @@ const LONG: i64 = i64::MAX;
 const SIZE: u64 = i64::MAX as u64;
 const SIGNALS: &[&str] = &["default", "save", "nosave", "now", "force", "safe", "failover"];
 
-/// All of them, by name.
+/// The compatibility settings.
 pub const NOTED: &[Setting] = &[
     noted("active-defrag-cycle-max", "25", Number(1, 99)),
     noted("active-defrag-cycle-min", "1", Number(1, 99)),
@@ -322,7 +323,7 @@ pub const NOTED: &[Setting] = &[
     noted("watchdog-period", "0", Number(0, INT)),
 ];
 
-/// Those that a pattern of CONFIG GET does not find, as in Redis: only its tests use them.
+/// Test-only Redis settings. As in Redis, `CONFIG GET` patterns do not match them.
 pub const HIDDEN: [&str; 5] = [
     "key-load-delay",
     "loading-process-events-interval-bytes",
