@@ -1,4 +1,4 @@
-//! The protocol: requests in, replies out, in its versions 2 and 3.
+//! RESP2 and RESP3: request parsing and reply encoding.
 
 pub mod request;
 

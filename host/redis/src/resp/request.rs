@@ -1,21 +1,21 @@
-//! Requests: `*N` with bulk strings, or a line of words.
+//! The request parser, for multibulk and inline requests.
 //!
 //! ```text
 //! request := "*" count CRLF { "$" length CRLF bytes CRLF }
 //!          | words LF                      inline: words by blanks, with quotes
 //! ```
-//! The parser keeps its place, so bytes that come one by one are looked at once. It allocates by what has arrived, never
-//! by what a header declares.
+//! Parsing is incremental: completed arguments are not scanned again. Memory grows with the bytes received,
+//! not with the lengths that headers declare.
 
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// Most bytes of a line: an inline request, or a header.
+/// Maximum length of an inline request or a header line.
 pub const LINE_BYTES_MAX: usize = 64 << 10;
-/// First reserve for arguments, whatever is declared.
+/// Cap on the initial argument capacity, whatever count is declared.
 const ARGS_RESERVE_MAX: usize = 64;
 
-/// What a client may send.
+/// Request size limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
     /// Arguments of a request, the command's name included.
@@ -25,13 +25,13 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// Of a client that has not said who it is.
+    /// Limits before authentication.
     pub const STRANGER: Self = Self { args_max: 10, bulk_bytes_max: 16 << 10 };
-    /// Of all others.
+    /// Default limits after authentication.
     pub const USUAL: Self = Self { args_max: 1 << 20, bulk_bytes_max: 512 << 20 };
 }
 
-/// Why a connection has to end, as the error line says it.
+/// A protocol violation that closes the connection, with its error message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProtocolError(pub Cow<'static, str>);
 
@@ -44,14 +44,14 @@ impl ProtocolError {
 /// A request in its buffer.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Request {
-    /// How many bytes it takes.
+    /// The encoded length in bytes.
     pub len: usize,
 }
 
 /// Reads requests from the start of a buffer that grows.
 #[derive(Debug, Default)]
 pub struct Parser {
-    /// Where to go on.
+    /// The offset at which parsing resumes.
     at: usize,
     /// Arguments of a multi-bulk request that are still to come.
     missing: usize,
@@ -65,11 +65,11 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// Looks for a whole request at the start of `bytes`, which must begin with what was given before. `None`: more has
-    /// to come. After a request its bytes are to be removed, and [`Parser::clear`] called.
+    /// Parses one request at the start of `bytes`, which must extend the previous call's input. Returns
+    /// `None` if it is incomplete. After a complete request, consume its bytes and call [`Parser::clear`].
     ///
     /// # Errors
-    /// [`ProtocolError`]: the connection cannot go on.
+    /// [`ProtocolError`]: the connection must be closed.
     pub fn parse(&mut self, bytes: &[u8], limits: &Limits) -> Result<Option<Request>, ProtocolError> {
         if !self.is_bulk {
             match bytes.first() {
@@ -118,7 +118,7 @@ impl Parser {
                     len
                 }
             };
-            // The line end behind it is not looked at, as in Redis.
+            // The trailing CRLF is not validated, as in Redis.
             if bytes.len() - self.at < len + 2 {
                 return Ok(None);
             }
@@ -137,22 +137,22 @@ impl Parser {
             .map(move |i| if self.is_inline { &self.words[i][..] } else { &bytes[self.args[i].clone()] })
     }
 
-    /// Where those arguments stand, unless the request is inline.
+    /// The byte ranges of the arguments; empty for an inline request.
     pub fn places(&self) -> &[Range<usize>] {
         &self.args
     }
 
-    /// Bytes of a request that is not whole yet, up to the argument that arrives.
+    /// Bytes of an incomplete request that are parsed already.
     pub const fn taken(&self) -> usize {
         self.at
     }
 
-    /// How many bytes of the argument that arrives are still to come, if that is known: a hint for the buffer.
+    /// Bytes still missing from the current argument, or 0 if unknown. A hint for buffer sizing.
     pub fn wanted(&self, bytes: usize) -> usize {
         self.bulk.map_or(0, |len| (len + 2).saturating_sub(bytes - self.at))
     }
 
-    /// Begins with the next request.
+    /// Resets the parser for the next request.
     pub fn clear(&mut self) {
         self.at = 0;
         self.missing = 0;
@@ -166,7 +166,7 @@ impl Parser {
         }
     }
 
-    /// The line that begins where the parser stands, which moves behind it.
+    /// Consumes the next line and returns its range.
     fn line(&mut self, bytes: &[u8], too_long: &'static str) -> Result<Option<Range<usize>>, ProtocolError> {
         let rest = &bytes[self.at..];
         let Some(end) = rest.iter().position(|b| *b == b'\r').filter(|end| end + 1 < rest.len()) else {
@@ -275,7 +275,7 @@ const fn is_blank(b: u8) -> bool {
     matches!(b, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | 0)
 }
 
-/// Takes what stands before the closing quote; gives what stands behind it.
+/// Unescapes into `word` up to the closing quote, and returns the remaining input.
 fn quoted<'a>(mut rest: &'a [u8], quote: u8, word: &mut Vec<u8>) -> Option<&'a [u8]> {
     loop {
         rest = match rest {
