@@ -1,6 +1,8 @@
-//! Writes a whole snapshot file (`dump.rdb`) that Redis 5 and later load; see [`super::file`] for its form.
+//! Writes an RDB file; see [`super::file`] for the format. Redis 5 and later load it, unless the data needs a
+//! newer RDB version.
 //!
-//! The keys come from a [`View`]: they are as of one moment, and nobody waits. Memory holds one string, or one element.
+//! Keys come from a [`View`], a consistent snapshot that blocks no writer. Only one string or element is in
+//! memory at a time.
 
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,14 +19,14 @@ use crate::fail::{Answer, Fail};
 use crate::store::backend::{Stored, Table, View};
 use crate::store::keyspace::{Keyspace, part_of};
 
-/// What says of a copy for replicas which database the stream behind it has selected.
+/// The aux field of a full sync that names the database selected in the replication stream.
 pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
 
 const STOPPED: Fail = Fail::of("ERR the dump was stopped");
 
-/// The keys of all databases at one moment.
+/// A snapshot of all databases.
 pub struct Source {
-    /// The database that the stream behind it has selected, if it is for a replica.
+    /// For a full sync: the database selected in the replication stream that follows.
     pub stream_db: Option<u8>,
     /// The server that has to load the file.
     pub target: Target,
@@ -35,10 +37,10 @@ pub struct Source {
 }
 
 impl Source {
-    /// What is committed by now; `None` where the store has no views.
+    /// Takes a snapshot of the committed data. Returns `None` if the store has no views.
     ///
     /// # Errors
-    /// What the store met.
+    /// A storage error.
     pub fn new(keys: &mut Keyspace, unix_ms: u64) -> Answer<Option<Self>> {
         let Some(view) = keys.txn().backend().view()? else { return Ok(None) };
         Ok(Some(Self {
@@ -76,7 +78,7 @@ pub struct Written {
     pub left_out: u64,
 }
 
-/// Counts bytes and adds them up on their way out.
+/// A writer that tracks the byte count and CRC.
 struct Out<'o> {
     to: &'o mut dyn Write,
     bytes: u64,
@@ -98,7 +100,7 @@ impl Out<'_> {
     }
 }
 
-/// The file cannot be written.
+/// Converts an I/O error of the dump into a client error.
 pub fn not_written(error: &io::Error) -> Fail {
     Fail::text(format!("ERR the dump cannot be written: {error}"))
 }
@@ -106,7 +108,7 @@ pub fn not_written(error: &io::Error) -> Fail {
 /// Writes everything that `source` has to `to`, which should be buffered.
 ///
 /// # Errors
-/// What the store or `to` met; `stop` was set meanwhile.
+/// A storage or write error, or `stop` was set.
 pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<Written> {
     crate::cluster::inbound::check_complete(&*source.view)?;
     let mut out = Out { to, bytes: 0, crc: 0 };

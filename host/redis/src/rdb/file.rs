@@ -1,22 +1,25 @@
-//! Reads a whole snapshot file (`dump.rdb`) as a stream, of the versions that Redis 2.6 to 8.8 and Valkey up to 9 write.
+//! Reads a whole snapshot file (`dump.rdb`) as a stream, of the versions that Redis 2.6 to 8.8 and Valkey up
+//! to 9 write.
 //!
 //! ```text
-//! file    := ("REDIS" version 4 digits | "VALKEY" version 3 digits), { record }, 0xff, crc u64 (from version 5 on; 0 = none)
+//! file    := ("REDIS" version 4 digits | "VALKEY" version 3 digits), { record }, 0xff,
+//!            crc u64 (from version 5 on; 0 = none)
 //! record  := 0xfe length                     database                  | 0xfb length length   sizes of its tables
 //!          | 0xfd i32 | 0xfc i64             expiry of the next key, in seconds | milliseconds
-//!          | 0xf9 u8 | 0xf8 length           how often | how long ago the next key was used
-//!          | 0xfa string string              about the file            | 0xf5 string          functions, as Lua
-//!          | 0xf7 length, { module part }    what a module noted
+//!          | 0xf9 u8 | 0xf8 length           LFU counter | LRU idle time of the next key
+//!          | 0xfa string string              aux field                 | 0xf5 string          function
+//! library
+//!          | 0xf7 length, { module part }    module aux data
 //!          | 0xf4 length length length       sizes of a cluster slot
 //!          | 0xf3 ...                        Redis: metadata of the next key; Valkey: a slot import
 //!          | type u8, string, value          a key
 //! ```
 //! Lengths, strings and values are those of [`super`].
 //!
-//! 1. Memory holds one element, or one packed block of them, at a time; of a stream, a block of entries or a group. It grows
-//!    with the bytes that arrive, never by what a length claims, and only up to `ELEMENT_BYTES_MAX`.
-//! 2. An error names the offset of the record or element that is damaged, or where the file ends early.
-//! 3. What is given before the end is not yet covered by the checksum: [`check`] reads a file that is to be trusted first.
+//! 1. Memory holds one element or packed block at a time; for a stream, one block of entries or one group. It
+//!    grows with the bytes read, never with a declared length, and only up to `ELEMENT_BYTES_MAX`.
+//! 2. An error gives the offset of the corrupt record or element, or of the truncation.
+//! 3. Records are returned before the checksum is verified. Run [`check`] first if they must be trusted.
 
 use std::borrow::Cow;
 use std::io::Read;
@@ -64,7 +67,7 @@ const SPARE_BYTES: usize = 128;
 /// Bytes of one element, or of one consumer group, as they stand in the file: the longest string, and a name beside it.
 const ELEMENT_BYTES_MAX: usize = STRING_BYTES_MAX + (32 << 20);
 
-/// The most bytes that a string may declare, compressed or not, and what is said of a longer one.
+/// The maximum declared length of a string, compressed or not, and the error message for exceeding it.
 #[derive(Clone, Copy)]
 struct Limit(u64, &'static str);
 
@@ -81,14 +84,14 @@ impl Limit {
 /// Why reading stopped.
 #[derive(Debug)]
 pub enum Trouble {
-    /// The file is damaged, cut, or of a form that is not read.
+    /// The file is corrupt, truncated, unreadable or in an unsupported format.
     File {
         /// Where, in bytes from its start.
         offset: u64,
         /// What is wrong there.
         what: Cow<'static, str>,
     },
-    /// Whoever takes the elements cannot.
+    /// The data was rejected by its consumer or cannot be stored.
     Taker(Fail),
 }
 
@@ -109,19 +112,19 @@ impl From<Fail> for Trouble {
     }
 }
 
-/// What reading gives.
+/// The result of reading an RDB file.
 pub type Outcome<T> = std::result::Result<T, Trouble>;
 
-/// What stands in a file.
+/// A record of an RDB file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Record {
-    /// A key: its value is next, by [`FileReader::value`].
+    /// A key. Read its value next with [`FileReader::value`].
     Key(Key),
-    /// Functions, as one library in Lua.
+    /// The Lua source of a function library.
     Function(Vec<u8>),
-    /// Something that is told about the file: `redis-ver`, `ctime`, ...
+    /// An aux field, such as `redis-ver` or `ctime`.
     About(Vec<u8>, Vec<u8>),
-    /// A module noted something: it is not read.
+    /// Module aux data, which is skipped.
     Module,
 }
 
@@ -157,7 +160,7 @@ impl Key {
     }
 }
 
-/// Reads a file from its start.
+/// A streaming RDB reader.
 pub struct FileReader<R> {
     input: R,
     offset: u64,
@@ -165,15 +168,15 @@ pub struct FileReader<R> {
     version: u16,
     dialect: Dialect,
     db: u8,
-    /// The element at hand, as it stands in the file.
+    /// The raw bytes of the current element.
     raw: Vec<u8>,
 }
 
 impl<R: Read> FileReader<R> {
-    /// Reads the first bytes of `input`, which should be buffered.
+    /// Reads the header from `input`, which should be buffered.
     ///
     /// # Errors
-    /// It is no such file, or of a newer version.
+    /// The input is not an RDB file, or its version is unsupported.
     pub fn new(input: R) -> Outcome<Self> {
         let mut reader =
             Self { input, offset: 0, crc: 0, version: 0, dialect: Dialect::Redis, db: 0, raw: Vec::new() };
@@ -207,7 +210,7 @@ impl<R: Read> FileReader<R> {
         self.offset
     }
 
-    /// Whatever comes behind the file.
+    /// Returns the underlying reader.
     pub fn into_inner(self) -> R {
         self.input
     }
@@ -217,7 +220,7 @@ impl<R: Read> FileReader<R> {
         Trouble::File { offset: at, what: what.into() }
     }
 
-    /// Reads into `to`, all of it.
+    /// Fills `to` completely, and updates the offset and CRC.
     fn fill(&mut self, to: &mut [u8]) -> Outcome<()> {
         let mut done = 0;
         while done < to.len() {
@@ -246,7 +249,7 @@ impl<R: Read> FileReader<R> {
         self.array().map(|[byte]| byte)
     }
 
-    /// Adds so many bytes to the element at hand.
+    /// Appends `len` input bytes to the current element.
     fn copy(&mut self, len: u64) -> Outcome<()> {
         let end = usize::try_from(len).ok().and_then(|len| self.raw.len().checked_add(len));
         let end = end.filter(|end| *end <= ELEMENT_BYTES_MAX);
@@ -272,7 +275,7 @@ impl<R: Read> FileReader<R> {
         Ok(byte)
     }
 
-    /// Copies a length, or the form of a string that has none.
+    /// Copies a length or a special string encoding.
     fn copy_length_or_form(&mut self) -> Outcome<Length> {
         let at = self.offset;
         let first = self.copy_byte()?;
@@ -338,7 +341,8 @@ impl<R: Read> FileReader<R> {
         string.ok_or_else(|| self.damaged(at, "a string is damaged"))
     }
 
-    /// The next record; `None` at the end, where the checksum is right. The value of a key has to be read before.
+    /// Returns the next record, or `None` at the end, after verifying the checksum. The previous key's value
+    /// must have been read.
     ///
     /// # Errors
     /// [`Trouble::File`].
@@ -428,7 +432,7 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// The parts of a module's value.
+    /// Skips the opcode-tagged parts of a module value.
     fn skip_module(&mut self) -> Outcome<()> {
         loop {
             let at = self.offset;
@@ -446,10 +450,10 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// Gives the value of `key` to `take`, element by element. One without a [`Key::kind`] is passed over.
+    /// Passes the value of `key` to `take`, element by element. A value without a [`Key::kind`] is skipped.
     ///
     /// # Errors
-    /// [`Trouble::File`]; what `take` says.
+    /// [`Trouble::File`], or the error of `take`.
     pub fn value(&mut self, key: &Key, take: &mut impl FnMut(Element<'_>) -> Answer<()>) -> Outcome<()> {
         match key.of {
             TYPE_MODULE if key.kind.is_some() => return self.module(key.module, take),
@@ -497,13 +501,13 @@ impl<R: Read> FileReader<R> {
             }
             self.give(at, take, |reader, mut take| one(reader, key.of, &mut take))?;
         }
-        // One huge element holds no memory for the rest of the file.
+        // Release the memory of a huge element.
         self.raw.clear();
         self.raw.shrink_to(PIECE_BYTES);
         Ok(())
     }
 
-    /// Gives what `read` finds in the element at hand, which began at `at`.
+    /// Decodes the current element, which began at `at`, with `read` and passes the results to `take`.
     fn give<T>(
         &self,
         at: u64,
@@ -531,32 +535,32 @@ impl<R: Read> FileReader<R> {
     }
 }
 
-/// Whoever takes the elements.
+/// A callback that consumes elements.
 type Taker<'t> = &'t mut dyn FnMut(Element<'_>) -> Answer<()>;
 
 const CUT: &str = "the file ends early: it is cut";
 
-/// A length, or the form of a string that has none.
+/// A length, or a special string encoding (integer or LZF).
 enum Length {
     Bytes(u64),
     Form(u8),
 }
 
-/// A time that Redis stored; one before 1970 has passed, too.
+/// Converts a stored expiry. Times up to the epoch become 1 (expired), because 0 means no expiry.
 fn expiry(unix_ms: i64) -> u64 {
     u64::try_from(unix_ms).unwrap_or(0).max(1)
 }
 
-/// What is in a sound file.
+/// The summary of a valid file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Checked {
     /// Keys.
     pub keys: u64,
-    /// Those of them whose type this server does not have.
+    /// Keys of unsupported types.
     pub unknown: u64,
 }
 
-/// Reads a file to its end: whatever is in it is sound then, and can be stored.
+/// Validates a whole file, including that its supported keys can be stored.
 ///
 /// # Errors
 /// As [`FileReader`]; a key that cannot be stored, with its name.
@@ -567,7 +571,7 @@ pub fn check(input: impl Read) -> Outcome<Checked> {
 /// As [`check`]; `accept` sees each record, and may refuse it.
 ///
 /// # Errors
-/// As [`check`]; what `accept` says.
+/// As [`check`], or the error of `accept`.
 pub fn check_with(input: impl Read, accept: &mut dyn FnMut(&Record) -> Answer<()>) -> Outcome<Checked> {
     let mut reader = FileReader::new(input)?;
     let mut checked = Checked::default();
@@ -605,7 +609,7 @@ pub(crate) fn refusal(what: &str) -> Fail {
     Fail::text(format!("ERR {what}; set nokv-skip-unsupported to yes to skip such keys"))
 }
 
-/// Says which key cannot be stored.
+/// Adds the key's name and database to a consumer's error.
 fn about(key: &Key, trouble: Trouble) -> Trouble {
     let Trouble::Taker(fail) = trouble else { return trouble };
     let (line, name) = (fail.line(), shown(&key.name));

@@ -1,4 +1,4 @@
-//! What FUNCTION DUMP gives and FUNCTION RESTORE takes.
+//! The payload format of `FUNCTION DUMP` and `FUNCTION RESTORE`.
 //!
 //! ```text
 //! payload := (245 u8, string)*, version u16, crc u64      each string is the text of a library
@@ -28,10 +28,10 @@ pub fn write<'l>(libraries: impl Iterator<Item = &'l [u8]>) -> Vec<u8> {
     payload
 }
 
-/// The libraries of a payload.
+/// Decodes the library sources of a payload.
 ///
 /// # Errors
-/// What Redis says of a wrong one.
+/// The payload is invalid, or expands beyond the size limit.
 pub fn read(payload: &[u8]) -> Answer<Vec<Vec<u8>>> {
     let body = nokv_redis_data::rdb::body(payload)
         .ok_or(Fail::of("ERR DUMP payload version or checksum are wrong"))?;

@@ -1,8 +1,9 @@
-//! Stores the keys of a snapshot file.
+//! Loads the keys of an RDB file into the store.
 //!
-//! 1. Keys are stored in their order, some at a time, each whole or not at all. What a key held before is replaced.
-//! 2. Where the file is damaged, the keys before that place are stored.
-//! 3. Keys of unsupported types are left out, and counted. Callers refuse or list them first, with [`super::file::check_with`].
+//! 1. Keys are committed in file order, in batches, each key atomically. Existing values are replaced.
+//! 2. If the file is corrupt, the keys before the corruption are stored.
+//! 3. Keys of unsupported types are left out, and counted. Callers refuse or list them first, with
+//!    [`super::file::check_with`].
 
 use std::io::Read;
 
@@ -28,33 +29,34 @@ const BATCH_KEYS: u64 = 2048;
 pub struct Loaded {
     /// Keys that were stored.
     pub keys: u64,
-    /// Keys left out because their time has come.
+    /// Keys skipped because they had expired.
     pub expired: u64,
     /// Keys left out because this server does not have their type: arrays, and values of most modules.
     pub unknown: u64,
     /// Libraries of functions that were stored.
     pub functions: u64,
-    /// What modules noted for themselves.
+    /// Skipped module aux records.
     pub modules: u64,
     /// Bytes of the file so far.
     pub bytes: u64,
-    /// The database that the stream behind a copy for replicas has selected.
+    /// For a full sync: the database selected in the replication stream that follows.
     pub stream_db: u8,
 }
 
-/// Which keys that expired are stored.
+/// How to treat keys that have already expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Expired {
-    /// None.
+    /// Skip them.
     LeftOut,
-    /// All: whoever wrote the file says when they go.
+    /// Store them: the master decides when they are deleted.
     Kept,
 }
 
-/// Stores the keys of `input`, which should be buffered, at the time `now`. `look` sees how far it is before each batch.
+/// Loads `input`, which should be buffered, at the time `now`. `look` receives the progress before each
+/// batch.
 ///
 /// # Errors
-/// [`Trouble`]; `loaded` says what is stored all the same.
+/// [`Trouble`]. `loaded` still reports what was stored.
 pub fn load(
     input: impl Read,
     keys: &mut Keyspace,
@@ -63,12 +65,12 @@ pub fn load(
     loaded: &mut Loaded,
     look: &mut dyn FnMut(&Loaded) -> Answer<()>,
 ) -> Outcome<()> {
-    // Keys that are kept are there before all expiries, whatever the time is.
+    // To keep expired keys, load at time 0, when nothing has expired.
     let at = if expired == Expired::Kept { 0 } else { now };
     let mut loader = Loader { keys, now: at, expired, pending: 0, has_libraries: false, loaded };
     let result = loader.all(input, look);
     let committed = loader.commit();
-    // What a key that did not end was given goes.
+    // Discard the elements of a partially loaded key.
     loader.keys.begin(now);
     result.and(committed)
 }
@@ -82,9 +84,9 @@ struct Loader<'l> {
     keys: &'l mut Keyspace,
     now: u64,
     expired: Expired,
-    /// Keys of the transaction.
+    /// The number of keys in the open transaction.
     pending: u64,
-    /// There are libraries of functions in it.
+    /// The open transaction contains function libraries.
     has_libraries: bool,
     loaded: &'l mut Loaded,
 }
@@ -174,7 +176,7 @@ impl Loader<'_> {
     }
 }
 
-/// How many elements a key has, by looking at each.
+/// Counts a key's stored elements by scanning them.
 fn stored(keys: &mut Keyspace, key: &Key) -> Answer<u64> {
     let Some(found) = keys.find(key.db, &key.name)? else { return Ok(0) };
     let collection = keys.collection_of(key.db, &key.name, &found)?;

@@ -1,8 +1,8 @@
-//! What a key of a file has to be so that it can be stored: checked before a file is trusted, and again when it is loaded.
+//! Validation of RDB keys, applied when a file is checked and again when it is loaded.
 //!
-//! 1. Key, members, fields, and names of groups and consumers are no longer than names may be.
-//! 2. No collection but a stream is empty, and no member or field is there twice. Of very large collections the first
-//!    [`NAMES_MAX`] are looked at: whoever stores them counts what is there.
+//! 1. Keys, members, fields, group names and consumer names must fit the name length limit.
+//! 2. Only a stream may be empty, and members and fields must be unique. Only the first [`NAMES_MAX`] are
+//!    checked for duplicates here; for larger collections the loader counts the stored elements.
 
 use std::io::Read;
 
@@ -14,12 +14,12 @@ use super::value::{Element, Names};
 use crate::commands::args::check_name;
 use crate::fail::{Answer, Fail};
 
-/// Members of one key whose names are kept to find those that come twice. Tests have small collections.
+/// Maximum members per key remembered for duplicate detection. Lower in tests.
 pub(super) const NAMES_MAX: u64 = if cfg!(test) { 1 << 10 } else { 1 << 20 };
 
 pub(super) const TWICE: &str = "a member or field is there twice";
 
-/// Reads the value of `key`, which has a type that is known, and gives its elements to `take`; gives their number.
+/// Validates a value of a supported type and passes its elements to `take`. Returns their number.
 ///
 /// # Errors
 /// As [`FileReader::value`]; the key cannot be stored.

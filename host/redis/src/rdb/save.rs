@@ -1,11 +1,12 @@
-//! SAVE and BGSAVE: a thread writes `dump.rdb` from a view of the store, and nobody else waits.
+//! `SAVE` and `BGSAVE`: a background thread writes `dump.rdb` from a snapshot, without blocking other
+//! clients.
 //!
 //! ```text
-//! a. `dump.rdb.tmp` written and synced     crash: the next save writes it anew
-//! b. renamed to `dump.rdb`                 crash: the old file or the new one, each whole
+//! a. `dump.rdb.tmp` written and synced     crash: the next save overwrites it
+//! b. renamed to `dump.rdb`                 crash: the old file or the new one, each complete
 //! c. the directory synced
 //! ```
-//! What is durable here is the database itself, synced before a. The file is for others.
+//! Durability comes from the database itself, which is synced before a. The file is only an export.
 
 use std::fs::File;
 use std::io::BufWriter;
@@ -33,64 +34,64 @@ use crate::store::keyspace::Keyspace;
 const BUFFER_BYTES: usize = 256 << 10;
 const RUNNING: Fail = Fail::of("ERR Background save already in progress");
 
-/// A thread that writes.
+/// A save in progress.
 struct Running {
     thread: JoinHandle<()>,
     result: Receiver<Answer<Written>>,
     stop: Arc<AtomicBool>,
     since: Instant,
-    /// The last write that it sees.
+    /// The seq of the last write in the snapshot.
     seq: u64,
 }
 
-/// What SAVE and BGSAVE are at, and what came of the last one.
+/// The state of `SAVE` and `BGSAVE`, and the result of the last save.
 #[derive(Default)]
 pub struct Saver {
     running: Option<Running>,
-    /// Clients that wait for it.
+    /// Clients blocked in `SAVE`.
     waiting: Vec<u64>,
-    /// Another one is to follow.
+    /// A save is scheduled.
     is_wanted: bool,
-    /// Why the last one failed.
+    /// The error of the last save, if it failed.
     pub failure: Option<String>,
-    /// When the last good one ended, in Unix seconds; 0: there was none.
+    /// When the last successful save ended, in Unix seconds; 0 if none.
     pub at_unix: u64,
-    /// The last write that it has.
+    /// The seq of the last write in that save.
     pub seq: u64,
-    /// How long the last one took, in seconds.
+    /// The duration of the last save, in seconds.
     pub seconds: Option<u64>,
-    /// Good ones.
+    /// The number of successful saves.
     pub saves: u64,
     /// Always 0: every type has a form in a dump.
     pub left_out: u64,
 }
 
 impl Saver {
-    /// Since when one runs.
+    /// The start time of the running save, if any.
     pub fn running_since(&self) -> Option<Instant> {
         self.running.as_ref().map(|running| running.since)
     }
 
-    /// One runs, or is about to.
+    /// Returns whether a save is running or scheduled.
     pub const fn is_busy(&self) -> bool {
         self.running.is_some() || self.is_wanted
     }
 
-    /// Ends the thread; what it wrote is of no use.
+    /// Cancels any running or scheduled save and joins its thread.
     pub fn stop(&mut self) {
         self.is_wanted = false;
         if let Some(running) = self.running.take() {
             running.stop.store(true, Ordering::Relaxed);
-            // It says that it was stopped.
+            // The result of a cancelled save is irrelevant.
             let _ = running.thread.join();
         }
     }
 }
 
-/// Writes `source` to `path`, so that there is always a whole file or none.
+/// Writes `source` to `path` atomically.
 ///
 /// # Errors
-/// What the store or the system says.
+/// A storage or I/O error, or `stop` was set.
 pub fn write_file(source: &Source, path: &Path, stop: &AtomicBool) -> Answer<Written> {
     write_via(source, path, ".tmp", stop)
 }
@@ -104,13 +105,13 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
     let written = File::create(&temporary).map_err(failed).and_then(|file| {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
         let written = write(source, &mut out, stop)?;
-        // ORDER: the bytes before the name.
+        // ORDER: sync the contents before the rename.
         out.get_ref().sync_all().map_err(failed)?;
         std::fs::rename(&temporary, path).map_err(failed)?;
         Ok(written)
     });
     if written.is_err() {
-        // What is left is written over by the next one.
+        // If removal fails, the next save overwrites the file.
         let _ = std::fs::remove_file(&temporary);
         return written;
     }
@@ -118,23 +119,22 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
     written
 }
 
-/// Makes names in a directory durable, as the engine does it: also where the file system syncs no single directory.
+/// Syncs a directory as the engine does, including on file systems without directory fsync.
 ///
 /// # Errors
-/// What the system says.
+/// An I/O error.
 pub fn sync_dir(dir: Option<&Path>) -> std::io::Result<()> {
     let dir = dir.unwrap_or(Path::new(""));
     match dir.to_str() {
         Some(dir) => StdFs::new().sync_dir(dir).map_err(std::io::Error::other),
-        // The engine takes no such names.
+        // The engine accepts only UTF-8 paths.
         None => File::open(dir)?.sync_all(),
     }
 }
 
-/// Starts the thread; false if there is nothing that it could do.
+/// Starts the save thread. Returns false if `dir` is unset or the store has no views.
 fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let dir = &state.config.dir;
-    // Without a directory there is no place for a file.
     if dir.as_os_str().is_empty() {
         return Ok(false);
     }
@@ -155,7 +155,7 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let run = move || {
         let written =
             backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &told));
-        // What the store gave goes before anybody hears of it.
+        // Release the snapshot and the backend before reporting completion.
         drop((source, backend));
         let _ = sender.send(written);
         done.notify_one();
@@ -168,10 +168,10 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     Ok(true)
 }
 
-/// `SAVE`: answers when the file is there. Other clients go on.
+/// `SAVE`: replies once the file is written. Other clients are not blocked.
 ///
 /// # Errors
-/// One runs already; what the store says.
+/// A save is already in progress, or a storage error.
 pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
     if call.state.saver.is_busy() {
         return Err(RUNNING);
@@ -190,7 +190,7 @@ pub fn save(call: &mut Call<'_>) -> Answer<Reply> {
 /// `BGSAVE [SCHEDULE]`.
 ///
 /// # Errors
-/// One runs already; what the store says.
+/// A syntax error, a save already in progress, or a storage error.
 pub fn bgsave(call: &mut Call<'_>) -> Answer<Reply> {
     let is_scheduled = match call.args {
         [_] => false,
@@ -205,7 +205,7 @@ pub fn bgsave(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::Status("Background saving scheduled".into()));
     }
     if call.in_exec {
-        // What the transaction writes is to be in it.
+        // Start after the commit, so that the dump includes the transaction's writes.
         call.state.saver.is_wanted = true;
     } else if !start(call.keys, call.state)? {
         sync(call);
@@ -221,7 +221,7 @@ pub fn sync(call: &Call<'_>) {
 }
 
 impl Server {
-    /// Looks whether a file is written, tells those who wait, and starts the one that is to follow.
+    /// Completes a finished save, replies to its clients, and starts a scheduled one.
     pub fn look_at_saver(&mut self) {
         let saver = &mut self.state.saver;
         let result = saver.running.as_ref().map(|running| running.result.try_recv());

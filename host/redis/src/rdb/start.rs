@@ -1,17 +1,19 @@
-//! Filling the whole database from a snapshot file, so that a crash leaves no part of it that looks whole. A new database is filled
-//! from the `dump.rdb` beside it, a replica from what its master sent.
+//! Replaces the whole database with an RDB file, so that a crash never leaves partial data that looks
+//! complete. A new database loads the `dump.rdb` in its directory; a replica loads its master's snapshot.
 //!
 //! ```text
-//! a. the file is whole and durable                    crash: the keys are as before
-//! b. one batch: all keys and functions go, with the place in a master's history that they were of; the row `load` names the file
-//!                                                     crash from here: the next start begins again at b, before it serves
-//! c. its keys, batch by batch
-//! d. one batch: the row goes, the row `started` is there, and what the caller notes    crash: all is there
-//! e. a sync; after it the file may go
+//! a. the file is complete and durable                    crash: the keys are unchanged
+//! b. one batch: delete all keys, functions and the       crash from here: the next start
+//!    replication position; row `load` names the file     repeats from b before it serves
+//! c. store the keys, batch by batch
+//! d. one batch: delete row `load`, write row `started`   crash: the load is complete
+//!    and the caller's rows
+//! e. sync; only then may the file be deleted
 //! ```
-//! A database that has the row `started` is never filled from a `dump.rdb` again: its owner may have emptied it.
+//! A database with the row `started` never loads `dump.rdb` again: it may have been emptied on purpose.
 //!
-//! A file that is damaged or gone between b and d is given up ([`give_up`]) where there is another way to the keys.
+//! If the file becomes corrupt or disappears between b and d, the load is abandoned ([`give_up`]) when a
+//! replica can resync or `dump.rdb` was removed.
 
 use std::fs::File;
 use std::io::{BufReader, ErrorKind};
@@ -29,14 +31,14 @@ use crate::store::keyspace::Keyspace;
 
 const BUFFER_BYTES: usize = 256 << 10;
 
-/// How far it is, for others, and whether it is to stop.
+/// The progress and cancellation flag of a load, shared between threads.
 #[derive(Debug, Default)]
 pub struct Progress {
     /// Bytes of the file that are stored.
     pub bytes: AtomicU64,
-    /// Keys.
+    /// Keys stored so far.
     pub keys: AtomicU64,
-    /// It is to stop: the next start goes on with it.
+    /// Cancels the load. The next start repeats it.
     pub stop: AtomicBool,
 }
 
@@ -54,18 +56,18 @@ fn open(path: &Path) -> Answer<BufReader<File>> {
     Ok(BufReader::with_capacity(BUFFER_BYTES, file))
 }
 
-/// Is the file sound?
+/// Validates an RDB file.
 ///
 /// # Errors
-/// It is not, with the place; it cannot be read.
+/// The file is unreadable or invalid. The message gives the offset of any corruption.
 pub fn check_file(path: &Path) -> Answer<Checked> {
     check(open(path)?).map_err(|trouble| Fail::text(format!("ERR {}: {trouble}", path.display())))
 }
 
-/// This database has its own history from now on.
+/// Marks the database as used, so that it never loads `dump.rdb` at startup.
 ///
 /// # Errors
-/// What the store met.
+/// A storage error.
 pub fn note_started(keys: &mut Keyspace) -> Answer<()> {
     if keys.txn().get(Table::System, SYSTEM_STARTED)?.is_none() {
         keys.txn().set(Table::System, SYSTEM_STARTED, Vec::new());
@@ -73,11 +75,12 @@ pub fn note_started(keys: &mut Keyspace) -> Answer<()> {
     Ok(())
 }
 
-/// The name of the file in `dir` that the database has to be filled from before it serves, and whether it was begun: one that a
-/// crash came into, or `dump_file` beside a new database.
+/// Returns the file in `dir` to load before serving: that of an interrupted load, or `dump_file` for a new
+/// database.
 ///
 /// # Errors
-/// What the store met; a stored name makes no sense.
+/// A storage error, a corrupt stored file name, an interrupted load without `dir`, or an inaccessible dump
+/// file.
 pub fn wanted(backend: &dyn Backend, dir: &Path, dump_file: &str) -> Answer<Option<String>> {
     let has_dir = !dir.as_os_str().is_empty();
     if let Some(row) = backend.get(Table::System, SYSTEM_LOAD)? {
@@ -103,10 +106,10 @@ pub fn wanted(backend: &dyn Backend, dir: &Path, dump_file: &str) -> Answer<Opti
     Err(Fail::text(format!("ERR {} cannot be read: {problem}", path.display())))
 }
 
-/// Is the database one that may be filled from a `dump.rdb`: it has no keys, and never had a history of its own?
+/// Returns whether the database may load `dump.rdb`: it is empty, not shared, and not marked as started.
 ///
 /// # Errors
-/// What the store met.
+/// A storage error.
 pub fn is_new(backend: &dyn Backend) -> Answer<bool> {
     if backend.is_shared() || backend.get(Table::System, SYSTEM_STARTED)?.is_some() {
         return Ok(false);
@@ -119,11 +122,11 @@ pub fn is_new(backend: &dyn Backend) -> Answer<bool> {
     Ok(true)
 }
 
-/// Fills the database with the keys and functions of the file `name` in `dir`, in place of what it has. The last batch has what `note` writes,
-/// too. Nobody else may write meanwhile.
+/// Replaces all keys and functions with those of the file `name` in `dir`. `note` adds writes to the last
+/// batch. There must be no concurrent writer.
 ///
 /// # Errors
-/// The file, or the store. What is stored by then is not whole, and the next start begins again.
+/// A file or storage error. The data is then incomplete, and the next start repeats the load.
 pub fn fill(
     backend: Arc<dyn Backend>,
     (dir, name): (&Path, &str),
@@ -155,7 +158,7 @@ pub fn fill(
     keys.txn().set(Table::System, SYSTEM_STARTED, Vec::new());
     note(&mut keys, &loaded);
     committed(keys.commit())?;
-    // ORDER: before the file may go.
+    // ORDER: sync before the caller may delete the file.
     keys.txn().backend().sync()?;
     Ok((keys, loaded))
 }
@@ -171,10 +174,10 @@ fn clear(keys: &mut Keyspace) -> Answer<()> {
     Ok(())
 }
 
-/// Removes what a file left that was stored in part, so that the database is empty and no start looks for the file again.
+/// Abandons a partial load: empties the database and clears the load marker, so that no start retries it.
 ///
 /// # Errors
-/// What the store met.
+/// A storage error.
 pub fn give_up(backend: Arc<dyn Backend>, now: u64) -> Answer<Keyspace> {
     let mut keys = Keyspace::open(backend, now)?;
     keys.begin(now);

@@ -1,5 +1,5 @@
-//! Append-only files of a Redis server in the directory of a new database. They are not read, and may have writes that its
-//! `dump.rdb` lacks, so whoever starts the server is told.
+//! Warns about Redis AOF files in the directory of a new database. They are not loaded, and may hold writes
+//! that `dump.rdb` lacks.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use crate::fail::Answer;
 use crate::settings;
 use crate::store::backend::Backend;
 
-/// When a file, or the newest one of a directory, was written last; nothing if there is none.
+/// The modification time of a file, or of the newest file in a directory.
 fn written(path: &Path) -> Option<SystemTime> {
     let about = fs::metadata(path).ok()?;
     if !about.is_dir() {
@@ -28,11 +28,11 @@ fn append_only(config: &Config) -> Option<(PathBuf, SystemTime)> {
     paths.filter_map(|path| written(&path).map(|at| (path, at))).max_by_key(|(_, at)| *at)
 }
 
-/// What to tell whoever starts a server with `config` on a new database, if Redis left append-only files there. A replica gets
-/// its data from the master.
+/// Returns the startup warning if a new database's directory has AOF files. A replica needs none, since its
+/// data comes from the master.
 ///
 /// # Errors
-/// What the store met.
+/// A storage error.
 pub fn warning(backend: &dyn Backend, config: &Config) -> Answer<Option<String>> {
     if config.dir.as_os_str().is_empty() || config.replicated.master.is_some() {
         return Ok(None);
@@ -83,7 +83,7 @@ mod tests {
         write(&dir.path().join("dump.rdb"), 100);
         assert_eq!(told(&config), "");
 
-        // Redis 7, and names of one's own.
+        // The Redis 7 layout, with custom names.
         fs::create_dir(dir.path().join("aof")).expect("a directory");
         write(&dir.path().join("aof/a.1.incr.aof"), 200);
         assert_eq!(told(&config), "");

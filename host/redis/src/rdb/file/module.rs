@@ -1,5 +1,5 @@
-//! Reads the value of a module from a file. A string that is not compressed is passed on in pieces, so a layer of a Bloom
-//! filter may be larger than memory.
+//! Reads the value of a module from a file. A string that is not compressed is passed on in pieces, so a
+//! layer of a Bloom filter may be larger than memory.
 
 use std::borrow::Cow;
 use std::io::Read;

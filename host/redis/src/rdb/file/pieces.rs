@@ -1,4 +1,5 @@
-//! Streams of a file, a piece at a time: a block of entries, what is known of all, a group with its pending entries.
+//! Reads a stream value piece by piece: a block of entries, the metadata, or a group with its pending
+//! entries.
 
 use std::io::Read;
 
@@ -49,7 +50,8 @@ impl<R: Read> FileReader<R> {
         (0..count).try_for_each(|_| self.copy_length().map(drop))
     }
 
-    /// Forgets the piece before; one huge piece holds no memory for the rest of the file. Gives where the next one begins.
+    /// Clears and shrinks the buffer, so that a huge piece does not pin memory. Returns the offset of the
+    /// next piece.
     pub(super) fn begin_piece(&mut self) -> u64 {
         self.raw.clear();
         self.raw.shrink_to(PIECE_BYTES);
