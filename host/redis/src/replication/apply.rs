@@ -1,13 +1,14 @@
-//! Runs the commands that a master sends.
+//! Applies the master's replication stream.
 //!
-//! 1. A command and the place behind it in the history are written in one batch; so is a transaction, and so are plain commands in
-//!    a row. What a connection that ends left of a transaction is asked for again.
-//! 2. No key expires by itself: the master says when it goes. So its commands run at a time before all expiries. Those that say
-//!    how long from now, as masters before Redis 7 send them, are told when: see `times.rs`.
-//! 3. A master sends only commands that succeeded there. Any error here, also inside a transaction or script, therefore stops
-//!    the stream before that command or transaction: nothing of it is stored, and the offset does not move.
-//!    After a transient error the replica asks for the same command again. After any other it asks for a full sync.
-//! 4. While a script keeps the server busy nothing is taken.
+//! 1. A command, a transaction or a run of cheap commands is written in one batch with the replication offset
+//!    after it. A transaction cut off by a disconnect is requested again.
+//! 2. Only the master expires keys, so its commands run at time 0, when nothing has expired. Relative TTLs,
+//!    which masters before Redis 7 send, are made absolute: see `times.rs`.
+//! 3. A master sends only commands that succeeded there. Any error here, also inside a transaction or script,
+//!    therefore stops the stream before that command or transaction: nothing of it is stored, and the offset
+//!    does not move. After a transient error the replica asks for the same command again. After any other it
+//!    asks for a full sync.
+//! 4. Nothing is applied while a script is paused on the connection thread.
 //! 5. With `nokv-skip-unsupported`, commands that write a type which is not stored here are skipped.
 
 use std::rc::Rc;
@@ -27,7 +28,7 @@ use crate::server::exec::{Clock, Server, now_ms};
 use crate::server::pipeline::{Apart, Pipeline};
 use crate::types::bloom::FULL;
 
-/// Commands run one after another before clients get their turn.
+/// Commands applied before yielding to clients.
 const AT_ONCE: usize = 256;
 
 /// Bytes of a command's name, and of its first argument, that an error shows.
@@ -51,23 +52,23 @@ const REFUSALS: &[&str] = &[
 pub struct Master {
     client: ClientRef,
     parser: Parser,
-    /// Bytes of a transaction that were taken, and stay until it ends.
+    /// Parsed bytes of an open transaction. They stay in the buffer until it ends.
     open: usize,
-    /// It asked how far we are.
+    /// The master sent `REPLCONF GETACK`.
     pub wants_ack: bool,
     skipper: Skipper,
 }
 
-/// What came of some bytes.
+/// The result of applying buffered input.
 pub struct Applied {
-    /// So many may go.
+    /// Bytes consumed, which the caller may discard.
     pub taken: usize,
     /// There may be more to do.
     pub is_more: bool,
 }
 
 impl Master {
-    /// One whose stream goes on with this database.
+    /// Creates the master's client with `db` selected.
     pub fn new(server: &mut Server, db: u8) -> Self {
         let common = server.state.common.clone();
         let mut client = Client::new(0, "master".to_owned(), String::new(), common);
@@ -83,10 +84,10 @@ impl Master {
         }
     }
 
-    /// Runs what has arrived whole at the start of `bytes`, which begin with what was not taken before.
+    /// Applies the complete commands in `bytes`, which must start at the first unconsumed byte.
     ///
     /// # Errors
-    /// The stream cannot go on here.
+    /// A command cannot be parsed or applied, which stops the stream.
     pub fn apply(&mut self, server: &mut Server, bytes: &[u8]) -> Result<Applied, String> {
         let mut of = Applied { taken: 0, is_more: false };
         if server.is_busy() {
@@ -136,7 +137,7 @@ impl Master {
                     (at, alone_to) = (of.taken, end);
                 }
                 Err(Apart::Alone) if !pipeline.is_empty() => {
-                    // It comes again, when those before it are stored.
+                    // Commit the pipeline first; this command is then parsed again.
                     result =
                         self.settle(server, &mut pipeline, bytes, (&mut of.taken, &mut at, &mut alone_to));
                 }
@@ -158,7 +159,7 @@ impl Master {
         result.map(|()| of)
     }
 
-    /// Stores what plain commands did, or goes back to the first of them: they run again, each alone.
+    /// Commits the pipeline, or rewinds so that its commands rerun individually.
     fn settle(
         &self,
         server: &mut Server,
@@ -176,7 +177,7 @@ impl Master {
             (*at, *alone_to) = (*taken, *at);
             return Ok(());
         }
-        // Where it is not known whether they are stored, that is the reply to all of them.
+        // If the commit's outcome is unknown, every reply is that error.
         let replies = std::mem::take(&mut self.client.borrow_mut().out);
         if replies.starts_with(b"-") {
             let line = replies.split(|byte| *byte == b'\r').next().unwrap_or_default();
@@ -187,14 +188,14 @@ impl Master {
         Ok(())
     }
 
-    /// These bytes are done.
+    /// Advances the offset past applied bytes and forwards them to the backlog and sub-replicas.
     fn taken(&self, server: &mut Server, bytes: &[u8]) {
         server.state.push_stream(bytes);
         server.state.replication.db = Some(self.client.borrow().db);
         server.serve_waiting();
     }
 
-    /// Runs one command, which ends so many bytes behind what is noted.
+    /// Runs one command, which ends `bytes` after the current replication offset.
     fn run(&mut self, server: &mut Server, args: &[&[u8]], bytes: u64) -> Result<(), String> {
         let Some(name) = args.first() else { return Ok(()) };
         if is(name, "replconf") {
@@ -213,7 +214,7 @@ impl Master {
         if self.client.borrow().queue.is_none() || is(name, "exec") {
             server.keys.follow(place(&server.state.replication.id, offset, self.db_after()));
         }
-        // A script that ended at the master ends here, too, and nothing comes between.
+        // A script that finished on the master will finish here too, so run it without pausing.
         let busy_after_ms = std::mem::take(&mut server.state.config.busy_after_ms);
         let answer = server.admit(&self.client, args);
         server.state.config.busy_after_ms = busy_after_ms;
@@ -235,7 +236,7 @@ impl Master {
     }
 }
 
-/// The stored form of a place in the master's history.
+/// Encodes a replication position (id, offset, database) for storage.
 pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
     let history = history.as_bytes().try_into().ok()?;
     Some(Followed { offset, db, history }.to_bytes())
@@ -256,8 +257,8 @@ pub(crate) fn strictly(result: Answer<Reply>, args: &[&[u8]], in_exec: bool) -> 
     })
 }
 
-/// `BF.MADD` and `BF.INSERT` store what fits and end their array with [`FULL`], on the master as here, so that is no failure. Their
-/// array may be part of the reply of a transaction or script.
+/// `BF.MADD` and `BF.INSERT` store what fits and end their array with [`FULL`], on the master as here, so
+/// that is no failure. Their array may be part of the reply of a transaction or script.
 fn first_error(reply: &Reply) -> Option<&str> {
     match reply {
         Reply::Error(line) => Some(line),
@@ -289,7 +290,7 @@ pub(crate) fn shown(args: &[&[u8]]) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Did the command not run at all?
+/// Returns whether the command was rejected without running.
 fn is_refusal(fail: &Fail) -> bool {
     let line = fail.line();
     line.split(' ').next().is_some_and(|code| REFUSALS.contains(&code))

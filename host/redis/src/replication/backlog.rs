@@ -1,37 +1,37 @@
-//! The last bytes of the stream.
+//! The replication backlog, used for partial resyncs.
 
 use std::collections::VecDeque;
 
-/// Bytes up to some offset, as many as it may keep.
+/// A bounded buffer of the most recent bytes of the replication stream.
 #[derive(Debug)]
 pub struct Backlog {
     bytes: VecDeque<u8>,
-    /// Where they end.
+    /// The replication offset after the last byte.
     end: u64,
 }
 
 impl Backlog {
-    /// None yet, at this offset.
+    /// Creates an empty backlog at `offset`.
     pub const fn new(offset: u64) -> Self {
         Self { bytes: VecDeque::new(), end: offset }
     }
 
-    /// How many there are.
+    /// The size in bytes.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// None?
+    /// Returns whether the backlog is empty.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// The offset before the first of them.
+    /// The replication offset before the first byte.
     pub fn start(&self) -> u64 {
         self.end - self.bytes.len() as u64
     }
 
-    /// Adds `bytes`, and keeps `max` of all.
+    /// Appends `bytes` and keeps the newest `max` bytes.
     pub fn push(&mut self, bytes: &[u8], max: usize) {
         self.end += bytes.len() as u64;
         let kept = &bytes[bytes.len().saturating_sub(max)..];
@@ -40,7 +40,7 @@ impl Backlog {
         self.bytes.extend(kept);
     }
 
-    /// Those behind `offset`, if all of them are there.
+    /// Returns the bytes after `offset`, or `None` if it is outside the backlog.
     pub fn since(&self, offset: u64) -> Option<Vec<u8>> {
         let from = offset.checked_sub(self.start()).and_then(|from| usize::try_from(from).ok())?;
         (from <= self.bytes.len()).then(|| self.bytes.range(from..).copied().collect())

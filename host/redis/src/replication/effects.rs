@@ -1,20 +1,21 @@
-//! What a command did, as commands that do the same on every server and at any time.
+//! Rewrites commands into a deterministic form for replication.
 //!
-//! Most are told as they came. These are not, because they depend on time, chance, or on who asks:
+//! Most commands are propagated verbatim. These are not, because they depend on time, randomness or the
+//! client:
 //!
-//! | asked | told |
+//! | command | propagated as |
 //! |---|---|
-//! | `SET .. EX`, `SETEX`, `EXPIRE`, `GETEX`, `RESTORE` with a time | the same with the absolute time; `DEL` if it has passed |
-//! | `SPOP` | `SREM` of what went, or `DEL` |
-//! | `INCRBYFLOAT` | the result |
-//! | `HEXPIRE` and its kin, `HINCRBYFLOAT` | what their handlers say: they know the fields that changed |
-//! | `BLPOP`, `BLMOVE`, `LMPOP`, `ZMPOP`, ... | the plain command on the key that it took from |
+//! | `SET .. EX`, `SETEX`, `EXPIRE`, `GETEX`, `RESTORE` with a TTL | an absolute expiry; `DEL` if it has passed |
+//! | `SPOP` | `SREM` of the popped members, or `DEL` |
+//! | `INCRBYFLOAT` | `SET` of the result |
+//! | the `HEXPIRE` family, `HINCRBYFLOAT` | commands emitted by the handlers, which know the changed fields |
+//! | `BLPOP`, `BLMOVE`, `LMPOP`, `ZMPOP`, ... | the non-blocking command on the key that was popped |
 //! | `GETDEL`, `GETSET` | `DEL`, `SET` |
 //! | `XCLAIM`, `XAUTOCLAIM` | see `effects/streams.rs` |
 //! | commands and options that Redis 7.4 or Valkey lacks | the resulting value, see `effects/values.rs` |
-//! | other commands of streams | what their handlers leave in `Stream::replacement` |
+//! | other stream commands | the handler's `Stream::replacement` |
 //!
-//! What is looked up here is as the command left it, within its transaction.
+//! Lookups here run inside the command's transaction and see its writes.
 
 use crate::commands::args::{is, parse_integer};
 use crate::commands::{Call, Command, Entry, Flags};
@@ -27,23 +28,23 @@ mod values;
 
 type Args = Vec<Vec<u8>>;
 
-/// Members of one SREM.
+/// Maximum members per generated `SREM` or `ZADD`.
 const MEMBERS_MAX: usize = 1024;
 
-/// Commands that are told although they write no key.
+/// Commands that are propagated even if they write no key.
 const ALWAYS: &[&str] = &["flushall", "flushdb", "publish", "spublish", "swapdb"];
 
-/// Runs a command, and notes what replicas are to run in its place.
+/// Runs a command and records its replication form.
 ///
 /// # Errors
-/// As the command.
+/// The command's error.
 pub fn run(call: &mut Call<'_>) -> Answer<Reply> {
     let (entry, args, in_exec, ready) =
         (call.state.table.resolve(call.args)?, call.args, call.in_exec, call.ready);
     call.with_executor(|executor| executor.command(entry, args, in_exec, ready))
 }
 
-/// Returns whether replicas have to hear of a command that has run. One that runs others writes nothing itself.
+/// Returns whether an executed command is propagated. `EXEC` and scripts are not; their nested commands are.
 pub(crate) fn is_replicated(command: &Command, has_written: bool) -> bool {
     (has_written && command.flags.has(Flags::WRITE)) || ALWAYS.contains(&command.name)
 }
@@ -88,7 +89,8 @@ struct Ran<'r> {
     args: &'r [&'r [u8]],
 }
 
-/// The commands that replicas run in place of one that wrote and gave `reply`. Call it before the next command changes `keys`.
+/// The commands that replicas run in place of one that wrote and gave `reply`. Call it before the next
+/// command changes `keys`.
 pub(crate) fn rewrite(
     keys: &mut Keyspace,
     entry: &Entry,
@@ -166,7 +168,7 @@ pub(crate) fn rewrite(
     })
 }
 
-/// SET and its kin: what they say of time becomes the absolute time, and a comparison is dropped.
+/// Rewrites the `SET` family: makes the expiry absolute and drops any comparison.
 fn set(call: &mut Ran<'_>) -> Answer<Vec<Args>> {
     let (args, key) = (call.args, call.args[1]);
     let is_plain = call.name == "set";
@@ -179,14 +181,15 @@ fn set(call: &mut Ran<'_>) -> Answer<Vec<Args>> {
     Ok(vec![values::string(call, key, value)?])
 }
 
-/// Which end a command takes from, behind its keys, whose number stands at `count`.
+/// Picks `first` or `last` by the direction argument after the keys. `count` is the index of `numkeys`.
 fn side<'w>(args: &[&[u8]], count: usize, first: &'w [u8], last: &'w [u8]) -> &'w [u8] {
     let keys = args.get(count).and_then(|n| parse_integer(n)).and_then(|n| usize::try_from(n).ok());
     let word = keys.and_then(|keys| args.get(count + 1 + keys)).copied().unwrap_or_default();
     if is(word, "left") || is(word, "min") { first } else { last }
 }
 
-/// A pop from the key that a reply begins with; of as many as stand in it at `elements`.
+/// Builds a pop on the key that starts the reply. Its count is the length of the reply's array at index
+/// `elements`.
 fn taken(command: &[u8], reply: &Reply, elements: Option<usize>) -> Args {
     let parts = items(reply);
     let key = parts.first().map(text).unwrap_or_default();

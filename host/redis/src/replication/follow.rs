@@ -2,18 +2,17 @@
 //!
 //! ```text
 //! PING, AUTH, REPLCONF, PSYNC id offset
-//!   +CONTINUE     the stream goes on
+//!   +CONTINUE     the stream resumes
 //!   +FULLRESYNC   a dump, then the stream
 //! ```
-//! A first copy takes the place of the data only when it is whole:
+//! A full sync replaces the data only once the dump is complete:
 //!
 //! ```text
-//! a. the dump arrives in `replica.rdb.tmp`      crash, or an end of the connection: the data is as before
-//! b. it is read to its end, synced, renamed     the same; the file is removed by the next start
-//! c. the database is filled from it             see `rdb::start`: begun again after a crash, before anybody is served
+//! a. receive the dump into `replica.rdb.tmp`   crash or disconnect: the data is unchanged
+//! b. validate, sync and rename it              the same; the next full sync overwrites the file
+//! c. load it into the database                 crash: repeated before serving, see `rdb::start`
 //! ```
-//! While c goes on the server answers `LOADING`. It goes on, too, when the server is told to follow another master, or none:
-//! half of the data is no use to anybody.
+//! During c the server answers `LOADING`. `REPLICAOF` does not cancel c, because partial data is useless.
 
 use std::convert::Infallible;
 use std::fs::File;
@@ -35,25 +34,25 @@ use crate::config::SyncPolicy;
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
 
-/// Bytes of the stream that are read while CLIENT PAUSE holds, and wait for its end.
+/// Maximum stream bytes buffered during `CLIENT PAUSE`.
 const PAUSED_BYTES_MAX: usize = 64 << 20;
-/// The file of a first copy.
+/// The RDB file of a full sync.
 pub const SYNC_FILE: &str = "replica.rdb";
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 pub(crate) const ACK_EVERY: Duration = Duration::from_secs(1);
 pub(crate) const READ_BYTES: usize = 64 << 10;
-/// Bytes of the stream that are taken while a first copy is stored; the master keeps the rest.
+/// Maximum stream bytes buffered while a full sync loads. The master buffers the rest.
 const AHEAD_BYTES: usize = 128 << 20;
-/// A buffer that was larger once is let go when it is empty.
+/// A larger buffer is freed once it is empty.
 const KEPT_BYTES_MAX: usize = 1 << 20;
-/// How long the stream waits before it looks again whether a script still runs.
+/// The polling interval while waiting for a script to end.
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
 const LINE_BYTES_MAX: usize = 4096;
-/// Bytes that end a dump whose length was not known.
+/// The length of a diskless transfer's EOF mark, and of a replication id.
 const MARK_BYTES: usize = 40;
 
-/// How the errors of a login begin: a wrong `masterauth`, or none.
+/// Prefixes of authentication errors: `masterauth` is wrong or missing.
 const LOGIN_ERRORS: [&str; 2] = ["the master refuses masterauth: ", "the master refuses: NOAUTH"];
 
 type Followed<T> = Result<T, String>;
@@ -62,7 +61,7 @@ type Followed<T> = Result<T, String>;
 pub(crate) enum Ended {
     /// The network, the handshake or a full sync failed.
     Link(String),
-    /// A command of the stream could not be applied, after the stream had been up for so long.
+    /// A command could not be applied. Holds the error and the stream's uptime.
     Rejected(String, Duration),
 }
 
@@ -72,7 +71,7 @@ impl From<String> for Ended {
     }
 }
 
-/// Follows whichever master the server has, as long as it runs.
+/// Replicates from the configured master, reconnecting as needed, for the life of the server.
 pub(crate) async fn run(shared: Rc<Shared>) {
     let changed = shared.server.borrow().state.replication.changed.clone();
     let mut pause = Pause::NONE;
@@ -161,7 +160,7 @@ impl Wire {
         }
     }
 
-    /// The next line that is not empty: empty ones are signs of life.
+    /// Reads the next non-empty line. Empty lines are keepalives.
     async fn line(&mut self) -> Followed<String> {
         loop {
             if let Some(end) = self.input.iter().position(|byte| *byte == b'\n') {
@@ -183,7 +182,7 @@ impl Wire {
         self.line().await
     }
 
-    /// Takes bytes of the stream, and shows signs of life, until `work` is done.
+    /// Buffers the stream and sends keepalives until `work` completes.
     pub(crate) async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
         let mut work = std::pin::pin!(work);
         let mut life = tokio::time::interval(ACK_EVERY);
@@ -213,7 +212,7 @@ async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible
     take_stream(shared, &mut wire).await
 }
 
-/// Logs in and asks for the stream. If a dump comes first, also returns its history and offset.
+/// Authenticates and sends `PSYNC`. For a full sync, also returns the replication id and offset.
 pub(crate) async fn handshake(
     shared: &Rc<Shared>,
     host: &str,
@@ -244,7 +243,7 @@ pub(crate) async fn handshake(
             return Err(format!("the master refuses masterauth: {}", said.trim_start_matches('-')));
         }
     }
-    // Old masters know none of these, and do without.
+    // Old masters reject these options, which is harmless.
     let said = wire.ask(&[b"REPLCONF", b"listening-port", own_port.to_string().as_bytes()]).await?;
     if said.starts_with('+') {
         // Other errors stay until the replica follows: this connection may end with the same one.
@@ -289,14 +288,14 @@ pub(crate) async fn handshake(
 /// How much of the stream is durable here.
 #[derive(Default)]
 struct Synced {
-    /// Up to this offset it is.
+    /// The durable replication offset.
     offset: u64,
-    /// The next offset that will be, and the last write before it.
+    /// An offset awaiting a sync, and the seq that must be durable for it.
     next: Option<(u64, u64)>,
 }
 
 impl Synced {
-    /// How much has run, and how much of that is durable. `is_asked`: the master waits for it.
+    /// Returns the applied and the durable offset. `is_asked`: the master sent `GETACK`.
     fn look(&mut self, server: &mut Server, is_asked: bool) -> (u64, u64) {
         let offset = server.state.replication.offset;
         let seq = server.keys.txn().backend().seq();
@@ -309,7 +308,7 @@ impl Synced {
             self.offset = offset;
         } else {
             self.next.get_or_insert((offset, seq));
-            // Other policies sync when a client's reply waits for it.
+            // No client reply triggers a sync for replicated writes, so request one here.
             if is_asked || server.state.config.sync == SyncPolicy::Always {
                 sync.now();
             }
@@ -318,7 +317,7 @@ impl Synced {
     }
 }
 
-/// Runs the master's commands as they come; after CLIENT PAUSE, where that holds.
+/// Applies the master's stream as it arrives. `CLIENT PAUSE` delays it.
 async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible, Ended> {
     let mut master = {
         let server = &mut *shared.server.borrow_mut();
@@ -339,7 +338,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
     let mut acked = None::<Instant>;
     let mut heard = Instant::now();
     let mut synced = Synced::default();
-    // So many bytes of the input were taken: they go when they are half of it, so that none is moved again and again.
+    // Consumed bytes of the input. They are removed once they reach half of it, to amortize copying.
     let mut taken = 0;
     loop {
         let bytes = wire.input.get(taken..).unwrap_or_default();
@@ -370,7 +369,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             continue;
         }
         if shared.server.borrow().is_busy() {
-            // Nothing is taken meanwhile, and nothing more is read.
+            // Neither apply nor read while a script is paused.
             tokio::time::sleep(BUSY_PAUSE).await;
             heard = Instant::now();
             continue;
@@ -399,7 +398,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
     }
 }
 
-/// Receives a dump, and fills the database from it.
+/// Performs a full sync: receives, validates and loads the dump.
 async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64) -> Followed<()> {
     let dir = {
         let state = &mut shared.server.borrow_mut().state;
@@ -424,13 +423,13 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
         }
     };
     wire.meanwhile(script_ends).await?;
-    // ORDER: before the task runs, so that no client and no other connection comes between.
+    // ORDER: set `loading` before the task runs, so that no client or new master connection intervenes.
     shared.server.borrow_mut().state.loading.get_or_insert_default();
     let filled = tokio::task::spawn_local(fill_from(shared.clone(), dir, id.to_owned(), offset));
     wire.meanwhile(filled).await?.map_err(|error| error.to_string())?
 }
 
-/// Writes what arrives to the file that `create` makes at `path`.
+/// Receives the dump into the file that `create` opens at `path`.
 pub(crate) async fn receive(
     shared: &Rc<Shared>,
     wire: &mut Wire,
@@ -457,7 +456,7 @@ pub(crate) async fn receive(
         file.write_all(&wire.input[..piece]).map_err(failed)?;
         (bytes, left) = (bytes + piece as u64, left - piece as u64);
         if let Some(mark) = mark {
-            // The master waits for an acknowledgement before it goes on: nothing comes behind the mark.
+            // The master waits for an acknowledgement before streaming, so nothing follows the mark.
             tail.extend_from_slice(&wire.input[piece.saturating_sub(MARK_BYTES)..piece]);
             tail.drain(..tail.len().saturating_sub(MARK_BYTES));
             if tail == mark {

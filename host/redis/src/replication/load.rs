@@ -1,9 +1,10 @@
 //! Fills the running server's database from a file: the snapshot of a full sync, or `dump.rdb` at the start.
 //!
-//! 1. `State::loading` is set before the first write and cleared only when the data is complete, so clients get `LOADING` and
-//!    never partial data. After a failed load it stays set until the process ends.
+//! 1. `State::loading` is set before the first write and cleared only when the data is complete, so clients
+//!    get `LOADING` and never partial data. After a failed load it stays set until the process ends.
 //! 2. A master's snapshot replaces the data only if this server can store and use every key and function in it,
-//!    except for the keys that `nokv-skip-unsupported` skips. Keys of unsupported types in `dump.rdb` are treated alike.
+//!    except for the keys that `nokv-skip-unsupported` skips. Keys of unsupported types in `dump.rdb` are
+//!    treated alike.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -29,7 +30,7 @@ use crate::server::room;
 use crate::store::backend::Table;
 use crate::store::keyspace::Keyspace;
 
-/// What is to be done when a file could not be stored.
+/// Recovery hints appended to load errors.
 const WAY_OF_COPY: &str = "the next start tries again with this file; without the file, a start with replicaof gets the data from \
                            the master anew";
 const WAY_OF_DUMP: &str =
@@ -61,7 +62,7 @@ pub(crate) fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(
         .map_err(|trouble| format!("cannot load the master's snapshot: {trouble}"))
 }
 
-/// Checks a dump, and gives it its name.
+/// Validates a received dump and durably renames it to `path`.
 pub(super) fn keep(arrived: &Path, path: &Path, skips: bool) -> Result<(), String> {
     let file =
         File::open(arrived).map_err(|error| format!("{} cannot be read: {error}", arrived.display()))?;
@@ -69,14 +70,14 @@ pub(super) fn keep(arrived: &Path, path: &Path, skips: bool) -> Result<(), Strin
     // Windows syncs a file only through a handle that can write.
     let kept = File::options().write(true).open(arrived).and_then(|file| {
         file.sync_all()?;
-        // ORDER: the bytes before the name.
+        // ORDER: sync the contents before the rename.
         std::fs::rename(arrived, path)?;
         sync_dir(path.parent())
     });
     kept.map_err(|error| format!("{} cannot be kept: {error}", path.display()))
 }
 
-/// Stores a dump that is whole. Nothing ends this but the end of the server.
+/// Loads a validated dump. Only shutdown cancels this.
 pub(super) async fn fill_from(
     shared: Rc<Shared>,
     dir: PathBuf,
@@ -94,7 +95,7 @@ pub(super) async fn fill_from(
     let loaded = filled.inspect_err(|error| {
         shared.server.borrow_mut().end_for(format!("{error}; {WAY_OF_COPY}"));
     })?;
-    // It is stored, and synced.
+    // The data is durable, so the file is no longer needed.
     let _ = std::fs::remove_file(dir.join(SYNC_FILE));
     let server = &mut *shared.server.borrow_mut();
     let of = &mut server.state.replication;
@@ -102,7 +103,7 @@ pub(super) async fn fill_from(
     of.db = Some(loaded.stream_db);
     of.is_anchored = true;
     if !server.state.is_replica() {
-        // It was told so meanwhile.
+        // `REPLICAOF NO ONE` arrived during the load.
         server.promote();
     }
     Ok(())
@@ -124,11 +125,11 @@ fn check_dump(path: &Path, skips: bool, stop: &AtomicBool) -> Result<(), String>
     verdict.map_err(|fail| format!("ERR {}: {}", path.display(), fail.line().trim_start_matches("ERR ")))
 }
 
-/// Fills the database from a file beside it: a new one, or one whose filling was cut short.
+/// Loads an RDB file at startup, for a new database or after an interrupted load.
 pub(crate) async fn load_at_start(shared: Rc<Shared>, name: String) {
     let (dir, is_replica, skips) = {
         let state = &mut shared.server.borrow_mut().state;
-        // What is stored is of no history that a master knows.
+        // The loaded data has no known replication position, which rules out a partial resync.
         state.replication.is_anchored = false;
         (state.config.dir.clone(), state.is_replica(), state.config.skips_unsupported())
     };
@@ -195,8 +196,7 @@ impl Server {
     }
 }
 
-/// Fills the database from a file on a thread of its own, while clients are told that it is loading; they still are after an
-/// error.
+/// Loads a file on a blocking thread. Clients get `LOADING` meanwhile, and also after a failure.
 async fn fill_server(
     shared: &Rc<Shared>,
     dir: PathBuf,

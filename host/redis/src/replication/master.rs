@@ -1,12 +1,13 @@
-//! A master's side: what replicas ask, and their first copy.
+//! The master side of replication: `REPLCONF`, `PSYNC`, `WAIT` and full syncs.
 //!
 //! ```text
 //! PSYNC id offset -> +CONTINUE id, the bytes since            if the backlog has them
 //!                 -> +FULLRESYNC id offset, $length, a dump, the bytes since
 //! SYNC            -> $length, a dump, the bytes since
 //! ```
-//! 1. The dump is of the moment at which the replica asked. What is written meanwhile waits for it, up to the limits of a client.
-//! 2. The bytes that a replica gets are durable here first, as far as `appendfsync` promises it to clients.
+//! 1. The dump is a snapshot taken at the request. Later writes are buffered behind it, within the replica's
+//!    output limits.
+//! 2. Writes are sent to a replica only once they are as durable as `appendfsync` promises to clients.
 
 use std::io::Seek;
 use std::sync::Arc;
@@ -27,17 +28,17 @@ use crate::server::client::Close;
 use crate::server::exec::Server;
 use crate::server::state::State;
 
-/// Bytes of a dump that are written at once.
+/// The write buffer size of a dump.
 const BUFFER_BYTES: usize = 256 << 10;
-/// How often a replica that waits for its dump is told that this goes on.
+/// The keepalive interval for a replica that waits for its dump.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 const NO_REPLICAS: Fail = Fail::of("ERR this server has no replicas: its data is in a cluster");
 
-/// `REPLCONF option value ...`: what a replica says of itself.
+/// `REPLCONF option value ...`: a replica's handshake options and acknowledgements.
 ///
 /// # Errors
-/// What Redis says.
+/// The Redis error for an invalid option.
 pub fn replconf(call: &mut Call<'_>) -> Answer<Reply> {
     let id = call.client.borrow().id;
     let options = call.args[1..].chunks_exact(2);
@@ -121,7 +122,7 @@ pub fn sync(call: &mut Call<'_>) -> Answer<Reply> {
     full_sync(call, id)
 }
 
-/// The bytes that a replica asks for, if they are there.
+/// Returns the backlog bytes for a partial resync, if one is possible.
 fn since(state: &State, name: &[u8], from: &[u8]) -> Option<Vec<u8>> {
     let replication = &state.replication;
     let offset = parse_integer(from).and_then(|from| u64::try_from(from).ok())?.checked_sub(1)?;
@@ -136,17 +137,18 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
     let detected = call.state.replication.replicas.get(&id).and_then(|replica| replica.target);
     source.target = detected.unwrap_or_else(|| call.state.config.rdb_target());
     if call.state.replication.backlog.is_none() && !call.keys.is_remote() {
-        // What was written until now is in no stream: nobody can go on from an offset of before.
+        // Earlier writes were not recorded, so use a new replication id to rule out partial resyncs from
+        // them.
         let replication = &mut call.state.replication;
         (replication.id, replication.before) = (new_id(), None);
         replication.backlog = Some(Backlog::new(replication.offset));
         replication.pinged = Some(Instant::now());
     }
     if call.state.is_replica() {
-        // It gets the master's stream as it is.
+        // A sub-replica receives the master's stream verbatim.
         source.stream_db = call.state.replication.db;
     } else {
-        // This one has heard of no database yet.
+        // Force a `SELECT` for the new replica.
         call.state.replication.db = None;
         call.state.replication.is_anchored = true;
     }
@@ -163,7 +165,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
             .truncate(true)
             .open(&path)
             .map_err(failed)?;
-        // Its bytes stay until it is closed.
+        // The unlinked file stays usable until it is closed.
         let _ = std::fs::remove_file(&path);
         let mut out = std::io::BufWriter::with_capacity(BUFFER_BYTES, file);
         let written = write(&source, &mut out, &told)?;
@@ -198,7 +200,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
 /// `WAIT replicas timeout`.
 ///
 /// # Errors
-/// What Redis says.
+/// This server is a replica.
 pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool) -> Answer<Reply> {
     if call.state.is_replica() {
         return Err(Fail::of(
@@ -229,7 +231,7 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
 }
 
 impl Server {
-    /// Sends dumps that are written, signs of life, and lets go who is not heard of.
+    /// Starts sending finished dumps, sends keepalives, and disconnects replicas that timed out.
     pub fn look_at_replicas(&mut self) {
         if self.state.replication.backlog.is_none() && self.state.replication.replicas.is_empty() {
             return;

@@ -1,19 +1,19 @@
-//! Replication with Redis servers, both ways: as a replica of one, and as the master of others.
+//! Redis-compatible replication, as a replica and as a master.
 //!
 //! ```text
-//! follow    a replica's connection to its master: hello, full or partial sync, the stream of commands
-//!   load      fills the database from a full sync, or from a file at the start
-//!   apply     runs that stream
-//!     times     of keys, as old masters send them
-//! effects   what a command did, as commands that do the same everywhere
-//!   replicas  get them, and acknowledge them
-//!     master    what replicas ask, and their first copy
-//!     backlog   the last bytes of the stream, for replicas that come back
+//! follow    a replica's connection to its master: handshake, full or partial sync, command stream
+//!   load      loads the RDB of a full sync, or a file at startup
+//!   apply     applies the command stream
+//!     times     converts the relative TTLs of old masters
+//! effects   rewrites commands into a deterministic form
+//!   replicas  feeds replicas and tracks their acknowledgements
+//!     master    REPLCONF, PSYNC and full syncs
+//!     backlog   the tail of the stream, for partial resyncs
 //! ```
-//! 1. The stream is counted in bytes from the start of a history, which has a name of 40 digits. Replica and master agree when
-//!    both are the same.
-//! 2. A replica notes name and offset in the batch that has the changes: after a crash it goes on where it was.
-//! 3. Without a replica, and without a backlog of one, nothing is noted of commands.
+//! 1. A position is a replication id (40 hex digits) and a byte offset. Replica and master have the same data
+//!    when both match.
+//! 2. A replica stores its position in the same batch as the changes, so it can resume after a crash.
+//! 3. Without a replica or a backlog, commands are not recorded.
 
 pub mod apply;
 pub mod backlog;
@@ -46,48 +46,48 @@ use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
 use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
 
-/// How a replica stands with its master.
+/// The state of a replica's link to its master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LinkState {
     /// There is no connection.
     #[default]
     Down,
-    /// It says hello.
+    /// Connecting, or in the handshake.
     Connecting,
-    /// It receives a first copy, or stores it.
+    /// Receiving or loading a full sync.
     Syncing,
-    /// It follows.
+    /// Applying the command stream.
     Up,
 }
 
 /// A replica's connection to its master.
 #[derive(Debug, Default)]
 pub struct Link {
-    /// How it stands.
+    /// The link state.
     pub state: LinkState,
-    /// When something came last.
+    /// When data last arrived from the master.
     pub heard: Option<Instant>,
-    /// Since when it is not up.
+    /// When the link went down.
     pub down_since: Option<Instant>,
-    /// Why it ended last.
+    /// The last link error.
     pub failure: Option<String>,
-    /// Bytes that were read of the stream.
+    /// The replication offset received so far.
     pub read_offset: u64,
-    /// When this connection began to receive a first copy.
+    /// When this connection began a full sync.
     pub copied: Option<Instant>,
 }
 
-/// What the server knows of its replicas and its master.
+/// The server's replication state.
 pub struct Replication {
-    /// The name of the history.
+    /// The replication id.
     pub id: String,
-    /// Bytes of the stream since its start.
+    /// The replication offset.
     pub offset: u64,
-    /// The history before, and up to where it is the same.
+    /// The previous replication id, and the offset up to which it is valid.
     pub before: Option<(String, u64)>,
-    /// The last bytes, while there are replicas or may be again soon.
+    /// The backlog, kept while replicas are connected or may reconnect.
     pub backlog: Option<Backlog>,
-    /// The database that the stream has selected; `None`: it has to say.
+    /// The database selected in the stream. `None` forces a `SELECT`.
     pub db: Option<u8>,
     /// Clients that are replicas, or are about to be.
     pub replicas: BTreeMap<u64, Replica>,
@@ -95,26 +95,26 @@ pub struct Replication {
     pub waiting: Vec<Waiting>,
     /// Since when there has been no replica.
     pub alone_since: Option<Instant>,
-    /// When replicas were sent a sign of life.
+    /// When replicas were last pinged.
     pub pinged: Option<Instant>,
     /// The connection to the master.
     pub link: Link,
-    /// `id` and `offset` are those of the data, so that another server may go on from there.
+    /// `id` and `offset` describe the stored data, so a partial resync is possible.
     pub is_anchored: bool,
-    /// There is another master, or none.
+    /// Signalled when the configured master changes.
     pub changed: Rc<Notify>,
 }
 
-/// A new name for a history.
+/// Generates a random replication id.
 pub fn new_id() -> String {
     let mut random = [0u8; 20];
-    // It is a name, not a secret.
+    // The id is not a secret.
     let _ = getrandom::fill(&mut random);
     hex(&random)
 }
 
 impl Replication {
-    /// Of a server that just started.
+    /// Creates the initial state, with a new replication id.
     pub fn new() -> Self {
         Self {
             id: new_id(),
@@ -132,14 +132,14 @@ impl Replication {
         }
     }
 
-    /// There is no master any more.
+    /// Updates the state on promotion to master.
     pub fn promoted(&mut self) {
         self.begin_history();
         self.link = Link::default();
         self.alone_since = Some(Instant::now());
     }
 
-    /// Another history begins here, and the one before is known up to here.
+    /// Switches to a new replication id. The old one stays valid up to the current offset.
     pub fn begin_history(&mut self) {
         let before = std::mem::replace(&mut self.id, new_id());
         self.before = Some((before, self.offset));
@@ -153,19 +153,19 @@ const TOO_FEW: &str = "NOREPLICAS Not enough good replicas to write.";
 const STALE: &str = "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'.";
 
 impl State {
-    /// Does every command run now, whoever asks?
+    /// Returns whether no role check applies: not loading, not a replica, and no `min-replicas-to-write`.
     pub const fn takes_all(&self) -> bool {
         self.loading.is_none() && !self.is_replica() && self.config.replicated.replicas_min == 0
     }
 
-    /// A replica does not follow its master now, and is to say nothing until it does.
+    /// Returns whether this replica's link is not up and it must not serve stale data.
     pub(crate) fn is_stale(&self) -> bool {
         self.is_replica()
             && !self.config.replicated.serves_stale
             && self.replication.link.state != LinkState::Up
     }
 
-    /// Why no client may write now.
+    /// The error for client writes, if they are refused now.
     pub(crate) fn denies_writes(&self) -> Option<&'static str> {
         match self.is_replica() {
             true if self.config.replicated.is_read_only || self.is_routed() => Some(READ_ONLY),
@@ -174,10 +174,10 @@ impl State {
         }
     }
 
-    /// May a command run on a server that is loading, or a replica, or has too few replicas?
+    /// Checks a command against the loading state, the replica role and `min-replicas-to-write`.
     ///
     /// # Errors
-    /// What Redis says.
+    /// `LOADING`, `READONLY`, `NOREPLICAS` or `MASTERDOWN`; wrapped in `EXECABORT` for `EXEC`.
     pub fn check_role(&self, client: &ClientRef, command: &Command, args: &[&[u8]]) -> Answer<()> {
         if self.takes_all() {
             return Ok(());
@@ -188,8 +188,8 @@ impl State {
         let queue = client.queue.iter().filter(|_| is_exec).flat_map(|queue| &queue.commands);
         let queued = queue.filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
         let flags: Vec<Flags> = queued.chain([own]).collect();
-        // Commands that were queued before the load began count, too.
-        // A cluster whose master is gone for good would otherwise be loading for ever.
+        // Commands queued before the load began count, too.
+        // A gateway allows `REPLICAOF` while loading, or a cluster that lost its master would load forever.
         let ends_load = self.is_routed() && is_replicaof(command);
         let needs_data = !ends_load && flags.iter().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.iter().any(|flags| flags.has(Flags::WRITE));
@@ -209,10 +209,10 @@ impl State {
         Err(Fail::of(why))
     }
 
-    /// The same for a command of a script that a client runs. One that has written may go on.
+    /// The role check for a command inside a script. A script that has already written may keep writing.
     ///
     /// # Errors
-    /// What Redis says.
+    /// The replica is stale, or writes are refused.
     pub fn check_role_in_script(&self, client: &Client, command: &Command, has_written: bool) -> Answer<()> {
         if client.is_master || self.takes_all() {
             return Ok(());
@@ -226,7 +226,7 @@ impl State {
         }
     }
 
-    /// Releases the blocked clients of a server that has got a master. They wait for writes, which only that makes now.
+    /// Unblocks all clients when the server becomes a replica, since only the master writes from then on.
     pub(crate) fn unblock_for_master(&mut self) {
         let moved =
             "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
@@ -236,10 +236,10 @@ impl State {
         }
     }
 
-    /// Goes on where a replica was when it ended. What is a master now has a history of its own.
+    /// Restores a replica's stored replication position at startup. A master deletes it instead.
     ///
     /// # Errors
-    /// What the store met; what is noted makes no sense.
+    /// A storage error, or the stored position is corrupt.
     pub fn recall_master(&mut self, keys: &mut Keyspace) -> Answer<()> {
         let Some(row) = keys.txn().get(Table::System, SYSTEM_MASTER)? else { return Ok(()) };
         if self.is_replica() {
@@ -258,7 +258,7 @@ impl State {
 }
 
 impl Server {
-    /// This server, which was a replica, has a history of its own from now on.
+    /// Promotes this replica to master: starts a new replication id and deletes the stored position.
     pub fn promote(&mut self) {
         self.state.replication.promoted();
         self.begin();

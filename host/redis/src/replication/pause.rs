@@ -1,16 +1,16 @@
-//! How long a replica waits before it connects to its master again.
+//! A replica's reconnect backoff.
 //!
-//! A second, as a rule. A first copy that did not help costs the master a dump of all its data, and the next one may help as
-//! little: the pause after it grows. So does the pause after a command that could not be applied, unless the stream had been up
-//! for longer than the longest pause.
+//! The delay is normally one second. It doubles after a wasted full sync, because each costs the master a
+//! full dump. It also doubles after a command that could not be applied, unless the stream had been up for
+//! longer than the maximum delay.
 
 use std::time::Duration;
 
 use super::LinkState;
 
-/// The pause as a rule.
+/// The initial delay.
 const FIRST: Duration = Duration::from_secs(1);
-/// The longest pause. A copy that was followed for longer did help.
+/// The maximum delay. A full sync counts as useful if the link was up this long after its start.
 const LONGEST: Duration = Duration::from_secs(60);
 
 /// The pause between two connections.
@@ -21,7 +21,8 @@ impl Pause {
     /// Before any connection.
     pub const NONE: Self = Self(Duration::ZERO);
 
-    /// The one after a connection that ended in this state, so long after it began to receive a first copy.
+    /// Returns the delay after a connection ended in `state`. `copied` is the time since its full sync began,
+    /// if any.
     pub fn after(&mut self, state: LinkState, copied: Option<Duration>) -> Duration {
         let in_vain = copied.is_some_and(|since| state != LinkState::Up || since < LONGEST);
         if !in_vain {
@@ -30,7 +31,7 @@ impl Pause {
         self.grow()
     }
 
-    /// The one after a command that could not be applied, in a stream that had been up for so long.
+    /// Returns the delay after a command could not be applied. `up_for` is the stream's uptime.
     pub(crate) fn after_rejection(&mut self, up_for: Duration) -> Duration {
         if up_for > LONGEST {
             *self = Self::NONE;
@@ -38,7 +39,7 @@ impl Pause {
         self.grow()
     }
 
-    /// Twice the last pause.
+    /// Doubles the delay, within its bounds.
     pub fn grow(&mut self) -> Duration {
         self.0 = (self.0 * 2).clamp(FIRST, LONGEST);
         self.0
@@ -70,7 +71,7 @@ mod tests {
         assert_eq!(pause.after(LinkState::Up, Some(seconds(3))), LONGEST);
         assert_eq!(pause.after(LinkState::Up, Some(seconds(100))), FIRST);
         assert_eq!(pause.after(LinkState::Syncing, Some(seconds(3))), seconds(2));
-        // The master is away, or sends what was missed alone.
+        // The master is unreachable, or a partial resync was enough.
         assert_eq!(pause.after(LinkState::Connecting, None), FIRST);
         assert_eq!(pause.after(LinkState::Up, None), FIRST);
     }

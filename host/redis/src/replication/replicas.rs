@@ -1,4 +1,4 @@
-//! Replicas as a master knows them, and the stream that all of them get.
+//! The master's per-replica state, and propagation of the replication stream.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -23,9 +23,9 @@ const PIECE_BYTES: usize = 256 << 10;
 pub struct Feed {
     /// The dump, and how many bytes of it are left.
     pub(super) dump: Option<(File, u64)>,
-    /// The stream since.
+    /// Stream bytes buffered since the snapshot.
     pub(super) pending: Vec<u8>,
-    /// All of that has left: the stream goes out as it comes.
+    /// The dump has been sent, so the stream goes directly to the output buffer.
     pub(super) is_online: bool,
 }
 
@@ -36,29 +36,29 @@ impl Feed {
     }
 }
 
-/// How far a replica is.
+/// A replica's sync stage.
 pub(super) enum Stage {
-    /// It says who it is.
+    /// In the handshake.
     Greeting,
     /// A thread writes its dump.
     Dumping { dump: Receiver<Answer<(File, u64)>>, stop: Arc<AtomicBool> },
-    /// It was sent, or is on its way.
+    /// Receiving the dump or the stream.
     Fed,
 }
 
 /// A client that is a replica.
 pub struct Replica {
-    /// The port where it listens, and its address if it says so.
+    /// The announced listening port and address.
     pub(super) port: u16,
     pub(super) address: Option<String>,
-    /// It knows that a history may go on under another name.
+    /// The replica supports `psync2`: the replication id may change on a partial resync.
     pub(super) knows_names: bool,
     /// It wants a dump and no stream, as `redis-cli --rdb` does.
     pub(super) is_rdb_only: bool,
     /// The dialect that its handshake shows, if any.
     pub(super) target: Option<Target>,
     pub(super) stage: Stage,
-    /// What it has of the stream, and what of that is durable there.
+    /// The acknowledged offsets: applied, and durable.
     pub(super) acked: u64,
     pub(super) synced: u64,
     pub(super) heard: Instant,
@@ -79,12 +79,12 @@ impl Replica {
         }
     }
 
-    /// It asked for the stream.
+    /// Returns whether the client has sent `SYNC` or `PSYNC`.
     pub(super) const fn is_one(&self) -> bool {
         !matches!(self.stage, Stage::Greeting)
     }
 
-    /// Tells the thread that nobody waits for its dump.
+    /// Cancels the dump being written for this replica.
     pub fn stop(&self) {
         if let Stage::Dumping { stop, .. } = &self.stage {
             stop.store(true, Ordering::Relaxed);
@@ -92,18 +92,18 @@ impl Replica {
     }
 }
 
-/// A replica as others see it.
+/// A replica as shown by `INFO` and `ROLE`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shown {
-    /// Where it listens.
+    /// The replica's address.
     pub address: String,
-    /// The port there.
+    /// The replica's listening port.
     pub port: u16,
-    /// What it has of the stream.
+    /// The acknowledged offset.
     pub offset: u64,
     /// It gets the stream.
     pub is_online: bool,
-    /// Seconds since it was heard.
+    /// Seconds since the last acknowledgement.
     pub silent_seconds: u64,
 }
 
@@ -111,10 +111,10 @@ pub struct Shown {
 #[derive(Debug, Clone, Copy)]
 pub struct Waiting {
     pub(super) client: u64,
-    /// What replicas are to have.
+    /// The offset that replicas must acknowledge.
     pub(super) offset: u64,
     pub(super) replicas: i64,
-    /// It has to be durable there.
+    /// `WAITAOF`: the offset must be durable on the replicas.
     pub(super) is_for_sync: bool,
 }
 
@@ -144,7 +144,7 @@ impl Client {
         self.wake.notify_one();
     }
 
-    /// Puts the next piece of a dump where it leaves; false if there is none.
+    /// Moves the next chunk of the dump to the output buffer. Returns false if there is none.
     pub fn send_dump(&mut self) -> bool {
         let Some(feed) = &mut self.feed else { return false };
         let Some((file, left)) = &mut feed.dump else { return false };
@@ -168,17 +168,17 @@ impl Client {
 }
 
 impl State {
-    /// What commands do is to be noted.
+    /// Returns whether commands must be recorded for replication.
     pub const fn feeds_replicas(&self) -> bool {
         self.replication.backlog.is_some() && self.config.replicated.master.is_none()
     }
 
-    /// It follows another server.
+    /// Returns whether a master is configured.
     pub const fn is_replica(&self) -> bool {
         self.config.replicated.master.is_some()
     }
 
-    /// Tells replicas what a commit did.
+    /// Propagates the commands of a commit to replicas.
     pub fn feed(&mut self, said: &[Said]) {
         let mut out = Vec::new();
         for unit in said.chunk_by(|a, b| a.unit == b.unit) {
@@ -214,12 +214,12 @@ impl State {
         }
     }
 
-    /// Replicas that count: with what they said of themselves.
+    /// The replicas that have completed the handshake.
     pub fn replicas(&self) -> impl Iterator<Item = (&u64, &Replica)> {
         self.replication.replicas.iter().filter(|(_, replica)| replica.is_one())
     }
 
-    /// Is there no replica too few for a write?
+    /// Returns whether `min-replicas-to-write` is satisfied.
     pub fn has_replicas(&self) -> bool {
         let settings = &self.config.replicated;
         let (min, lag) = (settings.replicas_min, settings.lag_seconds_max);
@@ -231,7 +231,7 @@ impl State {
             || self.replication.replicas.values().filter(is_good).count() as u64 >= min
     }
 
-    /// Replicas that have this much of the stream.
+    /// Counts the replicas that have acknowledged the wanted offset.
     pub(super) fn count_acked(&self, wanted: &Waiting) -> i64 {
         let has = |replica: &&Replica| {
             matches!(replica.stage, Stage::Fed)
@@ -269,7 +269,7 @@ impl State {
         }
     }
 
-    /// A client is gone.
+    /// Removes the replica state of a disconnected client.
     pub fn forget_replica(&mut self, id: u64) {
         if let Some(replica) = self.replication.replicas.remove(&id) {
             replica.stop();
@@ -279,7 +279,7 @@ impl State {
         }
     }
 
-    /// Lets all replicas go: they have to ask anew.
+    /// Disconnects all replicas, forcing them to resync.
     pub fn drop_replicas(&mut self) {
         let ids: Vec<u64> = self.replicas().map(|(id, _)| *id).collect();
         for client in ids.iter().filter_map(|id| self.clients.get(id)) {
@@ -304,9 +304,9 @@ impl State {
     }
 }
 
-/// Appends a command as it is sent.
+/// Appends a command in RESP encoding.
 pub fn push_command(out: &mut Vec<u8>, args: &[impl AsRef<[u8]>]) {
-    // Vectors take everything.
+    // Writing to a `Vec` cannot fail.
     let _ = write!(out, "*{}\r\n", args.len());
     for arg in args {
         let arg = arg.as_ref();

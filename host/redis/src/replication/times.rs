@@ -1,11 +1,11 @@
-//! Times to live as masters before Redis 7 send them: so long from now. Here they are told when the key ends, and all commands
-//! of a master run at the same time, before all expiries.
+//! Converts the relative TTLs sent by masters before Redis 7 to absolute times. This is needed because
+//! replicated commands run at time 0.
 
 use std::iter::once;
 
 use crate::commands::args::{is, parse_integer};
 
-/// The same command with the time at which the key ends; `None` if it says no such thing.
+/// Rewrites a command to use an absolute expiry. Returns `None` if it has no relative TTL.
 pub fn absolute(args: &[&[u8]], now: impl Fn() -> u64) -> Option<Vec<Vec<u8>>> {
     let [name, key, rest @ ..] = args else { return None };
     let ends = |time: &[u8], unit_ms: i64| {
@@ -28,7 +28,7 @@ pub fn absolute(args: &[&[u8]], now: impl Fn() -> u64) -> Option<Vec<Vec<u8>>> {
             Some(words(&[b"SET", key, value, b"PXAT"]).into_iter().chain(once(time)).collect())
         }
         (name @ (b"set" | b"getex"), rest) => {
-            // The value may be any word.
+            // Skip the value of `SET`, which could look like an option.
             let from = 2 + usize::from(name == b"set");
             let at = from + rest.get(from - 2..)?.iter().position(|word| unit_of(word).is_some())?;
             let time = ends(args.get(at + 1)?, unit_of(args[at])?)?;

@@ -1,5 +1,5 @@
-//! `XCLAIM` and `XAUTOCLAIM` for replicas: `XCLAIM` of what was claimed, from this time on, and `XACK` of what is gone from
-//! the stream.
+//! Propagates `XCLAIM` and `XAUTOCLAIM` as an `XCLAIM` of the claimed ids with an absolute time, and an
+//! `XACK` of deleted entries.
 
 use nokv_core::formats::redis::Kind;
 
@@ -37,12 +37,12 @@ pub(super) fn told(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     Ok(out)
 }
 
-/// The id of an entry, or one that stands alone.
+/// The id of a reply item, which is an entry or a bare id.
 fn id_of(entry: &Reply) -> Vec<u8> {
     items(entry).first().map_or_else(|| text(entry), text)
 }
 
-/// A command that gave a consumer nothing may have made it.
+/// A command that claimed nothing may still have created the consumer.
 fn consumer(key: &[u8], group: &[u8], consumer: &[u8]) -> Args {
     words(&[b"XGROUP", b"CREATECONSUMER", key, group, consumer])
 }
@@ -55,7 +55,7 @@ fn claim(key: &[u8], group: &[u8], consumer: &[u8], ids: impl Iterator<Item = Ve
 fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     let args = call.args;
     let (key, group) = (args[1], args[2]);
-    // What was deleted from the stream is pending no more.
+    // Entries deleted from the stream leave the pending list.
     let mut ack = words(&[b"XACK", key, group]);
     if let Some(of) = call.keys.collection(call.db, key, Kind::Stream)? {
         for arg in &args[5..] {
