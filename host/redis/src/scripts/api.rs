@@ -1,4 +1,4 @@
-//! What a script finds under `redis`: constants, and functions that the server runs.
+//! The Lua `redis` table: constants and host functions.
 
 use nokv_lua::{Args, Error, Heap, Lua, TableId, Value};
 
@@ -35,13 +35,13 @@ impl Function {
         (Self::Register, "register_function"),
     ];
 
-    /// The one of a number.
+    /// Looks up a function by its host function number.
     pub fn numbered(number: u32) -> Option<Self> {
         Self::ALL.get(number as usize).map(|(function, _)| *function)
     }
 }
 
-/// An interpreter as scripts of `EVAL` find it.
+/// Creates the sandboxed interpreter for `EVAL` scripts.
 pub fn for_scripts(bytes_max: usize) -> Lua {
     let mut lua = start(bytes_max);
     let globals = lua.globals();
@@ -55,7 +55,7 @@ pub fn for_scripts(bytes_max: usize) -> Lua {
 /// The two tables of global variables of libraries: while one is loaded, and when its functions run.
 #[derive(Debug, Clone, Copy)]
 pub struct Globals {
-    /// What all functions have: it is empty, and looks into one of the others.
+    /// The environment of all functions: an empty table whose `__index` is one of the two.
     pub own: TableId,
     meta: TableId,
     loading: TableId,
@@ -63,14 +63,14 @@ pub struct Globals {
 }
 
 impl Globals {
-    /// Chooses between them.
+    /// Selects the load-time or the run-time globals.
     pub fn choose(&self, heap: &mut Heap, is_loading: bool) {
         let table = if is_loading { self.loading } else { self.running };
         heap.set_field(self.meta, "__index", Value::Table(table));
     }
 }
 
-/// An interpreter as functions find it.
+/// Creates the sandboxed interpreter for function libraries.
 pub fn for_functions(bytes_max: usize) -> (Lua, Globals) {
     let mut lua = start(bytes_max);
     let running = lua.globals();
@@ -181,7 +181,7 @@ fn constants(lua: &mut Lua, redis: TableId) {
     lua.heap.set_field(redis, "log", log);
 }
 
-/// Lets a look at a name that is not there be an error.
+/// Makes reading an undefined name in `table` an error.
 fn guard(lua: &mut Lua, table: TableId) {
     let missing = lua.function("__index", |args| {
         let name = args.text(1).unwrap_or_else(|_| b"?"[..].into());
@@ -194,7 +194,7 @@ fn guard(lua: &mut Lua, table: TableId) {
     lua.heap.set_meta(table, Some(meta));
 }
 
-/// Lets no script change a table, nor those in it.
+/// Makes a table read-only, recursively and including metatables.
 fn protect(heap: &mut Heap, table: TableId) {
     let mut open = vec![table];
     while let Some(table) = open.pop() {
@@ -227,7 +227,7 @@ pub fn error(heap: &mut Heap, message: &str) -> Error {
     Error::Value(error_table(heap, message.as_bytes()))
 }
 
-/// A message as Redis puts it in a table: `-CODE message` has its code, any other one gets `ERR`.
+/// Builds an error table as Redis does: `-CODE message` keeps its code, and other messages get `ERR`.
 pub fn error_table(heap: &mut Heap, message: &[u8]) -> Value {
     let message = c_string(message);
     let (code, message) = match message.strip_prefix(b"-") {

@@ -1,4 +1,4 @@
-//! The way of a script to the server: it runs commands within the transaction that is under way.
+//! The bridge from Lua to the executor: runs a script's commands in the open transaction.
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,7 +17,7 @@ use crate::server::exec::now_ms;
 use crate::server::room::NO_ROOM;
 use crate::server::tracking;
 
-/// What a script has done and may do.
+/// The state and restrictions of a running script.
 #[derive(Debug)]
 pub struct Context {
     /// The database that it has selected.
@@ -26,22 +26,22 @@ pub struct Context {
     pub(super) protocol: Protocol,
     /// It must not write.
     pub is_read_only: bool,
-    /// It must not add data before it has written.
+    /// `maxmemory` is exceeded: the script's first write must not add data.
     pub lacks_room: bool,
     /// A command that reads has run.
     pub has_read: bool,
     /// A command that writes has run.
     pub has_written: bool,
-    /// An error of the store, or a limit of the request: nothing of the script is to stay.
+    /// A fatal error, such as a storage error or request limit. The script's changes are discarded.
     pub failure: Option<Fail>,
 }
 
-/// A running script's way to the executor.
+/// Connects a running script to the executor.
 pub struct Bridge<'b, 'c> {
     pub(super) executor: &'b mut Executor<'c>,
     /// The command that runs the script, with its arguments.
     pub(super) caller: (&'static Command, &'b [&'b [u8]]),
-    /// The script.
+    /// The script's state.
     pub context: &'b mut Context,
 }
 
@@ -64,7 +64,7 @@ impl Host for Bridge<'_, '_> {
     }
 }
 
-/// Arguments of a command as it takes them.
+/// Converts Lua values to command arguments.
 fn words(args: &mut Args<'_>) -> Result<Vec<Rc<[u8]>>, Error> {
     if args.is_empty() {
         return Err(api::error(args.heap, "Please specify at least one argument for this redis lib call"));
@@ -136,7 +136,7 @@ impl Bridge<'_, '_> {
     fn command(&mut self, args: &mut Args<'_>, throws: bool) -> Result<(), Error> {
         let result = words(args).and_then(|words| {
             let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-            // Masters before Redis 5 send the script, and not what it did.
+            // Masters before Redis 5 replicate the script itself, not its effects.
             let is_master = self.executor.session.is_master;
             let timed = if is_master { absolute(&words, now_ms) } else { None };
             let words = timed.as_ref().map_or(words, |timed| timed.iter().map(Vec::as_slice).collect());
@@ -261,7 +261,7 @@ fn writes(entry: &Entry) -> bool {
     entry.command.flags.has(Flags::WRITE) || is_told_to_others(entry.command)
 }
 
-/// An error that was counted already.
+/// Builds an error table marked as already counted in the statistics.
 fn noted(heap: &mut Heap, line: &[u8]) -> Value {
     let error = super::convert::tagged(heap, "err", line);
     if let Value::Table(table) = error {

@@ -1,4 +1,4 @@
-//! Replies of commands into values of a script, and its result into a reply.
+//! Converts command replies to Lua values, and script results to replies.
 //!
 //! ```text
 //! reply          RESP2 (default)        RESP3 (redis.setresp(3))
@@ -16,12 +16,13 @@ use crate::budget::{Budget, REQUEST_BYTES};
 use crate::fail::Answer;
 use crate::resp::reply::{Protocol, Reply, double};
 
-/// Tables in one another that a reply may have.
+/// Maximum table nesting in a reply.
 const DEPTH_MAX: usize = 500;
-/// Elements of an array for which memory is taken before they are charged.
+/// Maximum array elements preallocated before they are charged to the budget.
 const RESERVED_MAX: usize = 64;
 
-/// Bytes that are not UTF-8 become three each in a line, and the line is copied.
+/// Memory factor for status and error lines: each invalid UTF-8 byte expands to three, and the line is
+/// copied.
 pub(super) const LINE_FACTOR: usize = 8;
 
 /// The bytes before the first zero: Redis reads statuses and errors as C strings.
@@ -49,7 +50,7 @@ pub(super) fn line_of(bytes: &[u8], budget: &mut Budget) -> Answer<String> {
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// A table with one text: `{err='...'}`.
+/// Builds a table with one string field, such as `{err='...'}`.
 pub fn tagged(heap: &mut Heap, tag: &str, text: &[u8]) -> Value {
     let table = heap.table();
     let text = heap.text(text);
@@ -57,7 +58,7 @@ pub fn tagged(heap: &mut Heap, tag: &str, text: &[u8]) -> Value {
     Value::Table(table)
 }
 
-/// What a script sees of a reply.
+/// Converts a reply to a Lua value.
 pub fn to_value(heap: &mut Heap, reply: Reply, protocol: Protocol) -> Value {
     let is_v3 = protocol == Protocol::V3;
     let inside = |heap: &mut Heap, tag: &str, value: Value| {
@@ -144,7 +145,8 @@ fn verbatim(heap: &mut Heap, format: &[u8], text: &[u8], is_v3: bool) -> Value {
     Value::Table(table)
 }
 
-/// The result of a script as a reply, or an error reply if it is too large. `protocol` is the one that the script has chosen.
+/// The result of a script as a reply, or an error reply if it is too large. `protocol` is the one that the
+/// script has chosen.
 pub fn to_reply(heap: &mut Heap, value: Value, protocol: Protocol) -> Reply {
     to_reply_within(heap, value, protocol, &mut Budget::new(REQUEST_BYTES, None))
         .unwrap_or_else(|fail| Reply::Error(fail.line().into_owned().into()))

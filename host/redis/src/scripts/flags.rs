@@ -3,7 +3,7 @@
 use crate::commands::Flags;
 use crate::fail::{Answer, Fail};
 
-/// What a script says of itself: bits.
+/// The flags that a script or function declares, as a bit set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ScriptFlags(u8);
 
@@ -11,7 +11,7 @@ pub struct ScriptFlags(u8);
 const NAMES: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 impl ScriptFlags {
-    /// It has no first line that says anything: it may write, or not.
+    /// The script has no shebang, so it may or may not write.
     pub const UNSAID: Self = Self(1 << 7);
 
     /// The flag of a name.
@@ -20,19 +20,19 @@ impl ScriptFlags {
         Some(Self(1 << at))
     }
 
-    /// These and those.
+    /// The union of two flag sets.
     pub const fn and(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
 
-    /// It must not write.
+    /// Returns whether `no-writes` is set.
     pub const fn is_read_only(self) -> bool {
         self.0 & 1 != 0
     }
 
-    /// The flags of a command that runs it.
+    /// Adjusts the flags of the command that runs this script.
     pub const fn of_command(self, command: Flags) -> Flags {
-        // Each command of a script that says nothing is looked at when it runs.
+        // Without declared flags, each nested command is checked when it runs.
         if self.are_unsaid() {
             return command.without(Flags::STALE);
         }
@@ -47,21 +47,22 @@ impl ScriptFlags {
         if allows_stale { flags.and(Flags::STALE) } else { flags }
     }
 
-    /// Nothing was said.
+    /// Returns whether the script has no shebang.
     pub const fn are_unsaid(self) -> bool {
         self.0 == Self::UNSAID.0
     }
 
-    /// Their names.
+    /// The names of the flags that are set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         NAMES.into_iter().enumerate().filter(move |(at, _)| self.0 >> at & 1 == 1).map(|(_, name)| name)
     }
 }
 
-/// A script of `EVAL`: its flags, and the rest of it. The end of the first line stays, so that lines keep their numbers.
+/// Splits an `EVAL` script into its shebang flags and body. The body keeps the first newline, to preserve
+/// line numbers.
 ///
 /// # Errors
-/// What Redis says of the first line.
+/// The shebang is invalid.
 pub fn of_script(body: &[u8]) -> Answer<(ScriptFlags, &[u8])> {
     if !body.starts_with(b"#!") {
         return Ok((ScriptFlags::UNSAID, body));
@@ -91,10 +92,10 @@ pub fn of_script(body: &[u8]) -> Answer<(ScriptFlags, &[u8])> {
     Ok((flags, &body[end..]))
 }
 
-/// The name of a library, and the rest of it.
+/// Splits a library into its name and body.
 ///
 /// # Errors
-/// What Redis says of the first line.
+/// The shebang is missing or invalid.
 pub fn of_library(code: &[u8]) -> Answer<(String, &[u8])> {
     if !code.starts_with(b"#!") {
         return Err(Fail::of("ERR Missing library metadata"));
@@ -129,10 +130,10 @@ pub fn of_library(code: &[u8]) -> Answer<(String, &[u8])> {
     }
 }
 
-/// May a library or a function have this name?
+/// Validates a library or function name.
 ///
 /// # Errors
-/// It may not.
+/// The name is empty, or has characters other than ASCII letters, digits and `_`.
 pub fn check_name(name: &str) -> Answer<()> {
     let is_good = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     if !name.is_empty() && name.bytes().all(is_good) {

@@ -1,7 +1,7 @@
-//! Libraries of functions. They are stored: a row of `redis.system` holds the text of each.
+//! Function libraries. Each library's source is stored in a row of `redis.system`.
 //!
-//! What is in memory follows what is stored. A transaction that changes libraries changes both; if it does not commit, those
-//! in memory are read anew ([`Libraries::restore`]).
+//! The libraries in memory mirror the stored ones. A transaction changes both; if it does not commit, they
+//! are reloaded from the store ([`Libraries::restore`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::store::backend::{Backend, Table};
 
 /// How long a library may take to register its functions.
 const LOAD_TIME: Duration = Duration::from_millis(500);
-/// Steps between two looks at the clock.
+/// Interpreter steps between timeout checks.
 const STEPS: u32 = 20_000;
 
 /// A function of a library.
@@ -27,18 +27,18 @@ pub struct Function {
     /// Its name, as the library wrote it.
     pub name: String,
     callback: Kept,
-    /// What it says of itself.
+    /// The declared flags.
     pub flags: ScriptFlags,
-    /// What it is for.
+    /// The description given at registration.
     pub description: Option<Vec<u8>>,
 }
 
 /// A library.
 #[derive(Debug)]
 pub struct Library {
-    /// Its text, the first line included.
+    /// The source, including the shebang.
     pub code: Vec<u8>,
-    /// Its functions by their names in lower case: all cases of a name mean the same.
+    /// The functions by lowercase name, since names are case-insensitive.
     pub functions: BTreeMap<String, Function>,
 }
 
@@ -47,14 +47,14 @@ pub struct Library {
 pub struct Libraries {
     lua: Option<(Option<Box<Lua>>, Globals)>,
     by_name: BTreeMap<String, Library>,
-    /// The text of each library again, in a form that units can take along.
+    /// Shared copies of the sources, for sending to workers and leaders.
     texts: BTreeMap<String, Arc<[u8]>>,
     slices_max: Option<u32>,
-    /// The transaction under way has changed them.
+    /// The open transaction has changed the libraries.
     pub is_changed: bool,
 }
 
-/// The row of a library.
+/// The key of a library's row.
 pub fn row_of(name: &str) -> Vec<u8> {
     [SYSTEM_FUNCTION, name.as_bytes()].concat()
 }
@@ -128,7 +128,7 @@ impl Libraries {
         &self.by_name
     }
 
-    /// Functions of all libraries.
+    /// The total number of functions.
     pub fn functions(&self) -> usize {
         self.by_name.values().map(|library| library.functions.len()).sum()
     }
@@ -152,12 +152,12 @@ impl Libraries {
         Some((lua.heap.kept(&function.callback), function.flags))
     }
 
-    /// What a function says of itself.
+    /// The declared flags of a function.
     pub fn flags_of(&self, name: &[u8]) -> Option<ScriptFlags> {
         self.lookup(name).map(|function| function.flags)
     }
 
-    /// The interpreter, for a function that runs.
+    /// Takes the interpreter to run a function.
     pub(super) fn take(&mut self) -> Option<Box<Lua>> {
         self.lua.as_mut().and_then(|(lua, _)| lua.take())
     }
@@ -168,10 +168,11 @@ impl Libraries {
         }
     }
 
-    /// Takes a library in; gives its name.
+    /// Loads a library into memory and returns its name.
     ///
     /// # Errors
-    /// It is none; there is one of this name, or with a function of the same name.
+    /// The library is invalid, exists already without `replaces`, or defines a function that another library
+    /// has.
     pub fn load(&mut self, code: &[u8], replaces: bool) -> Answer<String> {
         let (name, source) = flags::of_library(code)?;
         if !replaces && self.by_name.contains_key(&name) {
@@ -205,7 +206,7 @@ impl Libraries {
         }
     }
 
-    /// Takes a library out; false if there is none.
+    /// Removes a library from memory. Returns false if it does not exist.
     pub fn delete(&mut self, name: &str) -> bool {
         let Some(library) = self.by_name.remove(name) else { return false };
         self.texts.remove(name);
@@ -214,7 +215,7 @@ impl Libraries {
         true
     }
 
-    /// Takes all of them out; gives their names.
+    /// Removes all libraries from memory and returns their names.
     pub fn flush(&mut self) -> Vec<String> {
         self.lua = None;
         self.texts.clear();
@@ -222,10 +223,10 @@ impl Libraries {
         std::mem::take(&mut self.by_name).into_keys().collect()
     }
 
-    /// Reads them from the store.
+    /// Reloads the libraries from the store.
     ///
     /// # Errors
-    /// What the store met.
+    /// A storage error.
     pub fn restore(&mut self, backend: &dyn Backend) -> Answer<()> {
         self.replace_all(&stored_texts(backend)?);
         Ok(())
@@ -297,10 +298,10 @@ fn message(lua: &mut Lua, value: Value) -> String {
     }
 }
 
-/// What a library may call while it is loaded.
+/// The host API available while a library loads.
 struct Loader {
     functions: BTreeMap<String, Function>,
-    /// Of names and descriptions, which are copied out of the interpreter.
+    /// Size of the names and descriptions copied out of the interpreter.
     bytes: usize,
 }
 

@@ -1,17 +1,17 @@
-//! Scripts in Lua: EVAL and its relatives, and libraries of functions.
+//! Lua scripting: the `EVAL` family and function libraries.
 //!
 //! ```text
-//! commands/scripts.rs, functions.rs     arguments in, a reply out
-//!   run         runs a script, in parts if it takes long
-//!     bridge      its way back to the commands
-//!     convert     replies into its values, its result into a reply
-//!   libraries   functions: they are stored
-//!   api         what it finds under `redis`
+//! commands/scripts.rs, functions.rs     command handlers
+//!   run         runs a script in slices
+//!     bridge      runs the commands that a script calls
+//!     convert     converts between replies and Lua values
+//!   libraries   stored function libraries
+//!   api         the `redis` table
 //! ```
-//! 1. A script is part of the transaction of the command that runs it. What it did stays when it ends with an error, but for
-//!    an error of the store or a limit of the request: then nothing of it was ever there.
-//! 2. A script may run more than once, so nothing of it shows before its commit: see the module `executor`.
-//! 3. Interpreters are kept between scripts; no script can change what the next one finds.
+//! 1. A script is part of its command's transaction. Its writes are kept if it raises an error, but discarded
+//!    after a storage error or an exceeded request limit.
+//! 2. A script may run more than once, so no effect is visible before its commit: see the module `executor`.
+//! 3. Interpreters are reused, and no script can change the environment of the next.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -43,15 +43,16 @@ use run::Run;
 const SCRIPT_BYTES_MAX: usize = crate::budget::REQUEST_BYTES;
 /// A script that leaves this much more in its interpreter is followed by a garbage collection.
 const GARBAGE_BYTES_MAX: usize = 16 << 20;
-/// Scripts that are kept: one that is sent anew each time must not fill the memory. Their text and their compiled code count. The
-/// code is in the interpreter's heap, which collects garbage all the time when it is near its limit.
+/// The size limit of the script cache (source and compiled code), so that generated scripts cannot fill
+/// memory. It stays well below the interpreter's heap limit, near which garbage collection would run
+/// constantly.
 const CACHE_BYTES_MAX: usize = SCRIPT_BYTES_MAX / 3 * 2;
 /// The same for a worker or leader, of which a process has many.
 const DETACHED_CACHE_BYTES_MAX: usize = 8 << 20;
-/// What a script takes beside its text, about.
+/// Approximate memory overhead per cached script.
 const SCRIPT_OVERHEAD: usize = 512;
 
-/// A script that was sent once.
+/// A cached script.
 #[derive(Debug)]
 struct Script {
     function: Kept,
@@ -69,7 +70,7 @@ struct Flushed {
     cache_bytes: usize,
 }
 
-/// What the server knows of scripts.
+/// The script cache, the function libraries and the state of the running script.
 #[derive(Debug, Default)]
 pub struct Scripts {
     /// The interpreter of EVAL; there is none before the first script, nor while one runs.
@@ -83,29 +84,30 @@ pub struct Scripts {
     cache_bytes: usize,
     /// Functions.
     pub libraries: Libraries,
-    /// The script that takes long.
+    /// The script that is paused on the connection thread.
     pub paused: Option<Run>,
-    /// EXEC runs it: replies of the commands before it.
+    /// If the paused script is inside `EXEC`: the replies of the preceding commands.
     pub replies: Option<Vec<Reply>>,
-    /// DEBUG: scripts may run commands that are not for them.
+    /// Set by `DEBUG`: scripts may run `NO_SCRIPT` commands.
     pub may_run_all: bool,
-    /// There is more data than there may be: a script that says nothing of itself must not add to it.
+    /// `maxmemory` is exceeded: the first write of a script without a shebang must not add data.
     pub lacks_room: bool,
     /// This server takes no writes now, so only its connection thread can answer a script that tries.
     pub(crate) denies_writes: bool,
     /// It belongs to a worker or leader, where it is only a cache of the server's scripts.
     is_detached: bool,
-    /// Who runs the server commands of scripts.
+    /// The pseudo-client that runs server commands for scripts.
     client: Option<ClientRef>,
-    /// What the interpreter of the running script held before that started: cached code, which is not the script's to pay for.
+    /// The interpreter's heap size when the script started. This is cached code, and is not charged to the
+    /// script.
     bytes_before: usize,
 }
 
-/// What the commands that run scripts have in common.
+/// A script or function invocation.
 pub struct Request<'r> {
     /// The function.
     pub function: Value,
-    /// What it says of itself.
+    /// The declared flags.
     pub flags: ScriptFlags,
     /// Its SHA-1, or its name.
     pub name: String,
@@ -122,10 +124,10 @@ impl Scripts {
         self.lua.get_or_insert_with(|| Box::new(api::for_scripts(SCRIPT_BYTES_MAX)))
     }
 
-    /// Keeps a script; gives its name.
+    /// Compiles and caches a script, and returns its SHA-1.
     ///
     /// # Errors
-    /// It is no script.
+    /// The shebang is invalid, or the script does not compile.
     pub fn load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
         let name = sha1::name_of(body);
         if self.cache.contains_key(&name) {
@@ -190,7 +192,7 @@ impl Scripts {
         Some((Code { sha1: Some(name), text: script.text.clone() }, script.flags))
     }
 
-    /// A script by its name.
+    /// Finds a cached script by SHA-1.
     pub fn find(&self, name: &[u8]) -> Option<(Value, ScriptFlags)> {
         let name: sha1::Name = name.to_ascii_lowercase().try_into().ok()?;
         let script = self.cache.get(&name)?;
@@ -222,7 +224,7 @@ impl Scripts {
         self.staged.1.get_or_insert(flushed);
     }
 
-    /// Takes back what an attempt has loaded and flushed.
+    /// Rolls back an attempt's staged loads and flush.
     pub(crate) fn unstage(&mut self) {
         let (loaded, flushed) = std::mem::take(&mut self.staged);
         if let Some(Flushed { lua, cache, hidden, cache_bytes }) = flushed {
@@ -231,12 +233,13 @@ impl Scripts {
         self.hidden.extend(loaded.iter().filter_map(|name| self.cache.remove_entry(name)));
     }
 
-    /// Does this client run the commands of scripts?
+    /// Returns whether this is the scripts' pseudo-client.
     pub fn is_client(&self, client: &ClientRef) -> bool {
         self.client.as_ref().is_some_and(|own| Rc::ptr_eq(own, client))
     }
 
-    /// Scripts, their bytes, and those of the interpreter.
+    /// Returns the number of cached scripts, their size, and the interpreter's heap size after a garbage
+    /// collection.
     pub fn usage(&mut self) -> (usize, usize, usize) {
         let bytes: usize = self.cache.values().map(|script| script.text.len() + SCRIPT_OVERHEAD).sum();
         let lua = self.lua.as_mut().map_or(0, |lua| {
@@ -246,7 +249,7 @@ impl Scripts {
         (self.cache.len(), bytes, lua)
     }
 
-    /// What a script says of itself, if a command of this name runs one that is known.
+    /// The declared flags of the script that `command` would run, if it is known.
     pub fn said_by(&self, command: &str, script: &[u8]) -> Option<ScriptFlags> {
         match command {
             "evalsha" | "evalsha_ro" => self.find(script).map(|(_, flags)| flags),
@@ -256,7 +259,7 @@ impl Scripts {
         }
     }
 
-    /// A script has ended.
+    /// Takes back the interpreter of a finished script.
     fn put_back(&mut self, mut run: Run) {
         if run.lua.heap.bytes_used() > self.bytes_before + GARBAGE_BYTES_MAX {
             run.lua.collect_now();
@@ -269,7 +272,7 @@ impl Scripts {
         }
     }
 
-    /// The script that takes long does not go on.
+    /// Aborts the paused script, if any.
     pub fn abandon(&mut self) {
         self.replies = None;
         if let Some(mut run) = self.paused.take() {

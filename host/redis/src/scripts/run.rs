@@ -43,20 +43,20 @@ impl Source {
     }
 }
 
-/// A script that runs.
+/// A running script.
 #[derive(Debug)]
 pub struct Run {
     /// Its interpreter.
     pub lua: Box<Lua>,
-    /// What it may do.
+    /// The script's state and restrictions.
     pub context: Context,
     /// Its SHA-1, or the name of the function.
     pub name: String,
     /// It was called by FCALL.
     pub is_function: bool,
-    /// Since when it runs.
+    /// When the script started.
     pub started: Instant,
-    /// SCRIPT KILL: it does not go on.
+    /// Set by `SCRIPT KILL` or `FUNCTION KILL`.
     pub is_killed: bool,
 }
 
@@ -77,10 +77,10 @@ fn lists<'a, 'c>(args: &'a [&'c [u8]], source: Source) -> Answer<[&'a [&'c [u8]]
 }
 
 impl Call<'_> {
-    /// Runs a function with its lists.
+    /// Starts a script or function with its keys and arguments.
     ///
     /// # Errors
-    /// A storage error; the script may not run like this.
+    /// A storage error, an exceeded request limit, or an invocation that is not allowed.
     pub fn begin_script(&mut self, request: Request<'_>) -> Answer<Reply> {
         let (caller, in_exec) = ((self.command, self.args), self.in_exec);
         self.with_executor(|executor| executor.begin_script(request, caller, in_exec))
@@ -237,7 +237,7 @@ impl Executor<'_> {
             control.set_slow(Some((run.name.clone(), run.is_function, run.started)));
         }
         run.is_killed = control.is_killed.load(Relaxed);
-        // The script may have written since SCRIPT KILL looked, and half of it must not stay.
+        // The script may have written after `SCRIPT KILL` checked, and partial writes must not commit.
         if run.is_killed && run.context.has_written {
             self.keys.budget().refuse("the script was killed by SCRIPT KILL");
         }
