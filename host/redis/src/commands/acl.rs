@@ -258,7 +258,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
     let state = &mut *call.state;
     let old: Vec<String> = state.acl.all().map(|user| user.name.clone()).collect();
     state.acl.load(&file).map_err(wrong)?;
-    // Whoever is logged in under a name does it again: the user may be another one.
+    // Disconnect the clients of non-default users, because a name may now denote a different user.
     for name in old.iter().filter(|name| *name != DEFAULT) {
         state.replace_user(call.client, name, None);
     }
@@ -322,7 +322,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let user = call.state.acl.set(name, &call.args[3..]).map_err(Fail::text)?;
     if name == DEFAULT {
-        // CONFIG GET would tell of a password that is another one now.
+        // Otherwise `CONFIG GET` would show an outdated password.
         call.state.config.password = None;
     }
     call.state.replace_user(call.client, name, Some(&user));

@@ -36,7 +36,8 @@ static COMMANDS: LazyLock<Adapted> = LazyLock::new(|| {
 });
 
 impl Adapted {
-    /// A handler gets only its `Command`, which has no field for a link. Its address gives its position without a search.
+    /// A handler gets only its `Command`, which has no field for a link. Its address gives its position
+    /// without a search.
     fn data_of(&self, command: &Command) -> Option<&'static data::Command> {
         let offset = std::ptr::from_ref(command).addr().checked_sub(self.commands.as_ptr().addr())?;
         self.data.get(offset / size_of::<Command>()).copied()
@@ -172,7 +173,8 @@ impl Host for ServerHost<'_> {
     }
 
     fn subscribers(&self, to: Listeners, channel: &[u8], message_bytes: usize) -> Answer<usize> {
-        /// Only an absurd pattern is too expensive for a channel of this length, and then its subscriber gets the error.
+        /// Only an absurd pattern is too expensive for a channel of this length, and then its subscriber gets
+        /// the error.
         const SHORT_CHANNEL_BYTES: usize = 256;
         let (state, bytes) = (self.state, channel.len() + message_bytes);
         let most = state.request_bytes_max().max(bytes);

@@ -8,7 +8,7 @@ use crate::server::exec::now_ms;
 use crate::server::state::State;
 use crate::store::keyspace::{Found, Keyspace};
 
-/// What it takes to run a command.
+/// The context passed to a server command's handler.
 pub struct Call<'c> {
     /// All arguments, the command's name first.
     pub args: &'c [&'c [u8]],
@@ -18,27 +18,27 @@ pub struct Call<'c> {
     pub db: u8,
     /// The keys, within the transaction that is under way.
     pub keys: &'c mut Keyspace,
-    /// What the clients share.
+    /// Server-wide state.
     pub state: &'c mut State,
-    /// Who asks. Borrow it briefly: commands about clients look at all of them.
+    /// The calling client. Keep borrows short: `CLIENT` commands borrow every client.
     pub client: &'c ClientRef,
-    /// It runs in a transaction (`EXEC`): it must not wait.
+    /// The command is inside `EXEC` or a script, so it must not block.
     pub in_exec: bool,
-    /// It waited, and this key was written; see [`Call::candidates`].
+    /// The key whose write woke this blocked command; see [`Call::candidates`].
     pub ready: Option<&'c [u8]>,
 }
 
 impl Call<'_> {
-    /// The time that is noted with what is stored. Keys are seen as of [`Keyspace::now`], which is before all times where a
-    /// master's commands run.
+    /// The time to record in stored data. It differs from [`Keyspace::now`] only for a master's commands,
+    /// which run at time 0.
     pub fn wall_ms(&self) -> u64 {
         if self.client.borrow().is_master { now_ms() } else { self.keys.now() }
     }
 
-    /// What a key holds, for a command that only reads; counts as a hit or a miss.
+    /// Looks up a key for a read-only command, and counts a hit or miss.
     ///
     /// # Errors
-    /// What the store met.
+    /// A storage error.
     pub fn read(&mut self, key: &[u8]) -> Answer<Option<Found>> {
         self.with_data(|call| call.read(key))
     }
@@ -51,7 +51,7 @@ impl Call<'_> {
         self.with_data(|call| call.read_string(key))
     }
 
-    /// A command that gives what a key held has looked it up: a hit or a miss.
+    /// Counts a keyspace hit or miss.
     pub fn note_read(&mut self, key: &[u8], is_hit: bool) {
         self.with_data(|call| call.note_read(key, is_hit));
     }

@@ -1,4 +1,4 @@
-//! `NOKV-CHECKPOINT`: a copy of the whole database while it serves.
+//! `NOKV-CHECKPOINT`: an online copy of the whole database.
 
 use std::path::Path;
 

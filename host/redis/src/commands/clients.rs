@@ -1,4 +1,4 @@
-//! CLIENT: who is there, what it is called, who has to go or to wait.
+//! `CLIENT`: listing, naming, killing and pausing clients.
 
 use std::time::{Duration, Instant};
 
@@ -270,7 +270,7 @@ pub fn line(client: &Client) -> String {
     )
 }
 
-/// Types of clients: the two that are never there match none.
+/// The `TYPE` filter. `Absent` stands for `master` and `replica`, and matches no client.
 #[derive(Clone, Copy)]
 enum Kind {
     Normal,
@@ -396,7 +396,7 @@ fn pause(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let mut until = Instant::now().checked_add(Duration::from_millis(ms)).ok_or(bad)?;
     let mut pause = Pause { until, is_for_all };
-    // A pause gets neither shorter nor weaker by another one.
+    // A new pause never shortens or weakens the current one.
     if let Some(now) = call.state.pause {
         until = until.max(now.until);
         pause = Pause { until, is_for_all: is_for_all || now.is_for_all };

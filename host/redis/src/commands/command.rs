@@ -11,28 +11,28 @@ pub type Handler = fn(&mut Call<'_>) -> Answer<Reply>;
 pub struct Command {
     /// Its name, in lower case.
     pub name: &'static str,
-    /// Arguments with the name (of a subcommand: with both); negative: at least so many.
+    /// The argument count, including the command and subcommand names. A negative value is a minimum.
     pub arity: i32,
-    /// What it is like.
+    /// The command flags.
     pub flags: Flags,
-    /// Its keys.
+    /// The positions of key arguments.
     pub keys: Keys,
-    /// What it does.
+    /// The implementation.
     pub handler: Handler,
     /// The group of `COMMAND DOCS`.
     pub group: &'static str,
-    /// Since which version Redis has it.
+    /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// What it does, for people.
+    /// The summary in `COMMAND DOCS`.
     pub summary: &'static str,
-    /// Its arguments, for people: as `redis-cli` shows them.
+    /// The argument syntax, as `redis-cli` shows it.
     pub usage: &'static str,
-    /// Subcommands; then `handler` is for a name that is none of them.
+    /// The subcommands. If there are any, `handler` runs only when none matches.
     pub subcommands: &'static [Command],
 }
 
 impl Command {
-    /// A command; the rest is set with `..Command::NEW`.
+    /// Default field values, for use as `..Command::NEW`.
     pub const NEW: Self = Self {
         name: "",
         arity: -1,
@@ -46,22 +46,22 @@ impl Command {
         subcommands: &[],
     };
 
-    /// May it be called with so many arguments?
+    /// Returns whether the argument count satisfies the arity.
     pub fn takes(&self, args: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { args >= arity } else { args == arity }
     }
 
-    /// Does it run a script?
+    /// Returns whether the command runs a script or function.
     pub fn runs_script(&self) -> bool {
         self.flags.has(Flags::SCRIPT)
     }
 }
 
-/// `HELP` of a command with subcommands: what they are.
+/// `HELP`: lists the parent command's subcommands.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 pub fn help(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(parent) = call.state.table.find(call.args[0]) else { return Ok(Reply::Array(Vec::new())) };
     Ok(data::help_text(parent.name, parent.subcommands.iter().map(|sub| (sub.name, sub.usage, sub.summary))))

@@ -1,4 +1,4 @@
-//! CONFIG: settings by their names, counters, the file.
+//! `CONFIG GET`, `SET`, `RESETSTAT` and `REWRITE`.
 
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::acl::{DEFAULT, User};
@@ -93,7 +93,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let mut config = call.state.config.clone();
     let mut done: Vec<&str> = Vec::new();
     let mut changes = Vec::with_capacity(pairs.len());
-    // Names before values, as in Redis.
+    // Validate all names before any value, as Redis does.
     for [name, value] in pairs {
         let name = String::from_utf8_lossy(name);
         let setting = settings::find(&name).ok_or_else(|| {
@@ -113,7 +113,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
             return Err(wrong("can't set protected config".to_owned()));
         }
         if !setting.is_mutable {
-            // What it has already is no change.
+            // Setting the current value is allowed.
             if setting.get(&config).as_bytes() == value {
                 continue;
             }
@@ -157,7 +157,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     match default {
         Some(user) if is_shared => call.store_password(user, old.password),
         Some(user) => {
-            // Clients that are logged in stay so.
+            // Authenticated clients stay authenticated.
             let user = call.state.acl.insert(user);
             call.state.replace_user(call.client, DEFAULT, Some(&user));
         }
@@ -166,10 +166,11 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Does what the system may refuse; `old` are the settings before.
+/// Applies the changes that the OS may reject: the OOM score and the listeners. `old` is the previous
+/// configuration.
 ///
 /// # Errors
-/// A setting's name, and why that cannot be. Then nothing has changed.
+/// The failed setting's name and the reason. The changes are rolled back.
 fn ask_system(state: &mut State, old: &Config) -> Result<(), (&'static str, String)> {
     let config = &state.config;
     if config.bind != old.bind && config.tls.port != 0 {
@@ -191,7 +192,7 @@ fn ask_system(state: &mut State, old: &Config) -> Result<(), (&'static str, Stri
     Ok(())
 }
 
-/// Lets the server do what its settings say now.
+/// Propagates changed settings to the running server.
 fn apply(state: &mut State, old: &Config) {
     let config = &state.config;
     if config.log_level != old.log_level
@@ -211,7 +212,7 @@ fn apply(state: &mut State, old: &Config) {
     }
 }
 
-/// Is this client one of those who may?
+/// Returns whether `access` permits this client.
 pub fn is_allowed(call: &Call<'_>, access: DebugAccess) -> bool {
     match access {
         DebugAccess::No => false,

@@ -1,4 +1,4 @@
-//! Commands of the connection: who the client is, and how it speaks.
+//! Connection commands: `AUTH`, `HELLO`, `RESET` and `QUIT`.
 
 use super::args::{integer, is};
 use super::clients;
@@ -9,7 +9,7 @@ use crate::server::client::{Close, ReplyMode};
 
 pub use nokv_redis_data::commands::connection::database;
 
-/// The version of Redis whose commands and texts these are.
+/// The Redis version whose commands and messages this server follows.
 pub const REDIS_VERSION: &str = "8.8.0";
 
 const ALWAYS: Flags =
@@ -126,11 +126,11 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
     ]))
 }
 
-/// A client's name has a byte that does not stand in lists.
+/// The error for a client name that `CLIENT LIST` could not show.
 pub const BAD_NAME: Fail =
     Fail::of("ERR Client names cannot contain spaces, newlines or special characters.");
 
-/// Printable, without blanks?
+/// Returns whether `text` is printable ASCII without spaces.
 pub fn is_plain(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
 }

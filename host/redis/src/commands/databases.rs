@@ -37,7 +37,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Both ways are the same here: nothing is freed key by key.
+/// Validates `ASYNC` or `SYNC`. They are equivalent here, because a flush does not free keys one by one.
 fn check_way(call: &Call<'_>) -> Answer<()> {
     match call.args {
         [_] => Ok(()),

@@ -1,4 +1,4 @@
-//! DEBUG: what test suites use of it. `enable-debug-command` says who may.
+//! The `DEBUG` subcommands that test suites use. `enable-debug-command` controls access.
 
 use std::time::Duration;
 
@@ -90,7 +90,7 @@ pub const COMMANDS: &[Command] = &[Command {
 }];
 
 fn allow(call: &Call<'_>) -> Answer<()> {
-    // Whoever let scripts run all commands was allowed to.
+    // Access was checked when `may_run_all` was enabled.
     let is_script = call.state.scripts.may_run_all && call.state.scripts.is_client(call.client);
     match is_script || is_allowed(call, call.state.config.debug) {
         true => Ok(()),

@@ -1,7 +1,7 @@
-//! How many keys have an expiry, for `INFO keyspace`.
+//! Counts keys with a TTL for `INFO keyspace`, by scanning the expiry index.
 //!
-//! They are counted by their rows: a few at once, more by a thread, which counts again when that has become cheap beside the
-//! time since. Then the figure is that of the last count.
+//! A small index is counted synchronously. A large one is counted on a background thread, at intervals that
+//! grow with the scan's duration, and `INFO` shows the last result.
 
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
 use std::time::{Duration, Instant};
@@ -15,11 +15,11 @@ use crate::store::field_expiry::INDEX_VALUE;
 
 /// Rows that are counted while the client waits.
 const AT_ONCE: u64 = 1000;
-/// A new count starts after so long at the earliest, and after so many times what the last one took.
+/// The minimum interval between counts: `EVERY`, or `TIMES` the last count's duration if that is longer.
 const EVERY: Duration = Duration::from_secs(10);
 const TIMES: u32 = 20;
 
-/// How many there are, and the sum of the milliseconds that they have left.
+/// The number of keys with a TTL, and the sum of their TTLs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Counted {
     keys: u64,
@@ -51,7 +51,7 @@ impl Counted {
     }
 }
 
-/// A count of many keys.
+/// The state of a background count.
 #[derive(Debug, Default)]
 struct Count {
     last: Option<(Counted, Instant, Duration)>,
@@ -62,7 +62,7 @@ struct Count {
 #[derive(Debug, Default)]
 pub struct Expiring([Count; SPACES]);
 
-/// Keys of a database that expire, and the mean of the milliseconds that they have left.
+/// The number of keys with a TTL in a database, and their mean TTL in milliseconds.
 pub(super) fn of(call: &mut Call<'_>, db: u8) -> Answer<(u64, u64)> {
     let (space, now) = (call.keys.space(db), call.keys.now());
     let backend = call.keys.txn().backend().clone();
@@ -77,7 +77,7 @@ pub(super) fn of(call: &mut Call<'_>, db: u8) -> Answer<(u64, u64)> {
             count.last = Some((counted, Instant::now(), spent));
             count.running = None;
         }
-        // It met an error.
+        // The background count failed.
         Some(Err(TryRecvError::Disconnected)) => count.running = None,
         _ => {}
     }
@@ -88,7 +88,7 @@ pub(super) fn of(call: &mut Call<'_>, db: u8) -> Answer<(u64, u64)> {
         let run = move || {
             let (mut counted, started) = (Counted::default(), Instant::now());
             if matches!(counted.add(&mut *rows, now, u64::MAX), Ok(true)) {
-                // Whoever asked may be gone.
+                // The server may have shut down.
                 let _ = sender.send((counted, started.elapsed()));
             }
         };

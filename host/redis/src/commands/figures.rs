@@ -1,4 +1,4 @@
-//! Figures of `INFO` about the process, its memory and its files.
+//! `INFO` fields about the process, memory and files.
 
 use super::connection::REDIS_VERSION;
 use super::info::line;
@@ -42,7 +42,7 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("server_time_usec:{}", call.keys.wall_time(call.keys.now()) * 1000));
     line(out, format_args!("uptime_in_seconds:{uptime}"));
     line(out, format_args!("uptime_in_days:{}", uptime / 86_400));
-    // The server looks at its clients and keys so often, whatever `hz` says.
+    // The tick rate is fixed, regardless of the `hz` setting.
     line(out, format_args!("hz:10"));
     line(out, format_args!("configured_hz:{}", shown("hz", call)));
     line(out, format_args!("lru_clock:{}", (call.keys.now() / 1000) & 0xff_ffff));
@@ -75,7 +75,7 @@ fn read_proc(file: &str) -> Option<String> {
     if cfg!(unix) { std::fs::read_to_string(file).ok() } else { None }
 }
 
-/// A number in a file of the system that has one on each line behind its name, in KiB.
+/// Reads a `name value` line of a `/proc` file, converting KiB to bytes.
 fn from_system(file: &str, name: &str) -> Option<u64> {
     let text = read_proc(file)?;
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
@@ -90,7 +90,7 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let space = call.keys.txn().backend().space();
     let clients = call.state.clients_bytes as u64;
     let store = space.memory.unwrap_or(0);
-    // Who watches a cache compares it with the limit.
+    // With `maxmemory`, report the data size: monitoring compares `used_memory` with the limit.
     let is_limited = call.state.config.eviction.bytes_max != 0;
     let data = if is_limited { call.state.cluster_size().or_else(|| call.keys.size()) } else { None };
     let used = data.unwrap_or(clients + store);
@@ -147,17 +147,17 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     Ok(())
 }
 
-/// Bytes in memory over time.
+/// Sampled memory usage, in bytes.
 #[derive(Debug, Default)]
 pub struct Memory {
-    /// The most that was seen.
+    /// The highest sample.
     pub peak: u64,
-    /// Those of the store when the server started.
+    /// The store's usage at startup.
     pub at_start: u64,
 }
 
 impl Memory {
-    /// Looks at what the store and the clients take.
+    /// Records a sample of store and client memory.
     pub fn look(&mut self, store: u64, clients: u64) {
         if self.peak == 0 {
             self.at_start = store;
@@ -166,7 +166,7 @@ impl Memory {
     }
 }
 
-/// What the log of writes is like: it is never written anew as a whole.
+/// The AOF fields. The WAL is never rewritten, so the rewrite fields are constant.
 pub(super) fn files(call: &mut Call<'_>, out: &mut String) {
     line(out, format_args!("aof_last_rewrite_time_sec:-1"));
     line(out, format_args!("aof_current_rewrite_time_sec:-1"));
@@ -178,7 +178,7 @@ pub(super) fn files(call: &mut Call<'_>, out: &mut String) {
     }
 }
 
-/// Bytes that came and went in a second, lately.
+/// Recent network throughput.
 pub(super) fn traffic(call: &Call<'_>, out: &mut String) {
     let counters = &call.state.counters;
     let kib = |bytes: f64| bytes / 1024.0;
@@ -200,7 +200,7 @@ pub(super) fn cpu(_: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("used_cpu_sys_children:{children_system:.6}"));
         line(out, format_args!("used_cpu_user_children:{children_user:.6}"));
     }
-    // Commands run on one thread: this one.
+    // `INFO` runs on the connection thread, which counts as the main thread.
     if let Some([user, system, ..]) = seconds("/proc/thread-self/stat") {
         line(out, format_args!("used_cpu_sys_main_thread:{system:.6}"));
         line(out, format_args!("used_cpu_user_main_thread:{user:.6}"));

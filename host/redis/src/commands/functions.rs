@@ -118,8 +118,8 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Before a change of libraries on a cluster: reads what other servers have stored, and makes this transaction conflict with
-/// their next change.
+/// Before a change of libraries on a cluster: reads what other servers have stored, and makes this
+/// transaction conflict with their next change.
 fn refresh(call: &mut Call<'_>) -> Answer<()> {
     /// Every change deletes this row, which never exists.
     const GUARD: &[u8] = b"libraries";
@@ -135,7 +135,7 @@ fn refresh(call: &mut Call<'_>) -> Answer<()> {
     Ok(())
 }
 
-/// The row of a library becomes this text, or goes. Replicas are told.
+/// Stores or deletes a library's row, and marks the command for replication.
 fn store(call: &mut Call<'_>, name: &str, code: Option<Vec<u8>>) {
     match code {
         Some(code) => call.keys.txn().set(Table::System, &row_of(name), code),
@@ -208,11 +208,11 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     if how == "flush" {
         remove_all(call);
     }
-    // If one of them does not do, the failed transaction brings the old ones back.
+    // If a library fails to load, the failed transaction restores the old ones.
     for code in codes {
         let name = call.state.scripts.libraries.load(&code, how == "replace").map_err(|fail| {
             let line = fail.line();
-            // Here Redis says it without quotes.
+            // Redis omits the quotes in this message.
             if line.ends_with("already exists") { Fail::text(line.replace('\'', "")) } else { fail }
         })?;
         store(call, &name, Some(code));

@@ -1,4 +1,4 @@
-//! INFO: figures by section. A figure that this server does not have is not there.
+//! `INFO` and its sections. Fields that this server cannot provide are omitted.
 
 use std::fmt::Write as _;
 use std::sync::atomic::Ordering;
@@ -23,7 +23,7 @@ pub const COMMANDS: &[Command] = &[Command {
 
 type Section = (&'static str, bool, fn(&mut Call<'_>, &mut String) -> Answer<()>);
 
-/// Name, is it shown by default, what it says.
+/// Each section's name, whether it is shown by default, and its formatter.
 const SECTIONS: &[Section] = &[
     ("Server", true, figures::server),
     ("Clients", true, clients),
@@ -65,7 +65,7 @@ fn info(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 pub(super) fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
-    // A string takes everything.
+    // Writing to a `String` cannot fail.
     let _ = write!(out, "{text}\r\n");
 }
 

@@ -1,4 +1,4 @@
-//! COMMAND: what there is, from the table.
+//! `COMMAND`: introspection of the command table.
 
 use super::args::is;
 use super::key_access::{self, Access};
@@ -212,7 +212,7 @@ fn key_specs(entry: &Entry) -> Vec<Reply> {
     }
 }
 
-/// How a part of a specification is called, and what it says.
+/// The type and fields of one part of a key specification.
 type Part = (&'static str, Vec<(Reply, Reply)>);
 
 fn at(index: i64) -> Part {
@@ -223,7 +223,7 @@ fn spec(command: &Command, access: Access, begin: Part, find: Part) -> Reply {
     let part = |(kind, spec): Part| {
         Reply::Map(vec![(Reply::Text("type"), Reply::Text(kind)), (Reply::Text("spec"), Reply::Map(spec))])
     };
-    // What it may do at most: the options of a call may ask for less.
+    // These are the maximum access flags; a call's options may need fewer.
     let flags = access.iter().copied().chain(key_access::is_variable(command).then_some("variable_flags"));
     Reply::Map(vec![
         (Reply::Text("flags"), Reply::Set(words(flags))),

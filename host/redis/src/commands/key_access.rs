@@ -2,7 +2,7 @@
 
 use super::{Command, Entry, Flags, Keys};
 
-/// What is done to a key, by the words of `COMMAND INFO`. `access` gives something of its value to the client; `insert`,
+/// Key specification flags, as in `COMMAND INFO`. `access` reveals the value to the client; `insert`,
 /// `update` and `delete` change it.
 pub type Access = &'static [&'static str];
 
@@ -17,12 +17,12 @@ const REPLACES: Access = &["OW", "update"];
 const MAKES: Access = &["OW", "insert"];
 const DROPS: Access = &["RM", "delete"];
 
-/// Does it need the right to read?
+/// Returns whether the access needs read permission.
 pub fn reads(access: Access) -> bool {
     access.contains(&"access")
 }
 
-/// Does it need the right to write?
+/// Returns whether the access needs write permission.
 pub fn writes(access: Access) -> bool {
     ["insert", "update", "delete"].iter().any(|word| access.contains(word))
 }
@@ -78,7 +78,7 @@ pub fn of(name: &str, flags: Flags) -> (Access, Access) {
     }
 }
 
-/// Keys of a call and what it does to them; `None` if the arguments make no sense.
+/// The position and access flags of each key of a call, or `None` if the arguments are invalid.
 pub fn keys(entry: &Entry, args: &[&[u8]]) -> Option<Vec<(usize, Access)>> {
     let positions = entry.command.keys.positions(args)?;
     let (first, others) = of(&entry.full, entry.command.flags);
@@ -87,7 +87,7 @@ pub fn keys(entry: &Entry, args: &[&[u8]]) -> Option<Vec<(usize, Access)>> {
     Some(positions.into_iter().enumerate().map(|(nth, at)| (at, access(nth))).collect())
 }
 
-/// What depends on the options of this call.
+/// The access to the first key, where it depends on the call's options.
 fn by_options(command: &Command, args: &[&[u8]]) -> Option<Access> {
     let has = |word: &str| args.iter().skip(2).any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
     match command.name {
@@ -108,7 +108,7 @@ fn by_options(command: &Command, args: &[&[u8]]) -> Option<Access> {
     }
 }
 
-/// May it depend on the options?
+/// Returns whether the command's key access depends on its options.
 pub fn is_variable(command: &Command) -> bool {
     !matches!(command.keys, Keys::None) && matches!(command.name, "set" | "bitfield" | "delex")
 }

@@ -1,4 +1,4 @@
-//! SLOWLOG and LATENCY: which commands, and what else, took too long.
+//! The `SLOWLOG` and `LATENCY` commands.
 
 use super::args::parse_integer;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};

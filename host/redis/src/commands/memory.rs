@@ -1,4 +1,4 @@
-//! MEMORY: what keys and the server take. Data lives on disk, so a key's "memory" is an estimate of its stored bytes.
+//! The `MEMORY` command. Data lives on disk, so a key's memory usage is an estimate of its stored size.
 
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
@@ -7,9 +7,9 @@ use nokv_core::formats::redis::{Kind, SPACES};
 use nokv_redis_data::commands::databases::counted;
 
 const SUB: Command = Command { group: "server", since: "4.0.0", ..Command::NEW };
-/// What the store adds to an entry, about: sequence number, lengths, the index.
+/// Approximate storage overhead per entry: sequence number, lengths and index.
 const ENTRY_OVERHEAD: u64 = 32;
-/// Elements that are looked at, where nothing else is said.
+/// The default `SAMPLES` of `MEMORY USAGE`.
 const SAMPLES: u64 = 5;
 
 /// The commands.

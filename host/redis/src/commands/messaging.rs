@@ -1,7 +1,7 @@
-//! Messages: SUBSCRIBE and its kin, PUBSUB.
+//! Pub/Sub commands: the `SUBSCRIBE` family and `PUBSUB`.
 //!
-//! Each name of a subscription is answered by a push of its own (an array in version 2 of the protocol), with the number of
-//! subscriptions after it.
+//! Each channel or pattern gets its own confirmation push (an array in RESP2) with the resulting subscription
+//! count.
 
 use std::collections::{BTreeMap, BTreeSet};
 

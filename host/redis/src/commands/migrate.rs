@@ -1,7 +1,7 @@
-//! MIGRATE: keys to another server.
+//! `MIGRATE`: transfers keys to another server.
 //!
-//! A thread sends them as they are now; other clients go on. A key that was written meanwhile is not deleted here, and the reply
-//! says so.
+//! A background thread sends a copy of the keys, so other clients are not blocked. A key that is written
+//! meanwhile is not deleted here, and the reply reports that.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpStream, ToSocketAddrs};
@@ -34,7 +34,6 @@ pub const COMMANDS: &[Command] = &[Command {
 const LINE_BYTES_MAX: u64 = 4096;
 const TARGET_HINT: &str = " (the target may need another RDB dialect: see CONFIG SET nokv-rdb-target)";
 
-/// What the options say.
 #[derive(Default)]
 struct Options {
     copies: bool,
@@ -71,11 +70,11 @@ impl Options {
     }
 }
 
-/// Keys on their way.
+/// A transfer: the target, and each key with its encoded `RESTORE` command.
 struct Parcel {
     target: Target,
     timeout: Duration,
-    /// What is said before them, and for each of them.
+    /// The encoded `AUTH` and `SELECT` commands that precede the keys, and their number.
     greeting: Vec<u8>,
     greetings: usize,
     keys: Vec<(Vec<u8>, Vec<u8>)>,
@@ -139,7 +138,7 @@ fn migrate(call: &mut Call<'_>) -> Answer<Reply> {
     })
 }
 
-/// Sends all keys; gives those that the other server has now, and what went wrong.
+/// Sends all keys. Returns those that the target accepted, and any error.
 fn send(parcel: &Parcel, connections: &Connections) -> (Vec<Vec<u8>>, Answer<()>) {
     let mut sent = Vec::new();
     let result = send_all(parcel, connections, &mut sent);
@@ -148,7 +147,7 @@ fn send(parcel: &Parcel, connections: &Connections) -> (Vec<Vec<u8>>, Answer<()>
 
 fn send_all(parcel: &Parcel, connections: &Connections, sent: &mut Vec<Vec<u8>>) -> Answer<()> {
     let mut line = match connections.take(&parcel.target).map(|line| greeted(parcel, line)) {
-        // The other end may have closed it.
+        // The peer may have closed a pooled connection.
         None | Some(Err(_)) => greeted(parcel, BufReader::new(connect(parcel)?))?,
         Some(Ok(line)) => line,
     };
@@ -157,7 +156,7 @@ fn send_all(parcel: &Parcel, connections: &Connections, sent: &mut Vec<Vec<u8>>)
         line.get_mut().write_all(command).map_err(not_written)?;
         match reply(&mut line) {
             Ok(()) => sent.push(key.clone()),
-            // The others may do.
+            // The remaining keys may still succeed.
             Err(fail @ Fail::Said(_)) if !fail.line().starts_with("IOERR") => result = Err(fail),
             Err(fail) => return Err(fail),
         }
@@ -174,7 +173,7 @@ fn connect(parcel: &Parcel) -> Answer<TcpStream> {
     TcpStream::connect_timeout(&address, parcel.timeout).map_err(lost)
 }
 
-/// Says who sends, and for which database.
+/// Sets the timeouts, authenticates and selects the database.
 fn greeted(parcel: &Parcel, mut line: Line) -> Answer<Line> {
     let stream = line.get_mut();
     stream.set_read_timeout(Some(parcel.timeout)).map_err(not_written)?;
@@ -211,7 +210,8 @@ fn reply(from: &mut impl BufRead) -> Answer<()> {
 }
 
 impl Server {
-    /// Deletes keys that another server has now; gives those that were written since they were read.
+    /// Deletes migrated keys. Returns those that were kept, because they or the server's role changed
+    /// meanwhile.
     fn drop_migrated(
         &mut self,
         (db, space): (u8, u8),

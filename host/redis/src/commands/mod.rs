@@ -1,8 +1,9 @@
 //! The commands: a table of what each is and does.
 //!
-//! A group of commands is a file with a table `COMMANDS` and their functions. The files here hold the commands that need the
-//! server's state or its clients. The data commands are in [`nokv_redis_data::commands`]; they enter the [`Table`] through an
-//! adapter, and their modules are re-exported.
+//! A group of commands is a file with a table `COMMANDS` and their functions. The files here hold the
+//! commands that need the server's state or its clients. The data commands are in
+//! [`nokv_redis_data::commands`]; they enter the [`Table`] through an adapter, and their modules are
+//! re-exported.
 
 pub mod acl;
 pub mod checkpoint;

@@ -1,4 +1,4 @@
-//! Commands of replication: REPLICAOF, ROLE, WAIT, and what replicas say to their master.
+//! Replication commands, such as `REPLICAOF`, `ROLE`, `WAIT`, `REPLCONF` and `PSYNC`.
 
 use nokv_core::formats::redis::SYSTEM_MASTER;
 
@@ -124,7 +124,7 @@ fn waitaof(call: &mut Call<'_>) -> Answer<Reply> {
     if !(0..=1).contains(&local) || replicas < 0 {
         return Err(Fail::of("ERR value is out of range"));
     }
-    // The reply leaves when everything before it is durable.
+    // Hold the reply until all earlier writes are durable.
     let mut client = call.client.borrow_mut();
     client.needs_durable = client.needs_durable.max(call.keys.txn().backend().seq());
     drop(client);

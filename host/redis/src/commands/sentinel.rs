@@ -1,9 +1,9 @@
 //! `SENTINEL`: every server is its own Sentinel, for clients that are configured to ask one.
 //!
-//! 1. A gateway names itself as the master, and the other gateways as replicas and Sentinels. All of them serve all keys,
-//!    so they need not agree. A server that follows a master names that master.
-//! 2. A gateway that is cut off from its cluster names no master, so clients ask the next Sentinel. If it has named itself
-//!    before, it disconnects its clients after a while, because they ask again only then.
+//! 1. A gateway names itself as the master, and the other gateways as replicas and Sentinels. All of them
+//!    serve all keys, so they need not agree. A server that follows a master names that master.
+//! 2. A gateway that is cut off from its cluster names no master, so clients ask the next Sentinel. If it has
+//!    named itself before, it disconnects its clients after a while, because they ask again only then.
 //! 3. When a gateway leaves, the others publish `+switch-master` to their own subscribers.
 
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};

@@ -1,7 +1,7 @@
-//! Commands for whoever runs the server: durability, the end, the names of cluster mode.
+//! Administrative commands: persistence, shutdown, `MONITOR` and `CLUSTER`.
 //!
-//! Everything that was acknowledged is in the log; SAVE and its kin make it durable (sync), whatever `appendfsync` says, and write a
-//! file for others.
+//! Every acknowledged write is in the WAL. `SAVE` and `BGSAVE` sync it regardless of `appendfsync`, and
+//! export an RDB file.
 
 use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply, connection};
@@ -49,7 +49,7 @@ pub const COMMANDS: &[Command] = &[
         flags: ADMIN.and(Flags::KEYLESS),
         handler: |call| {
             save::sync(call);
-            // In a transaction it comes behind what that writes.
+            // Redis replies "scheduled" inside a transaction.
             let when = if call.in_exec { "scheduled" } else { "started" };
             Ok(Reply::Status(format!("Background append only file rewriting {when}").into()))
         },

@@ -33,19 +33,19 @@ const GROUPS: &[&[Command]] = &[
     transactions::COMMANDS,
 ];
 
-/// What is derived from a command once.
+/// A command with its precomputed metadata.
 pub struct Entry {
     /// The command.
     pub command: &'static Command,
-    /// Whose subcommand it is.
+    /// The parent, for a subcommand.
     pub parent: Option<&'static Command>,
     /// `get`, `config|get`.
     pub full: String,
     /// Its categories.
     pub categories: Categories,
-    /// Its place in lists that have one for each command.
+    /// The index in the table and in per-command arrays.
     pub index: usize,
-    /// The place where its calls count: Redis has DEBUG as one command.
+    /// The index under which calls are counted. As in Redis, all `DEBUG` subcommands share one.
     pub counted: usize,
     /// It may share a commit; see [`crate::server::pipeline`].
     pub is_plain: bool,
@@ -55,7 +55,7 @@ pub struct Entry {
 
 /// All commands by name.
 pub struct Table {
-    /// Places of commands in `entries`.
+    /// Indexes into `entries`.
     by_name: HashMap<&'static str, usize, BuildHasherDefault<NameHasher>>,
     /// Commands by name, each followed by its subcommands.
     entries: Vec<Entry>,
@@ -63,7 +63,7 @@ pub struct Table {
     data: Vec<Option<&'static data::Command>>,
 }
 
-/// FNV-1a: the names are a fixed few, so nobody can make them collide.
+/// FNV-1a. The set of names is fixed, so hash flooding is impossible.
 struct NameHasher(u64);
 
 impl Default for NameHasher {
@@ -91,7 +91,7 @@ impl Table {
     /// The longest name of a command, those of `rename-command` included.
     pub const NAME_BYTES_MAX: usize = 64;
 
-    /// The table.
+    /// Builds the table with the default names.
     pub fn new() -> Self {
         let mut all: Vec<&'static Command> =
             GROUPS.iter().flat_map(|group| group.iter()).chain(adapter::commands()).collect();
@@ -105,7 +105,8 @@ impl Table {
         table
     }
 
-    /// The table with other names for some commands: old and new, or nothing for none. It stays as long as the process.
+    /// The table after `rename-command`, given (old, new) pairs. An empty new name disables the command. The
+    /// table is leaked.
     pub fn renamed(names: &[(String, String)]) -> &'static Self {
         if names.is_empty() {
             return Self::shared();
@@ -147,7 +148,7 @@ impl Table {
         self.entries.get(entry.index)
     }
 
-    /// The table that all share.
+    /// The process-wide table with the default names.
     pub fn shared() -> &'static Self {
         &SHARED
     }
@@ -157,12 +158,12 @@ impl Table {
         &self.entries
     }
 
-    /// All of them, by name.
+    /// All top-level commands, sorted by name.
     pub fn all(&self) -> Vec<&'static Command> {
         self.entries.iter().filter(|entry| entry.parent.is_none()).map(|entry| entry.command).collect()
     }
 
-    /// The command of a name in any case.
+    /// Finds a command by name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&'static Command> {
         self.place_of(name).and_then(|at| self.entries.get(at)).map(|entry| entry.command)
     }
@@ -175,7 +176,7 @@ impl Table {
         self.by_name.get(std::str::from_utf8(lower).ok()?).copied()
     }
 
-    /// The command, or the subcommand, that `args` name, with whatever number of them.
+    /// Finds the command or subcommand of `args`, without checking the arity.
     pub fn named(&self, args: &[&[u8]]) -> Option<&Entry> {
         let at = self.place_of(args.first()?)?;
         let entry = self.entries.get(at)?;
@@ -186,10 +187,10 @@ impl Table {
         sub.or(Some(entry))
     }
 
-    /// The command, or the subcommand, that `args` call, with the right number of them.
+    /// Finds the command or subcommand of `args`, and checks the arity.
     ///
     /// # Errors
-    /// What Redis says: unknown, or a wrong number of arguments.
+    /// The command is unknown, or the number of arguments is wrong.
     pub fn resolve(&self, args: &[&[u8]]) -> Answer<&Entry> {
         let name = args.first().copied().unwrap_or_default();
         let place = self.place_of(name);

@@ -1,4 +1,4 @@
-//! Tips of `COMMAND INFO`: how a client of many servers sends a command, and puts the replies together.
+//! Command tips for `COMMAND INFO`: how a cluster client routes a command and merges the replies.
 
 const ALL_SHARDS: &str = "request_policy:all_shards";
 const ALL_NODES: &str = "request_policy:all_nodes";

@@ -1,4 +1,4 @@
-//! CLIENT TRACKING and what belongs to it: clients that cache keys, and are told when these change.
+//! Client-side caching commands: `CLIENT TRACKING`, `CACHING`, `GETREDIR` and `TRACKINGINFO`.
 
 use super::args::{integer, is};
 use super::{Answer, Call, Fail, Reply};
@@ -19,7 +19,7 @@ struct Options<'a> {
 /// `CLIENT TRACKING ON | OFF ...`
 ///
 /// # Errors
-/// What Redis says.
+/// The options are invalid or conflict with the current mode, or the store does not support tracking.
 pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     let options = options(call)?;
     let mode = call.args[2];
@@ -110,7 +110,8 @@ fn options<'a>(call: &Call<'a>) -> Answer<Options<'a>> {
     }
 }
 
-/// The prefixes that are given, none of which may begin with another one or with one of `old`; or the empty one.
+/// Checks that the given prefixes overlap neither each other nor those of `old`. Defaults to the empty
+/// prefix.
 fn prefixes(old: Option<&Mode>, given: &[&[u8]]) -> Answer<Names> {
     let error = |prefix: &[u8], what: &str, other: &[u8]| {
         let [prefix, other] = [prefix, other].map(String::from_utf8_lossy);
@@ -139,7 +140,7 @@ fn prefixes(old: Option<&Mode>, given: &[&[u8]]) -> Answer<Names> {
 /// `CLIENT CACHING YES | NO`
 ///
 /// # Errors
-/// What Redis says.
+/// The argument is invalid or does not match the tracking mode.
 pub fn caching(call: &mut Call<'_>) -> Answer<Reply> {
     let mut client = call.client.borrow_mut();
     let Some(tracks) = client.tracks.as_mut().filter(|t| matches!(t.mode, Mode::OptIn | Mode::OptOut)) else {

@@ -164,7 +164,7 @@ mod tests {
             }
             assert_eq!(bench.run("EXEC"), format!("[+OK {error} +OK]"), "{command:.30}");
             assert_eq!(bench.run("MGET x1 x2"), "[1 2]");
-            // Heads say what is there.
+            // The collection headers match the stored elements.
             for (line, reply) in [
                 ("SMEMBERS s", "[m]"),
                 ("HGETALL h", "[f v]"),

@@ -16,7 +16,7 @@ use super::Reply;
 pub struct Argument {
     /// Its name; empty for a group.
     pub name: String,
-    /// The word before it.
+    /// The keyword that precedes the argument.
     pub token: Option<String>,
     /// Its parts, if it is a block or a choice.
     pub parts: Vec<Argument>,
@@ -38,7 +38,7 @@ pub fn parse(usage: &str) -> Vec<Argument> {
     sequence(&words, &mut at)
 }
 
-/// Items up to a mark that ends them.
+/// Parses items up to a closing bracket or `|`.
 fn sequence(words: &[&str], at: &mut usize) -> Vec<Argument> {
     let mut items: Vec<Argument> = Vec::new();
     while let Some(word) = words.get(*at) {
@@ -78,7 +78,7 @@ fn group(words: &[&str], at: &mut usize) -> Argument {
         *at += 1;
         choices.push(sequence(words, at));
     }
-    // The mark that ends it.
+    // Skip the closing bracket.
     *at += 1;
     if choices.len() == 1 {
         return block(choices.pop().unwrap_or_default(), false);
@@ -98,7 +98,7 @@ fn block(mut parts: Vec<Argument>, is_multiple: bool) -> Argument {
     Argument { parts, is_multiple, ..Argument::default() }
 }
 
-/// `...`: what stands before it may come again.
+/// `...`: makes the preceding items repeatable.
 fn repeat(items: &mut Vec<Argument>) {
     let all = std::mem::take(items);
     items.push(block(all, true));
@@ -108,7 +108,7 @@ fn is_token(name: &str) -> bool {
     name.bytes().any(|b| b.is_ascii_uppercase()) && !name.bytes().any(|b| b.is_ascii_lowercase())
 }
 
-/// A word and the names behind it are one argument.
+/// Merges each keyword and the names after it into one argument.
 fn with_tokens(items: Vec<Argument>) -> Vec<Argument> {
     let mut out: Vec<Argument> = Vec::new();
     let mut items = items.into_iter().peekable();
@@ -142,7 +142,7 @@ impl Argument {
         if self.parts.is_empty() || self.is_choice { 1 } else { self.parts.len() }
     }
 
-    /// Is it a repetition of these?
+    /// Returns whether this argument repeats `before`.
     fn is_again(&self, before: &[Self]) -> bool {
         let names = |arguments: &[Self]| {
             arguments.iter().map(|a| (a.name.clone(), a.parts.clone())).collect::<Vec<_>>()

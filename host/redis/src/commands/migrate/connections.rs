@@ -1,7 +1,7 @@
-//! Connections to other servers that MIGRATE keeps for its next keys, as it mostly has many of them to send.
+//! The connection pool of `MIGRATE`, which is usually called many times in a row.
 //!
-//! A connection is used again only for the same server and the same user. The other end may have closed it: who takes one says
-//! something harmless first.
+//! A connection is reused only for the same server and credentials. The peer may have closed it, so send an
+//! idempotent command first.
 
 use std::io::BufReader;
 use std::net::TcpStream;
@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// Connections that are kept, at most.
+/// Maximum pooled connections.
 const KEPT_MAX: usize = 64;
-/// One that is not used for so long is closed.
+/// The idle timeout.
 const IDLE: Duration = Duration::from_secs(10);
 
-/// Where a connection leads, and as whom.
+/// A server address with credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
     /// A name or an address.
@@ -25,10 +25,10 @@ pub struct Target {
     pub login: Vec<Vec<u8>>,
 }
 
-/// A connection, with what came from it.
+/// A connection with its read buffer.
 pub type Line = BufReader<TcpStream>;
 
-/// Those that nobody uses now, the latest last.
+/// Idle connections, the most recently used last.
 #[derive(Debug, Default)]
 pub struct Connections(Mutex<Vec<(Target, Instant, Line)>>);
 
@@ -37,14 +37,14 @@ impl Connections {
         self.0.lock()
     }
 
-    /// Takes one that leads there.
+    /// Takes a pooled connection to `target`, if any.
     pub fn take(&self, target: &Target) -> Option<Line> {
         let mut kept = self.kept();
         let at = kept.iter().rposition(|(of, ..)| of == target)?;
         Some(kept.remove(at).2)
     }
 
-    /// Keeps one that was used at `now`.
+    /// Returns a connection to the pool, evicting the oldest if it is full.
     pub fn keep(&self, target: Target, now: Instant, line: Line) {
         let mut kept = self.kept();
         if kept.len() == KEPT_MAX {
@@ -53,12 +53,12 @@ impl Connections {
         kept.push((target, now, line));
     }
 
-    /// Closes those that were not used for a while.
+    /// Closes connections that have reached the idle timeout.
     pub fn close_idle(&self, now: Instant) {
         self.kept().retain(|(_, used, _)| now.saturating_duration_since(*used) < IDLE);
     }
 
-    /// How many there are.
+    /// The number of pooled connections.
     pub fn count(&self) -> usize {
         self.kept().len()
     }
