@@ -29,7 +29,7 @@ pub(crate) struct Trace {
     pub(crate) origin: Origin,
 }
 
-/// See the module.
+/// The statistics, traces and log lines recorded by one attempt.
 #[derive(Default)]
 pub(crate) struct Journal {
     /// Record every command for `MONITOR`.

@@ -72,7 +72,7 @@ impl<'r> Request<'r> {
     }
 }
 
-/// See the module.
+/// Runs units in an open transaction.
 pub(crate) struct Executor<'e> {
     pub(crate) keys: &'e mut Keyspace,
     pub(crate) session: &'e mut Session,
@@ -153,7 +153,7 @@ impl Executor<'_> {
         result
     }
 
-    /// Runs a command, and notes what replicas are to run in its place.
+    /// Runs a command and records its replication form.
     fn replicated(
         &mut self,
         entry: &Entry,

@@ -10,7 +10,7 @@ use crate::scripts::Scripts;
 
 const USERS_MAX: usize = 16;
 
-/// See the module.
+/// The script and user caches of a worker or leader.
 pub(crate) struct Runtime {
     pub(crate) scripts: Scripts,
     users: Vec<(Args, Rc<User>)>,

@@ -1,4 +1,5 @@
-//! Where a unit runs: on the connection thread, with the server's state, or detached from it, on a worker or at a leader.
+//! Where a unit runs: on the connection thread, with the server's state, or detached from it, on a worker or
+//! at a leader.
 
 use std::cell::Cell;
 use std::sync::atomic::AtomicBool;
@@ -22,7 +23,7 @@ use crate::store::effects::Listeners;
 /// Outside the server, the copies of a message may take this much. The server checks larger ones against its limits.
 const FAN_OUT_BYTES_MAX: usize = 16 << 20;
 
-/// See the module.
+/// Where a unit runs.
 pub(crate) enum Site<'s> {
     Server(&'s mut State, &'s ClientRef),
     Detached(Detached<'s>),
