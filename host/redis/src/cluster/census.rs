@@ -1,5 +1,6 @@
-//! The numbers of keys for `INFO keyspace` on a cluster. Many programs write there, so no gateway can keep them: a worker
-//! counts at a snapshot. `INFO` waits briefly for a small count, and otherwise shows the last result.
+//! Key counts for `INFO keyspace` on a cluster. There are many writers, so no gateway can maintain the
+//! counts; a worker scans a snapshot instead. `INFO` waits briefly for it, and otherwise shows the last
+//! result.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ const TIMES: u64 = 20;
 pub(crate) struct Count {
     pub(crate) keys: u64,
     pub(crate) expiring: u64,
-    /// The mean of the milliseconds that the expiring keys have left.
+    /// The mean TTL of the expiring keys.
     pub(crate) mean_ttl_ms: u64,
 }
 

@@ -25,9 +25,10 @@ use crate::store::backend::{self, Backend};
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
-/// The replies of a batch that writes are stored. A read with a longer reply ends it, and comes again in a batch of reads.
+/// The replies of a batch that writes are stored. A read with a longer reply ends it, and comes again in a
+/// batch of reads.
 const STORED_READ_BYTES_MAX: usize = 128;
-/// Room for a reply, so that a usual one is encoded without growing its buffer.
+/// Initial reply capacity, enough for a typical reply.
 const REPLY_BYTES: usize = 120;
 /// The memory of one unit, including its scripts.
 const UNIT_BYTES_MAX: usize = 4 << 20;
@@ -37,7 +38,7 @@ const REPORT_BYTES_MAX: usize = 1 << 20;
 /// units.
 const UNIT_SLICES_MAX: u32 = 8;
 const REQUEST_SLICES_MAX: u32 = 16;
-/// What an item of a report takes beside its bytes, about.
+/// Approximate overhead per report item.
 const ITEM_BYTES: usize = 16;
 
 /// What a region must hold for its leader to run a command.
@@ -45,7 +46,7 @@ const ITEM_BYTES: usize = 16;
 pub enum Needs {
     /// The keys.
     Keys,
-    /// Also their elements, or their rows in the order of expiry.
+    /// Also their elements, or their expiry index entries.
     Elements,
 }
 
@@ -79,7 +80,8 @@ impl Runner {
         (self.slices, self.report_bytes) = (0, 0);
     }
 
-    /// Runs the units of a batch at the time `now`, for as long as `has_room` says so. New collections get one of `numbers`.
+    /// Runs the units of a batch at the time `now`, for as long as `has_room` says so. New collections get
+    /// one of `numbers`.
     pub fn run_units(
         &mut self,
         batch: &UnitBatch,

@@ -1,9 +1,10 @@
-//! The other servers of a cluster: what this one tells them, and what it does with their news.
+//! Messaging between the gateways of a cluster: member info, Pub/Sub and wake-ups.
 //!
-//! 1. News only makes blocked clients, swaps and expiry prompt. The store has the truth, and is asked from time to time as well:
-//!    a server may die between its commit and its news.
-//! 2. A server removes the keys to which it gave an expiry, and those that it finds on the way. When one is gone, all look anew.
-//! 3. A server without requests and blocked clients reads the store once in [`EXPIRIES_EVERY`].
+//! 1. Bus events only reduce the latency of wake-ups, swaps and expiry. The store is authoritative and is
+//!    also polled, because a gateway may crash between a commit and its event.
+//! 2. A gateway expires the keys whose TTL it set, and any others that it finds meanwhile. When a gateway
+//!    leaves, all others rescan.
+//! 3. A gateway without requests or blocked clients reads the store once per [`EXPIRIES_EVERY`].
 
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -25,15 +26,15 @@ use crate::server::exec::Server;
 use crate::server::state::State;
 use crate::store::effects::{Class, Listeners};
 
-/// How often the store is asked for the keys of blocked clients: while news arrives, and while it does not.
+/// Polling intervals for the keys of blocked clients, with and without a working message bus.
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const ASK_WITHOUT_NEWS: Duration = Duration::from_millis(90);
 /// Keys of blocked clients that are read at a time.
 const WAITING_AT_ONCE: usize = 32;
-/// How often the expiries of all servers are looked at.
+/// The interval between scans for expiries set by any gateway.
 const EXPIRIES_EVERY: Duration = Duration::from_secs(60);
 
-/// What a server on a cluster knows beside its own state.
+/// A gateway's cluster-related state.
 pub(crate) struct Others {
     pub(crate) cluster: Arc<dyn Cluster>,
     pub(crate) census: Census,
@@ -49,14 +50,14 @@ pub(crate) struct Others {
     /// The first address that it listens at.
     bound: Option<IpAddr>,
     own: Card,
-    /// `None` while no news arrives.
+    /// The member info of the other gateways; `None` while the message bus is down.
     cards: Option<Vec<Card>>,
-    /// When the store was last asked for each of these; `None`: it is due.
+    /// When blocked keys and expiries were last polled. `None` forces a poll.
     waiting_asked: Option<u64>,
     expiries_asked: Option<u64>,
 }
 
-/// Is it time? Then the next period begins.
+/// Returns whether the interval has elapsed, and restarts it if so.
 fn is_due(last: &mut Option<u64>, now_ms: u64, every: Duration) -> bool {
     let is_due = last.is_none_or(|last| Duration::from_millis(now_ms - last) >= every);
     if is_due {
@@ -66,7 +67,7 @@ fn is_due(last: &mut Option<u64>, now_ms: u64, every: Duration) -> bool {
 }
 
 impl Others {
-    /// What the others say about themselves.
+    /// The member info of the other gateways.
     pub(super) fn cards(&self) -> &[Card] {
         self.cards.as_deref().unwrap_or_default()
     }
@@ -89,8 +90,8 @@ impl Others {
     }
 }
 
-/// Joins the other servers, and takes their news from then on. It waits to hear who is there, until `timeout` ends.
-/// Then it loads the shared state, without which no client may be served.
+/// Joins the message bus and spawns its receiver. Waits for the member list until `timeout` completes, then
+/// loads the shared state, which is required before serving clients.
 pub(crate) async fn join(
     shared: Rc<Shared>,
     cluster: Arc<dyn Cluster>,
@@ -128,7 +129,7 @@ pub(crate) async fn join(
         loop {
             let heard = cluster.hear().await;
             shared.server.borrow_mut().hear(heard);
-            // Subscribers send what they got.
+            // Let subscriber connections flush their messages.
             tokio::task::yield_now().await;
         }
     });
@@ -136,7 +137,7 @@ pub(crate) async fn join(
 }
 
 impl State {
-    /// Tells the others if something on this server's card has changed.
+    /// Publishes this gateway's member info if it has changed.
     pub(crate) fn introduce(&mut self) {
         let Some(others) = &mut self.others else { return };
         let bound = others.bound.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string());
@@ -150,7 +151,7 @@ impl State {
         };
         if card != others.own {
             others.cluster.introduce(&card);
-            // The others report no writes until they have the card.
+            // Poll now: other gateways report no writes until they receive this member info.
             (others.own, others.waiting_asked) = (card, None);
         }
     }
@@ -162,12 +163,12 @@ impl State {
         cards.fold(Class(self.config.notify.0 | stored), |all, card| Class(all.0 | card.events.0))
     }
 
-    /// May a client of any server be waiting for keys?
+    /// Returns whether any gateway may have a blocked client.
     pub(crate) fn has_blocked(&self) -> bool {
         !self.common.waiting.is_empty() || self.others.as_ref().is_some_and(Others::block)
     }
 
-    /// May a client of any server be blocked by the time that a write which is sent now commits?
+    /// Returns whether any gateway may have a blocked client by the time a write sent now commits.
     pub(crate) fn may_have_blocked(&self) -> bool {
         self.has_blocked() || self.others.as_ref().is_some_and(|others| others.own.blocks)
     }
@@ -199,7 +200,7 @@ impl State {
         self.others.as_ref().map_or(0, |others| others.shared.version)
     }
 
-    /// Sends a message to the subscribers of all servers; gives the number of those here.
+    /// Publishes a message on all gateways. Returns the number of local subscribers.
     pub(crate) fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
         if let Some(others) = &self.others {
             others.cluster.tell(News::Message(to, channel.to_vec(), message.to_vec()));
@@ -207,7 +208,7 @@ impl State {
         self.deliver(to, channel, message)
     }
 
-    /// Keys were written: clients of all servers that wait for them try again.
+    /// Wakes the clients blocked on these keys, on all gateways.
     pub(crate) fn wake(&self, keys: Vec<(u8, Vec<u8>)>) {
         if let Some(others) = self.others.as_ref().filter(|others| others.block()) {
             keys.iter().for_each(|(db, key)| others.cluster.tell(News::Written(*db, key.clone())));
@@ -263,7 +264,7 @@ impl Server {
         self.state.poll_shared_state();
     }
 
-    /// At each tick: asks the store for what no news may have told.
+    /// Periodic cluster work: polls the store for changes whose events may have been lost.
     pub(crate) fn look_at_others(&mut self) {
         let is_busy = self.is_busy();
         self.state.poll_shared_state();

@@ -11,7 +11,7 @@ use super::route::within;
 use crate::fail::{Answer, Fail};
 use crate::server::dispatch::Task;
 
-/// See the module.
+/// Coalesces concurrent requests for a background read.
 #[derive(Default)]
 pub(super) struct Refresh {
     /// The callers of the next run.

@@ -2,10 +2,14 @@
 //!
 //! | units | route | rounds |
 //! |---|---|---|
-//! | their declared keys lie in one region | [leader](super::forward) | timestamp, leader; at once for reads of a rarely written region |
-//! | keys in several regions, key scans, server commands, or a leader has declined | [transaction](super::transaction) | timestamp, reads, commit |
+//! | their declared keys lie in one region | [leader](super::forward) | timestamp, leader |
+//! | several regions, key scans, server commands, or declined by a leader | [transaction] | timestamp, reads, commit |
 //! | a pipeline of single commands that jumps between regions | one transaction for up to [`SHARED_MAX`] | as above |
 //! | `INFO`, `TIME` and others that show the cluster's state | inline, after a short wait for fresh state | timestamp |
+//!
+//! For reads of a rarely written region, the timestamp and leader rounds run concurrently.
+//!
+//! [transaction]: super::transaction
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,8 +34,8 @@ pub(super) const SHARED_MAX: usize = 128;
 pub(super) const SHARED_BYTES_MAX: usize = 64 << 10;
 /// A run of this many commands for one leader is cheaper than its share of a transaction.
 const RUN_MIN: usize = 32;
-/// After contention, a connection sends this many units without sharing a transaction. Leaders run commands on a hot key
-/// back to back, while transactions would take turns for several rounds each.
+/// After contention, a connection sends this many units without sharing a transaction. Leaders run commands
+/// on a hot key back to back, while transactions would take turns for several rounds each.
 pub(super) const UNSHARED: usize = 512;
 /// How long a unit waits for other units of this gateway that own its keys. Their region may be down.
 pub(super) const OWNER_WAIT_MS: u64 = 250;

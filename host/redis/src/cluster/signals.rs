@@ -16,7 +16,7 @@ use super::memory::Size;
 use crate::server::exec::Server;
 use crate::server::state::State;
 
-/// See the module.
+/// A message between gateways.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Signal {
     Flushed(u64),

@@ -1,7 +1,8 @@
-//! What clients in Redis Cluster mode are told. Slots have nothing to do with regions: every server answers for every key.
+//! The topology reported to Redis Cluster clients. Slots are unrelated to regions: every gateway serves every
+//! key.
 //!
-//! 1. A server calls itself the master of all slots, and the other servers its replicas. So a client that asks all masters, as
-//!    for `SCAN`, gets each key once, and it knows where to go when the server dies.
+//! 1. A server calls itself the master of all slots, and the other servers its replicas. So a client that
+//!    asks all masters, as for `SCAN`, gets each key once, and it knows where to go when the server dies.
 //! 2. The slots are two shards with the same addresses, because `redis-benchmark` refuses a cluster of one master.
 
 use std::net::{IpAddr, SocketAddr};
@@ -74,7 +75,7 @@ pub(crate) fn servers(call: &Call<'_>, cards: &[Card]) -> (Address, Vec<Address>
     for card in cards {
         let port = if client.is_tls { card.tls_port } else { card.port };
         let is_hidden = !client.is_local() && card.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-        // After a restart the old card of an address stays for a moment.
+        // After a restart, the old member info for the same address lingers briefly.
         let is_listed =
             others.iter().chain([&own]).any(|known| (&known.host, known.port) == (&card.host, port));
         if port != 0 && !card.host.is_empty() && !is_hidden && !is_listed {
@@ -197,7 +198,8 @@ fn info(shards: &[Shard]) -> Reply {
     )
 }
 
-/// Shows up to `most` keys of the slot that the command names; gives their number. It walks over all keys, as `KEYS` does.
+/// Passes up to `most` keys of the requested slot to `take` and returns their number. Scans all keys, as
+/// `KEYS` does.
 fn keys_in_slot(call: &Call<'_>, most: u64, mut take: impl FnMut(&[u8])) -> Answer<u64> {
     let slot = parse_integer(call.args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
     let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOTS).ok_or(Fail::of("ERR Invalid slot"))?;

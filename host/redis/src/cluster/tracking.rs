@@ -1,12 +1,12 @@
-//! `CLIENT TRACKING` on a cluster. While any of its clients tracks, a gateway follows the cluster's change feed. So it sees
-//! every write, whoever made it and whatever became of that writer.
+//! `CLIENT TRACKING` on a cluster. While any of its clients tracks, a gateway follows the cluster's change
+//! feed. So it sees every write, whoever made it and whatever became of that writer.
 //!
-//! 1. Units of tracking clients, and writes of tracked keys, run as transactions, whose timestamps the gateway knows. Their
-//!    invalidations leave at once, and the feed's copy of them is skipped.
+//! 1. Units of tracking clients, and writes of tracked keys, run as transactions, whose timestamps the
+//!    gateway knows. Their invalidations leave at once, and the feed's copy of them is skipped.
 //! 2. The feed may deliver a change while an older read of that key is in flight. The gateway remembers recent changes,
 //!    and invalidates such a key right after the reply.
-//! 3. If the feed fails or lags by [`LAG_MS_MAX`], all caches are flushed. Until it works again, every read is invalidated
-//!    right after its reply.
+//! 3. If the feed fails or lags by [`LAG_MS_MAX`], all caches are flushed. Until it works again, every read
+//!    is invalidated right after its reply.
 //! 4. A key that was read with an expiry is invalidated at that time, even if it is deleted later.
 
 use std::collections::{BTreeSet, HashMap};
@@ -177,7 +177,7 @@ impl Task {
         }
     }
 
-    /// Reads the feed up to now. A new feed begins behind `after`, or else now.
+    /// Reads the feed up to the present. A new feed starts after `after`, or at the current timestamp.
     async fn poll_changes(
         &self,
         router: &dyn Router,

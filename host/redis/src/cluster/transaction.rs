@@ -4,8 +4,9 @@
 //! ```text
 //! own the keys -> timestamp and declared keys, shared with other clients -> run -> commit on a worker -> publish
 //! ```
-//! 1. Small commands run on the connection thread, against the rows fetched so far. If rows are missing, all of them are
-//!    fetched in one round and the commands run again. So a pipeline shares its dependent reads too.
+//! 1. Small commands run on the connection thread, against the rows fetched so far. If rows are missing, all
+//!    of them are fetched in one round and the commands run again. So a pipeline shares its dependent reads
+//!    too.
 //! 2. Scripts, transactions and large commands run on a worker, whose reads block.
 //! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
 
@@ -188,7 +189,7 @@ impl Task {
                 keys.txn().leave_traces(true);
                 keys.set_budget(state.budget(client, !needs_server));
                 let mut execution = state.execution(&keys, client, false);
-                // The master of a replica says when a key goes.
+                // On a replica, only the master expires keys.
                 let expired =
                     if state.is_replica() { Ok(()) } else { delete_expired_watches(&mut keys, &units[0]) };
                 let answers = expired.and_then(|()| {

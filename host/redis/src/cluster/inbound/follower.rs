@@ -1,5 +1,6 @@
-//! The task that every gateway runs while the cluster has a master. It watches the lease, and follows the master when it
-//! gets the lease. It gives the lease up with its connection, so a gateway that cannot log in does not keep others out.
+//! The task that every gateway runs while the cluster has a master. It watches the lease, and follows the
+//! master when it gets the lease. It gives the lease up with its connection, so a gateway that cannot log in
+//! does not keep others out.
 
 use std::convert::Infallible;
 use std::rc::Rc;

@@ -1,5 +1,6 @@
-//! Adds the keys of a dump to a cluster, while its clients go on. It holds the writer's lease, so there is one import at
-//! a time, and none while the cluster follows a master. It deletes no other keys, so it can be repeated.
+//! Adds the keys of a dump to a cluster, while its clients go on. It holds the writer's lease, so there is
+//! one import at a time, and none while the cluster follows a master. It deletes no other keys, so it can be
+//! repeated.
 
 use std::io::Read;
 use std::sync::Arc;

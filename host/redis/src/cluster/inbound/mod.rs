@@ -13,15 +13,15 @@
 //!
 //! | step | if the gateway dies after it |
 //! |---|---|
-//! | a. `REPLICAOF` commits the role | Gateways refuse writes and expire no keys. The data is as before. Another one does b |
+//! | a. `REPLICAOF` commits the role | Gateways refuse writes and expiry; data is unchanged. Another does b |
 //! | b. take the lease; this fences the previous writer | Another one does b when the lease is not renewed |
-//! | c. without a usable position: receive and check a dump, in a file without a name | The same; no file is left |
-//! | d. commit `is_partial` and delete the position | Gateways answer `LOADING` and refuse the cutover. The next writer does c |
+//! | c. without a usable position: receive and check a dump in an unlinked file | The same; no file is left |
+//! | d. commit `is_partial` and delete the position | `LOADING`, and no cutover. The next writer does c |
 //! | e. delete all keys and store the dump, in many commits | As d |
 //! | f. clear `is_partial` and store the position | The next writer continues there, or does c if the master cannot |
-//! | g. commit a batch of commands with its position, provided that the old position is still stored | As f. A batch is applied once |
+//! | g. commit a batch with its position, if the old position is still stored | As f. A batch is applied once |
 //! | h. a batch with a flush, which takes many commits, does d in its first commit and f after its last | As d |
-//! | i. `REPLICAOF NO ONE` deletes the role, the lease and the position | The cluster takes writes, and the writer is fenced |
+//! | i. `REPLICAOF NO ONE` deletes role, lease and position | The cluster takes writes; the writer is fenced |
 //!
 //! An import takes the lease as in b, and deletes nothing. It replaces each key of its dump atomically.
 

@@ -18,7 +18,8 @@ use crate::server::exec::Server;
 use crate::server::state::State;
 use crate::store::backend::Table;
 
-/// How long a way in waits to learn the releases. A gateway that has stopped stays listed for a few seconds, too.
+/// How long `REPLICAOF` or an import waits to learn the members' releases. A stopped gateway also stays
+/// listed for a few seconds.
 pub(super) const RELEASES_WAIT_MS: u64 = 8000;
 pub(super) const RELEASES_POLL_MS: u64 = 50;
 
@@ -73,8 +74,8 @@ pub(crate) fn stop(call: &mut Call<'_>, is_forced: bool) -> Answer<Reply> {
 }
 
 impl Gateway {
-    /// Applies the setting `replicaof`, unless the cluster has followed that master before. Otherwise a restart after the
-    /// cutover would replace all data with that of the old master.
+    /// Applies the setting `replicaof`, unless the cluster has followed that master before. Otherwise a
+    /// restart after the cutover would replace all data with that of the old master.
     pub(crate) async fn apply_setting(&self, master: (String, u16)) -> Answer<()> {
         let key = followed_key(&master);
         let known = key.clone();
@@ -153,7 +154,7 @@ impl State {
 impl Server {
     /// Takes the role from newly loaded rows of the shared state.
     pub(in crate::cluster) fn apply_role(&mut self, rows: &BTreeMap<Vec<u8>, Vec<u8>>) {
-        // With a damaged row it is not known what the keys are worth.
+        // If the row is corrupt, assume that the data is partial.
         let damaged = |_| Role { master: (String::new(), 0), is_partial: true };
         let role = rows.get(ROLE).map(|row| Role::decode(row).unwrap_or_else(damaged));
         let state = &mut self.state;

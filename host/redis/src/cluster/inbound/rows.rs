@@ -26,10 +26,10 @@ pub(super) const ROLE: &[u8] = b"shared/master";
 pub(super) const LEASE: &[u8] = b"writer";
 const STATUS: &[u8] = b"writer-status";
 
-/// How often a writer renews its lease, and how often others look at it.
+/// The interval at which the writer renews its lease and others poll it.
 pub(super) const POLL_MS: u64 = 500;
-/// A lease is free after this many looks without a renewal. Looks are counted instead of time, so that an outage of the
-/// cluster does not end a lease.
+/// A lease is free after this many polls without a renewal. Counting polls instead of time keeps a cluster
+/// outage from expiring it.
 const POLLS_MAX: u32 = 10;
 
 const LINKS: [LinkState; 4] = [LinkState::Down, LinkState::Connecting, LinkState::Syncing, LinkState::Up];
@@ -38,7 +38,7 @@ const LINKS: [LinkState; 4] = [LinkState::Down, LinkState::Connecting, LinkState
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Role {
     pub(super) master: (String, u16),
-    /// The keys are no state that the master ever had.
+    /// The data is incomplete: it matches no state of the master.
     pub(super) is_partial: bool,
 }
 
@@ -81,7 +81,7 @@ impl Lease {
     }
 }
 
-/// What the writer last said about its connection.
+/// The link status last reported by the writer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Status {
     pub(super) link: LinkState,
@@ -273,7 +273,7 @@ pub(crate) fn check_complete(view: &dyn View) -> Answer<()> {
     Ok(())
 }
 
-/// Finds out from successive looks whether a lease is free.
+/// Detects a free or expired lease from successive polls.
 #[derive(Default)]
 pub(super) struct Watch {
     last: Rows,

@@ -1,9 +1,9 @@
 //! Decodes a master's stream, and applies many of its commands in one transaction.
 //!
 //! 1. A batch ends only between the master's transactions, and commits with its position.
-//! 2. Commands run at a time before all expiries: the master says when a key goes.
-//! 3. A batch first runs without blocking, and all rows that it missed are fetched in one round. So its round trips grow
-//!    with the depth of its reads, not with the number of its commands.
+//! 2. Commands run at time 0, when nothing has expired: only the master expires keys.
+//! 3. A batch first runs without blocking, and all rows that it missed are fetched together. So its round
+//!    trips grow with the depth of its reads, not with the number of its commands.
 //! 4. Any error stops the stream before that command or transaction.
 
 use std::rc::Rc;
@@ -105,7 +105,7 @@ impl Decoder {
 pub(super) struct Context {
     /// The position that the cluster must have.
     pub(super) from: Followed,
-    /// The master's history, which a partial sync may have renamed.
+    /// The master's replication id, which a partial resync may have changed.
     pub(super) history: [u8; 40],
     pub(super) settings: Settings,
     pub(super) listened: Class,
@@ -197,8 +197,8 @@ impl<'c> Runner<'c> {
         Ok(Self { state, client: ClientRef::new(client.into()), context })
     }
 
-    /// Runs the units from the start of the transaction, and returns the selected database. A trial goes on after errors
-    /// to find all missing rows, and leaves out the commands that change the server's state.
+    /// Runs the units from the start of the transaction, and returns the selected database. A trial goes on
+    /// after errors to find all missing rows, and leaves out the commands that change the server's state.
     fn run(&mut self, keys: &mut Keyspace, units: &[Unit], is_trial: bool) -> Answer<u8> {
         keys.begin(0);
         (keys.effects().listened, keys.effects().is_watched) = (self.context.listened, true);

@@ -33,8 +33,9 @@ const FIRST_KEYS: u64 = 16;
 const KEYS_MAX: u64 = 512;
 /// After this many transactions in a row whose keys could not be evicted, the data counts as full.
 const MISSES_MAX: u32 = 8;
-/// The feed does not show when garbage collection drops the expired key of another program. So the data is scanned again
-/// after this time, or after [`RESCAN_FACTOR`] times the duration of the last scan if that is longer.
+/// The feed does not show when garbage collection drops the expired key of another program. So the data is
+/// scanned again after this time, or after [`RESCAN_FACTOR`] times the duration of the last scan if that is
+/// longer.
 const RESCAN_MS: u64 = 600_000;
 const RESCAN_FACTOR: u64 = 1000;
 

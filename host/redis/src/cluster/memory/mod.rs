@@ -5,13 +5,15 @@
 //! evictor   measures the data, and evicts
 //! victims   chooses the keys
 //! ```
-//! One gateway, the *evictor*, follows the change feed, and so knows the exact size at each timestamp. It publishes that
-//! size on the message bus. Nothing is stored.
+//! One gateway, the *evictor*, follows the change feed, and so knows the exact size at each timestamp. It
+//! publishes that size on the message bus. Nothing is stored.
 //!
-//! 1. A gateway that has heard no evictor for [`SILENT_MS`] becomes one, and goes on from the last size. Of two, the one
-//!    without a size gives way, or else the one with the higher id. Until then they may evict more than necessary.
-//! 2. A gateway adds what it has admitted to the last size. If that exceeds the limit by [`ALLOWANCE_PARTS`], its commands
-//!    wait for a current size. So writers cannot outrun eviction, and no command is refused by an outdated size.
+//! 1. A gateway that has heard no evictor for [`SILENT_MS`] becomes one, and goes on from the last size. Of
+//!    two, the one without a size gives way, or else the one with the higher id. Until then they may evict
+//!    more than necessary.
+//! 2. A gateway adds what it has admitted to the last size. If that exceeds the limit by [`ALLOWANCE_PARTS`],
+//!    its commands wait for a current size. So writers cannot outrun eviction, and no command is refused by
+//!    an outdated size.
 //! 3. While the size makes no progress, as when a region is down, nothing waits and the last verdict holds.
 
 use std::rc::Rc;
@@ -82,11 +84,12 @@ pub(super) struct Memory {
     signal_ms: Option<u64>,
     progress_ms: u64,
     advanced: Rc<Notify>,
-    /// The bytes that this gateway has ever admitted: in all, until the last size arrived, and those that the size includes.
+    /// The bytes that this gateway has ever admitted: in all, until the last size arrived, and those that the
+    /// size includes.
     admitted: u64,
     admitted_before: u64,
     included: u64,
-    /// Each of them may have admitted as much as this one.
+    /// The number of other gateways. Each is assumed to admit as much as this one.
     other_gateways: u64,
     /// Set while this gateway is the evictor.
     evictor: Option<Rc<Evictor>>,
@@ -243,8 +246,8 @@ impl Task {
         Ok(())
     }
 
-    /// Returns how many of `units` may run now, at least one, or why the first one is refused. `is_full` is kept between
-    /// calls, so that the refusals of a pipeline share one wait.
+    /// Returns how many of `units` may run now, at least one, or why the first one is refused. `is_full` is
+    /// kept between calls, so that the refusals of a pipeline share one wait.
     pub(super) async fn admit_growth(
         &self,
         router: &dyn Router,

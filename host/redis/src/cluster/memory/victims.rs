@@ -1,9 +1,9 @@
 //! Chooses the keys to evict on a cluster.
 //!
-//! The evictor walks over the keys round and round, as an embedded server does, and samples `maxmemory-samples` keys for each
-//! victim. Every gateway records the uses of its own clients, so the evictor asks all of them about its candidates. A key
-//! is as warm as at the gateway that has used it most. Cold keys that were not needed stay in a pool, so that a stretch
-//! of warm keys is passed over.
+//! The evictor walks over the keys round and round, as an embedded server does, and samples
+//! `maxmemory-samples` keys for each victim. Every gateway records the uses of its own clients, so the
+//! evictor asks all of them about its candidates. A key is as warm as at the gateway that has used it most.
+//! Cold keys that were not needed stay in a pool, so that a stretch of warm keys is passed over.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -45,7 +45,7 @@ pub(super) struct Victims {
     pool: Vec<Candidate>,
 }
 
-/// The question to the other gateways that is under way.
+/// The pending coldness query to the other gateways.
 pub(super) struct Poll {
     id: u64,
     coldness: Vec<u64>,
@@ -59,7 +59,8 @@ impl Poll {
     }
 }
 
-/// Reads up to `count` keys from `position` on, each with its expiry if the policy needs one. Returns the next position too.
+/// Reads up to `count` keys from `position` on, each with its expiry if the policy needs one. Returns the
+/// next position too.
 fn sample(
     transaction: &Arc<dyn Transaction>,
     policy: Policy,

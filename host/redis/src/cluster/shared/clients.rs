@@ -58,7 +58,7 @@ impl State {
             })
     }
 
-    /// Takes back an `AUTH` inside a transaction that has had no effect. `user` is the client's user before it.
+    /// Rolls back an `AUTH` inside a transaction that did not commit. `user` is the client's previous user.
     pub(in crate::cluster) fn restore_login(&self, client: &ClientRef, user: Option<&Rc<User>>) {
         let mut client = client.borrow_mut();
         if let Some(name) = user.filter(|_| client.close.is_none()).map(|user| &user.name) {

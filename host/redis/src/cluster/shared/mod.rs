@@ -14,8 +14,8 @@
 //!
 //! | step of a change | if the gateway dies after it |
 //! |---|---|
-//! | a. commit the rows and the guard | The change was not acknowledged. It takes effect everywhere when any gateway next reads the guard, which announces it |
-//! | b. announce the version, and notify idle gateways on the message bus | Every unit that begins later sees the change |
+//! | a. commit rows and guard | Unacknowledged; applies everywhere once any gateway reads and announces the guard |
+//! | b. announce the version, and notify idle gateways on the message bus | Every later unit sees the change |
 //! | c. reply | |
 //!
 //! Gateways of earlier releases write no guard, and their nodes keep no version. So a gateway with requests also reads
@@ -162,8 +162,8 @@ impl Task {
         })
     }
 
-    /// Waits at most `wait_ms` for all changes that were acknowledged before now, and [`LOAD_WAIT_MS`] more if there are
-    /// any. Returns whether it has them.
+    /// Waits at most `wait_ms` for all changes that were acknowledged before now, and [`LOAD_WAIT_MS`] more
+    /// if there are any. Returns whether it has them.
     pub(super) async fn update_shared_state(&self, router: &dyn Router, wait_ms: u64) -> bool {
         let synchronize = self.with_shared_state(|shared| shared.synchronize.clone());
         let work = async |task: Self| {
@@ -178,7 +178,8 @@ impl Task {
         if synchronize.run_briefly(self, router, wait_ms, work).await {
             return true;
         }
-        // The cluster has answered with a newer version, so the cache is known to be wrong, and a load is worth more time.
+        // The cluster has answered with a newer version, so the cache is known to be wrong, and a load is
+        // worth more time.
         let (load, version) = self.with_shared_state(|shared| (shared.load.clone(), shared.version));
         version < router.shared_version()
             && load.run_briefly(self, router, LOAD_WAIT_MS, Self::load_shared_state).await

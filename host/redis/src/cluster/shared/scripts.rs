@@ -1,11 +1,13 @@
-//! The script cache of a cluster. Each gateway compiles only the scripts that it needs, and looks up those that it lacks.
+//! The script cache of a cluster. Each gateway compiles only the scripts that it needs, and looks up those
+//! that it lacks.
 //!
 //! ```text
 //! row  script/SHA1           text   SCRIPT LOAD; kept until SCRIPT FLUSH
 //! note script/EPOCH SHA1     text   a script that a unit has used; kept for NOTE_MS
 //! ```
 //! 1. Adding a script does not change the version of the shared state.
-//! 2. `SCRIPT FLUSH` deletes the rows and starts a new epoch, which hides all notes and empties the cache of every gateway.
+//! 2. `SCRIPT FLUSH` deletes the rows and starts a new epoch, which hides all notes and empties the cache of
+//!    every gateway.
 //! 3. A unit waits at most [`NOTE_WAIT_MS`] for the note of its script, and not at all while notes are slow or fail.
 
 use std::collections::{BTreeMap, BTreeSet};
