@@ -1,13 +1,13 @@
-//! `redis.conf`: one setting on each line, `#` before remarks.
+//! The `redis.conf` parser: one setting per line, and `#` starts a comment line.
 //!
-//! 1. A line that means nothing here is an error that names it: a server that runs otherwise than its file says is worse than
-//!    one that does not start. What changes no answer is taken ([`settings::noted`]).
-//! 2. CONFIG REWRITE changes lines of settings in place, keeps all others, and adds what differs from the default at the end.
-//!    What it writes reads back as the same settings and users, byte by byte.
-//! 3. The file is replaced as a whole, by one that is durable: a crash leaves the old or the new one. It keeps its mode; a
-//!    new one is for its owner alone, since it may hold passwords.
-//! 4. Reading is bounded: the bytes of all files together, of a line, the files and directory entries of `include`, and the
-//!    errors that are collected.
+//! 1. An unsupported line is an error, because refusing to start is safer than ignoring the configuration.
+//!    Settings that affect no reply are accepted ([`settings::noted`]).
+//! 2. `CONFIG REWRITE` updates settings in place, keeps other lines, and appends the remaining non-default
+//!    settings. Its output parses back to exactly the same settings and users.
+//! 3. The file is replaced atomically and durably: a crash leaves the old or the new one. It keeps its mode;
+//!    a new file is owner-only, since it may hold passwords.
+//! 4. There are limits on total size, line length, the files and directory entries visited by `include`, and
+//!    the number of errors collected.
 
 use std::fs;
 use std::io::{self, Read};
@@ -53,7 +53,7 @@ pub(crate) fn check_line(line: &[u8]) -> Result<(), String> {
     }
 }
 
-/// What is wrong with a file.
+/// An error in a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfError {
     /// The file, if it was included by the one that was read.
@@ -62,7 +62,7 @@ pub struct ConfError {
     pub line: usize,
     /// What is wrong.
     pub what: String,
-    /// The same of the lines behind it.
+    /// Errors on later lines.
     pub others: Vec<ConfError>,
 }
 
@@ -82,7 +82,7 @@ pub fn load(path: &Path, config: &mut Config) -> Result<(), ConfError> {
     Ok(())
 }
 
-/// The same for a file that [`read`] follows, whose text may name another `dir`: relative names of files start there then.
+/// As `load`, but leaves relative paths unresolved, because a following [`read`] may change `dir`.
 ///
 /// # Errors
 /// [`ConfError`].
@@ -98,7 +98,7 @@ pub fn load_first(path: &Path, config: &mut Config) -> Result<(), ConfError> {
 /// Reads the text of a file on top of `config`.
 ///
 /// # Errors
-/// [`ConfError`]; then `config` has what the good lines say.
+/// [`ConfError`]. Valid lines have still been applied to `config`.
 pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError> {
     let mut reader = Reader::new(config)?;
     reader.text(text.as_ref());
@@ -107,14 +107,14 @@ pub fn read(text: impl AsRef<[u8]>, config: &mut Config) -> Result<(), ConfError
     Ok(())
 }
 
-/// What reads the files.
+/// Parser state across a file and its includes.
 struct Reader<'c> {
     config: &'c mut Config,
-    /// Users are tried out at once, so that a wrong rule is named with its line.
+    /// Validates users during parsing, so that an invalid rule is reported with its line.
     acl: Acl,
-    /// The file that is being read, behind those that include it.
+    /// The include stack, with the current file last.
     files: Vec<PathBuf>,
-    /// So many were included.
+    /// The number of files included so far.
     included: usize,
     /// Bytes that were read, and paths that patterns have looked at.
     bytes: usize,
@@ -180,13 +180,13 @@ impl<'c> Reader<'c> {
             _ => {}
         }
         let setting = settings::find(&name).ok_or_else(|| format!("there is no setting {name:?}"))?;
-        // A `save` that stands alone is one of nothing.
+        // A bare `save` means no save points.
         if (values.is_empty() && name != "save") || (values.len() > 1 && !setting.is_list) {
             return Err(format!("{name} takes {} value", if setting.is_list { "a" } else { "one" }));
         }
         let mut value = values.join(" ");
         if name == "save" {
-            // The first line takes the place of what holds without any; each other one adds to those before.
+            // The first `save` line replaces the default; later ones append.
             if std::mem::replace(&mut self.config.has_save, true) && !value.is_empty() {
                 value = format!("{} {value}", setting.get(self.config));
             }
@@ -198,14 +198,14 @@ impl<'c> Reader<'c> {
     }
 }
 
-/// Names of files are meant from `dir`, as if the server went there. All are absolute then, so that CONFIG REWRITE can write them
-/// as they are.
+/// Resolves relative paths against `dir`, as if it were the working directory. They become absolute, so
+/// `CONFIG REWRITE` can write them unchanged.
 fn settle(config: &mut Config) {
     if config.dir.as_os_str().is_empty() {
         return;
     }
     if let Ok(dir) = std::path::absolute(&config.dir) {
-        // Without a slash at its end.
+        // Drop a trailing slash.
         config.dir = dir.components().collect();
     }
     let files = [&mut config.acl_file, &mut config.log_file, &mut config.pid_file, &mut config.unix_socket];
@@ -242,7 +242,7 @@ fn rename(config: &mut Config, old: &str, new: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// A line by its words: the name in lower case, and what stands behind it.
+/// A parsed line: the lowercase directive and its arguments.
 type Words = (String, Vec<Vec<u8>>);
 
 fn words(line: &[u8]) -> Result<Option<Words>, String> {

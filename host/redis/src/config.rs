@@ -14,15 +14,15 @@ pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
 pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
 
-/// When what was acknowledged is synced: `appendfsync`.
+/// When writes are synced to disk: `appendfsync`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum SyncPolicy {
-    /// Before each reply leaves.
+    /// Before each reply is sent.
     Always,
     /// Once a second, in the background.
     #[default]
     EverySecond,
-    /// When the system does, or at the end.
+    /// When the OS flushes them, or at shutdown.
     No,
 }
 
@@ -32,26 +32,26 @@ pub enum DebugAccess {
     /// Nobody.
     #[default]
     No,
-    /// Clients of this machine.
+    /// Local clients only.
     Local,
     /// Everybody.
     Yes,
 }
 
-/// The target of log lines about a file that the database was filled from. They are shown at `loglevel warning`, too.
+/// The log target of messages about a loaded RDB file. They are shown even at `loglevel warning`.
 pub const LOADED: &str = "nokv_redis::loaded";
 
 /// What is logged: `loglevel`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum LogLevel {
-    /// Everything that helps to find a mistake.
+    /// Debugging details.
     Debug,
-    /// Much.
+    /// Verbose operational messages.
     Verbose,
-    /// What somebody who runs the server wants to know.
+    /// Normal operational messages.
     #[default]
     Notice,
-    /// What goes wrong.
+    /// Warnings and errors.
     Warning,
     /// Nothing.
     Nothing,
@@ -68,51 +68,51 @@ impl LogLevel {
     ];
 }
 
-/// Who started the server, and is told when it is ready: `supervised`.
+/// The service manager to notify when the server is ready: `supervised`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Supervised {
-    /// Nobody is told.
+    /// No notification.
     #[default]
     No,
-    /// Upstart, which is told nothing here.
+    /// Upstart. Accepted, but no notification is sent.
     Upstart,
     /// systemd.
     Systemd,
-    /// systemd, if it is there.
+    /// systemd, if detected.
     Auto,
 }
 
-/// How much may wait for a client that does not read: `client-output-buffer-limit`. 0 is no limit.
+/// Limits on a client's pending output: `client-output-buffer-limit`. A size of 0 means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OutputLimit {
-    /// Bytes above which it is let go at once.
+    /// Above this many bytes, the client is disconnected at once.
     pub hard: usize,
-    /// Bytes above which it is let go after a time.
+    /// Above this many bytes for `soft_seconds`, the client is disconnected.
     pub soft: usize,
-    /// That time.
+    /// How long the soft limit may be exceeded.
     pub soft_seconds: u64,
 }
 
 /// The limits of each class of clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct OutputLimits {
-    /// Of clients that ask and are answered.
+    /// Normal clients.
     pub normal: OutputLimit,
-    /// Of those who listen: subscribers and monitors.
+    /// Subscribers and monitors.
     pub pubsub: OutputLimit,
-    /// Of replicas.
+    /// Replicas.
     pub replica: OutputLimit,
 }
 
-/// Must clients of encrypted connections show a certificate: `tls-auth-clients`.
+/// Whether TLS clients must present a certificate: `tls-auth-clients`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum TlsClients {
-    /// None comes in without one.
+    /// A valid certificate is required.
     #[default]
     Yes,
-    /// One that is shown must be good.
+    /// A certificate is optional, but verified if presented.
     Optional,
-    /// None is asked for.
+    /// No certificate is requested.
     No,
 }
 
@@ -123,11 +123,11 @@ pub struct TlsConfig {
     pub port: u16,
     /// Certificate chain, PEM.
     pub cert: Option<PathBuf>,
-    /// Its key, PEM.
+    /// Private key, PEM.
     pub key: Option<PathBuf>,
-    /// Who signs the clients' certificates, PEM.
+    /// CA certificates for verifying clients, PEM.
     pub ca_cert: Option<PathBuf>,
-    /// Must clients have one?
+    /// Whether clients need a certificate.
     pub clients: TlsClients,
 }
 
@@ -136,25 +136,25 @@ pub struct TlsConfig {
 pub struct Replicated {
     /// Host and port of the master: `replicaof`.
     pub master: Option<(String, u16)>,
-    /// The user there, if it is not the default one: `masteruser`.
+    /// The user for authenticating to the master, if not the default: `masteruser`.
     pub user: Option<String>,
     /// Its password: `masterauth`.
     pub password: Option<String>,
-    /// A replica takes no writes of clients: `replica-read-only`.
+    /// A replica rejects client writes: `replica-read-only`.
     pub is_read_only: bool,
-    /// A replica answers while it does not follow its master: `replica-serve-stale-data`.
+    /// A replica serves data while its master link is down: `replica-serve-stale-data`.
     pub serves_stale: bool,
-    /// Bytes of the stream that are kept for replicas that come back: `repl-backlog-size`.
+    /// Size of the backlog for partial resyncs: `repl-backlog-size`.
     pub backlog_bytes: usize,
-    /// Seconds without a replica after which they go; 0: never: `repl-backlog-ttl`.
+    /// Seconds without replicas before the backlog is freed, or 0 for never: `repl-backlog-ttl`.
     pub backlog_seconds: u64,
-    /// Seconds between two signs of life for replicas: `repl-ping-replica-period`.
+    /// Seconds between pings to replicas: `repl-ping-replica-period`.
     pub ping_seconds: u64,
-    /// Seconds of silence after which the other side is given up: `repl-timeout`.
+    /// Seconds of silence before a replication link is dropped: `repl-timeout`.
     pub timeout_seconds: u64,
-    /// Replicas without which no writes are taken: `min-replicas-to-write`.
+    /// Healthy replicas required to accept writes: `min-replicas-to-write`.
     pub replicas_min: u64,
-    /// Seconds since such a one was heard of, at most: `min-replicas-max-lag`.
+    /// Maximum seconds since a healthy replica's last acknowledgement: `min-replicas-max-lag`.
     pub lag_seconds_max: u64,
 }
 
@@ -176,7 +176,7 @@ impl Default for Replicated {
     }
 }
 
-/// Where clients reach a server that is behind address translation. Empty, or 0: where it listens.
+/// The address advertised to clients behind NAT. An empty or zero field means the listening address or port.
 #[derive(Debug, Clone, Default)]
 pub struct Announced {
     /// `cluster-announce-ip`.
@@ -190,23 +190,24 @@ pub struct Announced {
 /// The settings.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// The file that they came from.
+    /// The configuration file, if any.
     pub file: Option<PathBuf>,
     /// Addresses to listen at.
     pub bind: Vec<String>,
-    /// Port; 0 takes a free one, unless there is one for TLS or a socket in the file system.
+    /// The plaintext TCP port. 0 disables it if TLS or a Unix socket is configured, and otherwise picks an
+    /// ephemeral port.
     pub port: u16,
-    /// With port 0 it takes a free one, also beside a socket in the file system.
+    /// Port 0 picks an ephemeral port even if a Unix socket is configured.
     pub takes_free_port: bool,
-    /// Socket in the file system to listen at.
+    /// The path of the Unix socket.
     pub unix_socket: Option<PathBuf>,
-    /// Its permissions; 0: as files of this process have them.
+    /// The Unix socket's permissions; 0 leaves them to the umask.
     pub unix_socket_mode: u32,
     /// Connections that may wait to be accepted.
     pub backlog: i32,
     /// Encrypted connections.
     pub tls: TlsConfig,
-    /// Other machines are refused unless there are passwords or TLS.
+    /// Protected mode: remote clients are refused unless a password or client certificate is required.
     pub is_protected: bool,
     /// Directory of the database.
     pub dir: PathBuf,
@@ -222,79 +223,79 @@ pub struct Config {
     pub password: Option<String>,
     /// Users, as rules of `ACL SETUSER` with the name first.
     pub users: Vec<Vec<Vec<u8>>>,
-    /// Some of them stand in a file that the settings include.
+    /// Some users are defined in an included file.
     pub has_included_users: bool,
     /// File with the users.
     pub acl_file: Option<PathBuf>,
     /// A new user may use all channels.
     pub all_channels: bool,
-    /// Refusals that are kept.
+    /// Maximum entries in `ACL LOG`.
     pub acl_log_kept: usize,
-    /// Commands that have another name, and this one; without a name nobody can call them.
+    /// Pairs of original and new command name. An empty new name disables the command.
     pub renamed: Vec<(String, String)>,
     /// The server runs in the background.
     pub daemonize: bool,
-    /// Who started it.
+    /// The service manager.
     pub supervised: Supervised,
-    /// File with the number of its process.
+    /// The PID file.
     pub pid_file: Option<PathBuf>,
-    /// File of the log.
+    /// The log file.
     pub log_file: Option<PathBuf>,
     /// What is logged.
     pub log_level: Option<LogLevel>,
     /// Changes what is logged while the server runs.
     pub set_log_level: Option<fn(LogLevel)>,
-    /// Was asked for; every write is logged in any case.
+    /// The configured `appendonly`. Writes always go to the WAL regardless.
     pub appendonly: bool,
-    /// Seconds and changes of snapshots, which there are none of.
+    /// Save points as (seconds, changes). They trigger no snapshots.
     pub save: Vec<(i64, i64)>,
-    /// A file or an argument says `save`: what it says is not the default.
+    /// `save` was set explicitly, in a file or an argument.
     pub has_save: bool,
-    /// Most connections.
+    /// Maximum connections: `maxclients`.
     pub clients_max: usize,
-    /// Seconds after which an idle client is let go; 0: never.
+    /// Seconds before an idle client is disconnected; 0: never.
     pub timeout: u64,
-    /// Seconds of silence after which the system asks whether the other side is there; 0: never.
+    /// Idle seconds before TCP keepalive probes start; 0 disables them.
     pub tcp_keepalive: u64,
-    /// Replies that may wait.
+    /// Output buffer limits.
     pub output: OutputLimits,
-    /// Bytes that a client may have sent without a command being whole, commands of MULTI included.
+    /// Maximum size of a client's query buffer, including commands queued by `MULTI`.
     pub query_bytes_max: usize,
-    /// Bytes of an argument.
+    /// Maximum size of an argument.
     pub bulk_bytes_max: usize,
-    /// Bytes of all clients' buffers; 0: no limit.
+    /// Maximum total size of client buffers (`maxmemory-clients`); 0: no limit.
     pub clients_bytes_max: usize,
     /// A HyperLogLog of more bytes is stored densely.
     pub hll_sparse_bytes_max: usize,
-    /// How much data there may be, and what goes when there is more.
+    /// `maxmemory` and the eviction policy.
     pub eviction: Eviction,
-    /// Keys of which the server knows who caches them; 0: no limit.
+    /// Maximum keys in the `CLIENT TRACKING` table; 0: no limit.
     pub tracked_keys_max: usize,
-    /// The same as a part of `maxmemory`, in percent: takes the place of the bytes.
+    /// `maxmemory-clients` as a percentage of `maxmemory`. Overrides `clients_bytes_max`.
     pub clients_percent: Option<u8>,
-    /// What `OBJECT ENCODING` goes by.
+    /// The thresholds used by `OBJECT ENCODING`.
     pub small: Encodings,
-    /// The times of commands are kept.
+    /// Record per-command latency histograms.
     pub latency_tracking: bool,
-    /// Which of them `INFO` shows, in percent.
+    /// The latency percentiles that `INFO` shows.
     pub percentiles: Vec<f64>,
-    /// Microseconds from which on a command is slow; negative: none is.
+    /// The `SLOWLOG` threshold in microseconds; negative disables it.
     pub slow_micros: i64,
     /// How many slow commands are kept.
     pub slow_kept: usize,
-    /// Milliseconds after which a script takes long: others are answered then that the server is busy; 0: never.
+    /// Milliseconds a script may run before other clients get `BUSY`; 0: never.
     pub busy_after_ms: u64,
-    /// Milliseconds from which on an event is a latency spike; 0: none is.
+    /// The `LATENCY` threshold in milliseconds; 0 disables it.
     pub latency_ms: u64,
-    /// Events that listeners are told of.
+    /// The enabled keyspace notifications.
     pub notify: Class,
-    /// Entries that an approximate trim of a stream takes for one node; 0: as many as usual.
+    /// Entries per node assumed by approximate stream trimming; 0 uses the default.
     pub stream_node_entries: u64,
-    /// The address that clients in Redis Cluster mode are told.
+    /// The address advertised to Redis Cluster clients.
     pub announced: Announced,
     /// Who may use DEBUG.
     pub debug: DebugAccess,
-    /// Who may change what is protected.
+    /// Who may change protected settings.
     pub protected_settings: DebugAccess,
     /// Settings without a field of their own that differ from their default: name and value. Except for `nokv-*` and
     /// `maxmemory-policy`, they change nothing here.
@@ -370,7 +371,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Says once which settings change nothing.
+    /// Logs the configured settings that have no effect.
     pub(crate) fn tell_noted(&self) {
         let is_noted = |name: &&str| crate::settings::find(name).is_some_and(|setting| setting.is_noted());
         let names: Vec<&str> = self.noted.keys().copied().filter(is_noted).collect();
@@ -402,8 +403,8 @@ impl Config {
         self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
     }
 
-    /// What may wait for each class of clients. A replica may always have as much to read as the backlog holds: it would get
-    /// all of that anew.
+    /// The effective output limits. A replica's hard limit is at least the backlog size, since a partial
+    /// resync may send the whole backlog.
     pub fn output_limits(&self) -> OutputLimits {
         let mut limits = self.output;
         if limits.replica.hard != 0 {
@@ -415,7 +416,7 @@ impl Config {
     /// Bytes that all clients may use; 0: no limit.
     pub const fn clients_limit(&self) -> usize {
         match self.clients_percent {
-            // Without `maxmemory` there is nothing to be a part of.
+            // Without `maxmemory` this is 0, which means no limit.
             Some(percent) => (self.eviction.bytes_max / 100 * percent as u64) as usize,
             None => self.clients_bytes_max,
         }

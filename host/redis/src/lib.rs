@@ -1,4 +1,4 @@
-//! A server of the Redis protocol, over any [`store::backend::Backend`]. Programs use it as `nokv::redis`.
+//! A Redis-compatible server over any [`store::backend::Backend`]. Programs use it as `nokv::redis`.
 //!
 //! ```text
 //! server     sockets, clients, limits: bytes in, bytes out
@@ -8,12 +8,13 @@
 //! resp       the protocol's bytes
 //! ```
 //!
-//! 1. One thread runs all commands, one after another: each is atomic, and so is a transaction. Sockets are served by
-//!    the same thread, as far as the system lets it, between commands.
-//! 2. What a command writes is one batch of the database. A reply leaves when it is as durable as `appendfsync` says.
+//! 1. One connection thread serves all sockets and runs the commands that finish quickly. Data commands and
+//!    scripts that would wait for I/O or run long go to a worker pool or, on a cluster, to a region's leader.
+//! 2. Each command, transaction and script commits atomically. A reply is sent once its writes are as durable
+//!    as `appendfsync` requires.
 //!
-//! A program starts a server with a [`Config`] and [`Bound`]. The other modules are public for the suites of this project;
-//! they are left out of the documentation.
+//! Start a server with a [`Config`] and [`Bound`]. Modules hidden from the documentation are public only for
+//! use within this project.
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]

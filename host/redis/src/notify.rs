@@ -16,7 +16,7 @@ const CLASSES: [(char, Class); 11] = [
     ('d', Class::MODULE),
     ('n', Class::NEW),
 ];
-/// Those that no `A` stands for.
+/// Further flags that `A` does not include.
 const OTHERS: [(char, Class); 3] = [('K', Class::KEYSPACE), ('E', Class::KEYEVENT), ('m', Class::KEY_MISS)];
 
 /// `A`: all but key misses and new keys.
@@ -31,7 +31,7 @@ const ALL: u32 = Class::GENERIC.0
     | Class::STREAM.0
     | Class::MODULE.0;
 
-/// The classes of a text; `None` if a letter is none of them.
+/// Parses a flag string. Returns `None` on an unknown letter.
 pub fn parse(text: &str) -> Option<Class> {
     let mut bits = 0;
     for letter in text.chars() {

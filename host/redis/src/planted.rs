@@ -1,7 +1,8 @@
 //! Planted bugs: deliberate defects that show whether the simulator's Redis tests can detect them.
 //!
-//! With the feature `planted`, a test switches on one [`Bug`] for its own thread, which runs the whole simulated cluster.
-//! Without the feature, [`is`] is `false` at compile time. In product code a bug is one guarded line.
+//! With the feature `planted`, a test switches on one [`Bug`] for its own thread, which runs the whole
+//! simulated cluster. Without the feature, [`is`] is `false` at compile time. In product code a bug is one
+//! guarded line.
 
 macro_rules! bugs {
     ($($(#[$doc:meta])* $name:ident,)*) => {

@@ -1,8 +1,8 @@
-//! Each setting by its name: read, print, may it change while the server runs.
+//! The table of settings: parsing, formatting and whether each can change at runtime.
 //!
-//! 1. A setting that has one meaning here takes only the value that it has: `databases 16`, `cluster-enabled no`. What would
-//!    mean something else is refused, and so is every name that is not here. What changes no answer is in [`noted`].
-//! 2. A value is checked before it is taken.
+//! 1. A fixed setting accepts only its one supported value: `databases 16`, `cluster-enabled no`. Other
+//!    values and unknown names are rejected. Settings that affect no reply are in [`noted`].
+//! 2. A value is validated before it is stored.
 
 use std::path::{Path, PathBuf};
 
@@ -29,20 +29,20 @@ pub struct Setting {
     pub is_list: bool,
     /// CONFIG SET needs `enable-protected-configs`.
     pub is_protected: bool,
-    /// Its other name, or nothing.
+    /// An alternative name, or empty.
     pub alias: &'static str,
-    /// What it is for, and how it differs from Redis, for people.
+    /// Help text: the purpose, and any difference from Redis.
     pub help: &'static str,
     /// It changes answers, so on a cluster `CONFIG SET` stores it for all gateways.
     pub(crate) is_shared: bool,
     how: How,
 }
 
-/// What a setting does.
+/// How a setting is stored.
 enum How {
     /// It is a field of [`Config`].
     Field { get: fn(&Config) -> String, set: fn(&mut Config, &str) -> Result<(), String> },
-    /// Nothing: its value is kept as text.
+    /// It has no effect; its value is kept as text.
     Noted { default: &'static str, takes: Takes },
 }
 
@@ -57,15 +57,15 @@ impl Setting {
         }
     }
 
-    /// Does it change nothing here?
+    /// Returns whether the setting is accepted only for compatibility.
     pub const fn is_noted(&self) -> bool {
         matches!(self.how, How::Noted { .. })
     }
 
-    /// Takes a value.
+    /// Parses and stores a value.
     ///
     /// # Errors
-    /// Why not, in the words of Redis.
+    /// The value is invalid. The message follows Redis.
     pub fn set(&self, config: &mut Config, value: &str) -> Result<(), String> {
         match &self.how {
             How::Field { set, .. } => set(config, value),
@@ -88,7 +88,7 @@ impl Setting {
         self.name.eq_ignore_ascii_case(name) || (!name.is_empty() && self.alias.eq_ignore_ascii_case(name))
     }
 
-    /// Its names: one, or two.
+    /// The name and the alias, if any.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
         let noted = NOTED.iter().find(|noted| noted.name == self.name).map_or("", |noted| noted.alias);
         let alias = if self.alias.is_empty() { noted } else { self.alias };
@@ -96,11 +96,11 @@ impl Setting {
     }
 }
 
-/// The setting of a name, in any case.
+/// Finds a setting by name or alias, ignoring case.
 pub fn find(name: &str) -> Option<&'static Setting> {
     let noted = NOTED.iter().find(|setting| setting.is_named(name));
     let own = |name: &str| SETTINGS.iter().find(|setting| setting.is_named(name));
-    // One that means something here may have its other name there.
+    // The alias of an implemented setting may be listed only in `NOTED`.
     own(name).or_else(|| own(noted?.name)).or(noted)
 }
 
@@ -1104,10 +1104,10 @@ fn number(text: &str, min: i64, max: i64) -> Result<i64, String> {
     Err(format!("argument must be between {min} and {max} inclusive"))
 }
 
-/// A number of bytes: `1k` is 1000, `1kb` is 1024; so are m and g.
+/// Parses a size: `1k` is 1000 bytes and `1kb` is 1024; likewise `m` and `g`.
 ///
 /// # Errors
-/// What Redis says.
+/// The size is malformed or out of range.
 pub fn memory(text: &str, min: u64, max: u64) -> Result<u64, String> {
     let lower = text.to_ascii_lowercase();
     let digits = lower.trim_end_matches(|c: char| c.is_ascii_alphabetic());
