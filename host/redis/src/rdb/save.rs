@@ -134,7 +134,7 @@ pub fn sync_dir(dir: Option<&Path>) -> std::io::Result<()> {
 
 /// Starts the save thread. Returns false if `dir` is unset or the store has no views.
 fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
-    let dir = &state.config.dir;
+    let dir = state.dir().map_err(|error| not_written(&error))?;
     if dir.as_os_str().is_empty() {
         return Ok(false);
     }

@@ -404,7 +404,7 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
         let state = &mut shared.server.borrow_mut().state;
         state.replication.link.state = LinkState::Syncing;
         state.replication.link.copied = Some(Instant::now());
-        state.config.dir.clone()
+        state.dir().map_err(|error| error.to_string())?
     };
     if dir.as_os_str().is_empty() {
         return Err("a replica needs a directory (dir) for the master's data".to_owned());

@@ -152,7 +152,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
         call.state.replication.db = None;
         call.state.replication.is_anchored = true;
     }
-    let dir = Some(call.state.config.dir.clone()).filter(|dir| !dir.as_os_str().is_empty());
+    let dir = call.state.dir().ok().filter(|dir| !dir.as_os_str().is_empty());
     let path = dir.unwrap_or_else(std::env::temp_dir).join(format!("replica-{}.rdb.tmp", new_id()));
     let stop = Arc::new(AtomicBool::new(false));
     let told = stop.clone();

@@ -19,6 +19,7 @@ mod clock;
 pub(crate) mod connection;
 pub mod descriptors;
 pub mod diagnosis;
+mod directory;
 pub(crate) mod dispatch;
 #[doc(hidden)]
 pub mod driven;

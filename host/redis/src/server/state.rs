@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::cursors::Cursors;
+use super::directory::Directory;
 use parking_lot::Mutex;
 
 use super::busy::Busy;
@@ -136,6 +137,7 @@ pub struct State {
     /// When the command statistics were last published.
     published: Option<Instant>,
     next_client: u64,
+    directory: Directory,
     /// The memory limit of a request where `maxmemory-clients` does not raise it.
     pub(crate) request_bytes_min: usize,
     /// Bytes that may be pushed to clients before `maxmemory-clients` is checked again.
@@ -281,6 +283,7 @@ impl State {
         // The run id is not a secret, so an RNG failure is harmless.
         let _ = getrandom::fill(&mut random);
         Ok(Self {
+            directory: Directory::open(&config.dir),
             table,
             acl: Acl::new(&config)?,
             common: Common::new(config.output_limits()),
@@ -327,6 +330,11 @@ impl State {
             push_room: Cell::new(0),
             shed_by_push: Cell::new(0),
         })
+    }
+
+    /// The present path of the directory that `dir` named at startup; empty without that setting.
+    pub(crate) fn dir(&self) -> std::io::Result<std::path::PathBuf> {
+        self.directory.locate(&self.config.dir)
     }
 
     /// Records an executed command in the counters, `SLOWLOG` and `LATENCY`.

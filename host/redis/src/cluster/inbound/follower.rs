@@ -218,7 +218,7 @@ impl Gateway {
             let state = &mut self.task.server().state;
             (state.replication.link.state, state.replication.link.copied) =
                 (LinkState::Syncing, Some(Instant::now()));
-            state.config.dir.clone()
+            state.dir().map_err(|error| error.to_string())?
         };
         let file = receive(&self.shared, wire, &dir, snapshot::unnamed_file).await?;
         let skips = self.task.server().state.config.skips_unsupported();
