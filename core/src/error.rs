@@ -8,6 +8,7 @@ use nokv_formats::Malformed;
 
 use crate::vfs::IoError;
 
+mod display;
 mod kind;
 
 pub use kind::ErrorKind;
@@ -16,11 +17,10 @@ pub use kind::ErrorKind;
 pub type Result<T> = core::result::Result<T, Error>;
 
 /// An error of the engine. To decide what to do about it, match on [`Error::kind`].
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
     /// A call of the file system failed.
-    #[error("{op} {file}: {source}")]
     Io {
         /// The failed operation.
         op: &'static str,
@@ -31,7 +31,6 @@ pub enum Error {
     },
     /// Stored data failed a format or checksum check. Nothing was changed. `nokv check` lists all corruption, and
     /// `nokv repair` plans a repair.
-    #[error("{file} is damaged at byte {offset}: {what}")]
     Corrupt {
         /// The file.
         file: String,
@@ -41,7 +40,6 @@ pub enum Error {
         what: Cow<'static, str>,
     },
     /// The file needs something that this build does not have.
-    #[error("{file} needs {what}, which this build does not have")]
     Unsupported {
         /// The codec or format version.
         what: String,
@@ -49,13 +47,10 @@ pub enum Error {
         file: String,
     },
     /// The database is closed.
-    #[error("the database is closed")]
     Closed,
     /// The database rejects writes but still serves reads.
-    #[error("the database is read-only: {0}")]
     ReadOnly(String),
     /// Another process has the database open.
-    #[error("{file} is locked{}", .pid.map_or_else(String::new, |pid| alloc::format!(" by process {pid}")))]
     Locked {
         /// The lock file.
         file: String,
@@ -63,10 +58,8 @@ pub enum Error {
         pid: Option<u32>,
     },
     /// A precondition of a batch does not hold any more. Read again and retry.
-    #[error("write conflict: a key in the batch's preconditions was changed")]
     Conflict,
     /// The batch is larger than a memtable or the configured limits. Nothing was written.
-    #[error("the batch of {bytes} bytes and {count} operations is above the limit of {limit}")]
     BatchTooLarge {
         /// Encoded bytes of the batch.
         bytes: u64,
@@ -76,35 +69,25 @@ pub enum Error {
         limit: u64,
     },
     /// The key is longer than 65,535 bytes.
-    #[error("the key of {0} bytes is above the limit of 65535")]
     KeyTooLarge(usize),
     /// The value is longer than 1 GiB.
-    #[error("the value of {0} bytes is above the limit of 1073741824")]
     ValueTooLarge(usize),
     /// An invalid argument or option, named in the message.
-    #[error("{0}")]
     InvalidArgument(String),
     /// No such column family.
-    #[error("no column family {0}")]
     UnknownFamily(String),
     /// The deadline of the call passed; nothing was written.
-    #[error("the deadline passed before the write could start")]
     DeadlineExceeded,
     /// Too much is in flight; nothing was done. Wait for background work and retry.
-    #[error("busy: {0}")]
     Busy(&'static str),
     /// A key of the batch was written as often as `write_hot_key_limit` allows. Nothing was written; the key's count
     /// falls with time.
-    #[error("a key in the batch is written too often (write_hot_key_limit); retry later")]
     HotKeyWriteThrottle,
     /// The write may or may not survive: its sync failed. The database is read-only until it is reopened.
-    #[error("the outcome of the write is unknown: {0}")]
     OutcomeUnknown(String),
     /// A required remote process is unreachable or unavailable. Nothing was done; retry later.
-    #[error("{0}")]
     Unavailable(String),
     /// No record with that log index was appended yet.
-    #[error("log index {index} has not been written yet: the last one is {last}")]
     IndexNotYet {
         /// The index asked for.
         index: u64,
@@ -112,7 +95,6 @@ pub enum Error {
         last: u64,
     },
     /// The record with that log index was removed from the front of the log.
-    #[error("log index {index} was removed: the first one is {first}")]
     IndexTruncated {
         /// The index asked for.
         index: u64,
@@ -120,16 +102,13 @@ pub enum Error {
         first: u64,
     },
     /// The log index lies between others but was never used.
-    #[error("no record has log index {index}")]
     IndexMissing {
         /// The index asked for.
         index: u64,
     },
     /// The segment is sealed: it takes no more records.
-    #[error("segment {0} is sealed")]
     SegmentSealed(u32),
     /// The record does not fit what is left of the segment. It goes to the next one.
-    #[error("segment {segment} is full; {written} records of the batch were written")]
     SegmentFull {
         /// The segment.
         segment: u32,
@@ -137,7 +116,6 @@ pub enum Error {
         written: usize,
     },
     /// The marker in a segment's header is not one that the owner of the log accepts. Nothing was changed.
-    #[error("{file} has marker {marker:#010x}: {reason}")]
     MarkerRefused {
         /// The segment's file.
         file: String,
@@ -147,7 +125,6 @@ pub enum Error {
         reason: String,
     },
     /// Readers are positioned past the truncation point. Nothing was removed; move or drop them.
-    #[error("{readers} readers are positioned past the new end of the log, up to segment {segment}")]
     ReadersBehind {
         /// The newest segment with such a reader.
         segment: u32,
@@ -155,7 +132,6 @@ pub enum Error {
         readers: usize,
     },
     /// The record exceeds the record log's size limit. Nothing was written.
-    #[error("the record of {bytes} bytes is above the limit of {limit}")]
     RecordTooBig {
         /// Its length.
         bytes: usize,
@@ -163,7 +139,6 @@ pub enum Error {
         limit: usize,
     },
     /// The id of a record does not follow the one before it. Nothing was written.
-    #[error("record id {found} is out of sequence: expected {expected}")]
     NotSequential {
         /// The expected id.
         expected: u64,
@@ -171,23 +146,18 @@ pub enum Error {
         found: u64,
     },
     /// Truncation removed the iterator's next record.
-    #[error("the iterator's next record, {id}, was removed")]
     RemovedUnderIterator {
         /// The record that it would have given next.
         id: u64,
     },
     /// A value-log collection is running already.
-    #[error("a value-log collection is already running")]
     GcRejected,
     /// No value-log segment has enough dead bytes.
-    #[error("no value-log segment has enough dead bytes")]
     NothingToCollect,
     /// The operation would wait, or exceed its work limit, and was asked not to. Nothing failed and nothing was changed:
     /// repeat it in its blocking form.
-    #[error("the operation would wait, or exceed its work limit, and was asked not to")]
     WouldBlock,
     /// An error without a variant of its own, such as a cluster's denied access or a typed table's wrong types.
-    #[error("{message}")]
     Other {
         /// What [`Error::kind`] returns.
         kind: ErrorKind,

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(not(nokv_lite))]
 use ::toml::de::DeValue;
 use nokv_core::clock::Clock;
 use nokv_core::table::Compression;
@@ -20,6 +21,7 @@ mod collect;
 mod engine;
 mod hot;
 mod page;
+#[cfg(not(nokv_lite))]
 mod toml;
 mod value;
 
@@ -43,6 +45,7 @@ pub struct OptionField {
     /// The option's documentation, line by line.
     pub doc: &'static [&'static str],
     show: fn(&Options, OptionKind) -> String,
+    #[cfg(not(nokv_lite))]
     parse: fn(&mut Options, &DeValue<'_>, OptionKind) -> Result<(), String>,
 }
 
@@ -67,6 +70,7 @@ impl OptionField {
         self.doc.first().is_some_and(|line| line.trim_start().starts_with("Superseded:"))
     }
 
+    #[cfg(not(nokv_lite))]
     fn parse_into(&self, options: &mut Options, value: &DeValue<'_>) -> Result<(), String> {
         (self.parse)(options, value, self.kind)
     }
@@ -138,6 +142,7 @@ macro_rules! options {
                 original: $original,
                 doc: &[$($doc),+],
                 show: |options, kind| options.$name.show(kind),
+                #[cfg(not(nokv_lite))]
                 parse: |options, value, kind| {
                     options.$name = Setting::parse(value, kind)?;
                     Ok(())

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use nokv_core::table::{Compression, is_available};
+#[cfg(not(nokv_lite))]
 use toml::de::DeValue;
 
 use crate::index::MemTableEngine;
@@ -72,6 +73,7 @@ const fn ends_with(name: &str, end: &str) -> bool {
     true
 }
 
+#[cfg(not(nokv_lite))]
 type Parsed<T> = Result<T, String>;
 
 /// A Rust type that an option can have.
@@ -81,6 +83,7 @@ pub(crate) trait Setting: Sized {
     const KIND: OptionKind;
 
     /// Parses a TOML value. The error text says what the value must be.
+    #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, kind: OptionKind) -> Parsed<Self>;
 
     /// Formats the value as TOML.
@@ -88,6 +91,7 @@ pub(crate) trait Setting: Sized {
 }
 
 /// Describes a TOML value for a wrong-type error message.
+#[cfg(not(nokv_lite))]
 fn describe(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => format!("the string {text:?}"),
@@ -100,6 +104,7 @@ fn describe(value: &DeValue<'_>) -> String {
     }
 }
 
+#[cfg(not(nokv_lite))]
 fn wrong(expected: &str, value: &DeValue<'_>) -> String {
     format!("must be {expected}, not {}", describe(value))
 }
@@ -117,6 +122,7 @@ const TIME_UNITS: [(&str, u128); 7] = [
 ];
 
 /// Parses an integer with a unit suffix and converts it to the base unit.
+#[cfg(not(nokv_lite))]
 fn with_unit(text: &str, units: &[(&str, u128)], example: &str) -> Parsed<u128> {
     let wanted = || {
         let names: Vec<&str> = units.iter().rev().map(|(name, _)| *name).collect();
@@ -143,6 +149,7 @@ fn in_units(number: u128, units: &[(&str, u128)]) -> String {
     unit.map_or_else(|| number.to_string(), |(name, times)| format!("{}{name}", number / times))
 }
 
+#[cfg(not(nokv_lite))]
 fn whole_number(value: &DeValue<'_>, kind: OptionKind) -> Parsed<u128> {
     match value {
         DeValue::Integer(number) if number.as_str().starts_with('-') => {
@@ -163,6 +170,7 @@ macro_rules! whole_numbers {
         impl Setting for $ty {
             const KIND: OptionKind = OptionKind::Count;
 
+            #[cfg(not(nokv_lite))]
             fn parse(value: &DeValue<'_>, kind: OptionKind) -> Parsed<Self> {
                 let number = whole_number(value, kind)?;
                 <$ty>::try_from(number).map_err(|_| format!("must be at most {}, not {number}", <$ty>::MAX))
@@ -184,6 +192,7 @@ whole_numbers!(u8, u16, u32, u64, usize);
 impl Setting for bool {
     const KIND: OptionKind = OptionKind::Bool;
 
+    #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         match value {
             DeValue::Boolean(on) => Ok(*on),
@@ -199,6 +208,7 @@ impl Setting for bool {
 impl Setting for f64 {
     const KIND: OptionKind = OptionKind::Ratio;
 
+    #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         let text = match value {
             DeValue::Float(number) => number.as_str(),
@@ -217,6 +227,7 @@ impl Setting for f64 {
 impl Setting for Duration {
     const KIND: OptionKind = OptionKind::Duration;
 
+    #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         let DeValue::String(text) = value else {
             return Err(wrong("a time with a unit, such as \"30s\" or \"250ms\"", value));
@@ -238,6 +249,7 @@ impl Setting for Duration {
 impl Setting for PathBuf {
     const KIND: OptionKind = OptionKind::Path;
 
+    #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         match value {
             DeValue::String(text) => Ok(Self::from(text.as_ref())),
@@ -246,11 +258,15 @@ impl Setting for PathBuf {
     }
 
     fn show(&self, _: OptionKind) -> String {
+        #[cfg(nokv_lite)]
+        return format!("{self:?}");
+        #[cfg(not(nokv_lite))]
         toml::Value::String(self.to_string_lossy().into_owned()).to_string()
     }
 }
 
 /// Parses a string against `words`, a list of (name, value, whether this build supports it).
+#[cfg(not(nokv_lite))]
 fn word<T: Copy>(value: &DeValue<'_>, words: &[(&str, T, bool)]) -> Parsed<T> {
     let names = || {
         let here: Vec<&str> = words.iter().filter(|(_, _, here)| *here).map(|(name, ..)| *name).collect();
@@ -275,6 +291,7 @@ const COMPRESSIONS: [(&str, Compression, bool); 3] = [
 impl Setting for Compression {
     const KIND: OptionKind = OptionKind::Word;
 
+    #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         word(value, &COMPRESSIONS)
     }
@@ -300,6 +317,7 @@ const ENGINES: &[(&str, MemTableEngine, bool)] = &[
 impl Setting for MemTableEngine {
     const KIND: OptionKind = OptionKind::Word;
 
+    #[cfg(not(nokv_lite))]
     fn parse(value: &DeValue<'_>, _: OptionKind) -> Parsed<Self> {
         word(value, ENGINES)
     }

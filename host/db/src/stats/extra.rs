@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
+#[cfg(not(nokv_lite))]
 use serde::{Deserialize, Serialize};
 
 use super::hot_key::HotKeyStat;
 use super::snapshot::RingSnapshot;
 
 /// Engine statistics that the original NoKV (the Go implementation) does not have.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct EngineSnapshot {
     /// Whether these statistics were computed from the database files alone, in which case all counters are 0.
     pub offline: bool,
@@ -74,8 +75,8 @@ pub struct EngineSnapshot {
 }
 
 /// Sequence numbers that mark how far writes have progressed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct SeqSnapshot {
     /// The sequence number of the last write visible to reads.
     pub published: u64,
@@ -86,8 +87,8 @@ pub struct SeqSnapshot {
 }
 
 /// The current number and size of memtables.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct MemtableSnapshot {
     /// Immutable memtables that are not yet flushed; equal to `flush.pending`.
     pub sealed: u64,
@@ -99,8 +100,8 @@ pub struct MemtableSnapshot {
 
 /// Timings of a flush's value-log sync (stage 2) and manifest update (stage 4) since the database was opened.
 /// [`super::FlushStatsSnapshot`] has the other stages.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct FlushStages {
     /// Mean time in milliseconds that a flush takes to sync the value log, before its SSTable may point into it (flush
     /// stage 2).
@@ -120,8 +121,8 @@ pub struct FlushStages {
 
 /// A breakdown of one level's SSTable bytes. Live, dead and expired bytes add up to the size of the level including its
 /// ingest set.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct LevelBytes {
     /// The level number, starting at 0.
     pub level: u64,
@@ -140,8 +141,8 @@ pub struct LevelBytes {
 
 /// A breakdown of one value-log segment. Live, dead, expired and pinned bytes add up to the file size without its
 /// header. Only the split between live and expired bytes is an estimate.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct SegmentBytes {
     /// The value-log bucket that the segment belongs to.
     pub bucket: u32,
@@ -162,8 +163,8 @@ pub struct SegmentBytes {
 }
 
 /// Disk usage and amplification.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct SpaceSnapshot {
     /// Total size of all SSTable files.
     pub table_bytes: u64,
@@ -185,8 +186,8 @@ pub struct SpaceSnapshot {
 
 /// The write stall state. Growth rates compare the current statistics with the oldest of up to 16 earlier samples,
 /// taken at least a second apart. The rates are 0 the first time statistics are read.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct StallSnapshot {
     /// `none`, `slow` (each write is delayed) or `stop` (writes wait for background work).
     pub state: String,
@@ -210,8 +211,8 @@ pub struct StallSnapshot {
 }
 
 /// Memory usage and configured limits.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct MemorySnapshot {
     /// Memory used by all consumers together.
     pub used_bytes: u64,
@@ -232,8 +233,8 @@ pub struct MemorySnapshot {
 }
 
 /// The memory usage of one consumer.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct MemoryUse {
     /// The memory currently in use.
     pub used_bytes: u64,
@@ -243,8 +244,8 @@ pub struct MemoryUse {
 
 /// Block cache usage and open SSTable files. Lookups are counted since the database was opened; compactions bypass the
 /// cache and are not counted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct CacheDetail {
     /// Blocks currently in the block cache.
     pub blocks: u64,
@@ -266,8 +267,8 @@ pub struct CacheDetail {
 
 /// The latency distribution of one operation since the database was opened. A percentile is the upper bound of a
 /// histogram bucket: never too low, and at most 12.5% too high.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct LatencySnapshot {
     /// One operation in this many is timed; 1 means all.
     pub sampled_one_in: u64,
@@ -288,8 +289,8 @@ pub struct LatencySnapshot {
 }
 
 /// Open snapshots and iterators, which keep obsolete files and entries from being deleted.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct PinsSnapshot {
     /// Open snapshots, including those of transactions.
     pub snapshots: u64,
@@ -304,8 +305,8 @@ pub struct PinsSnapshot {
 }
 
 /// One open snapshot or iterator.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct PinSnapshot {
     /// The kind of reader: `snapshot`, `iterator` or `internal_iterator`.
     pub owner: String,
@@ -320,8 +321,8 @@ pub struct PinSnapshot {
 }
 
 /// The recovery that ran when the database was opened.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct RecoverySnapshot {
     /// Whether the database had been closed cleanly.
     pub clean: bool,
@@ -344,13 +345,13 @@ pub struct RecoverySnapshot {
 }
 
 /// The hot-key tracker that routes large values to hot value-log buckets. Its fields are omitted when it is disabled.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct ValueLogHotSnapshot {
     /// The keys whose values are most often written to the value log, hottest first.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Vec::is_empty"))]
     pub keys: Vec<HotKeyStat>,
     /// The tracker's configuration and counters.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(not(nokv_lite), serde(skip_serializing_if = "Option::is_none"))]
     pub ring: Option<RingSnapshot>,
 }

@@ -2,11 +2,12 @@
 //!
 //! Reading statistics needs no password, so they contain keys but never values.
 
+#[cfg(not(nokv_lite))]
 use serde::{Deserialize, Serialize};
 
 /// Call counts, latencies and the slow log of the Redis server.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct RedisCommands {
     /// Commands executed since the server started.
     pub calls: u64,
@@ -21,8 +22,8 @@ pub struct RedisCommands {
 }
 
 /// The call count and latency of one Redis command. Percentiles are at most 3% too high.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct CommandTimes {
     /// The command name, such as `get` or `config|set`.
     pub command: String,
@@ -35,8 +36,8 @@ pub struct CommandTimes {
 }
 
 /// A slow log entry without the command's values.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize, Deserialize), serde(default))]
 pub struct SlowCommand {
     /// When the command finished, in seconds since the Unix epoch.
     pub at_unix: u64,

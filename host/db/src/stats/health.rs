@@ -1,6 +1,7 @@
 //! The health report of a database.
 
 use nokv_core::{MemIndex, Vfs};
+#[cfg(not(nokv_lite))]
 use serde::Serialize;
 
 use super::PinSnapshot;
@@ -8,7 +9,8 @@ use super::section::pin;
 use crate::Db;
 
 /// Whether a database accepts writes, and the conditions that an operator should know about.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[cfg_attr(not(nokv_lite), derive(Serialize))]
 pub struct Health {
     /// Whether the database accepts writes.
     pub writable: bool,

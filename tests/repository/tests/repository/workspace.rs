@@ -17,6 +17,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("vfs-mem", "nokv-vfs-mem", 2),
     ("core/flash", "nokv-flash", 3),
     ("host/db", "nokv-db", 3),
+    ("host/db/lite", "nokv-lite", 3),
     ("host/lua", "nokv-lua", 3),
     ("host/net", "nokv-net", 3),
     ("host/proto", "nokv-proto", 3),
@@ -47,8 +48,16 @@ const SHIMS: &[&str] =
 const OTHER_FOLDERS: &[&str] = &["docs", ".cargo", ".ci"];
 
 /// Files at the root.
-const FILES: &[&str] =
-    &[".gitignore", "CHANGELOG.md", "Cargo.lock", "Cargo.toml", "LICENSE", "README.md", "rustfmt.toml"];
+const FILES: &[&str] = &[
+    ".gitignore",
+    "CHANGELOG.md",
+    "Cargo.lock",
+    "Cargo.toml",
+    "LICENSE",
+    "README.md",
+    "pyproject.toml",
+    "rustfmt.toml",
+];
 
 /// Packages that build without std.
 const NO_STD: &[&str] = &["formats", "core", "core/flash", "index-skiplist", "index-art", "vfs-mem"];
@@ -360,7 +369,8 @@ fn every_declared_dependency_is_used() {
     let mut unused = Vec::new();
     // `tests/features` has no code: it declares dependencies to enable their features.
     for (folder, _, _) in PACKAGES.iter().filter(|(folder, _, _)| *folder != "tests/features") {
-        let base = root().join(folder);
+        // `nokv-lite` has the sources of `nokv-db`.
+        let base = root().join(folder.trim_end_matches("/lite"));
         let code_below = |parts: &[&str]| -> Vec<String> {
             parts.iter().flat_map(|part| rust_files(&base.join(part))).map(|f| code_of(&read(&f))).collect()
         };
@@ -541,4 +551,10 @@ fn neither_the_default_build_nor_the_cluster_needs_a_c_compiler() {
     for name in ["cc", "cmake", "bindgen", "prost-build", "protoc-bin-vendored", "zstd-sys", "libz-sys"] {
         assert!(!usual.contains(name), "{name} comes with the default features");
     }
+}
+
+#[test]
+fn the_lite_library_stays_small() {
+    let crates = tree(&["-p", "nokv-lite", "-e", "normal,build", "--target", "x86_64-unknown-linux-gnu"]);
+    assert!(crates.len() <= 40, "{crates:#?}");
 }
