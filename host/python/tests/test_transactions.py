@@ -123,3 +123,27 @@ def test_calls_that_can_wait_release_the_gil_and_reads_from_memory_keep_it(db):
         db.compact,
     ]:
         assert lets_another_thread_run(operation, 1_000_000)
+
+
+def test_a_slow_transaction_commits_beside_a_steady_writer(db):
+    done, wrote = threading.Event(), threading.Event()
+
+    def write():
+        while not done.is_set():
+            db[b"row"] = b"1"
+            wrote.set()
+
+    def slow(tx):
+        tx[b"copy"] = tx.get(b"row", b"1")
+        for _ in range(2):
+            wrote.clear()
+            wrote.wait(0.01)
+
+    with ThreadPoolExecutor(1) as pool:
+        writer = pool.submit(write)
+        try:
+            db.transact(slow)
+        finally:
+            done.set()
+        writer.result()
+    assert db[b"copy"] == b"1"

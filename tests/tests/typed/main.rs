@@ -5,6 +5,7 @@ mod golden;
 mod keys;
 mod ranges;
 mod released;
+mod shapes;
 mod values;
 mod views;
 

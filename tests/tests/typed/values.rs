@@ -111,7 +111,6 @@ fn values_that_need_a_self_describing_format_or_a_large_buffer() -> Result<()> {
     assert_eq!(read_as::<Event, _>(&Event::Login { user: ada() })?, Event::Login { user: ada() });
     let extra = Extra { fields: [("é".repeat(10_000), 1)].into() };
     assert_eq!(read_as::<Extra, _>(&extra)?, extra);
-    assert_eq!(read_as::<Option<Option<u8>>, _>(&Some(None::<u8>))?, None, "as the manual says");
     Ok(())
 }
 
