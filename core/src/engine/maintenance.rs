@@ -114,7 +114,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if props.range_deletes > 0 {
             let (ranges, view) = (table.range_set()?, self.view());
             let stride = (props.range_deletes as usize).div_ceil(RANGES_SAMPLED).max(1);
-            for range in ranges.fragments().step_by(stride) {
+            for range in ranges.fragments().iter().step_by(stride) {
                 let is_older = |other: &&Arc<Table<V>>| other.meta().props.seq_min < props.seq_min;
                 for older in view.tables.tables().filter(is_older) {
                     bytes += stride as f64

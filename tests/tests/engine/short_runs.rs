@@ -84,7 +84,7 @@ impl World {
     }
 
     fn tick(&mut self) {
-        self.clock.advance(1);
+        self.clock.advance_ms(1);
         self.model.retain(|_, (_, _, expires)| *expires > self.clock.unix_ms());
     }
 

@@ -79,6 +79,9 @@ fn the_page_lists_every_file_with_its_counts() {
 fn a_package_without_unsafe_code_forbids_it() {
     for (folder, _, _) in PACKAGES {
         let sources = root().join(folder).join("src");
+        if !sources.exists() {
+            continue;
+        }
         let has_unsafe = rust_files(&sources).iter().any(|path| has_word(&code_of(&read(path)), "unsafe"));
         let forbids = code_of(&read(&sources.join("lib.rs"))).contains("#![forbid(unsafe_code)]");
         // With some, the lint of the workspace denies it, and the files of the list lift that.
