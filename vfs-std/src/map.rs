@@ -222,6 +222,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, [1; 8]).expect("its bytes");
         let map = StdMap {
+            root: None,
             map: MmapOptions::new().map_raw(file.as_file()).expect("a map"),
             // Writes to this handle fail.
             file: Arc::new(File::open(&file).expect("a handle to read")),

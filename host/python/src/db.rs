@@ -283,7 +283,9 @@ impl Db {
         // An exception drops `waiting`, which cancels the compaction.
         let (engine, waiting) = (self.engine()?, std::sync::Arc::new(()));
         let caller = std::sync::Arc::downgrade(&waiting);
-        wait::on_thread(py, move || engine.compact_until(|| caller.strong_count() == 0))?.map(drop).map_err(raise)
+        wait::on_thread(py, move || engine.compact_until(|| caller.strong_count() == 0))?
+            .map(drop)
+            .map_err(raise)
     }
 
     /// Write a consistent copy of the database into `path`, a missing or empty directory.

@@ -4,7 +4,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use nokv_db::core::vfs::{Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, VfsFile, VfsMap};
+use nokv_db::core::vfs::{
+    Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, VfsFile, VfsMap,
+};
 use nokv_db::{StdFs, Vfs};
 
 use crate::pin::Permit;

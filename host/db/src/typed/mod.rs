@@ -22,7 +22,7 @@
 //!
 //! ```text
 //! descriptor   00      ->  version:u8 (1)  key_type:utf8   (see Key::type_name)
-//! row          01 key  ->  one CBOR data item (RFC 8949)    (see Key for the bytes of a key)
+//! row          01 key  ->  CBOR (RFC 8949), or ff and JSON  (see Key for the bytes of a key)
 //! ```
 
 mod bounds;

@@ -11,7 +11,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use nokv_core::MemIndex;
 use nokv_core::engine::EngineOptions;
 use nokv_core::vfs::Capabilities;
 use nokv_db::MemTableEngine;
