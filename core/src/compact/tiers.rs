@@ -23,7 +23,7 @@ pub(crate) fn neighbours_to_merge(sizes: &[u64], limit: u64) -> Option<Range<usi
         if !pays || taken.saturating_add(next) > limit {
             break;
         }
-        (step, taken) = (taken, taken + next);
+        (step, taken) = (taken, taken.saturating_add(next));
         range = range.start.min(at)..range.end.max(at + 1);
     }
     (taken <= limit).then_some(range)

@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{CfId, KeyRef, Seq, TableId};
+use nokv_formats::{CfId, KeyRef, Seq, TableId, TableMeta};
 
 use crate::compact::{Choice, Input, LevelSet, Reason};
 use crate::engine::compaction::Claim;
@@ -72,7 +72,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // A table that only moved, or lay at the bottom already, still has its tombstones and expired entries.
         let view = self.view();
-        let Some(old) = view.tables.sources().find(|source| source.table.meta().id < first_new) else {
+        let is_old = |meta: &TableMeta| meta.id < first_new && meta.props.seq_min <= up_to;
+        let Some(old) = view.tables.sources().find(|source| is_old(source.table.meta())) else {
             return Ok(None);
         };
         let input = Input { level: old.level, ingest: old.ingest, id: old.table.meta().id };
@@ -116,7 +117,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         loop {
             let waited = match self.gc_step_unless(&mut gc, is_cancelled)? {
                 GcStep::Done(_) => return Ok(()),
-                _ if is_cancelled() => Err(Error::Busy("the collection was cancelled")),
+                // A step that moves values notices the cancellation itself. The others are cheap, and free the space.
+                GcStep::Wait if is_cancelled() => Err(Error::Busy("the collection was cancelled")),
                 GcStep::Again => self.remove_retired(),
                 GcStep::Wait => wait(),
             };

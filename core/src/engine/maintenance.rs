@@ -4,29 +4,30 @@
 //! their number and their garbage, within a budget of bytes. Every step is an ordinary compaction, collection or
 //! manifest rewrite, with the crash behaviour of those.
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use nokv_formats::{KeyRef, TableId};
+use nokv_formats::TableId;
 
 use crate::compact::{AtClose, is_wasteful, neighbours_to_merge, stored_bytes};
-use crate::cursor::Cursor;
+use crate::engine::Engine;
 use crate::engine::background::is_transient;
 use crate::engine::compaction::Claim;
-use crate::engine::{Engine, SegmentId};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::sync::{Arc, Ordering};
-use crate::table::{CursorOptions, Table};
+use crate::sync::Ordering;
 use crate::vfs::Vfs;
 use crate::vlog::{SegmentUse, pick_automatic};
 
+mod garbage;
+
+/// A compaction cannot be divided, and one into the last level reads about eleven tables. So the first step may exceed
+/// the budget up to this many times, or a large database would never get one.
+const FIRST_STEP_FACTOR: u64 = 4;
+const FIRST_STEP_BYTES_MAX: u64 = 1 << 30;
 /// A step's syncs cost about as much as rewriting this many bytes.
 const STEP_BYTES: u64 = 1 << 20;
 /// The number of small segments that a value-log bucket may keep.
 const SMALL_SEGMENTS_MAX: usize = 4;
-/// The number of a table's range deletes from which the bytes that all of them cover are estimated.
-const RANGES_SAMPLED: usize = 16;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The bytes of batches and values written since the database was opened.
@@ -47,15 +48,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.stopping.store(false, Ordering::Release);
         let run = || {
             self.flush_all()?;
+            if self.options.manifest_rewrite_bytes != 0 {
+                self.install.lock().manifest.shrink()?;
+            }
             let left = self.maintain_tables(budget)?;
-            if collects_values {
-                self.maintain_values(left)?;
-            }
-            if self.options.manifest_rewrite_bytes == 0 {
-                Ok(())
-            } else {
-                self.install.lock().manifest.shrink()
-            }
+            if collects_values { self.maintain_values(left) } else { Ok(()) }
         };
         match run() {
             Err(error) if !is_transient(&error) && error != Error::GcRejected => {
@@ -69,22 +66,24 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns what is left of the budget.
     fn maintain_tables(&self, mut budget: u64) -> Result<u64> {
         let first_new = TableId(self.next_table.load(Ordering::Acquire));
-        while budget > 0 && self.install.lock().busy.running() == 0 {
+        if self.install.lock().busy.running() > 0 {
+            return Ok(budget);
+        }
+        self.remove_covered_tables()?;
+        let mut first_step = Some(budget.saturating_mul(FIRST_STEP_FACTOR).min(FIRST_STEP_BYTES_MAX));
+        while budget > 0 {
             let view = self.view();
             let picker = AtClose {
                 version: &view.tables,
                 pressure: self.pressure(&view),
                 options: &self.options.pick,
                 table_bytes: self.options.table_bytes,
-                bulk_deleted: &view
-                    .tables
-                    .sources()
-                    .map(|s| self.bulk_deleted(s.table))
-                    .collect::<Result<Vec<_>>>()?,
+                found: &self.found_garbage()?,
                 first_new,
-                budget,
+                budget: first_step.unwrap_or(budget),
             };
             let Some(choice) = picker.pick() else { break };
+            first_step = first_step.filter(|_| picker.cost(&choice) < STEP_BYTES);
             budget = budget.saturating_sub(picker.cost(&choice).max(STEP_BYTES));
             let Some(token) = self.install.lock().busy.claim(&view.tables, &choice) else { break };
             drop(view);
@@ -93,48 +92,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(budget)
     }
 
-    /// Estimates the bytes of dropped column families in `table`, and of older tables below its range deletes.
-    fn bulk_deleted(&self, table: &Arc<Table<V>>) -> Result<u64> {
-        let bytes_in = |table: &Arc<Table<V>>, start: KeyRef<'_>, end: Option<&[u8]>| {
-            stored_bytes(table) as f64 * table.share_of(start, end)
-        };
-        let props = &table.meta().props;
-        let families = self.families();
-        let dropped =
-            families.dropped().range(props.smallest.cf..).take_while(|(cf, _)| **cf <= props.largest.cf);
-        let mut bytes = 0.0;
-        for (cf, _) in dropped {
-            let mut cursor = table.cursor(CursorOptions::COMPACTION);
-            cursor.seek(KeyRef::new(*cf, &[]))?;
-            if cursor.valid() && cursor.key().cf == *cf {
-                // A few blocks may reference most of the values. One compaction removes the family, so guess high.
-                bytes += bytes_in(table, KeyRef::new(*cf, &[]), None) + table.value_bytes() as f64;
-            }
-        }
-        if props.range_deletes > 0 {
-            let (ranges, view) = (table.range_set()?, self.view());
-            let stride = (props.range_deletes as usize).div_ceil(RANGES_SAMPLED).max(1);
-            for range in ranges.fragments().iter().step_by(stride) {
-                let is_older = |other: &&Arc<Table<V>>| other.meta().props.seq_min < props.seq_min;
-                for older in view.tables.tables().filter(is_older) {
-                    bytes += stride as f64
-                        * bytes_in(older, KeyRef::new(range.cf, &range.start), Some(&range.end));
-                }
-            }
-        }
-        Ok(bytes as u64)
-    }
-
     fn maintain_values(&self, mut budget: u64) -> Result<()> {
         let read_bytes = || self.counters.values().compaction_read_bytes;
         loop {
-            let victims = self.pick_segments(&mut budget);
+            // Moving values also rewrites the tables that reference them, which get the rest of the budget.
+            let segments = self.collectable_segments();
+            let mut victims = self.dead_segments(&segments, budget / 2);
+            if victims.is_empty() {
+                victims = self.small_segments(segments, budget);
+            }
             if victims.is_empty() {
                 return Ok(());
             }
             self.vlog.seal_heads();
-            // Moving values also rewrites the tables that reference them.
-            let end = read_bytes().saturating_add(budget);
+            let end = read_bytes().saturating_add(budget.saturating_sub(live_bytes(&victims)));
             self.collect_now(victims, &|| read_bytes() > end, &|| Err(Error::Busy("a write is in flight")))?;
             budget = end.saturating_sub(read_bytes()).saturating_sub(STEP_BYTES);
             if budget == 0 {
@@ -143,43 +114,46 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// Picks dead segments, or else small ones, and deducts their live bytes from the budget.
-    fn pick_segments(&self, budget: &mut u64) -> Vec<SegmentUse> {
-        let (mut segments, view) = (self.collectable_segments(), self.view());
+    /// The segments to collect for their garbage, with at most `budget` live bytes.
+    fn dead_segments(&self, segments: &[SegmentUse], mut budget: u64) -> Vec<SegmentUse> {
         let dead = segments.iter().map(SegmentUse::dead).fold(0, u64::saturating_add);
-        let total = view.tables.tables().map(stored_bytes).fold(dead, u64::saturating_add);
-        let mut affordable = |mut victims: Vec<SegmentUse>| {
-            victims.retain(|victim| budget.checked_sub(victim.live).map(|left| *budget = left).is_some());
-            victims
-        };
-        let mut victims = match is_wasteful(dead, total) {
-            true => affordable(pick_automatic(&segments, self.options.gc.discard_ratio, 0)),
-            false => segments.iter().filter(|segment| segment.live == 0).copied().collect(),
+        if !is_wasteful(dead, self.view().tables.tables().map(stored_bytes).fold(dead, u64::saturating_add)) {
+            budget = 0;
+        }
+        let mut victims = pick_automatic(segments, self.options.gc.discard_ratio, 0);
+        victims.retain(|victim| budget.checked_sub(victim.live).map(|left| budget = left).is_some());
+        victims
+    }
+
+    /// The segments to merge for their number. They and the tables that reference them have at most `budget` bytes.
+    fn small_segments(&self, mut segments: Vec<SegmentUse>, budget: u64) -> Vec<SegmentUse> {
+        let (view, options, mut victims) = (self.view(), &self.options, Vec::new());
+        let cost = |segments: &[SegmentUse]| {
+            let has = |bucket, segment| segments.iter().any(|s| (s.bucket, s.segment) == (bucket, segment));
+            (view.tables.tables().map(|table| table.meta()))
+                .filter(|meta| meta.props.live.iter().any(|live| has(live.bucket, live.segment)))
+                .fold(live_bytes(segments), |sum, meta| sum.saturating_add(meta.file_bytes))
         };
         // With a limit on entries, a small segment may be full.
-        if !victims.is_empty() || self.options.value_log_max_entries != 0 {
-            return victims;
-        }
-        let mut table_bytes = BTreeMap::<SegmentId, u64>::new();
-        for meta in view.tables.tables().map(|table| table.meta()) {
-            for live in &meta.props.live {
-                *table_bytes.entry((live.bucket, live.segment)).or_default() += meta.file_bytes;
-            }
-        }
-        let cost = |s: &SegmentUse| s.live + table_bytes.get(&(s.bucket, s.segment)).unwrap_or(&0);
-        let limit = self.options.value_log_segment_bytes / 2;
-        segments.retain(|segment| cost(segment) < limit / 2);
-        segments.sort_by_key(|segment| (segment.bucket, cost(segment)));
-        for small in
-            segments.chunk_by(|a, b| a.bucket == b.bucket).filter(|small| small.len() > SMALL_SEGMENTS_MAX)
+        segments
+            .retain(|s| s.live < options.value_log_segment_bytes / 4 && options.value_log_max_entries == 0);
+        for small in segments
+            .chunk_by_mut(|a, b| a.bucket == b.bucket)
+            .filter(|small| small.len() > SMALL_SEGMENTS_MAX)
         {
-            let costs: Vec<u64> = small.iter().map(cost).collect();
-            let merged = neighbours_to_merge(&costs, limit.min(*budget)).and_then(|range| small.get(range));
-            for segment in merged.unwrap_or_default() {
-                *budget -= segment.live;
-                victims.push(*segment);
-            }
+            small.sort_by_cached_key(|segment| cost(&[*segment]));
+            let costs: Vec<u64> = small.chunks(1).map(cost).collect();
+            // The sum of the costs counts shared tables many times, so try without a limit first.
+            let merged = [u64::MAX, budget].into_iter().find_map(|limit| {
+                let more = small.get(neighbours_to_merge(&costs, limit)?)?;
+                Some([&victims, more].concat()).filter(|all| cost(all) <= budget)
+            });
+            victims = merged.unwrap_or(victims);
         }
         victims
     }
+}
+
+fn live_bytes(segments: &[SegmentUse]) -> u64 {
+    segments.iter().map(|segment| segment.live).fold(0, u64::saturating_add)
 }

@@ -307,11 +307,12 @@ impl Db {
         // The slot stays filled meanwhile, so that a concurrent `close` also waits for the end.
         let Some(engine) = lock(slot).clone() else { return Ok(()) };
         self.is_closed.store(true, Ordering::Relaxed);
-        let result = opened.access.detach(py, move || {
-            let result = engine.close();
-            *lock(slot) = None;
-            result
-        });
+        let result = match opened.access {
+            // A close may compact. If the wait for it is interrupted, another `close` waits again.
+            Access::ReadWrite => wait::on_thread(py, move || engine.close())?,
+            Access::ReadOnly => Access::ReadOnly.detach(py, move || engine.close()),
+        };
+        opened.access.detach(py, || *lock(slot) = None);
         *lock(&opened.directory) = None;
         result.map_err(raise)
     }

@@ -197,6 +197,34 @@ fn large_values_that_expire_or_are_deleted_or_shrink() {
 }
 
 #[test]
+fn a_huge_value_among_many_rows_is_freed_by_the_run_that_replaces_it() {
+    let mut world = World::new(1);
+    let db = world.open();
+    (0..1000).for_each(|key| world.set(&db, key, if key == 500 { 12 << 20 } else { 1000 }, None));
+    drop(db);
+    world.set(&world.open(), 500, 1, None);
+    world.assert_healthy(1);
+}
+
+#[test]
+fn tables_below_a_range_delete_are_removed_unread() {
+    // The range covers all three tables, misses the first key, or misses the last key.
+    for (start, end) in [(0, 3000), (1, 3000), (0, 2999)] {
+        let mut world = World::new(1);
+        let db = world.open();
+        (0..3000).for_each(|key| world.set(&db, key, 3000, None));
+        drop(db);
+        let db = world.open();
+        world.delete_range(&db, start, end);
+        world.set(&db, 7, 1, None);
+        db.close().unwrap();
+        assert!(db.stats().counter("compaction_read_bytes") <= if end - start == 3000 { 0 } else { 5 << 20 });
+        world.assert_healthy(1);
+        world.verify(&world.open());
+    }
+}
+
+#[test]
 fn dropped_column_families() {
     check_mix(|world, db, run| {
         if run > 0 {

@@ -92,4 +92,9 @@ fn a_type_may_drop_fields_on_purpose() {
     let table = open().open_table::<u8, Row>("t").unwrap();
     table.insert(1, &Row { id: u128::MAX, cached: 1 }).unwrap();
     assert_eq!(table.get(1).unwrap(), Some(Row { id: u128::MAX, cached: 0 }));
+    let with_address =
+        |cached| (Row { id: 1, cached }, Flat { inner: Some(Field { field: Ipv4Addr::LOCALHOST }) });
+    let table = open().open_table::<u8, (Row, Flat<_>)>("t").unwrap();
+    table.insert(1, &with_address(1)).unwrap();
+    assert_eq!(table.get(1).unwrap(), Some(with_address(0)));
 }

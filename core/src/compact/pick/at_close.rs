@@ -47,8 +47,8 @@ pub(crate) struct AtClose<'a, T> {
     pub(crate) options: &'a PickOptions,
     /// The size at which a compaction splits its output.
     pub(crate) table_bytes: u64,
-    /// For each table in source order, the bytes that its range deletes cover or its dropped column families hold.
-    pub(crate) bulk_deleted: &'a [u64],
+    /// For each table in source order, the garbage that its metadata does not show, such as that below range deletes.
+    pub(crate) found: &'a [u64],
     /// Tables from this one on were written by this close. Rewriting one alone again would free nothing.
     pub(crate) first_new: TableId,
     /// The most bytes that the compaction may read.
@@ -74,9 +74,9 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
 
     /// The tables with the most garbage, as many as it takes to bring the rest below the limit.
     fn wasteful_tables(&self) -> Vec<Source<'a, T>> {
-        let mut tables: Vec<_> = (self.version.sources().zip(self.bulk_deleted))
+        let mut tables: Vec<_> = (self.version.sources().zip(self.found))
             .filter(|(source, _)| source.table.meta().props.seq_max <= self.pressure.oldest_snapshot)
-            .map(|(source, deleted)| (self.garbage(&source, *deleted), source))
+            .map(|(source, found)| (self.garbage(&source, *found), source))
             .collect();
         tables.sort_by_key(|(garbage, _)| Reverse(*garbage));
         let total = sum(self.version.tables().map(stored_bytes));
@@ -90,7 +90,7 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
     }
 
     /// Estimates the bytes that compacting a table to the bottom would free. Assumes that each key replaces an older one.
-    fn garbage(&self, source: &Source<'a, T>, bulk_deleted: u64) -> u64 {
+    fn garbage(&self, source: &Source<'a, T>, found: u64) -> u64 {
         let (table, meta, older) = (source.table, source.table.meta(), self.older(source));
         if older.is_empty() && meta.id >= self.first_new {
             return 0;
@@ -105,7 +105,7 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
                 replaced.max(share(of_older(T::value_bytes), keys, of_older(|t| t.meta().props.pointers)));
         }
         let tombstones = share(meta.file_bytes, meta.props.deletes, keys);
-        sum([replaced, tombstones, self.expired(table), bulk_deleted].into_iter())
+        sum([replaced, tombstones, self.expired(table), found].into_iter())
     }
 
     /// Only the first and the last expiry time of a table are known.
@@ -144,13 +144,14 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
     fn merge_small(&self, level: u8) -> Option<Choice> {
         let tables = &self.version.levels().get(usize::from(level))?.tables;
         let sizes: Vec<u64> = tables.iter().map(|table| table.meta().file_bytes).collect();
-        let limit = self.table_bytes / 2;
+        // In a sorted level the output must stay below the size at which it is split.
+        let limit = if level == 0 { self.table_bytes / 2 } else { self.table_bytes / 10 * 9 };
         let is_due = if level == 0 {
             // Ingested tables can share a seq, and a merged table may not.
             sizes.len() >= self.options.l0_tables
                 && tables.iter().all(|table| table.meta().global_seq.is_none())
         } else {
-            sizes.iter().filter(|size| **size < limit).count() > SMALL_TABLES_MAX
+            sizes.iter().filter(|size| **size < self.table_bytes / 2).count() > SMALL_TABLES_MAX
         };
         let inputs = tables.get(neighbours_to_merge(&sizes, limit).filter(|_| is_due)?)?;
         let set = LevelSet { level, ingest: false };

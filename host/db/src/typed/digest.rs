@@ -14,7 +14,8 @@ pub(super) struct Digest {
     hash: u64,
     /// The value is encoded as null.
     is_null: bool,
-    /// The number of parts that decoding can lose without an error: a `Some` of null, or a 128-bit integer.
+    /// The number of parts that decoding can lose without an error: a `Some` of null, a 128-bit integer, or a float
+    /// that is not finite.
     pub(super) fragile: u64,
 }
 
@@ -40,7 +41,8 @@ fn hashed(value: impl Hash) -> Digest {
 }
 
 fn float(value: f64) -> Digest {
-    number(if value.is_nan() { f64::NAN } else { value }.to_bits())
+    let bits = if value.is_nan() { f64::NAN } else { value }.to_bits();
+    Digest { fragile: (!value.is_finite()).into(), ..number(bits) }
 }
 
 impl Digest {

@@ -50,14 +50,17 @@ fn to_readable<T: Serialize + ?Sized>(value: &T, read_back: ReadBack) -> Coded<V
         return cbor.map(|(bytes, _)| bytes);
     }
     let mut json = vec![JSON];
-    if serde_json::to_writer(&mut json, value).is_ok() && read_back(&json) == Ok(original) {
+    let from_json = serde_json::to_writer(&mut json, value).ok().and_then(|()| read_back(&json).ok());
+    // Equality cannot be required: the type itself may change what it reads, for example with `skip_deserializing`.
+    let fragile = |digest: Option<Digest>| digest.map(|digest| digest.fragile);
+    let is_whole = |read| fragile(read) >= fragile(original);
+    if from_json.is_some_and(|read| is_whole(read) && !cbor.as_ref().is_ok_and(|(_, same)| *same == read)) {
         return Ok(json);
     }
     let (bytes, read) = cbor?;
-    if read.map(|read| read.fragile) < original.map(|original| original.fragile) {
-        return Err("a Some(None), a Some(()) or a flattened 128-bit integer in it would be lost".to_owned());
+    if !is_whole(read) {
+        return Err("a part of it, such as Some(None) or Some(()), would be read back as None".to_owned());
     }
-    // The type itself changes what it reads, for example with `skip_deserializing`.
     Ok(bytes)
 }
 

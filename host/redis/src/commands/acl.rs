@@ -245,8 +245,16 @@ fn rights(selector: &Selector) -> [(Reply, Reply); 3] {
     ]
 }
 
+/// The ACL file. One in the server's directory moves with it.
+fn acl_file(call: &Call<'_>) -> Answer<std::path::PathBuf> {
+    let config = &call.state.config;
+    let file = config.acl_file.as_ref().ok_or(NO_FILE)?;
+    let Ok(name) = file.strip_prefix(&config.dir) else { return Ok(file.clone()) };
+    Ok(call.state.dir().map_err(|error| Fail::text(format!("ERR {error}")))?.join(name))
+}
+
 fn load(call: &mut Call<'_>) -> Answer<Reply> {
-    let file = call.state.config.acl_file.clone().ok_or(NO_FILE)?;
+    let file = acl_file(call)?;
     let wrong = |what: String| {
         Fail::text(format!(
             "ERR {what}WARNING: ACL errors detected, no change to the previously active ACL rules was performed"
@@ -268,7 +276,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn save(call: &mut Call<'_>) -> Answer<Reply> {
-    let file = call.state.config.acl_file.clone().ok_or(NO_FILE)?;
+    let file = acl_file(call)?;
     if call.state.is_routed() {
         call.adopt_saved_users()?;
     }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::fs;
 use std::io;
-use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::rc::Rc;
@@ -23,12 +23,15 @@ pub(super) struct UnixSocket {
     file: File,
 }
 
-/// The file of a socket.
-struct File(std::path::PathBuf);
+/// The file of a socket, and its inode.
+struct File(std::path::PathBuf, u64);
 
 impl Drop for File {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
+        // The path may lead to another server's socket by now.
+        if fs::symlink_metadata(&self.0).is_ok_and(|found| found.ino() == self.1) {
+            let _ = fs::remove_file(&self.0);
+        }
     }
 }
 
@@ -46,7 +49,7 @@ impl UnixSocket {
         let open = || {
             let socket = socket2::Socket::new(Domain::UNIX, Type::STREAM, None)?;
             socket.bind(&SockAddr::unix(path)?)?;
-            let file = File(path.clone());
+            let file = File(path.clone(), fs::symlink_metadata(path)?.ino());
             // ORDER: set the permissions before listening, so that no client connects earlier.
             if config.unix_socket_mode != 0 {
                 fs::set_permissions(path, fs::Permissions::from_mode(config.unix_socket_mode))?;

@@ -121,7 +121,10 @@ impl PidFile {
 
 impl Drop for PidFile {
     fn drop(&mut self) {
-        let _ = fs::remove_file(&self.0);
+        // The path may lead to another server's file by now.
+        if fs::read_to_string(&self.0).is_ok_and(|pid| pid.trim().parse() == Ok(std::process::id())) {
+            let _ = fs::remove_file(&self.0);
+        }
     }
 }
 

@@ -16,7 +16,7 @@
 use std::collections::VecDeque;
 
 use nokv_client::{BlockingNet, Change, Client, ClusterError, Feed, Position, SnapshotPin, Span, unix_ms};
-use nokv_core::vfs::{Vfs, join};
+use nokv_core::vfs::{Anchor, Vfs, join};
 
 use super::archive::runs;
 use super::segment::{Name, Segment};
@@ -32,7 +32,7 @@ const EXTENDED_BYTES_MAX: usize = 128 << 10;
 
 /// Stores the change feed of a cluster. See [`Backups::follow`].
 pub struct Follower<'a, V: Vfs, N: BlockingNet> {
-    backups: &'a Backups<V>,
+    backups: Backups<V>,
     client: &'a Client<N>,
     backup: Backup,
     gap: Option<u64>,
@@ -43,6 +43,7 @@ pub struct Follower<'a, V: Vfs, N: BlockingNet> {
     /// Keeps the changes after the stored position in the cluster.
     pin: SnapshotPin<N>,
     _lock: V::Lock,
+    _anchor: Anchor,
 }
 
 /// The end of the stored changes.
@@ -77,7 +78,7 @@ impl<V: Vfs> Backups<V> {
         if stored.is_some_and(|stored| stored.cluster != cluster.id() || stored.to.timestamp() >= now) {
             return Err(BackupError::OtherCluster);
         }
-        let (this, _anchor) = &self.anchored()?;
+        let (this, _anchor) = self.anchored()?;
         let _lock = lock(&this.fs, &dir)?;
         for entry in this.fs.list(&dir).map_err(|e| Error::io("list", &dir, e))? {
             if entry.name.ends_with(".feed.tmp") {
@@ -114,7 +115,7 @@ impl<V: Vfs> Backups<V> {
                 open(number, Position::after(backup.timestamp).in_cluster(cluster.id()))?
             }
         };
-        Ok(Follower { backups: this, client, backup, gap, feed, pending, segment, pin, _lock })
+        Ok(Follower { backups: this, client, backup, gap, feed, pending, segment, pin, _lock, _anchor })
     }
 
     fn tail(&self) -> Result<Option<Tail>> {
@@ -165,7 +166,7 @@ impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
     }
 
     fn store(&mut self) -> Result<()> {
-        let (backups, client, segment) = (self.backups, self.client, &mut self.segment);
+        let (backups, client, segment) = (&self.backups, self.client, &mut self.segment);
         let cluster = client.cluster();
         // The fence precedes the first co-located row, so its latest state covers all changes read so far.
         segment.colocated = segment.colocated || has_fence(client, 0)?;

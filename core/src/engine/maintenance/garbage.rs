@@ -1,0 +1,130 @@
+//! Finds the garbage that the manifest's counts do not show, by looking into tables.
+
+use alloc::vec::Vec;
+
+use nokv_formats::{KeyRef, Kind, Seq, TableMeta, ValuePtr};
+
+use crate::compact::{is_wasteful, stored_bytes};
+use crate::cursor::Cursor;
+use crate::engine::Engine;
+use crate::engine::tree::TreeChange;
+use crate::error::{Error, Result};
+use crate::index::MemIndex;
+use crate::sync::Arc;
+use crate::table::{CursorOptions, Table};
+use crate::vfs::Vfs;
+
+/// The number of a table's range deletes from which the bytes that all of them cover are estimated.
+const RANGES_SAMPLED: usize = 16;
+/// The keys of a table with at most this many are looked up in older tables.
+const LOOKUPS_MAX: u64 = 256;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Removes, without reading them, the tables that lie wholly below one newer range delete. That delete also hides
+    /// whatever their tombstones hid. No compaction may be running.
+    pub(super) fn remove_covered_tables(&self) -> Result<()> {
+        let (view, (oldest_snapshot, _)) = (self.view(), self.snapshots.lock().oldest());
+        let mut covered: Vec<Arc<Table<V>>> = Vec::new();
+        for table in view.tables.tables().filter(|table| table.meta().props.range_deletes > 0) {
+            let ranges = table.range_set()?;
+            let is_covered = |TableMeta { props, .. }: &TableMeta| {
+                let ranges = ranges.fragments();
+                let at = ranges
+                    .partition_point(|range| KeyRef::new(range.cf, &range.end) <= props.largest.as_ref());
+                let hides = |seq: &Seq| props.seq_max < *seq && *seq <= oldest_snapshot;
+                ranges.get(at).is_some_and(|range| {
+                    KeyRef::new(range.cf, &range.start) <= props.smallest.as_ref()
+                        && range.seqs.iter().any(hides)
+                })
+            };
+            covered.extend(view.tables.tables().filter(|other| is_covered(other.meta())).cloned());
+        }
+        if covered.is_empty() {
+            return Ok(());
+        }
+        covered.sort_by_key(|table| table.meta().id);
+        covered.dedup_by_key(|table| table.meta().id);
+        let removed: Vec<_> = covered.iter().map(|table| table.meta().id).collect();
+        let mut install = self.install.lock();
+        let change = TreeChange { removed: &removed, added: Vec::new() };
+        let next = self.record_tree(&mut install, change, Vec::new(), true)?;
+        self.change_view(|old| old.with_tables(next));
+        self.retired.lock().tables.extend(covered);
+        drop((install, view));
+        self.remove_retired()
+    }
+
+    /// For each table in source order, an estimate of such garbage in bytes.
+    pub(super) fn found_garbage(&self) -> Result<Vec<u64>> {
+        let view = self.view();
+        let total = view.tables.tables().map(stored_bytes).fold(0, u64::saturating_add);
+        let values = view.tables.tables().map(|table| table.value_bytes()).fold(0, u64::saturating_add);
+        let of = |table: &Arc<Table<V>>| {
+            let looks_up = table.meta().props.entries() <= LOOKUPS_MAX && is_wasteful(values, total);
+            Ok(self.bulk_deleted(table)?.saturating_add(if looks_up {
+                self.replaced_values(table)?
+            } else {
+                0
+            }))
+        };
+        view.tables.sources().map(|source| of(source.table)).collect()
+    }
+
+    /// The bytes of the large values that older tables hold for the keys of `table`.
+    fn replaced_values(&self, table: &Arc<Table<V>>) -> Result<u64> {
+        let (view, props, mut bytes) = (self.view(), &table.meta().props, 0);
+        let mut own = table.cursor(CursorOptions::default());
+        for older in view.tables.tables() {
+            let theirs = &older.meta().props;
+            if theirs.pointers == 0 || theirs.seq_min >= props.seq_min || theirs.largest < props.smallest {
+                continue;
+            }
+            let mut other = older.cursor(CursorOptions::default());
+            own.seek(theirs.smallest.as_ref())?;
+            while own.valid() && own.key() <= theirs.largest.as_ref() {
+                other.seek(own.key())?;
+                if other.valid()
+                    && other.key() == own.key()
+                    && let Some(entry) = other.entry().filter(|entry| entry.kind == Kind::Pointer)
+                {
+                    let malformed = |what| Error::malformed(self.table_path(older.meta().id), 0, what);
+                    bytes += u64::from(ValuePtr::decode(entry.value).map_err(malformed)?.value_len);
+                }
+                own.next_key()?;
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// Estimates the bytes of dropped column families in `table`, and of older tables below its range deletes.
+    fn bulk_deleted(&self, table: &Arc<Table<V>>) -> Result<u64> {
+        let bytes_in = |table: &Arc<Table<V>>, start: KeyRef<'_>, end: Option<&[u8]>| {
+            stored_bytes(table) as f64 * table.share_of(start, end)
+        };
+        let props = &table.meta().props;
+        let families = self.families();
+        let dropped =
+            families.dropped().range(props.smallest.cf..).take_while(|(cf, _)| **cf <= props.largest.cf);
+        let mut bytes = 0.0;
+        for (cf, _) in dropped {
+            let mut cursor = table.cursor(CursorOptions::COMPACTION);
+            cursor.seek(KeyRef::new(*cf, &[]))?;
+            if cursor.valid() && cursor.key().cf == *cf {
+                // A few blocks may reference most of the values. One compaction removes the family, so guess high.
+                bytes += bytes_in(table, KeyRef::new(*cf, &[]), None) + table.value_bytes() as f64;
+            }
+        }
+        if props.range_deletes > 0 {
+            let (ranges, view) = (table.range_set()?, self.view());
+            let stride = (props.range_deletes as usize).div_ceil(RANGES_SAMPLED).max(1);
+            for range in ranges.fragments().iter().step_by(stride) {
+                let is_older = |other: &&Arc<Table<V>>| other.meta().props.seq_min < props.seq_min;
+                for older in view.tables.tables().filter(is_older) {
+                    bytes += stride as f64
+                        * bytes_in(older, KeyRef::new(range.cf, &range.start), Some(&range.end));
+                }
+            }
+        }
+        Ok(bytes as u64)
+    }
+}
