@@ -1,6 +1,6 @@
 //! Opens the engine. A read-only open starts again if a writer interferes with it.
 
-use nokv_db::{Error, ErrorKind, Options, StdFs, Vfs};
+use nokv_db::{Error, ErrorKind, Options, StdFs};
 use pyo3::prelude::*;
 
 use crate::error::raise;
@@ -40,7 +40,7 @@ pub fn engine(py: Python<'_>, dir: &str, mut options: Options) -> PyResult<Engin
 }
 
 fn try_read_only(dir: &str, options: Options) -> Result<Option<Engine>, Error> {
-    let (fs, _anchor) = StdFs::new().anchor(dir).map_err(|error| Error::io("open", dir, error))?;
+    let fs = StdFs::new();
     let Some(pins) = pin::database(&fs, dir)? else { return Ok(None) };
     let files = Files::new(fs, pins);
     let engine = Engine::open_on(files.clone(), options)?;

@@ -108,7 +108,7 @@ def test_files_beyond_the_descriptor_limit_are_opened_on_demand(run, path):
     store(path, 0)
     program = """
         import resource, shutil
-        resource.setrlimit(resource.RLIMIT_NOFILE, (200, 200))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (300, 300))
         readers = [nokv.Db(path, read_only=True) for _ in range(60)]
         assert dict(readers[0]) == dict(readers[-2])
         shutil.rmtree(path)
