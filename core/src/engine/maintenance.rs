@@ -37,6 +37,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         counters.written_bytes.saturating_add(counters.value_log_bytes)
     }
 
+    /// Whether several runs in a row have written large values and ended without a flush. Each run starts new segments,
+    /// so the recovered memtables then reference several small ones of a bucket.
+    #[doc(hidden)]
+    pub fn follows_unclosed_runs(&self) -> bool {
+        let (view, mut segments) = (self.view(), self.vlog.segments());
+        segments.retain(|s| {
+            s.size < self.options.value_log_segment_bytes / 4
+                && view.memtables().any(|memtable| memtable.names_segment(s.bucket, s.segment))
+        });
+        self.options.value_log_max_entries == 0
+            && segments.chunk_by(|a, b| a.bucket == b.bucket).any(|small| small.len() > 1)
+    }
+
     /// Flushes, and then rewrites up to about `budget` bytes to reclaim space and merge small files. The value log is
     /// left alone unless `collects_values`. No write and no background work may be running.
     ///
@@ -73,12 +86,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut first_step = Some(budget.saturating_mul(FIRST_STEP_FACTOR).min(FIRST_STEP_BYTES_MAX));
         while budget > 0 {
             let view = self.view();
+            let pressure = self.pressure(&view);
             let picker = AtClose {
                 version: &view.tables,
-                pressure: self.pressure(&view),
+                pressure,
                 options: &self.options.pick,
                 table_bytes: self.options.table_bytes,
-                found: &self.found_garbage()?,
+                found: &self.found_garbage(pressure.now_ms)?,
                 first_new,
                 budget: first_step.unwrap_or(budget),
             };

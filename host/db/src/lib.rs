@@ -324,6 +324,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             // entries.
             engine.keep_expired_from(0);
         }
+        maintenance::at_open(&engine, &options);
         let is_inline = !options.read_only && !options.background_threads;
         let periodic = is_inline.then(|| PeriodicTasks::new(&options, hot.clone(), engine.monotonic_ns()));
         let workers = if options.read_only || is_inline {

@@ -20,6 +20,18 @@ fn maintain<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Options, budge
     engine.maintain(budget, !options.value_log_gc_interval.is_zero())
 }
 
+/// Does the share of earlier runs that never closed the database. No background thread may have started.
+pub(super) fn at_open<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, options: &Options) {
+    // Under a rate limit the open could take minutes.
+    if options.background_bytes_per_second == 0
+        && engine.follows_unclosed_runs()
+        && let Err(error) = maintain(engine, options, LONG_RUN_BYTES)
+    {
+        // As after a failed background step, the data stays readable and writes report the cause.
+        tracing::error!(%error, "compaction failed; the database is read-only");
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Inner<V, I> {
     /// All calls and background threads must have ended.
     pub(super) fn maintain_at_close(&self) -> Result<()> {

@@ -1,7 +1,7 @@
 //! `simulate FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
 //! the statistics of the runs that passed.
 //!
-//! Unlike the test campaign (`campaigns cluster`), this program continues after a failure, changes no file and builds much
+//! Unlike the test campaign (`product_campaigns cluster`), this program continues after a failure, changes no file and builds much
 //! faster.
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a tool, not a simulation")]
 

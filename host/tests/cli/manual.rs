@@ -150,6 +150,7 @@ fn needs_machines(lines: &[String]) -> bool {
 
 #[cfg(all(feature = "cluster", feature = "tls", target_os = "linux"))]
 #[test]
+#[ignore = "needs redis-cli: .ci/full clients"]
 fn ten_lines_deploy_a_secure_cluster_with_redis() {
     if !has("redis-cli") {
         return eprintln!("the deployment was not run: redis-cli is missing");
@@ -170,6 +171,19 @@ fn ten_lines_deploy_a_secure_cluster_with_redis() {
 #[test]
 #[cfg_attr(windows, ignore = "needs bash")]
 fn every_shell_example_of_the_pages_runs() {
+    run_examples(false, 4);
+}
+
+#[test]
+#[ignore = "needs redis-cli: .ci/full clients"]
+fn every_shell_example_with_redis_cli_runs() {
+    if !has("redis-cli") {
+        return eprintln!("the examples were NOT run: redis-cli is missing");
+    }
+    run_examples(true, 1);
+}
+
+fn run_examples(with_redis_cli: bool, at_least: usize) {
     let (mut ran, mut failed) = (0, Vec::new());
     for (name, page) in pages() {
         for (at, lines) in examples(&page) {
@@ -189,8 +203,7 @@ fn every_shell_example_of_the_pages_runs() {
             if cfg!(not(feature = "tls")) && lines.iter().any(|line| line.contains("--cluster-cert")) {
                 continue;
             }
-            if lines.iter().any(|line| line.contains("redis-cli")) && !has("redis-cli") {
-                eprintln!("{name}:{at} was not run: redis-cli is missing");
+            if lines.iter().any(|line| line.contains("redis-cli")) != with_redis_cli {
                 continue;
             }
             ran += 1;
@@ -198,7 +211,7 @@ fn every_shell_example_of_the_pages_runs() {
         }
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
-    assert!(ran >= 5 || !has("redis-cli"), "only {ran} examples were found");
+    assert!(ran >= at_least, "only {ran} examples were found");
 }
 
 /// Names of a command's long flags, those of every command included.

@@ -3,7 +3,7 @@
 //!
 //! A planted bug affects the whole process, so this is a single test. `NOKV_PLANTED=NAME` selects one bug. To save
 //! time, the simulation runs for a bug enable only the parts that it needs. With `NOKV_SWARM=COUNT` they are the first
-//! runs of `campaigns cluster` instead.
+//! runs of `product_campaigns cluster` instead.
 #![allow(missing_docs)]
 
 use std::panic::{catch_unwind, set_hook, take_hook};

@@ -1,7 +1,8 @@
 //! What the tests of all stacks share.
 //!
 //! The engine is generic over its file system and index, and each combination is compiled separately. Tests therefore
-//! use [`open_db`] and [`open_engine`], which erase the file system's type. A test that needs another combination says why.
+//! use `open_db` and `open_engine`, which erase the file system's type. A test that needs another combination says why.
+//! Only what `nokv-sim` re-exports is public API; the rest is hidden.
 #![forbid(unsafe_code)]
 
 use std::sync::Arc;
@@ -14,20 +15,25 @@ mod ports;
 mod rng;
 pub mod serializable;
 
+#[doc(hidden)]
 pub use any_fs::{AnyFile, AnyFs};
+#[doc(hidden)]
 pub use ports::reserve_address;
 pub use rng::Rng;
 
 /// A database on any file system.
+#[doc(hidden)]
 pub type TestDb = Db<AnyFs>;
 
 /// The engine of a [`TestDb`].
+#[doc(hidden)]
 pub type TestEngine = Engine<AnyFs, BuiltinIndex>;
 
 /// Opens a database on `fs`.
 ///
 /// # Errors
 /// As [`Db::open_on`].
+#[doc(hidden)]
 pub fn open_db(fs: impl Vfs, options: Options) -> Result<TestDb> {
     // Not generic, so that the engine is compiled in this package and its users link to that copy.
     #[inline(never)]
@@ -41,6 +47,7 @@ pub fn open_db(fs: impl Vfs, options: Options) -> Result<TestDb> {
 ///
 /// # Errors
 /// As [`Engine::open`].
+#[doc(hidden)]
 pub fn open_engine(
     fs: impl Vfs,
     dir: &str,

@@ -1,4 +1,5 @@
 //! Tests of the Redis server: differential tests against real Redis, and kills under load.
+#![forbid(unsafe_code)]
 
 pub mod compare;
 pub mod kill;

@@ -225,6 +225,36 @@ fn tables_below_a_range_delete_are_removed_unread() {
 }
 
 #[test]
+fn garbage_that_averages_hide_is_freed() {
+    for expires in [true, false] {
+        let mut world = World::new(1);
+        let db = world.open();
+        for key in 0..4000 {
+            match key {
+                _ if expires => world.set(&db, key, 3000, Some(if key % 100 == 0 { 1 << 30 } else { 1 })),
+                _ => world.set(&db, key, if key < 100 { 100_000 } else { 100 }, None),
+            }
+        }
+        drop(db);
+        world.tick();
+        world.delete_range(&world.open(), 0, 100);
+        world.assert_healthy(1);
+    }
+}
+
+#[test]
+fn runs_that_never_close() {
+    let mut world = World::new(1);
+    for run in 0..runs() {
+        let db = world.open();
+        world.set(&db, run % 10, 100_000, None);
+        world.fs = world.fs.kill_clone();
+        world.assert_healthy(run);
+    }
+    world.verify(&world.open());
+}
+
+#[test]
 fn dropped_column_families() {
     check_mix(|world, db, run| {
         if run > 0 {

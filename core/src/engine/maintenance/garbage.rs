@@ -2,13 +2,13 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{KeyRef, Kind, Seq, TableMeta, ValuePtr};
+use nokv_formats::{EntryRef, KeyRef, Kind, Seq, TableMeta, ValuePtr};
 
 use crate::compact::{is_wasteful, stored_bytes};
 use crate::cursor::Cursor;
 use crate::engine::Engine;
 use crate::engine::tree::TreeChange;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::index::MemIndex;
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Table};
@@ -18,6 +18,41 @@ use crate::vfs::Vfs;
 const RANGES_SAMPLED: usize = 16;
 /// The keys of a table with at most this many are looked up in older tables.
 const LOOKUPS_MAX: u64 = 256;
+/// Expiry times are sampled at about this many places of a table, with as many keys at each.
+const EXPIRY_SAMPLES: usize = 16;
+/// In a database with more tables, that would make every close slow.
+const TABLES_SAMPLED_MAX: usize = 32;
+
+/// The length of an entry's value, if that is in the value log. Reads and compactions report a malformed pointer.
+fn separated_bytes(entry: &EntryRef<'_>) -> u64 {
+    if entry.kind == Kind::Pointer {
+        ValuePtr::decode(entry.value).map_or(0, |ptr| ptr.value_len.into())
+    } else {
+        0
+    }
+}
+
+/// Visits the newest entry, and its size, of up to `limit` keys of a range. Returns whether those were all.
+fn sample<V: Vfs>(
+    table: &Arc<Table<V>>,
+    start: KeyRef<'_>,
+    end: Option<KeyRef<'_>>,
+    limit: u64,
+    visit: &mut dyn FnMut(&EntryRef<'_>, u64),
+) -> Result<bool> {
+    let mut cursor = table.cursor(CursorOptions::default());
+    cursor.seek(start)?;
+    for _ in 0..limit {
+        if !cursor.valid() || end.is_some_and(|end| cursor.key() >= end) {
+            return Ok(true);
+        }
+        if let Some(entry) = cursor.entry() {
+            visit(&entry, (cursor.key().user_key.len() + entry.value.len()) as u64 + separated_bytes(&entry));
+        }
+        cursor.next_key()?;
+    }
+    Ok(false)
+}
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Removes, without reading them, the tables that lie wholly below one newer range delete. That delete also hides
@@ -55,19 +90,41 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// For each table in source order, an estimate of such garbage in bytes.
-    pub(super) fn found_garbage(&self) -> Result<Vec<u64>> {
+    pub(super) fn found_garbage(&self, now_ms: u64) -> Result<Vec<u64>> {
         let view = self.view();
         let total = view.tables.tables().map(stored_bytes).fold(0, u64::saturating_add);
         let values = view.tables.tables().map(|table| table.value_bytes()).fold(0, u64::saturating_add);
+        let samples_expiry = view.tables.tables().count() <= TABLES_SAMPLED_MAX;
         let of = |table: &Arc<Table<V>>| {
             let looks_up = table.meta().props.entries() <= LOOKUPS_MAX && is_wasteful(values, total);
-            Ok(self.bulk_deleted(table)?.saturating_add(if looks_up {
-                self.replaced_values(table)?
-            } else {
-                0
-            }))
+            Ok(self
+                .bulk_deleted(table)?
+                .saturating_add(if samples_expiry { self.expired(table, now_ms)? } else { 0 })
+                .saturating_add(if looks_up { self.replaced_values(table)? } else { 0 }))
         };
         view.tables.sources().map(|source| of(source.table)).collect()
+    }
+
+    /// Estimates the expired bytes of a table whose last expiry is yet to come. A single key can delay that by years.
+    fn expired(&self, table: &Arc<Table<V>>, now_ms: u64) -> Result<u64> {
+        let props = &table.meta().props;
+        if props.expiry_min == 0 || !(props.expiry_min..props.expiry_max).contains(&now_ms) {
+            return Ok(0);
+        }
+        let (mut expired, mut all) = (0.0, 1.0);
+        for (_, cf) in self.families().iter() {
+            let (first, mut places) = (KeyRef::new(cf, &[]), Vec::new());
+            let stride = table.blocks_in(first, None)?.len() / EXPIRY_SAMPLES + 1;
+            table.pieces(first, None, stride, &mut |key, _| places.push(key))?;
+            for key in places {
+                sample(table, KeyRef::new(cf, &key), None, EXPIRY_SAMPLES as u64, &mut |entry, size| {
+                    let size = size as f64 * stride as f64;
+                    all += size;
+                    expired += if (1..=now_ms).contains(&entry.expires_at) { size } else { 0.0 };
+                })?;
+            }
+        }
+        Ok((stored_bytes(table) as f64 * expired / all) as u64)
     }
 
     /// The bytes of the large values that older tables hold for the keys of `table`.
@@ -85,10 +142,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 other.seek(own.key())?;
                 if other.valid()
                     && other.key() == own.key()
-                    && let Some(entry) = other.entry().filter(|entry| entry.kind == Kind::Pointer)
+                    && let Some(entry) = other.entry()
                 {
-                    let malformed = |what| Error::malformed(self.table_path(older.meta().id), 0, what);
-                    bytes += u64::from(ValuePtr::decode(entry.value).map_err(malformed)?.value_len);
+                    bytes += separated_bytes(&entry);
                 }
                 own.next_key()?;
             }
@@ -120,8 +176,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             for range in ranges.fragments().iter().step_by(stride) {
                 let is_older = |other: &&Arc<Table<V>>| other.meta().props.seq_min < props.seq_min;
                 for older in view.tables.tables().filter(is_older) {
-                    bytes += stride as f64
-                        * bytes_in(older, KeyRef::new(range.cf, &range.start), Some(&range.end));
+                    let (start, end) =
+                        (KeyRef::new(range.cf, &range.start), KeyRef::new(range.cf, &range.end));
+                    let share = older.share_of(start, Some(&range.end));
+                    if share == 0.0 {
+                        continue;
+                    }
+                    // The range may hold most of the table's large values, or none.
+                    let (mut keys, mut sampled) = (0.0, 0.0);
+                    let is_whole = sample(older, start, Some(end), LOOKUPS_MAX, &mut |_, size| {
+                        (keys, sampled) = (keys + 1.0, sampled + size as f64);
+                    })?;
+                    let scaled = sampled / keys * share * older.meta().props.entries() as f64;
+                    let estimate = scaled.max(sampled).max(bytes_in(older, start, Some(&range.end)));
+                    bytes += stride as f64 * if is_whole { sampled } else { estimate };
                 }
             }
         }

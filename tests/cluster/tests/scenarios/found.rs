@@ -1,4 +1,4 @@
-//! Regression seeds: simulation runs that once failed, named after their symptoms. `campaigns cluster` appends new
+//! Regression seeds: simulation runs that once failed, named after their symptoms. `product_campaigns cluster` appends new
 //! ones.
 //!
 //! Any change of the cluster's timing makes the same plan run differently, so a bug that is understood also gets a

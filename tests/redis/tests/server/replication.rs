@@ -247,6 +247,7 @@ fn write_until(at: SocketAddr, seed: u64, stop: Arc<AtomicBool>) -> JoinHandle<(
 }
 
 #[test]
+#[ignore = "needs redis-server: .ci/full differential"]
 fn from_redis_and_back_without_a_stop() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
@@ -310,6 +311,7 @@ fn from_redis_and_back_without_a_stop() {
 
 /// A new database takes the `dump.rdb` beside it, once.
 #[test]
+#[ignore = "needs redis-server: .ci/full differential"]
 fn a_new_database_takes_the_dump_of_redis_once() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
@@ -405,6 +407,7 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
 
 /// Redis takes longer names than this server, which says so and keeps what it has.
 #[test]
+#[ignore = "needs redis-server: .ci/full differential"]
 fn a_copy_that_cannot_be_stored_leaves_the_data() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
