@@ -46,8 +46,8 @@ mod tests {
     fn three_files_absorb_many_arrivals_cheaply() {
         const UNIT: u64 = 1 << 16;
         let (mut files, mut rewritten) = (Vec::new(), 0);
-        for _ in 0..8000 {
-            files.push(UNIT);
+        for arrival in core::iter::repeat_n(UNIT, 8000) {
+            files.push(arrival);
             if files.len() > 3 {
                 let range = neighbours_to_merge(&files, u64::MAX).unwrap();
                 let merged: u64 = files.drain(range.clone()).sum();
