@@ -6,6 +6,7 @@ import os
 import random
 import time
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, MutableMapping, ValuesView
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from . import _fork, _nokv
@@ -160,6 +161,16 @@ def _finish(writes: Batch | Transaction, exception: type[BaseException] | None) 
         writes.commit()
 
 
+def _completed(result: _T) -> _T:
+    """Check the result of `transact`'s function. Unlike a check of the function, this also covers wrappers."""
+    if isinstance(result, (CoroutineType, GeneratorType, AsyncGeneratorType)):
+        if isinstance(result, CoroutineType):
+            # Avoids the warning that it was never awaited.
+            result.close()
+        raise TypeError("function must not be async or return a generator: its code would run after the commit")
+    return result
+
+
 class Batch(_nokv.Batch):
     """Writes that are applied atomically. A `with` block commits them, unless it raises."""
 
@@ -255,13 +266,14 @@ class Db(_nokv.Db, _Mutable):
         """Call `function` in a transaction and return its result. After a conflict, retry up to 100 times in total.
 
         After three conflicts, the writes of other threads wait until the transaction has committed.
+        Raises TypeError if `function` returns a coroutine or a generator, whose code would run after the commit.
         """
         attempts, conflicts = _nokv.Attempts(self), 0
         try:
             while True:
                 try:
                     with self.transaction(sync=sync) as transaction:
-                        return function(transaction)
+                        return _completed(function(transaction))
                 except ConflictError:
                     if not attempts.retry():
                         raise
@@ -281,7 +293,11 @@ class Db(_nokv.Db, _Mutable):
     def pop(self, key: _Bytes, /, default: _T) -> bytes | _T: ...
     def pop(self, key: _Bytes, /, default: object = _REQUIRED) -> object:
         """Atomically delete `key` and return its value. If it is absent, return `default` or raise KeyError."""
-        return self.transact(lambda tx: tx.pop(key) if default is _REQUIRED else tx.pop(key, default))
+        if default is _REQUIRED:
+            return self.transact(lambda tx: tx.pop(key))
+        # `default` may be an object that `transact` refuses to return.
+        value = self.transact(lambda tx: tx.pop(key, None))
+        return default if value is None else value
 
     def popitem(self) -> tuple[bytes, bytes]:
         """Atomically delete and return the pair with the smallest key."""

@@ -147,3 +147,46 @@ def test_a_slow_transaction_commits_beside_a_steady_writer(db):
             done.set()
         writer.result()
     assert db[b"copy"] == b"1"
+
+
+@pytest.mark.filterwarnings("error")
+def test_transact_refuses_code_that_would_run_after_the_commit(db):
+    async def coroutine(tx):
+        tx[b"a"] = b"1"
+
+    def generator(tx):
+        yield tx.set(b"a", b"1")
+
+    async def async_generator(tx):
+        yield tx.set(b"a", b"1")
+
+    def wrapper(tx):
+        tx[b"b"] = b"1"
+        return coroutine(tx)
+
+    for function in [coroutine, generator, async_generator, wrapper]:
+        with pytest.raises(TypeError, match="after the commit"):
+            db.transact(function)
+    assert not db
+    default = generator(db)
+    assert db.pop(b"a", default) is default
+
+
+def test_greenlets_wait_for_a_transaction_in_the_thread_pool(run):
+    run("""
+        import gevent.monkey, time
+        gevent.monkey.patch_all()
+        def write():
+            while True:
+                db[b"hot"] = b""
+                time.sleep(0.002)
+        def slow(tx):
+            tx.get(b"hot")
+            time.sleep(0.03)
+            tx[b"done"] = b""
+        with nokv.Db(path) as db:
+            writer = gevent.spawn(write)
+            gevent.get_hub().threadpool.apply(db.transact, (slow,))
+            writer.kill()
+            assert b"done" in db
+    """)
