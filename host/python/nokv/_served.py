@@ -78,8 +78,25 @@ class Served:
         return f"/proc/{os.readlink('/proc/self')}/fd/{self.state.name}/{name}"
 
     def address(self) -> str:
-        address = f"{self.path()}/.serve/redis.sock"
-        return address if len(os.fsencode(address)) <= _SOCKET_PATH_BYTES_MAX else self.shared_path("redis.sock")
+        """Return the socket's path. It leads through `/proc` if the usual one is too long or was deleted."""
+        address = Path(self.path(), ".serve/redis.sock")
+        if len(bytes(address)) <= _SOCKET_PATH_BYTES_MAX and _is_same_file(address.parent, self.state):
+            return str(address)
+        return self.shared_path("redis.sock")
+
+    def has_lost_database(self, pid: int) -> bool:
+        """Return whether the engine's LOCK file was deleted, moved or replaced since the server `pid` opened it."""
+        has_other_lock = False
+        # The process may have exited, or be hidden from this one.
+        hidden = FileNotFoundError, ProcessLookupError, PermissionError
+        with contextlib.suppress(*hidden), os.scandir(f"/proc/{pid}/fd") as descriptors:
+            for descriptor in descriptors:
+                with contextlib.suppress(FileNotFoundError):
+                    if os.readlink(descriptor).endswith(("/LOCK", "/LOCK (deleted)")):
+                        if _is_same_file(Path(descriptor), self.root / "LOCK"):
+                            return False
+                        has_other_lock = True
+        return has_other_lock
 
     def server_pid(self, timeout: float, *, ping: bool) -> int | None:
         """Return the id of the process that listens and, with `ping`, answers. It is 0 in another PID namespace."""
@@ -124,6 +141,13 @@ class Served:
         """Remove the settings, and the files that the watchdog derives from them."""
         for file in self.state.glob("launch*"):
             file.unlink(missing_ok=True)
+
+
+def _is_same_file(first: Path, second: Path) -> bool:
+    try:
+        return first.samefile(second)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
 
 
 @contextlib.contextmanager

@@ -80,6 +80,8 @@ class Server:
         self._timeout = _seconds(timeout)
         if not isinstance(os.fspath(path) if isinstance(path, os.PathLike) else path, str):
             raise TypeError(f"path must be str or os.PathLike[str], not {type(path).__name__}")
+        if not os.fspath(path):
+            raise InvalidArgumentError("path must not be empty")
         # `Path` would take the name of an enum's member.
         self.path = Path(str.__str__(os.fspath(path))).resolve()
         self.path.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -189,9 +191,16 @@ class Server:
 
     def _wait_until_ready(self, deadline: _Deadline) -> int | None:
         """Return the server's process id once it answers, or None once there is no server to wait for."""
+        killed = None
         while self._served.is_running():
-            if (pid := self._served.server_pid(deadline.left(), ping=True)) is not None:
-                return pid
+            pid = self._served.server_pid(deadline.left(), ping=True)
+            if pid is not None and pid != killed:
+                if not self._served.has_lost_database(pid):
+                    return pid
+                # It serves deleted data and refuses writes. The watchdog restarts it as after a crash.
+                killed = pid
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGKILL)
             deadline.pause()
         return None
 

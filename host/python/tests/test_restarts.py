@@ -79,3 +79,32 @@ def test_the_handle_of_a_deleted_directory_leaves_a_new_server_alone(path):
             assert pid_of(old) is None
             old.close()
             assert (parent_of(old.pid), pid_of(new)) == (None, new.pid)
+
+
+def test_the_address_of_a_deleted_directory_names_no_other_directory(path):
+    with nokv.serve(path) as old, nokv.serve(f"{path} (deleted)"):
+        shutil.rmtree(path)
+        assert "deleted" not in old.url
+        assert pid_of(old) is None
+
+
+@pytest.mark.parametrize("change", ["deleted", "moved", "replaced", "deleted without a watchdog"])
+def test_serve_restarts_a_server_that_lost_its_files(path, change):
+    with nokv.serve(path) as old:
+        ask(old, "SET", "key", "old")
+        if change == "deleted without a watchdog":
+            os.kill(parent_of(old.pid), signal.SIGKILL)
+        trash = path.with_name("trash")
+        trash.mkdir()
+        for file in list(path.glob("[!.]*")):
+            file.rename(trash / file.name)
+        if change != "moved":
+            shutil.rmtree(trash)
+        if change == "replaced":
+            nokv.Db(path).close()
+        with nokv.serve(path) as new, nokv.serve(path) as joined:
+            assert old.pid != new.pid == joined.pid
+            assert ask(new, "GET", "key") is None
+            ask(new, "SET", "key", "new")
+            assert ask(old, "GET", "key") == b"new"
+    assert is_free(path)

@@ -205,3 +205,11 @@ def test_a_server_that_does_not_answer_times_out(path):
                 nokv.serve(path, timeout=0.2)
         finally:
             os.kill(server.pid, signal.SIGCONT)
+
+
+@pytest.mark.parametrize("call", [nokv.Db, nokv.serve])
+def test_an_empty_path_is_refused(call, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with pytest.raises(nokv.InvalidArgumentError, match=r"path.*empty"):
+        call("")
+    assert not list(tmp_path.iterdir())
