@@ -163,11 +163,14 @@ def _finish(writes: Batch | Transaction, exception: type[BaseException] | None) 
 
 def _completed(result: _T) -> _T:
     """Check the result of `transact`'s function. Unlike a check of the function, this also covers wrappers."""
+    # A generator expression is an ordinary result: the function itself has run.
+    if isinstance(result, GeneratorType) and result.gi_code.co_name == "<genexpr>":
+        return result
     if isinstance(result, (CoroutineType, GeneratorType, AsyncGeneratorType)):
         if isinstance(result, CoroutineType):
             # Avoids the warning that it was never awaited.
             result.close()
-        raise TypeError("function must not be async or return a generator: its code would run after the commit")
+        raise TypeError("function must not be async or a generator: its code would run after the commit")
     return result
 
 
@@ -266,7 +269,7 @@ class Db(_nokv.Db, _Mutable):
         """Call `function` in a transaction and return its result. After a conflict, retry up to 100 times in total.
 
         After three conflicts, the writes of other threads wait until the transaction has committed.
-        Raises TypeError if `function` returns a coroutine or a generator, whose code would run after the commit.
+        Raises TypeError if `function` is async or a generator, whose code would run after the commit.
         """
         attempts, conflicts = _nokv.Attempts(self), 0
         try:

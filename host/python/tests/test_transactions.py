@@ -168,6 +168,7 @@ def test_transact_refuses_code_that_would_run_after_the_commit(db):
         with pytest.raises(TypeError, match="after the commit"):
             db.transact(function)
     assert not db
+    assert list(db.transact(lambda tx: (n for n in range(2)))) == [0, 1]
     default = generator(db)
     assert db.pop(b"a", default) is default
 
