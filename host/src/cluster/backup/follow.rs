@@ -32,7 +32,8 @@ const EXTENDED_BYTES_MAX: usize = 128 << 10;
 
 /// Stores the change feed of a cluster. See [`Backups::follow`].
 pub struct Follower<'a, V: Vfs, N: BlockingNet> {
-    backups: Backups<V>,
+    /// Boxed, so that `Unpin` does not depend on `V`.
+    backups: Box<Backups<V>>,
     client: &'a Client<N>,
     backup: Backup,
     gap: Option<u64>,
@@ -115,7 +116,18 @@ impl<V: Vfs> Backups<V> {
                 open(number, Position::after(backup.timestamp).in_cluster(cluster.id()))?
             }
         };
-        Ok(Follower { backups: this, client, backup, gap, feed, pending, segment, pin, _lock, _anchor })
+        Ok(Follower {
+            backups: Box::new(this),
+            client,
+            backup,
+            gap,
+            feed,
+            pending,
+            segment,
+            pin,
+            _lock,
+            _anchor,
+        })
     }
 
     fn tail(&self) -> Result<Option<Tail>> {
