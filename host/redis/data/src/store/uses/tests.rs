@@ -6,6 +6,8 @@ const COUNTS: Noted = Noted::Counts { log_factor: 10, decay_minutes: 1 };
 fn noting(noted: Noted) -> Uses {
     let mut uses = Uses::default();
     uses.note(noted, NOW);
+    // Replaces the random seed.
+    uses.chance = 0x9e37_79b9_7f4a_7c15;
     uses
 }
 
