@@ -14,6 +14,8 @@ use super::quantity::show;
 use super::store::{Failure, Result};
 use crate::Options;
 
+const LOG_TARGET: &str = "nokv::cli::memory";
+
 mod limit;
 #[cfg(feature = "cluster")]
 pub(super) mod node;
@@ -181,7 +183,7 @@ impl Parts {
         if total < self.min() {
             let (budget, needed) = (show(total / MIB * MIB), show(self.min()));
             tracing::warn!(
-                budget,
+                target: LOG_TARGET, budget,
                 needed,
                 "caches and buffers can exceed the memory budget under heavy load"
             );
@@ -213,7 +215,7 @@ impl Parts {
         let parts: Vec<String> =
             bytes.iter().map(|(part, bytes)| format!("{part:?}={}", show(*bytes))).collect();
         tracing::debug!(
-            budget = show(total / MIB * MIB),
+            target: LOG_TARGET, budget = show(total / MIB * MIB),
             parts = parts.join(" "),
             "divided the memory budget"
         );

@@ -19,6 +19,8 @@ use super::store::{Access, Backend, Failure, Result, Store};
 use super::topology::{Scope, Topology};
 use crate::redis::{Bound, Config, SyncPolicy, TlsClients, conf_file};
 
+const LOG_TARGET: &str = "nokv::cli::redis";
+
 /// `nokv redis`.
 #[derive(Debug, Args)]
 pub struct RedisArgs {
@@ -319,7 +321,7 @@ impl<B: Backend> Session<'_, B> {
             // Always print the warning to standard error, regardless of the log settings.
             self.note(&warning)?;
             if has_log_file {
-                tracing::warn!("{warning}");
+                tracing::warn!(target: LOG_TARGET, "{warning}");
             }
         }
         let addresses = bound.local_addrs();

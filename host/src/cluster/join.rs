@@ -24,6 +24,8 @@ use tokio::sync::oneshot;
 
 use super::{Client, ClusterError, ClusterOptions, Credentials, NodeError, NodeOptions, StoreInfo};
 
+const LOG_TARGET: &str = "nokv::cluster::join";
+
 /// How long to wait for a seed address to answer, and then for admission. The cluster may still be starting.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The deadline of a request to the leader of the control region.
@@ -90,7 +92,7 @@ impl Joining {
                 Ok(())
             };
             if let Err(error) = client.wait(until_stopped) {
-                tracing::error!(%error, "cannot join a cluster");
+                tracing::error!(target: LOG_TARGET, %error, "cannot join a cluster");
             }
             client.close();
         };
@@ -147,7 +149,7 @@ impl Joiner<'_> {
                 Attempt::Waiting(why) => why,
             };
             if why != logged {
-                tracing::warn!("{why}");
+                tracing::warn!(target: LOG_TARGET, "{why}");
                 logged = why;
             }
             send(report.take(), Ok(()));
@@ -222,7 +224,7 @@ impl Joiner<'_> {
         }
         // The store list is unavailable without a quorum, which this node may be needed for.
         let overview = cluster.overview().await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot fetch the cluster's list of nodes; joining through the seed addresses");
+            tracing::warn!(target: LOG_TARGET, %error, "cannot fetch the cluster's list of nodes; joining through the seed addresses");
             Default::default()
         });
         for store in overview.stores {

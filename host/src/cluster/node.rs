@@ -17,6 +17,8 @@ use super::own_store::OwnStore;
 use super::{ClusterOptions, CredentialFiles, Credentials, SnapshotCounters, StoreInfo, resolver, tokens};
 use crate::{Db, Error, Options};
 
+const LOG_TARGET: &str = "nokv::cluster::node";
+
 /// The configuration of a [`Node`].
 #[derive(Debug, Clone)]
 pub struct NodeOptions {
@@ -217,7 +219,7 @@ impl Node {
         if options.trust_disks {
             nokv_raftstore::store::trust_disks(&db)?;
             tracing::warn!(
-                "stale disk detection is reset, so acknowledged writes may be missing; start all nodes with this option"
+                target: LOG_TARGET, "stale disk detection is reset, so acknowledged writes may be missing; start all nodes with this option"
             );
         }
         let seed = std::hash::BuildHasher::hash_one(&std::hash::RandomState::new(), std::process::id());

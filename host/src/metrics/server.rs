@@ -29,6 +29,8 @@ use super::page::{self, PAGE, PARTS};
 use super::source::{HEALTH_KEY, Need, PROCESS_KEY, STATS_KEY, Source};
 use super::{MetricsOptions, ServeError, address, prometheus};
 
+const LOG_TARGET: &str = "nokv::metrics::server";
+
 /// Maximum open connections.
 const CONNECTIONS_MAX: usize = 128;
 /// Maximum size of the request line and headers, in bytes.
@@ -93,7 +95,7 @@ impl MetricsServer {
         let run = move || runtime.block_on(accept_until(stopped, listener, state));
         let thread =
             std::thread::Builder::new().name("nokv-metrics".to_owned()).spawn(run).map_err(listen)?;
-        tracing::info!(%at, "metrics are served");
+        tracing::info!(target: LOG_TARGET, %at, "metrics are served");
         Ok(Self { at, stop: Some(stop), thread: Some(thread) })
     }
 
@@ -123,7 +125,7 @@ struct State {
 async fn accept_until(stopped: oneshot::Receiver<()>, listener: TcpListener, state: Arc<State>) {
     let accepting = tokio::spawn(async move {
         let error = accept(listener, state).await;
-        tracing::error!(%error, "the metrics server has stopped");
+        tracing::error!(target: LOG_TARGET, %error, "the metrics server has stopped");
     });
     // Resolves when the [`MetricsServer`] is dropped.
     let _ = stopped.await;
@@ -141,7 +143,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!(%error, "cannot accept a metrics connection");
+                tracing::warn!(target: LOG_TARGET, %error, "cannot accept a metrics connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -171,8 +173,8 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
                 .serve_connection(TokioIo::new(stream), service);
             match tokio::time::timeout(CONNECTION_MAX, connection).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!(%error, "a metrics connection failed"),
-                Err(_) => tracing::debug!("a metrics connection took too long"),
+                Ok(Err(error)) => tracing::debug!(target: LOG_TARGET, %error, "a metrics connection failed"),
+                Err(_) => tracing::debug!(target: LOG_TARGET, "a metrics connection took too long"),
             }
         }));
     }

@@ -18,6 +18,8 @@ use nokv_proto::Bytes;
 use crate::cluster::{Client, ClusterError, StoreInfo};
 use crate::{CfId, RegionMeta};
 
+const LOG_TARGET: &str = "nokv::cli::cluster::bootstrap";
+
 /// Interval between polls of the other nodes.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval between warnings about nodes that do not respond.
@@ -78,7 +80,7 @@ impl Bootstrapper {
             Err(error) => {
                 if self.warned_at.elapsed() >= REPORT_INTERVAL {
                     self.warned_at = Instant::now();
-                    tracing::warn!(%error, "waiting for all nodes to respond before bootstrapping the cluster");
+                    tracing::warn!(target: LOG_TARGET, %error, "waiting for all nodes to respond before bootstrapping the cluster");
                 }
                 Ok(())
             }
@@ -132,7 +134,7 @@ async fn transfer_leader(cluster: Cluster<Wire>, key: Bytes, store: u64) {
     };
     while let Err(error) = attempt().await {
         if matches!(error, ClusterError::Invalid(_)) || cluster.net().now_ms() > until_ms {
-            return tracing::warn!(store, %error, "cannot transfer a region to the leader named in the topology");
+            return tracing::warn!(target: LOG_TARGET, store, %error, "cannot transfer a region to the leader named in the topology");
         }
         cluster.net().sleep(POLL_INTERVAL.as_millis() as u64).await;
     }

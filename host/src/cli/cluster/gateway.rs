@@ -26,6 +26,8 @@ use crate::cluster::{self, Client, ClusterOptions, Node, NodeOptions};
 use crate::redis::acl::Acl;
 use crate::redis::{Bound, Config};
 
+const LOG_TARGET: &str = "nokv::cli::cluster::gateway";
+
 /// The pause between two attempts to reach the cluster.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// The shortest time between two starts.
@@ -55,7 +57,7 @@ pub(super) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
     match (node.insecure, &node.credentials.ca) {
         (true, None) => config.is_protected = false,
         (true, Some(_)) => tracing::warn!(
-            "--insecure has no effect on a node with TLS: to open its Redis gateway, set protected-mode = false below \
+            target: LOG_TARGET, "--insecure has no effect on a node with TLS: to open its Redis gateway, set protected-mode = false below \
              [redis]"
         ),
         (false, _) => {}
@@ -81,7 +83,7 @@ pub(super) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
         ("pidfile", config.pid_file.is_some()),
     ] {
         if is_set {
-            tracing::warn!("the Redis setting {name} has no effect in nokv serve");
+            tracing::warn!(target: LOG_TARGET, "the Redis setting {name} has no effect in nokv serve");
         }
     }
     Ok(Some(config))
@@ -177,8 +179,12 @@ impl Gateway {
     pub(super) fn step(&mut self, node: &Node) {
         if let Some(ended) = self.running.take_if(|running| running.thread.is_finished()) {
             match ended.finish() {
-                Ok(()) => tracing::warn!("a client has shut the Redis gateway down; starting it again"),
-                Err(error) => tracing::error!(error, "the Redis gateway has failed; starting it again"),
+                Ok(()) => {
+                    tracing::warn!(target: LOG_TARGET, "a client has shut the Redis gateway down; starting it again")
+                }
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed; starting it again")
+                }
             }
         }
         match &mut self.running {
@@ -186,7 +192,9 @@ impl Gateway {
                 self.next_start = Instant::now() + RESTART_INTERVAL;
                 let started = self.start(node);
                 self.running = started
-                    .inspect_err(|error| tracing::error!(%error, "cannot start the Redis gateway"))
+                    .inspect_err(
+                        |error| tracing::error!(target: LOG_TARGET, %error, "cannot start the Redis gateway"),
+                    )
                     .ok();
             }
             Some(running) if !running.has_metrics => {
@@ -219,7 +227,7 @@ impl Gateway {
     /// Sends the last replies, closes the connections and waits for the thread.
     pub(super) fn stop(self) {
         if let Some(Err(error)) = self.running.map(Running::finish) {
-            tracing::error!(error, "the Redis gateway has failed");
+            tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed");
         }
     }
 }
@@ -245,7 +253,7 @@ fn serve(
     }
     let gateway = Arc::new(cluster::redis::Gateway::new(client.clone()));
     backend.get_or_init(|| Arc::downgrade(&gateway));
-    tracing::info!("the Redis gateway is serving");
+    tracing::info!(target: LOG_TARGET, "the Redis gateway is serving");
     let served = bound.run(gateway, stopped);
     client.close();
     served.map_err(|error| error.to_string())
@@ -264,7 +272,7 @@ fn wait_for_cluster(client: &Client, stopped: &mut oneshot::Receiver<()>) -> boo
         match asked.map_err(|error| error.to_string()) {
             Ok(is_available) => return is_available,
             Err(error) if error != logged => {
-                tracing::warn!(error, "the Redis gateway is waiting for the cluster");
+                tracing::warn!(target: LOG_TARGET, error, "the Redis gateway is waiting for the cluster");
                 logged = error;
             }
             Err(_) => {}

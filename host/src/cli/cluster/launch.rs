@@ -21,6 +21,8 @@ use crate::cli::topology::{Scope, Topology};
 use crate::cluster::{NodeOptions, StoreInfo};
 use crate::{RegionMeta, RegionState};
 
+const LOG_TARGET: &str = "nokv::cli::cluster::launch";
+
 const ADDRESS: &str = "127.0.0.1:20160";
 const PD_ADDRESS: &str = "127.0.0.1:2379";
 const PD_DIR: &str = "nokv-pd";
@@ -218,7 +220,9 @@ impl Launch {
         for StoreInfo { id, address, .. } in self.options.others {
             match store_of(id, &self.seeds) {
                 Some(store) => drop(addresses.insert(store, address)),
-                None => tracing::warn!("--peer {id}={address} is ignored: no region has such a replica"),
+                None => {
+                    tracing::warn!(target: LOG_TARGET, "--peer {id}={address} is ignored: no region has such a replica")
+                }
             }
         }
         let mut stores = self.seeds.iter().flat_map(|region| &region.peers).map(|peer| peer.store_id);
@@ -227,7 +231,7 @@ impl Launch {
             _ if !self.is_new || self.seeds.is_empty() => {}
             (None, _) => {
                 tracing::warn!(
-                    "no region starts at the empty key: bootstrap the cluster with nokv cluster init"
+                    target: LOG_TARGET, "no region starts at the empty key: bootstrap the cluster with nokv cluster init"
                 )
             }
             (Some(bootstrapper), Some(store)) if bootstrapper == id => {

@@ -19,6 +19,8 @@ use crate::cli::store::{Backend, Exit, Failure, Result};
 use crate::cluster::local::{FILE, Local, node_count, read_nodes};
 use crate::cluster::{Client, ClusterError, ClusterOptions, StoreInfo};
 
+const LOG_TARGET: &str = "nokv::cli::cluster::run";
+
 /// How often a node checks for shutdown, and `nokv cluster` checks its child processes.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long nodes may take to respond after starting. Replaying a large WAL can be slow.
@@ -116,7 +118,7 @@ fn form(client: &Client, local: &mut Local, signals: &mut Signals, location: &st
             break;
         }
     }
-    events.iter().for_each(|line| tracing::warn!("{line}"));
+    events.iter().for_each(|line| tracing::warn!(target: LOG_TARGET, "{line}"));
     if are_new { client.wait(client.cluster().init(stores, Vec::new())).map_err(refused) } else { Ok(()) }
 }
 
@@ -206,12 +208,12 @@ fn watch(local: &mut Local, end: &AtomicBool) -> std::io::Result<()> {
     while !end.load(Ordering::Acquire) {
         match local.watch() {
             Ok(events) => {
-                events.iter().for_each(|line| tracing::warn!("{line}"));
+                events.iter().for_each(|line| tracing::warn!(target: LOG_TARGET, "{line}"));
                 result = Ok(());
             }
             // For example a full disk. The other nodes keep running.
             Err(error) => {
-                tracing::error!(%error, "cannot restart a node");
+                tracing::error!(target: LOG_TARGET, %error, "cannot restart a node");
                 result = Err(error);
             }
         }

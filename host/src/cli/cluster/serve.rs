@@ -23,6 +23,8 @@ use crate::cluster::{
 };
 use crate::{Error, Options};
 
+const LOG_TARGET: &str = "nokv::cli::cluster::serve";
+
 /// How long a node waits for its predecessor to release the directory lock.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(25);
 /// Pause between attempts to start on a full disk.
@@ -88,7 +90,7 @@ fn start(
             }
             Err(NodeError::Database(error)) if error.is_no_space() => {
                 if !std::mem::replace(&mut is_logged, true) {
-                    tracing::error!(%error, "the disk is full: the node will start when space is available");
+                    tracing::error!(target: LOG_TARGET, %error, "the disk is full: the node will start when space is available");
                 }
                 std::thread::sleep(FULL_DISK_PAUSE);
                 if must_stop() {
@@ -136,7 +138,7 @@ fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Clu
 /// Copies the error that ends a node to its log file, because nobody may be reading standard error.
 fn logged(result: Result<()>, args: &NodeArgs) -> Result<()> {
     if let (Err(failure), Some(_)) = (&result, &args.log_file) {
-        tracing::error!("{failure}");
+        tracing::error!(target: LOG_TARGET, "{failure}");
     }
     result
 }

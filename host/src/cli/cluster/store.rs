@@ -23,6 +23,8 @@ use crate::cluster::{Client, ClusterError, ClusterOptions, Span, overwrite, spac
 use crate::metrics::{Listener, MetricsOptions, MetricsServer};
 use crate::{CfId, Expiry, IterOptions};
 
+const LOG_TARGET: &str = "nokv::cli::cluster::store";
+
 /// How long an operation retries while the cluster is unavailable, for example during a leader election.
 const DEADLINE_MS: u64 = 30_000;
 /// How long a command waits while every address refuses connections. A crashed node restarts within seconds.
@@ -186,7 +188,7 @@ impl ClusterStore {
             if cause.next_step() != NextStep::TryAgain && !matches!(cause, ClusterError::NoCluster(_)) {
                 return Err(self.fail(cause.clone()));
             }
-            tracing::warn!(%error, "waiting for the cluster before starting the server");
+            tracing::warn!(target: LOG_TARGET, %error, "waiting for the cluster before starting the server");
             std::thread::sleep(RETRY_INTERVAL);
         }
     }

@@ -11,6 +11,8 @@ use crate::cli::store::Result;
 use crate::cluster::NodeOptions;
 use crate::cluster::node::MEM_TABLE_BYTES_MIN;
 
+const LOG_TARGET: &str = "nokv::cli::memory::node";
+
 const CLIENTS_MIN: usize = 64;
 
 impl Parts {
@@ -67,7 +69,7 @@ impl Budget {
         }
         if total < min {
             let needed = super::show(min);
-            tracing::warn!(needed, "the cluster can exceed the available memory under heavy load");
+            tracing::warn!(target: LOG_TARGET, needed, "the cluster can exceed the available memory under heavy load");
         }
         let total = total.max(min);
         let own =
