@@ -3,7 +3,7 @@ const js = require("@eslint/js");
 const globals = require("globals");
 
 // The web page of the metrics server runs in a browser; all other scripts run in Node.js.
-const page = "host/src/**/*.js";
+const page = "host/metrics/src/**/*.js";
 
 module.exports = [
   js.configs.recommended,

@@ -42,19 +42,15 @@
 //! power failure leaves a prefix of the writes in commit order. Batches are atomic.
 #![forbid(unsafe_code)]
 
-#[cfg(all(feature = "cluster", not(unix)))]
-compile_error!(
-    "the feature `cluster` needs Linux or another Unix; the default features build on this system"
-);
-
 // The implementation of the `nokv` program, public for its tests and tools.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
-pub mod cli;
+pub use nokv_cli as cli;
 #[cfg(feature = "cluster")]
 pub mod cluster;
 #[cfg(feature = "metrics")]
-pub mod metrics;
+#[doc(inline)]
+pub use nokv_metrics as metrics;
 
 #[doc(inline)]
 pub use nokv_db::*;

@@ -487,10 +487,10 @@ fn every_metric_in_the_manual_exists() {
     let mut known = names_in(&samples.join("\n"));
     // Only nodes and servers export these, so their names are taken from the source. Crate names are not metrics.
     for file in [
-        "src/cli/cluster/metrics.rs",
-        "src/cli/cluster/page.rs",
-        "src/cli/cluster/diagnostics.rs",
-        "src/metrics/histogram.rs",
+        "cli/src/cluster/metrics.rs",
+        "cli/src/cluster/page.rs",
+        "cli/src/cluster/diagnostics.rs",
+        "metrics/src/histogram.rs",
     ] {
         known.extend(names_in(&read(file)));
     }

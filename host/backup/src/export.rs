@@ -1,0 +1,194 @@
+//! Exports a key range of a cluster into a new embedded database.
+//!
+//! | step | state after a crash following this step |
+//! |---|---|
+//! | a. build, flush and close the database in `DIR.nokv-export` | `DIR` has no data; the next export starts over |
+//! | b. rename it to `DIR` | the export is complete |
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use nokv_client::space::Space;
+use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, SCORES, SYSTEM};
+use nokv_client::{Client, ClockOffset, Pair, Span};
+use nokv_core::formats::KeyRef;
+use nokv_core::formats::batch::Op;
+use nokv_core::vfs::{IoError, IoErrorKind};
+use nokv_db::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
+
+use super::families::{REDIS, is_server_metadata, numbered};
+use super::restore::check_not_restoring;
+use super::separate::{has_fence, rows_of, separated};
+use super::shift_expiry::shift_expiry;
+use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, scan, sync_dir};
+
+/// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns the
+/// snapshot's timestamp.
+///
+/// The elements of a Redis key are exported with it, even if they are stored outside `span`. Column families keep their
+/// ids; those with id 3 or higher are named `family-N`.
+///
+/// # Errors
+/// Returns [`BackupError::Occupied`] unless `dir` is missing or empty, [`BackupError::BeingRestored`] during a restore,
+/// [`BackupError::Cluster`] if a read fails, and [`BackupError::Files`] if the database cannot be written.
+pub fn export(client: &Client, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<u64> {
+    let at = client.wait(client.cluster().timestamps(1))?;
+    export_at(client, at, span, dir, progress).map(|()| at)
+}
+
+/// Like [`export`], for the snapshot at timestamp `at`.
+///
+/// # Errors
+/// The same as for [`export`]. A timestamp below the GC safe point gives [`BackupError::Cluster`].
+pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Progress<'_>) -> Result<()> {
+    let dir: PathBuf = std::path::absolute(dir).map_err(|e| failed("find", dir, &e))?.components().collect();
+    if dir.exists() && !fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_none()) {
+        return Err(BackupError::Occupied(dir.display().to_string()));
+    }
+    let (at, _hold) = pin(client, Some(at))?;
+    check_not_restoring(client, at)?;
+    let (files, partial) = (StdFs::new(), format!("{}.nokv-export", dir.display()));
+    create_dir(&files, &partial)?;
+    // Taking the lock fails if another export to this directory is still running.
+    let stale = lock(&files, &partial)?;
+    fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
+    drop(stale);
+    let db = Db::open(Options::new(&partial))?;
+    let offset = client.cluster().clock_offset();
+    let mut copy = Export {
+        client,
+        at,
+        offset,
+        db: &db,
+        families: Vec::new(),
+        batch: WriteBatch::new(),
+        keys: 0,
+        progress,
+    };
+    copy.range(span)?;
+    db.flush()?;
+    db.close()?;
+    // ORDER: the database is durable before it is renamed to its final path.
+    fs::rename(&partial, &dir).map_err(|e| failed("rename", &dir, &e))?;
+    Ok(sync_dir(&files, &dir.parent().unwrap_or(&dir).to_string_lossy())?)
+}
+
+fn failed(action: &'static str, path: &Path, error: &io::Error) -> Error {
+    let error = IoError { kind: IoErrorKind::Other, code: error.raw_os_error().unwrap_or_default() };
+    Error::io(action, path.to_string_lossy(), error)
+}
+
+fn all_of(space: Space) -> Span {
+    space.span(b"", b"", None)
+}
+
+/// The intersection of `span` with the key space `space`.
+fn within(span: &Span, space: Space) -> Span {
+    let all = all_of(space);
+    let end = if span.end.is_empty() { all.end } else { all.end.min(span.end.clone()) };
+    Span { start: all.start.max(span.start.clone()), end, ..Span::default() }
+}
+
+struct Export<'a, 'p> {
+    client: &'a Client,
+    at: u64,
+    offset: ClockOffset,
+    db: &'a Db,
+    /// The destination column family of each key space that has keys to export.
+    families: Vec<(Space, CfId)>,
+    batch: WriteBatch,
+    keys: u64,
+    progress: Progress<'p>,
+}
+
+impl Export<'_, '_> {
+    fn range(&mut self, span: &Span) -> Result<()> {
+        self.create_families(span)?;
+        let spaces: Vec<Space> = self.families.iter().map(|(space, _)| *space).chain([KEYS]).collect();
+        let mut has_redis = has_fence(self.client, self.at)?;
+        for (_, space) in REDIS {
+            has_redis = has_redis || self.has_keys(all_of(space))?;
+        }
+        if has_redis {
+            for (name, space) in REDIS {
+                self.families.push((space, self.db.create_cf(name)?));
+            }
+            self.copy(all_of(SYSTEM))?;
+        }
+        let is_whole = |space| within(span, space) == all_of(space);
+        // When all Redis keys are exported, three full scans are cheaper than several scans per key.
+        let has_all_keys = is_whole(Space::of_family(CfId::DEFAULT)?) && is_whole(KEYS);
+        if has_all_keys {
+            [ELEMENTS, SCORES, EXPIRIES].into_iter().try_for_each(|space| self.copy(all_of(space)))?;
+        }
+        for space in spaces {
+            scan(
+                self.client,
+                self.at,
+                Span { with_attached: has_all_keys, ..within(span, space) },
+                |pair| {
+                    if has_redis && !has_all_keys {
+                        rows_of(&pair)?.into_iter().try_for_each(|rows| self.copy(rows))?;
+                    }
+                    self.put(pair)
+                },
+            )?;
+        }
+        self.apply()
+    }
+
+    /// Creates the destination column families. Ids are assigned in creation order, so unused ids are skipped by
+    /// creating and dropping a family.
+    fn create_families(&mut self, span: &Span) -> Result<()> {
+        let mut last = CfId::WRITE;
+        for (family, space) in numbered() {
+            if !self.has_keys(within(span, space))? {
+                continue;
+            }
+            while last < family {
+                let name = format!("family-{}", last.0 + 1);
+                last = self.db.create_cf(&name)?;
+                if last < family {
+                    self.db.drop_cf(&name)?;
+                }
+            }
+            self.families.push((space, family));
+        }
+        Ok(())
+    }
+
+    fn has_keys(&self, span: Span) -> Result<bool> {
+        let mut rest = Some(Span { keys_only: true, with_expired: true, ..span });
+        while let Some(span) = rest {
+            let page = self.client.wait(self.client.cluster().scan(self.at, &span, 1))?;
+            if !page.pairs.is_empty() {
+                return Ok(true);
+            }
+            rest = page.rest;
+        }
+        Ok(false)
+    }
+
+    fn copy(&mut self, span: Span) -> Result<()> {
+        scan(self.client, self.at, span, |pair| self.put(pair))
+    }
+
+    fn put(&mut self, pair: Pair) -> Result<()> {
+        let Some(Pair { key, value: Some(value) }) = separated(pair) else { return Ok(()) };
+        let (key, value) = shift_expiry(key, value, self.offset);
+        let target = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
+        let Some(key) = target.filter(|_| !is_server_metadata(&key)) else { return Ok(()) };
+        let (meta, expires_at, value) = (value.meta as u8, value.expires_at, &value.value[..]);
+        self.batch.push(&Op { kind: Kind::Put, key, version: Version::MAX, meta, expires_at, value })?;
+        self.keys += 1;
+        (self.progress)(self.keys);
+        if self.batch.bytes() >= BATCH_BYTES { self.apply() } else { Ok(()) }
+    }
+
+    fn apply(&mut self) -> Result<()> {
+        if !self.batch.is_empty() {
+            self.db.apply(std::mem::take(&mut self.batch))?;
+        }
+        Ok(())
+    }
+}

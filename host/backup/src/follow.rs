@@ -1,0 +1,194 @@
+//! Stores a cluster's change feed beside its backups, for restores to a point in time.
+//!
+//! Each segment records the feed position at which it ends, and is written by an atomic rename. The newest one is
+//! replaced by longer versions of itself while it is small, so an idle cluster adds no files.
+//!
+//! | step | state after a crash following this step |
+//! |---|---|
+//! | a. take a backup, unless the stored changes can be continued | a backup; the stored changes end where they did |
+//! | b. write and sync the temporary file of the newest segment | as before; the next run removes that file |
+//! | c. rename it into place, and sync the directory | the stored changes reach the segment's end |
+//! | d. move the snapshot pin to that end | as after c |
+//!
+//! The next run continues at the end of the newest segment. If that is corrupt, or the cluster no longer has the changes
+//! since then, it skips a segment number and continues at the backup of its step a.
+
+use std::collections::VecDeque;
+
+use nokv_client::{BlockingNet, Change, Client, ClusterError, Feed, Position, SnapshotPin, Span, unix_ms};
+use nokv_core::vfs::{Anchor, Vfs, join};
+use nokv_db::Error;
+
+use super::archive::runs;
+use super::segment::{Name, Segment};
+use super::separate::has_fence;
+use super::take::is_damage;
+use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, write_file};
+
+/// A segment is stored once it has this size, even in the middle of a transaction.
+const SEGMENT_BYTES: usize = 8 << 20;
+/// A stored segment below this size is extended, which means writing it again.
+const EXTENDED_BYTES_MAX: usize = 128 << 10;
+
+/// Stores the change feed of a cluster. See [`Backups::follow`].
+pub struct Follower<'a, V: Vfs, N: BlockingNet> {
+    /// Boxed, so that `Unpin` does not depend on `V`.
+    backups: Box<Backups<V>>,
+    client: &'a Client<N>,
+    backup: Backup,
+    gap: Option<u64>,
+    feed: Feed<N>,
+    /// Changes that the feed has returned, and that are in no segment yet.
+    pending: VecDeque<Change>,
+    segment: Segment,
+    /// Keeps the changes after the stored position in the cluster.
+    pin: SnapshotPin<N>,
+    _lock: V::Lock,
+    _anchor: Anchor,
+}
+
+/// The end of the stored changes.
+struct Tail {
+    /// The timestamp since which they have no gap.
+    run_start: u64,
+    name: Name,
+    /// `None` if the newest segment is corrupt.
+    segment: Option<Segment>,
+}
+
+impl<V: Vfs> Backups<V> {
+    /// Prepares to store the change feed, from where the stored changes end. Call [`Follower::catch_up`] periodically.
+    /// Other backups can be taken meanwhile.
+    ///
+    /// If the stored changes cannot be continued, it first takes a backup as [`Backups::take`] does. If `is_full` is set,
+    /// it always takes one, as [`Backups::take_full`] does.
+    ///
+    /// # Errors
+    /// The same as for [`Backups::take`]. [`BackupError::Files`] if the directory already has a follower.
+    pub fn follow<'a, N: BlockingNet>(
+        &'a self,
+        client: &'a Client<N>,
+        is_full: bool,
+        progress: Progress<'_>,
+    ) -> Result<Follower<'a, V, N>> {
+        let (cluster, dir) = (client.cluster(), self.changes_dir());
+        create_dir(&self.fs, &dir)?;
+        // Check before taking the lock, which on an object store would stop the rightful follower.
+        let stored = self.tail()?.and_then(|tail| tail.segment);
+        let (now, _pin, newest) = self.admit(client, None, is_full)?;
+        if stored.is_some_and(|stored| stored.cluster != cluster.id() || stored.to.timestamp() >= now) {
+            return Err(BackupError::OtherCluster);
+        }
+        let (this, _anchor) = self.anchored()?;
+        let _lock = lock(&this.fs, &dir)?;
+        for entry in this.fs.list(&dir).map_err(|e| Error::io("list", &dir, e))? {
+            if entry.name.ends_with(".feed.tmp") {
+                let path = join(&dir, &entry.name);
+                this.fs.unlink(&path).map_err(|e| Error::io("remove", &path, e))?;
+            }
+        }
+        let open = |number, from: Position| {
+            let pin = cluster.pin_snapshot(from.timestamp());
+            let mut feed = client.wait(cluster.changes_since(&Span::default(), from.clone()))?;
+            // Only a read shows whether the cluster still has the changes.
+            let pending = client.wait(feed.next())?.into();
+            Ok((feed, pending, Segment::empty(number, cluster.id(), from, cluster.clock_offset()), pin))
+        };
+        let tail = this.tail()?;
+        let last = tail.as_ref().and_then(|tail| tail.segment.as_ref());
+        let continued = match last.map(|last| open(last.name.number + 1, last.to.clone())) {
+            Some(Err(ClusterError::HistoryGone(_))) => None,
+            continued => continued.transpose()?,
+        };
+        let is_base = |backup: &Backup| tail.as_ref().is_some_and(|tail| tail.run_start <= backup.timestamp);
+        let backup = match newest.filter(|newest| continued.is_some() && is_base(newest)) {
+            Some(newest) => newest,
+            None if is_full => this.take_full(client, progress)?,
+            None => this.take(client, progress)?,
+        };
+        let gap = tail.as_ref().filter(|_| continued.is_none()).map(|Tail { name, .. }| {
+            name.offset().to_wall(unix_ms(last.map_or(name.start, |last| last.to.timestamp())))
+        });
+        let (feed, pending, segment, pin) = match continued {
+            Some(continued) => continued,
+            None => {
+                let number = tail.as_ref().map_or(1, |tail| tail.name.number + 2);
+                open(number, Position::after(backup.timestamp).in_cluster(cluster.id()))?
+            }
+        };
+        Ok(Follower {
+            backups: Box::new(this),
+            client,
+            backup,
+            gap,
+            feed,
+            pending,
+            segment,
+            pin,
+            _lock,
+            _anchor,
+        })
+    }
+
+    fn tail(&self) -> Result<Option<Tail>> {
+        let names = self.segments()?;
+        let Some(run) = runs(&names).next_back() else { return Ok(None) };
+        let name = run[run.len() - 1];
+        let segment = match self.segment(name) {
+            Err(error) if is_damage(&error) => None,
+            segment => Some(segment?),
+        };
+        Ok(Some(Tail { run_start: run[0].start, name, segment }))
+    }
+}
+
+impl<V: Vfs, N: BlockingNet> Follower<'_, V, N> {
+    /// The newest backup when this follower started, which it may have taken itself.
+    pub const fn backup(&self) -> &Backup {
+        &self.backup
+    }
+
+    /// If the changes between an earlier run and [`Follower::backup`] were lost to garbage collection or corruption: the
+    /// wall time at which the earlier run's changes end, in Unix milliseconds.
+    pub const fn gap_since_unix_ms(&self) -> Option<u64> {
+        self.gap
+    }
+
+    /// Stores all changes that were committed before this call. Returns the timestamp up to which the stored changes
+    /// are complete and durable.
+    ///
+    /// # Errors
+    /// After [`ClusterError::HistoryGone`], drop the follower and call [`Backups::follow`] again. After any other error
+    /// of the cluster or the file system, the call can be repeated.
+    pub fn catch_up(&mut self) -> Result<u64> {
+        let now = self.client.wait(self.client.cluster().timestamps(1))?;
+        loop {
+            if self.segment.bytes() >= SEGMENT_BYTES {
+                self.store()?;
+            } else if let Some(change) = self.pending.pop_front() {
+                self.segment.push(&change);
+            } else if self.feed.position().timestamp() < now {
+                self.pending = self.client.wait(self.feed.next())?.into();
+            } else {
+                self.segment.to = self.feed.position().clone();
+                self.store()?;
+                return Ok(self.segment.to.timestamp());
+            }
+        }
+    }
+
+    fn store(&mut self) -> Result<()> {
+        let (backups, client, segment) = (&self.backups, self.client, &mut self.segment);
+        let cluster = client.cluster();
+        // The fence precedes the first co-located row, so its latest state covers all changes read so far.
+        segment.colocated = segment.colocated || has_fence(client, 0)?;
+        write_file(&backups.fs, &backups.changes_dir(), &segment.name.file(), &segment.encode())?;
+        // ORDER: the cluster may collect changes only once they are durable here.
+        self.pin = cluster.pin_snapshot(segment.to.timestamp());
+        let offset = cluster.clock_offset();
+        if segment.bytes() >= EXTENDED_BYTES_MAX || offset != segment.name.offset() {
+            *segment = Segment::empty(segment.name.number + 1, segment.cluster, segment.to.clone(), offset);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,211 @@
+//! Online backup and restore of a cluster, and data migration between a cluster and an embedded database.
+//!
+//! ```text
+//! manifest, tables   the files of a backup
+//! take, restore      from a cluster to a directory, and back
+//! segment            a file of the stored change feed
+//! follow, archive    write and read the stored change feed
+//! export, promote    from a cluster to an embedded database, and back
+//! recover            from the directories of stopped nodes to a backup
+//! families           maps column families to the cluster's key spaces
+//! separate           converts co-located Redis rows for an export
+//! shift_expiry       converts expiries between clocks
+//! ```
+#![forbid(unsafe_code)]
+
+use nokv_client::{BlockingNet, Client, ClusterError, Pair, SnapshotPin, Span};
+use nokv_core::vfs::{Anchor, Vfs, VfsFile, join};
+use nokv_db::{Error, StdFs};
+
+mod archive;
+mod export;
+mod families;
+mod follow;
+mod manifest;
+mod promote;
+mod recover;
+mod restore;
+mod segment;
+mod separate;
+mod shift_expiry;
+mod tables;
+mod take;
+
+pub use archive::Period;
+pub use export::{export, export_at};
+pub use follow::Follower;
+pub use manifest::Backup;
+pub use promote::{EMBEDDED_DIR, PROMOTED_STORE, promote, promote_on};
+pub use recover::{
+    KeyRange, Losses, PartialTransaction, Recovery, Survivors, UncheckedTransaction, UndecidedLock,
+};
+pub use restore::is_being_restored;
+
+/// For the other packages of NoKV. Not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::archive::{Point, last_timestamp_of, with_bases};
+}
+
+/// A write batch is closed once it reaches this size.
+const BATCH_BYTES: usize = 512 << 10;
+
+/// Result of this module's operations.
+pub type Result<T> = std::result::Result<T, BackupError>;
+
+/// A progress callback. It receives the number of keys processed so far.
+pub type Progress<'a> = &'a mut dyn FnMut(u64);
+
+/// The error of a backup, restore, export or promotion.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum BackupError {
+    /// A request to the cluster failed.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// A file cannot be read or written, or is corrupt.
+    #[error(transparent)]
+    Files(#[from] Error),
+    /// The directory has no finished backup, or none with this number.
+    #[error("there is no finished backup{}", .0.map(|number| format!(" {number}")).unwrap_or_default())]
+    NoBackup(Option<u64>),
+    /// The directory holds backups of another cluster, or of a later state of this cluster.
+    #[error(
+        "the directory holds backups of another cluster, or of a later state of this one: use a new directory"
+    )]
+    OtherCluster,
+    /// The target of a restore is not empty. Holds one of its keys.
+    #[error("the cluster has data, such as the key \"{0}\": a restore needs an empty cluster")]
+    HasData(String),
+    /// The cluster holds an unfinished restore of the named backup. Run that restore again to finish it.
+    #[error("the restore of {0} into this cluster is not finished")]
+    BeingRestored(String),
+    /// A later run of the same restore has started, so this run has stopped writing.
+    #[error("another run has taken over this restore")]
+    TakenOver,
+    /// The destination directory at this path is not empty.
+    #[error("{0} is not empty")]
+    Occupied(String),
+    /// The directory cannot be promoted to a cluster or recovered, for the given reason.
+    #[error("{0}")]
+    Unfit(String),
+    /// The directory has neither a backup at this timestamp nor all changes since an earlier backup.
+    #[error("the backups and the stored changes do not cover timestamp {0}")]
+    NotCovered(u64),
+    /// The backup with this number is not older than the requested one. Backups in a directory are in order of time.
+    #[error("backup {0} holds the same or a later state")]
+    Superseded(u64),
+}
+
+/// A directory with the backups of one cluster, numbered from 1.
+#[derive(Debug, Clone)]
+pub struct Backups<V: Vfs = StdFs> {
+    fs: V,
+    dir: String,
+}
+
+impl Backups {
+    /// Refers to the backups in `dir`. The first backup creates the directory.
+    pub fn new(dir: &str) -> Self {
+        Self::on(StdFs::new(), dir)
+    }
+}
+
+impl<V: Vfs> Backups<V> {
+    /// Like [`Backups::new`], on the file system `fs`.
+    pub fn on(fs: V, dir: &str) -> Self {
+        Self { fs, dir: dir.to_owned() }
+    }
+
+    /// Returns a handle that stays in the present directory, whatever happens to its path, while the anchor lives.
+    fn anchored(&self) -> nokv_db::Result<(Self, Anchor)> {
+        let (fs, anchor) = self.fs.anchor(&self.dir).map_err(|e| Error::io("open", &self.dir, e))?;
+        Ok((Self::on(fs, &self.dir), anchor))
+    }
+
+    /// Reads and verifies every file needed to restore backup `number`, or the newest backup if `number` is `None`.
+    ///
+    /// # Errors
+    /// Returns [`BackupError::NoBackup`] if there is no such backup, and [`BackupError::Files`] with the name of a
+    /// missing or corrupt file.
+    pub fn verify(&self, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
+        let backup = self.get(number)?;
+        let (mut content, mut keys) = (self.content(&backup)?, 0);
+        while content.next()?.is_some() {
+            keys += 1;
+            progress(keys);
+        }
+        Ok(backup)
+    }
+}
+
+/// Pins the snapshot at timestamp `at`, or at a new timestamp. Afterwards the client knows the cluster's id and clock
+/// offset.
+fn pin<N: BlockingNet>(client: &Client<N>, at: Option<u64>) -> Result<(u64, SnapshotPin<N>)> {
+    let now = client.wait(client.cluster().timestamps(1))?;
+    let at = at.unwrap_or(now);
+    if at == 0 || at > now {
+        return Err(ClusterError::Invalid(format!("this cluster has not issued timestamp {at}")).into());
+    }
+    Ok((at, client.cluster().pin_snapshot(at)))
+}
+
+/// Visits the key-value pairs of a range at timestamp `at`. Expired pairs are included, because other Redis rows may
+/// refer to them.
+fn scan(
+    client: &Client<impl BlockingNet>,
+    at: u64,
+    span: Span,
+    mut visit: impl FnMut(Pair) -> Result<()>,
+) -> Result<()> {
+    let start = span.start.clone().max(nokv_client::space::FIRST_KEY);
+    let mut rest = Some(Span { start, with_expired: true, ..span });
+    while let Some(span) = rest {
+        let page = client.wait(client.cluster().scan(at, &span, 0))?;
+        page.pairs.into_iter().try_for_each(&mut visit)?;
+        rest = page.rest;
+    }
+    Ok(())
+}
+
+fn sync_dir(fs: &impl Vfs, dir: &str) -> nokv_db::Result<()> {
+    fs.sync_dir(dir).map_err(|e| Error::io("sync", dir, e))
+}
+
+/// Creates a directory and its parents, durably.
+fn create_dir(fs: &impl Vfs, dir: &str) -> nokv_db::Result<()> {
+    if !fs.capabilities().directory_sync {
+        return fs.create_dir_all(dir).map_err(|e| Error::io("create", dir, e));
+    }
+    let parent = std::path::Path::new(dir).parent().and_then(|parent| parent.to_str());
+    if let Some(parent) = parent.filter(|parent| fs.list(parent).is_err()) {
+        create_dir(fs, parent)?;
+    }
+    fs.create_dir_all(dir).map_err(|e| Error::io("create", dir, e))?;
+    parent.map_or(Ok(()), |parent| sync_dir(fs, parent))
+}
+
+/// Locks a directory against other processes.
+fn lock<V: Vfs>(fs: &V, dir: &str) -> nokv_db::Result<V::Lock> {
+    let path = join(dir, "LOCK");
+    fs.lock(&path).map_err(|e| Error::io("lock", &path, e))
+}
+
+/// Reads the first `most` bytes of a file, or the whole file if it is shorter.
+fn read_file(fs: &impl Vfs, path: &str, most: u64) -> nokv_db::Result<Vec<u8>> {
+    let read = fs.open(path, nokv_core::vfs::OpenMode::Read).and_then(|file| {
+        let mut bytes = vec![0; file.size()?.min(most) as usize];
+        file.read_exact_at(&mut bytes, 0).map(|()| bytes)
+    });
+    read.map_err(|e| Error::io("read", path, e))
+}
+
+/// Creates or replaces a file atomically and durably.
+fn write_file(fs: &impl Vfs, dir: &str, name: &str, bytes: &[u8]) -> nokv_db::Result<()> {
+    let (path, new) = (join(dir, name), join(dir, &format!("{name}.tmp")));
+    // Remove a temporary file left by a crash. If the removal fails, the creation below reports the error.
+    let _ = fs.unlink(&new);
+    let written = fs.create(&new).and_then(|file| file.write_at(bytes, 0).and_then(|()| file.sync()));
+    written.and_then(|()| fs.rename(&new, &path)).map_err(|e| Error::io("write", &new, e))?;
+    sync_dir(fs, dir)
+}

@@ -1,0 +1,236 @@
+//! Opens the directories of stopped nodes, replays their Raft logs, and chooses the best copy of each key range.
+
+use std::fs::File;
+use std::path::Path;
+
+use nokv_client::space::FIRST_KEY;
+use nokv_client::{Bytes, ClockOffset};
+use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
+use nokv_db::{Db, Error, Options, StdFs};
+use nokv_proto::v1::TimeWindow;
+use nokv_raftstore::group::control;
+use nokv_raftstore::server::ServerOptions;
+use nokv_raftstore::store::{Store, trust_disks};
+use nokv_raftstore::{links, rows};
+use rustix::fs::{FlockOperation, flock};
+use rustix::io::Errno;
+
+use super::super::{BackupError, Result};
+use super::overlay::Overlay;
+use super::{KeyRange, push_range};
+
+/// The data in the directories of stopped nodes of one cluster. Nothing in those directories is changed.
+pub struct Survivors {
+    /// The key space without the control region, in order and without gaps.
+    pub(super) parts: Vec<Part>,
+    pub(super) cluster: u64,
+    pub(super) stores: Vec<u64>,
+    /// The cluster's clocks, as last stored. Zero if no replica of the control region survives.
+    pub(super) window: TimeWindow,
+    /// Whether the cluster had reached a version that writes [`links`].
+    pub(super) has_links: bool,
+    /// Shared locks that keep nodes from starting in the directories.
+    _locks: Vec<File>,
+}
+
+/// A key range and its best copy, if any.
+pub(super) struct Part {
+    pub(super) range: KeyRange,
+    pub(super) replica: Option<Replica>,
+}
+
+/// A replica whose log has been applied.
+#[derive(Clone)]
+pub(super) struct Replica {
+    pub(super) db: Db<Overlay>,
+    pub(super) range: KeyRange,
+    /// The region version, and the term and index of the last entry.
+    rank: (u64, u64, u64),
+    /// The GC safe point.
+    pub(super) readable_from: u64,
+    /// Status records of transactions that started below this timestamp may be gone.
+    pub(super) outcomes_from: u64,
+}
+
+impl Survivors {
+    /// Opens the directories of stopped nodes. Scratch files, about as large as the nodes' Raft logs and received
+    /// snapshots, go to the system's temporary directory.
+    ///
+    /// # Errors
+    /// Returns [`BackupError::Files`] with [`Error::Locked`] if a node is running, or with the name of a file that is
+    /// unreadable or corrupt. Returns [`BackupError::Unfit`] unless all directories are nodes of one cluster.
+    pub fn open(dirs: &[impl AsRef<Path>]) -> Result<Self> {
+        let text = |path: &Path| {
+            let what = || BackupError::Unfit(format!("the name {} is not UTF-8", path.display()));
+            path.to_str().map(str::to_owned).ok_or_else(what)
+        };
+        let dirs = dirs.iter().map(|dir| text(dir.as_ref())).collect::<Result<Vec<_>>>()?;
+        let locks =
+            dirs.iter().filter_map(|dir| share_lock(dir).transpose()).collect::<nokv_db::Result<_>>()?;
+        let disks: Vec<_> = dirs.iter().map(|dir| (StdFs::new(), dir.as_str())).collect();
+        Ok(Self { _locks: locks, ..Self::open_on(&disks, (StdFs::new(), &text(&std::env::temp_dir())?))? })
+    }
+
+    /// Like [`Survivors::open`], with a file system for each directory and for the directory of scratch files. The
+    /// caller must make sure that the nodes are stopped.
+    ///
+    /// # Errors
+    /// The same as for [`Survivors::open`].
+    pub fn open_on<V: Vfs>(dirs: &[(V, &str)], (scratch, scratch_dir): (V, &str)) -> Result<Self> {
+        let overlay = |(fs, dir): &(V, &str)| {
+            let overlay = Overlay::new(fs.clone(), scratch.clone(), scratch_dir);
+            Ok((
+                overlay.map_err(|e| Error::io("create a scratch file in", scratch_dir, e))?,
+                (*dir).to_owned(),
+            ))
+        };
+        Self::replay(dirs.iter().map(overlay).collect::<Result<_>>()?)
+    }
+
+    fn replay(dirs: Vec<(Overlay, String)>) -> Result<Self> {
+        let mut stores: Vec<Store<Overlay>> = Vec::new();
+        for (overlay, dir) in dirs {
+            let mut store = open_store(overlay, &dir)?;
+            if let Some(other) = stores.first().filter(|other| other.cluster() != store.cluster()) {
+                let other = other.db().engine().dir();
+                return Err(BackupError::Unfit(format!("{other} and {dir} belong to different clusters")));
+            }
+            store.apply_committed()?;
+            stores.push(store);
+        }
+        let Some(cluster) = stores.first().map(Store::cluster) else {
+            return Err(BackupError::Unfit("no directory was given".to_owned()));
+        };
+        let mut last_terms = std::collections::BTreeMap::new();
+        for group in stores.iter().flat_map(Store::groups) {
+            let term: &mut u64 = last_terms.entry(group.region().id).or_default();
+            *term = group.raft().last_term().max(*term);
+        }
+        let (mut replicas, mut newest_control, mut window) = (Vec::new(), None, TimeWindow::default());
+        for store in &mut stores {
+            store.apply_uncommitted(|region| last_terms.get(&region).copied().unwrap_or_default())?;
+            for group in store.groups() {
+                let (region, state, last) = (group.region(), group.state(), group.applied_position());
+                if region.id != control::REGION {
+                    replicas.push(Replica {
+                        db: store.db().clone(),
+                        range: KeyRange { start: region.start.clone(), end: region.end.clone() },
+                        rank: (region.version, last.term, last.index),
+                        readable_from: state.readable_from,
+                        outcomes_from: state.outcomes_from,
+                    });
+                } else if Some(last) > newest_control {
+                    (newest_control, window) = (Some(last), store.time_window()?);
+                }
+            }
+        }
+        Ok(Self {
+            parts: best_copies(&replicas),
+            cluster,
+            stores: stores.iter().map(|store| store.info().id).collect(),
+            window,
+            has_links: stores.iter().any(|store| store.cluster_version() >= links::MIN_CLUSTER_VERSION),
+            _locks: Vec::new(),
+        })
+    }
+
+    /// The key ranges of which no survivor has a copy.
+    pub fn missing(&self) -> Vec<KeyRange> {
+        let mut missing = Vec::new();
+        self.parts
+            .iter()
+            .filter(|part| part.replica.is_none())
+            .for_each(|p| push_range(&mut missing, &p.range));
+        missing
+    }
+
+    /// Wall time minus cluster time.
+    #[doc(hidden)]
+    pub const fn clock_offset(&self) -> ClockOffset {
+        ClockOffset(self.window.clock_offset_ms)
+    }
+
+    /// The replica that has the best copy of `key`.
+    pub(super) fn replica_of(&self, key: &[u8]) -> Option<&Replica> {
+        let after = self.parts.partition_point(|part| *part.range.start <= *key);
+        self.parts.get(after.checked_sub(1)?)?.replica.as_ref()
+    }
+}
+
+/// Takes a shared lock on the lock file of a database, if it has one. That writes nothing.
+fn share_lock(dir: &str) -> nokv_db::Result<Option<File>> {
+    let path = join(dir, "LOCK");
+    StdFs::new().probe_lock(&path).map_err(|error| match error.kind {
+        IoErrorKind::WouldBlock => {
+            Error::Locked { file: path.clone(), pid: u32::try_from(error.code).ok().filter(|pid| *pid != 0) }
+        }
+        _ => Error::io("open", &path, error),
+    })?;
+    let failed = |op, error: std::io::Error| {
+        Error::io(op, &path, IoError { kind: IoErrorKind::Other, code: error.raw_os_error().unwrap_or(0) })
+    };
+    let file = match File::open(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(|error| failed("open", error))?,
+    };
+    match flock(&file, FlockOperation::NonBlockingLockShared) {
+        Ok(()) => Ok(Some(file)),
+        Err(Errno::WOULDBLOCK) => Err(Error::Locked { file: path, pid: None }),
+        Err(error) => Err(failed("lock", error.into())),
+    }
+}
+
+/// Opens a store as a restart would, which also completes an interrupted snapshot installation.
+fn open_store(overlay: Overlay, dir: &str) -> Result<Store<Overlay>> {
+    /// Level 0 may grow without limit, because compactions would copy the node's data into scratch files.
+    const LEVEL0_TABLES: usize = 1 << 20;
+    let options = Options {
+        create_if_missing: false,
+        background_threads: false,
+        // Raised to the minimum of a node.
+        mem_table_bytes: 0,
+        sealed_mem_tables_max: 1,
+        block_cache_bytes: 32 << 20,
+        bloom_cache_bytes: 16 << 20,
+        open_files_max: 128,
+        num_level_zero_tables: LEVEL0_TABLES,
+        level0_stop_tables: LEVEL0_TABLES,
+        ..Options::new(dir)
+    };
+    let db = Db::open_on(overlay, nokv_node::internal::database(options))?;
+    db.engine().stop_merges();
+    let identity = if db.cf(rows::FAMILY_NAME) == Some(rows::FAMILY) { rows::identity(&db)? } else { None };
+    let Some(identity) = identity else {
+        return Err(BackupError::Unfit(format!("{dir} is not the directory of a member of a cluster")));
+    };
+    // A disk that is known to be an older copy may not vote, but its data is as good as that of a lagging node.
+    trust_disks(&db)?;
+    let options = ServerOptions::new(identity.store, ([127, 0, 0, 1], 0).into(), 1).store(String::new());
+    Ok(Store::open(db, options)?)
+}
+
+/// Cuts the key space at all region boundaries, and gives each part to the covering replica of the highest rank.
+fn best_copies(replicas: &[Replica]) -> Vec<Part> {
+    let bounds = replicas.iter().flat_map(|replica| [replica.range.start.clone(), replica.range.end.clone()]);
+    let mut starts: Vec<Bytes> = bounds.chain([FIRST_KEY]).filter(|key| *key >= FIRST_KEY).collect();
+    starts.sort_unstable();
+    starts.dedup();
+    let mut best: Vec<Option<usize>> = vec![None; starts.len()];
+    for (index, replica) in replicas.iter().enumerate() {
+        let first = starts.partition_point(|start| *start < replica.range.start);
+        let covered = starts[first..].iter().take_while(|start| replica.range.contains(start));
+        for (best, _) in best[first..].iter_mut().zip(covered) {
+            if best.is_none_or(|best| replicas[best].rank < replica.rank) {
+                *best = Some(index);
+            }
+        }
+    }
+    let mut chosen: Vec<(Bytes, Option<usize>)> = starts.into_iter().zip(best).collect();
+    chosen.dedup_by_key(|(_, best)| *best);
+    let ends = chosen.iter().skip(1).map(|(start, _)| start.clone()).chain([Bytes::new()]);
+    let part = |((start, best), end): (&(Bytes, Option<usize>), Bytes)| Part {
+        range: KeyRange { start: start.clone(), end },
+        replica: best.map(|best| replicas[best].clone()),
+    };
+    chosen.iter().zip(ends).map(part).collect()
+}

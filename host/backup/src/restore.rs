@@ -1,0 +1,248 @@
+//! Restores a backup with ordinary writes into an empty cluster, which splits and balances the regions as usual.
+//!
+//! | step | state after an interruption following this step |
+//! |---|---|
+//! | a. verify all files of the backup | the cluster is unchanged |
+//! | b. if the cluster is empty, write a marker that names the backup | the cluster refuses backups and any other restore |
+//! | c. write the keys in batches | as after b; the next run writes all keys again |
+//! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
+//! | e. delete the marker | the restore is complete |
+//!
+//! The marker fences earlier runs. Each run rewrites it, and its version is the id of the run. Each write of steps c
+//! to e is a transaction that checks this version. A write that arrives after a later run has finished conflicts with
+//! that run's writes to the same keys.
+
+use std::collections::BTreeMap;
+
+use futures_util::future::try_join_all;
+use nokv_client::space::{RESTORE_MARK, describe};
+use nokv_client::{
+    BlockingNet, Bytes, Change, Client, ClockOffset, ClusterError, Mutation, NextStep, Span, Value, delete,
+    put,
+};
+use nokv_core::vfs::Vfs;
+
+use super::archive::Point;
+use super::families::is_server_metadata;
+use super::manifest::FORMAT_COLOCATED;
+use super::shift_expiry::shift_expiry;
+use super::tables::Content;
+use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
+
+/// The per-row overhead that is added to key and value when a batch is sized.
+const ROW_BYTES: usize = 64;
+/// The number of batches that are written concurrently.
+const BATCHES: usize = 4;
+/// The maximum number of retries of a batch. A batch can conflict with the last writes of an earlier run.
+const RETRIES: usize = 16;
+/// In the restore marker, separates the name of the backup from the offset that is applied to its expiries.
+const SHIFT: &str = ", expiry shift in ms ";
+
+/// Returns whether the cluster holds an unfinished restore.
+///
+/// # Errors
+/// Returns the client's error if the restore marker cannot be read.
+pub fn is_being_restored(client: &Client<impl BlockingNet>) -> nokv_client::Result<bool> {
+    Ok(client.wait(client.cluster().get(RESTORE_MARK))?.is_some())
+}
+
+fn unfinished(mark: &[u8]) -> BackupError {
+    BackupError::BeingRestored(String::from_utf8_lossy(mark).into_owned())
+}
+
+/// Fails if the snapshot at `at` contains an unfinished restore.
+pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) -> Result<()> {
+    let mark = client.wait(client.cluster().get_many_at(at, &[RESTORE_MARK]))?.pop().flatten();
+    mark.map_or(Ok(()), |mark| Err(unfinished(&mark.value)))
+}
+
+/// Writes the restore marker (step b) in a transaction, so that only one of two competing restores starts. Returns the
+/// run id and the offset to apply to expiries. The marker stores that offset, because a later run must write the same
+/// keys even if the cluster's clock offset has changed.
+fn claim(client: &Client<impl BlockingNet>, point: &Point) -> Result<(u64, ClockOffset)> {
+    let Backup { number, timestamp, .. } = point.backup;
+    let name = match point.at {
+        at if at == timestamp => format!("backup {number} (timestamp {timestamp})"),
+        at => format!("timestamp {at} (backup {number} and later changes)"),
+    };
+    let mut txn = client.wait(client.cluster().begin())?;
+    let mut shift_ms = point.offset.0.saturating_sub(client.cluster().clock_offset().0);
+    match client.wait(txn.get(RESTORE_MARK))? {
+        Some(mark) => shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?,
+        None => scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
+            if !is_server_metadata(&pair.key) {
+                return Err(BackupError::HasData(describe(&pair.key)));
+            }
+            txn.delete(pair.key);
+            Ok(())
+        })?,
+    }
+    let mark = if shift_ms == 0 { name } else { format!("{name}{SHIFT}{shift_ms}") };
+    txn.put(RESTORE_MARK, Bytes::from(mark));
+    Ok((client.wait(txn.commit())?, ClockOffset(shift_ms)))
+}
+
+/// Parses the expiry offset from a restore marker. Returns `None` if the marker is not that of the backup `name`.
+fn shift_in(mark: &[u8], name: &str) -> Option<i64> {
+    match std::str::from_utf8(mark).ok()?.strip_prefix(name)? {
+        "" => Some(0),
+        rest => rest.strip_prefix(SHIFT)?.parse().ok(),
+    }
+}
+
+/// Writes a batch. Returns false without writing if another run has taken over the restore.
+async fn write_batch(
+    client: &Client<impl BlockingNet>,
+    run: u64,
+    batch: Vec<Mutation>,
+) -> nokv_client::Result<bool> {
+    let is_conflict = |error: &ClusterError| {
+        error.next_step() == NextStep::BeginAgain || matches!(error, ClusterError::Locked { .. })
+    };
+    let mut retries = 0;
+    loop {
+        let mut txn = client.cluster().begin().await?;
+        if txn.get(RESTORE_MARK).await?.is_none_or(|mark| mark.version != run) {
+            return Ok(false);
+        }
+        batch.iter().for_each(|mutation| txn.write(mutation.clone()));
+        match txn.commit().await {
+            Err(error) if retries < RETRIES && is_conflict(&error) => retries += 1,
+            result => return result.map(|_| true),
+        }
+    }
+}
+
+fn write(client: &Client<impl BlockingNet>, run: u64, batches: Vec<Vec<Mutation>>) -> Result<()> {
+    let written =
+        client.wait(try_join_all(batches.into_iter().map(|batch| write_batch(client, run, batch))))?;
+    if written.contains(&false) { Err(BackupError::TakenOver) } else { Ok(()) }
+}
+
+fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Result<Vec<Mutation>> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    while bytes < BATCH_BYTES
+        && let Some((key, value)) = content.next()?
+    {
+        let mutation = mutation_of(key, value, shift);
+        bytes += bytes_of(&mutation);
+        batch.push(mutation);
+    }
+    Ok(batch)
+}
+
+fn mutation_of(key: Bytes, value: Value, shift: ClockOffset) -> Mutation {
+    match shift_expiry(key, value, shift) {
+        (key, Value { deleted: true, .. }) => delete(key),
+        (key, Value { value, meta, expires_at, .. }) => Mutation { meta, expires_at, ..put(key, value) },
+    }
+}
+
+fn bytes_of(mutation: &Mutation) -> usize {
+    ROW_BYTES + mutation.key.len() + mutation.value.len()
+}
+
+/// Divides mutations of distinct keys into batches.
+fn batches_of(mutations: BTreeMap<Bytes, Mutation>) -> Vec<Vec<Mutation>> {
+    let (mut batches, mut batch, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for mutation in mutations.into_values() {
+        bytes += bytes_of(&mutation);
+        batch.push(mutation);
+        if bytes >= BATCH_BYTES {
+            batches.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+    }
+    batches.extend((!batch.is_empty()).then_some(batch));
+    batches
+}
+
+impl<V: Vfs> Backups<V> {
+    /// Restores backup `number`, or the newest backup if `number` is `None`, into an empty cluster. The keys get new
+    /// commit timestamps.
+    ///
+    /// # Errors
+    /// Fails as [`Backups::verify`] does, with [`BackupError::HasData`] if the cluster is not empty, and with
+    /// [`BackupError::BeingRestored`] or [`BackupError::TakenOver`] if another restore interferes. If
+    /// [`is_being_restored`] returns true after an error, repeat the call to finish the restore.
+    pub fn restore(
+        &self,
+        client: &Client<impl BlockingNet>,
+        number: Option<u64>,
+        progress: Progress<'_>,
+    ) -> Result<Backup> {
+        let point = Point::of(self.get(number)?);
+        self.restore_point(client, &point, &mut |_| {}, progress)?;
+        Ok(point.backup)
+    }
+
+    /// Restores the state at timestamp `at` into an empty cluster: the newest backup at or before `at`, which is
+    /// returned, and the stored changes since then. `at` must be the timestamp of a backup, or lie in one of the
+    /// [periods](Backups::periods).
+    ///
+    /// # Errors
+    /// Returns [`BackupError::NotCovered`] for any other timestamp. Otherwise the same as for [`Backups::restore`].
+    pub fn restore_at(
+        &self,
+        client: &Client<impl BlockingNet>,
+        at: u64,
+        progress: Progress<'_>,
+    ) -> Result<Backup> {
+        let point = self.point(at)?;
+        self.restore_point(client, &point, &mut |_| {}, progress)?;
+        Ok(point.backup)
+    }
+
+    /// Reports the rows that were verified to `verified`, and then those that were written to `written`. Returns the
+    /// number of changes that were applied to the backup.
+    #[doc(hidden)]
+    pub fn restore_point(
+        &self,
+        client: &Client<impl BlockingNet>,
+        point: &Point,
+        verified: Progress<'_>,
+        written: Progress<'_>,
+    ) -> Result<u64> {
+        let (backup, mut changes) = (&point.backup, 0);
+        self.verify(Some(backup.number), verified)?;
+        let has_colocated_changes = self.replay(point, |_| {
+            changes += 1;
+            verified(backup.keys + changes);
+            Ok(())
+        })?;
+        if backup.format == FORMAT_COLOCATED || has_colocated_changes {
+            client.wait(client.cluster().allow_attached())?;
+        }
+        let (run, shift) = claim(client, point)?;
+        let (mut content, mut rows) = (self.content(backup)?, 0);
+        while rows < backup.keys {
+            let batches =
+                (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
+            rows += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
+            write(client, run, batches)?;
+            written(rows);
+        }
+        // Concurrent batches must not share a key, so only the last change of each key is kept.
+        let (mut newest, mut bytes) = (BTreeMap::new(), 0);
+        self.replay(point, |Change { key, deleted, value, meta, expires_at, .. }| {
+            rows += 1;
+            // The feed has the marker if the source was restored while it was followed.
+            if key != RESTORE_MARK {
+                let mutation =
+                    mutation_of(key, Value { deleted, value, meta, expires_at, version: 0 }, shift);
+                bytes += bytes_of(&mutation);
+                newest.insert(mutation.key.clone(), mutation);
+            }
+            if bytes >= BATCHES * BATCH_BYTES {
+                write(client, run, batches_of(std::mem::take(&mut newest)))?;
+                bytes = 0;
+                written(rows);
+            }
+            Ok(())
+        })?;
+        write(client, run, batches_of(newest))?;
+        // ORDER: delete the marker only after every batch has been acknowledged.
+        write(client, run, vec![vec![delete(RESTORE_MARK)]])?;
+        Ok(changes)
+    }
+}

@@ -1,0 +1,122 @@
+//! The directory of `nokv cluster certs`, which holds pairs of `NAME.pem` and `NAME.key`.
+//!
+//! 1. A file appears whole: it is synced under a temporary name, and then renamed.
+//! 2. The directory is locked while it is open, so concurrent runs agree on one CA.
+//! 3. A key is never replaced, and only its owner can read it.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use nokv_net::pem::x509::Certificate;
+use rcgen::KeyPair;
+use rustix::fs::{FlockOperation, flock};
+
+use crate::store::{Failure, Result};
+
+const FILE_BYTES_MAX: u64 = 1 << 20;
+const TEMPORARY: &str = ".nokv-certs.tmp";
+
+pub(super) struct Directory {
+    path: PathBuf,
+    handle: File,
+}
+
+fn failure(path: &Path, error: &io::Error) -> Failure {
+    let next = "check the path, its permissions and the free disk space";
+    Failure::new(error.to_string(), path.display().to_string(), next)
+}
+
+impl Directory {
+    /// Creates the directory if it does not exist, and waits for its lock.
+    pub fn open(path: &Path) -> Result<Self> {
+        let open = || {
+            fs::create_dir_all(path)?;
+            let handle = File::open(path)?;
+            flock(&handle, FlockOperation::LockExclusive)?;
+            Ok(Self { path: path.to_owned(), handle })
+        };
+        open().map_err(|error| failure(path, &error))
+    }
+
+    pub fn certificate_path(&self, name: &str) -> PathBuf {
+        self.path.join(format!("{name}.pem"))
+    }
+
+    pub fn key_path(&self, name: &str) -> PathBuf {
+        self.path.join(format!("{name}.key"))
+    }
+
+    /// Returns the sorted names of the pairs that have both files.
+    pub fn pairs(&self) -> Result<Vec<String>> {
+        let entries = fs::read_dir(&self.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
+        let mut names: Vec<String> = entries
+            .map_err(|error| failure(&self.path, &error))?
+            .iter()
+            .filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".pem")?.to_owned()))
+            .filter(|name| self.key_path(name).exists())
+            .collect();
+        names.sort();
+        Ok(names)
+    }
+
+    /// Returns the certificates in `NAME.pem`; `None` if there is no such file.
+    pub fn certificates(&self, name: &str) -> Result<Option<Vec<Certificate>>> {
+        let path = self.certificate_path(name);
+        let Some(text) = read(&path)? else { return Ok(None) };
+        Certificate::all_from_pem(&text).map(Some).ok_or_else(|| {
+            Failure::new("the file is malformed", path.display().to_string(), "move it out of the directory")
+        })
+    }
+
+    /// Returns the key in `NAME.key`; `None` if there is no such file.
+    pub fn key(&self, name: &str) -> Result<Option<KeyPair>> {
+        let path = self.key_path(name);
+        let Some(text) = read(&path)? else { return Ok(None) };
+        KeyPair::from_pem(&String::from_utf8_lossy(&text)).map(Some).map_err(|_| {
+            let what = "the file is not an unencrypted PKCS#8 key of type P-256, P-384, Ed25519 or RSA (2048 to 4096 bits)";
+            let next = "convert it with openssl pkey -in OLD -out NEW, or use a new directory";
+            Failure::new(what, path.display().to_string(), next)
+        })
+    }
+
+    /// Generates a P-256 key and stores it. Call it only if [`Directory::key`] found none.
+    pub fn create_key(&self, name: &str) -> Result<KeyPair> {
+        let path = self.key_path(name);
+        let key = KeyPair::generate().map_err(|error| failure(&path, &io::Error::other(error)))?;
+        self.write(&path, &key.serialize_pem(), 0o600)?;
+        Ok(key)
+    }
+
+    pub fn write_certificate(&self, name: &str, pem: &str) -> Result<()> {
+        self.write(&self.certificate_path(name), pem, 0o644)
+    }
+
+    fn write(&self, path: &Path, text: &str, mode: u32) -> Result<()> {
+        let temporary = self.path.join(TEMPORARY);
+        let write = || {
+            // A file that an interrupted run left behind may have other permissions.
+            match fs::remove_file(&temporary) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+            let mut file = File::options().write(true).create_new(true).mode(mode).open(&temporary)?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+            fs::rename(&temporary, path)?;
+            self.handle.sync_all()
+        };
+        write().map_err(|error| failure(path, &error))
+    }
+}
+
+/// Reads a file; `None` if it does not exist. A dangling symbolic link is an error, so that it is not replaced.
+fn read(path: &Path) -> Result<Option<Vec<u8>>> {
+    let mut bytes = Vec::new();
+    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
+        Ok(_) => Ok(Some(bytes)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => Ok(None),
+        Err(error) => Err(failure(path, &error)),
+    }
+}

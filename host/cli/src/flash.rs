@@ -1,0 +1,143 @@
+//! `nokv flash`: builds, reads and checks images of a microcontroller's flash.
+//!
+//! No command changes an image. Those that read the database copy its files to a temporary directory and run the ordinary
+//! command there, so they have the same flags and output, and the engine checks what `Store` wrote.
+
+use std::path::Path;
+
+use clap::ArgMatches;
+use nokv_core::Vfs;
+use nokv_core::store::Store as FlashStore;
+use nokv_db::Error;
+use nokv_flash::Image;
+use serde_json::{Value as Json, json};
+
+use super::key_flags::KeyFlags;
+use super::meter::Meter;
+use super::progress::{Progress, Unit};
+use super::store::{Access, Backend, Exit, Failure, Result, Store, Walk};
+use super::{Session, output, unnamed};
+
+mod args;
+mod files;
+
+use args::{Build, Flash, Source};
+pub(super) use args::{NAME, command};
+
+impl<B: Backend> Session<'_, B> {
+    /// Runs the subcommand in the matches of `nokv flash`.
+    pub(super) fn flash(&mut self, matches: &ArgMatches) -> Result<()> {
+        self.key_flags = KeyFlags::of(matches);
+        let (command, workdir) = args::parse(matches)?;
+        match &command {
+            Flash::Build(args) => self.build_image(workdir.ok_or_else(unnamed)?, args),
+            Flash::Info { image } => self.answer(&describe(&files::read(image)?, image)?),
+            Flash::Check(source) => self.check_image(source),
+            Flash::Get { source, key } => in_copy(source, &mut |dir| self.get(dir, key)),
+            Flash::Records { source, scan } => in_copy(source, &mut |dir| self.scan(dir, scan)),
+            Flash::Extract(source) => {
+                let (count, bytes) = files::extract(source, workdir.ok_or_else(unnamed)?)?;
+                self.answer(&json!({ "files": count, "bytes": bytes }))
+            }
+        }
+    }
+
+    fn build_image(&mut self, workdir: &Path, args: &Build) -> Result<()> {
+        let path = &args.target.image;
+        let failure = |error: Error, place: String| match error {
+            _ if error.is_no_space() => {
+                Failure::new("the records do not fit", place, "use a larger --capacity, or fewer records")
+            }
+            _ => Failure::new(
+                error.to_string(),
+                place,
+                "check --capacity, --ram, --erase-size and --write-size",
+            ),
+        };
+        let of_image = |error| failure(error, path.display().to_string());
+        let image = Image::blank(args.capacity, args.erase_size, args.write_size).map_err(Error::from);
+        let image = image.map_err(of_image)?;
+        let target = FlashStore::open(image.vfs(), &args.target.dir, args.ram, args.capacity as u64);
+        let mut target = target.map_err(of_image)?;
+
+        let store = self.open_records(workdir, Access::Read)?;
+        if let Some(note) = store.export_note()? {
+            self.note(&note)?;
+        }
+        let (mut progress, mut records) = (Meter::new("build", Unit::Records), 0);
+        store.scan(b"", false, &mut |key, value| {
+            target.set(key, value).map_err(|error| failure(error, format!("key {}", key.escape_ascii())))?;
+            records += 1;
+            progress.at(records, None);
+            Ok(Walk::On)
+        })?;
+        drop(progress);
+        store.close()?;
+        files::write_new(path, &image.to_bytes())?;
+        self.answer(&json!({ "records": records, "bytes": args.capacity }))
+    }
+
+    fn check_image(&mut self, source: &Source) -> Result<()> {
+        in_copy(source, &mut |dir| {
+            let mut report = self.backend.check(dir, &Progress::on_stderr("check", Unit::Bytes))?;
+            let findings =
+                report.damage.iter_mut().flat_map(|finding| [&mut finding.file, &mut finding.what]);
+            findings.chain(&mut report.notes).for_each(|text| rename(text, dir, source));
+            output::check(self.out, &report, self.json).map_err(|e| Failure::output(&e))?;
+            self.notes(&report.notes)?;
+            if report.damage.is_empty() {
+                return Ok(());
+            }
+            let what = format!("there is damage in {}", output::plural(report.damage.len() as u64, "place"));
+            Err(Failure::new(what, source.image.display().to_string(), REPAIR).with_exit(Exit::Negative))
+        })
+        .map_err(|failure| match failure.what == files::DAMAGED {
+            true => failure.with_exit(Exit::Negative),
+            false => failure,
+        })
+    }
+}
+
+const REPAIR: &str = "nokv flash extract copies the files, and nokv repair shows what can be saved of them";
+
+/// Runs `command` on a temporary copy of the database in an image.
+fn in_copy(source: &Source, command: &mut dyn FnMut(&Path) -> Result<()>) -> Result<()> {
+    let copy = tempfile::tempdir().map_err(|error| {
+        let place = std::env::temp_dir().display().to_string();
+        Failure::new(format!("cannot create a temporary directory ({error})"), place, "check TMPDIR")
+    })?;
+    files::extract(source, copy.path())?;
+    command(copy.path()).map_err(|mut failure| {
+        rename(&mut failure.what, copy.path(), source);
+        rename(&mut failure.place, copy.path(), source);
+        // The advice for a directory does not apply to an image.
+        if failure.next.contains("nokv repair") {
+            failure.next = REPAIR.to_owned();
+        }
+        failure.next = failure.next.replace("nokv scan", "nokv flash scan");
+        failure
+    })
+}
+
+/// Replaces the path of the temporary `copy` in a message by `IMAGE:DIR`.
+fn rename(text: &mut String, copy: &Path, source: &Source) {
+    *text = text.replace(&copy.display().to_string(), &format!("{}:{}", source.image.display(), source.dir));
+}
+
+fn describe(image: &Image, path: &Path) -> Result<Json> {
+    let (vfs, erases) = (image.vfs(), image.vfs().erase_counts());
+    let files = files::list(&vfs, "", path)?.into_iter().filter(|(_, entry)| !entry.is_dir);
+    let total: u64 = erases.iter().copied().map(u64::from).sum();
+    Ok(json!({
+        "blocks": erases.len(),
+        "block_bytes": vfs.allocation_bytes(),
+        "write_bytes": image.write_bytes(),
+        "free_bytes": vfs.free_space("").map_err(|error| files::unreadable(path, "", error))?,
+        "erases_per_block": {
+            "min": erases.iter().min(),
+            "mean": total / erases.len() as u64,
+            "max": erases.iter().max(),
+        },
+        "files": files.map(|(name, entry)| json!({ "file": name, "bytes": entry.size })).collect::<Json>(),
+    }))
+}

@@ -1,0 +1,292 @@
+//! An S3 bucket as a [`Vfs`], for files that are written once from start to end. Paths are `s3://` addresses.
+//!
+//! 1. A new file appears, whole and durable, when it is synced. A small one replaces an object of the same name.
+//! 2. A file named `*.tmp` stays in this process's memory until it is renamed, so an atomic replacement is one request.
+//!    No other file can be renamed.
+//! 3. A lock held by a dead process could never be told from a live one, so the latest caller gets the lock. Before each
+//!    attempt at a change in the lock's directory, the holder checks that it still is the holder.
+//! 4. A request can still arrive long after that check. So each write is conditional on the version that it replaces, and
+//!    fails if the next holder has written that object. A multipart upload replaces nothing.
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use nokv_core::vfs::{Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs};
+use nokv_db::Error;
+use object_store::path::Path;
+use object_store::{ObjectStore, ObjectStoreExt, PutMode, PutPayload, UpdateVersion};
+use parking_lot::Mutex;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::store::{Failure, Result};
+
+mod config;
+mod object;
+mod upload;
+
+use config::Clients;
+pub(crate) use object::Object;
+
+const TEMPORARY: &str = ".tmp";
+const UNSUPPORTED: IoError = IoError::new(IoErrorKind::Unsupported);
+/// The first and the longest pause between attempts at a change.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
+/// A conditional write is repeated if it meets an existing object, a late write, or its own earlier attempt.
+const CONFLICTS_MAX: usize = 8;
+
+#[derive(Clone)]
+pub(crate) struct Bucket(Arc<Shared>);
+
+struct Shared {
+    clients: Clients,
+    runtime: Runtime,
+    /// `s3://BUCKET`.
+    root: String,
+    /// The synced `*.tmp` files, by path.
+    temporary: Mutex<HashMap<String, Vec<u8>>>,
+    /// For each locked directory: the lock object, and the content that this process gave it.
+    locks: Mutex<HashMap<String, (Path, String)>>,
+    /// The object that was put last, and its version.
+    last_put: Mutex<Option<(Path, UpdateVersion)>>,
+    /// The last failed request and its cause, which an [`IoError`] cannot hold.
+    last_error: Mutex<Option<(IoError, String)>>,
+}
+
+pub(crate) struct Lock {
+    bucket: Bucket,
+    dir: String,
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        self.bucket.0.locks.lock().remove(&self.dir);
+    }
+}
+
+fn dir_of(path: &str) -> &str {
+    path.rsplit_once('/').map_or("", |(dir, _)| dir)
+}
+
+/// Describes a failed request in one line: by the server's error code and message if there are any.
+fn cause_of(error: &object_store::Error) -> String {
+    let text = error.to_string();
+    let field =
+        |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"))?.0);
+    let cause = match (field("Code"), field("Message")) {
+        (Some(code), Some(message)) => format!("{code}: {message}"),
+        _ => {
+            let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
+            let root = causes.last().map(ToString::to_string).filter(|root| !text.contains(root));
+            root.map_or_else(|| text.clone(), |root| format!("{text}: {root}"))
+        }
+    };
+    cause.chars().take(500).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+/// Classifies a failed request. Only [`IoErrorKind::Other`] may pass by itself.
+fn kind_of(error: &object_store::Error) -> IoErrorKind {
+    use object_store::Error::{AlreadyExists, NotFound, PermissionDenied, Precondition, Unauthenticated};
+    // The crate exposes other status codes only in its text.
+    let text = error.to_string();
+    let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
+    match (error, status) {
+        (NotFound { .. }, _) => IoErrorKind::NotFound,
+        (PermissionDenied { .. } | Unauthenticated { .. }, _) => IoErrorKind::PermissionDenied,
+        (AlreadyExists { .. } | Precondition { .. }, _) => IoErrorKind::AlreadyExists,
+        (_, Some(408 | 429)) => IoErrorKind::Other,
+        (_, Some(400..=499 | 501)) if !text.contains("<Code>RequestTimeout<") => IoErrorKind::InvalidInput,
+        _ => IoErrorKind::Other,
+    }
+}
+
+impl Bucket {
+    /// Prepares access to the bucket of `address`, as the environment says. Sends no request.
+    pub(super) fn connect(address: &str) -> Result<Self> {
+        let rest = address.strip_prefix(super::S3).unwrap_or_default();
+        let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_name =
+            !name.is_empty() && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._".contains(&b));
+        if !is_name || prefix.starts_with('/') || Path::parse(prefix).is_err() {
+            return Err(Failure::new("this is not an S3 address", address, "write s3://BUCKET/PREFIX"));
+        }
+        let clients = config::clients(name, address)?;
+        // A worker thread sends the parts of an upload while the caller produces the next ones.
+        let runtime =
+            Builder::new_multi_thread().worker_threads(1).thread_name("nokv-s3").enable_all().build();
+        let runtime = runtime.map_err(|error| Failure::new(error.to_string(), address, "try again"))?;
+        Ok(Self(Arc::new(Shared {
+            clients,
+            runtime,
+            root: format!("{}{name}", super::S3),
+            temporary: Mutex::default(),
+            locks: Mutex::default(),
+            last_put: Mutex::default(),
+            last_error: Mutex::default(),
+        })))
+    }
+
+    pub(super) fn explain(&self, error: &Error) -> Option<Failure> {
+        let Error::Io { op, file, source } = error else { return None };
+        if source.kind == IoErrorKind::WouldBlock {
+            let next = "run only one such command for an address at a time";
+            return Some(Failure::new("a later command has taken over this address", dir_of(file), next));
+        }
+        let (_, cause) = self.0.last_error.lock().clone().filter(|(last, _)| last == source)?;
+        let next = "check the bucket and the AWS_ variables for endpoint, region and credentials, then run the \
+                    command again";
+        Some(Failure::new(
+            format!("cannot {op} ({cause})"),
+            file.strip_suffix(TEMPORARY).unwrap_or(file),
+            next,
+        ))
+    }
+
+    fn key(&self, path: &str) -> IoResult<Path> {
+        let key = path.strip_prefix(&self.0.root).and_then(|key| Path::parse(key).ok());
+        key.ok_or(IoError::new(IoErrorKind::InvalidInput))
+    }
+
+    /// Runs a request, including its retries.
+    fn wait<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> IoResult<T> {
+        self.0.runtime.block_on(request).map_err(|error| {
+            let failed = IoError::new(kind_of(&error));
+            *self.0.last_error.lock() = Some((failed, cause_of(&error)));
+            failed
+        })
+    }
+
+    /// Fails if another process has taken this one's lock on the directory of `path`.
+    fn check_lock(&self, path: &str) -> IoResult<()> {
+        let Some((key, own)) = self.0.locks.lock().get(dir_of(path)).cloned() else { return Ok(()) };
+        let found = self.wait(self.0.clients.store.get_range(&key, 0..own.len() as u64))?;
+        if found == own.as_bytes() { Ok(()) } else { Err(IoError::new(IoErrorKind::WouldBlock)) }
+    }
+
+    /// Runs a request that changes `path`. It retries here and not in the crate, to check the lock before each attempt.
+    fn change<T, F>(&self, path: &str, request: impl Fn() -> F) -> IoResult<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let (retry, start, mut pause) = (&self.0.clients.retry, Instant::now(), BACKOFF.0);
+        let mut retries = 0..retry.max_retries;
+        loop {
+            self.check_lock(path)?;
+            let result = self.wait(request());
+            let may_pass = result.as_ref().is_err_and(|error| error.kind == IoErrorKind::Other);
+            if !may_pass || retries.next().is_none() || start.elapsed() > retry.retry_timeout {
+                return result;
+            }
+            std::thread::sleep(pause);
+            pause = BACKOFF.1.min(2 * pause);
+        }
+    }
+
+    fn put(&self, path: &str, bytes: Vec<u8>) -> IoResult<()> {
+        if path.ends_with(TEMPORARY) {
+            self.0.temporary.lock().insert(path.to_owned(), bytes);
+            return Ok(());
+        }
+        let (key, bytes, clients) = (self.key(path)?, PutPayload::from(bytes), &self.0.clients);
+        let mut replaced =
+            self.0.last_put.lock().take().filter(|(last, _)| *last == key).map(|(_, version)| version);
+        for _ in 0..CONFLICTS_MAX {
+            let mode = match replaced.take() {
+                _ if !clients.is_conditional => PutMode::Overwrite,
+                version => version.map_or(PutMode::Create, PutMode::Update),
+            };
+            match self.change(path, || clients.once.put_opts(&key, bytes.clone(), mode.clone().into())) {
+                Err(error) if error.kind == IoErrorKind::AlreadyExists => {}
+                put => {
+                    *self.0.last_put.lock() = Some((key.clone(), put?.into()));
+                    // The next holder may have missed this write, and removed the files that it refers to.
+                    return self.check_lock(path);
+                }
+            }
+            replaced = match self.wait(clients.store.head(&key)) {
+                Err(error) if error.kind == IoErrorKind::NotFound => None,
+                found => {
+                    found.map(|meta| Some(UpdateVersion { e_tag: meta.e_tag, version: meta.version }))?
+                }
+            };
+        }
+        Err(IoError::new(IoErrorKind::AlreadyExists))
+    }
+}
+
+impl Vfs for Bucket {
+    type File = Object;
+    type Lock = Lock;
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities { maps: false, atomic_rename: true, directory_sync: false, hard_links: false }
+    }
+
+    fn create(&self, path: &str) -> IoResult<Object> {
+        Object::create(self, path)
+    }
+
+    fn open(&self, path: &str, mode: OpenMode) -> IoResult<Object> {
+        if mode == OpenMode::Read { Object::open(self, path) } else { Err(UNSUPPORTED) }
+    }
+
+    /// Does nothing: a directory is only the common prefix of its files.
+    fn create_dir_all(&self, _: &str) -> IoResult<()> {
+        Ok(())
+    }
+
+    fn rename(&self, from: &str, to: &str) -> IoResult<()> {
+        let bytes = self.0.temporary.lock().remove(from).ok_or(UNSUPPORTED)?;
+        self.put(to, bytes)
+    }
+
+    fn rename_noreplace(&self, _: &str, _: &str) -> IoResult<()> {
+        Err(UNSUPPORTED)
+    }
+
+    fn link(&self, _: &str, _: &str) -> IoResult<()> {
+        Err(UNSUPPORTED)
+    }
+
+    fn unlink(&self, path: &str) -> IoResult<()> {
+        if path.ends_with(TEMPORARY) {
+            self.0.temporary.lock().remove(path);
+            return Ok(());
+        }
+        let key = self.key(path)?;
+        self.change(path, || self.0.clients.once.delete(&key))
+    }
+
+    fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
+        let found = self.wait(self.0.clients.store.list_with_delimiter(Some(&self.key(dir)?)))?;
+        let entry = |path: &Path, size, is_dir| {
+            Some(DirEntry { name: path.filename()?.to_owned(), size, is_dir, links: 1 })
+        };
+        // Some tools create an empty object that stands for the directory itself.
+        let own = self.key(dir)?;
+        let files = found.objects.iter().filter(|object| object.location != own);
+        let files = files.filter_map(|object| entry(&object.location, object.size, false));
+        Ok(files.chain(found.common_prefixes.iter().filter_map(|path| entry(path, 0, true))).collect())
+    }
+
+    fn size(&self, path: &str) -> IoResult<u64> {
+        Ok(self.wait(self.0.clients.store.head(&self.key(path)?))?.size)
+    }
+
+    fn sync_dir(&self, _: &str) -> IoResult<()> {
+        Ok(())
+    }
+
+    fn lock(&self, path: &str) -> IoResult<Lock> {
+        let (key, dir) = (self.key(path)?, dir_of(path).to_owned());
+        let own = format!("{:016x}\n", RandomState::new().hash_one(path));
+        self.wait(self.0.clients.store.put(&key, own.clone().into()))?;
+        self.0.locks.lock().insert(dir.clone(), (key, own));
+        Ok(Lock { bucket: self.clone(), dir })
+    }
+
+    fn free_space(&self, _: &str) -> IoResult<u64> {
+        Ok(u64::MAX)
+    }
+}

@@ -1,0 +1,115 @@
+//! Configures the S3 client from the `AWS_` environment variables.
+//!
+//! Credentials come only from a source that the environment names. The crate's own fallback, the instance metadata
+//! service, needs an explicit request: elsewhere it is a long wait, and on a cloud machine it may be an identity that
+//! the user did not mean.
+
+use std::env;
+
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
+use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
+use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
+
+use crate::store::{Failure, Result};
+
+/// With the crate's backoff of up to 15 s, these retries outlast throttling or an outage of a minute or so.
+const ATTEMPTS: usize = 16;
+/// Enough for concurrent parts on a link of a few Mbit/s.
+const REQUEST_TIMEOUT: &str = "120s";
+
+fn variable(name: &str) -> Option<String> {
+    env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// Clients of one bucket. The crate fixes retries and headers when it builds a client.
+pub(super) struct Clients {
+    pub(super) store: AmazonS3,
+    /// Sends each request once.
+    pub(super) once: AmazonS3,
+    /// Like `once`, but does not complete a multipart upload over an existing object.
+    pub(super) creating: AmazonS3,
+    pub(super) retry: RetryConfig,
+    /// False for a server without conditional writes.
+    pub(super) is_conditional: bool,
+}
+
+pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
+    let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok());
+    let max_retries = attempts.and_then(|attempts| attempts.checked_sub(1));
+    let max_retries =
+        max_retries.ok_or_else(|| Failure::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
+    let is_conditional = variable("AWS_CONDITIONAL_PUT").is_none_or(|value| value.trim() != "disabled");
+    // This fails only if a provider is installed already, which serves as well.
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    let build = |builder: AmazonS3Builder, max_retries| {
+        let retry = RetryConfig { max_retries, ..RetryConfig::default() };
+        let built = builder.with_bucket_name(bucket).with_retry(retry).build();
+        built.map_err(|error| Failure::new(super::cause_of(&error), address, "check the AWS_ variables"))
+    };
+    let store = build(builder(address, HeaderMap::new())?, max_retries)?;
+    let once = |headers| build(builder(address, headers)?.with_credentials(store.credentials().clone()), 0);
+    let if_absent = is_conditional.then(|| (IF_NONE_MATCH, HeaderValue::from_static("*")));
+    let (once, creating) = (once(HeaderMap::new())?, once(if_absent.into_iter().collect())?);
+    let retry = RetryConfig { max_retries, ..RetryConfig::default() };
+    Ok(Clients { store, once, creating, retry, is_conditional })
+}
+
+fn builder(address: &str, headers: HeaderMap) -> Result<AmazonS3Builder> {
+    let mut builder = AmazonS3Builder::new()
+        .with_client_options(ClientOptions::new().with_default_headers(headers))
+        .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
+    // Unlike `from_env`, this treats an empty variable as unset.
+    for name in
+        env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter(|n| n.starts_with("AWS_"))
+    {
+        if let (Ok(key), Some(value)) = (name.to_ascii_lowercase().parse(), variable(&name)) {
+            builder = builder.with_config(key, value);
+        }
+    }
+    let has = |keys: &[Key]| keys.iter().all(|key| builder.get_config_value(key).is_some());
+    let has_keys = has(&[Key::AccessKeyId, Key::SecretAccessKey]);
+    let has_role = has(&[Key::WebIdentityTokenFile, Key::RoleArn])
+        || has(&[Key::ContainerCredentialsRelativeUri])
+        || has(&[Key::ContainerCredentialsFullUri, Key::ContainerAuthorizationTokenFile])
+        || variable("AWS_EC2_METADATA_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    if !has_keys && !has_role {
+        let next = "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=false to use \
+                    the role of this EC2 instance";
+        return Err(Failure::new("there are no credentials for S3", address, next));
+    }
+    if let Some(endpoint) =
+        builder.get_config_value(&Key::S3Endpoint).or(builder.get_config_value(&Key::Endpoint))
+    {
+        // The crate panics on an endpoint that is no URL.
+        let url = reqwest::Url::parse(&endpoint).ok().filter(|_| endpoint.parse::<hyper::Uri>().is_ok());
+        match url.as_ref().map(reqwest::Url::scheme) {
+            Some("https") => {}
+            Some("http") => {
+                builder = builder.with_allow_http(true);
+                // No request needs TLS then, so the machine need not have any CA certificates.
+                if has_keys {
+                    builder = builder.with_config(Key::Client(ClientConfigKey::NoSystemCertificates), "true");
+                }
+            }
+            _ => {
+                let what = format!("the endpoint {endpoint:?} is not a URL");
+                return Err(Failure::new(
+                    what,
+                    "AWS_ENDPOINT_URL",
+                    "write https://HOST:PORT or http://HOST:PORT",
+                ));
+            }
+        }
+    }
+    // It also panics on a value that cannot be part of an HTTP header.
+    for key in [Key::AccessKeyId, Key::Token, Key::Region] {
+        if builder
+            .get_config_value(&key)
+            .is_some_and(|value| !value.bytes().all(|byte| byte.is_ascii_graphic()))
+        {
+            let what = "the value has a space, a line break or a character that is not ASCII";
+            return Err(Failure::new(what, key.as_ref().to_ascii_uppercase(), "remove it"));
+        }
+    }
+    Ok(builder)
+}

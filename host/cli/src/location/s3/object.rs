@@ -1,0 +1,161 @@
+//! An open S3 object: either read in windows, or written in the parts of a multipart upload.
+//!
+//! A reader holds at most [`WINDOWS`] windows, and a writer one part besides those of its [`Upload`].
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use nokv_core::vfs::{IoResult, Vfs, VfsFile, VfsMap};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore};
+use parking_lot::Mutex;
+
+use super::upload::Upload;
+use super::{Bucket, TEMPORARY, UNSUPPORTED};
+
+/// Opening an object reads this much. Files that are replaced while they may be read are smaller, so that one request
+/// returns all of one version.
+const FIRST_WINDOW_BYTES: u64 = 256 << 10;
+/// How often the first download of an object starts over. The crate resumes a download that was cut, but not if the object
+/// has been replaced meanwhile, as the newest segment of a change feed is all the time.
+const RESTARTS_MAX: usize = 3;
+const WINDOW_BYTES: u64 = 4 << 20;
+/// A table is read in two places: its data, and its index at the end.
+const WINDOWS: usize = 2;
+const PART_BYTES: usize = 8 << 20;
+
+pub(crate) struct Object {
+    bucket: Bucket,
+    path: String,
+    key: Path,
+    state: Mutex<(u64, State)>,
+}
+
+enum State {
+    /// `windows` holds offsets and bytes, the most recently used first.
+    Reading { e_tag: Option<String>, windows: VecDeque<(u64, Bytes)> },
+    /// `buffer` holds what has not been sent. The upload begins when it exceeds one part.
+    Writing { buffer: Vec<u8>, upload: Option<Upload> },
+    /// The object was synced, or writing it failed.
+    Closed,
+}
+
+impl Object {
+    fn new(bucket: &Bucket, path: &str, size: u64, state: State) -> IoResult<Self> {
+        let state = Mutex::new((size, state));
+        Ok(Self { bucket: bucket.clone(), path: path.to_owned(), key: bucket.key(path)?, state })
+    }
+
+    pub(super) fn create(bucket: &Bucket, path: &str) -> IoResult<Self> {
+        Self::new(bucket, path, 0, State::Writing { buffer: Vec::new(), upload: None })
+    }
+
+    pub(super) fn open(bucket: &Bucket, path: &str) -> IoResult<Self> {
+        let (key, options) = (bucket.key(path)?, GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES)));
+        let found = bucket.wait(async {
+            let mut restarts = 0..RESTARTS_MAX;
+            loop {
+                let found = match bucket.0.clients.store.get_opts(&key, options.clone()).await {
+                    // An empty object satisfies no range.
+                    Err(error) if error.to_string().contains("416 Range Not Satisfiable") => return Ok(None),
+                    found => found?,
+                };
+                let meta = found.meta.clone();
+                match found.bytes().await {
+                    Err(_) if restarts.next().is_some() => {}
+                    first => return Ok(Some((meta, first?))),
+                }
+            }
+        })?;
+        let (size, e_tag, first) = match found {
+            Some((meta, first)) => (meta.size, meta.e_tag, first),
+            None => (bucket.size(path)?, None, Bytes::new()),
+        };
+        Self::new(bucket, path, size, State::Reading { e_tag, windows: [(0, first)].into() })
+    }
+
+    fn append(&self, state: &mut State, mut bytes: &[u8]) -> IoResult<()> {
+        let State::Writing { buffer, upload } = state else { return Err(UNSUPPORTED) };
+        while buffer.len() + bytes.len() > PART_BYTES && !self.path.ends_with(TEMPORARY) {
+            let (fill, rest) = bytes.split_at(PART_BYTES - buffer.len());
+            buffer.extend_from_slice(fill);
+            bytes = rest;
+            let begun = upload.take().map_or_else(|| Upload::begin(&self.bucket, &self.key), Ok)?;
+            upload.insert(begun).send(std::mem::take(buffer))?;
+        }
+        buffer.extend_from_slice(bytes);
+        Ok(())
+    }
+}
+
+impl VfsFile for Object {
+    fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
+        let (size, State::Reading { e_tag, windows }) = &mut *self.state.lock() else {
+            return Err(UNSUPPORTED);
+        };
+        let mut done = 0;
+        while done < buf.len() && offset.saturating_add(done as u64) < *size {
+            let at = offset + done as u64;
+            let held =
+                windows.iter().position(|(start, bytes)| (*start..start + bytes.len() as u64).contains(&at));
+            let (start, bytes) = match held.and_then(|index| windows.remove(index)) {
+                Some(window) => window,
+                None => {
+                    let range = at..at.saturating_add(WINDOW_BYTES).min(*size);
+                    let options = GetOptions::new().with_range(Some(range)).with_if_match(e_tag.clone());
+                    let read = async {
+                        self.bucket.0.clients.store.get_opts(&self.key, options).await?.bytes().await
+                    };
+                    (at, self.bucket.wait(read)?)
+                }
+            };
+            let rest = &bytes[(at - start) as usize..];
+            let count = rest.len().min(buf.len() - done);
+            if count == 0 {
+                break;
+            }
+            buf[done..done + count].copy_from_slice(&rest[..count]);
+            done += count;
+            windows.push_front((start, bytes));
+            windows.truncate(WINDOWS);
+        }
+        Ok(done)
+    }
+
+    fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
+        let (size, state) = &mut *self.state.lock();
+        if offset != *size {
+            return Err(UNSUPPORTED);
+        }
+        *size += bytes.len() as u64;
+        self.append(state, bytes).inspect_err(|_| *state = State::Closed)
+    }
+
+    fn set_len(&self, _: u64) -> IoResult<()> {
+        Err(UNSUPPORTED)
+    }
+
+    fn allocate(&self, _: u64, _: u64) -> IoResult<()> {
+        Err(UNSUPPORTED)
+    }
+
+    fn sync(&self) -> IoResult<()> {
+        let state = std::mem::replace(&mut self.state.lock().1, State::Closed);
+        match state {
+            State::Writing { buffer, upload: None } => self.bucket.put(&self.path, buffer),
+            State::Writing { buffer, upload: Some(mut upload) } => {
+                upload.send(buffer)?;
+                upload.complete(&self.path)
+            }
+            State::Reading { .. } | State::Closed => Err(UNSUPPORTED),
+        }
+    }
+
+    fn size(&self) -> IoResult<u64> {
+        Ok(self.state.lock().0)
+    }
+
+    fn map(&self, _: u64) -> IoResult<Box<dyn VfsMap>> {
+        Err(UNSUPPORTED)
+    }
+}

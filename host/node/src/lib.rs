@@ -1,0 +1,30 @@
+//! A complete cluster node. [`Node`] joins the Raft store with what needs a cluster client: joining, lock resolution
+//! and the gRPC services of NoKV 0.7. [`local`] runs a whole cluster on this machine.
+//!
+//! Programs use this package as `nokv::cluster`.
+#![forbid(unsafe_code)]
+
+#[cfg(not(unix))]
+compile_error!(
+    "the feature `cluster` needs Linux or another Unix; the default features build on this system"
+);
+
+mod join;
+pub mod local;
+mod node;
+mod own_store;
+mod resolver;
+#[doc(hidden)]
+pub mod survey;
+mod tinykv;
+pub mod tokens;
+
+pub use node::{Node, NodeError, NodeOptions};
+
+/// For the other packages of NoKV. Not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::local::node_count;
+    pub use crate::node::{MEM_TABLE_BYTES_MIN, database, self_address};
+    pub use crate::tinykv::keys::meta as region_meta;
+}
