@@ -233,15 +233,15 @@ impl Read for Spool {
 /// Stores the keys and makes them durable. `reopen` gives another reader of the input.
 fn store_keys(
     store: &impl Store,
-    (input, reopen): (impl Read, impl Fn() -> Result<Box<dyn BufRead>>),
+    (mut input, reopen): (impl Read, impl Fn() -> Result<Box<dyn BufRead>>),
     loaded: &mut Loaded,
 ) -> std::result::Result<(), Trouble> {
     let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));
     let backend = store.redis().map_err(refused)?;
     let now = now_ms();
-    if let Some(cluster) = backend.clone().cluster() {
-        let reopen = || reopen().map_err(|failure| Fail::text(failure.to_string()));
-        return nokv_redis::cluster::import(&cluster, (input, reopen), now, loaded);
+    if let Some(connector) = nokv_redis::internal::connector(&backend) {
+        let reopen = || Ok(reopen().map_err(|failure| Fail::text(failure.to_string()))? as Box<dyn Read>);
+        return connector.import(&mut input, &reopen, now, loaded);
     }
     let mut keys = Keyspace::open(backend, now)?;
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));

@@ -388,7 +388,8 @@ impl Config {
     }
 
     /// `nokv-skip-unsupported`.
-    pub(crate) fn skips_unsupported(&self) -> bool {
+    #[doc(hidden)]
+    pub fn skips_unsupported(&self) -> bool {
         self.noted.contains_key(SKIP_UNSUPPORTED)
     }
 

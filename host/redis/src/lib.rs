@@ -2,9 +2,9 @@
 //!
 //! ```text
 //! server     sockets, clients, limits: bytes in, bytes out
+//!   executor   runs a unit in a transaction: here, on a worker, or at the leader of a region
 //!   commands   the command table, and the commands that need the server's state
 //!     nokv-redis-data   the data commands, their types, and the store: re-exported here
-//! cluster    what is different on a cluster: commands at leaders, other servers
 //! resp       the protocol's bytes
 //! ```
 //!
@@ -20,14 +20,15 @@
 #[doc(hidden)]
 pub mod acl;
 #[doc(hidden)]
-pub mod cluster;
-#[doc(hidden)]
 pub mod commands;
+mod compat;
 #[doc(hidden)]
 pub mod conf_file;
 pub mod config;
-mod deprecated;
+#[doc(hidden)]
 mod executor;
+#[doc(hidden)]
+pub mod internal;
 #[doc(hidden)]
 pub mod notify;
 #[doc(hidden)]
@@ -48,6 +49,8 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use compat::cluster;
 use nokv_redis_data::budget;
 #[doc(inline)]
 pub use nokv_redis_data::{eviction, store};

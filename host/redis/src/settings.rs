@@ -34,7 +34,7 @@ pub struct Setting {
     /// Help text: the purpose, and any difference from Redis.
     pub help: &'static str,
     /// It changes answers, so on a cluster `CONFIG SET` stores it for all gateways.
-    pub(crate) is_shared: bool,
+    pub is_shared: bool,
     how: How,
 }
 

@@ -22,9 +22,8 @@ use nokv_db::core::formats::redis::SPACES;
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
 use nokv_proto::v1::{Lock, RedisProgram, RedisReport, RedisReports};
-use nokv_redis::cluster::Later;
+use nokv_redis::internal::{Later, UnitBatch, UnitReport};
 use nokv_redis::planted::{self, Bug};
-use nokv_redis_data::router::{Target, UnitBatch, UnitReport};
 use nokv_redis_data::unit::{Code, Unit};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
@@ -33,6 +32,7 @@ use self::lane::{Lane, PACE_MS, Program};
 use crate::expiry_index::ExpiryIndex;
 use crate::field_expiry::MARKER;
 use crate::layout::Layout;
+use crate::services::Target;
 use crate::units;
 
 mod lane;

@@ -8,9 +8,8 @@ use nokv_client::{Bytes, ClusterError};
 use nokv_proto::Message;
 use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
-use nokv_redis::cluster::leader::Runner;
+use nokv_redis::internal::{Runner, Stop};
 use nokv_redis::store::backend::Backend;
-use nokv_redis_data::router::Stop;
 
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
 use crate::field_expiry::MARKER;

@@ -19,14 +19,14 @@ use futures_util::future::{Either, select};
 use nokv_client::{Bytes, Cluster, ClusterError, Net};
 use nokv_proto::attached;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
-use nokv_redis::cluster::{Card, Heard, Later, News};
-use nokv_redis_data::loader::Releases;
+use nokv_redis::internal::{Later, Peer};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 use crate::field_expiry::{self, MARKER};
 use crate::layout::Layout;
-use crate::messages;
+use crate::messages::{self, BusEvent, BusUpdate};
+use crate::services::{Bus, Releases};
 
 /// An event that has been on a live bus for this long is assumed to have reached all receivers.
 const REPOST_MS: u64 = 3000;
@@ -37,8 +37,6 @@ const NOTICE_BYTES: usize = 64;
 const POST_BYTES: usize = 1 << 20;
 /// The maximum size of one event. Larger events are dropped.
 const BODY_BYTES_MAX: usize = 8 << 20;
-/// The first byte of an event that is a signal of the Redis server. No protobuf message begins with it.
-const SIGNAL: u8 = 0;
 /// The maximum number of bus responses queued for the Redis server's thread.
 const ANSWERS_MAX: usize = 16;
 /// The time that gateways have to register with the new bus after a leader change.
@@ -108,21 +106,19 @@ struct Shared<N: Net> {
     member_info_changed: Notify,
     releases: Mutex<Releases>,
     /// Passes bus responses to the Redis server. The background tasks exit when this channel closes.
-    answers: mpsc::Sender<Heard>,
-    /// The signals of the responses in `answers`.
-    signals: Mutex<Vec<Vec<u8>>>,
+    answers: mpsc::Sender<BusUpdate>,
 }
 
 /// A gateway's connection to the cluster's message bus.
 pub(crate) struct EventBus<N: Net> {
     shared: Arc<Shared<N>>,
-    answers: Arc<tokio::sync::Mutex<mpsc::Receiver<Heard>>>,
+    answers: Arc<tokio::sync::Mutex<mpsc::Receiver<BusUpdate>>>,
 }
 
 impl<N: Net> EventBus<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>) -> Self {
         let (id, (answers, receiver)) = (cluster.net().random(), mpsc::channel(ANSWERS_MAX));
-        let (outbox, member_info, member_info_changed, releases, signals) = Default::default();
+        let (outbox, member_info, member_info_changed, releases) = Default::default();
         let shared = Arc::new(Shared {
             cluster,
             id,
@@ -132,31 +128,8 @@ impl<N: Net> EventBus<N> {
             member_info_changed,
             releases,
             answers,
-            signals,
         });
         Self { shared, answers: Arc::new(receiver.into()) }
-    }
-
-    /// Sets this gateway's member info. The first call starts the task that receives events.
-    pub(crate) fn register(&self, card: &Card) {
-        let old = std::mem::replace(&mut *self.shared.member_info.lock(), messages::write_member_info(card));
-        if old.is_empty() {
-            self.shared.cluster.net().spawn(Box::pin(self.shared.clone().listen()));
-        } else {
-            self.shared.member_info_changed.notify_one();
-        }
-    }
-
-    pub(crate) fn publish(&self, news: News) {
-        self.enqueue(messages::write_event(news));
-    }
-
-    pub(crate) fn signal(&self, message: &[u8]) {
-        self.enqueue([&[SIGNAL], message].concat().into());
-    }
-
-    pub(crate) fn take_signals(&self) -> Vec<Vec<u8>> {
-        std::mem::take(&mut self.shared.signals.lock())
     }
 
     fn enqueue(&self, body: Bytes) {
@@ -184,10 +157,6 @@ impl<N: Net> EventBus<N> {
         self.shared.start_posting(outbox);
     }
 
-    pub(crate) fn releases(&self) -> Releases {
-        *self.shared.releases.lock()
-    }
-
     /// Asks the bus whether hashes may get field expiries. Waits while that is not yet known.
     pub(crate) async fn confirm_field_expiry(&self) -> Result<bool, ClusterError> {
         let Shared { cluster, id, layout, member_info, .. } = &*self.shared;
@@ -195,12 +164,12 @@ impl<N: Net> EventBus<N> {
         let deadline_ms = cluster.net().now_ms() + VERSION_WAIT_MS;
         while !permission.is_given() {
             let card = Some(member_info.lock().clone()).filter(|card| !card.is_empty());
-            let card = card.unwrap_or_else(|| messages::write_member_info(&Card::default()));
+            let card = card.unwrap_or_else(|| messages::write_member_info(&Peer::default()));
             let member = Some(Member { id: *id, card });
-            let heard = cluster.listen(Listen { member, ..inbox.position.clone() }).await?;
+            let response = cluster.listen(Listen { member, ..inbox.position.clone() }).await?;
             let (has_version, now_ms) =
-                (heard.level >= field_expiry::CLUSTER_VERSION, cluster.net().now_ms());
-            inbox.take(heard, now_ms);
+                (response.level >= field_expiry::CLUSTER_VERSION, cluster.net().now_ms());
+            inbox.take(response, now_ms);
             permission.update(has_version && inbox.older.is_empty(), inbox.has_gathered(now_ms));
             if now_ms >= deadline_ms {
                 permission.has_timed_out.store(true, Ordering::Relaxed);
@@ -212,15 +181,34 @@ impl<N: Net> EventBus<N> {
         }
         Ok(permission.is_given())
     }
+}
 
-    pub(crate) fn receive(&self) -> Later<Heard> {
+impl<N: Net> Bus for EventBus<N> {
+    fn register(&self, own: &Peer) {
+        let old = std::mem::replace(&mut *self.shared.member_info.lock(), messages::write_member_info(own));
+        if old.is_empty() {
+            self.shared.cluster.net().spawn(Box::pin(self.shared.clone().listen()));
+        } else {
+            self.shared.member_info_changed.notify_one();
+        }
+    }
+
+    fn publish(&self, event: BusEvent) {
+        self.enqueue(messages::write_event(event));
+    }
+
+    fn receive(&self) -> Later<BusUpdate> {
         let answers = self.answers.clone();
         Box::pin(async move {
             match answers.lock().await.recv().await {
-                Some(heard) => heard,
+                Some(response) => response,
                 None => std::future::pending().await,
             }
         })
+    }
+
+    fn releases(&self) -> Releases {
+        *self.shared.releases.lock()
     }
 }
 
@@ -236,12 +224,12 @@ impl<N: Net> Shared<N> {
             let Some(post) = self.outbox.lock().next_post() else { return };
             let (board, count) = (post.board, post.notices.len());
             match self.cluster.post(post).await {
-                Ok(heard) => {
+                Ok(response) => {
                     let (now_ms, outbox) = (self.cluster.net().now_ms(), &mut *self.outbox.lock());
-                    if heard.board == board && outbox.board == board {
+                    if response.board == board && outbox.board == board {
                         outbox.posted.extend(outbox.waiting.drain(..count).map(|notice| (now_ms, notice)));
                     }
-                    outbox.follow(heard.board, now_ms);
+                    outbox.follow(response.board, now_ms);
                 }
                 Err(_) if self.answers.is_closed() => return,
                 Err(error) => {
@@ -277,20 +265,21 @@ impl<N: Net> Shared<N> {
             else {
                 continue;
             };
-            let Ok(heard) = answer else {
+            let Ok(response) = answer else {
                 *self.releases.lock() = Releases::Unknown;
-                let _ = self.answers.send(Heard::default()).await;
+                let _ = self.answers.send(BusUpdate::default()).await;
                 self.cluster.net().sleep(PAUSE_MS).await;
                 continue;
             };
             let now_ms = self.cluster.net().now_ms();
             {
                 let outbox = &mut *self.outbox.lock();
-                outbox.follow(heard.board, now_ms);
+                outbox.follow(response.board, now_ms);
                 self.start_posting(outbox);
             }
-            let has_older = heard.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
-            let (level, heard) = (heard.level, inbox.take(heard, now_ms));
+            let has_older =
+                response.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
+            let (level, response) = (response.level, inbox.take(response, now_ms));
             let all_know = level >= field_expiry::CLUSTER_VERSION && inbox.older.is_empty();
             self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
             let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
@@ -310,9 +299,8 @@ impl<N: Net> Shared<N> {
                 () if level < SHARED_STATE_LEVEL => Releases::OlderNodes,
                 () => Releases::Current,
             };
-            if let Some(heard) = heard {
-                self.signals.lock().append(&mut inbox.signals);
-                let _ = self.answers.send(heard).await;
+            if let Some(response) = response {
+                let _ = self.answers.send(response).await;
             }
         }
     }
@@ -327,11 +315,10 @@ struct Inbox {
     /// For each sender, the last sequence number and the time at which it arrived.
     senders: BTreeMap<u64, (u64, u64)>,
     /// The member info of each gateway, and whether that gateway can read co-located rows.
-    members: BTreeMap<u64, (Card, bool)>,
+    members: BTreeMap<u64, (Peer, bool)>,
     /// The gateways that do not know hash field expiry.
     older: BTreeSet<u64>,
     gathers_until_ms: u64,
-    signals: Vec<Vec<u8>>,
 }
 
 impl Inbox {
@@ -341,8 +328,8 @@ impl Inbox {
     }
 
     /// Extracts the member list and the new events from a bus response. Returns `None` while still skipping old events.
-    fn take(&mut self, heard: v1::Heard, now_ms: u64) -> Option<Heard> {
-        let v1::Heard { board, next, more, notices, members_version, members, .. } = heard;
+    fn take(&mut self, response: v1::Heard, now_ms: u64) -> Option<BusUpdate> {
+        let v1::Heard { board, next, more, notices, members_version, members, .. } = response;
         if board != self.position.board {
             self.gathers_until_ms = now_ms + GATHER_MS;
         }
@@ -355,22 +342,20 @@ impl Inbox {
         self.older.extend(members.iter().filter(|m| !m.card.starts_with(MARKER)).map(|m| m.id));
         self.members
             .extend(members.into_iter().filter_map(|m| Some((m.id, messages::read_member_info(m.card)?))));
-        let mut news = Vec::new();
+        let mut events = Vec::new();
         for notice in notices {
             let last = self.senders.entry(notice.sender).or_default();
             if notice.number > last.0 {
                 *last = (notice.number, now_ms);
-                match notice.body.split_first() {
-                    _ if !self.has_caught_up => {}
-                    Some((&SIGNAL, signal)) => self.signals.push(signal.to_vec()),
-                    _ => news.extend(messages::read_event(notice.body)),
+                if self.has_caught_up {
+                    events.extend(messages::read_event(notice.body));
                 }
             }
         }
         self.has_caught_up |= !more;
-        self.has_caught_up.then(|| Heard {
-            cards: Some(self.members.values().map(|(card, _)| card.clone()).collect()),
-            news,
+        self.has_caught_up.then(|| BusUpdate {
+            peers: Some(self.members.values().map(|(peer, _)| peer.clone()).collect()),
+            events,
         })
     }
 }

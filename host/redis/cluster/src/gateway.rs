@@ -19,7 +19,6 @@ use nokv_redis::store::backend::{
 };
 use nokv_redis::store::changes::Changes;
 use nokv_redis::store::field_expiry::time_in;
-use nokv_redis_data::loader::Fence;
 use parking_lot::Mutex;
 
 use crate::batcher::Batcher;
@@ -28,6 +27,7 @@ use crate::events::EventBus;
 use crate::expiry_index::ExpiryIndex;
 use crate::layout::{self, Layout, key_of};
 use crate::reader::Reader;
+use crate::services::Fence;
 use crate::snapshots::{Begun, Snapshots};
 use crate::view::DumpView;
 
@@ -387,6 +387,18 @@ impl<N: BlockingNet> Backend for Gateway<N> {
 
     fn cluster(self: Arc<Self>) -> Option<Arc<dyn Cluster>> {
         Some(self)
+    }
+
+    fn connector(self: Arc<Self>) -> Option<Box<dyn std::any::Any>> {
+        Some(Box::new(crate::frontend::connector(self)))
+    }
+
+    fn store_note(self: Arc<Self>, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+        self.put_note(name, note, expires_at)
+    }
+
+    fn read_note(self: Arc<Self>, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.get_note(name)
     }
 
     fn attach(&self, metrics: Arc<dyn RedisMetrics>) {

@@ -4,11 +4,13 @@
 //! executes its commands at the leader of a region.
 //!
 //! ```text
+//! frontend       on the server's connection thread: routes units, and keeps the state that gateways share
+//! services       the frontend's view of a gateway
 //! gateway        the backend; each transaction is one more value of it
 //!   snapshots    begins transactions: many share one timestamp and one read per region
 //!   reader       the reads of one transaction: a cache, blocking or not
 //!   commit       its commit, and flushes
-//!   router       the non-blocking interface that the server's dispatch chain uses
+//!   router       implements `services`
 //!   batcher      queues units per region, and sends them to the leaders
 //!   loader       moves data in: fenced commits, and fewer reads
 //!   view         one snapshot for a dump
@@ -23,12 +25,14 @@
 
 mod batcher;
 mod commit;
+mod compat;
 mod cursor;
 mod evaluator;
 mod events;
 mod expiry_index;
 mod feed;
 mod field_expiry;
+mod frontend;
 mod gateway;
 mod layout;
 mod loader;
@@ -38,9 +42,16 @@ mod region;
 mod router;
 #[doc(hidden)]
 pub mod rows;
+mod services;
 mod snapshots;
 mod units;
 mod view;
 
 pub use evaluator::Commands;
 pub use gateway::Gateway;
+
+/// For the other packages of NoKV. It is not offered to other programs, and changes freely.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::services::{Router, Target};
+}

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use nokv_client::{BlockingNet, Page, Span};
 use nokv_db::core::formats::redis::collection_prefix;
 use nokv_db::{Error, Result};
-use nokv_redis::cluster::{Later, News};
+use nokv_redis::internal::Later;
 use nokv_redis::store::backend::{Backend, Conditions, Table};
-use nokv_redis_data::loader::Loader;
-use nokv_redis_data::router::Transaction;
 
 use crate::gateway::Gateway;
+use crate::messages::BusEvent;
 use crate::rows::COLOCATED;
+use crate::services::{Bus, Loader, Transaction};
 
 /// Returns the space and the number of the collection of an element or score.
 fn collection_of(table: Table, row: &[u8]) -> Option<(u8, u64)> {
@@ -97,7 +97,7 @@ impl<N: BlockingNet> Loader for Gateway<N> {
 
     fn announce(&self, version: u64) -> Result<()> {
         self.reader.wait(self.shared.cluster().announce(version))?;
-        self.shared.event_bus.publish(News::Swapped);
+        self.shared.event_bus.publish(BusEvent::StateChanged);
         Ok(())
     }
 

@@ -3,7 +3,7 @@
 use nokv_db::core::formats::redis::SPACES;
 use nokv_proto::v1::{RedisCard, RedisKey, RedisMessage, RedisNews, redis_news};
 use nokv_proto::{Bytes, Message};
-use nokv_redis::cluster::{Card, News};
+use nokv_redis::internal::Peer;
 use nokv_redis::store::effects::{Class, Listeners};
 
 use crate::field_expiry::MARKER;
@@ -11,14 +11,38 @@ use crate::field_expiry::MARKER;
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
 pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
 
+/// The first byte of an event that is a signal of the Redis server. No protobuf message begins with it.
+const SIGNAL: u8 = 0;
+
+/// An event on the message bus.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BusEvent {
+    /// A published message: channel kind, channel and payload.
+    Message(Listeners, Vec<u8>, Vec<u8>),
+    /// A key of a database was written.
+    Written(u8, Vec<u8>),
+    /// The shared state has changed, for example the mapping of databases.
+    StateChanged,
+    /// An encoded signal of the frontend.
+    Signal(Vec<u8>),
+}
+
+/// A response of the message bus.
+#[derive(Debug, Default)]
+pub struct BusUpdate {
+    /// The other gateways; `None` while the bus is unavailable.
+    pub(crate) peers: Option<Vec<Peer>>,
+    pub(crate) events: Vec<BusEvent>,
+}
+
 /// Validates the number of a Redis database or space.
 pub(crate) fn space(number: u32) -> Option<u8> {
     u8::try_from(number).ok().filter(|number| usize::from(*number) < SPACES)
 }
 
-pub(crate) fn write_member_info(card: &Card) -> Bytes {
-    let Card { run_id, host, port, tls_port, events, blocks } = card.clone();
-    let card = RedisCard {
+pub(crate) fn write_member_info(info: &Peer) -> Bytes {
+    let Peer { run_id, host, port, tls_port, events, blocks } = info.clone();
+    let info = RedisCard {
         run_id,
         host,
         port: port.into(),
@@ -27,20 +51,21 @@ pub(crate) fn write_member_info(card: &Card) -> Bytes {
         blocks,
         knows_attached: true,
     };
-    [MARKER, &card.encode_to_vec(), KNOWS_ROLE].concat().into()
+    [MARKER, &info.encode_to_vec(), KNOWS_ROLE].concat().into()
 }
 
 /// Decodes a gateway's member info. The flag says whether that gateway can read co-located rows.
-pub(crate) fn read_member_info(bytes: Bytes) -> Option<(Card, bool)> {
+pub(crate) fn read_member_info(bytes: Bytes) -> Option<(Peer, bool)> {
     let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
         RedisCard::decode(bytes).ok()?;
     let (port, tls_port) = (port.try_into().ok()?, tls_port.try_into().ok()?);
-    Some((Card { run_id, host, port, tls_port, events: Class(events), blocks }, knows_attached))
+    Some((Peer { run_id, host, port, tls_port, events: Class(events), blocks }, knows_attached))
 }
 
-pub(crate) fn write_event(news: News) -> Bytes {
-    let news = match news {
-        News::Message(to, channel, message) => {
+pub(crate) fn write_event(event: BusEvent) -> Bytes {
+    let news = match event {
+        BusEvent::Signal(signal) => return [&[SIGNAL][..], &signal].concat().into(),
+        BusEvent::Message(to, channel, message) => {
             let sharded = to == Listeners::Shards;
             redis_news::News::Message(RedisMessage {
                 channel: channel.into(),
@@ -48,20 +73,23 @@ pub(crate) fn write_event(news: News) -> Bytes {
                 sharded,
             })
         }
-        News::Written(db, key) => redis_news::News::Written(RedisKey { db: db.into(), key: key.into() }),
-        News::Swapped => redis_news::News::Swapped(true),
+        BusEvent::Written(db, key) => redis_news::News::Written(RedisKey { db: db.into(), key: key.into() }),
+        BusEvent::StateChanged => redis_news::News::Swapped(true),
     };
     RedisNews { news: Some(news) }.encode_to_vec().into()
 }
 
 /// Decodes an event. Returns `None` if it is malformed or of a kind that this release does not know.
-pub(crate) fn read_event(bytes: Bytes) -> Option<News> {
+pub(crate) fn read_event(bytes: Bytes) -> Option<BusEvent> {
+    if let Some(signal) = bytes.strip_prefix(&[SIGNAL]) {
+        return Some(BusEvent::Signal(signal.to_vec()));
+    }
     Some(match RedisNews::decode(bytes).ok()?.news? {
         redis_news::News::Message(RedisMessage { channel, message, sharded }) => {
             let to = if sharded { Listeners::Shards } else { Listeners::Channels };
-            News::Message(to, channel.into(), message.into())
+            BusEvent::Message(to, channel.into(), message.into())
         }
-        redis_news::News::Written(RedisKey { db, key }) => News::Written(space(db)?, key.into()),
-        redis_news::News::Swapped(_) => News::Swapped,
+        redis_news::News::Written(RedisKey { db, key }) => BusEvent::Written(space(db)?, key.into()),
+        redis_news::News::Swapped(_) => BusEvent::StateChanged,
     })
 }

@@ -1,4 +1,4 @@
-//! What a gateway offers beside its tables: [`Cluster`], and the non-blocking [`Router`] and [`Transaction`].
+//! What a gateway offers beside its tables: the non-blocking [`Router`] and [`Transaction`].
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -9,17 +9,16 @@ use nokv_client::space::front::{self, NOTES};
 use nokv_client::space::user_key;
 use nokv_client::{BlockingNet, Mutation, Net, Span};
 use nokv_db::Result;
-use nokv_redis::cluster::{Batch, Card, Cluster, Heard, KeyRoute, Later, News, Report};
+use nokv_redis::internal::{Later, UnitBatch, UnitReport};
 use nokv_redis::store::backend::{Backend, Table};
-use nokv_redis_data::loader::{Fence, Loader, Releases};
-use nokv_redis_data::router::{KeyFeed, Lease, Router, SpaceKey, Target, Transaction, UnitBatch, UnitReport};
-use nokv_redis_data::unit::Unit;
+use nokv_redis_data::unit::{SpaceKey, Unit};
 
 use crate::batcher::Wake;
 use crate::feed::{self, RedisFeed};
 use crate::gateway::Gateway;
 use crate::layout::key_of;
 use crate::rows::name_of;
+use crate::services::{Bus, Fence, KeyFeed, Lease, Loader, Location, Router, Target, Transaction};
 
 /// How long a transaction that has scanned keys, and met a conflict, keeps other writers out of those ranges.
 const LEASE_MS: u64 = 1000;
@@ -27,7 +26,26 @@ const LEASE_MS: u64 = 1000;
 const NOTE_MS: u64 = 1000;
 
 impl<N: BlockingNet> Gateway<N> {
-    fn send(
+    pub(crate) fn put_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+        let put = Mutation { expires_at, ..nokv_client::put(NOTES.key(name)?, note.to_vec()) };
+        if !self.reader.is_blocking() {
+            return Err(nokv_db::Error::WouldBlock);
+        }
+        Ok(self
+            .reader
+            .wait(self.shared.cluster().until(self.now_ms() + NOTE_MS).write(vec![put]))
+            .map(drop)?)
+    }
+
+    pub(crate) fn get_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        let (note, now) =
+            (self.reader.live(self.at()?, &[NOTES.key(name)?])?.pop().flatten(), self.snapshot_ms());
+        Ok(note
+            .filter(|note| note.expires_at == 0 || Some(note.expires_at) > now)
+            .map(|note| note.value.into()))
+    }
+
+    pub(crate) fn send(
         &self,
         target: &Target<'_>,
         batch: UnitBatch<Cow<'_, Unit>>,
@@ -118,12 +136,38 @@ impl<N: BlockingNet> Router for Gateway<N> {
         Box::pin(feed::measure(self.shared.cluster().clone()))
     }
 
-    fn signal(&self, message: &[u8]) {
-        self.shared.event_bus.signal(message);
+    fn locate(&self, space: u8, key: &[u8]) -> Option<Location> {
+        let key = key_of(Table::Keys(space), key).ok().filter(|_| self.shared.batcher.is_enabled())?;
+        let region = self.shared.cluster().known_region(&key)?;
+        // Elements that are not co-located sort after all Redis keys, with those of new collections last.
+        let has_elements = self.shared.layout.colocates()
+            || region.end.is_empty()
+            || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
+        Some(Location { region: region.id, has_elements })
     }
 
-    fn take_signals(&self) -> Vec<Vec<u8>> {
-        self.shared.event_bus.take_signals()
+    fn loader(&self, fence: Option<Fence>) -> Arc<dyn Loader> {
+        Arc::new(self.standalone().into_loader(fence))
+    }
+
+    fn bus(&self) -> &dyn Bus {
+        &self.shared.event_bus
+    }
+
+    fn release_snapshot(&self) {
+        self.unpin();
+    }
+
+    fn take_new_expiries(&self) -> Vec<(u8, u64)> {
+        self.shared.expiry_index.take_written()
+    }
+
+    fn recover_expiries(&self) {
+        self.shared.expiry_index.find_lost();
+    }
+
+    fn drain(&self) {
+        self.shared.cluster().net().block_on(self.shared.expiry_index.drain());
     }
 }
 
@@ -166,77 +210,7 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
         earliest
     }
 
-    fn use_lease(&self, lease: &Lease) {
-        self.snapshot.lock().lease = lease.id;
-    }
-}
-
-/// Releases a lease when it is dropped.
-struct Release<N: Net> {
-    cluster: nokv_client::Cluster<N>,
-    spans: Vec<Span>,
-    id: u64,
-}
-
-impl<N: Net> Drop for Release<N> {
-    fn drop(&mut self) {
-        self.cluster.release_ranges(&self.spans, self.id);
-    }
-}
-
-impl<N: BlockingNet> Cluster for Gateway<N> {
-    fn router(self: Arc<Self>) -> Option<Arc<dyn Router>> {
-        Some(self)
-    }
-
-    fn loader(&self, fence: Option<Fence>) -> Option<Arc<dyn Loader>> {
-        Some(Arc::new(self.standalone().into_loader(fence)))
-    }
-
-    fn releases(&self) -> Releases {
-        self.shared.event_bus.releases()
-    }
-
-    fn steady_ms(&self) -> u64 {
-        self.shared.cluster().net().now_ms()
-    }
-
-    fn place(&self, space: u8, key: &[u8]) -> Option<KeyRoute> {
-        let key = key_of(Table::Keys(space), key).ok().filter(|_| self.shared.batcher.is_enabled())?;
-        let region = self.shared.cluster().known_region(&key)?;
-        // Elements that are not co-located sort after all Redis keys, with those of new collections last.
-        let has_elements = self.shared.layout.colocates()
-            || region.end.is_empty()
-            || region.end >= key_of(Table::Elements, &[space + 1]).ok()?;
-        Some(KeyRoute { region: region.id, has_elements })
-    }
-
-    fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {
-        let (version, deadline_ms) = (self.shared_version(), self.now_ms() + self.timeout_ms());
-        let target = Target { region, key: (batch.space, key), needs_time: true, version, deadline_ms };
-        let UnitBatch { caller, units, reports_writes, .. } = batch.into();
-        let units = units.into_iter().map(Cow::Owned).collect();
-        let report = self.send(&target, UnitBatch { caller, units, writes, reports_writes }, Wake::Now);
-        Box::pin(async { report.await.map(Report::from) })
-    }
-
-    fn rest(&self) {
-        self.unpin();
-    }
-
-    fn leave(&self) {
-        self.shared.cluster().net().block_on(self.shared.expiry_index.drain());
-    }
-
-    fn new_expiries(&self) -> Vec<(u8, u64)> {
-        self.shared.expiry_index.take_written()
-    }
-
-    fn find_lost_expiries(&self) {
-        self.shared.expiry_index.find_lost();
-    }
-
-    fn used_spaces(&self) -> Result<Vec<u8>> {
+    fn nonempty_spaces(&self) -> Result<Vec<u8>> {
         let mut used = Vec::new();
         if self.scan_keys(Table::Keys(0), &[], None)?.advance()? {
             used.push(0);
@@ -254,34 +228,20 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
         Ok(used)
     }
 
-    fn introduce(&self, card: &Card) {
-        self.shared.event_bus.register(card);
+    fn use_lease(&self, lease: &Lease) {
+        self.snapshot.lock().lease = lease.id;
     }
+}
 
-    fn tell(&self, news: News) {
-        self.shared.event_bus.publish(news);
-    }
+/// Releases a lease when it is dropped.
+struct Release<N: Net> {
+    cluster: nokv_client::Cluster<N>,
+    spans: Vec<Span>,
+    id: u64,
+}
 
-    fn hear(&self) -> Later<Heard> {
-        self.shared.event_bus.receive()
-    }
-
-    fn keep_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
-        let put = Mutation { expires_at, ..nokv_client::put(NOTES.key(name)?, note.to_vec()) };
-        if !self.reader.is_blocking() {
-            return Err(nokv_db::Error::WouldBlock);
-        }
-        Ok(self
-            .reader
-            .wait(self.shared.cluster().until(self.now_ms() + NOTE_MS).write(vec![put]))
-            .map(drop)?)
-    }
-
-    fn note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
-        let (note, now) =
-            (self.reader.live(self.at()?, &[NOTES.key(name)?])?.pop().flatten(), self.snapshot_ms());
-        Ok(note
-            .filter(|note| note.expires_at == 0 || Some(note.expires_at) > now)
-            .map(|note| note.value.into()))
+impl<N: Net> Drop for Release<N> {
+    fn drop(&mut self) {
+        self.cluster.release_ranges(&self.spans, self.id);
     }
 }

@@ -10,10 +10,10 @@ use nokv_proto::v1::{
     RedisLog, RedisMessage, RedisMulti, RedisReport, RedisSubscribers, RedisWait, RedisWatch,
 };
 use nokv_proto::{Bytes, Message};
+use nokv_redis::internal::{Notification, Stop, UnitBatch, UnitReport};
 use nokv_redis_data::commands::args::STRING_BYTES_MAX;
 use nokv_redis_data::commands::{Settings, Wait};
 use nokv_redis_data::resp::reply::{Protocol, Reply};
-use nokv_redis_data::router::{Notification, Stop, UnitBatch, UnitReport};
 use nokv_redis_data::store::backend::{Table, Unchanged};
 use nokv_redis_data::store::effects::{Class, Listeners};
 use nokv_redis_data::unit::{Audience, Caller, Calls, Code, Multi, Unit, Watched};

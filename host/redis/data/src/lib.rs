@@ -7,7 +7,6 @@
 //!     store      keys with types and expiry, transactions, the database
 //! rdb        the encoding of values for DUMP and RESTORE
 //! unit       a command, transaction or script as a value, with what it needs to know of its caller
-//! cluster    the extra services of a cluster backend; `router` is its non-blocking part
 //! ```
 //!
 //! Nothing here knows sockets, an async runtime or the state of a server, so a command can run on any thread and
@@ -18,12 +17,11 @@
 #[doc(hidden)]
 pub mod budget;
 #[doc(hidden)]
-pub mod cluster;
-#[doc(hidden)]
 pub mod commands;
 #[doc(hidden)]
+pub mod compat;
+#[doc(hidden)]
 pub mod cursors;
-mod deprecated;
 pub mod encodings;
 pub mod eviction;
 #[doc(hidden)]
@@ -31,15 +29,11 @@ pub mod fail;
 #[doc(hidden)]
 pub mod glob;
 #[doc(hidden)]
-pub mod loader;
-#[doc(hidden)]
 pub mod long_double;
 #[doc(hidden)]
 pub mod rdb;
 #[doc(hidden)]
 pub mod resp;
-#[doc(hidden)]
-pub mod router;
 #[doc(hidden)]
 pub mod steps;
 pub mod store;

@@ -15,6 +15,9 @@ use crate::store::effects::{Class, Listeners};
 /// A command with its arguments.
 pub type Args = Vec<Vec<u8>>;
 
+/// A key with its key space.
+pub type SpaceKey = (u8, Vec<u8>);
+
 /// A key of `WATCH`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Watched {

@@ -48,7 +48,7 @@ impl Acl {
     }
 
     /// The users that a file defines.
-    pub(crate) fn read(file: &Path, all_channels: bool) -> Result<Vec<User>, String> {
+    pub fn read(file: &Path, all_channels: bool) -> Result<Vec<User>, String> {
         let mut acl = Self::empty(all_channels);
         acl.load(file)?;
         Ok(acl.all().filter(|user| acl.is_declared(&user.name)).map(|user| User::clone(user)).collect())

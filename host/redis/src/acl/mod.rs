@@ -159,14 +159,14 @@ impl Acl {
     }
 
     /// Adds or replaces a user.
-    pub(crate) fn insert(&mut self, user: User) -> Rc<User> {
+    pub fn insert(&mut self, user: User) -> Rc<User> {
         let user = Rc::new(user);
         self.users.insert(user.name.clone(), user.clone());
         user
     }
 
     /// Replaces all users.
-    pub(crate) fn replace_all(&mut self, users: Vec<User>) {
+    pub fn replace_all(&mut self, users: Vec<User>) {
         self.users = users.into_iter().map(|user| (user.name.clone(), Rc::new(user))).collect();
     }
 

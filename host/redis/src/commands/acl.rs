@@ -5,6 +5,7 @@ use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::acl::categories::{Categories, NAMES};
 use crate::acl::user::hex;
 use crate::acl::{DEFAULT, Denied, Selector};
+use crate::server::remote::Change;
 
 const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
 const ADMIN: Flags = USUAL.and(Flags::ADMIN);
@@ -162,9 +163,12 @@ fn delete(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR The 'default' user cannot be removed"));
     }
     if call.state.is_routed() {
-        call.stage_shared_state()?;
-        let names = call.args[2..].iter();
-        return Ok(Reply::count(names.filter(|name| call.delete_stored_user(&text(name))).count()));
+        call.change_remote(Change::Begin)?;
+        let before = call.state.acl.all().count();
+        for name in &call.args[2..] {
+            call.change_remote(Change::DeleteUser(&text(name)))?;
+        }
+        return Ok(Reply::count(before - call.state.acl.all().count()));
     }
     let mut removed = 0;
     for name in &call.args[2..] {
@@ -261,7 +265,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
         ))
     };
     if call.state.is_routed() {
-        return call.load_stored_users(&file)?.map(|()| Reply::Ok).map_err(wrong);
+        return call.change_remote(Change::LoadUsers(&file, wrong)).map(|()| Reply::Ok);
     }
     let state = &mut *call.state;
     let old: Vec<String> = state.acl.all().map(|user| user.name.clone()).collect();
@@ -278,7 +282,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
 fn save(call: &mut Call<'_>) -> Answer<Reply> {
     let file = acl_file(call)?;
     if call.state.is_routed() {
-        call.adopt_saved_users()?;
+        call.change_remote(Change::SaveUsers)?;
     }
     call.state.acl.save(&file).map_err(|error| {
         tracing::warn!(file = %file.display(), %error, "the users were not saved");
@@ -322,10 +326,10 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(Fail::of("ERR Usernames can't contain spaces or null characters"));
     }
     if call.state.is_routed() {
-        call.stage_shared_state()?;
+        call.change_remote(Change::Begin)?;
         let user = call.state.acl.changed(name, &call.args[3..]).map_err(Fail::text)?;
-        call.state.check_shared_user(&user)?;
-        call.store_user(user);
+        call.change_remote(Change::CheckUser(&user))?;
+        call.change_remote(Change::PutUser(user))?;
         return Ok(Reply::Ok);
     }
     let user = call.state.acl.set(name, &call.args[3..]).map_err(Fail::text)?;

@@ -6,64 +6,46 @@ use std::time::{Duration, Instant};
 use nokv_redis_data::commands::{self as data, Host, Session, Settings, Wait};
 use nokv_redis_data::cursors::Cursors;
 
-use super::{Answer, Call, Command, Fail, Reply};
+use super::{Answer, Call, Command, Entry, Fail, Reply};
 use crate::server::blocked::class_of;
 use crate::server::client::{Blocked, ClientRef};
 use crate::server::state::State;
 use crate::server::waiting::Class;
 use crate::store::effects::Listeners;
 
-/// Data commands, and at the same positions the commands that stand for them in the table.
-struct Adapted {
-    data: Vec<&'static data::Command>,
-    commands: Vec<Command>,
-}
-
 /// The subcommands of all data commands, in the order of their parents.
-static SUBCOMMANDS: LazyLock<Adapted> = LazyLock::new(|| {
-    let data: Vec<_> = data::all().flat_map(|command| command.subcommands).collect();
-    Adapted { commands: data.iter().map(|command| adapt(command, &[])).collect(), data }
+static SUBCOMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
+    data::all().flat_map(|command| command.subcommands).map(|command| adapt(command, &[])).collect()
 });
 
-static COMMANDS: LazyLock<Adapted> = LazyLock::new(|| {
-    let mut left = &SUBCOMMANDS.commands[..];
+static COMMANDS: LazyLock<Vec<Command>> = LazyLock::new(|| {
+    let mut left = &SUBCOMMANDS[..];
     let commands = data::all().map(|command| {
         let own;
         (own, left) = left.split_at(command.subcommands.len());
         adapt(command, own)
     });
-    Adapted { commands: commands.collect(), data: data::all().collect() }
+    commands.collect()
 });
-
-impl Adapted {
-    /// A handler gets only its `Command`, which has no field for a link. Its address gives its position
-    /// without a search.
-    fn data_of(&self, command: &Command) -> Option<&'static data::Command> {
-        let offset = std::ptr::from_ref(command).addr().checked_sub(self.commands.as_ptr().addr())?;
-        self.data.get(offset / size_of::<Command>()).copied()
-    }
-}
 
 fn adapt(command: &data::Command, subcommands: &'static [Command]) -> Command {
     let data::Command { name, arity, flags, keys, group, since, summary, usage, .. } = *command;
     Command { name, arity, flags, keys, handler: run, group, since, summary, usage, subcommands }
 }
 
-/// The commands that stand for the data commands.
-pub(super) fn commands() -> &'static [Command] {
-    &COMMANDS.commands
+/// Each data command, with its description in the server's table.
+pub(super) fn commands() -> impl Iterator<Item = (&'static Command, &'static data::Command)> {
+    COMMANDS.iter().zip(data::all())
 }
 
-/// The data command that one of [`commands`], or one of their subcommands, stands for.
-pub(super) fn data_of(command: &Command) -> Option<&'static data::Command> {
-    COMMANDS.data_of(command).or_else(|| SUBCOMMANDS.data_of(command))
-}
-
-/// The handler of all data commands.
+/// The handler of all data commands, for programs that call handlers themselves. The executor does not use it.
 fn run(call: &mut Call<'_>) -> Answer<Reply> {
-    // A copy of a command has another address, but the same name.
-    let by_name = || call.state.table.data(call.state.table.named(call.args)?);
-    let command = data_of(call.command).or_else(by_name).ok_or(Fail::of("ERR not a data command"))?;
+    let table = call.state.table;
+    let is_same = |entry: &&Entry| {
+        (entry.command.name, entry.command.summary) == (call.command.name, call.command.summary)
+    };
+    let entry = table.entries().iter().find(is_same).or_else(|| table.named(call.args));
+    let command = entry.and_then(|entry| table.data(entry)).ok_or(Fail::of("ERR not a data command"))?;
     let (answer, wait) = call.in_session(command, command.handler);
     answer.map(|reply| call.reply_or_block(reply, wait))
 }
@@ -129,7 +111,8 @@ impl Call<'_> {
 
 impl State {
     /// The settings that data commands depend on.
-    pub(crate) fn data_settings(&self) -> Settings {
+    #[doc(hidden)]
+    pub fn data_settings(&self) -> Settings {
         Settings {
             bulk_bytes_max: self.config.bulk_bytes_max,
             request_bytes_max: self.request_bytes_max(),

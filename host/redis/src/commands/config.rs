@@ -5,6 +5,7 @@ use crate::acl::{DEFAULT, User};
 use crate::conf_file;
 use crate::config::{Config, DebugAccess};
 use crate::glob::Matcher;
+use crate::server::remote::Change;
 use crate::server::state::{CommandCounters, State};
 use crate::server::{descriptors, oom, room};
 use crate::settings::noted::HIDDEN;
@@ -86,9 +87,9 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if !rest.is_empty() {
         return Err(Fail::SYNTAX);
     }
-    let is_shared = call.state.sets_shared_setting(call.args);
+    let is_shared = call.state.is_routed() && sets_shared_setting(call.args);
     if is_shared {
-        call.stage_shared_state()?;
+        call.change_remote(Change::Begin)?;
     }
     let mut config = call.state.config.clone();
     let mut done: Vec<&str> = Vec::new();
@@ -138,7 +139,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         user
     });
     if is_shared && let Some(user) = &default {
-        call.state.check_shared_user(user)?;
+        call.change_remote(Change::CheckUser(user))?;
     }
     room::configure(call.keys, &config)?;
     let old = std::mem::replace(&mut call.state.config, config);
@@ -152,10 +153,12 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if is_shared {
         let stored =
             done.iter().filter(|name| **name != "requirepass").filter_map(|name| settings::find(name));
-        stored.filter(|setting| setting.is_shared).for_each(|setting| call.store_setting(setting));
+        stored
+            .filter(|setting| setting.is_shared)
+            .try_for_each(|setting| call.change_remote(Change::Setting(setting)))?;
     }
     match default {
-        Some(user) if is_shared => call.store_password(user, old.password),
+        Some(user) if is_shared => call.change_remote(Change::Password(user, old.password))?,
         Some(user) => {
             // Authenticated clients stay authenticated.
             let user = call.state.acl.insert(user);
@@ -232,7 +235,8 @@ fn reset_statistics(call: &mut Call<'_>) -> Answer<Reply> {
 fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     let (config, users) = &call
         .state
-        .own_configuration()
+        .routed()
+        .and_then(|remote| remote.own_configuration(call.state))
         .unwrap_or_else(|| (call.state.config.clone(), call.state.acl.all().cloned().collect()));
     let Some(file) = &config.file else {
         return Err(Fail::of("ERR The server is running without a config file"));
@@ -251,6 +255,13 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
     let users: Vec<_> = users.map(|user| user.words()).collect();
     conf_file::replace(file, &conf_file::rewritten(&text, config, &users)).map_err(fail)?;
     Ok(Reply::Ok)
+}
+
+/// Returns whether `CONFIG SET` names a setting that the servers of a remote store share.
+pub fn sets_shared_setting(args: &[&[u8]]) -> bool {
+    let is_shared =
+        |name| settings::find(&String::from_utf8_lossy(name)).is_some_and(|found| found.is_shared);
+    args.iter().copied().skip(2).step_by(2).any(is_shared)
 }
 
 #[cfg(test)]

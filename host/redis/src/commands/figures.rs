@@ -92,7 +92,11 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let store = space.memory.unwrap_or(0);
     // With `maxmemory`, report the data size: monitoring compares `used_memory` with the limit.
     let is_limited = call.state.config.eviction.bytes_max != 0;
-    let data = if is_limited { call.state.cluster_size().or_else(|| call.keys.size()) } else { None };
+    let data = if is_limited {
+        call.state.remote_statistics().and_then(|remote| remote.data_bytes).or_else(|| call.keys.size())
+    } else {
+        None
+    };
     let used = data.unwrap_or(clients + store);
     call.state.memory.look(store, clients);
     let (scripts, texts, vm) = call.state.scripts.usage();

@@ -124,7 +124,7 @@ fn refresh(call: &mut Call<'_>) -> Answer<()> {
     /// Every change deletes this row, which never exists.
     const GUARD: &[u8] = b"libraries";
     let (libraries, txn) = (&mut call.state.scripts.libraries, call.keys.txn());
-    if call.state.others.is_none() || libraries.is_changed {
+    if call.state.remote.is_none() || libraries.is_changed {
         return Ok(());
     }
     txn.require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: txn.since() });

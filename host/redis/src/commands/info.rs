@@ -37,7 +37,7 @@ const SECTIONS: &[Section] = &[
     ("Errorstats", true, error_stats),
     ("Latencystats", false, latency_stats),
     ("Cluster", true, |call, out| {
-        line(out, format_args!("cluster_enabled:{}", u8::from(call.state.others.is_some())));
+        line(out, format_args!("cluster_enabled:{}", u8::from(call.state.remote.is_some())));
         Ok(())
     }),
     ("Keyspace", true, keyspace),
@@ -130,7 +130,7 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let (state, counters) = (&call.state, &call.state.counters);
     line(out, format_args!("total_connections_received:{}", counters.connections));
     line(out, format_args!("total_commands_processed:{}", counters.commands));
-    if state.others.is_some() {
+    if state.remote.is_some() {
         line(out, format_args!("commands_at_leaders:{}", counters.at_leaders));
     }
     line(out, format_args!("instantaneous_ops_per_sec:{}", counters.rate.per_second()));
@@ -180,7 +180,7 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         if let Some(failure) = &of.link.failure {
             line(out, format_args!("nokv_master_link_error:{}", failure.replace(['\r', '\n'], " ")));
         }
-        if let Some(address) = state.others.as_ref().and_then(|others| others.follower.as_ref()) {
+        if let Some(address) = state.remote_statistics().and_then(|remote| remote.follower) {
             line(out, format_args!("nokv_following_gateway:{address}"));
         }
         line(out, format_args!("slave_priority:100"));
@@ -260,9 +260,9 @@ fn latency_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
 fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     for db in 0..SPACES as u8 {
-        let (keys, (expires, ttl)) = match &call.state.others {
-            Some(others) => {
-                let count = others.census.counts[usize::from(call.keys.space(db))];
+        let (keys, (expires, ttl)) = match call.state.remote_statistics() {
+            Some(remote) => {
+                let count = remote.keys[usize::from(call.keys.space(db))];
                 (count.keys, (count.expiring, count.mean_ttl_ms))
             }
             // While the keys are counted after a crash, nothing is shown.
@@ -279,12 +279,12 @@ fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 }
 
 /// Returns whether a call of `INFO` shows the numbers of keys.
-pub(crate) fn shows_keyspace(args: &[&[u8]]) -> bool {
+pub fn shows_keyspace(args: &[&[u8]]) -> bool {
     shows("keyspace", args)
 }
 
 /// Returns whether a call of `INFO` shows the size of the data.
-pub(crate) fn shows_memory(args: &[&[u8]]) -> bool {
+pub fn shows_memory(args: &[&[u8]]) -> bool {
     shows("memory", args)
 }
 

@@ -1,10 +1,11 @@
 //! The `MEMORY` command. Data lives on disk, so a key's memory usage is an estimate of its stored size.
 
+use nokv_core::formats::redis::{Kind, SPACES};
+use nokv_redis_data::commands::databases::counted;
+
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::store::backend::Table;
-use nokv_core::formats::redis::{Kind, SPACES};
-use nokv_redis_data::commands::databases::counted;
 
 const SUB: Command = Command { group: "server", since: "4.0.0", ..Command::NEW };
 /// Approximate storage overhead per entry: sequence number, lengths and index.
@@ -132,8 +133,8 @@ fn stats(call: &mut Call<'_>) -> Answer<Reply> {
     );
     let mut keys = 0;
     for db in 0..SPACES as u8 {
-        let count = match &call.state.others {
-            Some(others) => others.census.counts[usize::from(call.keys.space(db))].keys,
+        let count = match call.state.remote_statistics() {
+            Some(remote) => remote.keys[usize::from(call.keys.space(db))].keys,
             None => counted(call.keys, db)?.unwrap_or(0),
         };
         if count > 0 {

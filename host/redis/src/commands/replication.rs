@@ -4,10 +4,10 @@ use nokv_core::formats::redis::SYSTEM_MASTER;
 
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, Reply};
-use crate::cluster::inbound::role;
 use crate::replication::replicas::Shown;
 use crate::replication::{LinkState, master};
 use crate::server::oom;
+use crate::server::remote::Change;
 use crate::store::backend::Table;
 
 const SERVER: Command = Command { group: "server", ..Command::NEW };
@@ -158,7 +158,7 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     let (host, port) = (call.args[1], call.args[2]);
     let is_no_one = is(host, "no") && is(port, "one");
     if call.state.is_routed() && (is_no_one || (is(host, "abort") && is(port, "sync"))) {
-        return role::stop(call, !is_no_one);
+        return call.change_remote(Change::Promote { is_forced: !is_no_one }).map(|()| Reply::Ok);
     }
     if is_no_one {
         if call.state.config.replicated.master.take().is_some() {
@@ -175,12 +175,15 @@ fn replicaof(call: &mut Call<'_>) -> Answer<Reply> {
     let port = integer(port).ok().and_then(|port| u16::try_from(port).ok());
     let port = port.ok_or(Fail::of("ERR Invalid master port"))?;
     let master = (String::from_utf8_lossy(host).into_owned(), port);
+    let already = Reply::Status("OK Already connected to specified master".into());
     if call.keys.is_remote() {
-        return role::follow(call, master);
+        let mut is_followed = false;
+        call.change_remote(Change::Follow(master, &mut is_followed))?;
+        return Ok(if is_followed { already } else { Reply::Ok });
     }
     let master = Some(master);
     if call.state.config.replicated.master == master {
-        return Ok(Reply::Status("OK Already connected to specified master".into()));
+        return Ok(already);
     }
     call.state.config.replicated.master = master;
     oom::follow_role(&call.state.config);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::server::busy::busy_line;
+use crate::server::remote::Change;
 
 const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS).and(Flags::SCRIPT);
 const EVAL: Command = Command {
@@ -116,8 +117,11 @@ fn exists(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn load(call: &mut Call<'_>) -> Answer<Reply> {
     let text = call.args[2];
-    let name = if call.state.is_routed() { call.store_script(text) } else { call.state.scripts.load(text) };
-    name.map(Reply::bulk)
+    if !call.state.is_routed() {
+        return call.state.scripts.load(text).map(Reply::bulk);
+    }
+    let name = call.state.scripts.stage_load(text)?;
+    call.change_remote(Change::PutScript(text)).map(|()| Reply::bulk(name))
 }
 
 fn flush(call: &mut Call<'_>) -> Answer<Reply> {
@@ -127,7 +131,7 @@ fn flush(call: &mut Call<'_>) -> Answer<Reply> {
         _ => return Err(Fail::of("ERR SCRIPT FLUSH only support SYNC|ASYNC option")),
     }
     if call.state.is_routed() {
-        call.delete_stored_scripts()?;
+        call.change_remote(Change::FlushScripts)?;
     } else {
         call.state.scripts.flush();
     }

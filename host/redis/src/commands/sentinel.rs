@@ -6,10 +6,10 @@
 //!    named itself before, it disconnects its clients after a while, because they ask again only then.
 //! 3. When a gateway leaves, the others publish `+switch-master` to their own subscribers.
 
+use super::topology::{self, Address};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
-use crate::cluster::Card;
-use crate::cluster::topology::{self, Address};
 use crate::server::client::Close;
+use crate::server::remote::Peer;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
@@ -108,7 +108,7 @@ pub(crate) struct Sentinel {
     /// The address under which it last named itself, until it disconnects its clients.
     named: Option<(String, u16)>,
     /// The other gateways, as last heard.
-    gateways: Vec<Card>,
+    gateways: Vec<Peer>,
 }
 
 fn is_our_name(call: &Call<'_>) -> bool {
@@ -214,14 +214,18 @@ fn sentinels(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// The address in a gateway's member info: the one without TLS if it has both.
-fn address_of(card: &Card) -> Option<(String, u16)> {
-    let port = if card.port == 0 { card.tls_port } else { card.port };
-    (port != 0 && !card.host.is_empty()).then(|| (card.host.clone(), port))
+fn address_of(peer: &Peer) -> Option<(String, u16)> {
+    let port = if peer.port == 0 { peer.tls_port } else { peer.port };
+    (port != 0 && !peer.host.is_empty()).then(|| (peer.host.clone(), port))
 }
 
 impl State {
+    fn silence_ms(&self) -> u64 {
+        self.remote_statistics().map_or(0, |statistics| statistics.silence_ms)
+    }
+
     /// Takes the list of the other gateways, and announces those that have left. `own` is this gateway.
-    pub(crate) fn announce_departures(&mut self, own: &Card, gateways: &[Card]) {
+    pub(crate) fn announce_departures(&mut self, own: &Peer, gateways: &[Peer]) {
         if self.sentinel.gateways == gateways {
             return;
         }

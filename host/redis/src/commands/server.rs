@@ -16,7 +16,7 @@ const fn cluster(name: &'static str, arity: i32, summary: &'static str, usage: &
         name,
         arity,
         flags: Flags::LOADING.and(Flags::STALE).and(Flags::KEYLESS),
-        handler: crate::cluster::topology::command,
+        handler: super::topology::command,
         group: "cluster",
         since: "3.0.0",
         summary,

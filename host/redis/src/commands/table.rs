@@ -8,7 +8,7 @@ use nokv_redis_data::commands as data;
 
 use super::*;
 use crate::acl::categories::Categories;
-use crate::cluster::leader::{self, Needs};
+use crate::executor::leader::{self, Needs};
 
 /// The commands that need the server's state.
 const GROUPS: &[&[Command]] = &[
@@ -93,14 +93,17 @@ impl Table {
 
     /// Builds the table with the default names.
     pub fn new() -> Self {
-        let mut all: Vec<&'static Command> =
-            GROUPS.iter().flat_map(|group| group.iter()).chain(adapter::commands()).collect();
-        all.sort_by_key(|command| command.name);
+        let own = GROUPS.iter().flat_map(|group| group.iter()).map(|command| (command, None));
+        let mut all: Vec<_> =
+            own.chain(adapter::commands().map(|(command, data)| (command, Some(data)))).collect();
+        all.sort_by_key(|(command, _)| command.name);
         let mut table = Self { by_name: HashMap::default(), entries: Vec::new(), data: Vec::new() };
-        for command in all {
+        for (command, data) in all {
             table.by_name.insert(command.name, table.entries.len());
-            table.add(command, None);
-            command.subcommands.iter().for_each(|sub| table.add(sub, Some(command)));
+            table.add(command, None, data);
+            for (at, sub) in command.subcommands.iter().enumerate() {
+                table.add(sub, Some(command), data.map(|data| &data.subcommands[at]));
+            }
         }
         table
     }
@@ -121,7 +124,12 @@ impl Table {
         Box::leak(Box::new(table))
     }
 
-    fn add(&mut self, command: &'static Command, parent: Option<&'static Command>) {
+    fn add(
+        &mut self,
+        command: &'static Command,
+        parent: Option<&'static Command>,
+        data: Option<&'static data::Command>,
+    ) {
         let full = match parent {
             Some(parent) => format!("{}|{}", parent.name, command.name),
             None => command.name.to_owned(),
@@ -131,18 +139,18 @@ impl Table {
         let counted = debug.unwrap_or(index);
         let categories = Categories::of(command, parent);
         let is_plain = command.flags.has(Flags::CHEAP);
-        let at_leader = super::adapter::data_of(command).and_then(|_| leader::needs(command));
+        let at_leader = data.and_then(|_| leader::needs(command));
         self.entries.push(Entry { command, parent, full, categories, index, counted, is_plain, at_leader });
-        self.data.push(adapter::data_of(command));
+        self.data.push(data);
     }
 
     /// The data command that an entry stands for; `None` if it needs the server's state.
-    pub(crate) fn data(&self, entry: &Entry) -> Option<&'static data::Command> {
+    pub fn data(&self, entry: &Entry) -> Option<&'static data::Command> {
         self.data.get(entry.index).copied().flatten()
     }
 
     /// The entry of a full name, such as `xinfo|stream`, whatever `rename-command` says.
-    pub(crate) fn by_full_name(&self, name: &str) -> Option<&Entry> {
+    pub fn by_full_name(&self, name: &str) -> Option<&Entry> {
         let (command, subcommand) = name.split_once('|').unwrap_or((name, ""));
         let entry = Self::shared().named(&[command.as_bytes(), subcommand.as_bytes()])?;
         self.entries.get(entry.index)

@@ -3,6 +3,7 @@
 use super::args::{integer, is};
 use super::{Answer, Call, Fail, Reply};
 use crate::server::held::Names;
+use crate::server::remote::Event;
 use crate::server::tracking::{Mode, Tracks};
 
 /// What `CLIENT TRACKING ON` was given.
@@ -72,7 +73,7 @@ pub fn tracking(call: &mut Call<'_>) -> Answer<Reply> {
     let (redirect, no_loop) = (options.redirect.unwrap_or(0), options.no_loop);
     let tracks = Tracks { redirect, is_broken: false, mode, no_loop, is_asked: false };
     call.state.tracking.start(&mut client, tracks);
-    call.state.follow_changes();
+    call.state.notify_remote(Event::TrackingStarted);
     Ok(Reply::Ok)
 }
 

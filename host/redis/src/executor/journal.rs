@@ -16,7 +16,7 @@ const CODE_BYTES_MAX: usize = 256;
 
 /// Who ran a nested command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub enum Origin {
     Multi,
     Script,
 }
@@ -31,13 +31,13 @@ pub(crate) struct Trace {
 
 /// The statistics, traces and log lines recorded by one attempt.
 #[derive(Default)]
-pub(crate) struct Journal {
+pub struct Journal {
     /// Record every command for `MONITOR`.
     pub(crate) is_monitored: bool,
     /// Measure commands, and record those that take this long. `None` at a leader, which reads no clock.
     pub(crate) slow_from: Option<Duration>,
-    pub(crate) calls: Vec<(&'static Entry, Calls)>,
-    pub(crate) errors: Vec<(String, u64)>,
+    pub calls: Vec<(&'static Entry, Calls)>,
+    pub errors: Vec<(String, u64)>,
     pub(crate) traces: Vec<Trace>,
     pub(crate) slow: Vec<(&'static Entry, Args, Duration)>,
     pub(crate) logs: Vec<(u8, String)>,
@@ -120,7 +120,7 @@ impl Journal {
     }
 
     /// `redis.log`.
-    pub(crate) fn log(&mut self, level: u8, text: String) {
+    pub fn log(&mut self, level: u8, text: String) {
         if self.has_room(text.len()) {
             self.logs.push((level, text));
         }

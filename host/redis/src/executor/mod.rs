@@ -5,6 +5,7 @@
 //! multi     EXEC: WATCH conditions, then the queued commands
 //! site      what differs between the connection thread and a worker or leader
 //! journal   statistics, MONITOR lines and log lines of a unit, for after its commit
+//! leader    runs a `batch` at the leader of a region
 //! runtime   the interpreters of a worker or leader
 //! ```
 //! Scripts are in [`crate::scripts`]; they call back into [`Executor::nested`].
@@ -21,9 +22,6 @@ use nokv_core::formats::redis::Kind;
 use nokv_redis_data::commands::{self as data, Session, Wait};
 use nokv_redis_data::unit::{Args, Multi};
 
-pub(crate) use self::journal::{Journal, Origin};
-pub(crate) use self::runtime::Runtime;
-pub(crate) use self::site::{Detached, ScriptControl, Site};
 use crate::commands::adapter::ServerHost;
 use crate::commands::args::check_name;
 use crate::commands::{Call, Command, Entry, Flags};
@@ -33,7 +31,13 @@ use crate::resp::reply::Reply;
 use crate::server::tracking;
 use crate::store::keyspace::Keyspace;
 
+pub use self::journal::{Journal, Origin};
+pub use self::runtime::Runtime;
+pub use self::site::{Detached, ScriptControl, Site};
+
+pub(crate) mod batch;
 mod journal;
+pub(crate) mod leader;
 mod multi;
 mod runtime;
 mod site;
@@ -43,21 +47,21 @@ const COMMAND_EFFORT: usize = 512;
 const ARG_EFFORT: usize = 128;
 
 /// Abandons an attempt, so that the unit takes another route.
-pub(crate) const WOULD_BLOCK: Fail = Fail::Store(Error::WouldBlock);
+pub const WOULD_BLOCK: Fail = Fail::Store(Error::WouldBlock);
 
 /// Returns whether an attempt was abandoned.
-pub(crate) const fn would_block<T>(result: &Answer<T>) -> bool {
+pub const fn would_block<T>(result: &Answer<T>) -> bool {
     matches!(result, Err(Fail::Store(Error::WouldBlock)))
 }
 
 /// Borrows the arguments of a command.
-pub(crate) fn borrowed(args: &Args) -> Vec<&[u8]> {
+pub fn borrowed(args: &Args) -> Vec<&[u8]> {
     args.iter().map(Vec::as_slice).collect()
 }
 
 /// A unit with borrowed arguments.
 #[derive(Clone, Copy)]
-pub(crate) struct Request<'r> {
+pub struct Request<'r> {
     pub(crate) entry: &'static Entry,
     pub(crate) args: &'r [&'r [u8]],
     /// The transaction, if the command is `EXEC`.
@@ -67,26 +71,26 @@ pub(crate) struct Request<'r> {
 }
 
 impl<'r> Request<'r> {
-    pub(crate) const fn command(entry: &'static Entry, args: &'r [&'r [u8]]) -> Self {
+    pub const fn command(entry: &'static Entry, args: &'r [&'r [u8]]) -> Self {
         Self { entry, args, multi: None, ready: None }
     }
 }
 
 /// Runs units in an open transaction.
-pub(crate) struct Executor<'e> {
+pub struct Executor<'e> {
     pub(crate) keys: &'e mut Keyspace,
     pub(crate) session: &'e mut Session,
     pub(crate) journal: &'e mut Journal,
     pub(crate) site: Site<'e>,
     /// The database of the next command.
-    pub(crate) db: u8,
+    pub db: u8,
     /// How many more slices of [`crate::scripts::run::STEPS`] scripts may run before the attempt is abandoned.
     pub(crate) slices_left: Option<u32>,
 }
 
 impl Executor<'_> {
     /// Runs a unit. If a script pauses, the reply is [`Reply::None`], and the same call resumes it.
-    pub(crate) fn execute(&mut self, request: Request<'_>) -> Answer<Reply> {
+    pub fn execute(&mut self, request: Request<'_>) -> Answer<Reply> {
         let Request { entry, args, multi, ready } = request;
         if let Some(key) = ready
             && !waits_for(entry.command, self.keys.find(self.db, key)?.map(|found| found.kind))
@@ -246,7 +250,7 @@ impl Executor<'_> {
 }
 
 /// Returns whether a command counts as a use of its keys, for the eviction policies.
-pub(crate) fn is_use(command: &Command, is_no_touch: bool) -> bool {
+pub fn is_use(command: &Command, is_no_touch: bool) -> bool {
     !command.flags.has(Flags::NO_TOUCH) && (!is_no_touch || command.name == "touch")
 }
 

@@ -11,7 +11,7 @@ use crate::scripts::Scripts;
 const USERS_MAX: usize = 16;
 
 /// The script and user caches of a worker or leader.
-pub(crate) struct Runtime {
+pub struct Runtime {
     pub(crate) scripts: Scripts,
     users: Vec<(Args, Rc<User>)>,
 }

@@ -24,13 +24,13 @@ use crate::store::effects::Listeners;
 const FAN_OUT_BYTES_MAX: usize = 16 << 20;
 
 /// Where a unit runs.
-pub(crate) enum Site<'s> {
+pub enum Site<'s> {
     Server(&'s mut State, &'s ClientRef),
     Detached(Detached<'s>),
 }
 
 /// What a worker or leader has in place of the server's state.
-pub(crate) struct Detached<'d> {
+pub struct Detached<'d> {
     pub(crate) table: &'static Table,
     pub(crate) caller: &'d Caller,
     pub(crate) scripts: &'d mut Scripts,
@@ -48,7 +48,7 @@ pub(crate) struct Detached<'d> {
 
 /// Lets the connection thread watch and kill the scripts of a worker.
 #[derive(Debug, Default)]
-pub(crate) struct ScriptControl {
+pub struct ScriptControl {
     /// `busy-reply-threshold`; `None` if it is off.
     pub(crate) busy_after: Option<Duration>,
     /// The script that has run for longer than that: its name, whether it is a function, and its start.

@@ -110,7 +110,7 @@ pub fn not_written(error: &io::Error) -> Fail {
 /// # Errors
 /// A storage or write error, or `stop` was set.
 pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<Written> {
-    crate::cluster::inbound::check_complete(&*source.view)?;
+    source.view.check_complete()?;
     let mut out = Out { to, bytes: 0, crc: 0 };
     let header = match version(source, stop)? {
         VERSION_VALKEY => format!("{MAGIC_VALKEY}{VERSION_VALKEY:03}"),

@@ -284,7 +284,7 @@ fn reject(server: &mut Server, command: &str, fail: &Fail) -> String {
 }
 
 /// The name of a command and its first argument, which is usually the key.
-pub(crate) fn shown(args: &[&[u8]]) -> String {
+pub fn shown(args: &[&[u8]]) -> String {
     let words =
         args.iter().take(2).map(|word| word[..word.len().min(SHOWN_BYTES)].escape_ascii().to_string());
     words.collect::<Vec<_>>().join(" ")

@@ -83,7 +83,7 @@ fn items(reply: &Reply) -> &[Reply] {
 
 /// A command that ran, and the keys as it left them.
 struct Ran<'r> {
-    keys: &'r mut Keyspace,
+    pub keys: &'r mut Keyspace,
     name: &'static str,
     db: u8,
     args: &'r [&'r [u8]],

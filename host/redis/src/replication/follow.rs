@@ -40,8 +40,8 @@ const PAUSED_BYTES_MAX: usize = 64 << 20;
 pub const SYNC_FILE: &str = "replica.rdb";
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-pub(crate) const ACK_EVERY: Duration = Duration::from_secs(1);
-pub(crate) const READ_BYTES: usize = 64 << 10;
+pub const ACK_EVERY: Duration = Duration::from_secs(1);
+pub const READ_BYTES: usize = 64 << 10;
 /// Maximum stream bytes buffered while a full sync loads. The master buffers the rest.
 const AHEAD_BYTES: usize = 128 << 20;
 /// A larger buffer is freed once it is empty.
@@ -58,7 +58,7 @@ const LOGIN_ERRORS: [&str; 2] = ["the master refuses masterauth: ", "the master 
 type Followed<T> = Result<T, String>;
 
 /// Why a connection to the master ended.
-pub(crate) enum Ended {
+pub enum Ended {
     /// The network, the handshake or a full sync failed.
     Link(String),
     /// A command could not be applied. Holds the error and the stream's uptime.
@@ -136,14 +136,14 @@ pub(crate) async fn run(shared: Rc<Shared>) {
 }
 
 /// The connection.
-pub(crate) struct Wire {
-    pub(crate) stream: TcpStream,
-    pub(crate) input: Vec<u8>,
-    pub(crate) timeout: Duration,
+pub struct Wire {
+    pub stream: TcpStream,
+    pub input: Vec<u8>,
+    pub timeout: Duration,
 }
 
 impl Wire {
-    pub(crate) async fn send(&mut self, args: &[&[u8]]) -> Followed<()> {
+    pub async fn send(&mut self, args: &[&[u8]]) -> Followed<()> {
         let mut out = Vec::new();
         push_command(&mut out, args);
         self.stream.write_all(&out).await.map_err(|error| error.to_string())
@@ -183,7 +183,7 @@ impl Wire {
     }
 
     /// Buffers the stream and sends keepalives until `work` completes.
-    pub(crate) async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
+    pub async fn meanwhile<T>(&mut self, work: impl Future<Output = T>) -> Followed<T> {
         let mut work = std::pin::pin!(work);
         let mut life = tokio::time::interval(ACK_EVERY);
         loop {
@@ -213,7 +213,7 @@ async fn follow(shared: &Rc<Shared>, host: &str, port: u16) -> Result<Infallible
 }
 
 /// Authenticates and sends `PSYNC`. For a full sync, also returns the replication id and offset.
-pub(crate) async fn handshake(
+pub async fn handshake(
     shared: &Rc<Shared>,
     host: &str,
     port: u16,
@@ -430,7 +430,7 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
 }
 
 /// Receives the dump into the file that `create` opens at `path`.
-pub(crate) async fn receive(
+pub async fn receive(
     shared: &Rc<Shared>,
     wire: &mut Wire,
     path: &Path,

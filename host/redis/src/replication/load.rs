@@ -53,7 +53,7 @@ fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
 
 /// Reads a master's snapshot to its end, and refuses it unless all of it can be stored and used. With `skips`, keys of
 /// unsupported types are logged instead.
-pub(crate) fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), String> {
+pub fn check_snapshot(input: impl std::io::Read, skips: bool) -> Result<(), String> {
     let mut libraries = Libraries::default();
     let mut accept =
         |record: &Record| check_supported(record, skips).and_then(|()| check_record(record, &mut libraries));

@@ -19,23 +19,23 @@ pub mod apply;
 pub mod backlog;
 pub mod effects;
 pub mod follow;
-pub(crate) mod load;
+pub mod load;
 pub mod master;
-pub(crate) mod pause;
+pub mod pause;
 pub mod replicas;
 pub mod times;
-pub(crate) mod unsupported;
+pub mod unsupported;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Instant;
 
+use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
 use tokio::sync::Notify;
 
 use self::backlog::Backlog;
 use self::replicas::{Replica, Waiting};
 use crate::acl::user::hex;
-use crate::cluster::inbound::role::is_replicaof;
 use crate::commands::{Command, Flags};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
@@ -44,7 +44,6 @@ use crate::server::exec::Server;
 use crate::server::state::State;
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
-use nokv_core::formats::redis::{Followed, SYSTEM_MASTER};
 
 /// The state of a replica's link to its master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -227,7 +226,8 @@ impl State {
     }
 
     /// Unblocks all clients when the server becomes a replica, since only the master writes from then on.
-    pub(crate) fn unblock_for_master(&mut self) {
+    #[doc(hidden)]
+    pub fn unblock_for_master(&mut self) {
         let moved =
             "UNBLOCKED force unblock from blocking operation, instance state changed (master -> replica?)";
         let clients: Vec<_> = self.clients.values().cloned().collect();
@@ -273,4 +273,8 @@ impl Default for Replication {
     fn default() -> Self {
         Self::new()
     }
+}
+
+pub fn is_replicaof(command: &Command) -> bool {
+    matches!(command.name, "replicaof" | "slaveof")
 }

@@ -32,7 +32,7 @@ impl Pause {
     }
 
     /// Returns the delay after a command could not be applied. `up_for` is the stream's uptime.
-    pub(crate) fn after_rejection(&mut self, up_for: Duration) -> Duration {
+    pub fn after_rejection(&mut self, up_for: Duration) -> Duration {
         if up_for > LONGEST {
             *self = Self::NONE;
         }

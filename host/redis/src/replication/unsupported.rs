@@ -25,12 +25,12 @@ fn type_of(args: &[&[u8]]) -> Option<String> {
 }
 
 /// The error for a command that writes an unsupported type.
-pub(crate) fn refusal(args: &[&[u8]]) -> Option<Fail> {
+pub fn refusal(args: &[&[u8]]) -> Option<Fail> {
     type_of(args).map(|of| crate::rdb::file::refusal(&format!("the type {of} is not supported")))
 }
 
 /// What runs after the master has renamed a key that was skipped: its destination must not keep an old value.
-pub(crate) fn after_failure<'a>(args: &[&'a [u8]], fail: &Fail) -> Option<[&'a [u8]; 2]> {
+pub fn after_failure<'a>(args: &[&'a [u8]], fail: &Fail) -> Option<[&'a [u8]; 2]> {
     let [name, _, destination] = args else { return None };
     let is_skipped = (is(name, "rename") || is(name, "renamenx")) && fail.line() == Fail::NO_SUCH_KEY.line();
     is_skipped.then_some([&b"DEL"[..], *destination])
@@ -38,13 +38,13 @@ pub(crate) fn after_failure<'a>(args: &[&'a [u8]], fail: &Fail) -> Option<[&'a [
 
 /// Skips commands, and logs them.
 #[derive(Default)]
-pub(crate) struct Skipper {
+pub struct Skipper {
     logged: HashSet<String>,
 }
 
 impl Skipper {
     /// The command to run instead, which is empty if there is none; `None` if the command is not skipped.
-    pub(crate) fn replacement<'a>(&mut self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
+    pub fn replacement<'a>(&mut self, args: &[&'a [u8]]) -> Option<Vec<&'a [u8]>> {
         let (of, command) = (type_of(args)?, shown(args));
         if !self.logged.contains(&command) {
             tracing::warn!("skipped: {command} writes the unsupported type {of}");

@@ -60,7 +60,7 @@ pub fn row_of(name: &str) -> Vec<u8> {
 }
 
 /// Reads the texts of all libraries.
-pub(crate) fn stored_texts(backend: &dyn Backend) -> Answer<Vec<Arc<[u8]>>> {
+pub fn stored_texts(backend: &dyn Backend) -> Answer<Vec<Arc<[u8]>>> {
     let (mut cursor, mut texts) = (backend.scan(Table::System, SYSTEM_FUNCTION, None, false)?, Vec::new());
     while cursor.advance()? && cursor.key().starts_with(SYSTEM_FUNCTION) {
         texts.push(Arc::from(&cursor.entry()?.value[..]));
@@ -75,7 +75,7 @@ impl Libraries {
     }
 
     /// The texts of all libraries.
-    pub(crate) fn texts(&self) -> Vec<Arc<[u8]>> {
+    pub fn texts(&self) -> Vec<Arc<[u8]>> {
         self.texts.values().cloned().collect()
     }
 
@@ -110,7 +110,7 @@ impl Libraries {
     }
 
     /// Makes `texts` the libraries. They have been stored, so one that does not load is only logged.
-    pub(crate) fn replace_all(&mut self, texts: &[Arc<[u8]>]) {
+    pub fn replace_all(&mut self, texts: &[Arc<[u8]>]) {
         if texts.len() != self.texts.len() || !texts.iter().all(|text| self.has(text)) {
             self.flush();
             for text in texts {

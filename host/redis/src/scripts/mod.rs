@@ -216,7 +216,7 @@ impl Scripts {
     }
 
     /// Empties the cache until [`Scripts::unstage`].
-    pub(crate) fn stage_flush(&mut self) {
+    pub fn stage_flush(&mut self) {
         use std::mem::take;
         let (cache, hidden) = (take(&mut self.cache), take(&mut self.hidden));
         let flushed =
@@ -225,7 +225,7 @@ impl Scripts {
     }
 
     /// Rolls back an attempt's staged loads and flush.
-    pub(crate) fn unstage(&mut self) {
+    pub fn unstage(&mut self) {
         let (loaded, flushed) = std::mem::take(&mut self.staged);
         if let Some(Flushed { lua, cache, hidden, cache_bytes }) = flushed {
             (self.cache, self.hidden, self.lua, self.cache_bytes) = (cache, hidden, lua, cache_bytes);

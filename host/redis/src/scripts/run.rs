@@ -27,14 +27,14 @@ type Caller<'c> = (&'static Command, &'c [&'c [u8]]);
 
 /// What the first argument of a command that runs a script is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Source {
+pub enum Source {
     Text,
     Sha1,
     Function,
 }
 
 impl Source {
-    pub(crate) fn of(command: &Command) -> Self {
+    pub fn of(command: &Command) -> Self {
         match command.name {
             "eval" | "eval_ro" => Self::Text,
             "evalsha" | "evalsha_ro" => Self::Sha1,

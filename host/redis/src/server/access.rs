@@ -124,6 +124,25 @@ impl Server {
 }
 
 impl State {
+    /// Returns whether the cached rules of the client's user, or the cached role, refuse a request.
+    pub(crate) fn lacks_permission(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
+        self.may_refuse_by_role(args)
+            || client.borrow().user.as_ref().is_some_and(|user| {
+                !user.is_unrestricted()
+                    && self.table.resolve(args).is_ok_and(|entry| user.check(entry, args).is_err())
+            })
+    }
+
+    /// Returns whether the cached role may refuse a request. Another gateway may have just ended it.
+    fn may_refuse_by_role(&self, args: &[&[u8]]) -> bool {
+        self.is_replica()
+            && self.table.resolve(args).is_ok_and(|entry| {
+                let flags = self.flags_of(entry.command, args);
+                flags.has(Flags::WRITE)
+                    || (!flags.has(Flags::LOADING) && (self.loading.is_some() || self.is_stale()))
+            })
+    }
+
     /// Returns the command's flags, adjusted by the flags that its script declares, if any.
     pub fn flags_of<A: AsRef<[u8]>>(&self, command: &Command, args: &[A]) -> Flags {
         let said = args.get(1).and_then(|script| self.scripts.said_by(command.name, script.as_ref()));

@@ -64,7 +64,7 @@ impl Server {
                 continue;
             }
             let mode = Mode { is_tentative: true, yields: true, ticket: None };
-            if scheduler.router.is_none() && self.serve_inline(&key, mode) {
+            if !scheduler.is_remote && self.serve_inline(&key, mode) {
                 continue;
             }
             scheduler.waking.borrow_mut().insert(key.clone(), true);

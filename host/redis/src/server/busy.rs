@@ -21,6 +21,7 @@ use crate::executor::{Request, WOULD_BLOCK, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::scripts::run::Run;
+use crate::server::remote::Event;
 
 /// The command whose script has paused.
 pub struct Busy {
@@ -46,18 +47,15 @@ impl std::fmt::Debug for Busy {
 }
 
 impl Busy {
-    pub(crate) fn new(
-        client: &ClientRef,
-        request: Request<'_>,
-        db: u8,
-        execution: Option<Execution>,
-    ) -> Self {
+    #[doc(hidden)]
+    pub fn new(client: &ClientRef, request: Request<'_>, db: u8, execution: Option<Execution>) -> Self {
         let (client, args) = (client.borrow().id, request.args.iter().map(|arg| arg.to_vec()).collect());
         let (entry, multi) = (request.entry, request.multi.cloned());
         Self { client, args, entry, multi, db, execution, started: Instant::now() }
     }
 
-    pub(crate) fn is_of(&self, client: &ClientRef) -> bool {
+    #[doc(hidden)]
+    pub fn is_of(&self, client: &ClientRef) -> bool {
         self.client == client.borrow().id
     }
 }
@@ -179,7 +177,8 @@ impl Server {
         if self.is_busy_for(client) {
             self.state.busy = None;
             self.state.scripts.abandon();
-            self.state.unstage();
+            self.state.scripts.unstage();
+            self.state.notify_remote(Event::Abandoned);
             self.begin();
             self.state.resume_tasks();
         }

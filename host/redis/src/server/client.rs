@@ -222,15 +222,18 @@ pub struct Client {
     /// Its connection, unless it is encrypted.
     pub socket: Option<Socket>,
     /// A task of the scheduler is running its units, or writing a step of its reply.
-    pub(crate) in_flight: bool,
+    #[doc(hidden)]
+    pub in_flight: bool,
     /// The `WAIT` or `WAITAOF` in which it is blocked.
     pub(crate) awaited_acks: Option<crate::replication::replicas::Waiting>,
     /// It was unblocked while its command was in flight: with this reply, or with that of a timeout.
     pub(crate) unblocked: Option<Option<Reply>>,
     /// On a cluster: the deadline of the requests that have arrived. Each success starts a new one.
-    pub(crate) deadline_ms: Option<u64>,
+    #[doc(hidden)]
+    pub deadline_ms: Option<u64>,
     /// On a cluster: how many more of its units run without sharing a transaction.
-    pub(crate) unshared: usize,
+    #[doc(hidden)]
+    pub unshared: usize,
 }
 
 impl Client {
@@ -372,7 +375,8 @@ impl Client {
     }
 
     /// Releases held-back push messages once the command has replied or left the connection thread.
-    pub(crate) fn answer_later(&mut self) {
+    #[doc(hidden)]
+    pub fn answer_later(&mut self) {
         self.is_asking = false;
         if !self.told.is_empty() {
             let told = std::mem::take(&mut self.told);

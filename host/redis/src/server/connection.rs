@@ -21,10 +21,11 @@ use super::dispatch::Pending;
 use super::exec::Server;
 use super::pipeline::Pipeline;
 use super::prefetch::Ahead;
+use super::remote::Later;
 use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
-use crate::cluster::Later;
 use crate::resp::request::Parser;
+use crate::server::remote::Event;
 
 mod requests;
 
@@ -56,8 +57,8 @@ pub(super) async fn told_to_end(client: &ClientRef) {
 }
 
 /// What connections share.
-pub(crate) struct Shared {
-    pub(crate) server: RefCell<Server>,
+pub struct Shared {
+    pub server: RefCell<Server>,
     sync: SyncHandle,
     spawner: Box<dyn Fn(Later<()>)>,
 }
@@ -91,7 +92,7 @@ pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl A
     let mut link = Link::new(shared, client);
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
-    shared.server.borrow().state.greet(client);
+    shared.server.borrow_mut().state.notify_remote(Event::Connected(client));
     loop {
         link.is_more = link.take_requests();
         // May wait for writes to become durable.

@@ -14,16 +14,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::client::{Client, ClientRef};
 use super::connection::{Shared, talk};
-use super::dispatch::Scheduler;
-pub use super::dispatch::Work;
 use super::exec::{Clock, Server};
 use super::listen::ServeError;
+use super::remote::{self, Later};
 use super::state::{Counters, State};
 use super::syncer::SyncHandle;
-use crate::cluster::{Later, others};
 use crate::config::Config;
 use crate::store::backend::Backend;
 use crate::store::keyspace::Keyspace;
+
+pub use super::dispatch::Work;
 
 /// A gateway driven by a simulator.
 pub struct Driven(Rc<Shared>);
@@ -52,16 +52,14 @@ impl Driven {
         start_worker: impl Fn(Work) + 'static,
         timeout: impl Future<Output = ()>,
     ) -> Result<Self, ServeError> {
-        let cluster = backend
-            .clone()
-            .cluster()
-            .ok_or_else(|| ServeError::Store("the store is no cluster".to_owned()))?;
         let keys = Keyspace::open(backend.clone(), 0)?;
         let state = State::new(Config::default()).map_err(ServeError::Store)?;
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
-        Scheduler::install(&shared, start_worker);
-        others::join(shared.clone(), cluster, None, timeout).await?;
+        remote::attach(&shared, start_worker, None, timeout).await?;
+        if shared.server.borrow().state.remote.is_none() {
+            return Err(ServeError::Store("the store is no cluster".to_owned()));
+        }
         Ok(Self(shared))
     }
 
@@ -83,7 +81,7 @@ impl Driven {
     pub fn tick(&self) {
         let mut server = self.0.server.borrow_mut();
         server.look_at_clock();
-        server.look_at_others();
+        server.tick_remote();
         server.expire_some();
         server.state.resume_tasks();
     }

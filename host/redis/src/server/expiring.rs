@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use nokv_redis_data::router::SpaceKey;
+use nokv_redis_data::unit::SpaceKey;
 
 use super::exec::Server;
 use crate::executor::{WOULD_BLOCK, would_block};
@@ -20,12 +20,14 @@ impl Server {
     }
 
     /// Returns whether expired keys may be deleted now. On a replica, the master decides.
-    pub(super) fn may_expire(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_expire(&self) -> bool {
         self.state.pause.is_none() && !self.state.is_replica() && self.state.loading.is_none()
     }
 
     /// Returns whether keys may be evicted. A replica's master decides that too.
-    pub(crate) fn may_evict(&self) -> bool {
+    #[doc(hidden)]
+    pub fn may_evict(&self) -> bool {
         self.may_expire()
     }
 
@@ -63,16 +65,15 @@ impl Server {
         delete: impl FnOnce(&mut Keyspace, &[SpaceKey]) -> Answer<bool>,
     ) -> Answer<bool> {
         let scheduler = self.state.scheduler.as_ref();
-        let result = match scheduler
-            .is_some_and(|scheduler| scheduler.router.is_some() || scheduler.is_cleaning.get())
-        {
-            true => Err(WOULD_BLOCK),
-            false => self.without_blocking(|server| {
-                server.begin();
-                let is_done = delete(&mut server.keys, &met)?;
-                Ok(server.took_out()? && is_done)
-            }),
-        };
+        let result =
+            match scheduler.is_some_and(|scheduler| scheduler.is_remote || scheduler.is_cleaning.get()) {
+                true => Err(WOULD_BLOCK),
+                false => self.without_blocking(|server| {
+                    server.begin();
+                    let is_done = delete(&mut server.keys, &met)?;
+                    Ok(server.took_out()? && is_done)
+                }),
+            };
         if !would_block(&result) {
             return result;
         }
@@ -89,7 +90,8 @@ impl Server {
     }
 
     /// Deletes keys that reads found expired. Any that remain stay hidden until active expiry reaches them.
-    pub(crate) fn delete_expired(&mut self, met: Vec<SpaceKey>) {
+    #[doc(hidden)]
+    pub fn delete_expired(&mut self, met: Vec<SpaceKey>) {
         if !met.is_empty() && self.may_delete_now() {
             let _ = self.delete_or_clean_up(met, |keys, met| {
                 met.iter().try_for_each(|(space, key)| keys.expire_in(*space, key)).map(|()| true)

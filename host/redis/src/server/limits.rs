@@ -32,7 +32,8 @@ impl State {
     }
 
     /// Sends a message to the subscribers on this server; returns their number.
-    pub(crate) fn deliver(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
+    #[doc(hidden)]
+    pub fn deliver(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
         self.pubsub.publish_by(&self.clients, (to, channel, message), |client, reply| {
             self.push(client, reply, Client::push)
         })

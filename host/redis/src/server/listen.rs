@@ -14,19 +14,15 @@ use tokio::task::LocalSet;
 
 use super::client::{Client, ClientRef, Close};
 use super::connection::{self, Shared};
-use super::descriptors;
-use super::dispatch::Scheduler;
 use super::exec::{Clock, Server, now_ms};
 use super::listeners::{self, Host, Listening};
-use super::room;
 use super::socket::Socket;
 use super::state::State;
 use super::syncer::Syncer;
 use super::tls::Tls;
 use super::unix_socket::UnixSocket;
+use super::{descriptors, remote, room};
 use crate::acl::Acl;
-use crate::cluster::inbound::follower::Gateway;
-use crate::cluster::others;
 use crate::config::{Config, TlsClients};
 use crate::fail::Fail;
 use crate::rdb::{start, unread};
@@ -239,28 +235,16 @@ impl Bound {
         let clock = Clock::of(&*backend);
         let server = Server { keys, state, clock };
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
-        Scheduler::install(&shared, |work| drop(tokio::task::spawn_blocking(work)));
-        // Join the cluster before accepting clients.
-        if let Some(cluster) = backend.clone().cluster() {
-            let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
-            others::join(
-                shared.clone(),
-                cluster,
-                bound.map(|at| at.ip()),
-                tokio::time::sleep(BEFORE_SERVING),
-            )
+        let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
+        let start_worker = |work| drop(tokio::task::spawn_blocking(work));
+        remote::attach(&shared, start_worker, bound.map(|at| at.ip()), tokio::time::sleep(BEFORE_SERVING))
             .await?;
-        }
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), name));
         }
-        let following = match Gateway::of(&shared) {
-            Some(gateway) => {
-                if let Some(master) = configured_master {
-                    gateway.apply_setting(master).await?;
-                }
-                tokio::task::spawn_local(gateway.run())
-            }
+        let routed = shared.server.borrow().state.routed();
+        let following = match routed {
+            Some(remote) => tokio::task::spawn_local(remote.follow(configured_master).await?),
             None => tokio::task::spawn_local(follow::run(shared.clone())),
         };
         let mut accepting = Vec::new();
@@ -416,7 +400,7 @@ impl Server {
     fn tick(&mut self) {
         self.look_at_clock();
         self.state.resume_tasks();
-        self.look_at_others();
+        self.tick_remote();
         self.serve_waiting();
         self.serve_counted();
         self.look_at_threads();
@@ -437,7 +421,8 @@ impl Server {
     }
 
     /// Refreshes the clock. The store's clock takes precedence, so that all its servers agree on expiry.
-    pub(crate) fn look_at_clock(&mut self) {
+    #[doc(hidden)]
+    pub fn look_at_clock(&mut self) {
         self.clock = Clock::of(self.keys.txn().backend().as_ref());
     }
 
@@ -485,8 +470,8 @@ impl Server {
 
     /// Makes the last writes, such as the counts of keys for the next start.
     pub(crate) fn finish(&mut self) {
-        if let Some(others) = &self.state.others {
-            others.cluster.leave();
+        if let Some(remote) = &self.state.remote {
+            remote.close();
         }
         // The counts do not include a commit whose effects are not published. The next start counts the keys then.
         if self.state.is_routed() || self.state.is_committing() {

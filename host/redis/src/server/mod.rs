@@ -8,6 +8,7 @@
 //!       access  whether a request may run
 //!       blocked runs blocked commands again
 //!     pipeline  cheap commands in a row share one commit
+//! remote        the interface to a store that other servers share
 //! exec          the server as one value, and blocking entry points
 //! ```
 
@@ -16,10 +17,12 @@ pub(crate) mod blocked;
 pub mod busy;
 pub mod client;
 mod clock;
+#[doc(hidden)]
 pub(crate) mod connection;
 pub mod descriptors;
 pub mod diagnosis;
 mod directory;
+#[doc(hidden)]
 pub(crate) mod dispatch;
 #[doc(hidden)]
 pub mod driven;
@@ -35,6 +38,8 @@ pub mod oom;
 pub mod pipeline;
 pub(crate) mod prefetch;
 pub mod pubsub;
+#[doc(hidden)]
+pub(crate) mod remote;
 pub mod room;
 pub mod socket;
 pub mod state;

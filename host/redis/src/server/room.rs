@@ -24,9 +24,11 @@ const SLACK_PARTS: u64 = 256;
 const SLACK_BYTES_MAX: u64 = 1 << 20;
 
 /// The error when `maxmemory` is exceeded and nothing can be evicted.
-pub(crate) const NO_ROOM: Fail = Fail::of("OOM command not allowed when used memory > 'maxmemory'.");
+#[doc(hidden)]
+pub const NO_ROOM: Fail = Fail::of("OOM command not allowed when used memory > 'maxmemory'.");
 /// The same for a transaction that would add data.
-pub(crate) const NO_ROOM_FOR_ALL: Fail = Fail::of(
+#[doc(hidden)]
+pub const NO_ROOM_FOR_ALL: Fail = Fail::of(
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",
 );
 
@@ -194,7 +196,7 @@ pub fn follow(keys: &mut Keyspace, eviction: &Eviction) -> Answer<()> {
 pub(crate) fn configure(keys: &mut Keyspace, config: &Config) -> Answer<()> {
     let backend = keys.txn().backend().clone();
     // A gateway follows the settings once they are committed.
-    if backend.clone().cluster().and_then(|cluster| cluster.router()).is_some() {
+    if super::remote::connector(&backend).is_some() {
         return Ok(());
     }
     check(&*backend, &config.eviction)?;
@@ -203,7 +205,8 @@ pub(crate) fn configure(keys: &mut Keyspace, config: &Config) -> Answer<()> {
 }
 
 /// Makes a gateway record the uses of keys that its policy needs.
-pub(crate) fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
+#[doc(hidden)]
+pub fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
     keys.uses().ignore_reads(config.evicts_by_modification());
     keys.uses().note(config.eviction.noted(), now_ms);
 }

@@ -7,25 +7,26 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::cursors::Cursors;
-use super::directory::Directory;
+use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
+use nokv_redis_data::unit::Calls;
 use parking_lot::Mutex;
 
 use super::busy::Busy;
 use super::client::{Client, ClientRef, Close, Common};
-use super::descriptors;
+use super::cursors::Cursors;
 use super::diagnosis::{Histogram, Latency, Slow, SlowLog, cut, without_values};
+use super::directory::Directory;
 use super::dispatch::Scheduler;
 use super::exec::now_ms;
 use super::jobs::Jobs;
 use super::listeners::Listeners;
-use super::monitor;
 use super::pubsub::PubSub;
+use super::remote::{Remote, RemoteStatus};
 use super::syncer::SyncHandle;
 use super::tracking::Tracking;
 use super::watching::Rewatched;
+use super::{descriptors, monitor};
 use crate::acl::{Acl, User};
-use crate::cluster::others::Others;
 use crate::commands::expiring::Expiring;
 use crate::commands::figures::Memory;
 use crate::commands::migrate::connections::Connections;
@@ -37,8 +38,6 @@ use crate::rdb::start::Progress;
 use crate::replication::Replication;
 use crate::resp::reply::Reply;
 use crate::scripts::Scripts;
-use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
-use nokv_redis_data::unit::Calls;
 
 /// How long a closing client may take to read its pending replies.
 const LAST_REPLIES: Duration = Duration::from_secs(5);
@@ -65,10 +64,14 @@ pub struct State {
     pub clients: BTreeMap<u64, ClientRef>,
     /// Pub/Sub subscriptions.
     pub pubsub: PubSub,
-    /// The cluster and its other servers, if the store is one.
-    pub(crate) others: Option<Others>,
+    /// The store, if other servers share it.
+    #[doc(hidden)]
+    pub remote: Option<Rc<dyn Remote>>,
+    #[doc(hidden)]
+    pub remote_status: RemoteStatus,
     /// Runs the units that cannot finish on the connection thread. Without it they all run there.
-    pub(crate) scheduler: Option<Rc<Scheduler>>,
+    #[doc(hidden)]
+    pub scheduler: Option<Rc<Scheduler>>,
     pub(crate) sentinel: Sentinel,
     /// When the log last said that expired keys cannot be deleted.
     pub(super) cleanup_warned: Option<Instant>,
@@ -292,7 +295,8 @@ impl State {
             config,
             clients: BTreeMap::new(),
             pubsub: PubSub::default(),
-            others: None,
+            remote: None,
+            remote_status: RemoteStatus::default(),
             scheduler: None,
             sentinel: Sentinel::default(),
             cleanup_warned: None,
@@ -333,7 +337,8 @@ impl State {
     }
 
     /// The present path of the directory that `dir` named at startup; empty without that setting.
-    pub(crate) fn dir(&self) -> std::io::Result<std::path::PathBuf> {
+    #[doc(hidden)]
+    pub fn dir(&self) -> std::io::Result<std::path::PathBuf> {
         self.directory.locate(&self.config.dir)
     }
 
@@ -382,7 +387,8 @@ impl State {
     }
 
     /// How long a command has to take for SLOWLOG or LATENCY to keep it.
-    pub(crate) fn slow_from(&self) -> Option<Duration> {
+    #[doc(hidden)]
+    pub fn slow_from(&self) -> Option<Duration> {
         let slow = u64::try_from(self.config.slow_micros).ok().filter(|_| self.config.slow_kept > 0);
         let spike = (self.config.latency_ms != 0).then(|| Duration::from_millis(self.config.latency_ms));
         slow.map(Duration::from_micros).into_iter().chain(spike).min()

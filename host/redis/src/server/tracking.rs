@@ -110,12 +110,14 @@ impl Tracking {
     }
 
     /// Returns whether a client may cache a key that it has read.
-    pub(crate) fn has(&self, key: &[u8]) -> bool {
+    #[doc(hidden)]
+    pub fn has(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
     }
 
     /// Returns whether a client may cache what a key held before a commit.
-    pub(crate) fn was_read_before(&self, key: &[u8], commit: u64) -> bool {
+    #[doc(hidden)]
+    pub fn was_read_before(&self, key: &[u8], commit: u64) -> bool {
         self.keys.get(key).is_some_and(|readers| readers.snapshot < commit)
     }
 
@@ -292,7 +294,8 @@ impl State {
 
     /// Sends invalidations for other gateways' writes. Each key's flag says whether its readers have an older
     /// value.
-    pub(crate) fn tell_of_others(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
+    #[doc(hidden)]
+    pub fn tell_of_others(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
         for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
             let readers = self.tracking.take(key);
             self.tell_readers(&readers, key, None);
@@ -301,14 +304,16 @@ impl State {
     }
 
     /// Invalidates a key for one client, if that may cache it.
-    pub(crate) fn invalidate_for(&self, id: u64, key: &[u8]) {
+    #[doc(hidden)]
+    pub fn invalidate_for(&self, id: u64, key: &[u8]) {
         if self.has_prefix_of(id, key) || (self.is_reader(id, key) && self.has_tracks(id, |_| true)) {
             self.invalidate(id, &Reply::Array(vec![Reply::bulk(key)]));
         }
     }
 
     /// Schedules the invalidation of a key that a client has read at `snapshot`, if that may cache it.
-    pub(crate) fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
+    #[doc(hidden)]
+    pub fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
         /// Clients in broadcast mode are told of the deletion anyway, which normally comes within this time.
         const DELETION_MS: u64 = 1000;
         if self.has_prefix_of(id, key) {

@@ -142,7 +142,8 @@ impl Waiting {
     }
 
     /// All keys of a database may have changed.
-    pub(crate) fn note_database_ready(&self, db: u8) {
+    #[doc(hidden)]
+    pub fn note_database_ready(&self, db: u8) {
         let mut expected = self.expected.borrow_mut();
         expected.iter_mut().filter(|((of, _), _)| *of == db).for_each(|(_, (_, writes))| *writes += 1);
         drop(expected);

@@ -4,9 +4,10 @@ use futures_util::FutureExt;
 use nokv::cluster::redis::Gateway;
 use nokv_client::{BlockingNet, Net};
 use nokv_redis::cluster::{Batch, Cluster, Later, Report};
+use nokv_redis::internal::UnitBatch;
 use nokv_redis::resp::reply::Protocol;
 use nokv_redis::store::effects::Class;
-use nokv_redis_data::router::{Router, Target, UnitBatch};
+use nokv_redis_cluster::internal::{Router, Target};
 
 use super::lab::Lab;
 use super::process::Process;

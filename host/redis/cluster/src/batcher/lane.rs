@@ -56,7 +56,7 @@ pub(super) struct Lane {
     /// The commands that were queued since the last wave.
     arrived: usize,
     /// A wave might take a batch that the last one could not.
-    has_news: bool,
+    has_work: bool,
 }
 
 impl Lane {
@@ -67,7 +67,7 @@ impl Lane {
             waves_max,
             last_wave: 0,
             arrived: 0,
-            has_news: false,
+            has_work: false,
         }
     }
 
@@ -78,16 +78,16 @@ impl Lane {
 
     /// Returns whether batches wait only for a wave to end or to grow old.
     pub(super) const fn is_held_back(&self) -> bool {
-        self.has_news && self.waves.len() >= self.waves_max && self.arrived < FULL_WAVE
+        self.has_work && self.waves.len() >= self.waves_max && self.arrived < FULL_WAVE
     }
 
     /// Returns whether the next wave can leave.
     pub(super) const fn is_due(&self) -> bool {
-        self.has_news && !self.is_held_back()
+        self.has_work && !self.is_held_back()
     }
 
     pub(super) fn push(&mut self, region: u64, waiter: Waiter) {
-        (self.arrived, self.has_news) = (self.arrived + waiter.commands, true);
+        (self.arrived, self.has_work) = (self.arrived + waiter.commands, true);
         self.queues.entry(region).or_default().waiting.push_back(waiter);
     }
 
@@ -100,7 +100,7 @@ impl Lane {
         let Some(queue) = self.queues.get_mut(&region) else { return };
         queue.running -= 1;
         again.into_iter().rev().for_each(|waiter| queue.waiting.push_front(waiter));
-        self.has_news |= !queue.waiting.is_empty();
+        self.has_work |= !queue.waiting.is_empty();
         if queue.running == 0 && queue.waiting.is_empty() {
             self.queues.remove(&region);
         }
@@ -126,7 +126,7 @@ impl Lane {
         if !self.is_due() {
             return programs;
         }
-        (self.arrived, self.has_news, self.last_wave) = (0, false, self.last_wave + 1);
+        (self.arrived, self.has_work, self.last_wave) = (0, false, self.last_wave + 1);
         for (&region, queue) in &mut self.queues {
             while queue.running < IN_FLIGHT_MAX && !queue.waiting.is_empty() {
                 queue.running += 1;

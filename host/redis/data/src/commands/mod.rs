@@ -27,6 +27,7 @@ pub mod lists;
 pub mod messaging;
 pub mod numbers;
 pub mod object;
+mod resume;
 pub mod scan;
 pub mod scans;
 pub mod sets;
@@ -66,9 +67,10 @@ pub use key_positions::Keys;
 pub use session::{Host, Session, Settings, Wait};
 pub use table::all;
 
+use help::{HELP, help_of};
+
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use help::{HELP, help_of};
 
 #[cfg(test)]
 mod tests;

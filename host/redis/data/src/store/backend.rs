@@ -7,11 +7,11 @@ use std::sync::Arc;
 
 use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
+use nokv_db::stats::RedisMetrics;
 
 use super::changes::Changes;
 use super::ranks::RankIndex;
-use crate::cluster::Cluster;
-use nokv_db::stats::RedisMetrics;
+use crate::compat::cluster::Cluster;
 
 /// A logical table of the Redis layer. `nokv_core::formats::redis` defines the row formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -161,6 +161,24 @@ pub trait Backend: Send + Sync {
     /// Returns the cluster interface, if this backend is a cluster.
     fn cluster(self: Arc<Self>) -> Option<Arc<dyn Cluster>> {
         None
+    }
+
+    /// What attaches a Redis server to this backend, if it is remote. The type belongs to the server's package.
+    #[doc(hidden)]
+    fn connector(self: Arc<Self>) -> Option<Box<dyn std::any::Any>> {
+        self.cluster()?.as_connector()
+    }
+
+    /// Stores a non-transactional note that all servers of a shared backend can read until `expires_at`.
+    #[doc(hidden)]
+    fn store_note(self: Arc<Self>, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+        self.cluster().map_or(Ok(()), |cluster| cluster.keep_note(name, note, expires_at))
+    }
+
+    /// Reads a note of [`Backend::store_note`].
+    #[doc(hidden)]
+    fn read_note(self: Arc<Self>, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.cluster().map_or(Ok(None), |cluster| cluster.note(name))
     }
 
     /// Returns whether hashes with field expiries may be stored. False on a cluster while an older release could
@@ -384,6 +402,12 @@ pub struct Space {
 
 /// A point-in-time view of all tables.
 pub trait View: Send {
+    /// Fails if the view holds only a part of the data, as during a full sync.
+    #[doc(hidden)]
+    fn check_complete(&self) -> crate::fail::Answer<()> {
+        Ok(())
+    }
+
     /// A forward [`Backend::scan`] of this view.
     ///
     /// # Errors

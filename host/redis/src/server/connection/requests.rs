@@ -5,6 +5,7 @@ use crate::resp::request::Limits;
 use crate::server::dispatch::Pending;
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
+use crate::server::remote::Event;
 
 /// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
@@ -148,7 +149,7 @@ impl Link<'_> {
             if self.fresh_bytes < request.len && server.state.lacks_permission(self.client, args) {
                 if self.batch.is_empty() {
                     self.fresh_bytes = bytes.len();
-                    server.state.synchronize_for(self.client, |_, _, _| {});
+                    server.state.notify_remote(Event::Refused(self.client));
                 }
                 return self.go_to(self.taken, Step::End { is_more: false });
             }
@@ -169,7 +170,7 @@ impl Link<'_> {
             && may_name_many
             && self.taken >= self.seen_to
             && limits != Limits::STRANGER
-            && server.state.others.is_none()
+            && server.state.remote.is_none()
         {
             let db = self.client.borrow().db;
             self.seen_to = self.taken + server.without_blocking(|server| self.ahead.look(server, db, bytes));

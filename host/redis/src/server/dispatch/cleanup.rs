@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_redis_data::router::SpaceKey;
+use nokv_redis_data::unit::SpaceKey;
 
 use super::{Scheduler, Task};
 use crate::fail::{Answer, Fail};
@@ -16,8 +16,7 @@ use crate::store::keyspace::Keyspace;
 const KEYS_MAX: usize = 256;
 /// Expired keys that reads have found wait in a list of at most this length. Others are deleted in their turn.
 const MET_MAX: usize = 1024;
-/// The pause after a failure on a cluster, and the least time between two warnings.
-const RETRY_MS: u64 = 1000;
+/// The least time between two warnings.
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 impl Server {
@@ -27,15 +26,20 @@ impl Server {
         let room = MET_MAX - scheduler.met.borrow().len();
         scheduler.met.borrow_mut().extend(met.into_iter().take(room));
         if !scheduler.is_cleaning.replace(true) {
+            let remote = self.state.routed();
             scheduler.spawn(|task| async move {
-                task.clean().await;
+                match remote {
+                    Some(remote) => remote.clean_up().await,
+                    None => task.clean().await,
+                }
                 task.scheduler.is_cleaning.set(false);
             });
         }
     }
 
     /// The earliest expiry time, if keys may be due and active expiry is on.
-    fn overdue_since(&self) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn overdue_since(&self) -> Option<u64> {
         Some(self.keys.next_due())
             .filter(|due| self.state.config.active_expire && *due <= self.clock.unix_ms())
     }
@@ -46,7 +50,8 @@ impl Server {
     }
 
     /// Logs a failure to delete expired keys, but not again and again during an outage.
-    pub(crate) fn warn_of_cleanup(&mut self, fail: &Fail) {
+    #[doc(hidden)]
+    pub fn warn_of_cleanup(&mut self, fail: &Fail) {
         if self.state.cleanup_warned.is_none_or(|last| last.elapsed() >= WARN_EVERY) {
             self.state.cleanup_warned = Some(std::time::Instant::now());
             tracing::warn!(error = %fail.line(), "cannot delete expired keys; they stay hidden");
@@ -55,30 +60,23 @@ impl Server {
 }
 
 impl Task {
+    /// Waits until no script is paused. Returns whether there is anything to delete.
+    pub async fn has_garbage(&self) -> bool {
+        self.until_resumed(false).await;
+        self.server().has_garbage(&self.scheduler)
+    }
+
     async fn clean(&self) {
-        loop {
-            self.until_resumed(false).await;
-            if !self.server().has_garbage(&self.scheduler) {
-                return;
-            }
-            let router = self.scheduler.router.as_deref();
-            let began_ms = router.map_or(0, |router| router.now_ms());
-            let mut result = self.clean_once().await;
-            let due_ms = self.server().overdue_since();
-            // More keys are due than one transaction deletes.
-            if let (Some(Ok(true)), Some(router), Some(due_ms)) = (&result, router, due_ms) {
-                self.pace_expiry(router, began_ms, due_ms).await;
-                result = self.expire_at_leaders(router).await.map(|done| done.map(|()| true));
-            }
-            match (result, router) {
-                (Some(Ok(true)), _) => {}
-                (Some(Err(fail)), router) => {
-                    self.server().warn_of_cleanup(&fail);
-                    if let Some(router) = router {
-                        router.sleep(RETRY_MS).await;
-                    }
-                    return;
-                }
+        while self.has_garbage().await {
+            let snapshot = self.server().keys.txn().backend().snapshot();
+            let result = match snapshot {
+                Ok(Some(snapshot)) => self.clean_once(snapshot).await,
+                Ok(None) => Some(Err(Fail::of("ERR the backend has no snapshots"))),
+                Err(error) => Some(Err(error.into())),
+            };
+            match result {
+                Some(Ok(true)) => {}
+                Some(Err(fail)) => return self.server().warn_of_cleanup(&fail),
                 // Nothing else is urgent: the next tick goes on, with a larger batch.
                 _ => return,
             }
@@ -86,12 +84,9 @@ impl Task {
     }
 
     /// One transaction. Returns whether more work is waiting.
-    async fn clean_once(&self) -> Option<Answer<bool>> {
-        let is_remote = self.scheduler.router.is_some();
-        let snapshot = match self.cleanup_snapshot().await {
-            Ok(snapshot) => snapshot,
-            Err(fail) => return Some(Err(fail)),
-        };
+    pub async fn clean_once(&self, snapshot: Arc<dyn Backend>) -> Option<Answer<bool>> {
+        let is_remote = self.scheduler.is_remote;
+
         if is_remote && !self.server().may_expire() {
             return Some(Ok(false));
         }
@@ -132,19 +127,6 @@ impl Task {
         drop(turn);
         server.serve_waiting();
         Some(result.map(|is_full| is_full || !self.scheduler.met.borrow().is_empty()))
-    }
-
-    pub(super) async fn cleanup_snapshot(&self) -> Answer<Arc<dyn Backend>> {
-        let Some(router) = &self.scheduler.router else {
-            let snapshot = self.server().keys.txn().backend().snapshot()?;
-            return snapshot.ok_or(Fail::of("ERR the backend has no snapshots"));
-        };
-        let keys = self.scheduler.met.borrow().clone();
-        let transaction = self.begin_transaction(&**router, keys, self.deadline(&**router)).await?;
-        // The cluster may have become a replica; its master then controls expiry.
-        self.load_newer_state(&**router).await?;
-        transaction.allow_blocking();
-        Ok(transaction)
     }
 }
 

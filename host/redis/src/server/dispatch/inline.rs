@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nokv_core::Error;
 use nokv_redis_data::commands::Session;
-use nokv_redis_data::router::SpaceKey;
+use nokv_redis_data::unit::SpaceKey;
 
 use super::{CONTENDED, TRIES, Ticket};
 use crate::budget::Budget;
@@ -29,17 +29,17 @@ const TENTATIVE_ARGS: usize = 2048;
 
 /// How an inline attempt treats whatever would hold up other clients.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Mode<'m> {
+pub struct Mode<'m> {
     /// A cache miss or a spent budget abandons the attempt.
-    pub(crate) is_tentative: bool,
+    pub is_tentative: bool,
     /// The attempt is abandoned if it writes a key that another unit owns, or while another unit excludes all writers.
-    pub(crate) yields: bool,
+    pub yields: bool,
     /// The keys that the unit owns. With a ticket it also has its turn among all writers.
-    pub(crate) ticket: Option<&'m Ticket>,
+    pub ticket: Option<&'m Ticket>,
 }
 
 /// Why a unit did not finish inline.
-pub(crate) enum Deferral {
+pub enum Deferral {
     /// It would wait for the disk or the network, or it takes long.
     Slow,
     /// It has to wait for other units: for the owners of these keys, and for its turn among all writers.
@@ -47,9 +47,9 @@ pub(crate) enum Deferral {
 }
 
 /// The session and journal produced by an attempt.
-pub(crate) struct Execution {
-    pub(crate) session: Session,
-    pub(crate) journal: Journal,
+pub struct Execution {
+    pub session: Session,
+    pub journal: Journal,
 }
 
 impl Server {
@@ -64,19 +64,10 @@ impl Server {
         };
         let Request { entry, args, multi, .. } = request;
         let flags = entry.command.flags;
-        if scheduler.router.is_some() {
+        if let Some(remote) = self.state.remote.as_ref().filter(|_| scheduler.is_remote) {
             // These may need no key, and then no round trip.
-            let is_local = match multi {
-                Some(multi) => multi.is_broken,
-                None if flags.has(Flags::SCRIPT) => {
-                    args[2] == b"0" && self.state.is_self_contained(entry, args)
-                }
-                None => {
-                    flags.has(Flags::KEYLESS)
-                        && !self.state.reads_cluster_state(entry, args)
-                        && !self.state.changes_shared_state(entry, args)
-                }
-            };
+            let is_local =
+                multi.map_or_else(|| remote.is_local(&self.state, entry, args), |multi| multi.is_broken);
             let is_tentative = flags.has(Flags::SCRIPT);
             return is_local.then_some(Mode { is_tentative, ..Mode::default() }).ok_or(Deferral::Slow);
         }
@@ -95,7 +86,8 @@ impl Server {
     }
 
     /// Runs a unit, commits it and publishes its effects. `is_retry`: the client is blocked in it.
-    pub(crate) fn run_inline(
+    #[doc(hidden)]
+    pub fn run_inline(
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
@@ -252,7 +244,8 @@ impl Server {
 
 impl State {
     /// Tells a new transaction which effects to record.
-    pub(crate) fn prepare(&mut self, keys: &mut Keyspace) {
+    #[doc(hidden)]
+    pub fn prepare(&mut self, keys: &mut Keyspace) {
         keys.note_own(self.is_replica());
         keys.txn().leave_traces(self.has_watches);
         let effects = keys.effects();
@@ -265,7 +258,8 @@ impl State {
     }
 
     /// The session and the journal of a new attempt.
-    pub(crate) fn execution(&self, keys: &Keyspace, client: &ClientRef, may_stream: bool) -> Execution {
+    #[doc(hidden)]
+    pub fn execution(&self, keys: &Keyspace, client: &ClientRef, may_stream: bool) -> Execution {
         let client = client.borrow();
         let mut session = Session::new(self.data_settings(), client.protocol);
         session.is_master = client.is_master;
@@ -278,7 +272,8 @@ impl State {
         Execution { session, journal }
     }
 
-    pub(crate) fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
+    #[doc(hidden)]
+    pub fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
         let budget = self.budget_for(&client.borrow());
         if is_tentative {
             budget.tentative(TENTATIVE_BYTES).with_effort_max(TENTATIVE_EFFORT)
@@ -288,7 +283,8 @@ impl State {
     }
 
     /// Runs `work` with an executor on the connection thread.
-    pub(crate) fn execute<T>(
+    #[doc(hidden)]
+    pub fn execute<T>(
         &mut self,
         keys: &mut Keyspace,
         client: &ClientRef,
@@ -336,7 +332,7 @@ pub(in crate::server) fn is_large<'a>(args: impl Iterator<Item = &'a [u8]>) -> b
 }
 
 /// The error of a unit whose commit failed.
-pub(crate) fn commit_failure(keys: &Keyspace, error: Error) -> Fail {
+pub fn commit_failure(keys: &Keyspace, error: Error) -> Fail {
     match error {
         Error::BatchTooLarge { limit, .. } if keys.is_remote() => Fail::text(format!(
             "ERR a value or the changes of this command, or transaction, exceed the cluster's limit of {limit} bytes: nothing was changed"

@@ -21,7 +21,7 @@ thread_local! {
 }
 
 /// Units with all that a worker needs for them.
-pub(crate) struct Job {
+pub struct Job {
     keys: Keyspace,
     units: Vec<Pending>,
     execution: Execution,
@@ -35,18 +35,19 @@ pub(crate) struct Job {
 }
 
 /// Units that have run and not committed yet.
-pub(crate) struct Ran {
-    pub(crate) keys: Keyspace,
-    pub(crate) units: Vec<Pending>,
-    pub(crate) execution: Execution,
+pub struct Ran {
+    pub keys: Keyspace,
+    pub units: Vec<Pending>,
+    pub execution: Execution,
     /// One for each unit. An error means that nothing may be committed; [`WOULD_BLOCK`], that the units need
     /// the server.
-    pub(crate) responses: Answer<Vec<Response>>,
+    pub responses: Answer<Vec<Response>>,
 }
 
 impl Server {
     /// Prepares units for a worker. `keys` is their fork.
-    pub(crate) fn job(
+    #[doc(hidden)]
+    pub fn job(
         &mut self,
         client: &ClientRef,
         mut keys: Keyspace,
@@ -75,7 +76,7 @@ impl Server {
 }
 
 impl Job {
-    pub(crate) fn run(mut self) -> Ran {
+    pub fn run(mut self) -> Ran {
         let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None));
         let answers = self.execute(&mut runtime);
         RUNTIME.set(Some(runtime));
@@ -110,7 +111,7 @@ impl Job {
 impl Executor<'_> {
     /// Runs units in one transaction. A unit that fails before it has changed anything gets its own error; any other
     /// failure is that of all. After a cache miss the other units still run, so that all their misses are known.
-    pub(crate) fn execute_all(&mut self, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
+    pub fn execute_all(&mut self, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
         let mut answers = Vec::with_capacity(units.len());
         for unit in units {
             let (args, before) = (borrowed(&unit.unit.args), self.keys.txn().changes().bytes());

@@ -12,7 +12,7 @@
 
 use std::time::Instant;
 
-use nokv_redis_data::router::SpaceKey;
+use nokv_redis_data::unit::SpaceKey;
 
 use super::owners::KEYS_MAX;
 use super::{CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure};
@@ -352,7 +352,8 @@ impl Server {
     }
 
     /// Answers a unit that has had no effect with an error.
-    pub(crate) fn fail(&mut self, client: &ClientRef, unit: &Pending, fail: Fail) {
+    #[doc(hidden)]
+    pub fn fail(&mut self, client: &ClientRef, unit: &Pending, fail: Fail) {
         let mut execution = self.state.execution(&self.keys, client, false);
         self.respond(client, unit, &mut execution, Response::Answer(Err(fail)), std::time::Duration::ZERO);
     }

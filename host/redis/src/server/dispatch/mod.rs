@@ -10,9 +10,8 @@
 //! owners      queues of units per key, so that a slow unit does not starve
 //! publish     effects, statistics and the reply
 //! cleanup     expiry and garbage in the background
-//! mass_expiry many expired keys on a cluster, at their leaders
 //! ```
-//! The routes on a cluster are in [`crate::cluster`].
+//! A [remote store](super::remote) brings its own routes.
 //!
 //! 1. The connection thread does not wait. An attempt that would is abandoned without a trace.
 //! 2. A client has at most one batch of units in flight, and runs nothing else meanwhile. So its units take effect in
@@ -21,14 +20,6 @@
 
 use nokv_redis_data::unit::Multi;
 
-pub(super) use self::inline::is_large;
-pub(crate) use self::inline::{Deferral, Execution, Mode, commit_failure};
-pub(crate) use self::job::Ran;
-pub(crate) use self::owners::Ticket;
-pub(crate) use self::pending::{Pending, declared_keys};
-pub(crate) use self::publish::Response;
-pub use self::scheduler::Work;
-pub(crate) use self::scheduler::{Flight, Scheduler, Task};
 use super::access::{is_of_multi, is_of_web_page};
 use super::client::{ClientRef, Close, ReplyMode};
 use super::exec::Server;
@@ -36,12 +27,21 @@ use crate::commands::{Command, Entry, Flags};
 use crate::executor::Request;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
+use crate::server::remote::Event;
+
+pub(super) use self::inline::is_large;
+pub use self::inline::{Deferral, Execution, Mode, commit_failure};
+pub use self::job::Ran;
+pub use self::owners::Ticket;
+pub use self::pending::{Pending, declared_keys};
+pub use self::publish::Response;
+pub use self::scheduler::Work;
+pub use self::scheduler::{Flight, Scheduler, Task};
 
 mod cleanup;
 mod inline;
 mod job;
 mod local;
-mod mass_expiry;
 mod owners;
 mod pending;
 mod publish;
@@ -50,9 +50,8 @@ mod scheduler;
 /// Approximate memory overhead per queued argument.
 const ARG_OVERHEAD: usize = 32;
 /// A unit that conflicts with other writers this often fails with [`CONTENDED`].
-pub(crate) const TRIES: usize = 100;
-pub(crate) const CONTENDED: Fail =
-    Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
+pub const TRIES: usize = 100;
+pub const CONTENDED: Fail = Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
 
 /// What admission decided.
 pub(super) enum Admitted {
@@ -84,7 +83,7 @@ impl Server {
         };
         let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
         if !self.is_busy_for(client) {
-            self.state.introduce();
+            self.state.notify_remote(Event::RequestEnded);
             client.borrow_mut().answer(&reply);
             self.serve_waiting();
         }
@@ -163,7 +162,7 @@ impl Server {
         self.state.note_error(&line);
         // On a cluster, a write whose outcome is unknown may still commit. It would land on top of the client's next
         // write, so the connection ends with the error.
-        if self.state.others.is_some() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
+        if self.state.remote.is_some() && matches!(fail, Fail::Store(nokv_core::Error::OutcomeUnknown(_))) {
             client.borrow_mut().end(Close::AfterReplies);
         }
         Reply::Error(line.into())

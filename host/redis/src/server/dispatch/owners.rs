@@ -10,7 +10,7 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
 use nokv_core::formats::redis::SPACES;
-use nokv_redis_data::router::SpaceKey;
+use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::Notify;
 
 /// A unit owns at most this many keys.
@@ -29,25 +29,25 @@ type Queues = HashMap<Vec<u8>, VecDeque<Rc<Claim>>>;
 
 /// Per-key ownership queues.
 #[derive(Default)]
-pub(crate) struct Owners {
+pub struct Owners {
     queues: RefCell<[Queues; SPACES]>,
     tickets: Cell<usize>,
 }
 
 /// A unit's position in the queues of its keys. Dropping it leaves them.
-pub(crate) struct Ticket {
+pub struct Ticket {
     owners: Rc<Owners>,
     keys: Vec<SpaceKey>,
     claim: Rc<Claim>,
 }
 
 impl Owners {
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.tickets.get() == 0
     }
 
     /// Joins the queues of the first [`KEYS_MAX`] keys.
-    pub(crate) fn enqueue(self: &Rc<Self>, keys: &[SpaceKey]) -> Ticket {
+    pub fn enqueue(self: &Rc<Self>, keys: &[SpaceKey]) -> Ticket {
         let mut keys = keys[..keys.len().min(KEYS_MAX)].to_vec();
         keys.sort_unstable();
         keys.dedup();
@@ -62,7 +62,7 @@ impl Owners {
     }
 
     /// Returns those of `keys` whose queue begins with a unit other than that of `ticket`.
-    pub(crate) fn owned_by_others<'k>(
+    pub fn owned_by_others<'k>(
         &self,
         keys: impl Iterator<Item = (u8, &'k [u8])>,
         ticket: Option<&Ticket>,
@@ -84,7 +84,7 @@ impl Owners {
 }
 
 impl Ticket {
-    pub(crate) fn is_granted(&self) -> bool {
+    pub fn is_granted(&self) -> bool {
         self.claim.missing.get() == 0
     }
 
@@ -96,14 +96,14 @@ impl Ticket {
     }
 
     /// Waits until the unit owns its keys.
-    pub(crate) async fn granted(&self) {
+    pub async fn granted(&self) {
         while !self.is_granted() {
             self.claim.granted.notified().await;
         }
     }
 
     /// The length of the longest queue of its keys.
-    pub(crate) fn longest_queue(&self) -> usize {
+    pub fn longest_queue(&self) -> usize {
         let queues = self.owners.queues.borrow();
         let queues =
             self.keys.iter().filter_map(|(space, key)| queues[usize::from(*space) % SPACES].get(key));

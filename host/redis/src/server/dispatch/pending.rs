@@ -1,11 +1,10 @@
 //! A unit that has left the inline route: it owns its arguments, and knows what it needs.
 
-use nokv_redis_data::router::SpaceKey;
-use nokv_redis_data::unit::{Audience, Caller, Code, Multi, Unit};
+use nokv_redis_data::unit::{Audience, Caller, Code, Multi, SpaceKey, Unit};
 
 use super::Deferral;
-use crate::cluster::leader::Needs;
 use crate::commands::{Entry, Flags, Keys};
+use crate::executor::leader::Needs;
 use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::server::client::ClientRef;
@@ -20,36 +19,36 @@ const ARG_BYTES: usize = 16;
 const AUDIENCE_BYTES_MAX: usize = 2048;
 
 /// A deferred unit with its routing requirements.
-pub(crate) struct Pending {
-    pub(crate) entry: &'static Entry,
-    pub(crate) unit: Unit,
+pub struct Pending {
+    pub entry: &'static Entry,
+    pub unit: Unit,
     /// The union of the flags of its commands. A script that may write has [`Flags::WRITE`].
-    pub(crate) flags: Flags,
+    pub flags: Flags,
     /// Database and name of its declared and watched keys.
-    pub(crate) keys: Vec<(u8, Vec<u8>)>,
+    pub keys: Vec<(u8, Vec<u8>)>,
     /// The database in which it begins.
-    pub(crate) db: u8,
+    pub db: u8,
     /// The version of a cluster's shared state under which it was admitted.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The size of its arguments.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// It can only run on the connection thread.
-    pub(crate) needs_server: bool,
+    pub needs_server: bool,
     /// No leader can run it.
-    pub(crate) needs_transaction: bool,
+    pub needs_transaction: bool,
     /// A leader can only run it if its region holds the elements of its keys.
-    pub(crate) needs_elements: bool,
+    pub needs_elements: bool,
     /// Its scripts get all subscriptions, however many there are.
     needs_audience: bool,
     /// It may select another database.
-    pub(crate) selects: bool,
+    pub selects: bool,
     /// The client is blocked in it.
-    pub(crate) is_retry: bool,
+    pub is_retry: bool,
     /// The replies of requests that came after it and needed no execution, such as `QUEUED`.
     pub(crate) later_replies: Vec<u8>,
     pub(super) deferral: Deferral,
     /// `maxmemory` was exceeded at its admission.
-    pub(crate) lacks_room: bool,
+    pub lacks_room: bool,
     /// The shared state has changed since its admission.
     is_renewed: bool,
     code: Vec<Code>,
@@ -57,7 +56,7 @@ pub(crate) struct Pending {
 }
 
 impl Pending {
-    pub(crate) fn request<'r>(&'r self, args: &'r [&'r [u8]]) -> Request<'r> {
+    pub fn request<'r>(&'r self, args: &'r [&'r [u8]]) -> Request<'r> {
         Request {
             entry: self.entry,
             args,
@@ -66,17 +65,17 @@ impl Pending {
         }
     }
 
-    pub(crate) const fn writes(&self) -> bool {
+    pub const fn writes(&self) -> bool {
         self.flags.has(Flags::WRITE)
     }
 
     /// Returns whether it runs other commands.
-    pub(crate) const fn is_compound(&self) -> bool {
+    pub const fn is_compound(&self) -> bool {
         self.unit.multi.is_some() || self.flags.has(Flags::SCRIPT)
     }
 
     /// Returns whether the client's next request has to wait for its result before it is even admitted.
-    pub(crate) const fn ends_batch(&self) -> bool {
+    pub const fn ends_batch(&self) -> bool {
         self.needs_server || self.selects || self.may_block()
     }
 
@@ -85,18 +84,18 @@ impl Pending {
     }
 
     /// The scripts and libraries that it calls.
-    pub(crate) fn code(&self) -> &[Code] {
+    pub fn code(&self) -> &[Code] {
         &self.code
     }
 
     /// The size of its arguments and its code.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         self.bytes + self.code.iter().map(|code| code.text.len()).sum::<usize>()
     }
 
     /// Prepares the next attempt of a unit that has asked for state of the server. A script may only have published, so
     /// it gets all subscriptions before it has to run on the connection thread.
-    pub(crate) const fn escalate(&mut self) {
+    pub const fn escalate(&mut self) {
         self.needs_server |= self.needs_audience || !self.flags.has(Flags::SCRIPT);
         (self.needs_audience, self.needs_transaction) = (true, true);
     }
@@ -113,7 +112,7 @@ impl Pending {
     }
 
     /// Replaces its description by one that was made under a newer version of the shared state.
-    pub(crate) fn renew(&mut self, mut new: Self) {
+    pub fn renew(&mut self, mut new: Self) {
         (new.is_renewed, new.later_replies) = (true, std::mem::take(&mut self.later_replies));
         if let Some(key) = self.unit.ready.take() {
             new.wake(&(self.db, key));
@@ -122,19 +121,20 @@ impl Pending {
     }
 
     /// Its declared keys, in the key spaces that their databases have now.
-    pub(crate) fn space_keys<'p>(&'p self, keys: &'p Keyspace) -> impl Iterator<Item = (u8, &'p [u8])> {
+    pub fn space_keys<'p>(&'p self, keys: &'p Keyspace) -> impl Iterator<Item = (u8, &'p [u8])> {
         self.keys.iter().map(|(db, key)| (keys.space(*db), &key[..]))
     }
 }
 
 /// The declared keys of some units.
-pub(crate) fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
+pub fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
     units.iter().flat_map(|unit| unit.space_keys(keys)).map(|(space, key)| (space, key.to_vec())).collect()
 }
 
 impl Server {
     /// Copies a unit, and finds out what it needs.
-    pub(crate) fn defer(
+    #[doc(hidden)]
+    pub fn defer(
         &mut self,
         client: &ClientRef,
         entry: &'static Entry,
@@ -147,7 +147,7 @@ impl Server {
             flags: Flags(0),
             keys: Vec::new(),
             db: client.borrow().db,
-            version: self.state.shared_version(),
+            version: self.state.remote_status.version,
             is_renewed: false,
             bytes: 0,
             needs_server: false,
@@ -189,7 +189,8 @@ impl Server {
     }
 
     /// Repeats the checks of admission whose outcome may have changed while a unit waited.
-    pub(crate) fn readmit(&mut self, client: &ClientRef, pending: &Pending) -> Answer<()> {
+    #[doc(hidden)]
+    pub fn readmit(&mut self, client: &ClientRef, pending: &Pending) -> Answer<()> {
         if pending.is_retry || pending.is_renewed {
             self.state.check_access(client, pending.entry, &borrowed(&pending.unit.args), false)?;
         }
@@ -203,7 +204,8 @@ impl Server {
     }
 
     /// What a worker or leader has to know to run `units`.
-    pub(crate) fn caller(&self, client: &ClientRef, units: &[Pending]) -> Caller {
+    #[doc(hidden)]
+    pub fn caller(&self, client: &ClientRef, units: &[Pending]) -> Caller {
         let (state, client) = (&self.state, client.borrow());
         let mut code: Vec<Code> = Vec::new();
         for new in units.iter().flat_map(|unit| &unit.code) {

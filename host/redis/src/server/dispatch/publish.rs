@@ -2,24 +2,23 @@
 
 use std::time::Duration;
 
-use nokv_redis_data::router::Notification;
-
 use super::{Execution, Pending};
-use crate::cluster::News;
 use crate::commands::{Call, Flags};
 use crate::config::SyncPolicy;
+use crate::executor::batch::Notification;
 use crate::executor::{Journal, Origin, Request, borrowed};
 use crate::fail::Answer;
 use crate::resp::reply::{Protocol, Reply, push_integer};
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
+use crate::server::remote::Event;
 use crate::server::state::State;
 use crate::server::tracking::Changed;
 use crate::store::effects::{Class, Effects, Listeners, Notice};
 use crate::store::keyspace::Keyspace;
 
 /// The answer of a unit that was in flight.
-pub(crate) enum Response {
+pub enum Response {
     Answer(Answer<Reply>),
     /// A reply that a worker or leader has encoded already. An error in it is not counted yet, unless it is a script's.
     Encoded(Vec<u8>),
@@ -102,7 +101,8 @@ impl Server {
     }
 
     /// Concludes a unit that was in flight, and writes its reply.
-    pub(crate) fn respond(
+    #[doc(hidden)]
+    pub fn respond(
         &mut self,
         client: &ClientRef,
         pending: &Pending,
@@ -117,7 +117,8 @@ impl Server {
     }
 
     /// Writes the reply of a concluded unit, and the replies that were ready behind it.
-    pub(crate) fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
+    #[doc(hidden)]
+    pub fn write_response(&mut self, client: &ClientRef, pending: &Pending, response: Response) {
         match response {
             Response::Answer(answer) => {
                 let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
@@ -150,7 +151,8 @@ impl Server {
 
 impl State {
     /// Publishes the effects of a client's transaction, which has committed at `seq`.
-    pub(crate) fn committed(&mut self, keys: &mut Keyspace, client: &ClientRef, seq: u64) {
+    #[doc(hidden)]
+    pub fn committed(&mut self, keys: &mut Keyspace, client: &ClientRef, seq: u64) {
         self.wait_until_durable(client, seq);
         if !self.rewatched.is_empty() {
             self.rewatch(keys.txn().changes(), seq);
@@ -169,7 +171,8 @@ impl State {
     }
 
     /// Passes a commit on to replicas, caching clients, subscribers and blocked clients. `by` is the client that wrote.
-    pub(crate) fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
+    #[doc(hidden)]
+    pub fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
         if self.config.sync == SyncPolicy::Always {
             self.common.committed.set(self.common.committed.get().max(seq));
         }
@@ -179,12 +182,10 @@ impl State {
         self.counters.expired += std::mem::take(&mut effects.expired);
         self.counters.evicted += std::mem::take(&mut effects.evicted);
         self.counters.freed_lazily += std::mem::take(&mut effects.freed_lazily);
-        if self.others.is_some() {
-            self.note_own_commit(effects, seq);
-        }
+        self.notify_remote(Event::Committed(effects, seq));
         if self.tracking.is_on() {
             self.tell_trackers_at(
-                self.others.is_some().then_some(seq),
+                self.remote.is_some().then_some(seq),
                 Changed {
                     by,
                     written: &effects.touched,
@@ -204,17 +205,15 @@ impl State {
             }
         }
         self.wake(std::mem::take(&mut effects.touched));
-        if let Some(others) = self.others.as_mut().filter(|_| !effects.swapped.is_empty()) {
-            others.census.invalidate();
-            others.cluster.tell(News::Swapped);
-        }
+
         for db in std::mem::take(&mut effects.swapped).into_iter().flat_map(|(a, b)| [a, b]) {
             self.common.waiting.note_database_ready(db);
         }
     }
 
     /// Publishes an event or a message that a leader has reported.
-    pub(crate) fn publish_notification(&self, notification: &Notification) {
+    #[doc(hidden)]
+    pub fn publish_notification(&self, notification: &Notification) {
         match notification {
             Notification::Event(name, db, key) => self.notify(name, *db, key),
             Notification::Message(to, channel, message) => drop(self.publish(*to, channel, message)),

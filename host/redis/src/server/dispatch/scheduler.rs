@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use nokv_redis_data::router::{Router, SpaceKey};
+use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 
 use super::Pending;
@@ -16,6 +16,7 @@ use crate::executor::ScriptControl;
 use crate::server::client::{ClientRef, Close};
 use crate::server::connection::Shared;
 use crate::server::exec::Server;
+use crate::server::remote::Event;
 use crate::server::state::State;
 use crate::server::waiting::Expected;
 
@@ -27,18 +28,18 @@ const WORKERS: usize = 128;
 pub type Work = Box<dyn FnOnce() + Send>;
 
 /// The worker pool and the coordination state of deferred units.
-pub(crate) struct Scheduler {
+pub struct Scheduler {
     shared: Weak<Shared>,
-    /// The cluster, if the backend is one.
-    pub(crate) router: Option<Arc<dyn Router>>,
+    /// Units run in a [remote store](crate::server::remote).
+    pub(crate) is_remote: bool,
     /// Runs work on another thread.
     start: Box<dyn Fn(Work)>,
     workers: Semaphore,
     /// Scripts may loop for ever, so they get only half of the pool.
     script_workers: Semaphore,
-    pub(crate) owners: Rc<Owners>,
+    pub owners: Rc<Owners>,
     /// Keys whose blocked clients are being served. On a cluster, readers wait for these too.
-    pub(crate) served: Rc<Owners>,
+    pub served: Rc<Owners>,
     /// Embedded: the commit lock ("turn"). An inline commit needs it only while another unit holds it.
     turn: Semaphore,
     /// A unit is using the turn. One that was only granted it excludes nobody yet, or a queue would never drain.
@@ -46,7 +47,7 @@ pub(crate) struct Scheduler {
     /// Embedded: a worker is committing, and its effects are not published yet.
     pub(crate) is_committing: Cell<bool>,
     /// Signalled when a paused script or `CLIENT PAUSE` may have ended.
-    pub(crate) resumed: Notify,
+    pub resumed: Notify,
     /// The controls of running jobs, by client.
     controls: RefCell<BTreeMap<u64, Arc<ScriptControl>>>,
     slow_scripts: Arc<AtomicUsize>,
@@ -54,22 +55,21 @@ pub(crate) struct Scheduler {
     pub(crate) waking: RefCell<BTreeMap<(u8, Vec<u8>), bool>>,
     pub(crate) is_cleaning: Cell<bool>,
     /// Expired keys that reads have found, for the next cleanup.
-    pub(super) met: RefCell<Vec<SpaceKey>>,
+    pub met: RefCell<Vec<SpaceKey>>,
 }
 
 impl Scheduler {
     /// Gives a server a scheduler, unless its backend can run units only inline.
-    pub(crate) fn install(shared: &Rc<Shared>, start: impl Fn(Work) + 'static) {
+    pub(crate) fn install(shared: &Rc<Shared>, is_remote: bool, start: impl Fn(Work) + 'static) {
         let server = &mut *shared.server.borrow_mut();
         let backend = server.keys.txn().backend().clone();
-        let router = backend.clone().cluster().and_then(|cluster| cluster.router());
-        let has_snapshots = router.is_some() || matches!(backend.snapshot(), Ok(Some(_)));
-        if !has_snapshots || !server.keys.set_blocking(router.is_none()) {
+        let has_snapshots = is_remote || matches!(backend.snapshot(), Ok(Some(_)));
+        if !has_snapshots || !server.keys.set_blocking(!is_remote) {
             return;
         }
         server.state.scheduler = Some(Rc::new(Self {
             shared: Rc::downgrade(shared),
-            router,
+            is_remote,
             start: Box::new(start),
             workers: Semaphore::new(WORKERS),
             script_workers: Semaphore::new(WORKERS / 2),
@@ -88,12 +88,12 @@ impl Scheduler {
     }
 
     /// The context of a task; `None` once the server is gone.
-    pub(crate) fn task(self: &Rc<Self>) -> Option<Task> {
+    pub fn task(self: &Rc<Self>) -> Option<Task> {
         Some(Task { shared: self.shared.upgrade()?, scheduler: self.clone() })
     }
 
     /// Starts a task on the connection thread.
-    pub(crate) fn spawn<F: Future<Output = ()> + 'static>(self: &Rc<Self>, task: impl FnOnce(Task) -> F) {
+    pub fn spawn<F: Future<Output = ()> + 'static>(self: &Rc<Self>, task: impl FnOnce(Task) -> F) {
         if let Some(shared) = self.shared.upgrade() {
             shared.spawn(task(Task { shared: shared.clone(), scheduler: self.clone() }));
         }
@@ -121,7 +121,7 @@ impl Scheduler {
     }
 
     /// Waits for a free worker.
-    pub(crate) async fn worker(&self, runs_script: bool) -> Option<Worker<'_>> {
+    pub async fn worker(&self, runs_script: bool) -> Option<Worker<'_>> {
         let script = if runs_script { Some(self.script_workers.acquire().await.ok()?) } else { None };
         Some(Worker { scheduler: self, _permits: (script, Some(self.workers.acquire().await.ok()?)) })
     }
@@ -137,7 +137,7 @@ impl Scheduler {
     }
 
     /// Registers the control of a client's job, until the guard is dropped.
-    pub(crate) fn control(&self, client: u64, busy_after_ms: u64) -> ControlGuard<'_> {
+    pub fn control(&self, client: u64, busy_after_ms: u64) -> ControlGuard<'_> {
         let control = Arc::new(ScriptControl {
             busy_after: (busy_after_ms > 0).then(|| Duration::from_millis(busy_after_ms)),
             slow_scripts: self.slow_scripts.clone(),
@@ -167,10 +167,10 @@ impl Scheduler {
 }
 
 /// See [`Scheduler::control`].
-pub(crate) struct ControlGuard<'s> {
+pub struct ControlGuard<'s> {
     scheduler: &'s Scheduler,
     client: u64,
-    pub(crate) control: Arc<ScriptControl>,
+    pub control: Arc<ScriptControl>,
 }
 
 impl Drop for ControlGuard<'_> {
@@ -194,14 +194,14 @@ impl Drop for Turn<'_> {
 }
 
 /// A permit for one worker.
-pub(crate) struct Worker<'s> {
+pub struct Worker<'s> {
     scheduler: &'s Scheduler,
     _permits: (Option<SemaphorePermit<'s>>, Option<SemaphorePermit<'s>>),
 }
 
 impl Worker<'_> {
     /// Runs blocking work. `None` if it panicked.
-    pub(crate) async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let (sender, receiver) = oneshot::channel();
         // The server may have stopped meanwhile.
         (self.scheduler.start)(Box::new(move || drop(sender.send(work()))));
@@ -210,7 +210,7 @@ impl Worker<'_> {
 }
 
 /// Marks a client as having units in flight.
-pub(crate) struct Flight {
+pub struct Flight {
     client: ClientRef,
     /// The keys on which the client may be blocked afterwards.
     expected: Expected,
@@ -218,7 +218,7 @@ pub(crate) struct Flight {
 }
 
 impl Flight {
-    pub(crate) fn start(client: &ClientRef, units: &[Pending]) -> Self {
+    pub fn start(client: &ClientRef, units: &[Pending]) -> Self {
         let mut own = client.borrow_mut();
         own.in_flight = true;
         let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
@@ -230,7 +230,7 @@ impl Flight {
     }
 
     /// Without an outcome the client is disconnected, because its replies are missing.
-    pub(crate) fn end(mut self, task: &Task, outcome: Option<()>) {
+    pub fn end(mut self, task: &Task, outcome: Option<()>) {
         self.has_ended = outcome.is_some();
         let (client, server) = (self.client.clone(), &mut *task.server());
         drop(self);
@@ -238,7 +238,7 @@ impl Flight {
         if let Some(instead) = unblocked {
             server.state.stop_waiting(&client, instead);
         }
-        server.state.introduce();
+        server.state.notify_remote(Event::RequestEnded);
         server.serve_waiting();
     }
 }
@@ -257,21 +257,22 @@ impl Drop for Flight {
 
 /// The context of a scheduler task.
 #[derive(Clone)]
-pub(crate) struct Task {
-    shared: Rc<Shared>,
+pub struct Task {
+    pub shared: Rc<Shared>,
     pub(crate) scheduler: Rc<Scheduler>,
 }
 
 impl Task {
     /// The server. It must not be held across an `await`.
-    pub(crate) fn server(&self) -> RefMut<'_, Server> {
+    pub fn server(&self) -> RefMut<'_, Server> {
         self.shared.server.borrow_mut()
     }
 
     /// Runs a client's units in order, and writes their replies. `None` if a worker has failed.
     pub(crate) async fn run(&self, client: &ClientRef, units: Vec<Pending>) -> Option<()> {
-        if let Some(router) = self.scheduler.router.clone() {
-            return self.run_on_cluster(&*router, client, units).await;
+        let remote = self.server().state.routed();
+        if let Some(remote) = remote {
+            return remote.run(client.clone(), units).await;
         }
         for unit in units {
             // Boxed, because a gateway would otherwise allocate this large future for every command.
@@ -281,7 +282,7 @@ impl Task {
     }
 
     /// Waits until no script is paused on the connection thread and, for a writer, until `CLIENT PAUSE` has ended.
-    pub(crate) async fn until_resumed(&self, writes: bool) {
+    pub async fn until_resumed(&self, writes: bool) {
         loop {
             let resumed = self.scheduler.resumed.notified();
             let must_wait = {

@@ -11,10 +11,10 @@ use nokv_core::formats::redis::SPACES;
 use super::Keyspace;
 use super::expiry::{Due, OWN_MAX, Own};
 use crate::fail::Answer;
-use crate::router::SpaceKey;
 use crate::store::backend::{Backend, Table, Unchanged};
 use crate::store::effects::CountChanges;
 use crate::store::txn::Txn;
+use crate::unit::SpaceKey;
 
 /// The state needed to merge a fork back into its parent keyspace.
 #[derive(Default)]

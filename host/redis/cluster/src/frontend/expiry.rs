@@ -1,0 +1,234 @@
+//! Deletes expired keys. If one transaction is not enough, the gateway reads the due keys from the expiry index, and
+//! their regions' leaders delete them, without a transaction.
+//!
+//! 1. Any write command deletes an expired key before it looks at it. The leaders get one that changes no live key, so
+//!    a stale index entry or a second gateway does no harm.
+//! 2. The position of the expiry scan stays. The cleanup transactions that follow delete what the leaders could not,
+//!    such as large collections.
+//! 3. The work is paced, so that clients keep most of their speed.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nokv_core::formats::redis::{expiry_key, split_expiry_key};
+use nokv_redis::fail::Answer;
+use nokv_redis::internal::{Stop, UnitBatch, UnitReport};
+use nokv_redis::resp::reply::Protocol;
+use nokv_redis::server::exec::Server;
+use nokv_redis::store::backend::{Backend, Table};
+use nokv_redis_data::unit::{Audience, Caller, Unit};
+
+use super::{Frontend, Task};
+use crate::services::{Router, Target};
+
+/// The index entries of one scan, and the keys that are deleted between two pauses.
+const SCAN_KEYS: usize = 2048;
+const STEP_KEYS: usize = 256;
+/// Longer keys are left to transactions, so that a step fits one request.
+const KEY_BYTES_MAX: usize = 1024;
+/// A step sends at most this many requests to a region. A leader ends a request at each key that it cannot delete.
+const ROUNDS_MAX: usize = 8;
+/// Each step is followed by a pause of this many times its duration, up to `PAUSE_MS_MAX`.
+const PAUSE_FACTOR: u64 = 3;
+const PAUSE_MS_MAX: u64 = 1000;
+/// There are no pauses while deletion lags behind by more than this, so that the backlog cannot grow for ever.
+const LAG_MS_MAX: u64 = 300_000;
+/// The pause after a failure.
+const RETRY_MS: u64 = 1000;
+
+/// The expiry time and the name of a key.
+type DueKey = (u64, Vec<u8>);
+
+/// Reads the next entries of the expiry index from `from` on that are due at `now_ms`.
+fn due_keys(snapshot: &dyn Backend, space: u8, from: &[u8], now_ms: u64) -> Answer<Vec<DueKey>> {
+    let end = expiry_key(space, now_ms + 1, &[]);
+    let (mut cursor, mut due) = (snapshot.scan_keys(Table::Expiries, from, Some(&end))?, Vec::new());
+    while due.len() < SCAN_KEYS && cursor.advance()? {
+        let (time, key) = split_expiry_key(cursor.key())?;
+        due.push((time, key.to_vec()));
+    }
+    Ok(due)
+}
+
+impl Task {
+    pub(super) async fn clean(&self) {
+        while self.host.has_garbage().await {
+            let began_ms = self.router.now_ms();
+            let mut result = match self.cleanup_snapshot().await {
+                Ok(snapshot) => self.host.clean_once(snapshot).await,
+                Err(fail) => Some(Err(fail)),
+            };
+            let due_ms = self.server().overdue_since();
+            // More keys are due than one transaction deletes.
+            if let (Some(Ok(true)), Some(due_ms)) = (&result, due_ms) {
+                self.pace_expiry(began_ms, due_ms).await;
+                result = self.expire_at_leaders().await.map(|done| done.map(|()| true));
+            }
+            match result {
+                Some(Ok(true)) => {}
+                Some(Err(fail)) => {
+                    self.server().warn_of_cleanup(&fail);
+                    return self.router.sleep(RETRY_MS).await;
+                }
+                // Nothing else is urgent: the next tick goes on, with a larger batch.
+                _ => return,
+            }
+        }
+    }
+
+    async fn cleanup_snapshot(&self) -> Answer<Arc<dyn Backend>> {
+        let keys = self.scheduler.met.borrow().clone();
+        let transaction = self.begin_transaction(keys, self.deadline()).await?;
+        // The cluster may have become a replica; its master then controls expiry.
+        self.load_newer_state().await?;
+        transaction.allow_blocking();
+        Ok(transaction)
+    }
+
+    /// Pauses after a step that began at `began_ms`, and deleted keys that expired at `due_ms`.
+    pub(super) async fn pace_expiry(&self, began_ms: u64, due_ms: u64) {
+        let lag_ms = self.server().clock.unix_ms().saturating_sub(due_ms);
+        if lag_ms <= LAG_MS_MAX {
+            let spent_ms = self.router.now_ms().saturating_sub(began_ms).max(1);
+            self.router.sleep((PAUSE_FACTOR * spent_ms).min(PAUSE_MS_MAX)).await;
+        }
+    }
+
+    /// Has the leaders delete due keys, for as long as there are many and most of them can be deleted there.
+    pub(super) async fn expire_at_leaders(&self) -> Option<Answer<()>> {
+        let now_ms = self.server().clock.unix_ms();
+        let positions = self.server().keys.due_positions(now_ms);
+        for (space, from) in positions {
+            if let Err(fail) = self.expire_space(space, from).await? {
+                return Some(Err(fail));
+            }
+        }
+        Some(Ok(()))
+    }
+
+    async fn expire_space(&self, space: u8, mut from: Vec<u8>) -> Option<Answer<()>> {
+        loop {
+            let mut began_ms = self.router.now_ms();
+            let snapshot = match self.cleanup_snapshot().await {
+                Ok(snapshot) => snapshot,
+                Err(fail) => return Some(Err(fail)),
+            };
+            let now_ms = snapshot.snapshot_ms()?;
+            if from >= expiry_key(space, now_ms + 1, &[]) {
+                return Some(Ok(()));
+            }
+            let scan = move || due_keys(&*snapshot, space, &from, now_ms);
+            let due = match self.scheduler.worker(false).await?.run(scan).await? {
+                Ok(due) => due,
+                Err(fail) => return Some(Err(fail)),
+            };
+            let mut done = 0;
+            for step in due.chunks(STEP_KEYS) {
+                if !may_expire_actively(&self.server()) {
+                    return Some(Ok(()));
+                }
+                done += self.expire_step(space, step).await;
+                self.pace_expiry(began_ms, step[0].0).await;
+                began_ms = self.router.now_ms();
+            }
+            // A failure is reported by the transaction that follows.
+            let Some((time, key)) = due.last().filter(|_| due.len() == SCAN_KEYS && done >= SCAN_KEYS / 2)
+            else {
+                return Some(Ok(()));
+            };
+            from = [&expiry_key(space, *time, key)[..], &[0]].concat();
+        }
+    }
+
+    /// Sends keys to their leaders, all regions at once. Returns the number of keys that the leaders have handled.
+    async fn expire_step(&self, space: u8, due: &[DueKey]) -> usize {
+        let (mut by_region, mut done) = (self.by_region(space, due), 0);
+        for _ in 0..ROUNDS_MAX {
+            let mut requests = Vec::new();
+            for (region, keys) in std::mem::take(&mut by_region) {
+                let deadline_ms = self.router.now_ms() + self.router.timeout_ms();
+                let Some((target, batch)) = expiry_batch(&self.server(), region, space, &keys, deadline_ms)
+                else {
+                    continue;
+                };
+                requests.push((region, batch.caller.db, keys, self.router.evaluate(target, batch)));
+            }
+            for (region, db, mut keys, request) in requests {
+                let report = match request.await {
+                    Ok(report) => report,
+                    Err(error) => {
+                        tracing::debug!(region, %error, "a leader did not delete expired keys");
+                        continue;
+                    }
+                };
+                let count = report.replies.len().min(keys.len());
+                publish_expired(&mut self.server(), db, &keys[..count], &report);
+                let is_declined = !matches!(report.stop, Stop::Resend);
+                keys.drain(..keys.len().min(count + usize::from(is_declined)));
+                by_region.insert(region, keys);
+                done += count;
+            }
+        }
+        done
+    }
+}
+
+impl Frontend {
+    fn by_region<'a>(&self, space: u8, due: &'a [DueKey]) -> BTreeMap<u64, Vec<&'a [u8]>> {
+        let mut by_region = BTreeMap::<u64, Vec<&[u8]>>::new();
+        for (_, key) in due.iter().filter(|(_, key)| key.len() <= KEY_BYTES_MAX) {
+            if let Some(route) = self.router.locate(space, key) {
+                by_region.entry(route.region).or_default().push(key);
+            }
+        }
+        by_region
+    }
+}
+
+fn may_expire_actively(server: &Server) -> bool {
+    server.state.config.active_expire && server.may_expire()
+}
+
+fn expiry_batch<'k>(
+    server: &Server,
+    region: u64,
+    space: u8,
+    keys: &[&'k [u8]],
+    deadline_ms: u64,
+) -> Option<(Target<'k>, UnitBatch<Cow<'static, Unit>>)> {
+    let (key, version) = ((space, *keys.first()?), server.state.remote_status.version);
+    let spaces = server.keys.spaces();
+    let caller = Caller {
+        db: spaces.iter().position(|other| *other == space)? as u8,
+        spaces,
+        protocol: Protocol::V2,
+        settings: server.state.data_settings(),
+        events: server.state.listened(),
+        user: None,
+        code: Vec::new(),
+        audience: Audience::default(),
+    };
+    // No expiry time is less than 0, so the condition never holds.
+    let unit = |key: &&[u8]| Unit {
+        args: [&b"PEXPIREAT"[..], key, b"0", b"XX", b"GT"].map(<[u8]>::to_vec).into(),
+        ..Unit::default()
+    };
+    let batch = UnitBatch {
+        caller,
+        units: keys.iter().map(unit).map(Cow::Owned).collect(),
+        writes: true,
+        reports_writes: false,
+    };
+    Some((Target { region, key, needs_time: true, version, deadline_ms }, batch))
+}
+
+fn publish_expired(server: &mut Server, db: u8, keys: &[&[u8]], report: &UnitReport) {
+    server.state.counters.expired += report.expired;
+    report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
+    // A client that is blocked in XREADGROUP must learn that its stream is gone.
+    if report.expired > 0 && server.state.has_blocked() {
+        server.state.wake(keys.iter().map(|key| (db, key.to_vec())).collect());
+        server.serve_waiting();
+    }
+}

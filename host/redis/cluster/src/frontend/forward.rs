@@ -1,0 +1,188 @@
+//! The leader route: a batch of one client's units goes to the leader of their region in one request, and the gateway
+//! answers from the leader's report.
+
+use std::borrow::Cow;
+use std::time::{Duration, Instant};
+
+use nokv_core::Error;
+use nokv_redis::commands::Flags;
+use nokv_redis::internal::{Pending, Response, Stop, UnitBatch, UnitReport, is_use};
+use nokv_redis::planted::{self, Bug};
+use nokv_redis::resp::reply::Reply;
+use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::exec::Server;
+use nokv_redis_data::unit::{Args, Unit};
+
+use super::route::Next;
+use super::{Frontend, Task};
+use crate::services::{Router, Target};
+
+impl Task {
+    /// Sends the first `count` units, and removes those that have replies.
+    pub(super) async fn forward(
+        &self,
+        client: &ClientRef,
+        (units, count): (&mut Vec<Pending>, usize),
+        region: u64,
+        deadline_ms: u64,
+    ) -> Next {
+        let started = Instant::now();
+        let (target, batch) = batch(&self.server(), client, &units[..count], region, deadline_ms);
+        let result = self.router.evaluate(target, batch).await;
+        let server = &mut *self.server();
+        server.look_at_clock();
+        match result {
+            Ok(report) => {
+                let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
+                if !report.replies.is_empty() || matches!(report.stop, Stop::Blocks(_)) {
+                    client.borrow_mut().deadline_ms = None;
+                }
+                let next =
+                    self.take_report(server, client, (units, count), region, report, started.elapsed());
+                // Others may fill every request, or lock the keys again and again.
+                if is_stuck && self.router.now_ms() >= deadline_ms { Next::Transaction } else { next }
+            }
+            // The shared state has changed.
+            Err(Error::Conflict) if self.router.now_ms() < deadline_ms => Next::Any,
+            Err(Error::OutcomeUnknown(_)) if planted::is(Bug::UnknownOutcomesAreRetried) => Next::Any,
+            Err(error) => {
+                units.drain(..count).for_each(|unit| server.fail(client, &unit, error.clone().into()));
+                Next::Any
+            }
+        }
+    }
+}
+
+/// Returns whether a unit may use the time for more than telling whether keys have expired, as `TTL` and `XPENDING` do.
+fn needs_time(unit: &Pending) -> bool {
+    let reads_only_values = matches!(
+        unit.entry.command.group,
+        "string" | "bitmap" | "hash" | "list" | "set" | "sorted-set" | "geo" | "json" | "bf"
+    );
+    // The other hash commands depend on the time only if fields expire, which the leader detects.
+    unit.writes() || !reads_only_values || matches!(unit.entry.command.name, "httl" | "hpttl")
+}
+
+impl Frontend {
+    /// Publishes the effects of the units that have run, and answers them.
+    fn take_report(
+        &self,
+        server: &mut Server,
+        client: &ClientRef,
+        (units, count): (&mut Vec<Pending>, usize),
+        region: u64,
+        mut report: UnitReport,
+        spent: Duration,
+    ) -> Next {
+        let done = report.replies.len().min(count);
+        let mut execution = server.state.execution(&server.keys, client, false);
+        (execution.session.hits, execution.session.misses) = (report.hits, report.misses);
+        for (name, calls) in report.calls {
+            let entry = server.state.table.by_full_name(&name);
+            execution.journal.calls.extend(entry.map(|entry| (entry, calls)));
+        }
+        execution.journal.errors = report.errors;
+        report.logs.into_iter().for_each(|(level, text)| execution.journal.log(level, text));
+        server.state.counters.at_leaders += done as u64;
+        server.state.counters.expired += report.expired;
+        report.expiries.iter().for_each(|(space, time)| server.keys.expect_expiry(*space, *time));
+
+        client.borrow_mut().is_asking = done > 0;
+        report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
+        let wakes = server.state.has_blocked();
+        for (unit, reply) in units.drain(..done).zip(report.replies) {
+            if wakes && unit.writes() && !unit.is_compound() {
+                report.written.extend(unit.keys.iter().cloned());
+            }
+            self.note_leader(server, client, &unit, region, true);
+            execution.session.selected = report.selected.filter(|_| unit.selects);
+            server.respond(client, &unit, &mut execution, Response::Encoded(reply), spent / done as u32);
+        }
+        server.state.wake(report.written);
+        server.delete_expired(report.met);
+        if done == count || client.borrow().close.is_some() {
+            return Next::Any;
+        }
+        match report.stop {
+            Stop::Resend => Next::Any,
+            Stop::Blocks(wait) => {
+                server.state.counters.at_leaders += u64::from(!units[0].is_retry);
+                execution.session.wait = Some(wait);
+                server.respond(
+                    client,
+                    &units.remove(0),
+                    &mut execution,
+                    Response::Answer(Ok(Reply::None)),
+                    spent,
+                );
+                Next::Any
+            }
+            Stop::NeedsTransaction | Stop::NeedsServer => {
+                self.note_leader(server, client, &units[0], region, false);
+                if matches!(report.stop, Stop::NeedsServer) {
+                    units[0].escalate();
+                }
+                if planted::is(Bug::DeclinedUnitsRunLast) {
+                    units.rotate_left(1);
+                }
+                Next::Transaction
+            }
+        }
+    }
+
+    /// Remembers whether a leader could run a unit, and that it has used its keys.
+    fn note_leader(
+        &self,
+        server: &mut Server,
+        client: &ClientRef,
+        unit: &Pending,
+        region: u64,
+        has_run: bool,
+    ) {
+        self.detours.borrow_mut().note(unit, region, has_run);
+        if !has_run {
+            return;
+        }
+        let used_at = is_use(unit.entry.command, client.borrow().no_touch).then(|| server.clock.unix_ms());
+        for (db, key) in &unit.keys {
+            server.keys.used_elsewhere(server.keys.space(*db), key, used_at, unit.flags.has(Flags::WRITE));
+        }
+    }
+}
+
+fn batch<'u>(
+    server: &Server,
+    client: &ClientRef,
+    units: &'u [Pending],
+    region: u64,
+    deadline_ms: u64,
+) -> (Target<'u>, UnitBatch<Cow<'u, Unit>>) {
+    let first = &units[0];
+    let (db, key) = first.keys.first().map_or((first.db, &[][..]), |(db, key)| (*db, &key[..]));
+    let (key, needs_time) = ((server.keys.space(db), key), units.iter().any(needs_time));
+    let target = Target { region, key, needs_time, version: first.version, deadline_ms };
+    let batch = UnitBatch {
+        caller: server.caller(client, units),
+        units: units.iter().map(|unit| for_leader(server, &unit.unit)).collect(),
+        writes: first.writes(),
+        // A client may block before the batch commits.
+        reports_writes: server.state.has_blocked() || server.state.remote_status.own.blocks,
+    };
+    (target, batch)
+}
+
+/// A unit with the usual names of its commands: the leader does not know `rename-command`.
+fn for_leader<'u>(server: &Server, unit: &'u Unit) -> Cow<'u, Unit> {
+    if server.state.config.renamed.is_empty() {
+        return Cow::Borrowed(unit);
+    }
+    let rename = |args: &mut Args| {
+        if let Some(command) = server.state.table.find(&args[0]) {
+            args[0] = command.name.into();
+        }
+    };
+    let mut unit = unit.clone();
+    rename(&mut unit.args);
+    unit.multi.iter_mut().flat_map(|multi| &mut multi.commands).for_each(rename);
+    Cow::Owned(unit)
+}

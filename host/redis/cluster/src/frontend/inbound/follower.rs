@@ -1,0 +1,345 @@
+//! The task that every gateway runs while the cluster has a master. It watches the lease, and follows the
+//! master when it gets the lease. It gives the lease up with its connection, so a gateway that cannot log in
+//! does not keep others out.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use nokv_core::formats::redis::{Followed, SPACES};
+use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::rdb::start::Progress;
+use nokv_redis::replication::LinkState;
+use nokv_redis::replication::follow::{ACK_EVERY, Ended, READ_BYTES, Wire, handshake, receive};
+use nokv_redis::replication::pause::Pause;
+use nokv_redis::store::effects::Effects;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+use super::role::{OLDER_GATEWAY, check_releases};
+use super::rows::{self, Lease, POLL_MS, Rows, Status, Watch};
+use super::snapshot;
+use super::stream::{self, BATCH_BYTES, Context, Decoder, Unit};
+use crate::frontend::Task;
+use crate::frontend::inbound::role::new_lease;
+use crate::services::{Loader, Releases, Router};
+
+/// See the module.
+pub(in crate::frontend) struct Follower {
+    pub(in crate::frontend) task: Task,
+}
+
+/// Stops a load when its task is dropped.
+struct StopOnDrop(Arc<Progress>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+fn text(fail: &Fail) -> String {
+    fail.line().into_owned()
+}
+
+impl Follower {
+    /// Runs `work` on another thread, with a loader that is fenced by `lease`.
+    pub(super) async fn blocking<T: Send + 'static>(
+        &self,
+        lease: Option<&Lease>,
+        work: impl FnOnce(Arc<dyn Loader>) -> Answer<T> + Send + 'static,
+    ) -> Answer<T> {
+        let loader = self.task.router.loader(lease.map(Lease::fence));
+
+        let done = tokio::task::spawn_blocking(move || work(loader)).await;
+        done.map_err(|error| Fail::text(format!("ERR {error}")))?
+    }
+
+    /// Runs as long as the server.
+    pub(crate) async fn run(self) {
+        let changed = self.task.server().state.replication.changed.clone();
+        loop {
+            let is_replica = self.task.server().state.is_replica();
+            tokio::select! {
+                biased;
+                () = changed.notified() => {}
+                never = self.stand_by(), if is_replica => match never {},
+            }
+        }
+    }
+
+    async fn stand_by(&self) -> Infallible {
+        let (mut watch, mut pause, mut next_try) = (Watch::default(), Pause::NONE, Instant::now());
+        loop {
+            match self.poll(&mut watch, next_try).await {
+                Ok(Some((lease, rows))) => {
+                    let wait = self.hold(lease, rows, &mut pause).await;
+                    next_try = Instant::now() + wait;
+                }
+                Ok(None) => {}
+                Err(fail) => {
+                    let link = &mut self.task.server().state.replication.link;
+                    (link.state, link.failure) = (LinkState::Down, Some(text(&fail)));
+                }
+            }
+            self.task.router.sleep(POLL_MS).await;
+        }
+    }
+
+    /// Reads the rows for `INFO`, and takes the lease if it is free.
+    async fn poll(&self, watch: &mut Watch, next_try: Instant) -> Answer<Option<(Lease, Rows)>> {
+        let seen = self.blocking(None, |loader| rows::look(loader)).await?;
+        self.task.load_newer_state().await?;
+        let is_free = watch.is_free(&seen);
+        let is_own = seen.lease.as_ref().is_some_and(|lease| lease.is_of(&self.task.server().state.run_id));
+        self.show(&seen, seen.lease.as_ref().filter(|_| !is_free));
+        if seen.role.is_none() || !(is_free || is_own) || Instant::now() < next_try {
+            return Ok(None);
+        }
+        match self.task.router.bus().releases() {
+            Releases::Unknown => return Ok(None),
+            releases => check_releases(releases)?,
+        }
+        let lease = new_lease(&self.task.server().state);
+        self.blocking(None, move |loader| Ok(rows::claim(loader, &seen, &lease)?.map(|rows| (lease, rows))))
+            .await
+    }
+
+    /// Shows the cluster's replication in `INFO` and `ROLE`. `lease` is that of a live writer.
+    fn show(&self, rows: &Rows, lease: Option<&Lease>) {
+        let state = &mut self.task.server().state;
+        self.task.follower.replace(lease.map(|lease| lease.address().to_owned()));
+        let of = &mut state.replication;
+        of.link.state = if lease.is_some() { rows.status.link } else { LinkState::Down };
+        of.link.failure.clone_from(&rows.status.failure);
+        if of.link.state == LinkState::Up {
+            of.link.down_since = None;
+        } else {
+            of.link.down_since.get_or_insert_with(Instant::now);
+        }
+        of.is_anchored = rows.position.is_some();
+        if let Some(position) = &rows.position {
+            if of.offset != position.offset || of.link.heard.is_none() {
+                of.link.heard = Some(Instant::now());
+            }
+            of.id = String::from_utf8_lossy(&position.history).into_owned();
+            (of.offset, of.link.read_offset) = (position.offset, position.offset);
+        }
+    }
+
+    /// Follows the master until that fails, and gives up the lease. Returns the pause before this gateway's next try.
+    async fn hold(&self, lease: Lease, mut rows: Rows, pause: &mut Pause) -> Duration {
+        rows.status.link = LinkState::Connecting;
+        self.show(&rows, Some(&lease));
+        let (ended, needs_full_sync) = tokio::select! {
+            Err(ended) = self.follow(&lease, rows) => {
+                let is_rejected = matches!(ended, Ended::Rejected(..));
+                (ended, is_rejected)
+            }
+            (error, is_tainted) = self.renew(&lease) => (Ended::Link(error), is_tainted),
+        };
+        let (wait, error) = {
+            let link = &mut self.task.server().state.replication.link;
+            let copied = link.copied.take().map(|at| at.elapsed());
+            let (wait, error) = match ended {
+                Ended::Rejected(error, up_for) => (pause.after_rejection(up_for), error),
+                Ended::Link(error) => (pause.after(link.state, copied), error),
+            };
+            if link.failure.as_ref() != Some(&error) {
+                tracing::warn!(error, "this gateway has stopped following the cluster's master");
+            }
+            (link.state, link.failure) = (LinkState::Down, Some(error.clone()));
+            (wait, error)
+        };
+        let release =
+            self.blocking(None, move |loader| rows::release(loader, &lease, Some(&error), needs_full_sync));
+        if let Err(fail) = release.await {
+            tracing::warn!(error = %fail.line(), "cannot give up the lease of the follower; it will expire");
+        }
+        wait
+    }
+
+    /// Renews the lease until it is lost. Returns why, and whether others may have changed keys.
+    async fn renew(&self, lease: &Lease) -> (String, bool) {
+        loop {
+            self.task.router.sleep(POLL_MS).await;
+            if self.task.router.bus().releases() == Releases::OlderGateway {
+                return (text(&OLDER_GATEWAY), true);
+            }
+            let (lease, status) = {
+                let link = &self.task.server().state.replication.link;
+                (lease.clone(), Status { link: link.state, failure: link.failure.clone() })
+            };
+            let renewed = self.blocking(None, move |loader| rows::renew(loader, &lease, &status)).await;
+            if matches!(renewed, Ok(false)) {
+                return ("another gateway has taken over".to_owned(), false);
+            }
+            // An outage fails the follower's own commits, too.
+            if let Err(fail) = renewed.and(self.task.load_newer_state().await) {
+                tracing::debug!(error = %fail.line(), "cannot renew the lease of the follower");
+            }
+        }
+    }
+
+    async fn follow(&self, lease: &Lease, rows: Rows) -> Result<Infallible, Ended> {
+        let (host, port) = rows.role.ok_or("the cluster has no master".to_owned())?.master;
+        let (mut wire, full_sync) = handshake(&self.task.host.shared, &host, port).await?;
+        let position = match full_sync {
+            Some((id, offset)) => self.full_sync(lease, &mut wire, &id, offset).await?,
+            None => rows.position.ok_or("the master continues a stream that has no position".to_owned())?,
+        };
+        self.take_stream(lease, &mut wire, position).await
+    }
+
+    async fn full_sync(
+        &self,
+        lease: &Lease,
+        wire: &mut Wire,
+        id: &str,
+        offset: u64,
+    ) -> Result<Followed, String> {
+        let history = id.as_bytes().try_into().map_err(|_| format!("the master's id is invalid: {id}"))?;
+        let dir = {
+            let state = &mut self.task.server().state;
+            (state.replication.link.state, state.replication.link.copied) =
+                (LinkState::Syncing, Some(Instant::now()));
+            state.dir().map_err(|error| error.to_string())?
+        };
+        let file = receive(&self.task.host.shared, wire, &dir, snapshot::unnamed_file).await?;
+        let skips = self.task.server().state.config.skips_unsupported();
+        let stop = StopOnDrop(Arc::default());
+        let (progress, position) = (stop.0.clone(), Followed { offset, db: 0, history });
+        let load = self.blocking(Some(lease), move |loader| {
+            snapshot::replace_all(&loader, &file, position, &progress, skips)
+        });
+        let mut load = std::pin::pin!(load);
+        // Without the master the snapshot is still worth storing: the stream may continue from it.
+        let (loaded, link) = match wire.meanwhile(&mut load).await {
+            Ok(loaded) => (loaded, Ok(())),
+            Err(error) => (load.await, Err(error)),
+        };
+        let position = loaded.map_err(|fail| text(&fail))?;
+        id.clone_into(&mut self.task.server().state.replication.id);
+        let swapped = (0..SPACES as u8).map(|db| (db, db)).collect();
+        self.publish(&position, Effects { swapped, is_flushed: true, ..Effects::default() }, 0).await?;
+        link.map(|()| position)
+    }
+
+    /// Shows a commit to this gateway's clients, and passes its events on.
+    async fn publish(&self, position: &Followed, mut effects: Effects, commit: u64) -> Result<(), String> {
+        self.task.load_newer_state().await.map_err(|fail| text(&fail))?;
+        let server = &mut *self.task.server();
+        server.state.replication.offset = position.offset;
+        server.state.publish_effects(&mut effects, commit, None);
+        server.serve_waiting();
+        Ok(())
+    }
+
+    async fn take_stream(
+        &self,
+        lease: &Lease,
+        wire: &mut Wire,
+        mut position: Followed,
+    ) -> Result<Infallible, Ended> {
+        {
+            let link = &mut self.task.server().state.replication.link;
+            (link.state, link.heard, link.down_since, link.failure) =
+                (LinkState::Up, Some(Instant::now()), None, None);
+        }
+        tracing::info!(offset = position.offset, "this gateway follows the cluster's master");
+        let (up_since, mut heard) = (Instant::now(), Instant::now());
+        let (mut decoder, mut units) = (Decoder::default(), Vec::new());
+        loop {
+            let rejected = |error: String, offset: u64| {
+                Ended::Rejected(
+                    format!("cannot apply the master's stream after offset {offset}: {error}"),
+                    up_since.elapsed(),
+                )
+            };
+            // The read below reports a broken connection, once all that it has brought is applied.
+            let offset = position.offset.to_string();
+            let _ = wire.send(&[b"REPLCONF", b"ACK", offset.as_bytes(), b"FACK", offset.as_bytes()]).await;
+            loop {
+                read_ready(wire);
+                if units.is_empty() {
+                    decoder.skips = self.task.server().state.config.skips_unsupported();
+                    units = decoder
+                        .next_batch(&mut wire.input)
+                        .map_err(|error| rejected(error, position.offset))?;
+                }
+                if !units.is_empty() {
+                    break;
+                }
+                wire.input.reserve(READ_BYTES);
+                match tokio::time::timeout(ACK_EVERY, wire.stream.read_buf(&mut wire.input)).await {
+                    Ok(Ok(0)) => return Err("the master ended the connection".to_owned().into()),
+                    Ok(Ok(_)) => heard = Instant::now(),
+                    Ok(Err(error)) => return Err(error.to_string().into()),
+                    Err(_) if heard.elapsed() > wire.timeout => {
+                        return Err("the master is silent".to_owned().into());
+                    }
+                    Err(_) => break,
+                }
+            }
+            if units.is_empty() {
+                continue;
+            }
+            let (applied, rest) = match self.apply(lease, wire, units, &position).await {
+                Ok(applied) => applied,
+                Err(fail) if stream::is_permanent(&fail) => {
+                    return Err(rejected(text(&fail), position.offset));
+                }
+                Err(fail) => return Err(text(&fail).into()),
+            };
+            (position, units, heard) = (applied.position, rest, Instant::now());
+            self.task.server().state.replication.link.heard = Some(heard);
+            self.publish(&position, applied.effects, applied.commit).await?;
+        }
+    }
+
+    /// Applies a batch, and keeps the connection alive meanwhile. Also returns the units that are left.
+    async fn apply(
+        &self,
+        lease: &Lease,
+        wire: &mut Wire,
+        mut units: Vec<Unit>,
+        from: &Followed,
+    ) -> Answer<(stream::Applied, Vec<Unit>)> {
+        let context = {
+            let state = &self.task.server().state;
+            let history = state.replication.id.as_bytes().try_into().unwrap_or(from.history);
+            Context {
+                from: from.clone(),
+                history,
+                settings: state.data_settings(),
+                listened: state.listened(),
+                skips: state.config.skips_unsupported(),
+            }
+        };
+        let mut work = std::pin::pin!(self.blocking(Some(lease), move |loader| {
+            let applied = stream::apply(&loader, &units, &context)?;
+            units.drain(..applied.units);
+            Ok((applied, units))
+        }));
+        loop {
+            if let Ok(done) = tokio::time::timeout(ACK_EVERY, &mut work).await {
+                return done;
+            }
+            // As for an acknowledgement, the next read reports an error.
+            let _ = wire.stream.write_all(b"\n").await;
+        }
+    }
+}
+
+/// Reads what has arrived, up to a batch.
+fn read_ready(wire: &mut Wire) {
+    if wire.input.is_empty() {
+        wire.input.shrink_to(2 * BATCH_BYTES);
+    }
+    while wire.input.len() < BATCH_BYTES {
+        wire.input.reserve(READ_BYTES);
+        if !matches!(wire.stream.try_read_buf(&mut wire.input), Ok(1..)) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! Adds the keys of a dump to a cluster, while its clients go on. It holds the writer's lease, so there is
+//! one import at a time, and none while the cluster follows a master. It deletes no other keys, so it can be
+//! repeated.
+
+use std::io::Read;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::internal::Peer;
+use nokv_redis::rdb::file::Outcome;
+use nokv_redis::rdb::load::{Expired, Loaded};
+use nokv_redis::replication::new_id;
+use nokv_redis::store::backend::Table;
+
+use super::role::{RELEASES_POLL_MS, RELEASES_WAIT_MS, check_releases};
+use super::rows::{self, Lease, POLL_MS, Status, Watch};
+use super::snapshot;
+use crate::frontend::shared::GUARD;
+use crate::frontend::signals;
+use crate::services::{Loader, Releases, Router};
+
+/// Stores the keys of `input` that have not expired at `now`. `reopen` gives another reader of the same bytes.
+///
+/// # Errors
+/// The cluster has a master, another import or an older gateway; the dump is damaged; the cluster fails. `loaded` says
+/// what was stored.
+pub(crate) fn import<R: Read>(
+    cluster: &Arc<dyn Router>,
+    (input, mut reopen): (impl Read, impl FnMut() -> Answer<R>),
+    now: u64,
+    loaded: &mut Loaded,
+) -> Outcome<()> {
+    let (run_id, plain) = (new_id(), cluster.loader(None));
+    snapshot::check_sizes(reopen()?, &*plain)?;
+    let ahead = Some(reopen()?);
+    // As a member of the message bus it learns of older gateways, and whether it may co-locate rows.
+    cluster.bus().register(&Peer { run_id: run_id.clone(), ..Peer::default() });
+    let _member = LeaveOnDrop(&**cluster);
+    for _ in 0..RELEASES_WAIT_MS / RELEASES_POLL_MS {
+        if check_gateways(&**cluster).is_ok() {
+            break;
+        }
+        pause(cluster, &*plain, RELEASES_POLL_MS);
+    }
+    check_gateways(&**cluster)?;
+    let lease = Lease::new(&run_id, "nokv import");
+    let fenced = cluster.loader(Some(lease.fence()));
+    claim(cluster, &plain, &lease)?;
+
+    let is_done = AtomicBool::new(false);
+    let stored = std::thread::scope(|scope| {
+        scope.spawn(|| renew(cluster, &plain, &lease, &is_done));
+        let _done = SetOnDrop(&is_done);
+        snapshot::store(&fenced, (input, ahead), (now, Expired::LeftOut), loaded, &mut |_| Ok(()))
+    });
+    let announced = if loaded.functions > 0 { announce_functions(&plain) } else { Ok(()) };
+    let released = rows::release(plain, &lease, None, false);
+    if stored.is_err() && matches!(released, Ok(false)) {
+        return Err(Fail::of("ERR REPLICAOF or another import has taken over the cluster").into());
+    }
+    stored?;
+    Ok(announced.and(released).map(drop)?)
+}
+
+struct LeaveOnDrop<'c>(&'c dyn Router);
+
+impl Drop for LeaveOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.drain();
+    }
+}
+
+struct SetOnDrop<'f>(&'f AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// An import stores no role, so older nodes do not matter.
+fn check_gateways(cluster: &dyn Router) -> Answer<()> {
+    match cluster.bus().releases() {
+        Releases::OlderNodes => Ok(()),
+        releases => check_releases(releases),
+    }
+}
+
+/// Waits, and discards the events of the message bus meanwhile.
+fn pause(cluster: &Arc<dyn Router>, loader: &dyn Loader, ms: u64) {
+    let cluster = cluster.clone();
+    loader.wait(Box::pin(async move {
+        let discard = async {
+            loop {
+                signals::dismiss(cluster.bus(), cluster.bus().receive().await.events);
+            }
+        };
+        let _: Option<()> = cluster.within(ms, discard).await;
+    }));
+}
+
+/// Takes the lease. If it has a holder, waits to see whether that is alive.
+fn claim(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease) -> Answer<()> {
+    let (mut watch, first) = (Watch::default(), rows::look(loader.clone())?);
+    let mut seen = first.clone();
+    loop {
+        if seen.role.is_some() {
+            return Err(Fail::of("ERR the cluster follows a master: end that with REPLICAOF NO ONE first"));
+        }
+        if seen.lease.is_some() && !seen.has_lease_of(&first) {
+            return Err(Fail::of("ERR another import into this cluster is running"));
+        }
+        if watch.is_free(&seen) && rows::claim(loader.clone(), &seen, lease)?.is_some() {
+            return Ok(());
+        }
+        pause(cluster, &**loader, POLL_MS);
+        seen = rows::look(loader.clone())?;
+    }
+}
+
+fn renew(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease, is_done: &AtomicBool) {
+    for step in 1_u64.. {
+        pause(cluster, &**loader, RELEASES_POLL_MS);
+        if is_done.load(Ordering::Relaxed) {
+            return;
+        }
+        if step.is_multiple_of(POLL_MS / RELEASES_POLL_MS)
+            && let Err(fail) = rows::renew(loader.clone(), lease, &Status::default())
+        {
+            tracing::debug!(error = %fail.line(), "cannot renew the lease of the import");
+        }
+    }
+}
+
+/// Makes the gateways load the function libraries again.
+fn announce_functions(loader: &Arc<dyn Loader>) -> Answer<()> {
+    let ((), version) = rows::transact(loader.clone(), |txn, _| {
+        txn.set(Table::System, GUARD, Vec::new());
+        Ok(())
+    })?;
+    Ok(loader.announce(version)?)
+}

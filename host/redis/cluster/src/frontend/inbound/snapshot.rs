@@ -1,0 +1,185 @@
+//! Stores a dump in a cluster. All calls block.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use nokv_core::formats::redis::{self, Followed, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES};
+use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::rdb::Element;
+use nokv_redis::rdb::file::{FileReader, Outcome, Record};
+use nokv_redis::rdb::load::{Expired, Loaded, load};
+use nokv_redis::rdb::start::Progress;
+use nokv_redis::replication::load::check_snapshot;
+use nokv_redis::replication::new_id;
+use nokv_redis::store::backend::{Backend, Table};
+use nokv_redis::store::keyspace::Keyspace;
+
+use super::rows::{announce_position, committed};
+use crate::services::Loader;
+
+const BUFFER_BYTES: usize = 256 << 10;
+/// How far names are read ahead: one batch of the load.
+const AHEAD_KEYS: usize = 2048;
+const AHEAD_BYTES: u64 = 1 << 20;
+
+/// Creates a file without a name in `dir`, or else among the system's temporary files. However the sync ends, the
+/// system frees it.
+pub(super) fn unnamed_file(dir: &Path) -> io::Result<File> {
+    let create = |dir: &Path| {
+        let path = dir.join(format!("replica-{}.rdb.tmp", new_id()));
+        let file = File::options().read(true).write(true).create_new(true).open(&path)?;
+        std::fs::remove_file(&path).map(|()| file)
+    };
+    match dir.as_os_str().is_empty() {
+        true => create(&std::env::temp_dir()),
+        false => create(dir).or_else(|error| create(&std::env::temp_dir()).map_err(|_| error)),
+    }
+}
+
+/// One of several readers of a file, all on one thread.
+struct FileCursor<'f> {
+    file: &'f File,
+    offset: u64,
+}
+
+impl Read for FileCursor<'_> {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        self.file.seek(SeekFrom::Start(self.offset))?;
+        let count = self.file.read(to)?;
+        self.offset += count as u64;
+        Ok(count)
+    }
+}
+
+/// Begins a transaction in a new keyspace. Unlike [`Keyspace::open`], this does not disturb other writers.
+pub(super) fn keyspace(backend: Arc<dyn Backend>) -> Answer<Keyspace> {
+    let mut keys = Keyspace::transient(backend, std::array::from_fn(|space| space as u8), 0..0);
+    if let Some(row) = keys.txn().get(Table::System, SYSTEM_SPACES)? {
+        keys.set_spaces(redis::decode_spaces(&row.value)?);
+    }
+    Ok(keys)
+}
+
+/// Removes the elements of the large collections that committed transactions have deleted.
+pub(super) fn sweep(keys: &mut Keyspace) -> Answer<()> {
+    while keys.has_leftovers() {
+        // After a conflict, the same snapshot would conflict again.
+        keys.txn().backend().catch_up();
+        keys.sweep()?;
+    }
+    Ok(())
+}
+
+/// Refuses a dump with a value that is too large for the cluster.
+pub(super) fn check_sizes(input: impl Read, backend: &dyn Backend) -> Outcome<()> {
+    let (mut reader, max) = (FileReader::new(input)?, backend.value_bytes_max().unwrap_or(usize::MAX));
+    while let Some(record) = reader.next_record()? {
+        let Record::Key(key) = record else { continue };
+        reader.value(&key, &mut |element| match element {
+            Element::Expiring(..) if !backend.takes_field_expiry()? => Err(Fail::of(
+                "ERR the dump has hash field expiries, which need cluster version 5 and no gateway of an older release",
+            )),
+            Element::Single(value) | Element::Pair(_, value) | Element::Expiring(_, value, _) | Element::Part(_, value)
+                if key.name.len() + value.len() > max =>
+            {
+                let name = key.name[..key.name.len().min(64)].escape_ascii();
+                let what = format!("key {name} of database {}", key.db);
+                Err(Fail::text(format!("ERR a value exceeds the cluster's limit of {max} bytes ({what})")))
+            }
+            _ => Ok(()),
+        })?;
+    }
+    Ok(())
+}
+
+/// A second reader of a dump. It fetches the keys of each batch in one round, which the load would read one by one.
+struct ReadAhead<R> {
+    reader: Option<FileReader<R>>,
+    /// The end offset, the database and the name of the next keys.
+    names: VecDeque<(u64, u8, Vec<u8>)>,
+}
+
+impl<R: Read> ReadAhead<R> {
+    fn fetch(&mut self, backend: &dyn Backend, spaces: [u8; SPACES], offset: u64) -> Outcome<()> {
+        self.names.retain(|(end, ..)| *end > offset);
+        while let Some(reader) = &mut self.reader
+            && self.names.len() < AHEAD_KEYS
+            && reader.offset() < offset + AHEAD_BYTES
+        {
+            match reader.next_record()? {
+                Some(Record::Key(key)) => {
+                    reader.value(&key, &mut |_| Ok(()))?;
+                    self.names.push_back((reader.offset(), key.db, key.name));
+                }
+                Some(_) => {}
+                None => self.reader = None,
+            }
+        }
+        for of_db in self.names.make_contiguous().chunk_by(|a, b| a.1 == b.1) {
+            let names: Vec<&[u8]> = of_db.iter().map(|(.., name)| &name[..]).collect();
+            backend.prefetch(Table::Keys(spaces[usize::from(of_db[0].1) % SPACES]), &names);
+        }
+        Ok(())
+    }
+}
+
+/// Stores the keys of a dump, as [`load`] does. `ahead` is a second reader of the same bytes.
+pub(super) fn store(
+    loader: &Arc<dyn Loader>,
+    (input, ahead): (impl Read, Option<impl Read>),
+    (now, expired): (u64, Expired),
+    loaded: &mut Loaded,
+    look: &mut dyn FnMut(&Loaded) -> Answer<()>,
+) -> Outcome<()> {
+    let mut keys = keyspace(loader.clone())?;
+    let mut ahead = ReadAhead { reader: ahead.map(FileReader::new).transpose()?, names: VecDeque::new() };
+    let spaces = keys.spaces();
+    load(input, &mut keys, now, expired, loaded, &mut |loaded| {
+        look(loaded)?;
+        ahead.fetch(&**loader, spaces, loaded.bytes).map_err(|trouble| Fail::text(format!("ERR {trouble}")))
+    })?;
+    Ok(sweep(&mut keys)?)
+}
+
+/// Replaces all keys and functions by those of a master's dump, which is at `position`. Returns the stored position.
+pub(super) fn replace_all(
+    loader: &Arc<dyn Loader>,
+    file: &File,
+    position: Followed,
+    progress: &Progress,
+    skips: bool,
+) -> Answer<Followed> {
+    let open = || BufReader::with_capacity(BUFFER_BYTES, FileCursor { file, offset: 0 });
+    let failed = |trouble| Fail::text(format!("cannot load the master's snapshot: {trouble}"));
+    check_snapshot(open(), skips).map_err(Fail::text)?;
+    check_sizes(open(), &**loader).map_err(failed)?;
+    // ORDER: no gateway serves the keys once they are partial.
+    announce_position(loader, None)?;
+    let mut keys = keyspace(loader.clone())?;
+    keys.flush_all();
+    let mut libraries = loader.scan(Table::System, SYSTEM_FUNCTION, None, false)?;
+    while libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION) {
+        keys.txn().delete(Table::System, libraries.key());
+    }
+    drop(libraries);
+    committed(keys.commit())?;
+    let mut loaded = Loaded::default();
+    let mut look = |loaded: &Loaded| {
+        progress.bytes.store(loaded.bytes, Ordering::Relaxed);
+        progress.keys.store(loaded.keys, Ordering::Relaxed);
+        if progress.stop.load(Ordering::Relaxed) {
+            Err(Fail::of("ERR the full sync was cancelled"))
+        } else {
+            Ok(())
+        }
+    };
+    store(loader, (open(), Some(open())), (0, Expired::Kept), &mut loaded, &mut look).map_err(failed)?;
+    let position = Followed { db: loaded.stream_db, ..position };
+    announce_position(loader, Some(&position))?;
+    tracing::info!(keys = loaded.keys, "the master's snapshot is stored in the cluster");
+    Ok(position)
+}

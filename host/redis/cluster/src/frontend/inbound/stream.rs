@@ -1,0 +1,284 @@
+//! Decodes a master's stream, and applies many of its commands in one transaction.
+//!
+//! 1. A batch ends only between the master's transactions, and commits with its position.
+//! 2. Commands run at time 0, when nothing has expired: only the master expires keys.
+//! 3. A batch first runs without blocking, and all rows that it missed are fetched together. So its round
+//!    trips grow with the depth of its reads, not with the number of its commands.
+//! 4. Any error stops the stream before that command or transaction.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use nokv_core::Error;
+use nokv_core::formats::redis::Followed;
+use nokv_redis::acl::User;
+use nokv_redis::commands::args::is;
+use nokv_redis::config::Config;
+use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::internal::{Request, TRIES, borrowed};
+use nokv_redis::replication::apply::shown;
+use nokv_redis::replication::times::absolute;
+use nokv_redis::replication::unsupported::{self, Skipper};
+use nokv_redis::resp::request::{Limits, Parser};
+use nokv_redis::server::client::{Client, ClientRef};
+use nokv_redis::server::exec::now_ms;
+use nokv_redis::server::state::State;
+use nokv_redis::store::backend::Table;
+use nokv_redis::store::effects::{Class, Effects};
+use nokv_redis::store::keyspace::Keyspace;
+use nokv_redis::store::txn::Txn;
+use nokv_redis_data::commands::Settings;
+use nokv_redis_data::unit::Args;
+
+use super::rows::{Rows, announce_position, committed};
+use super::snapshot::{keyspace, sweep};
+use crate::frontend::shared::{GUARD, mark_changes};
+use crate::services::Loader;
+
+/// A batch is closed once it has this many commands or bytes.
+const BATCH_COMMANDS: usize = 2048;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
+/// After this many rounds of fetching, a batch reads what it still misses one by one.
+const FETCHES_MAX: usize = 6;
+
+/// A command or a transaction of the master, and its bytes in the stream.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Unit {
+    commands: Vec<Args>,
+    bytes: u64,
+}
+
+/// Cuts the stream into units.
+#[derive(Default)]
+pub(super) struct Decoder {
+    parser: Parser,
+    open: Unit,
+    in_multi: bool,
+    /// `nokv-skip-unsupported`.
+    pub(super) skips: bool,
+    skipper: Skipper,
+}
+
+impl Decoder {
+    /// Removes the next batch from `input`. It is empty if no unit has arrived completely.
+    pub(super) fn next_batch(&mut self, input: &mut Vec<u8>) -> Result<Vec<Unit>, String> {
+        let (mut units, mut at, mut commands) = (Vec::new(), 0, 0);
+        while units.is_empty() || (commands < BATCH_COMMANDS && at < BATCH_BYTES) {
+            let rest = &input[at..];
+            let len = match self.parser.parse(rest, &Limits::USUAL) {
+                Ok(Some(request)) => request.len,
+                Ok(None) => break,
+                Err(error) if units.is_empty() => return Err(format!("Protocol error: {}", error.0)),
+                // The next call reports it.
+                Err(_) => {
+                    self.parser.clear();
+                    break;
+                }
+            };
+            let args: Vec<&[u8]> = self.parser.args(rest).collect();
+            let args = self.skips.then(|| self.skipper.replacement(&args)).flatten().unwrap_or(args);
+            match args.first() {
+                Some(name) if is(name, "multi") => self.in_multi = true,
+                Some(name) if is(name, "exec") => self.in_multi = false,
+                Some(name) if !is(name, "ping") && !is(name, "replconf") => {
+                    let timed = absolute(&args, now_ms);
+                    self.open
+                        .commands
+                        .push(timed.unwrap_or_else(|| args.iter().map(|arg| arg.to_vec()).collect()));
+                }
+                _ => {}
+            }
+            self.parser.clear();
+            (at, commands) = (at + len, commands + 1);
+            self.open.bytes += len as u64;
+            if !self.in_multi {
+                units.push(std::mem::take(&mut self.open));
+            }
+        }
+        input.drain(..at);
+        Ok(units)
+    }
+}
+
+/// What a batch depends on beside its commands.
+pub(super) struct Context {
+    /// The position that the cluster must have.
+    pub(super) from: Followed,
+    /// The master's replication id, which a partial resync may have changed.
+    pub(super) history: [u8; 40],
+    pub(super) settings: Settings,
+    pub(super) listened: Class,
+    /// `nokv-skip-unsupported`.
+    pub(super) skips: bool,
+}
+
+/// The result of a commit.
+pub(super) struct Applied {
+    /// The number of units, from the first one on.
+    pub(super) units: usize,
+    pub(super) position: Followed,
+    pub(super) effects: Effects,
+    pub(super) commit: u64,
+}
+
+/// Returns whether the same commands would fail again.
+pub(super) const fn is_permanent(fail: &Fail) -> bool {
+    fail.is_of_command() || matches!(fail, Fail::Store(Error::BatchTooLarge { .. }))
+}
+
+/// Applies the first unit, and as many others as it can. It blocks.
+pub(super) fn apply(loader: &Arc<dyn Loader>, mut units: &[Unit], context: &Context) -> Answer<Applied> {
+    let mut conflicts = 0;
+    loop {
+        match attempt(loader, units, context) {
+            // Clients write too: `PFCOUNT` stores its result.
+            Err(Fail::Store(Error::Conflict)) if conflicts < TRIES => conflicts += 1,
+            Err(fail) if units.len() > 1 && is_permanent(&fail) => units = &units[..units.len() / 2],
+            result => return result,
+        }
+    }
+}
+
+fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context) -> Answer<Applied> {
+    let transaction = loader.transaction()?;
+    let fetch = || transaction.clone().fetch_missing().map(|fetch| loader.wait(fetch)).is_some();
+    let (mut keys, rows) = loop {
+        let mut txn = Txn::new(transaction.clone());
+        match (keyspace(transaction.clone()), Rows::read(&mut txn)) {
+            (Ok(keys), Ok(rows)) => break (keys, rows),
+            _ if fetch() => {}
+            (Err(fail), _) | (_, Err(fail)) => return Err(fail),
+        }
+    };
+    if rows.position.as_ref() != Some(&context.from) {
+        return Err(Error::Unavailable("the cluster's position in the stream has changed".to_owned()).into());
+    }
+    let mut runner = Runner::new(context)?;
+    let mut db = runner.run(&mut keys, units, true);
+    for _ in 0..FETCHES_MAX {
+        if db.is_ok() || !fetch() {
+            break;
+        }
+        db = runner.run(&mut keys, units, true);
+    }
+    transaction.allow_blocking();
+    let db = db.or_else(|_| runner.run(&mut keys, units, false))?;
+
+    let offset = context.from.offset + units.iter().map(|unit| unit.bytes).sum::<u64>();
+    let (position, is_flush) = (Followed { offset, db, history: context.history }, keys.effects().is_flushed);
+    // ORDER: a flush goes on after its first commit, and has no position until it ends.
+    rows.set_position(keys.txn(), Some(&position).filter(|_| !is_flush));
+    mark_changes(&mut keys);
+    let commit = committed(keys.commit())?;
+    if is_flush {
+        announce_position(loader, Some(&position))?;
+    } else if keys.txn().changes().has_written(Table::System, GUARD) {
+        loader.announce(commit)?;
+    }
+    let effects = std::mem::take(keys.effects());
+    sweep(&mut keys)?;
+    Ok(Applied { units: units.len(), position, effects, commit })
+}
+
+/// A server of its own for one batch, because a master also sends server commands, such as `SWAPDB` and `FUNCTION`.
+struct Runner<'c> {
+    state: State,
+    client: ClientRef,
+    context: &'c Context,
+}
+
+impl<'c> Runner<'c> {
+    fn new(context: &'c Context) -> Answer<Self> {
+        let state = State::new(Config { busy_after_ms: 0, ..Config::default() }).map_err(Fail::text)?;
+        let mut client = Client::new(0, "master".to_owned(), String::new(), state.common.clone());
+        (client.user, client.is_master) = (Some(Rc::new(User::everything("master"))), true);
+        client.db = context.from.db;
+        Ok(Self { state, client: ClientRef::new(client.into()), context })
+    }
+
+    /// Runs the units from the start of the transaction, and returns the selected database. A trial goes on
+    /// after errors to find all missing rows, and leaves out the commands that change the server's state.
+    fn run(&mut self, keys: &mut Keyspace, units: &[Unit], is_trial: bool) -> Answer<u8> {
+        keys.begin(0);
+        (keys.effects().listened, keys.effects().is_watched) = (self.context.listened, true);
+        // Clients of any gateway may watch keys.
+        keys.txn().leave_traces(true);
+        let (table, commands) = (self.state.table, units.iter().flat_map(|unit| &unit.commands));
+        if !is_trial && commands.clone().any(|args| is(&args[0], "function") || is(&args[0], "fcall")) {
+            self.state.scripts.libraries.restore(keys.txn().backend().as_ref())?;
+        }
+        let mut execution = self.state.execution(keys, &self.client, false);
+        execution.session.settings = self.context.settings;
+        let skips = self.context.skips;
+        self.state.execute(keys, &self.client, &mut execution, false, |executor| {
+            let mut missed = None;
+            for args in commands.map(borrowed) {
+                let result =
+                    table.resolve(&args).and_then(|entry| match is_trial && table.data(entry).is_none() {
+                        true => Err(nokv_redis::internal::WOULD_BLOCK),
+                        false => executor.execute(Request::command(entry, &args)),
+                    });
+                let result =
+                    result.or_else(|fail| match unsupported::after_failure(&args, &fail).filter(|_| skips) {
+                        Some(instead) => {
+                            executor.execute(Request::command(table.resolve(&instead)?, &instead))
+                        }
+                        None => Err(unsupported::refusal(&args).unwrap_or(fail)),
+                    });
+                match result {
+                    Ok(_) => {}
+                    Err(fail) if is_trial => missed = Some(fail),
+                    Err(fail) if fail.is_of_command() => {
+                        return Err(Fail::text(format!("{} (in {})", fail.line(), shown(&args))));
+                    }
+                    Err(fail) => return Err(fail),
+                }
+            }
+            missed.map_or(Ok(executor.db), Err)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nokv_redis::replication::replicas::push_command;
+
+    fn stream(lines: &[&str]) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        lines.iter().for_each(|line| {
+            push_command(&mut bytes, &line.split_whitespace().map(Vec::from).collect::<Args>())
+        });
+        bytes
+    }
+
+    #[test]
+    fn units_are_the_same_wherever_the_stream_is_cut() {
+        let parts =
+            [&["PING"][..], &["SET a 1"], &["MULTI", "SELECT 2", "INCR b", "EXEC"], &["REPLCONF GETACK *"]];
+        let bytes = stream(&parts.concat());
+        for cut in 0..bytes.len() {
+            let (mut decoder, mut input) = (Decoder::default(), bytes[..cut].to_vec());
+            let mut units = decoder.next_batch(&mut input).expect("units");
+            input.extend(&bytes[cut..]);
+            units.extend(decoder.next_batch(&mut input).expect("units"));
+            let shapes: Vec<_> =
+                units.iter().map(|unit| (unit.commands.len(), unit.bytes as usize)).collect();
+            let expected: Vec<_> =
+                [0, 1, 2, 0].into_iter().zip(parts.map(|part| stream(part).len())).collect();
+            assert_eq!((shapes, input.len()), (expected, 0), "{cut}");
+        }
+    }
+
+    #[test]
+    fn a_batch_is_bounded_but_never_cuts_a_transaction() {
+        let many = vec!["INCR a"; BATCH_COMMANDS + 1];
+        let mut input = stream(&[&["MULTI"][..], &many, &["EXEC"], &many].concat());
+        input.extend(b"*1\r\n:");
+        input.extend(b"1\r\n");
+        let mut decoder = Decoder::default();
+        let mut next = || decoder.next_batch(&mut input).map(|units| (units.len(), units[0].commands.len()));
+        assert_eq!([next(), next(), next()], [(1, many.len()), (BATCH_COMMANDS, 1), (1, 1)].map(Ok));
+        assert!(next().is_err());
+    }
+}

@@ -1,0 +1,158 @@
+//! Messaging between the gateways of a cluster: member info, Pub/Sub and wake-ups.
+//!
+//! 1. Bus events only reduce the latency of wake-ups, swaps and expiry. The store is authoritative and is
+//!    also polled, because a gateway may crash between a commit and its event.
+//! 2. A gateway expires the keys whose TTL it set, and any others that it finds meanwhile. When a gateway
+//!    leaves, all others rescan.
+//! 3. A gateway without requests or blocked clients reads the store once per [`EXPIRY_POLL_MS`].
+
+use std::cell::Cell;
+use std::net::IpAddr;
+
+use nokv_core::formats::redis::SPACES;
+use nokv_redis::fail::Answer;
+use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::State;
+use nokv_redis::store::effects::Class;
+
+use super::{Frontend, Task};
+use crate::messages::{BusEvent, BusUpdate};
+
+/// Polling intervals for the keys of blocked clients, with and without a working message bus.
+const BLOCKED_POLL_MS: u64 = 1000;
+const BLOCKED_POLL_WITHOUT_BUS_MS: u64 = 90;
+/// Keys of blocked clients that are read at a time.
+const BLOCKED_POLL_KEYS: usize = 32;
+/// The interval between scans for expiries set by any gateway.
+const EXPIRY_POLL_MS: u64 = 60_000;
+
+/// A gateway as a member of the message bus.
+pub(super) struct Members {
+    /// The first address that the server listens on; empty if that is a wildcard.
+    host: String,
+    /// When the cluster last answered.
+    contact_ms: Cell<u64>,
+    /// When blocked keys and expiries were last polled. `None` forces a poll.
+    blocked_polled: Cell<Option<u64>>,
+    expiries_polled: Cell<Option<u64>>,
+}
+
+impl Members {
+    pub(super) fn new(bound: Option<IpAddr>, now_ms: u64) -> Self {
+        Self {
+            host: bound.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()).unwrap_or_default(),
+            contact_ms: now_ms.into(),
+            blocked_polled: Some(now_ms).into(),
+            expiries_polled: Some(now_ms).into(),
+        }
+    }
+}
+
+/// Returns whether the interval has elapsed, and restarts it if so.
+fn is_due(last: &Cell<Option<u64>>, now_ms: u64, every_ms: u64) -> bool {
+    let is_due = last.get().is_none_or(|last| now_ms - last >= every_ms);
+    if is_due {
+        last.set(Some(now_ms));
+    }
+    is_due
+}
+
+impl Task {
+    /// Joins the message bus and spawns its receiver. Waits for the member list until `timeout` completes, then
+    /// loads the shared state, which is required before serving clients.
+    pub(super) async fn join(&self, timeout: impl Future<Output = ()>) -> Answer<()> {
+        self.register(&mut self.server().state);
+        tokio::select! {
+            biased;
+            update = self.router.bus().receive() => self.receive(&mut self.server(), update),
+            () = timeout => {}
+        }
+        self.clone().load_shared_state().await?;
+        self.spawn(|task| async move {
+            loop {
+                let update = task.router.bus().receive().await;
+                task.receive(&mut task.server(), update);
+                // Let subscriber connections flush their messages.
+                tokio::task::yield_now().await;
+            }
+        });
+        Ok(())
+    }
+}
+
+impl Frontend {
+    /// Publishes this gateway's member info if it has changed.
+    pub(super) fn register(&self, state: &mut State) {
+        let events = if self.shared.borrow().follows_events { Class::default() } else { state.config.notify };
+        if state.update_own_peer(&self.members.host, events) {
+            self.router.bus().register(&state.remote_status.own);
+            // Poll now: other gateways report no writes until they receive this member info.
+            self.members.blocked_polled.set(None);
+        }
+    }
+
+    /// For how long the cluster has not answered.
+    pub(super) fn silence_ms(&self) -> u64 {
+        self.router.now_ms().saturating_sub(self.members.contact_ms.get())
+    }
+
+    /// Records that the cluster has answered.
+    pub(super) fn note_contact(&self) {
+        self.members.contact_ms.set(self.router.now_ms());
+    }
+
+    fn receive(&self, server: &mut Server, BusUpdate { peers, events }: BusUpdate) {
+        if peers.is_some() {
+            self.note_contact();
+            if server.state.remote_status.peers.is_none() {
+                self.shared.borrow_mut().invalidate();
+            }
+        }
+        if server.state.set_peers(peers) {
+            // The gateway that left may have died between a change and its event.
+            self.members.expiries_polled.set(None);
+            self.shared.borrow_mut().invalidate();
+        }
+        let mut written = Vec::new();
+        for event in events {
+            match event {
+                BusEvent::Signal(signal) => self.handle_signal(server, &signal),
+                BusEvent::Message(to, channel, message) => drop(server.state.deliver(to, &channel, &message)),
+                BusEvent::Written(db, key) => written.push((db, key)),
+                BusEvent::StateChanged => {
+                    self.members.blocked_polled.set(None);
+                    self.shared.borrow_mut().invalidate();
+                    self.census.borrow_mut().invalidate();
+                }
+            }
+        }
+        if !written.is_empty() && !server.state.common.waiting.is_empty() {
+            written.sort();
+            written.dedup();
+            server.state.common.waiting.note_ready(written);
+            server.look_at_clock();
+            server.serve_waiting();
+        }
+        self.poll_shared_state(&server.state);
+    }
+
+    /// Polls the store for changes whose events may have been lost.
+    pub(super) fn poll_store(&self, Server { keys, state, .. }: &mut Server) {
+        let now_ms = self.router.now_ms();
+        self.router.release_snapshot();
+        for (space, time) in self.router.take_new_expiries() {
+            keys.expect_expiry(space, time);
+        }
+        if is_due(&self.members.expiries_polled, now_ms, EXPIRY_POLL_MS) {
+            if state.config.active_expire {
+                self.router.recover_expiries();
+            }
+            (0..SPACES as u8).for_each(|space| keys.expect_expiry(space, 0));
+        }
+        let every_ms =
+            if state.remote_status.peers.is_some() { BLOCKED_POLL_MS } else { BLOCKED_POLL_WITHOUT_BUS_MS };
+        if !state.common.waiting.is_empty() && is_due(&self.members.blocked_polled, now_ms, every_ms) {
+            state.common.waiting.note_some_ready(BLOCKED_POLL_KEYS);
+        }
+    }
+}

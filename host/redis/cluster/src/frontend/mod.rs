@@ -1,0 +1,273 @@
+//! The part of a gateway that runs on the Redis server's connection thread, as its [`Remote`].
+//!
+//! ```text
+//! route        chooses the route of each unit
+//!   forward      sends units to the leader of their keys, and answers from its report
+//!   transaction  runs units in the gateway, at a snapshot
+//! shared       the state that all gateways share
+//! members      messages, events and wake-ups between gateways
+//! inbound      REPLICAOF and import into a cluster
+//! signals      messages between gateways for the next two
+//! memory       `maxmemory`
+//! tracking     `CLIENT TRACKING`
+//! census       numbers of keys
+//! expiry       deletes expired keys
+//! ```
+//! Each part has a cell of its own. None may be borrowed across an `await`, or across a call of the server that
+//! publishes effects or runs commands, because those call the frontend again.
+
+use std::cell::{RefCell, RefMut};
+use std::io::Read;
+use std::net::IpAddr;
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use nokv_redis::acl::User;
+use nokv_redis::commands::{Call, Entry};
+use nokv_redis::config::Config;
+use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::internal::{
+    self, Change, Connector, Event, Later, Pending, Remote, Scheduler, Scoped, Shared, Statistics,
+};
+use nokv_redis::rdb::file::Outcome;
+use nokv_redis::rdb::load::Loaded;
+use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::State;
+use nokv_redis::store::effects::Listeners;
+
+use self::inbound::follower::Follower;
+use self::inbound::role;
+use crate::messages::BusEvent;
+use crate::services::Router;
+
+mod census;
+mod expiry;
+mod forward;
+mod inbound;
+mod members;
+mod memory;
+mod refresh;
+mod route;
+mod shared;
+mod signals;
+mod tracking;
+mod transaction;
+
+pub(crate) use self::inbound::check_complete;
+
+const STOPPED: Fail = Fail::Store(nokv_core::Error::Closed);
+
+/// See the module. The server owns it.
+struct Frontend {
+    this: Weak<Self>,
+    router: Arc<dyn Router>,
+    scheduler: Rc<Scheduler>,
+    members: members::Members,
+    shared: RefCell<shared::SharedState>,
+    detours: RefCell<route::Detours>,
+    census: RefCell<census::Census>,
+    memory: RefCell<memory::Memory>,
+    /// Set while clients track keys.
+    change_log: RefCell<Option<tracking::ChangeLog>>,
+    /// The address of the gateway that follows the cluster's master.
+    follower: RefCell<Option<String>>,
+}
+
+/// The context of a task: the frontend and its server.
+#[derive(Clone)]
+struct Task {
+    frontend: Rc<Frontend>,
+    host: internal::Task,
+}
+
+impl Deref for Task {
+    type Target = Frontend;
+
+    fn deref(&self) -> &Frontend {
+        &self.frontend
+    }
+}
+
+impl Task {
+    /// The server. It must not be held across an `await`.
+    fn server(&self) -> RefMut<'_, Server> {
+        self.host.server()
+    }
+}
+
+impl Frontend {
+    /// `None` once the server is gone.
+    fn task(&self) -> Option<Task> {
+        Some(Task { frontend: self.this.upgrade()?, host: self.scheduler.task()? })
+    }
+
+    /// Starts a task on the connection thread.
+    fn spawn<F: Future<Output = ()> + 'static>(&self, work: impl FnOnce(Task) -> F) {
+        if let Some(frontend) = self.this.upgrade() {
+            self.scheduler.spawn(|host| work(Task { frontend, host }));
+        }
+    }
+
+    /// The deadline of work that starts now.
+    fn deadline(&self) -> u64 {
+        self.router.now_ms() + self.router.timeout_ms()
+    }
+}
+
+impl dyn Router {
+    /// Waits for `work` for at most `ms` milliseconds.
+    async fn within<T>(&self, ms: u64, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            result = work => Some(result),
+            () = async { self.sleep(ms).await } => None,
+        }
+    }
+}
+
+struct Unattached(Arc<dyn Router>);
+
+pub(crate) fn connector(router: Arc<dyn Router>) -> Box<dyn Connector> {
+    Box::new(Unattached(router))
+}
+
+impl Connector for Unattached {
+    fn attach<'a>(
+        &'a self,
+        server: Rc<Shared>,
+        bound: Option<IpAddr>,
+        timeout: Scoped<'a, ()>,
+    ) -> Scoped<'a, Answer<()>> {
+        let state = &mut server.server.borrow_mut().state;
+        let task = state.scheduler.clone().and_then(|scheduler| {
+            let frontend = Rc::new_cyclic(|this| Frontend {
+                this: this.clone(),
+                router: self.0.clone(),
+                scheduler,
+                members: members::Members::new(bound, self.0.now_ms()),
+                shared: shared::SharedState::new(state).into(),
+                detours: RefCell::default(),
+                census: RefCell::default(),
+                memory: RefCell::default(),
+                change_log: RefCell::default(),
+                follower: RefCell::default(),
+            });
+            state.remote = Some(frontend.clone());
+            frontend.task()
+        });
+        Box::pin(async { task.ok_or(STOPPED)?.join(timeout).await })
+    }
+
+    fn import(
+        &self,
+        input: &mut dyn Read,
+        reopen: &dyn Fn() -> Answer<Box<dyn Read>>,
+        now: u64,
+        loaded: &mut Loaded,
+    ) -> Outcome<()> {
+        inbound::import::import(&self.0, (input, reopen), now, loaded)
+    }
+}
+
+impl Remote for Frontend {
+    fn is_local(&self, state: &State, entry: &Entry, args: &[&[u8]]) -> bool {
+        self.needs_no_round(state, entry, args)
+    }
+
+    fn run(&self, client: ClientRef, units: Vec<Pending>) -> Later<Option<()>> {
+        let task = self.task();
+        Box::pin(async move { task?.run_units(&client, units).await })
+    }
+
+    fn change(&self, call: &mut Call<'_>, change: Change<'_>) -> Answer<()> {
+        let shared = &mut *self.shared.borrow_mut();
+        match change {
+            Change::Begin => shared.stage(call)?,
+            Change::CheckUser(user) => shared.check_user(user)?,
+            Change::PutUser(user) => shared.store_user(call, user),
+            Change::DeleteUser(name) => shared.delete_user(call, name),
+            Change::LoadUsers(file, invalid) => shared.load_users(call, file)?.map_err(invalid)?,
+            Change::SaveUsers => shared.adopt_saved_users(call)?,
+            Change::Setting(setting) => shared.store_setting(call, setting),
+            Change::Password(user, old) => shared.store_password(call, user, old),
+            Change::PutScript(text) => shared::store_script(call, text),
+            Change::FlushScripts => shared.delete_scripts(call)?,
+            Change::Follow(master, is_followed) => {
+                *is_followed = role::follow(call, master, self.router.bus().releases())?
+            }
+            Change::Promote { is_forced } => role::stop(call, is_forced)?,
+        }
+        Ok(())
+    }
+
+    fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]) {
+        self.router.bus().publish(BusEvent::Message(to, channel.to_vec(), message.to_vec()));
+    }
+
+    fn notify(&self, state: &mut State, event: Event<'_>) {
+        match event {
+            Event::Connected(client) => self.synchronize_for(client, true),
+            Event::Refused(client) => self.synchronize_for(client, false),
+            Event::RequestEnded => self.register(state),
+            Event::Abandoned => self.shared.borrow_mut().unstage(state),
+            Event::TrackingStarted => self.start_feed(),
+            Event::Committed(effects, commit) => {
+                self.note_own_commit(effects, commit);
+                if !effects.swapped.is_empty() {
+                    self.census.borrow_mut().invalidate();
+                    self.router.bus().publish(BusEvent::StateChanged);
+                }
+            }
+            Event::Written(keys) => keys
+                .iter()
+                .for_each(|(db, key)| self.router.bus().publish(BusEvent::Written(*db, key.clone()))),
+        }
+    }
+
+    fn tick(&self, server: &mut Server) {
+        self.poll_shared_state(&server.state);
+        self.maintain_evictor(server);
+        if !server.is_busy() {
+            self.poll_store(server);
+        }
+    }
+
+    fn clean_up(&self) -> Later<()> {
+        let task = self.task();
+        Box::pin(async {
+            if let Some(task) = task {
+                task.clean().await;
+            }
+        })
+    }
+
+    fn follow(&self, master: Option<(String, u16)>) -> Later<Answer<Later<()>>> {
+        let task = self.task();
+        Box::pin(async {
+            let follower = Follower { task: task.ok_or(STOPPED)? };
+            if let Some(master) = master {
+                follower.apply_setting(master).await?;
+            }
+            Ok(Box::pin(follower.run()) as _)
+        })
+    }
+
+    fn own_configuration(&self, state: &State) -> Option<(Config, Vec<Rc<User>>)> {
+        Some(self.shared.borrow().own_configuration(state))
+    }
+
+    fn statistics(&self) -> Statistics {
+        Statistics {
+            keys: self.census.borrow().counts,
+            data_bytes: self.cluster_size(),
+            follower: self.follower.borrow().clone(),
+            silence_ms: self.silence_ms(),
+        }
+    }
+
+    fn close(&self) {
+        self.router.drain();
+    }
+}

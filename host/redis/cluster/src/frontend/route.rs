@@ -1,0 +1,395 @@
+//! Chooses the route of each unit on a cluster, and runs a client's units in order.
+//!
+//! | units | route | rounds |
+//! |---|---|---|
+//! | their declared keys lie in one region | [leader](super::forward) | timestamp, leader |
+//! | several regions, key scans, server commands, or declined by a leader | [transaction] | timestamp, reads, commit |
+//! | a pipeline of single commands that jumps between regions | one transaction for up to [`SHARED_MAX`] | as above |
+//! | `INFO`, `TIME` and others that show the cluster's state | inline, after a short wait for fresh state | timestamp |
+//!
+//! For reads of a rarely written region, the timestamp and leader rounds run concurrently.
+//!
+//! [transaction]: super::transaction
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use nokv_redis::commands::info::{shows_keyspace, shows_memory};
+use nokv_redis::commands::{Entry, Flags};
+use nokv_redis::fail::Answer;
+use nokv_redis::internal::{Mode, Pending, Response, borrowed, declared_keys};
+use nokv_redis::scripts::run::Source;
+use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::exec::Server;
+use nokv_redis::server::state::State;
+
+use super::{Frontend, Task};
+use crate::frontend::shared::renew;
+use crate::services::Router;
+
+/// The limits of a batch for a leader.
+const BATCH_MAX: usize = 128;
+const BATCH_BYTES_MAX: usize = 256 << 10;
+/// The limits of a transaction that several commands of a pipeline share.
+pub(super) const SHARED_MAX: usize = 128;
+pub(super) const SHARED_BYTES_MAX: usize = 64 << 10;
+/// A run of this many commands for one leader is cheaper than its share of a transaction.
+const RUN_MIN: usize = 32;
+/// After contention, a connection sends this many units without sharing a transaction. Leaders run commands
+/// on a hot key back to back, while transactions would take turns for several rounds each.
+pub(super) const UNSHARED: usize = 512;
+/// How long a unit waits for other units of this gateway that own its keys. Their region may be down.
+pub(super) const OWNER_WAIT_MS: u64 = 250;
+/// How long a command that shows the cluster's state waits for it to be fresh.
+pub(super) const FRESH_WAIT_MS: u64 = 200;
+/// A unit whose deadline has passed while earlier units of its client failed still gets this long.
+const GRACE_MS: u64 = 100;
+
+/// What the previous attempt has found out about the next unit.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Next {
+    /// Nothing: route it by its keys.
+    Any,
+    Transaction,
+}
+
+enum Route {
+    Leader { region: u64, count: usize },
+    Transaction { count: usize },
+}
+
+/// Scripts that leaders keep declining, by a hash of the script and the region: the number of declines in a row.
+#[derive(Default)]
+pub(crate) struct Detours(BTreeMap<(u64, u64), u32>);
+
+impl Detours {
+    const SCRIPTS_MAX: usize = 1024;
+    /// After this many declines in a row, only every [`Detours::PROBE_EVERY`]th call goes to the leader.
+    const DECLINES_MAX: u32 = 4;
+    const PROBE_EVERY: u32 = 16;
+
+    fn id(unit: &Pending, region: u64) -> Option<(u64, u64)> {
+        use std::hash::{DefaultHasher, Hasher};
+        let script = unit.unit.args.get(1).filter(|_| unit.entry.command.flags.has(Flags::SCRIPT))?;
+        let mut hasher = DefaultHasher::new();
+        hasher.write(script);
+        Some((hasher.finish(), region))
+    }
+
+    /// Records whether a leader has run a unit.
+    pub(super) fn note(&mut self, unit: &Pending, region: u64, has_run: bool) {
+        let Some(id) = (!has_run || !self.0.is_empty()).then(|| Self::id(unit, region)).flatten() else {
+            return;
+        };
+        if has_run {
+            self.0.remove(&id);
+            return;
+        }
+        if self.0.len() >= Self::SCRIPTS_MAX {
+            self.0.pop_first();
+        }
+        let declines = self.0.entry(id).or_default();
+        *declines = declines.wrapping_add(1);
+    }
+
+    fn skips(&mut self, unit: &Pending, region: u64) -> bool {
+        let id = (!self.0.is_empty()).then(|| Self::id(unit, region)).flatten();
+        let Some(declines) = id.and_then(|id| self.0.get_mut(&id)) else { return false };
+        let skips = *declines >= Self::DECLINES_MAX && !declines.is_multiple_of(Self::PROBE_EVERY);
+        *declines = declines.wrapping_add(skips.into());
+        skips
+    }
+}
+
+impl Task {
+    /// Every command allocates and moves this future, so the large futures of the rare steps are boxed.
+    pub(crate) async fn run_units(&self, client: &ClientRef, mut units: Vec<Pending>) -> Option<()> {
+        let mut next = Next::Any;
+        // Whether the shared state has all changes from before these units arrived, once that was asked.
+        let mut is_current = None;
+        // The number of units left, and when the grace period of the first one ends.
+        let mut grace = (0, 0);
+        let mut is_full = false;
+        while !units.is_empty() && client.borrow().close.is_none() {
+            if needs_no_transaction(&units[0]) {
+                Box::pin(self.run_when_fresh(client, units.remove(0))).await;
+                continue;
+            }
+            if units[0].needs_server && nokv_redis::replication::is_replicaof(units[0].entry.command) {
+                Box::pin(self.prepare_replicaof(&units[0])).await;
+            }
+            let now_ms = self.router.now_ms();
+            let deadline_ms =
+                *client.borrow_mut().deadline_ms.get_or_insert(now_ms + self.router.timeout_ms());
+            if grace.0 != units.len() {
+                grace = (units.len(), now_ms + GRACE_MS);
+            }
+            let deadline_ms = deadline_ms.max(grace.1);
+            // Such a script may need no row, and then nothing else would check the version.
+            let tries_inline = next == Next::Any && self.is_keyless_script(&units[0]);
+            if tries_inline && is_current.is_none() {
+                is_current = Some(Box::pin(self.update_shared_state(FRESH_WAIT_MS)).await);
+            }
+            // A script is named by its text, but a function may have been loaded, replaced or deleted elsewhere. So if
+            // the cluster is slow, a function takes a route that checks the version.
+            let tries_inline = tries_inline
+                && (is_current == Some(true) || Source::of(units[0].entry.command) != Source::Function);
+            match self.prepare(client, &mut units, deadline_ms).await {
+                Ok(true) => {}
+                Ok(false) => continue,
+                Err(fail) => {
+                    self.server().fail(client, &units.remove(0), fail);
+                    continue;
+                }
+            }
+            if tries_inline && try_inline(&mut self.server(), client, &units[0]) {
+                units.remove(0);
+                continue;
+            }
+            let mut admitted = Ok(units.len());
+            if limits_data(&self.server().state, client) {
+                admitted = Box::pin(self.admit_growth(&mut units, &mut is_full)).await;
+            }
+            let route = match admitted {
+                Ok(admitted) => self.route(&mut self.server(), client, &units[..admitted], next),
+                Err(fail) => {
+                    let (server, unit) = (&mut *self.server(), units.remove(0));
+                    server.state.note_rejected(unit.entry);
+                    server.write_response(client, &unit, Response::Answer(Err(fail)));
+                    continue;
+                }
+            };
+            let (Route::Leader { count, .. } | Route::Transaction { count }) = route;
+            self.note_admitted(&units[..count]);
+            self.let_owners_finish(&units[..count], matches!(route, Route::Leader { .. })).await;
+            let before = units.len();
+            next = match route {
+                Route::Leader { region, .. } => {
+                    self.forward(client, (&mut units, count), region, deadline_ms).await
+                }
+                Route::Transaction { .. } => {
+                    Box::pin(self.transact(client, (&mut units, count), deadline_ms)).await?
+                }
+            };
+            let mut own = client.borrow_mut();
+            own.unshared = own.unshared.saturating_sub(before - units.len());
+            drop(own);
+            self.server().serve_waiting();
+        }
+        Some(())
+    }
+
+    /// Brings units up to date with the shared state and the script cache. Returns false as [`Server::renew`] does.
+    async fn prepare(&self, client: &ClientRef, units: &mut Vec<Pending>, deadline_ms: u64) -> Answer<bool> {
+        self.catch_up(deadline_ms).await?;
+        if !renew(&mut self.server(), client, units) {
+            return Ok(false);
+        }
+        if units[0].needs_server && Box::pin(self.fetch_scripts(&units[0], deadline_ms)).await? {
+            // No version is this high, so the unit is described again, with its scripts.
+            units[0].version = u64::MAX;
+            return Ok(renew(&mut self.server(), client, units));
+        }
+        Ok(!self.note_scripts(units).await || renew(&mut self.server(), client, units))
+    }
+
+    /// Lets blocked clients take what was pushed for them, before others see it. Writes for a leader also let this
+    /// gateway's transactions on the same keys finish, instead of making them conflict.
+    async fn let_owners_finish(&self, units: &[Pending], is_for_leader: bool) {
+        let scheduler = &self.scheduler;
+        for (owners, applies) in
+            [(&scheduler.served, !units[0].is_retry), (&scheduler.owners, is_for_leader && units[0].writes())]
+        {
+            if !applies || owners.is_empty() {
+                continue;
+            }
+            let keys = declared_keys(units, &self.server().keys);
+            let owned = owners.owned_by_others(keys.iter().map(|(space, key)| (*space, &key[..])), None);
+            if !owned.is_empty() {
+                Box::pin(async { self.router.within(OWNER_WAIT_MS, owners.enqueue(&owned).granted()).await })
+                    .await;
+            }
+        }
+    }
+
+    /// Runs a keyless command that shows the cluster's state. If the cluster is slow, it shows what is known.
+    async fn run_when_fresh(&self, client: &ClientRef, unit: Pending) {
+        if unit.entry.command.name == "info" {
+            let args = borrowed(&unit.unit.args);
+            if shows_memory(&args) {
+                self.update_size(FRESH_WAIT_MS).await;
+            }
+            if shows_keyspace(&args) {
+                self.update_census(FRESH_WAIT_MS).await;
+            }
+        } else {
+            self.update_shared_state(FRESH_WAIT_MS).await;
+        }
+        let fetched = self.fetch_scripts(&unit, self.deadline()).await;
+        self.host.until_resumed(false).await;
+        let (server, args) = (&mut *self.server(), borrowed(&unit.unit.args));
+        if let Err(fail) = fetched.and_then(|_| server.state.check_access(client, unit.entry, &args, false)) {
+            return server.fail(client, &unit, fail);
+        }
+        client.borrow_mut().is_asking = true;
+        match server.run_inline(client, unit.request(&args), Mode::default(), false) {
+            Ok(answer) => server.write_response(client, &unit, Response::Answer(answer)),
+            Err(_) => server.fail(client, &unit, nokv_redis::internal::WOULD_BLOCK),
+        }
+    }
+}
+
+impl Frontend {
+    /// Returns whether a command may need nothing from the cluster.
+    pub(super) fn needs_no_round(&self, state: &State, entry: &Entry, args: &[&[u8]]) -> bool {
+        let flags = entry.command.flags;
+        if flags.has(Flags::SCRIPT) {
+            return args[2] == b"0" && self.is_self_contained(entry, args);
+        }
+        flags.has(Flags::KEYLESS)
+            && !reads_cluster_state(state, entry, args)
+            && !changes_shared_state(entry, args)
+    }
+
+    /// Returns whether a unit is a script without declared keys that was not tried on the connection thread yet.
+    fn is_keyless_script(&self, unit: &Pending) -> bool {
+        unit.entry.command.flags.has(Flags::SCRIPT)
+            && unit.unit.args[2] == b"0"
+            && !self.is_self_contained(unit.entry, &borrowed(&unit.unit.args))
+    }
+
+    /// The route of the first unit, and how many units take it together.
+    fn route(&self, server: &mut Server, client: &ClientRef, units: &[Pending], next: Next) -> Route {
+        if client.borrow().tracks.is_some() {
+            // The invalidation for a write must not overtake the reply of an earlier read.
+            let alike = units.iter().take_while(|unit| unit.writes() == units[0].writes()).count();
+            let shared = if client.borrow().unshared == 0 { shareable(server, &units[..alike]) } else { 0 };
+            return Route::Transaction { count: shared.max(1) };
+        }
+        let first = self.region_of(server, &units[0]).filter(|_| next == Next::Any);
+        let first = first.filter(|region| !self.detours.borrow_mut().skips(&units[0], *region));
+        let run = first.map_or(0, |region| self.run_length(server, units, region));
+        let shared =
+            if client.borrow().unshared == 0 && run < RUN_MIN { shareable(server, units) } else { 0 };
+        // Two runs take four rounds, and a transaction that writes takes five.
+        let jumps = |rest: &[Pending]| match self.region_of(server, &rest[0]) {
+            Some(second) => {
+                !units[..shared].iter().any(Pending::writes)
+                    || self.run_length(server, rest, second) < rest.len()
+            }
+            None => true,
+        };
+        match first {
+            Some(region) if shared <= run || !jumps(&units[run..shared]) => {
+                Route::Leader { region, count: run }
+            }
+            _ if next == Next::Transaction => Route::Transaction { count: 1 },
+            _ => Route::Transaction { count: shared.max(1) },
+        }
+    }
+
+    /// The region whose leader can run a unit, as far as this gateway knows.
+    fn region_of(&self, server: &Server, unit: &Pending) -> Option<u64> {
+        let (state, is_script) = (&server.state, unit.flags.has(Flags::SCRIPT));
+        // A leader reports no single commands, and knows neither `rename-command` nor the replica settings.
+        let is_traced =
+            unit.is_compound() && (state.monitors > 0 || state.slow_from() == Some(Duration::ZERO));
+        let is_custom = is_script && (!state.config.renamed.is_empty() || !state.takes_all());
+        if unit.needs_server
+            || unit.needs_transaction
+            || (unit.writes() && unit.keys.iter().any(|(_, key)| state.tracking.has(key)))
+            || is_traced
+            || is_custom
+            || unit.size() > BATCH_BYTES_MAX
+        {
+            return None;
+        }
+
+        let mut keys = unit.space_keys(&server.keys);
+        // A script without declared keys is tried where the keys of its database begin.
+        let (space, key) = keys.next().unwrap_or((server.keys.space(unit.db), &[]));
+        let region =
+            self.router.locate(space, key).filter(|route| route.has_elements || !unit.needs_elements)?.region;
+        keys.all(|(space, key)| self.router.locate(space, key).is_some_and(|route| route.region == region))
+            .then_some(region)
+    }
+
+    /// How many units go to the leader of `region` in one batch; at least the first one.
+    fn run_length(&self, server: &Server, units: &[Pending], region: u64) -> usize {
+        let mut bytes = units[0].size();
+        let follows = units.windows(2).take(BATCH_MAX - 1).take_while(|pair| {
+            bytes += pair[1].size();
+            // A batch that begins with a read takes no write, so that its replies are not stored.
+            (units[0].writes() || !pair[1].writes())
+                && bytes <= BATCH_BYTES_MAX
+                && !wakes_clients(server, &pair[0])
+                && !pair[1].entry.command.flags.has(Flags::KEYLESS)
+                && self.region_of(server, &pair[1]) == Some(region)
+        });
+        1 + follows.count()
+    }
+}
+
+/// Returns whether a command needs a transaction because it changes the shared state.
+fn changes_shared_state(entry: &Entry, args: &[&[u8]]) -> bool {
+    entry.command.flags.has(Flags::CHANGES_SHARED)
+        && (entry.parent.is_none_or(|parent| parent.name != "config")
+            || nokv_redis::commands::config::sets_shared_setting(args))
+}
+
+/// Returns whether a keyless command shows state that lives in the cluster.
+pub(crate) fn reads_cluster_state(state: &State, entry: &Entry, args: &[&[u8]]) -> bool {
+    match entry.parent.unwrap_or(entry.command).name {
+        "info" => shows_keyspace(args) || (state.config.eviction.bytes_max != 0 && shows_memory(args)),
+        "time" => true,
+        _ => entry.command.flags.has(Flags::READS_SHARED),
+    }
+}
+
+/// Returns whether `maxmemory` applies to a client. What a master has accepted, its replica accepts too.
+fn limits_data(state: &State, client: &ClientRef) -> bool {
+    state.config.eviction.bytes_max != 0 && !client.borrow().is_master && !state.is_replica()
+}
+
+fn needs_no_transaction(unit: &Pending) -> bool {
+    unit.entry.command.flags.has(Flags::KEYLESS)
+        && !changes_shared_state(unit.entry, &borrowed(&unit.unit.args))
+}
+
+/// Runs and answers a unit on the connection thread, unless it needs rows or takes long.
+fn try_inline(server: &mut Server, client: &ClientRef, unit: &Pending) -> bool {
+    if server.is_busy() {
+        return false;
+    }
+    server.look_at_clock();
+    let (args, mode) = (borrowed(&unit.unit.args), Mode { is_tentative: true, ..Mode::default() });
+    client.borrow_mut().is_asking = true;
+    let Ok(answer) = server.run_inline(client, unit.request(&args), mode, false) else {
+        client.borrow_mut().answer_later();
+        return false;
+    };
+    server.write_response(client, unit, Response::Answer(answer));
+    true
+}
+
+/// How many units may share one transaction.
+fn shareable(server: &Server, units: &[Pending]) -> usize {
+    let (mut bytes, mut goes_on) = (0, true);
+    let shareable = units.iter().take(SHARED_MAX).take_while(|unit| {
+        bytes += unit.bytes;
+        let is_simple = !unit.is_compound()
+            && !unit.ends_batch()
+            && !unit.flags.has(Flags::SCANS_KEYS)
+            && !unit.flags.has(Flags::KEYLESS);
+        std::mem::replace(&mut goes_on, !wakes_clients(server, unit))
+            && is_simple
+            && bytes <= SHARED_BYTES_MAX
+    });
+    shareable.count()
+}
+
+/// Blocked clients are served right after the write that wakes them, before the writer's next command.
+fn wakes_clients(server: &Server, unit: &Pending) -> bool {
+    let waiting = &server.state.common.waiting;
+    unit.writes() && unit.keys.iter().any(|(db, key)| waiting.is_for(*db, key))
+}

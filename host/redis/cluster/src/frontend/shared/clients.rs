@@ -1,0 +1,77 @@
+//! What the shared state means for connections: who a new client is, refusals from a stale cache, and changed users.
+//!
+//! A gateway synchronizes for all waiting clients at once, with one timestamp. So clients cannot make it send more than
+//! one such request at a time, whether they are authenticated or not.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use nokv_redis::acl::{DEFAULT, User};
+use nokv_redis::config::TlsClients;
+use nokv_redis::internal::Flight;
+use nokv_redis::server::client::{ClientRef, Close};
+use nokv_redis::server::state::State;
+
+use crate::frontend::Frontend;
+use crate::frontend::route::FRESH_WAIT_MS;
+
+impl Frontend {
+    /// Holds back a client's requests until the shared state is current, or the cluster is known to be slow. A new
+    /// client is then logged in if the default user needs no password.
+    pub(crate) fn synchronize_for(&self, client: &ClientRef, is_new: bool) {
+        let (client, flight) = (client.clone(), Flight::start(client, &[]));
+        self.spawn(|task| async move {
+            let is_current = task.update_shared_state(FRESH_WAIT_MS).await;
+            if is_new {
+                task.log_in_by_default(&mut task.server().state, &client, is_current);
+            }
+            flight.end(&task.host, Some(()));
+        });
+    }
+
+    fn log_in_by_default(&self, state: &mut State, client: &ClientRef, is_current: bool) {
+        let mut client = client.borrow_mut();
+        client.user = state.acl.at_start();
+        // Protected mode has admitted the client by the cached state.
+        let is_known = client.is_tls && state.config.tls.clients == TlsClients::Yes;
+        let peer = client.peer.parse::<SocketAddr>().ok();
+        if let Some(refusal) = peer.and_then(|peer| state.refusal(peer.ip(), is_known)) {
+            state.counters.refused += 1;
+            client.out.extend_from_slice(refusal);
+            client.end(Close::AfterReplies);
+        }
+        if !is_current && client.user.is_some() {
+            let shared = &mut *self.shared.borrow_mut();
+            shared.unverified_from = Some(shared.unverified_from.map_or(client.id, |id| id.min(client.id)));
+        }
+    }
+
+    /// Gives clients the new rules of their users. Disconnects those whose user was deleted, even if `recreated`, and
+    /// subscribers that have lost a channel. `was_open`: the default user needed no password before.
+    pub(super) fn update_clients(&self, state: &mut State, recreated: &BTreeSet<String>, was_open: bool) {
+        let is_closed_now = was_open && state.acl.at_start().is_none();
+        let unverified_from = self.shared.borrow().unverified_from.filter(|_| is_closed_now);
+        for client in state.clients.values() {
+            let mut client = client.borrow_mut();
+            let Some(old) = client.user.clone() else { continue };
+            let lacks_password = old.name == DEFAULT && unverified_from.is_some_and(|id| client.id >= id);
+            let new = state.acl.get(&old.name).filter(|_| !lacks_password && !recreated.contains(&old.name));
+            if !new.is_some_and(|new| new.may_keep(&client)) {
+                // A unit in flight may have committed, and may be the one that made this change.
+                let close = if client.in_flight { Close::AfterReplies } else { Close::Now };
+                client.end(close);
+            }
+            // Units in flight are checked against this user. Without one they would not be checked.
+            client.user = Some(new.cloned().unwrap_or_else(|| Rc::new(User::nothing(&old.name))));
+        }
+    }
+}
+
+/// Rolls back an `AUTH` inside a transaction that did not commit. `user` is the client's previous user.
+pub(in crate::frontend) fn restore_login(state: &State, client: &ClientRef, user: Option<&Rc<User>>) {
+    let mut client = client.borrow_mut();
+    if let Some(name) = user.filter(|_| client.close.is_none()).map(|user| &user.name) {
+        client.user = Some(state.acl.get(name).cloned().unwrap_or_else(|| Rc::new(User::nothing(name))));
+    }
+}

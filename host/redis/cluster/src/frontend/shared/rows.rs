@@ -1,0 +1,193 @@
+//! The rows of users and settings, and their precedence over a gateway's own configuration.
+//!
+//! ```text
+//! shared/user/NAME      (length:u32be word)*   the words of ACL LIST after the name; passwords are SHA-256 hashes
+//! shared/created/NAME   timestamp:u64be        tells a user from a deleted one of the same name
+//! shared/setting/NAME   text                   as CONFIG GET shows it
+//! shared/adopted/HASH   empty                  HASH = SHA-256(key 0x00 value) of a gateway's own definition
+//! shared/protected      as a user              the default user when it last required a password, or was off
+//! shared/scripts        timestamp:u64be        the epoch of the script cache: the last SCRIPT FLUSH
+//! ```
+//! 1. A user or setting that a gateway's own configuration defines applies there, whatever the cluster stores.
+//! 2. A change through that gateway makes the cluster *adopt* the definition. From then on, the cluster's row
+//!    applies at all gateways with the same definition, also after a restart. An edited definition is a new
+//!    one, so 1 applies again.
+//! 3. No row lets clients in without a password where the gateway's own configuration requires one. The last
+//!    password that the cluster stored applies there instead, because the one in the file may have been revoked.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use nokv_redis::acl::user::hash;
+use nokv_redis::acl::{DEFAULT, User};
+use nokv_redis::config::Config;
+use nokv_redis::fail::Answer;
+use nokv_redis::server::state::State;
+use nokv_redis::settings::{self, Setting};
+use nokv_redis::store::backend::Cursor;
+
+pub(super) const PREFIX: &[u8] = b"shared/";
+/// The first key after all that start with [`PREFIX`].
+pub(super) const END: &[u8] = b"shared0";
+pub(super) const SCRIPT_EPOCH: &[u8] = b"shared/scripts";
+pub(super) const PROTECTED: &[u8] = b"shared/protected";
+const USER: &[u8] = b"shared/user/";
+
+pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
+
+pub(super) fn collect(mut cursor: Box<dyn Cursor>) -> Answer<Rows> {
+    let mut rows = Rows::new();
+    while cursor.advance()? {
+        rows.insert(cursor.key().to_vec(), cursor.entry()?.value.to_vec());
+    }
+    Ok(rows)
+}
+
+pub(super) fn user_key(name: &str) -> Vec<u8> {
+    [USER, name.as_bytes()].concat()
+}
+
+pub(super) fn created_key(name: &str) -> Vec<u8> {
+    [b"shared/created/", name.as_bytes()].concat()
+}
+
+pub(super) fn setting_key(name: &str) -> Vec<u8> {
+    [b"shared/setting/", name.as_bytes()].concat()
+}
+
+pub(super) fn adopted_key(key: &[u8], value: &[u8]) -> Vec<u8> {
+    [&b"shared/adopted/"[..], &hash(&[key, b"\0", value].concat())].concat()
+}
+
+/// The names of the users among some rows.
+pub(super) fn user_names(rows: &Rows) -> impl Iterator<Item = &str> {
+    rows.keys().filter_map(|key| str::from_utf8(key.strip_prefix(USER)?).ok())
+}
+
+pub(super) fn encode_user(user: &User) -> Vec<u8> {
+    user.words()
+        .iter()
+        .skip(1)
+        .flat_map(|word| [&(word.len() as u32).to_be_bytes()[..], word].concat())
+        .collect()
+}
+
+fn decode_user(name: &str, mut row: &[u8]) -> Result<User, String> {
+    let mut user = User::nothing(name);
+    while !row.is_empty() {
+        let split = row
+            .split_first_chunk()
+            .and_then(|(len, rest)| rest.split_at_checked(u32::from_be_bytes(*len) as usize));
+        let (word, rest) = split.ok_or("the row is truncated")?;
+        user.apply(word)?;
+        row = rest;
+    }
+    Ok(user)
+}
+
+/// Returns whether clients can log in as `user` without a password.
+pub(super) const fn is_open(user: &User) -> bool {
+    user.is_on && user.takes_any_password
+}
+
+/// The settings that have rows. `requirepass` is part of the default user's row.
+fn stored_settings() -> impl Iterator<Item = &'static Setting> {
+    settings::all().filter(|setting| setting.is_shared && setting.name != "requirepass")
+}
+
+/// What a gateway's `redis.conf`, command line and `aclfile` defined at its start.
+#[derive(Default)]
+pub(super) struct Own {
+    /// The users, and the settings that differ from their defaults, as rows.
+    pub(super) rows: Rows,
+    pub(super) config: Config,
+    pub(super) users: Vec<Rc<User>>,
+}
+
+impl Own {
+    pub(super) fn of(state: &State) -> Self {
+        let (config, defaults) = (state.config.clone(), Config::default());
+        let users: Vec<_> =
+            state.acl.all().filter(|user| ***user != User::everything(DEFAULT)).cloned().collect();
+        let settings = stored_settings().filter(|setting| setting.get(&config) != setting.get(&defaults));
+        let rows = settings
+            .map(|setting| (setting_key(setting.name), setting.get(&config).into_bytes()))
+            .chain(users.iter().map(|user| (user_key(&user.name), encode_user(user))))
+            .collect();
+        Self { rows, config, users }
+    }
+
+    /// The gateway's own value of a row, unless the cluster has adopted it.
+    pub(super) fn overriding(&self, stored: &Rows, key: &[u8]) -> Option<&Vec<u8>> {
+        self.rows.get(key).filter(|value| !stored.contains_key(&adopted_key(key, value)))
+    }
+
+    fn effective<'r>(&'r self, stored: &'r Rows, key: &[u8]) -> Option<&'r Vec<u8>> {
+        self.overriding(stored, key).or_else(|| stored.get(key))
+    }
+
+    /// If `user` would let clients in that the gateway's own default user keeps out, returns the latter.
+    pub(super) fn protection_against(&self, user: &User) -> Option<&Rc<User>> {
+        let is_opened = user.name == DEFAULT && is_open(user);
+        self.users.iter().find(|own| is_opened && own.name == DEFAULT && !is_open(own))
+    }
+
+    /// The users that apply at this gateway.
+    pub(super) fn effective_users(&self, stored: &Rows) -> Vec<User> {
+        let mut users = BTreeMap::from([(DEFAULT, User::everything(DEFAULT))]);
+        for name in user_names(stored).chain(user_names(&self.rows)) {
+            let Some(row) = self.effective(stored, &user_key(name)) else { continue };
+            let user = decode_user(name, row).unwrap_or_else(|error| {
+                tracing::warn!(user = name, %error, "a stored user cannot be read, and is disabled at this gateway");
+                User::nothing(name)
+            });
+            users.insert(name, user);
+        }
+        let last = stored
+            .get(PROTECTED)
+            .map(|row| decode_user(DEFAULT, row).unwrap_or_else(|_| User::nothing(DEFAULT)));
+        let protect =
+            |user: User| match self.protection_against(&user).map(|own| last.as_ref().unwrap_or(own)) {
+                Some(own) => User {
+                    is_on: own.is_on,
+                    takes_any_password: own.takes_any_password,
+                    passwords: own.passwords.clone(),
+                    ..user
+                },
+                None => user,
+            };
+        users.into_values().map(protect).collect()
+    }
+
+    /// Gives the shared settings in `config` the values that apply at this gateway.
+    pub(super) fn configure(&self, stored: &Rows, config: &mut Config) {
+        for setting in stored_settings() {
+            let row = self.effective(stored, &setting_key(setting.name));
+            let value = row
+                .map_or_else(|| setting.get(&self.config), |row| String::from_utf8_lossy(row).into_owned());
+            if let Err(error) = setting.set(config, &value) {
+                tracing::warn!(setting = setting.name, %error, "a stored setting is not valid at this gateway");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_user_row_has_its_documented_bytes_and_a_truncated_one_is_an_error() {
+        let row = encode_user(&User::nothing("u"));
+        assert_eq!(row, b"\0\0\0\x03off\0\0\0\x10sanitize-payload\0\0\0\x0dresetchannels\0\0\0\x05-@all");
+        assert!(decode_user("u", &row[..row.len() - 1]).is_err());
+
+        let mut user = User::nothing("u");
+        for rule in [&b"on"[..], b">secret", b"%R~\xff*", b"&c", b"+@read", b"-get", b"(~a +set)"] {
+            user.apply(rule).expect("a rule");
+        }
+        let row = encode_user(&user);
+        assert!(!row.windows(6).any(|bytes| bytes == b"secret"));
+        assert_eq!(decode_user("u", &row), Ok(user));
+    }
+}

@@ -1,0 +1,364 @@
+//! The transaction route on a cluster: units run in the gateway, at a snapshot, and commit by the client's one-phase or
+//! two-phase commit.
+//!
+//! ```text
+//! own the keys -> timestamp and declared keys, shared with other clients -> run -> commit on a worker -> publish
+//! ```
+//! 1. Small commands run on the connection thread, against the rows fetched so far. If rows are missing, all
+//!    of them are fetched in one round and the commands run again. So a pipeline shares its dependent reads
+//!    too.
+//! 2. Scripts, transactions and large commands run on a worker, whose reads block.
+//! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use nokv_core::Error;
+use nokv_redis::commands::Flags;
+use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::internal::{
+    CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, would_block,
+};
+use nokv_redis::server::busy::Busy;
+use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::exec::Server;
+use nokv_redis::server::watching::Rewatched;
+use nokv_redis::store::backend::CommitError;
+use nokv_redis::store::keyspace::Keyspace;
+use nokv_redis_data::unit::SpaceKey;
+
+use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED};
+use super::shared::restore_login;
+use super::{Frontend, Task};
+use crate::services::{Lease, Router, Transaction};
+
+/// Small commands move to a worker after this many rounds of fetching.
+const FETCHES_MAX: usize = 4;
+/// A script with server commands runs again after each round of fetching, and may ask for other rows every time. After
+/// this many rounds its reads block.
+const SCRIPT_FETCHES_MAX: usize = 64;
+/// How long commands that share a transaction wait for its reads. Then each runs alone, so that an unavailable
+/// region fails only its own commands.
+const SHARED_WAIT_MS: u64 = 1000;
+/// With this many units queued for one of its keys, a pipeline stops sharing transactions.
+const HOT_QUEUE: usize = 4;
+
+/// An attempt whose commit has ended.
+struct Ended {
+    ran: Ran,
+    committed: Result<u64, CommitError>,
+    rewatched: Rewatched,
+}
+
+impl Task {
+    /// Runs the first `count` units in one transaction, and removes them if they have replies.
+    pub(super) async fn transact(
+        &self,
+        client: &ClientRef,
+        (all, count): (&mut Vec<Pending>, usize),
+        deadline_ms: u64,
+    ) -> Option<Next> {
+        let (started, keys) = (Instant::now(), declared_keys(&all[..count], &self.server().keys));
+        let ticket = all[..count].iter().any(Pending::writes).then(|| self.scheduler.owners.enqueue(&keys));
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_granted()) {
+            if count > 1 && ticket.longest_queue() >= HOT_QUEUE {
+                client.borrow_mut().unshared = UNSHARED;
+                return Some(Next::Any);
+            }
+            self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
+        }
+        let mut units: Vec<Pending> = all.drain(..count).collect();
+        let mut lease: Option<Lease> = None;
+        for attempt in 1.. {
+            let is_late = attempt > 1 && self.router.now_ms() >= deadline_ms;
+            if self.router.shared_version() > units[0].version && !is_late {
+                break;
+            }
+            let reads_end_ms =
+                if count > 1 { deadline_ms.min(self.router.now_ms() + SHARED_WAIT_MS) } else { deadline_ms };
+            let begun = if is_late {
+                Err(Error::Conflict)
+            } else {
+                self.router.begin(keys.clone(), Some(units[0].version), reads_end_ms).await
+            };
+            let transaction = match begun {
+                Ok(transaction) => transaction,
+                Err(Error::Conflict) if !is_late => continue,
+                Err(_) if !is_late && reads_end_ms < deadline_ms => {
+                    client.borrow_mut().unshared = count;
+                    break;
+                }
+                Err(error) => {
+                    let fail = if is_late { CONTENDED } else { error.into() };
+                    units.iter().for_each(|unit| self.server().fail(client, unit, fail.clone()));
+                    return Some(Next::Any);
+                }
+            };
+            lease.iter().for_each(|lease| transaction.use_lease(lease));
+            let user = client.borrow().user.clone().filter(|_| units[0].needs_server);
+            let mut ended = self.attempt(client, &transaction, (units, &keys)).await?;
+            if ended.committed.is_err() || ended.ran.responses.is_err() {
+                restore_login(&self.server().state, client, user.as_ref());
+            }
+            self.announce_changes(&mut ended.ran.keys, &mut ended.committed).await;
+            match self.finish_transaction(&mut self.server(), client, &*transaction, ended, started) {
+                Some(again) => units = again,
+                None => return Some(Next::Any),
+            }
+            if count > 1 && (attempt > 1 || client.borrow().unshared > 0) {
+                let unshared = &mut client.borrow_mut().unshared;
+                *unshared = if *unshared > 0 { *unshared } else { UNSHARED };
+                break;
+            }
+            lease = transaction.lease_ranges(lease).await;
+        }
+        all.splice(..0, units);
+        Some(Next::Any)
+    }
+
+    /// Begins a transaction for background work.
+    pub(crate) async fn begin_transaction(
+        &self,
+        keys: Vec<SpaceKey>,
+        deadline_ms: u64,
+    ) -> Answer<Arc<dyn Transaction>> {
+        Ok(self.router.begin(keys, None, deadline_ms).await?)
+    }
+
+    async fn attempt(
+        &self,
+        client: &ClientRef,
+        transaction: &Arc<dyn Transaction>,
+        (units, keys): (Vec<Pending>, &[SpaceKey]),
+    ) -> Option<Ended> {
+        let fork = self.server().keys.fork(transaction.clone(), keys.to_vec(), 0);
+        let first = &units[0];
+        let is_small =
+            !first.is_compound() && !first.flags.has(Flags::SCANS_KEYS) && first.bytes <= SHARED_BYTES_MAX;
+        let (fork, units) = if is_small || first.needs_server {
+            let (ran, rewatched) = self.run_here(client, transaction, fork, units).await?;
+            if ran.units.len() > 1 && ran.responses.iter().flatten().any(is_unavailable) {
+                client.borrow_mut().unshared = ran.units.len();
+                return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
+            }
+            if !would_block(&ran.responses) {
+                return self.commit(transaction, ran, rewatched).await;
+            }
+            (ran.keys, ran.units)
+        } else {
+            (fork, units)
+        };
+        let worker = self.scheduler.worker(units[0].flags.has(Flags::SCRIPT)).await?;
+        let control = self.scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
+        transaction.allow_blocking();
+        let mut fork = fork;
+        fork.begin(0);
+        let job = self.server().job(client, fork, units, control.control.clone());
+        let work = move || {
+            let mut ran = job.run();
+            let committed = commit(&mut ran);
+            Ended { ran, committed, rewatched: Rewatched::new() }
+        };
+        let mut ended = worker.run(work).await?;
+        if would_block(&ended.ran.responses) {
+            ended.ran.units[0].escalate();
+            ended.committed = Err(CommitError::Conflict);
+        }
+        Some(ended)
+    }
+
+    /// Runs units on the connection thread, and fetches the rows that they miss.
+    async fn run_here(
+        &self,
+        client: &ClientRef,
+        transaction: &Arc<dyn Transaction>,
+        mut keys: Keyspace,
+        units: Vec<Pending>,
+    ) -> Option<(Ran, Rewatched)> {
+        let needs_server = units[0].needs_server;
+        let (mut fetches, mut blocks) = (0, false);
+        let user = client.borrow().user.clone().filter(|_| needs_server);
+        loop {
+            self.host.until_resumed(false).await;
+            let libraries = needs_server.then(|| self.server().state.scripts.libraries.texts());
+            let (mut execution, mut answers) = {
+                let state = &mut self.server().state;
+                restore_login(state, client, user.as_ref());
+                state.scripts.lacks_room = units[0].lacks_room;
+                keys.begin(0);
+                state.prepare(&mut keys);
+                keys.effects().is_watched = true;
+                keys.txn().leave_traces(true);
+                keys.set_budget(state.budget(client, !needs_server));
+                let mut execution = state.execution(&keys, client, false);
+                // On a replica, only the master expires keys.
+                let expired =
+                    if state.is_replica() { Ok(()) } else { delete_expired_watches(&mut keys, &units[0]) };
+                let answers = expired.and_then(|()| {
+                    state.execute(&mut keys, client, &mut execution, !needs_server, |executor| {
+                        executor.execute_all(&units)
+                    })
+                });
+                let answers = answers.and_then(|answers| Ok(keys.check_numbers().map(|()| answers)?));
+                (execution, answers)
+            };
+            while self.server().state.scripts.paused.is_some() {
+                let args = borrowed(&units[0].unit.args);
+                self.server()
+                    .state
+                    .busy
+                    .get_or_insert_with(|| Busy::new(client, units[0].request(&args), units[0].db, None));
+                tokio::task::yield_now().await;
+                let state = &mut self.server().state;
+                // The client may have been killed, and its script with it.
+                state.busy.as_ref().filter(|busy| busy.is_of(client))?;
+                answers = state.execute(&mut keys, client, &mut execution, false, |executor| {
+                    executor.execute_all(&units)
+                });
+                if state.scripts.paused.is_none() {
+                    state.busy = None;
+                    self.scheduler.resumed.notify_waiters();
+                }
+            }
+            let rewatched = {
+                let state = &mut self.server().state;
+                // Changed libraries are loaded again once they are committed.
+                if let Some(libraries) = libraries.filter(|_| state.scripts.libraries.is_changed) {
+                    state.scripts.libraries.replace_all(&libraries);
+                }
+                state.scripts.unstage();
+                self.shared.borrow_mut().unstage(state);
+                state.scripts.lacks_room = false;
+                std::mem::take(&mut state.rewatched)
+            };
+            if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {
+                fetches += 1;
+                let may_fetch = fetches <= SCRIPT_FETCHES_MAX || !units[0].flags.has(Flags::SCRIPT);
+                if let Some(fetch) = transaction.clone().fetch_missing().filter(|_| may_fetch) {
+                    fetch.await;
+                    continue;
+                }
+                // A server command is in one transaction with work that cannot be fetched ahead, such as a write
+                // ahead of the commit. Only here does the connection thread wait.
+                if needs_server && !std::mem::replace(&mut blocks, true) {
+                    transaction.allow_blocking();
+                    continue;
+                }
+            }
+            let responses = answers.map(|all| all.into_iter().map(Response::Answer).collect());
+            return Some((Ran { keys, units, execution, responses }, rewatched));
+        }
+    }
+
+    /// Commits units that have run on the connection thread.
+    async fn commit(
+        &self,
+        transaction: &Arc<dyn Transaction>,
+        mut ran: Ran,
+        rewatched: Rewatched,
+    ) -> Option<Ended> {
+        super::shared::mark_changes(&mut ran.keys);
+        let is_watch = is_watch(&ran.units[0]);
+        if ran.keys.txn().changes().is_empty() || (ran.responses.is_err() && !is_watch) {
+            return Some(Ended { committed: commit(&mut ran), ran, rewatched });
+        }
+        transaction.allow_blocking();
+        let work = move || {
+            let committed = if is_watch { ran.keys.commit() } else { commit(&mut ran) };
+            Ended { ran, committed, rewatched }
+        };
+        self.scheduler.worker(false).await?.run(work).await
+    }
+}
+
+/// Commits unless the units have failed.
+fn commit(ran: &mut Ran) -> Result<u64, CommitError> {
+    let is_stale =
+        |response: &Response| matches!(response, Response::Answer(Err(Fail::Store(Error::Conflict))));
+    match &ran.responses {
+        Ok(responses) if responses.iter().any(is_stale) => Err(CommitError::Conflict),
+        Ok(_) => ran.keys.commit(),
+        Err(Fail::Store(Error::Conflict)) => Err(CommitError::Conflict),
+        Err(_) => Ok(0),
+    }
+}
+
+const fn is_unavailable(response: &Response) -> bool {
+    matches!(response, Response::Answer(Err(Fail::Store(_))))
+}
+
+fn is_watch(unit: &Pending) -> bool {
+    unit.entry.command.name == "watch"
+}
+
+/// The error of an attempt of `WATCH` that has only deleted expired keys.
+const WATCH_AGAIN: Fail = Fail::of("TRYAGAIN a watched key has expired");
+
+/// A key that has expired before `WATCH` must not count as changed when it is deleted later. So it is deleted first, in
+/// a transaction of its own.
+fn delete_expired_watches(keys: &mut Keyspace, unit: &Pending) -> Answer<()> {
+    if !is_watch(unit) {
+        return Ok(());
+    }
+    unit.keys.iter().try_for_each(|(db, key)| keys.expire_key(*db, key))?;
+    if keys.txn().changes().is_empty() { Ok(()) } else { Err(WATCH_AGAIN) }
+}
+
+impl Frontend {
+    /// Publishes and answers the units of a transaction, or returns them for another attempt.
+    fn finish_transaction(
+        &self,
+        server: &mut Server,
+        client: &ClientRef,
+        transaction: &dyn Transaction,
+        ended: Ended,
+        started: Instant,
+    ) -> Option<Vec<Pending>> {
+        let Ended { ran: Ran { mut keys, units, mut execution, responses }, committed, rewatched } = ended;
+        server.look_at_clock();
+        server.keys.absorb(&mut keys);
+        let has_deleted = is_watch(&units[0]) && !keys.txn().changes().is_empty();
+        let failure = match (committed, responses) {
+            (Err(CommitError::Conflict), _) => return Some(units),
+            (Err(CommitError::Store(error)), _) => commit_failure(&keys, error),
+            (Ok(seq), Err(_)) if has_deleted => {
+                server.state.publish_effects(keys.effects(), seq, None);
+                return Some(units);
+            }
+            (Ok(_), Err(fail)) => fail,
+            (Ok(seq), Ok(responses)) => {
+                if !responses.iter().any(is_unavailable) {
+                    client.borrow_mut().deadline_ms = None;
+                }
+                client.borrow_mut().is_asking = true;
+                server.state.rewatched = rewatched;
+                server.state.committed(&mut keys, client, seq);
+                let spent = started.elapsed() / units.len() as u32;
+                for (unit, response) in units.iter().zip(responses) {
+                    server.respond(client, unit, &mut execution, response, spent);
+                }
+                if client.borrow().tracks.is_some() {
+                    self.check_cached(&mut server.state, client, &units, seq, &transaction.expiries_read());
+                }
+                server.delete_expired(keys.take_met());
+                return None;
+            }
+        };
+        // One command may have made the shared transaction fail. Alone, only that one does.
+        if units.len() > 1 && !matches!(failure, Fail::Store(Error::OutcomeUnknown(_))) {
+            client.borrow_mut().unshared = units.len();
+            return Some(units);
+        }
+        execution.session.selected = None;
+        for unit in &units {
+            server.respond(
+                client,
+                unit,
+                &mut execution,
+                Response::Answer(Err(failure.clone())),
+                started.elapsed(),
+            );
+        }
+        None
+    }
+}

@@ -1,0 +1,224 @@
+//! What the frontend needs from a gateway. These traits erase the network type, so the frontend is compiled once for
+//! real and simulated networks.
+
+use std::borrow::Cow;
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use nokv_db::Result;
+use nokv_redis::internal::{Later, Peer, UnitBatch, UnitReport};
+use nokv_redis::store::backend::Backend;
+use nokv_redis_data::unit::{SpaceKey, Unit};
+
+use crate::messages::{BusEvent, BusUpdate};
+
+/// Runs units on a cluster.
+///
+/// Gateways cache some state, such as the mapping of databases, and a unit names the version of it that it depends on.
+/// If that version is outdated, the unit's requests fail with [`nokv_db::Error::Conflict`] and have no effect.
+pub trait Router: Send + Sync {
+    /// Monotonic time in milliseconds, for deadlines.
+    fn now_ms(&self) -> u64;
+
+    /// The newest version of the shared state that a timestamp has come with.
+    fn shared_version(&self) -> u64;
+
+    /// Obtains a timestamp, so that [`Router::shared_version`] and the backend's clock are current.
+    fn synchronize(&self, deadline_ms: u64) -> Later<Result<()>>;
+
+    /// Makes a committed version of the shared state the current one. Returns false if the cluster's nodes are too old
+    /// to keep it, or if the gateway's token does not cover all keys.
+    fn announce(&self, version: u64, deadline_ms: u64) -> Later<Result<bool>>;
+
+    /// Stores notes, as names and values, for `ttl_ms`. See [`Backend::read_note`].
+    fn keep_notes(&self, notes: Vec<(Vec<u8>, Vec<u8>)>, ttl_ms: u64, deadline_ms: u64) -> Later<Result<()>>;
+
+    /// How long a unit may wait for an unavailable region, in milliseconds.
+    fn timeout_ms(&self) -> u64;
+
+    /// Waits for `ms` milliseconds.
+    fn sleep(&self, ms: u64) -> Later<()>;
+
+    /// Has a region's leader run a batch, at most once. The batch is queued by this call, not by its future.
+    fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>>;
+
+    /// Begins a transaction, and fetches `keys` in the same round trip. It does not block until `allow_blocking`
+    /// is called. A key that cannot be fetched fails only the reads of that key.
+    fn begin(
+        &self,
+        keys: Vec<SpaceKey>,
+        version: Option<u64>,
+        deadline_ms: u64,
+    ) -> Later<Result<Arc<dyn Transaction>>>;
+
+    /// The newest timestamp that [`Router::synchronize`] or a transaction has obtained.
+    fn newest_timestamp(&self) -> u64;
+
+    /// Opens a feed of the keys that change after a timestamp. If it `measures`, it reports [`KeyChanges::growth`].
+    fn changes(&self, after: u64, measures: bool) -> Later<Result<Box<dyn KeyFeed>>>;
+
+    /// Scans all keys. Returns a timestamp, and the size of the data at it: see [`nokv_redis::store::sizes`].
+    fn measure(&self) -> Later<Result<(u64, u64)>>;
+
+    /// The cached route of a key. `None` if commands on it are not forwarded at the moment.
+    fn locate(&self, space: u8, key: &[u8]) -> Option<Location>;
+
+    /// A backend for moving data in.
+    fn loader(&self, fence: Option<Fence>) -> Arc<dyn Loader>;
+
+    /// The message bus between gateways.
+    fn bus(&self) -> &dyn Bus;
+
+    /// Releases the snapshot of the last blocking transaction.
+    fn release_snapshot(&self);
+
+    /// Returns the spaces that gained expiry index entries since the last call, each with the earliest time.
+    fn take_new_expiries(&self) -> Vec<(u8, u64)>;
+
+    /// Starts a search for expiries that were never indexed because their gateway crashed.
+    fn recover_expiries(&self);
+
+    /// Blocks briefly until outstanding expiry index entries are written.
+    fn drain(&self);
+}
+
+/// Where a key is stored.
+#[derive(Debug, Clone, Copy)]
+pub struct Location {
+    /// The region of the key.
+    pub region: u64,
+    /// That region would also hold the elements of a new collection at the key.
+    pub has_elements: bool,
+}
+
+/// The message bus between gateways. Delivery is not guaranteed.
+pub trait Bus {
+    /// Sets this gateway's member info. The first call joins the bus.
+    fn register(&self, own: &Peer);
+
+    /// Broadcasts an event. Events of one sender arrive in order.
+    fn publish(&self, event: BusEvent);
+
+    /// Waits for events. The first result lists the members.
+    fn receive(&self) -> Later<BusUpdate>;
+
+    /// The last known releases of the other members.
+    fn releases(&self) -> Releases;
+}
+
+/// The changes of all keys of a cluster, in commit order.
+pub trait KeyFeed {
+    /// Returns the next changes without waiting for new ones. Fails with [`nokv_db::Error::Conflict`] if they were
+    /// garbage-collected. After any error, or if the future is dropped, the feed must not be used again.
+    fn next(&mut self) -> NextChanges<'_>;
+}
+
+/// The result of [`KeyFeed::next`].
+pub type NextChanges<'f> = Pin<Box<dyn Future<Output = Result<KeyChanges>> + 'f>>;
+
+/// The changes of whole transactions.
+#[derive(Debug)]
+pub struct KeyChanges {
+    /// The commit timestamp and the key of each.
+    pub keys: Vec<(u64, SpaceKey)>,
+    /// The feed is complete up to this timestamp.
+    pub until: u64,
+    /// The next call polls the cluster again.
+    pub is_caught_up: bool,
+    /// By how many bytes the changes have made the data grow.
+    pub growth: i64,
+}
+
+/// A backend that reads one snapshot of a cluster, and caches what it has read.
+pub trait Transaction: Backend {
+    /// From now on reads wait for the cluster. Before, a read of an uncached row fails with [`nokv_db::Error::WouldBlock`].
+    fn allow_blocking(&self);
+
+    /// Fetches all rows whose reads have failed with [`nokv_db::Error::WouldBlock`], concurrently. `None` if there are none.
+    fn fetch_missing(self: Arc<Self>) -> Option<Later<()>>;
+
+    /// The commit timestamp of a row of [`nokv_redis::store::backend::Table::System`]; 0 if there is none.
+    ///
+    /// # Errors
+    /// As for any other read.
+    fn version_of(&self, key: &[u8]) -> Result<u64>;
+
+    /// After a conflict: if this transaction has scanned keys, keeps other writers out of those ranges for a moment, so
+    /// that the next attempt does not starve. Pass the lease of the previous attempt, which keeps its age.
+    fn lease_ranges(&self, previous: Option<Lease>) -> Later<Option<Lease>>;
+
+    /// The names of the keys with an expiry that it has read, each with that time.
+    fn expiries_read(&self) -> HashMap<Vec<u8>, u64>;
+
+    /// Lets this transaction write into the ranges of a lease.
+    fn use_lease(&self, lease: &Lease);
+
+    /// The spaces that have keys, expired ones included.
+    fn nonempty_spaces(&self) -> Result<Vec<u8>>;
+}
+
+/// A lease on key ranges.
+pub struct Lease {
+    /// Its id in the cluster.
+    pub id: u64,
+    /// Releases the ranges when it is dropped.
+    pub guard: Box<dyn Send>,
+}
+
+/// Where a batch goes.
+#[derive(Debug, Clone)]
+pub struct Target<'k> {
+    /// The region, as far as the gateway knows.
+    pub region: u64,
+    /// A key of the batch, with its key space.
+    pub key: (u8, &'k [u8]),
+    /// The batch may use the time for more than telling whether keys have expired.
+    pub needs_time: bool,
+    /// The version of the shared state that the batch depends on.
+    pub version: u64,
+    /// When to give up.
+    pub deadline_ms: u64,
+}
+
+/// A row of [`nokv_redis::store::backend::Table::System`], and the value that it must have for a commit to succeed.
+#[derive(Debug, Clone)]
+pub struct Fence {
+    /// The row.
+    pub key: &'static [u8],
+    /// Its value.
+    pub value: Vec<u8>,
+}
+
+/// The releases of a cluster's nodes and running gateways, compared with this one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Releases {
+    /// The message bus is unavailable, or so new that gateways may still register.
+    #[default]
+    Unknown,
+    /// A gateway of an earlier release is running.
+    OlderGateway,
+    /// All gateways are current, but the cluster version is below 5.
+    OlderNodes,
+    /// All are current.
+    Current,
+}
+
+/// A blocking backend for one thread. The caller supplies the time, so it can read and write expired keys. With a
+/// [`Fence`], every commit is conditional on it, including each step of a flush.
+pub trait Loader: Backend {
+    /// Begins a transaction with the same fence. It does not block until `allow_blocking` is called.
+    ///
+    /// # Errors
+    /// No timestamp could be obtained.
+    fn transaction(&self) -> Result<Arc<dyn Transaction>>;
+
+    /// Makes a committed version of the shared state the current one, and notifies the other gateways.
+    ///
+    /// # Errors
+    /// The control region is unavailable.
+    fn announce(&self, version: u64) -> Result<()>;
+
+    /// Blocks until a future of this cluster is done.
+    fn wait(&self, work: Later<()>);
+}

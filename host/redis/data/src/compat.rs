@@ -1,0 +1,3 @@
+//! Interfaces of earlier releases, kept so that programs still compile.
+
+pub mod cluster;

@@ -1,0 +1,213 @@
+//! The topology reported to Redis Cluster clients. Slots are unrelated to regions: every gateway serves every
+//! key.
+//!
+//! 1. A server calls itself the master of all slots, and the other servers its replicas. So a client that
+//!    asks all masters, as for `SCAN`, gets each key once, and it knows where to go when the server dies.
+//! 2. The slots are two shards with the same addresses, because `redis-benchmark` refuses a cluster of one master.
+
+use std::net::{IpAddr, SocketAddr};
+
+use crc::{CRC_16_XMODEM, Crc};
+use sha2::{Digest, Sha256};
+
+use crate::acl::user::hex;
+use crate::commands::Call;
+use crate::commands::args::parse_integer;
+use crate::config::Config;
+use crate::fail::{Answer, Fail};
+use crate::resp::reply::Reply;
+use crate::server::remote::Peer;
+
+const SLOTS: u16 = 16_384;
+/// First and last slot of each shard.
+const SHARDS: [(u16, u16); 2] = [(0, SLOTS / 2 - 1), (SLOTS / 2, SLOTS - 1)];
+static CRC: Crc<u16> = Crc::<u16>::new(&CRC_16_XMODEM);
+
+/// A server as the member of one shard.
+struct Node {
+    id: String,
+    host: String,
+    port: u16,
+}
+
+struct Shard {
+    slots: (u16, u16),
+    /// The master first.
+    nodes: Vec<Node>,
+}
+
+/// The slot of a key: that of its first `{tag}`, if that is not empty.
+fn slot_of(key: &[u8]) -> u16 {
+    let rest = key.iter().position(|byte| *byte == b'{').map(|open| &key[open + 1..]);
+    let tag = rest.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
+    CRC.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key)) % SLOTS
+}
+
+/// `cluster-announce-ip`, if it is set.
+fn announced_host(config: &Config) -> Option<String> {
+    Some(config.announced.host.clone()).filter(|host| !host.is_empty())
+}
+
+/// `cluster-announce-port` or `cluster-announce-tls-port`, if it is set.
+fn announced_port(config: &Config, is_tls: bool) -> Option<u16> {
+    Some(if is_tls { config.announced.tls_port } else { config.announced.port }).filter(|port| *port != 0)
+}
+
+/// 40 hexadecimal digits.
+fn id_of(name: &str, slot: u16) -> String {
+    hex(&Sha256::digest(format!("{name} {slot}"))[..20])
+}
+
+/// Where a client reaches a server.
+pub(crate) struct Address {
+    pub(crate) run_id: String,
+    pub(crate) host: String,
+    pub(crate) port: u16,
+}
+
+/// This server, and the other ones that this client can reach.
+pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>) {
+    let (client, state) = (call.client.borrow(), &call.state);
+    let came_to = client.local.parse().unwrap_or(SocketAddr::from(([127, 0, 0, 1], state.tcp_port)));
+    let host = announced_host(&state.config).unwrap_or_else(|| came_to.ip().to_canonical().to_string());
+    let port = announced_port(&state.config, client.is_tls).unwrap_or(came_to.port());
+    let (own, mut others) = (Address { run_id: state.run_id.clone(), host, port }, Vec::<Address>::new());
+    for peer in peers {
+        let port = if client.is_tls { peer.tls_port } else { peer.port };
+        let is_hidden = !client.is_local() && peer.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+        // After a restart, the old member info for the same address lingers briefly.
+        let is_listed =
+            others.iter().chain([&own]).any(|known| (&known.host, known.port) == (&peer.host, port));
+        if port != 0 && !peer.host.is_empty() && !is_hidden && !is_listed {
+            others.push(Address { run_id: peer.run_id.clone(), host: peer.host.clone(), port });
+        }
+    }
+    (own, others)
+}
+
+/// The shards, with the servers that this client can reach.
+fn shards(call: &Call<'_>, peers: &[Peer]) -> [Shard; 2] {
+    let (own, others) = servers(call, peers);
+    SHARDS.map(|slots| {
+        let nodes = std::iter::once(&own).chain(&others).map(|server| Node {
+            id: id_of(&server.run_id, slots.0),
+            host: server.host.clone(),
+            port: server.port,
+        });
+        Shard { slots, nodes: nodes.collect() }
+    })
+}
+
+impl Shard {
+    /// Its entry in `CLUSTER SLOTS`.
+    fn as_slots(&self) -> Reply {
+        let nodes = self.nodes.iter().map(|Node { id, host, port }| {
+            Reply::Array(vec![
+                Reply::bulk(host),
+                Reply::Int((*port).into()),
+                Reply::bulk(id),
+                Reply::Map(Vec::new()),
+            ])
+        });
+        Reply::Array(self.range().into_iter().chain(nodes).collect())
+    }
+
+    fn range(&self) -> Vec<Reply> {
+        vec![Reply::Int(self.slots.0.into()), Reply::Int(self.slots.1.into())]
+    }
+
+    /// Its entry in `CLUSTER SHARDS`.
+    fn as_shard(&self, is_tls: bool) -> Reply {
+        let nodes = self.nodes.iter().enumerate().map(|(nth, node)| {
+            Reply::Map(vec![
+                (Reply::Text("id"), Reply::bulk(&node.id)),
+                (Reply::Text(if is_tls { "tls-port" } else { "port" }), Reply::Int(node.port.into())),
+                (Reply::Text("ip"), Reply::bulk(&node.host)),
+                (Reply::Text("endpoint"), Reply::bulk(&node.host)),
+                (Reply::Text("role"), Reply::Text(if nth == 0 { "master" } else { "replica" })),
+                (Reply::Text("replication-offset"), Reply::Int(0)),
+                (Reply::Text("health"), Reply::Text("online")),
+            ])
+        });
+        Reply::Map(vec![
+            (Reply::Text("slots"), Reply::Array(self.range())),
+            (Reply::Text("nodes"), Reply::Array(nodes.collect())),
+        ])
+    }
+
+    /// Its lines in `CLUSTER NODES`.
+    fn lines(&self) -> impl Iterator<Item = String> {
+        let (first, last) = self.slots;
+        let (myself, epoch) = if first == 0 { ("myself,", 1) } else { ("", 2) };
+        self.nodes.iter().enumerate().map(move |(nth, Node { id, host, port })| match nth {
+            0 => format!("{id} {host}:{port}@0 {myself}master - 0 0 {epoch} connected {first}-{last}"),
+            _ => format!("{id} {host}:{port}@0 slave {} 0 0 {epoch} connected", self.nodes[0].id),
+        })
+    }
+}
+
+/// The subcommands of `CLUSTER`, and `READONLY`, `READWRITE` and `ASKING`.
+pub(crate) fn command(call: &mut Call<'_>) -> Answer<Reply> {
+    call.state.remote.as_ref().ok_or(Fail::of("ERR This instance has cluster support disabled"))?;
+    let shards = shards(call, call.state.remote_status.peers());
+    Ok(match call.command.name {
+        "readonly" | "readwrite" | "asking" => Reply::Ok,
+        "keyslot" => Reply::Int(slot_of(call.args[2]).into()),
+        "myid" => Reply::bulk(&shards[0].nodes[0].id),
+        "myshardid" => Reply::bulk(id_of("shard", 0)),
+        "links" => Reply::Array(Vec::new()),
+        "info" => info(&shards),
+        "slots" => Reply::Array(shards.iter().map(Shard::as_slots).collect()),
+        "shards" => {
+            Reply::Array(shards.iter().map(|shard| shard.as_shard(call.client.borrow().is_tls)).collect())
+        }
+        "nodes" => {
+            Reply::Verbatim("txt", shards.iter().flat_map(Shard::lines).map(|line| line + "\n").collect())
+        }
+        "replicas" => {
+            let shard = shards.iter().find(|shard| shard.nodes[0].id.as_bytes() == call.args[2]);
+            let shard = shard.ok_or(Fail::of("ERR The specified node is not a master"))?;
+            Reply::Array(shard.lines().skip(1).map(Reply::bulk).collect())
+        }
+        "countkeysinslot" => Reply::count(keys_in_slot(call, u64::MAX, |_| ())?),
+        "getkeysinslot" => {
+            let most = parse_integer(call.args[3]).ok_or(Fail::NOT_AN_INTEGER)?;
+            let most = u64::try_from(most).map_err(|_| Fail::of("ERR Invalid slot or number of keys"))?;
+            let mut keys = Vec::new();
+            keys_in_slot(call, most, |key| keys.push(Reply::bulk(key)))?;
+            Reply::Array(keys)
+        }
+        _ => {
+            return Err(Fail::of(
+                "ERR this cluster places its data by itself: manage it with `nokv cluster`",
+            ));
+        }
+    })
+}
+
+fn info(shards: &[Shard]) -> Reply {
+    let (nodes, size) = (shards.iter().map(|shard| shard.nodes.len()).sum::<usize>(), shards.len());
+    Reply::Verbatim(
+        "txt",
+        format!(
+            "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
+             cluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:{size}\r\ncluster_current_epoch:{size}\r\n\
+             cluster_my_epoch:1\r\ncluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n"
+        ),
+    )
+}
+
+/// Passes up to `most` keys of the requested slot to `take` and returns their number. Scans all keys, as
+/// `KEYS` does.
+fn keys_in_slot(call: &Call<'_>, most: u64, mut take: impl FnMut(&[u8])) -> Answer<u64> {
+    let slot = parse_integer(call.args[2]).ok_or(Fail::NOT_AN_INTEGER)?;
+    let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOTS).ok_or(Fail::of("ERR Invalid slot"))?;
+    let (mut cursor, mut count) = (call.keys.keys(call.db, b"")?, 0);
+    while count < most && cursor.advance()? {
+        if slot_of(cursor.key()) == slot {
+            take(cursor.key());
+            count += 1;
+        }
+    }
+    Ok(count)
+}

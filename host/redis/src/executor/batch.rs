@@ -1,0 +1,98 @@
+//! A batch of units for the leader of a region, and its results.
+
+use std::borrow::Borrow;
+
+use nokv_core::Error;
+use nokv_redis_data::commands::Wait;
+use nokv_redis_data::unit::{Caller, Calls, SpaceKey, Unit};
+
+use crate::fail::Fail;
+use crate::store::effects::Listeners;
+
+/// Units of one client, in order.
+#[derive(Debug, Clone)]
+pub struct UnitBatch<U = Unit> {
+    /// The client.
+    pub caller: Caller,
+    /// The units.
+    pub units: Vec<U>,
+    /// The batch may write. Its report is then stored with its writes.
+    pub writes: bool,
+    /// Report the keys that transactions and scripts write, because clients may be blocked on them.
+    pub reports_writes: bool,
+}
+
+impl<U: Borrow<Unit>> UnitBatch<U> {
+    /// How many collections a leader lets these units create.
+    pub fn numbers(&self) -> u64 {
+        /// Beyond that, a script needs a transaction.
+        const PER_SCRIPT: usize = 16;
+        let commands: usize = self.units.iter().map(|unit| unit.borrow().commands().len().max(1)).sum();
+        let calls_scripts = !self.caller.code.is_empty();
+        (commands + if calls_scripts { PER_SCRIPT * self.units.len() } else { 0 }) as u64
+            * u64::from(self.writes)
+    }
+}
+
+/// Why the unit after the last reply has no reply.
+#[derive(Debug, Default)]
+pub enum Stop {
+    /// The request was full, or the unit met a lock that is gone now. Send it again. Also used when every unit
+    /// has a reply.
+    #[default]
+    Resend,
+    /// It needs a row of another region, or more than a leader's budget.
+    NeedsTransaction,
+    /// It needs the state of the caller's server.
+    NeedsServer,
+    /// It is a blocking command that found nothing.
+    Blocks(Wait),
+}
+
+/// A keyspace event or a published message.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Notification {
+    /// The name of the event, the database and the key.
+    Event(String, u8, Vec<u8>),
+    /// The kind of channel, the channel and the message.
+    Message(Listeners, Vec<u8>, Vec<u8>),
+}
+
+/// The results and effects of a prefix of a batch.
+#[derive(Debug, Default)]
+pub struct UnitReport {
+    /// The replies, as the client reads them. The other units had no effect.
+    pub replies: Vec<Vec<u8>>,
+    /// What to do with the next unit.
+    pub stop: Stop,
+    /// The database that a transaction has selected.
+    pub selected: Option<u8>,
+    /// Events and messages, in order.
+    pub notifications: Vec<Notification>,
+    /// Database and name of keys that transactions and scripts wrote, if clients can be blocked on them.
+    pub written: Vec<(u8, Vec<u8>)>,
+    /// Expired keys that reads have found and that are still stored.
+    pub met: Vec<SpaceKey>,
+    /// The earliest expiry that was set in each key space.
+    pub expiries: Vec<(u8, u64)>,
+    /// Commands inside transactions and scripts, by their full names.
+    pub calls: Vec<(String, Calls)>,
+    /// The codes of their errors, each with its count.
+    pub errors: Vec<(String, u64)>,
+    /// Level and text of the lines of `redis.log`.
+    pub logs: Vec<(u8, String)>,
+    /// Reads that found their key.
+    pub hits: u64,
+    /// Reads that did not.
+    pub misses: u64,
+    /// Keys that were deleted because they had expired.
+    pub expired: u64,
+}
+
+impl UnitReport {
+    /// Answers the next unit with an error of the store.
+    pub fn fail_next(&mut self, error: Error) {
+        self.replies.push(format!("-{}\r\n", Fail::from(error).line()).into_bytes());
+        self.stop = Stop::Resend;
+    }
+}

@@ -1,0 +1,257 @@
+//! Runs units at the leader of their region, with the executor that runs them everywhere.
+//!
+//! Only a store of a cluster calls this, with a [`Backend`] over the rows of one region.
+//!
+//! 1. The store's thread runs the units, so their budgets are small and hard. The Raft log holds their results, so
+//!    scripts need not be deterministic.
+//! 2. Each unit commits to the backend by itself. One that cannot finish here leaves nothing, and ends its batch.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::sync::Arc;
+
+use nokv_core::formats::redis::Kind;
+use nokv_redis_data::commands::Session;
+use nokv_redis_data::unit::Unit;
+
+use crate::acl::User;
+use crate::budget::Budget;
+use crate::commands::{Command, Entry, Flags, Table};
+use crate::executor::batch::{Notification, Stop, UnitBatch, UnitReport};
+use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, borrowed};
+use crate::planted::{self, Bug};
+use crate::resp::reply::Reply;
+use crate::store::backend::{self, Backend};
+use crate::store::effects::Notice;
+use crate::store::keyspace::Keyspace;
+
+/// The replies of a batch that writes are stored. A read with a longer reply ends it, and comes again in a
+/// batch of reads.
+const STORED_READ_BYTES_MAX: usize = 128;
+/// Initial reply capacity, enough for a typical reply.
+const REPLY_BYTES: usize = 120;
+/// The memory of one unit, including its scripts.
+const UNIT_BYTES_MAX: usize = 4 << 20;
+/// The reply and the effects of one unit. A request takes no more units once it has reported this much.
+const REPORT_BYTES_MAX: usize = 1 << 20;
+/// Slices of [`crate::scripts::run::STEPS`] steps: for the scripts of one unit, and after which a request takes no more
+/// units.
+const UNIT_SLICES_MAX: u32 = 8;
+const REQUEST_SLICES_MAX: u32 = 16;
+/// Approximate overhead per report item.
+const ITEM_BYTES: usize = 16;
+
+/// What a region must hold for its leader to run a command.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Needs {
+    /// The keys.
+    Keys,
+    /// Also their elements, or their expiry index entries.
+    Elements,
+}
+
+/// What a data command needs at a leader; `None` if it never runs there.
+pub(crate) fn needs(command: &Command) -> Option<Needs> {
+    // A generic command mostly needs only the key. If not, the leader declines it.
+    let is_single_row = matches!(command.group, "string" | "bitmap" | "hyperloglog" | "generic");
+    let runs_there = !command.flags.has(Flags::SCANS_KEYS) && !command.flags.has(Flags::LOCAL);
+    runs_there.then_some(if is_single_row { Needs::Keys } else { Needs::Elements })
+}
+
+/// Runs the batches of coprocessor requests. No result depends on what it has run before.
+pub struct Runner {
+    runtime: Runtime,
+    /// What the current request has used.
+    slices: u32,
+    report_bytes: usize,
+}
+
+impl Runner {
+    /// Creates a runner.
+    ///
+    /// # Errors
+    /// None.
+    pub fn new() -> Result<Self, String> {
+        Ok(Self { runtime: Runtime::new(Some(UNIT_SLICES_MAX)), slices: 0, report_bytes: 0 })
+    }
+
+    /// A new request begins: its batches share one budget.
+    pub const fn begin_request(&mut self) {
+        (self.slices, self.report_bytes) = (0, 0);
+    }
+
+    /// Runs the units of a batch at the time `now`, for as long as `has_room` says so. New collections get
+    /// one of `numbers`.
+    pub fn run_units(
+        &mut self,
+        batch: &UnitBatch,
+        backend: Arc<dyn Backend>,
+        (now, numbers): (u64, Range<u64>),
+        has_room: impl Fn() -> bool,
+    ) -> UnitReport {
+        let mut report = UnitReport::default();
+        let Ok(user) = self.runtime.prepare(&batch.caller) else {
+            return UnitReport { stop: Stop::NeedsTransaction, ..report };
+        };
+        let mut keys = Keyspace::transient(backend, batch.caller.spaces, numbers);
+        keys.effects().listened = batch.caller.events;
+        keys.txn().leave_traces(true);
+        for unit in &batch.units {
+            if !has_room() || self.slices >= REQUEST_SLICES_MAX || self.report_bytes >= REPORT_BYTES_MAX {
+                break;
+            }
+            keys.begin(now);
+            if let Err(stop) = self.run_unit(&mut keys, (batch, user.as_deref()), unit, &mut report) {
+                if planted::is(Bug::DeclinedWritesAreKept) {
+                    drop((keys.txn().backend().begin(), keys.commit_as_is()));
+                }
+                report.stop = stop;
+                break;
+            }
+        }
+        report.expiries = keys.new_expiries();
+        report
+    }
+
+    /// Runs and commits one unit, and adds it to the report.
+    fn run_unit(
+        &mut self,
+        keys: &mut Keyspace,
+        (batch, user): (&UnitBatch, Option<&User>),
+        unit: &Unit,
+        report: &mut UnitReport,
+    ) -> Result<(), Stop> {
+        let (table, caller, args) = (Table::shared(), &batch.caller, borrowed(&unit.args));
+        let is_known = |entry: &&Entry| {
+            unit.multi.is_some() || entry.at_leader.is_some() || entry.command.flags.has(Flags::SCRIPT)
+        };
+        let entry = table.resolve(&args).ok().filter(is_known).ok_or(Stop::NeedsTransaction)?;
+        let is_script = entry.command.flags.has(Flags::SCRIPT);
+        let is_compound = is_script || unit.multi.is_some();
+        keys.effects().is_watched = is_compound && batch.reports_writes;
+        keys.set_budget(Budget::unlimited().tentative(UNIT_BYTES_MAX));
+        let (mut session, mut journal) = (Session::new(caller.settings, caller.protocol), Journal::default());
+        let needs_server = Cell::new(false);
+        let site = Site::Detached(Detached {
+            table,
+            caller,
+            scripts: &mut self.runtime.scripts,
+            user,
+            cursors: None,
+            control: None,
+            is_no_touch: false,
+            tracks_reads: false,
+            needs_server: &needs_server,
+        });
+        let slices_left = Some(UNIT_SLICES_MAX);
+        let mut executor =
+            Executor { keys, session: &mut session, journal: &mut journal, site, db: caller.db, slices_left };
+        let answer = executor.execute(Request {
+            entry,
+            args: &args,
+            multi: unit.multi.as_ref(),
+            ready: unit.ready.as_deref(),
+        });
+        self.slices += UNIT_SLICES_MAX - executor.slices_left.unwrap_or(0);
+        if needs_server.get() {
+            return Err(Stop::NeedsServer);
+        }
+        // The gateway's transaction reports any error of the store.
+        let uses_local_state = journal.calls.iter().any(|(entry, _)| entry.command.flags.has(Flags::LOCAL));
+        if uses_local_state
+            || keys.txn().backend().failure().is_some()
+            || answer.as_ref().is_err_and(|fail| !fail.is_of_command())
+        {
+            return Err(Stop::NeedsTransaction);
+        }
+        if let Some(wait) = session.wait {
+            // `XREADGROUP` records its consumer before it blocks, and a blocked unit stores nothing here.
+            let is_read_only = keys.txn().changes().is_empty();
+            return Err(if is_read_only { Stop::Blocks(wait) } else { Stop::NeedsTransaction });
+        }
+        let has_failed = answer.is_err();
+        let reply = answer.unwrap_or_else(|fail| {
+            keys.effects().clear();
+            if is_script {
+                journal.error(&fail.line());
+            }
+            Reply::Error(fail.line().into_owned().into())
+        });
+        let mut encoded = Vec::with_capacity(REPLY_BYTES);
+        reply.write(caller.protocol, &mut encoded);
+        let writes = !has_failed && !keys.txn().changes().is_empty();
+        if batch.writes && !writes && !report.replies.is_empty() && encoded.len() > STORED_READ_BYTES_MAX {
+            return Err(Stop::Resend);
+        }
+        let effects = effects_of(keys, journal);
+        let bytes = encoded.len() + size_of_effects(&effects);
+        if bytes > 2 * REPORT_BYTES_MAX
+            || (writes && (!batch.writes || bytes > REPORT_BYTES_MAX || keys.commit_as_is().is_err()))
+        {
+            return Err(Stop::NeedsTransaction);
+        }
+        self.report_bytes += bytes;
+        report.replies.push(encoded);
+        report.selected = session.selected.filter(|_| !has_failed).or(report.selected);
+        report.hits += session.hits;
+        report.misses += session.misses;
+        add_effects(report, effects);
+        Ok(())
+    }
+}
+
+/// The effects of the open transaction, as a report without replies.
+fn effects_of(keys: &mut Keyspace, journal: Journal) -> UnitReport {
+    let mut written = std::mem::take(&mut keys.effects().touched);
+    written.sort_unstable();
+    written.dedup();
+    written.retain(|(db, key)| {
+        let write = keys.txn_ref().changes().get(backend::Table::Keys(keys.space(*db)), key);
+        write.flatten().is_none_or(|put| {
+            [Kind::List, Kind::SortedSet, Kind::Stream].map(|kind| kind as u8).contains(&put.kind)
+        })
+    });
+    let notifications = keys.effects().notices.drain(..).map(|notice| match notice {
+        Notice::Event(event) => Notification::Event(event.name.to_owned(), event.db, event.key),
+        Notice::Message { to, channel, message } => Notification::Message(to, channel, message),
+    });
+    UnitReport {
+        notifications: notifications.collect(),
+        written,
+        met: keys.take_met(),
+        calls: journal.calls.into_iter().map(|(entry, calls)| (entry.full.clone(), calls)).collect(),
+        errors: journal.errors,
+        logs: journal.logs,
+        expired: keys.effects().expired,
+        ..UnitReport::default()
+    }
+}
+
+fn size_of_effects(effects: &UnitReport) -> usize {
+    let notifications = effects.notifications.iter().map(|notification| match notification {
+        Notification::Event(name, _, key) => name.len() + key.len(),
+        Notification::Message(_, channel, message) => channel.len() + message.len(),
+    });
+    let keys = effects.written.iter().chain(&effects.met).map(|(_, key)| key.len());
+    let names = effects.calls.iter().map(|(name, _)| name).chain(effects.errors.iter().map(|(code, _)| code));
+    let texts = names.chain(effects.logs.iter().map(|(_, text)| text)).map(String::len);
+    notifications.chain(keys).chain(texts).map(|bytes| ITEM_BYTES + bytes).sum()
+}
+
+fn add_effects(report: &mut UnitReport, mut effects: UnitReport) {
+    report.notifications.append(&mut effects.notifications);
+    report.met.append(&mut effects.met);
+    report.errors.append(&mut effects.errors);
+    report.logs.append(&mut effects.logs);
+    report.expired += effects.expired;
+    report.written.append(&mut effects.written);
+    for (name, new) in effects.calls {
+        let Some((_, calls)) = report.calls.iter_mut().find(|(known, _)| *known == name) else {
+            report.calls.push((name, new));
+            continue;
+        };
+        calls.calls += new.calls;
+        calls.failed += new.failed;
+        calls.rejected += new.rejected;
+    }
+}

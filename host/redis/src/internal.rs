@@ -1,0 +1,13 @@
+//! What the other packages of NoKV need from the server. It is not offered to other programs, and changes freely.
+
+pub use crate::executor::batch::{Notification, Stop, UnitBatch, UnitReport};
+pub use crate::executor::leader::Runner;
+pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, would_block};
+pub use crate::server::connection::Shared;
+pub use crate::server::dispatch::{
+    CONTENDED, Deferral, Execution, Flight, Mode, Pending, Ran, Response, Scheduler, TRIES, Task,
+    commit_failure, declared_keys,
+};
+pub use crate::server::remote::{
+    Change, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, connector,
+};

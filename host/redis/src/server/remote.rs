@@ -1,0 +1,323 @@
+//! The server's interface to a remote store that other servers share. `nokv-redis-cluster` implements it.
+//!
+//! All calls come from the connection thread and return at once, except [`Remote::close`] and [`Connector::import`].
+//! What the server needs for every request is plain data in [`RemoteStatus`], which the implementation keeps current.
+
+use std::io::Read;
+use std::net::IpAddr;
+use std::path::Path;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use nokv_core::formats::redis::SPACES;
+
+use super::client::ClientRef;
+use super::connection::Shared;
+use super::dispatch::{Pending, Scheduler, Work};
+use super::exec::Server;
+use super::state::State;
+use crate::acl::User;
+use crate::commands::{Call, Entry};
+use crate::config::Config;
+use crate::fail::Answer;
+use crate::rdb::file::Outcome;
+use crate::rdb::load::Loaded;
+use crate::settings::Setting;
+use crate::store::backend::Backend;
+use crate::store::effects::{Class, Effects, Listeners};
+
+/// A boxed future of the connection thread.
+pub type Later<T> = Scoped<'static, T>;
+/// As [`Later`], for a future that borrows.
+pub type Scoped<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// A remote store, before a server is attached to it.
+pub trait Connector {
+    /// Sets [`State::remote`]. Waits for the list of peers until `timeout` completes.
+    fn attach<'a>(
+        &'a self,
+        server: Rc<Shared>,
+        bound: Option<IpAddr>,
+        timeout: Scoped<'a, ()>,
+    ) -> Scoped<'a, Answer<()>>;
+
+    /// Adds the keys of a dump that have not expired at `now`. `reopen` gives another reader of the same bytes.
+    fn import(
+        &self,
+        input: &mut dyn Read,
+        reopen: &dyn Fn() -> Answer<Box<dyn Read>>,
+        now: u64,
+        loaded: &mut Loaded,
+    ) -> Outcome<()>;
+}
+
+/// The connector of a backend, if it is remote.
+pub fn connector(backend: &Arc<dyn Backend>) -> Option<Box<dyn Connector>> {
+    backend.clone().connector()?.downcast().ok().map(|connector| *connector)
+}
+
+/// Gives a new server its scheduler, and attaches it to its backend if that is remote.
+pub(super) async fn attach(
+    shared: &Rc<Shared>,
+    start_worker: impl Fn(Work) + 'static,
+    bound: Option<IpAddr>,
+    timeout: impl Future<Output = ()>,
+) -> Answer<()> {
+    let backend = shared.server.borrow_mut().keys.txn().backend().clone();
+    let connector = connector(&backend);
+    Scheduler::install(shared, connector.is_some(), start_worker);
+    match connector.filter(|_| shared.server.borrow().state.is_routed()) {
+        Some(connector) => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,
+        None => crate::compat::attach(shared, backend, bound, timeout).await,
+    }
+    Ok(())
+}
+
+/// A remote store with an attached server.
+pub trait Remote {
+    /// Returns whether a command may run on the connection thread, without a round trip.
+    fn is_local(&self, state: &State, entry: &Entry, args: &[&[u8]]) -> bool;
+
+    /// Runs a client's units in order, and writes their replies. `None` if a worker has failed.
+    fn run(&self, client: ClientRef, units: Vec<Pending>) -> Later<Option<()>>;
+
+    /// Changes the state that all servers share, in the transaction of `call`.
+    fn change(&self, call: &mut Call<'_>, change: Change<'_>) -> Answer<()>;
+
+    /// Forwards a published message to the peers.
+    fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]);
+
+    /// Handles an event of the server.
+    fn notify(&self, state: &mut State, event: Event<'_>);
+
+    /// Does periodic work, ten times a second.
+    fn tick(&self, server: &mut Server);
+
+    /// Deletes expired keys and orphaned elements until none are urgent.
+    fn clean_up(&self) -> Later<()>;
+
+    /// Applies the setting `replicaof`. Returns the task that follows the store's master whenever it has one.
+    fn follow(&self, master: Option<(String, u16)>) -> Later<Answer<Later<()>>>;
+
+    /// What `CONFIG REWRITE` writes, if that is not the server's current configuration.
+    fn own_configuration(&self, state: &State) -> Option<(Config, Vec<Rc<User>>)>;
+
+    /// The last known statistics.
+    fn statistics(&self) -> Statistics;
+
+    /// Waits briefly for outstanding writes, at shutdown.
+    fn close(&self);
+}
+
+/// See [`Remote::notify`].
+pub enum Event<'e> {
+    /// A client has connected.
+    Connected(&'e ClientRef),
+    /// The cached users or role refuse a client's next request. Its requests wait until the cache is current.
+    Refused(&'e ClientRef),
+    /// A request has ended. It may have changed this server's [`Peer`].
+    RequestEnded,
+    /// A paused script was abandoned, with the changes that it had staged.
+    Abandoned,
+    /// A client has turned `CLIENT TRACKING` on.
+    TrackingStarted,
+    /// A transaction has committed at this timestamp.
+    Committed(&'e Effects, u64),
+    /// Clients of peers may be blocked on these keys, which were written.
+    Written(&'e [(u8, Vec<u8>)]),
+}
+
+/// See [`Remote::change`].
+pub enum Change<'c> {
+    /// Shows the users and settings of the transaction's snapshot. It precedes their changes.
+    Begin,
+    /// Fails if this server could not apply the user.
+    CheckUser(&'c User),
+    PutUser(User),
+    DeleteUser(&'c str),
+    /// `ACL LOAD`. The function words the error of an invalid file.
+    LoadUsers(&'c Path, fn(String) -> crate::fail::Fail),
+    SaveUsers,
+    /// Stores the value that the server's configuration has.
+    Setting(&'c Setting),
+    /// `CONFIG SET requirepass`: the new default user, and the old password.
+    Password(User, Option<String>),
+    PutScript(&'c [u8]),
+    FlushScripts,
+    /// `REPLICAOF host port`. The flag is set if the store follows that master already.
+    Follow((String, u16), &'c mut bool),
+    /// `REPLICAOF NO ONE`, or `REPLICAOF ABORT SYNC` if it is forced.
+    Promote {
+        is_forced: bool,
+    },
+}
+
+/// A server of a shared store.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Peer {
+    pub run_id: String,
+    /// The host that clients connect to; empty if unknown.
+    pub host: String,
+    /// The plaintext port, or 0.
+    pub port: u16,
+    /// The TLS port, or 0.
+    pub tls_port: u16,
+    /// Its own `notify-keyspace-events`.
+    pub events: Class,
+    /// Its clients have used blocking commands.
+    pub blocks: bool,
+}
+
+/// What a server knows of its remote store. Without one, all is empty.
+#[derive(Default)]
+pub struct RemoteStatus {
+    /// This server, as its peers know it.
+    pub own: Peer,
+    /// The other servers; `None` while they cannot be reached.
+    pub peers: Option<Vec<Peer>>,
+    /// The version of the shared state under which units are admitted.
+    pub version: u64,
+    /// The stored value of `notify-keyspace-events`.
+    pub events: Class,
+}
+
+impl RemoteStatus {
+    pub fn peers(&self) -> &[Peer] {
+        self.peers.as_deref().unwrap_or_default()
+    }
+
+    fn peers_block(&self) -> bool {
+        self.peers().iter().any(|peer| peer.blocks)
+    }
+}
+
+/// See [`Remote::statistics`].
+#[derive(Default)]
+pub struct Statistics {
+    /// By key space.
+    pub keys: [KeyCount; SPACES],
+    /// The size of the data, which is measured while `maxmemory` is set.
+    pub data_bytes: Option<u64>,
+    /// The address of the server that follows the store's master.
+    pub follower: Option<String>,
+    /// For how long the store has not answered.
+    pub silence_ms: u64,
+}
+
+/// The keys of one key space.
+#[derive(Clone, Copy, Default)]
+pub struct KeyCount {
+    pub keys: u64,
+    pub expiring: u64,
+    /// The mean TTL of the expiring keys.
+    pub mean_ttl_ms: u64,
+}
+
+impl Call<'_> {
+    pub(crate) fn change_remote(&mut self, change: Change<'_>) -> Answer<()> {
+        let remote = self.state.remote.clone();
+        remote
+            .ok_or(crate::fail::Fail::of("ERR this backend keeps no state for its servers"))?
+            .change(self, change)
+    }
+}
+
+impl State {
+    /// Returns whether units run in a remote store, without blocking this thread.
+    pub(crate) fn is_routed(&self) -> bool {
+        self.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_remote)
+    }
+
+    /// The remote store, if [`State::is_routed`].
+    pub(crate) fn routed(&self) -> Option<Rc<dyn Remote>> {
+        self.remote.clone().filter(|_| self.is_routed())
+    }
+
+    pub(crate) fn notify_remote(&mut self, event: Event<'_>) {
+        if let Some(remote) = self.remote.clone() {
+            remote.notify(self, event);
+        }
+    }
+
+    pub(crate) fn remote_statistics(&self) -> Option<Statistics> {
+        self.remote.as_ref().map(|remote| remote.statistics())
+    }
+
+    /// The keyspace events that any server asks for.
+    #[doc(hidden)]
+    pub fn listened(&self) -> Class {
+        let status = &self.remote_status;
+        Class(
+            status
+                .peers()
+                .iter()
+                .fold(self.config.notify.0 | status.events.0, |all, peer| all | peer.events.0),
+        )
+    }
+
+    /// Returns whether any server may have a blocked client.
+    #[doc(hidden)]
+    pub fn has_blocked(&self) -> bool {
+        !self.common.waiting.is_empty() || self.remote_status.peers_block()
+    }
+
+    /// Publishes a message on all servers. Returns the number of local subscribers.
+    pub(crate) fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]) -> usize {
+        if let Some(remote) = &self.remote {
+            remote.publish(to, channel, message);
+        }
+        self.deliver(to, channel, message)
+    }
+
+    /// Wakes the clients blocked on these keys, on all servers.
+    #[doc(hidden)]
+    pub fn wake(&mut self, keys: Vec<(u8, Vec<u8>)>) {
+        if self.remote_status.peers_block() {
+            self.notify_remote(Event::Written(&keys));
+        }
+        if !self.common.waiting.is_empty() {
+            self.common.waiting.note_ready(keys);
+        }
+    }
+
+    /// Updates [`RemoteStatus::own`], and returns whether it has changed. `host` applies unless one is announced.
+    #[doc(hidden)]
+    pub fn update_own_peer(&mut self, host: &str, events: Class) -> bool {
+        let (announced, own) = (&self.config.announced, &mut self.remote_status.own);
+        let host = if announced.host.is_empty() { host } else { &announced.host };
+        let port = if announced.port == 0 { self.tcp_port } else { announced.port };
+        let tls_port = if announced.tls_port == 0 { self.config.tls.port } else { announced.tls_port };
+        let blocks = own.blocks || !self.common.waiting.is_empty();
+        let has_changed = own.run_id != self.run_id
+            || (&*own.host, own.port, own.tls_port, own.events, own.blocks)
+                != (host, port, tls_port, events, blocks);
+        if has_changed {
+            *own =
+                Peer { run_id: self.run_id.clone(), host: host.to_owned(), port, tls_port, events, blocks };
+        }
+        has_changed
+    }
+
+    /// Replaces the list of peers. Returns whether one has left.
+    #[doc(hidden)]
+    pub fn set_peers(&mut self, peers: Option<Vec<Peer>>) -> bool {
+        if let Some(peers) = &peers {
+            self.announce_departures(&self.remote_status.own.clone(), peers);
+        }
+        let old = std::mem::replace(&mut self.remote_status.peers, peers);
+        old.iter()
+            .flatten()
+            .any(|old| self.remote_status.peers().iter().all(|peer| peer.run_id != old.run_id))
+    }
+}
+
+impl Server {
+    pub(super) fn tick_remote(&mut self) {
+        if let Some(remote) = self.state.remote.clone() {
+            self.state.leave_if_cut_off();
+            self.state.invalidate_expired(self.clock.unix_ms());
+            remote.tick(self);
+        }
+    }
+}
