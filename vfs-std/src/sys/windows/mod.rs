@@ -142,6 +142,12 @@ pub(crate) fn create_dir_all(path: &str) -> IoResult<()> {
     fs::create_dir_all(&path).map_err(from_io)
 }
 
+/// The metadata of the name itself, not of the target of a symbolic link.
+fn metadata(path: &str) -> IoResult<fs::Metadata> {
+    let path = native(path);
+    retry(|| fs::symlink_metadata(&path)).map_err(at(&path))
+}
+
 pub(crate) fn rename(from: &str, to: &str) -> IoResult<()> {
     let (from, to) = (native(from), native(to));
     if fs::symlink_metadata(&to).is_ok_and(|meta| meta.is_dir()) && from.is_file() {
