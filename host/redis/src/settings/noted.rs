@@ -3,9 +3,10 @@
 //!
 //! An entry of the same name in [`super::SETTINGS`] takes precedence.
 
-use super::{How, Setting};
+use super::{How, Setting, values};
 
 /// The values that a setting accepts.
+#[derive(Clone, Copy)]
 pub enum Takes {
     /// `yes` or `no`.
     Truth,
@@ -34,10 +35,10 @@ impl Takes {
     /// The value is invalid. The message follows Redis.
     pub fn read(&self, text: &str) -> Result<String, String> {
         match self {
-            Self::Truth => super::truth(text).map(super::yes_or_no),
+            Self::Truth => values::truth(text).map(values::yes_or_no),
             Self::Text => Ok(text.to_owned()),
-            Self::Number(min, max) => super::number(text, *min, *max).map(|n| n.to_string()),
-            Self::Memory(min, max) => super::memory(text, *min, *max).map(|n| n.to_string()),
+            Self::Number(min, max) => values::number(text, *min, *max).map(|n| n.to_string()),
+            Self::Memory(min, max) => values::memory(text, *min, *max).map(|n| n.to_string()),
             Self::OneOf(names) => one(text, names).map(str::to_owned),
             Self::Some(names) => {
                 let words = text.split_whitespace().map(|word| one(word, names));
@@ -45,7 +46,7 @@ impl Takes {
                 if words.is_empty() { one("", names).map(str::to_owned) } else { Ok(words.join(" ")) }
             }
             Self::Numbers(count, min, max) => {
-                let numbers = text.split_whitespace().map(|word| super::number(word, *min, *max));
+                let numbers = text.split_whitespace().map(|word| values::number(word, *min, *max));
                 let numbers = numbers.collect::<Result<Vec<_>, _>>()?;
                 if numbers.len() != *count {
                     return Err("wrong number of arguments".to_owned());
@@ -62,7 +63,7 @@ impl Takes {
                 is_known.then(|| text.to_owned()).ok_or_else(|| wrong.to_owned())
             }
             Self::Only(value, why) => {
-                super::only(text, value).map_err(|what| format!("{what}: {why}"))?;
+                values::only(text, value).map_err(|what| format!("{what}: {why}"))?;
                 Ok((*value).to_owned())
             }
         }
@@ -89,7 +90,7 @@ const TITLE_NAMES: [&str; 7] =
 
 fn one(text: &str, names: &[&'static str]) -> Result<&'static str, String> {
     let pairs: Vec<(&str, &'static str)> = names.iter().map(|name| (*name, *name)).collect();
-    super::one_of(text, &pairs)
+    values::one_of(text, &pairs)
 }
 
 const fn noted(name: &'static str, default: &'static str, takes: Takes) -> Setting {
