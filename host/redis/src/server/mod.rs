@@ -19,6 +19,7 @@ pub mod client;
 mod clock;
 #[doc(hidden)]
 pub(crate) mod connection;
+mod counters;
 pub mod descriptors;
 pub mod diagnosis;
 mod directory;
@@ -33,6 +34,7 @@ pub mod jobs;
 mod limits;
 pub mod listen;
 pub mod listeners;
+mod metrics;
 pub mod monitor;
 pub mod oom;
 pub mod pipeline;

@@ -7,19 +7,20 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
-use nokv_redis_data::unit::Calls;
-use parking_lot::Mutex;
+use nokv_db::stats::RedisMetrics;
 
 use super::busy::Busy;
 use super::client::{Client, ClientRef, Close, Common};
+pub use super::counters::{CommandCounters, Counters, Rate};
 use super::cursors::Cursors;
-use super::diagnosis::{Histogram, Latency, Slow, SlowLog, cut, without_values};
+use super::diagnosis::{Latency, Slow, SlowLog, cut, without_values};
 use super::directory::Directory;
 use super::dispatch::Scheduler;
 use super::exec::now_ms;
 use super::jobs::Jobs;
 use super::listeners::Listeners;
+use super::metrics::COMMANDS_EVERY;
+pub use super::metrics::Shared;
 use super::pubsub::PubSub;
 use super::remote::{Remote, RemoteStatus};
 use super::syncer::SyncHandle;
@@ -43,10 +44,6 @@ use crate::scripts::Scripts;
 const LAST_REPLIES: Duration = Duration::from_secs(5);
 /// Idle time after which a client's empty buffers are freed.
 const IDLE: Duration = Duration::from_secs(2);
-/// Command statistics: the number of top commands, the number of slow commands, and the refresh interval.
-const TOP_COMMANDS: usize = 8;
-const SLOW_SHOWN_MAX: usize = 16;
-const COMMANDS_EVERY: Duration = Duration::from_millis(500);
 /// The error sent to remote clients in protected mode.
 const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode: the default user needs no password, so only this \
     machine may connect. Give it one (CONFIG SET requirepass, from this machine), or start the server with protected-mode \
@@ -158,119 +155,6 @@ pub struct Pause {
     pub is_for_all: bool,
 }
 
-/// Counters as other threads read them.
-#[derive(Debug, Default)]
-pub struct Shared(Mutex<RedisSnapshot>, Mutex<RedisCommands>, Mutex<Vec<LatencyHistogram>>);
-
-impl RedisMetrics for Shared {
-    fn counts(&self) -> RedisSnapshot {
-        self.0.lock().clone()
-    }
-
-    fn commands(&self) -> RedisCommands {
-        self.1.lock().clone()
-    }
-
-    fn histograms(&self) -> Vec<LatencyHistogram> {
-        self.2.lock().clone()
-    }
-}
-
-/// Counters of `INFO` and of the statistics.
-#[derive(Debug, Default)]
-pub struct Counters {
-    /// Commands that ran.
-    pub commands: u64,
-    /// Replies that were errors.
-    pub errors: u64,
-    /// Connections that were accepted.
-    pub connections: u64,
-    /// Connections that were refused.
-    pub refused: u64,
-    /// Clients disconnected by `maxmemory-clients`.
-    pub evicted_clients: u64,
-    /// Keys that expired.
-    pub expired: u64,
-    /// Commands that ran at the leader of a region.
-    pub at_leaders: u64,
-    /// Keys evicted by `maxmemory`.
-    pub evicted: u64,
-    /// Deleted collections whose elements are reclaimed later.
-    pub freed_lazily: u64,
-    /// Reads that found their key.
-    pub hits: u64,
-    /// Reads that did not.
-    pub misses: u64,
-    /// Bytes received.
-    pub bytes_in: u64,
-    /// Bytes sent.
-    pub bytes_out: u64,
-    /// AUTH that failed.
-    pub auth_denied: u64,
-    /// ACL denials of commands, keys and channels, in this order.
-    pub acl_denied: [u64; 3],
-    /// Per-command counters, by index in the command table.
-    pub by_command: Vec<CommandCounters>,
-    /// Error replies by their code.
-    pub by_error: BTreeMap<String, u64>,
-    /// Recent commands per second.
-    pub rate: Rate,
-    /// Recent bytes received per second.
-    pub rate_in: Rate,
-    /// Recent bytes sent per second.
-    pub rate_out: Rate,
-}
-
-/// A per-second rate, averaged over the last 16 samples.
-#[derive(Debug, Default)]
-pub struct Rate {
-    samples: [f64; 16],
-    at: usize,
-    last: Option<(Instant, u64)>,
-}
-
-impl Rate {
-    /// Samples the counter, at most once per 50 ms.
-    pub fn look(&mut self, count: u64) {
-        let now = Instant::now();
-        if let Some((then, before)) = self.last {
-            let seconds = now.duration_since(then).as_secs_f64();
-            if seconds < 0.05 {
-                return;
-            }
-            self.samples[self.at % 16] = count.saturating_sub(before) as f64 / seconds;
-            self.at += 1;
-        }
-        self.last = Some((now, count));
-    }
-
-    /// The mean.
-    pub fn mean(&self) -> f64 {
-        let count = self.at.clamp(1, 16);
-        self.samples.iter().take(count).sum::<f64>() / count as f64
-    }
-
-    /// The mean, as a whole number.
-    pub fn per_second(&self) -> u64 {
-        self.mean() as u64
-    }
-}
-
-/// Counters of one command.
-#[derive(Debug, Default, Clone)]
-pub struct CommandCounters {
-    /// Executed calls.
-    pub calls: u64,
-    /// Total execution time.
-    pub nanos: u64,
-    /// Calls rejected before execution.
-    pub rejected: u64,
-    /// Calls that failed during execution.
-    pub failed: u64,
-    /// The latency histogram.
-    pub times: Histogram,
-}
-
 impl State {
     /// Creates the initial state.
     ///
@@ -357,33 +241,7 @@ impl State {
 
     /// Counts a command that ran.
     pub fn count_run(&mut self, entry: &Entry, spent: Duration, has_failed: bool) {
-        self.counters.commands += 1;
-        let nanos = u64::try_from(spent.as_nanos()).unwrap_or(u64::MAX);
-        if let Some(counters) = self.counters.by_command.get_mut(entry.counted) {
-            counters.calls += 1;
-            counters.nanos += nanos;
-            counters.failed += u64::from(has_failed);
-            if self.config.latency_tracking {
-                counters.times.note(spent);
-            }
-        }
-    }
-
-    /// Counts the calls of a command inside a transaction or script. Each counts with their mean duration.
-    pub(crate) fn count_calls(&mut self, entry: &Entry, calls: &Calls) {
-        /// The histogram gets at most this many samples of one unit.
-        const SAMPLES_MAX: u64 = 10_000;
-        self.counters.commands += calls.calls;
-        let Some(counters) = self.counters.by_command.get_mut(entry.counted) else { return };
-        let nanos = u64::try_from(calls.spent.as_nanos()).unwrap_or(u64::MAX);
-        counters.calls += calls.calls;
-        counters.nanos += nanos;
-        counters.failed += calls.failed;
-        counters.rejected += calls.rejected;
-        if self.config.latency_tracking {
-            (0..calls.calls.min(SAMPLES_MAX))
-                .for_each(|_| counters.times.note(Duration::from_nanos(nanos / calls.calls)));
-        }
+        self.counters.count_run(entry, spent, has_failed, self.config.latency_tracking);
     }
 
     /// How long a command has to take for SLOWLOG or LATENCY to keep it.
@@ -427,20 +285,7 @@ impl State {
 
     /// Counts an error reply.
     pub fn note_error(&mut self, line: &str) {
-        self.count_errors(line.split(' ').next().unwrap_or_default(), 1);
-    }
-
-    pub(crate) fn count_errors(&mut self, code: &str, errors: u64) {
-        /// Maximum distinct error codes, since a client can invent any number.
-        const CODES_MAX: usize = 128;
-        /// A script can return an error of any length, and codes are kept.
-        const CODE_BYTES_MAX: usize = 256;
-        self.counters.errors += errors;
-        if let Some(count) = self.counters.by_error.get_mut(code) {
-            *count += errors;
-        } else if self.counters.by_error.len() < CODES_MAX && code.len() <= CODE_BYTES_MAX {
-            self.counters.by_error.insert(code.to_owned(), errors);
-        }
+        self.counters.count_errors(line.split(' ').next().unwrap_or_default(), 1);
     }
 
     /// Allocates a client id.
@@ -580,32 +425,6 @@ impl State {
         self.clients.values().for_each(|client| client.borrow().wake.notify_one());
     }
 
-    /// Publishes command statistics and slow commands to other threads.
-    fn publish_commands(&self) {
-        let called = self.table.entries().iter().zip(&self.counters.by_command);
-        let mut called: Vec<_> = called.filter(|(_, counters)| counters.calls > 0).collect();
-        called.sort_by_key(|(_, counters)| std::cmp::Reverse(counters.calls));
-        let times = |(entry, counters): &(&Entry, &CommandCounters)| {
-            let ns = |percent| (counters.times.percentile(percent) * 1000.0) as u64;
-            let (p50_ns, p99_ns) = (ns(50.0), ns(99.0));
-            CommandTimes { command: entry.full.clone(), calls: counters.calls, p50_ns, p99_ns }
-        };
-        let histogram = |(entry, counters): &(&Entry, &CommandCounters)| LatencyHistogram {
-            name: entry.full.clone(),
-            cumulative: counters.times.cumulative().collect(),
-            sum_ns: counters.nanos,
-        };
-        *self.shared.2.lock() = called.iter().map(histogram).collect();
-        let slow_from = u64::try_from(self.config.slow_micros).ok();
-        *self.shared.1.lock() = RedisCommands {
-            calls: called.iter().map(|(_, counters)| counters.calls).sum(),
-            busy_ns: called.iter().map(|(_, counters)| counters.nanos).sum(),
-            top: called.iter().take(TOP_COMMANDS).map(times).collect(),
-            slow_from_micros: slow_from.filter(|_| self.config.slow_kept > 0),
-            slow: self.slow.commands.iter().take(SLOW_SHOWN_MAX).map(|slow| slow.shown.clone()).collect(),
-        };
-    }
-
     /// Publishes the counters to other threads.
     pub fn publish_counters(&mut self) {
         self.counters.rate.look(self.counters.commands);
@@ -613,52 +432,8 @@ impl State {
         self.counters.rate_out.look(self.counters.bytes_out);
         if self.published.is_none_or(|last| last.elapsed() >= COMMANDS_EVERY) {
             self.published = Some(Instant::now());
-            self.publish_commands();
+            self.shared.publish_commands(self.table, &self.counters, &self.slow, &self.config);
         }
-        let mut shared = self.shared.0.lock();
-        shared.connections_active = i64::try_from(self.clients.len()).unwrap_or(i64::MAX);
-        shared.connections_accepted = self.counters.connections;
-        shared.errors_total = self.counters.errors;
-        if shared.commands_total != self.counters.commands {
-            shared.commands_total = self.counters.commands;
-            for entry in self.table.entries() {
-                let calls = self.counters.by_command.get(entry.index).map_or(0, |counters| counters.calls);
-                if calls > 0 {
-                    match shared.commands_per_operation.get_mut(&entry.full) {
-                        Some(count) => *count = calls,
-                        None => {
-                            shared.commands_per_operation.insert(entry.full.clone(), calls);
-                        }
-                    }
-                }
-            }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::cell::RefCell;
-
-    #[test]
-    fn the_largest_client_goes_one_byte_over_the_limit() {
-        let mut state = State::new(Config { clients_bytes_max: 100, ..Config::default() }).expect("a state");
-        for (id, bytes) in [(1, 40), (2, 60)] {
-            let mut client = Client::new(id, String::new(), String::new(), state.common.clone());
-            client.query_bytes = bytes;
-            state.clients.insert(id, Rc::new(RefCell::new(client)));
-        }
-        state.look_at_clients();
-        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (100, 0));
-        state.clients[&1].borrow_mut().query_bytes = 41;
-        state.look_at_clients();
-        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (41, 1));
-        assert_eq!(state.clients[&2].borrow().close, Some(Close::Now));
-        // The evicted connection reports its size once more; that must not evict another client.
-        let gone = state.clients[&2].clone();
-        state.note_bytes(&mut gone.borrow_mut());
-        state.shed_clients();
-        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (41, 1));
+        self.shared.publish_totals(self.table, &self.counters, self.clients.len());
     }
 }

@@ -227,8 +227,11 @@ impl State {
                 if trace.origin == Origin::Script { "lua".to_owned() } else { client.borrow().peer.clone() };
             self.show(&peer, trace.db, trace.entry.command, &borrowed(&trace.args));
         }
-        journal.calls.iter().for_each(|(entry, calls)| self.count_calls(entry, calls));
-        journal.errors.iter().for_each(|(code, count)| self.count_errors(code, *count));
+        journal
+            .calls
+            .iter()
+            .for_each(|(entry, calls)| self.counters.count_calls(entry, calls, self.config.latency_tracking));
+        journal.errors.iter().for_each(|(code, count)| self.counters.count_errors(code, *count));
         for (entry, args, spent) in &journal.slow {
             self.note_slow(client, entry.command, &borrowed(args), *spent);
         }

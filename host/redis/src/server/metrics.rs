@@ -1,0 +1,120 @@
+//! Copies of the counters for other threads. The connection thread refreshes them on its ticks.
+
+use std::time::Duration;
+
+use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
+use parking_lot::Mutex;
+
+use super::counters::{CommandCounters, Counters};
+use super::diagnosis::SlowLog;
+use crate::commands::{Entry, Table};
+use crate::config::Config;
+
+/// Command statistics: the number of top commands, the number of slow commands, and the refresh interval.
+const TOP_COMMANDS: usize = 8;
+const SLOW_SHOWN_MAX: usize = 16;
+pub(super) const COMMANDS_EVERY: Duration = Duration::from_millis(500);
+
+/// Counters as other threads read them.
+#[derive(Debug, Default)]
+pub struct Shared {
+    totals: Mutex<RedisSnapshot>,
+    commands: Mutex<RedisCommands>,
+    histograms: Mutex<Vec<LatencyHistogram>>,
+}
+
+impl RedisMetrics for Shared {
+    fn counts(&self) -> RedisSnapshot {
+        self.totals.lock().clone()
+    }
+
+    fn commands(&self) -> RedisCommands {
+        self.commands.lock().clone()
+    }
+
+    fn histograms(&self) -> Vec<LatencyHistogram> {
+        self.histograms.lock().clone()
+    }
+}
+
+impl Shared {
+    /// Publishes command statistics and slow commands to other threads.
+    pub(super) fn publish_commands(
+        &self,
+        table: &Table,
+        counters: &Counters,
+        slow: &SlowLog,
+        config: &Config,
+    ) {
+        let called = table.entries().iter().zip(&counters.by_command);
+        let mut called: Vec<_> = called.filter(|(_, counters)| counters.calls > 0).collect();
+        called.sort_by_key(|(_, counters)| std::cmp::Reverse(counters.calls));
+        let times = |(entry, counters): &(&Entry, &CommandCounters)| {
+            let ns = |percent| (counters.times.percentile(percent) * 1000.0) as u64;
+            let (p50_ns, p99_ns) = (ns(50.0), ns(99.0));
+            CommandTimes { command: entry.full.clone(), calls: counters.calls, p50_ns, p99_ns }
+        };
+        let histogram = |(entry, counters): &(&Entry, &CommandCounters)| LatencyHistogram {
+            name: entry.full.clone(),
+            cumulative: counters.times.cumulative().collect(),
+            sum_ns: counters.nanos,
+        };
+        *self.histograms.lock() = called.iter().map(histogram).collect();
+        let slow_from = u64::try_from(config.slow_micros).ok();
+        *self.commands.lock() = RedisCommands {
+            calls: called.iter().map(|(_, counters)| counters.calls).sum(),
+            busy_ns: called.iter().map(|(_, counters)| counters.nanos).sum(),
+            top: called.iter().take(TOP_COMMANDS).map(times).collect(),
+            slow_from_micros: slow_from.filter(|_| config.slow_kept > 0),
+            slow: slow.commands.iter().take(SLOW_SHOWN_MAX).map(|slow| slow.shown.clone()).collect(),
+        };
+    }
+
+    pub(super) fn publish_totals(&self, table: &Table, counters: &Counters, clients: usize) {
+        let mut shared = self.totals.lock();
+        shared.connections_active = i64::try_from(clients).unwrap_or(i64::MAX);
+        shared.connections_accepted = counters.connections;
+        shared.errors_total = counters.errors;
+        if shared.commands_total != counters.commands {
+            shared.commands_total = counters.commands;
+            for entry in table.entries() {
+                let calls = counters.by_command.get(entry.index).map_or(0, |counters| counters.calls);
+                if calls > 0 {
+                    match shared.commands_per_operation.get_mut(&entry.full) {
+                        Some(count) => *count = calls,
+                        None => {
+                            shared.commands_per_operation.insert(entry.full.clone(), calls);
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::cell::RefCell;
+
+    #[test]
+    fn the_largest_client_goes_one_byte_over_the_limit() {
+        let mut state = State::new(Config { clients_bytes_max: 100, ..Config::default() }).expect("a state");
+        for (id, bytes) in [(1, 40), (2, 60)] {
+            let mut client = Client::new(id, String::new(), String::new(), state.common.clone());
+            client.query_bytes = bytes;
+            state.clients.insert(id, Rc::new(RefCell::new(client)));
+        }
+        state.look_at_clients();
+        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (100, 0));
+        state.clients[&1].borrow_mut().query_bytes = 41;
+        state.look_at_clients();
+        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (41, 1));
+        assert_eq!(state.clients[&2].borrow().close, Some(Close::Now));
+        // The evicted connection reports its size once more; that must not evict another client.
+        let gone = state.clients[&2].clone();
+        state.note_bytes(&mut gone.borrow_mut());
+        state.shed_clients();
+        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (41, 1));
+    }
+}
