@@ -17,7 +17,7 @@ use crate::bytes::{Malformed, Reader};
 use crate::versions::{CLUSTER_CHANGE, CLUSTER_STEP};
 
 #[allow(deprecated, reason = "keeps the former path")]
-pub use crate::deprecated::place_change;
+pub use crate::compat::place_change;
 
 const DELETED: u8 = 0;
 const PLAIN: u8 = 1;

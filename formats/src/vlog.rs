@@ -28,7 +28,7 @@ use crate::planted::{self, Checksum};
 use crate::versions;
 
 #[allow(deprecated, reason = "keeps the former path")]
-pub use crate::deprecated::Place;
+pub use crate::compat::Place;
 
 /// First bytes of a segment.
 pub const SEGMENT_MAGIC: [u8; 8] = *b"NOKVVLOG";

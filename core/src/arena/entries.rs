@@ -22,7 +22,7 @@ use crate::prefetch;
 use crate::sync::{AtomicPtr, Fixed, Ordering};
 
 #[allow(deprecated, reason = "keeps the former path")]
-pub use crate::deprecated::EntryPlace;
+pub use crate::compat::EntryPlace;
 
 /// An entry's head; the value follows it.
 #[repr(C)]

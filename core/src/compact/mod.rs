@@ -24,4 +24,4 @@ pub use score::{Scores, density_of, scores, suggested_weight, value_score};
 pub(crate) use tiers::neighbours_to_merge;
 
 #[allow(deprecated, reason = "keeps the former path")]
-pub use crate::deprecated::Place;
+pub use crate::compat::Place;

@@ -17,7 +17,7 @@ use crate::cursor::Cursor;
 use crate::error::Result;
 
 #[allow(deprecated, reason = "keeps the former path")]
-pub use crate::deprecated::Room;
+pub use crate::compat::Room;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Direction {
