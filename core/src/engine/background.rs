@@ -5,10 +5,10 @@ use nokv_formats::Seq;
 use crate::engine::Engine;
 use crate::engine::compaction::Claim;
 use crate::engine::gc::CollectStep;
+use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
-use crate::planted::{self, Bug};
 use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
 use crate::wal::{Appended, BatchLog};
@@ -60,7 +60,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next step of background work, claimed for the caller; `None` when there is nothing to do now.
     /// `small_only` asks for short steps (flush, log) and leaves compactions to other threads.
     pub fn next_work(&self, small_only: bool) -> Option<Work<I>> {
-        if self.check_writable().is_err() {
+        if self.health.check_writable().is_err() {
             return None;
         }
         self.seal_what_is_in_the_way();
@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.has_removable() && !self.removing.swap(true, Ordering::AcqRel) {
             return Some(Work::RemoveRetired);
         }
-        if small_only || self.stopping.load(Ordering::Acquire) {
+        if small_only || self.health.is_stopping() {
             return None;
         }
         self.claim_compaction().map(Work::Compact)
@@ -82,7 +82,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work off
     /// the write path even when flushes and compactions occupy all other threads.
     pub fn next_log_work(&self) -> Option<Work<I>> {
-        let is_due = self.check_writable().is_ok() && self.wants_log_segment();
+        let is_due = self.health.check_writable().is_ok() && self.wants_log_segment();
         (is_due && !self.log_busy.swap(true, Ordering::AcqRel)).then_some(Work::PrepareLog)
     }
 
@@ -124,15 +124,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Records the result of a background step.
     pub(super) fn finish_work(&self, result: Result<()>) -> Result<()> {
         match &result {
-            Ok(()) => *self.transient_error.lock() = None,
+            Ok(()) => self.health.set_transient_error(None),
             // Cancelled by a close, or retryable: not a failure.
             Err(Error::Busy(_)) => {}
             Err(error) => {
                 self.counters.background_error();
                 if is_transient(error) {
-                    *self.transient_error.lock() = Some(error.clone());
+                    self.health.set_transient_error(Some(error.clone()));
                 } else {
-                    self.poison(error);
+                    self.health.poison(error);
                 }
                 // ORDER: after recording the transient error, which keeps other threads from making the segment again.
                 if error.is_no_space() {
@@ -194,11 +194,4 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         Ok(())
     }
-}
-
-/// Whether the failed step can be retried later without data loss.
-pub(crate) fn is_transient(error: &Error) -> bool {
-    (error.is_no_space() && !planted::is(Bug::FullDiskIsFatal))
-        || matches!(error, Error::Busy(_))
-        || matches!(error, Error::Io { source, .. } if source.kind == crate::vfs::IoErrorKind::TooManyFiles)
 }

@@ -42,7 +42,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::InvalidArgument`] if the log does not go back to `since` any more: start from a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
-        self.check_open()?;
+        self.health.check_open()?;
         let Some(batch_log) = &self.batch_log else {
             return Err(Error::InvalidArgument("a read-only database has no log to follow".to_string()));
         };

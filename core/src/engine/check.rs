@@ -43,7 +43,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// An I/O error or [`Error::Closed`]. Corruption goes into the report instead.
     pub fn check(&self, progress: &mut dyn FnMut(u64)) -> Result<CheckReport> {
-        self.check_open()?;
+        self.health.check_open()?;
         let mut report = CheckReport::default();
         let view = self.view();
         if let Err(what) = level::check(&view.tables, &view.tables, &Installing::default()) {

@@ -34,7 +34,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::InvalidArgument`] if `target` holds a database or other files.
     pub fn checkpoint(&self, target: &str) -> Result<Seq> {
-        self.check_open()?;
+        self.health.check_open()?;
         let fs = &self.fs;
         if probe(fs, target)? || !crate::engine::open::list_or_empty(fs, target)?.is_empty() {
             return Err(Error::InvalidArgument(alloc::format!("{target} is not empty")));

@@ -13,7 +13,8 @@ use alloc::vec::Vec;
 
 use nokv_formats::manifest::Edit;
 
-use crate::engine::{Engine, background};
+use crate::engine::Engine;
+use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::manifest::{CleanClose, HeadEnd};
@@ -24,7 +25,7 @@ use crate::vfs::Vfs;
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Cancels running compactions and prevents new ones, in preparation for closing.
     pub fn stop_merges(&self) {
-        self.stopping.store(true, Ordering::Release);
+        self.health.set_stopping(true);
     }
 
     /// Flushes what memtables hold, makes everything durable and marks the database clean. Background work
@@ -33,11 +34,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Returns the flush or sync error. The database is closed regardless, and the next open recovers it.
     pub fn close(&self) -> Result<()> {
-        if self.closed.load(Ordering::Acquire) {
+        if self.health.is_closed() {
             return Ok(());
         }
         let result = self.close_inner();
-        self.closed.store(true, Ordering::Release);
+        self.health.mark_closed();
         *self.lock.lock() = None;
         result
     }
@@ -46,12 +47,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.options.read_only {
             return Ok(());
         }
-        if let Some(cause) = self.failure() {
+        if let Some(cause) = self.health.failure() {
             return Err(Error::ReadOnly(cause.to_string()));
         }
         let flushed = if planted::is(Bug::CloseTrustsLog) { Ok(()) } else { self.flush_all() };
         if let Err(error) = &flushed
-            && !background::is_transient(error)
+            && !is_transient(error)
         {
             return flushed;
         }

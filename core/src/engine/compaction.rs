@@ -201,7 +201,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         range: &RangeInclusive<KeyRef<'_>>,
         up_to: Seq,
     ) -> Result<Option<Claim>> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let mut install = self.install.lock();
         let view = self.view.load();
         let choice = pick_range(&view.tables, &install.busy, range, up_to, &self.options.pick);
@@ -274,7 +274,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             dropped: families.dropped(),
             // Level 0 is ordered by table, so it gets a single output.
             split_bytes: if to.level == 0 { u64::MAX } else { self.options.table_bytes },
-            is_cancelled: &|| self.stopping.load(Ordering::Relaxed) || is_cancelled(),
+            is_cancelled: &|| self.health.is_stopping() || is_cancelled(),
         };
         let mut older = OlderTables::new(Self::possibly_older(&view.tables, inputs, to));
         let low = taken.iter().map(|t| t.meta().props.seq_min).min().unwrap_or_default();

@@ -86,7 +86,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::InvalidArgument`] for a bad name or one that is taken.
     pub fn create_family(&self, name: &str) -> Result<CfId> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         check_name(name)?;
         let mut install = self.install.lock();
         if install.manifest.state().family(name).is_some() {
@@ -106,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for `default`, `lock` and `write`.
     pub fn drop_family(&self, name: &str) -> Result<()> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let mut install = self.install.lock();
         let id =
             install.manifest.state().family(name).ok_or_else(|| Error::UnknownFamily(name.to_string()))?;

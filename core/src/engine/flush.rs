@@ -163,13 +163,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Appends `edits` to the manifest. Any error except a recoverable disk-full error makes the database
     /// read-only.
     pub(crate) fn record(&self, install: &mut Install<V>, edits: &[Edit], must_sync: bool) -> Result<()> {
-        self.check_open()?;
+        self.health.check_open()?;
         let sync = must_sync || self.options.manifest_sync;
         let result = install.manifest.append_with(edits, sync);
         if let Err(error) = &result
             && (!error.is_no_space() || install.manifest.dead().is_some())
         {
-            self.poison(error);
+            self.health.poison(error);
         }
         if result.is_ok() {
             self.wal_floor.store(install.manifest.state().wal_floor, Ordering::Release);

@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// a value log, or tables that overlap one another, or leave the replaced range; [`Error::Busy`] while
     /// another thread flushes.
     pub fn ingest(&self, paths: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         {
             let mut commit = self.commit.lock();
             if commit.paused {

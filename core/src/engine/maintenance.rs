@@ -10,8 +10,8 @@ use nokv_formats::TableId;
 
 use crate::compact::{AtClose, is_wasteful, neighbours_to_merge, stored_bytes};
 use crate::engine::Engine;
-use crate::engine::background::is_transient;
 use crate::engine::compaction::Claim;
+use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::sync::Ordering;
@@ -58,7 +58,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// the remaining work to a later call.
     #[doc(hidden)]
     pub fn maintain(&self, budget: u64, collects_values: bool) -> Result<()> {
-        self.stopping.store(false, Ordering::Release);
+        self.health.set_stopping(false);
         let run = || {
             self.flush_all()?;
             if self.options.manifest_rewrite_bytes != 0 {
@@ -69,7 +69,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         match run() {
             Err(error) if !is_transient(&error) && error != Error::GcRejected => {
-                self.poison(&error);
+                self.health.poison(&error);
                 Err(error)
             }
             _ => Ok(()),

@@ -11,13 +11,14 @@
 //! 4. `snapshots`, `retired`, `in_flight`, `failure`, `gc`, `raft`, `regions`: leaves, never two at once
 
 use alloc::collections::BTreeMap;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
+use crate::engine::state::Health;
 use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -57,6 +58,7 @@ mod replay;
 mod sizes;
 mod snapshots;
 mod space;
+mod state;
 mod stats;
 mod stats_compaction;
 mod tree;
@@ -147,13 +149,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) idle_at: AtomicU64,
     /// The seq that must be published before a flush that was asked for can start; 0 if none waits.
     pub(crate) flush_waits_for: AtomicU64,
-    pub(crate) failed: AtomicBool,
-    pub(crate) failure: Mutex<Option<Error>>,
-    /// The last transient background error. Cleared when a step succeeds.
-    pub(crate) transient_error: Mutex<Option<Error>>,
-    pub(crate) closed: AtomicBool,
-    /// Cancels running merges and prevents new ones.
-    pub(crate) stopping: AtomicBool,
+    pub(crate) health: Health,
     pub(crate) gc: Mutex<gc::GcState>,
     pub(crate) gc_counters: gc::GcCounters,
     pub(crate) growth: gc::Growth,
@@ -297,55 +293,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The fatal error that made the database read-only, if any.
     pub fn failure(&self) -> Option<Error> {
-        if !self.failed.load(Ordering::Acquire) {
-            return None;
-        }
-        self.failure.lock().clone()
+        self.health.failure()
     }
 
     /// The transient error that currently blocks background work, such as a full disk or too many open files.
     pub fn transient_error(&self) -> Option<Error> {
-        self.transient_error.lock().clone()
+        self.health.transient_error()
     }
 
     /// Makes the database read-only until it is reopened. Keeps the first cause.
     pub fn poison(&self, cause: &Error) {
-        let mut failure = self.failure.lock();
-        if failure.is_none() {
-            *failure = Some(cause.clone());
-        }
-        drop(failure);
-        self.failed.store(true, Ordering::Release);
-    }
-
-    /// Poisons the database unless `error` is transient (disk full, too many open files) or only rejects the
-    /// request.
-    pub(crate) fn poison_unless_passing(&self, error: &Error) {
-        let is_argument =
-            matches!(error, Error::KeyTooLarge(_) | Error::ValueTooLarge(_) | Error::ReadOnly(_));
-        if !background::is_transient(error) && !is_argument {
-            self.poison(error);
-        }
-    }
-
-    pub(crate) fn check_open(&self) -> Result<()> {
-        if self.closed.load(Ordering::Acquire) { Err(Error::Closed) } else { Ok(()) }
-    }
-
-    pub(crate) fn check_writable(&self) -> Result<()> {
-        self.check_open()?;
-        if self.options.read_only {
-            return Err(Error::ReadOnly("it was opened read-only".to_string()));
-        }
-        match self.failure() {
-            None => Ok(()),
-            Some(cause) => Err(Error::ReadOnly(cause.to_string())),
-        }
+        self.health.poison(cause);
     }
 
     /// Makes the database read-only if its directory was deleted or replaced. Writes to open files do not notice that.
     fn check_directory(&self) -> Result<()> {
-        self.anchor.check().at("write to", &self.dir).inspect_err(|error| self.poison(error))
+        self.anchor.check().at("write to", &self.dir).inspect_err(|error| self.health.poison(error))
     }
 
     pub(crate) fn path(&self, name: &str) -> String {

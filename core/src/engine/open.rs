@@ -25,6 +25,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
+use crate::engine::state::Health;
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{
     Commit, Engine, EngineOptions, Families, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog,
@@ -249,11 +250,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             in_flight: Mutex::default(),
             idle_at: AtomicU64::new(0),
             flush_waits_for: AtomicU64::new(0),
-            failed: AtomicBool::new(false),
-            failure: Mutex::new(None),
-            transient_error: Mutex::new(None),
-            closed: AtomicBool::new(false),
-            stopping: AtomicBool::new(false),
+            health: Health::new(options.read_only),
             gc: Mutex::default(),
             gc_counters: GcCounters::default(),
             growth: Growth::default(),

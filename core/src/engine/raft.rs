@@ -81,7 +81,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::InvalidArgument`] if the pointer moves back or its position is not in the WAL; [`Error::Busy`] if
     /// another thread is flushing; sync, flush and manifest errors.
     pub fn set_raft_pointer(&self, pointer: RaftPointer) -> Result<()> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         // ORDER: the referenced records and the applied writes are durable before the pointer.
         self.sync_log()?;
         let old = self.raft.lock().get(&pointer.group).copied();
@@ -143,7 +143,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::set_raft_pointer`].
     pub fn remove_raft_group(&self, group: u64) -> Result<()> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         self.flush_unlogged()?;
         // ORDER: sync first, so that no record can be appended before the removal position after a crash.
         self.sync_log()?;
@@ -163,7 +163,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::InvalidArgument`] if `at` is past the end of the WAL; manifest and I/O errors.
     pub fn release_typed_before(&self, at: Position) -> Result<()> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
         if at.segment <= self.typed_from.load(Ordering::Acquire) {
             return Ok(());
@@ -184,7 +184,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.record(&mut install, &[Edit::WalFloor { segment: floor }], true)?;
         }
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
-        self.release_log(&install).inspect_err(|error| self.poison_unless_passing(error))
+        self.release_log(&install).inspect_err(|error| self.health.poison_if_fatal(error))
     }
 
     /// Copies the live records of a group to the end of the log and moves its pointer there, so that the segments
@@ -195,7 +195,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::BatchTooLarge`] for more than [`REWRITE_BYTES_MAX`]: let the group take a snapshot. Otherwise as
     /// [`Engine::set_raft_pointer`].
     pub fn rewrite_forward(&self, group: u64) -> Result<u64> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let (standing, at, copied) = self.copy_to_end(group)?;
         // ORDER: the copies are durable before the pointer that references them.
         self.sync_log()?;
@@ -231,7 +231,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let mut take = |_, kind: RecordKind, _, bytes: &[u8]| live.take(kind, bytes);
             snapshot.visit(kept.from, &mut |record| kept.visit(record, &mut take))?;
             let commit = self.commit.lock();
-            self.check_writable()?;
+            self.health.check_writable()?;
             if batch_log.group_span(group) != span {
                 continue;
             }
@@ -288,7 +288,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.record(install, &edits, true)?;
         *self.raft.lock() = install.manifest.state().raft.clone();
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
-        self.release_log(install).inspect_err(|error| self.poison_unless_passing(error))
+        self.release_log(install).inspect_err(|error| self.health.poison_if_fatal(error))
     }
 
     /// The first segment that the log must keep if its batches are needed from `flush_floor` on.

@@ -101,7 +101,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         key: KeyRef<'_>,
         version: Version,
     ) -> Result<Option<Hit>> {
-        self.check_open()?;
+        self.health.check_open()?;
         self.counters.read(key.cf);
         let (view, seq) = self.pin_for(mode);
         point::get_within(&view, key, key_hash(key), Bounds { version, seq }, &|| 0, mode.budget())
@@ -130,7 +130,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         version: Version,
         now_ms: &dyn Fn() -> u64,
     ) -> Result<Option<Hit>> {
-        self.check_open()?;
+        self.health.check_open()?;
         if self.counters.read(key.cf) {
             return self.get_timed(mode, key, version, now_ms);
         }
@@ -166,7 +166,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         key: KeyRef<'_>,
         version: Version,
     ) -> Result<Option<Hit>> {
-        self.check_open()?;
+        self.health.check_open()?;
         self.counters.read(key.cf);
         let view = self.view.load();
         let bounds = Bounds { version, seq: snapshot.seq() };
@@ -197,7 +197,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::get`].
     pub fn warm(&self, key: KeyRef<'_>) -> Result<()> {
-        self.check_open()?;
+        self.health.check_open()?;
         let (view, seq) = self.pin();
         let bounds = Bounds { version: Version::MAX, seq };
         // A full cache admits a block on its second miss.
@@ -215,7 +215,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::get`]; the first error ends it.
     pub fn multi_get(&self, keys: &[KeyRef<'_>]) -> Result<Vec<Option<Hit>>> {
-        self.check_open()?;
+        self.health.check_open()?;
         let (view, seq) = self.pin();
         let bounds = Bounds { version: Version::MAX, seq };
         let now = core::cell::Cell::new(None);
@@ -314,7 +314,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         upper: Option<&[u8]>,
         options: CursorOptions,
     ) -> Result<Scan<V, I>> {
-        self.check_open()?;
+        self.health.check_open()?;
         let range = ScanRange {
             lower: KeyRef::new(cf, lower).to_buf(),
             upper: match upper {
@@ -366,7 +366,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::Closed`].
     pub fn internal_scan(&self, options: CursorOptions) -> Result<InternalScan<V, I>> {
-        self.check_open()?;
+        self.health.check_open()?;
         let (view, seq) = self.pin();
         let merge = MergeCursor::new(sources(&view, options));
         Ok(InternalScan { entries: Entries::new(merge), seq, view: Arc::clone(&view) })
@@ -377,7 +377,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Returns an error on corruption or a failed read.
     pub fn touched_since(&self, key: KeyRef<'_>, since: Seq) -> Result<Option<Seq>> {
-        self.check_open()?;
+        self.health.check_open()?;
         self.view.load().touched_since(key, key_hash(key), since)
     }
 }

@@ -43,7 +43,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn record_regions(&self, edits: Vec<Edit>) -> Result<()> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         if edits.is_empty() {
             return Ok(());
         }

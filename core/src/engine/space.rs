@@ -70,15 +70,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Whether the last free space check or background step ran out of space.
     pub fn is_short_of_space(&self) -> bool {
-        self.space.is_short.load(Ordering::Relaxed)
-            || self.transient_error().is_some_and(|error| error.is_no_space())
+        self.space.is_short.load(Ordering::Relaxed) || self.health.is_out_of_space()
     }
 
     /// Is the next log segment to be made now?
     pub(super) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.batch_log.as_ref().filter(|log| log.wants_next()) else { return false };
-        let flush_waits =
-            self.has_flush_work() && self.transient_error().is_some_and(|error| error.is_no_space());
+        let flush_waits = self.has_flush_work() && self.health.is_out_of_space();
         let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short

@@ -77,7 +77,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn check_change(&self, before: &Tables<V>, next: &Tables<V>, installing: &Installing) -> Result<()> {
         level::check(before, next, installing).map_err(|what| {
             let error = Error::InvalidArgument(what);
-            self.poison(&error);
+            self.health.poison(&error);
             error
         })
     }

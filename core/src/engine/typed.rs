@@ -16,8 +16,9 @@ use nokv_formats::envelope::{
 };
 use nokv_formats::manifest::RaftPointer;
 
+use crate::engine::state::is_transient;
 use crate::engine::writes::check_seqs;
-use crate::engine::{Commit, Engine, Member, Ticket, WAL_DIR, background};
+use crate::engine::{Commit, Engine, Member, Ticket, WAL_DIR};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::manifest::ManifestState;
@@ -113,10 +114,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Err(Error::InvalidArgument("a log record without sections".to_string()));
         }
         let pieces: Vec<_> = sections.iter().map(|s| [s.bytes]).collect();
-        self.check_writable()?;
+        self.health.check_writable()?;
         self.prepare_segment_for(sections)?;
         let mut commit = self.commit.lock();
-        self.check_writable()?;
+        self.health.check_writable()?;
         let appended = self.append_sections(&commit, &to_sections(sections, &pieces))?;
         self.bound_log(&mut commit, appended.end.segment)?;
         Ok(appended)
@@ -133,8 +134,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         match batch_log.prepare_next() {
             // The append reports a full disk, if it does need the segment.
-            Err(error) if !background::is_transient(&error) => {
-                self.poison(&error);
+            Err(error) if !is_transient(&error) => {
+                self.health.poison(&error);
                 Err(Error::OutcomeUnknown(error.to_string()))
             }
             _ => Ok(()),
@@ -207,10 +208,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         check_seqs(commit.next_seq)?;
         let appended = batch_log.append(commit.next_seq, sections);
         appended.inspect(|appended| self.note_appended(batch_log, *appended)).map_err(|error| {
-            if background::is_transient(&error) {
+            if is_transient(&error) {
                 return error;
             }
-            self.poison(&error);
+            self.health.poison(&error);
             Error::OutcomeUnknown(error.to_string())
         })
     }
@@ -220,7 +221,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::sync`].
     pub fn sync_log_to(&self, end: Position) -> Result<()> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         match &self.batch_log {
             Some(batch_log) if batch_log.durable() < end => self.sync_log(),
             _ => Ok(()),
@@ -253,7 +254,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn replay_typed(&self, only: Option<u64>, visit: GroupsVisit<'_>) -> Result<()> {
-        self.check_open()?;
+        self.health.check_open()?;
         // The lock prevents segment deletion until the snapshot has opened the files.
         let install = self.install.lock();
         let state = install.manifest.state();

@@ -80,7 +80,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         lower: &[u8],
         upper: Option<&[u8]>,
     ) -> Result<Versions<V, I>> {
-        self.check_open()?;
+        self.health.check_open()?;
         let view = self.view();
         let mut versions = Versions {
             entries: Entries::new(MergeCursor::new(sources(&view, CursorOptions::COMPACTION))),

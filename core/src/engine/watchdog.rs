@@ -215,7 +215,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Manifest and I/O errors. Remaining segments are left for a later pass.
     pub fn watchdog_step(&self) -> Result<Decision> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
         let mut install = self.install.lock();
         let state = install.manifest.state();
@@ -235,7 +235,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             counters.removed.fetch_add(removed, Ordering::Relaxed);
             counters.last_unix.store(self.clock.unix_ms() / 1000, Ordering::Relaxed);
         }
-        released.inspect_err(|error| self.poison_unless_passing(error))?;
+        released.inspect_err(|error| self.health.poison_if_fatal(error))?;
         Ok(decision)
     }
 

@@ -20,7 +20,8 @@ use nokv_formats::vlog::record_len;
 use nokv_formats::{CfId, KeyRef, Kind, Seq, Version, varint};
 
 use crate::engine::space::frees_space;
-use crate::engine::{Commit, Engine, ReadMode, background};
+use crate::engine::state::is_transient;
+use crate::engine::{Commit, Engine, ReadMode};
 use crate::error::{Error, Result};
 use crate::formats::envelope;
 use crate::index::MemIndex;
@@ -98,7 +99,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Fails if the batch is too large or the value-log append fails.
     pub fn prepare<'b>(&self, batch: &'b WriteBatch) -> Result<Prepared<'b, '_, V, I>> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let threshold = self.options.separate_from();
         if batch.value_bytes_max() < threshold {
             self.check_bytes(batch, batch.bytes())?;
@@ -116,7 +117,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             let hot = self.heat.is_hot(op.key);
             let appended = self.vlog.append(op.key.cf, op.key.user_key, op.version, op.value, hot);
-            let ptr = appended.inspect_err(|error| self.poison_unless_passing(error))?;
+            let ptr = appended.inspect_err(|error| self.health.poison_if_fatal(error))?;
             appended_bytes += record_len(op.key.user_key.len(), ptr.value_len);
             Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..op }.encode(&mut ops);
         }
@@ -182,7 +183,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         group: &mut [Member<'_, I>],
         extra: &[Section<'_>],
     ) -> Result<Option<Appended>> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         if commit.paused {
             return Err(Error::Busy("an ingest is in progress"));
         }
@@ -282,9 +283,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     self.counters.shared.log_bytes.add(appended.bytes());
                 }
                 // A full disk is recoverable: the record is void and no seq has been consumed.
-                Err(error) if background::is_transient(&error) && last.is_none() => return Err(error),
+                Err(error) if is_transient(&error) && last.is_none() => return Err(error),
                 Err(error) => {
-                    self.poison(&error);
+                    self.health.poison(&error);
                     return Err(Error::OutcomeUnknown(error.to_string()));
                 }
             }
@@ -359,7 +360,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::changed_since`]; [`Error::WouldBlock`] in [`ReadMode::NonBlocking`].
     #[doc(hidden)]
     pub fn changed_since_in(&self, mode: ReadMode<'_, V, I>, key: KeyRef<'_>, since: Seq) -> Result<bool> {
-        self.check_open()?;
+        self.health.check_open()?;
         spend_rows(mode.budget(), 1)?;
         self.may_have_changed(&self.view.load(), key, since, mode.budget())
     }
@@ -468,7 +469,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::sync_to`].
     pub fn sync(&self) -> Result<Seq> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let last = Seq(self.commit.lock().next_seq.0 - 1);
         self.sync_log()?;
         self.durable_seq.fetch_max(last.0, Ordering::AcqRel);
@@ -491,9 +492,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .sync_after(|| if planted::is(Bug::PointerBeforeValue) { Ok(()) } else { self.vlog.sync() });
         self.counters.synced(self.clock.monotonic_ns().saturating_sub(started));
         result.map(|_| ()).map_err(|error| {
-            self.poison(&error);
+            self.health.poison(&error);
             // Report the first failure; later errors are its consequences.
-            Error::OutcomeUnknown(self.failure().unwrap_or(error).to_string())
+            Error::OutcomeUnknown(self.health.failure().unwrap_or(error).to_string())
         })
     }
 
@@ -502,7 +503,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::Busy`] while as many as allowed are sealed already.
     pub fn rotate_memtable(&self) -> Result<()> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let mut commit = self.commit.lock();
         if commit.next_seq.0 == commit.active.first_seq().0 {
             return Ok(());

@@ -79,8 +79,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// flush is pending (it will reveal more garbage), and if the database is read-only or closing.
     pub fn is_collection_due(&self) -> bool {
         self.growth.is_enough()
-            && self.check_writable().is_ok()
-            && !self.stopping.load(Ordering::Acquire)
+            && self.health.check_writable().is_ok()
+            && !self.health.is_stopping()
             && self.view.load().sealed.is_empty()
             && !self.has_collections()
     }

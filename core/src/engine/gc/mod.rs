@@ -25,6 +25,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use crate::engine::Engine;
+use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::sync::Arc;
@@ -156,7 +157,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::GcRejected`] if all of those buckets have one; [`Error::NothingToCollect`];
     /// [`Error::InvalidArgument`] for a ratio that is not between 0 and 1.
     pub fn gc_start(&self, discard_ratio: f64) -> Result<Collection> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         if !(discard_ratio > 0.0 && discard_ratio < 1.0) {
             return Err(Error::InvalidArgument(alloc::format!(
                 "discard_ratio {discard_ratio} is not between 0 and 1"
@@ -246,16 +247,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.gc.lock().end(&gc.job);
         }
         if let Err(error) = &result
-            && !super::background::is_transient(error)
+            && !is_transient(error)
             && !matches!(error, Error::ReadOnly(_) | Error::Closed)
         {
-            self.poison(error);
+            self.health.poison(error);
         }
         result
     }
 
     fn gc_step_inner(&self, job: &mut Job, is_cancelled: &dyn Fn() -> bool) -> Result<GcStep> {
-        self.check_writable()?;
+        self.health.check_writable()?;
         let Some(action) = self.gc_next_action(job)? else { return Ok(GcStep::Wait) };
         self.gc_run_action(job, action, is_cancelled)?;
         if !job.victims.is_empty() {

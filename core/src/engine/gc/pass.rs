@@ -7,10 +7,10 @@ use alloc::vec::Vec;
 
 use super::step::CollectStep;
 use super::{GcState, Job, ValueLogStep};
+use crate::engine::state::is_transient;
 use crate::engine::{Engine, Work};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::sync::Ordering;
 use crate::vfs::Vfs;
 use crate::vlog::{GcLoad, GcPlan, flush_first, jobs_of, pick_automatic};
 
@@ -43,8 +43,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// [`Error::ReadOnly`], [`Error::Closed`], or an error from rotating the memtable.
     pub fn gc_tick(&self) -> Result<GcTick> {
-        self.check_writable()?;
-        if self.stopping.load(Ordering::Acquire) {
+        self.health.check_writable()?;
+        if self.health.is_stopping() {
             return Ok(GcTick::Nothing);
         }
         if self.gc.lock().automatic > 0 {
@@ -127,7 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// none is due, writers or flushes must come first, or the load is too high.
     pub fn next_collection(&self) -> Option<Work<I>> {
         let waiting = self.gc.lock().queue.len();
-        if waiting == 0 || self.stopping.load(Ordering::Acquire) || self.check_writable().is_err() {
+        if waiting == 0 || self.health.is_stopping() || self.health.check_writable().is_err() {
             return None;
         }
         let allowed = GcPlan::new(&self.options.gc, self.gc_load()).parallelism();
@@ -138,8 +138,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 Ok(None) => self.gc.lock().queue.push(job),
                 Err(error) => {
                     self.gc.lock().end(&job);
-                    if !crate::engine::background::is_transient(&error) {
-                        self.poison(&error);
+                    if !is_transient(&error) {
+                        self.health.poison(&error);
                     }
                 }
             }

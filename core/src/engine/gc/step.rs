@@ -16,7 +16,7 @@ use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::Tables;
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::vfs::Vfs;
 
 /// What a job does next.
@@ -60,7 +60,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
         }
         let engine = self.engine;
         // Values can be large, so check for cancellation on each.
-        if engine.stopping.load(Ordering::Relaxed) || (self.is_cancelled)() {
+        if engine.health.is_stopping() || (self.is_cancelled)() {
             return Err(Error::Busy("the database is closing"));
         }
         let value_at = engine.vlog.read_into(ptr, key, version, &mut self.record).inspect_err(|error| {

@@ -19,7 +19,7 @@ use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::read::view::View;
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::vfs::Vfs;
 use crate::vlog::{SampleLimit, Sampled, SegmentUse};
 
@@ -117,7 +117,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut measured = 0u64;
         let mut in_tree = None;
         let mut visit = |offset: u64, len: u64, record: &Record<'_>| -> Result<()> {
-            if self.stopping.load(Ordering::Relaxed) {
+            if self.health.is_stopping() {
                 return Err(Error::Busy("the database is closing"));
             }
             let ptr = ValuePtr { bucket, segment, offset, value_len: record.value.len() as u32 };

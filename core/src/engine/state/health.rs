@@ -1,0 +1,120 @@
+//! Whether the database accepts reads, writes and background work.
+//!
+//! 1. The first fatal error makes the database read-only until it is reopened.
+//! 2. A transient error rejects nothing. It is reported until a background step succeeds.
+//! 3. Checks take no lock while the database is healthy.
+
+use alloc::string::ToString;
+
+use crate::error::{Error, Result};
+use crate::planted::{self, Bug};
+use crate::sync::{AtomicBool, Mutex, Ordering};
+
+/// The error and shutdown state of an open database.
+pub(crate) struct Health {
+    read_only: bool,
+    /// Set after `failure`.
+    failed: AtomicBool,
+    failure: Mutex<Option<Error>>,
+    transient_error: Mutex<Option<Error>>,
+    closed: AtomicBool,
+    stopping: AtomicBool,
+}
+
+impl Health {
+    pub(crate) fn new(read_only: bool) -> Self {
+        Self {
+            read_only,
+            failed: AtomicBool::new(false),
+            failure: Mutex::new(None),
+            transient_error: Mutex::new(None),
+            closed: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn check_open(&self) -> Result<()> {
+        if self.is_closed() { Err(Error::Closed) } else { Ok(()) }
+    }
+
+    #[inline]
+    pub(crate) fn check_writable(&self) -> Result<()> {
+        self.check_open()?;
+        if self.read_only {
+            return Err(Error::ReadOnly("it was opened read-only".to_string()));
+        }
+        match self.failure() {
+            None => Ok(()),
+            Some(cause) => Err(Error::ReadOnly(cause.to_string())),
+        }
+    }
+
+    /// The first fatal error, if any.
+    #[inline]
+    pub(crate) fn failure(&self) -> Option<Error> {
+        if !self.failed.load(Ordering::Acquire) {
+            return None;
+        }
+        self.failure.lock().clone()
+    }
+
+    /// Records a fatal error.
+    pub(crate) fn poison(&self, cause: &Error) {
+        let mut failure = self.failure.lock();
+        if failure.is_none() {
+            *failure = Some(cause.clone());
+        }
+        drop(failure);
+        self.failed.store(true, Ordering::Release);
+    }
+
+    /// Poisons the database unless `error` is transient (disk full, too many open files) or only rejects the
+    /// request.
+    pub(crate) fn poison_if_fatal(&self, error: &Error) {
+        let is_argument =
+            matches!(error, Error::KeyTooLarge(_) | Error::ValueTooLarge(_) | Error::ReadOnly(_));
+        if !is_transient(error) && !is_argument {
+            self.poison(error);
+        }
+    }
+
+    pub(crate) fn transient_error(&self) -> Option<Error> {
+        self.transient_error.lock().clone()
+    }
+
+    pub(crate) fn set_transient_error(&self, error: Option<Error>) {
+        *self.transient_error.lock() = error;
+    }
+
+    /// Whether background work is blocked by a full disk.
+    pub(crate) fn is_out_of_space(&self) -> bool {
+        self.transient_error().is_some_and(|error| error.is_no_space())
+    }
+
+    #[inline]
+    pub(crate) fn is_closed(&self) -> bool {
+        self.closed.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn mark_closed(&self) {
+        self.closed.store(true, Ordering::Release);
+    }
+
+    /// Whether running merges are cancelled, and no new one may start.
+    #[inline]
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn set_stopping(&self, stopping: bool) {
+        self.stopping.store(stopping, Ordering::Release);
+    }
+}
+
+/// Whether the failed step can be retried later without data loss.
+pub(crate) fn is_transient(error: &Error) -> bool {
+    (error.is_no_space() && !planted::is(Bug::FullDiskIsFatal))
+        || matches!(error, Error::Busy(_))
+        || matches!(error, Error::Io { source, .. } if source.kind == crate::vfs::IoErrorKind::TooManyFiles)
+}

@@ -1,0 +1,7 @@
+//! The parts of the engine's state. Each owns its fields and locks, and none refers to the engine.
+//!
+//! All are callable from any thread. The lock order is at the top of the engine module.
+
+mod health;
+
+pub(super) use health::{Health, is_transient};
