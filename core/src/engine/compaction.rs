@@ -251,7 +251,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let added = tables.iter().map(|id| Ok((to.level, to.ingest, find(&view.tables, *id)?)));
         let change = TreeChange { removed: tables, added: added.collect::<Result<_>>()? };
         let next = self.record_tree(&mut install, change, Vec::new(), false)?;
-        self.change_view(|old| old.with_tables(next));
+        self.view.replace(|old| old.with_tables(next));
         Ok(())
     }
 
@@ -304,7 +304,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let change = TreeChange { removed: &removed, added };
         let next = self.record_tree(&mut install, change, edits, true);
         let next = next.inspect_err(|e| self.give_back(&tables, e))?;
-        self.change_view(|old| old.with_tables(next));
+        self.view.replace(|old| old.with_tables(next));
         self.retired.lock().tables.extend(taken);
         self.counters.merged(read, written, stats.entries_in, stats.entries_out);
         Ok(())

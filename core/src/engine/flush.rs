@@ -153,7 +153,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Replaces the memtable by its tables, which are in `tables`, in the view. The caller holds `install`.
     pub(crate) fn retire_memtable(&self, memtable: &Arc<Memtable<I>>, tables: Arc<Tables<V>>) {
-        self.change_view(|old| {
+        self.view.replace(|old| {
             let sealed = old.sealed.iter().filter(|m| !Arc::ptr_eq(m, memtable)).cloned().collect();
             View { id: old.id + 1, active: old.active.clone(), sealed, tables }
         });

@@ -174,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Seq(last.0 + 1),
         ));
         commit.active = fresh.clone();
-        self.change_view(|old| View { active: fresh, ..old.with_tables(next) });
+        self.view.replace(|old| View { active: fresh, ..old.with_tables(next) });
         commit.next_seq = Seq(last.0 + 1);
         commit.next_ticket = ticket + 1;
         drop(commit);

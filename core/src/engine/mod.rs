@@ -7,7 +7,7 @@
 //! it. `commit` is held across a sync only when an append has to make a log segment that was not made ahead.
 //! 1. `install`: the manifest, the busy set
 //! 2. `commit`: seqs, tickets, the log's append order
-//! 3. `view_lock`: replacing the view
+//! 3. `view`: replacing the view
 //! 4. `snapshots`, `retired`, `in_flight`, `failure`, `gc`, `raft`, `regions`: leaves, never two at once
 
 use alloc::collections::BTreeMap;
@@ -18,7 +18,7 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::Health;
+use crate::engine::state::{CurrentView, Health};
 use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -116,10 +116,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) vlog: ValueLog<V>,
     pub(crate) install: Mutex<Install<V>>,
     pub(crate) commit: Mutex<Commit<I>>,
-    pub(crate) view_lock: Mutex<()>,
-    pub(crate) view: ArcCell<View<V, I>>,
-    /// Id of the current view. Stored after `view` is replaced.
-    pub(crate) view_id: AtomicU64,
+    pub(crate) view: CurrentView<V, I>,
     pub(crate) publisher: Publisher,
     pub(crate) families: ArcCell<Families>,
     pub(crate) snapshots: Mutex<snapshots::SnapshotList>,

@@ -25,7 +25,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::Health;
+use crate::engine::state::{CurrentView, Health};
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{
     Commit, Engine, EngineOptions, Families, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog,
@@ -225,9 +225,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             vlog,
             install: Mutex::new(Install { manifest, busy: BusySet::default(), flushing: false }),
             commit: Mutex::new(Commit { next_seq: Seq(last.0 + 1), next_ticket: 0, active, paused: false }),
-            view_lock: Mutex::new(()),
-            view: ArcCell::new(Arc::new(view)),
-            view_id: AtomicU64::new(1),
+            view: CurrentView::new(view),
             publisher: Publisher::new(last),
             families: ArcCell::new(Arc::new(Families::of(&state))),
             snapshots: Mutex::default(),

@@ -33,7 +33,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub fn precheck_ranges(&self, batch: &mut WriteBatch) -> Result<()> {
         let is_empty = batch.is_empty();
         let Some(scans) = batch.scans.as_mut().filter(|_| !is_empty) else { return Ok(()) };
-        let (view, published) = self.pin();
+        let (view, published) = self.view.pin(&self.publisher);
         let checked = published.min(Seq(view.active.first_seq().0.saturating_sub(1)));
         for range in scans.ranges.iter_mut().filter(|range| range.since < checked) {
             if self.changed_in_immutable(&view, range)? {

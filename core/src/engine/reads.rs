@@ -17,7 +17,7 @@ use crate::read::point::{self, Hit, Value};
 use crate::read::resolve::Bounds;
 use crate::read::scan::{Scan, ScanRange, SourceCursor, sources};
 use crate::read::view::View;
-use crate::sync::{Arc, ArcGuard, Ordering, spin_loop};
+use crate::sync::{Arc, ArcGuard};
 use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 
@@ -28,28 +28,12 @@ const SCAN_BUFFER_BYTES_MAX: usize = 64 << 10;
 const SKIPPED_KEYS_TO_NOTIFY: u64 = 1 << 10;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Returns the current view and a published seq that is consistent with it.
-    ///
-    /// The seq is read between two looks at the view's id, so every entry up to it is in this view: entries
-    /// go into a newer memtable only after the newer id was stored.
-    #[inline]
-    pub(super) fn pin(&self) -> (ArcGuard<View<V, I>>, Seq) {
-        loop {
-            let view = self.view.load();
-            let seq = self.publisher.published();
-            if self.view_id.load(Ordering::SeqCst) == view.id {
-                return (view, seq);
-            }
-            spin_loop();
-        }
-    }
-
     /// The view and the seq that a read in `mode` uses.
     #[inline]
     fn pin_for(&self, mode: ReadMode<'_, V, I>) -> (ArcGuard<View<V, I>>, Seq) {
         match mode {
             ReadMode::At(snapshot) => (self.view.load(), snapshot.seq()),
-            ReadMode::Latest | ReadMode::NonBlocking(_) => self.pin(),
+            ReadMode::Latest | ReadMode::NonBlocking(_) => self.view.pin(&self.publisher),
         }
     }
 
@@ -198,7 +182,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::get`].
     pub fn warm(&self, key: KeyRef<'_>) -> Result<()> {
         self.health.check_open()?;
-        let (view, seq) = self.pin();
+        let (view, seq) = self.view.pin(&self.publisher);
         let bounds = Bounds { version: Version::MAX, seq };
         // A full cache admits a block on its second miss.
         (0..2).try_for_each(|_| point::get(&view, key, key_hash(key), bounds, &|| self.now_ms()).map(drop))
@@ -216,7 +200,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::get`]; the first error ends it.
     pub fn multi_get(&self, keys: &[KeyRef<'_>]) -> Result<Vec<Option<Hit>>> {
         self.health.check_open()?;
-        let (view, seq) = self.pin();
+        let (view, seq) = self.view.pin(&self.publisher);
         let bounds = Bounds { version: Version::MAX, seq };
         let now = core::cell::Cell::new(None);
         let now_ms = || {
@@ -367,7 +351,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::Closed`].
     pub fn internal_scan(&self, options: CursorOptions) -> Result<InternalScan<V, I>> {
         self.health.check_open()?;
-        let (view, seq) = self.pin();
+        let (view, seq) = self.view.pin(&self.publisher);
         let merge = MergeCursor::new(sources(&view, options));
         Ok(InternalScan { entries: Entries::new(merge), seq, view: Arc::clone(&view) })
     }

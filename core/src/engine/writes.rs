@@ -529,21 +529,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             commit.next_seq,
         ));
         let full = core::mem::replace(&mut commit.active, fresh.clone());
-        self.change_view(|old| {
+        self.view.replace(|old| {
             let sealed = core::iter::once(full).chain(old.sealed.iter().cloned()).collect();
             View { id: old.id + 1, active: fresh, sealed, tables: old.tables.clone() }
         });
         Ok(())
-    }
-
-    /// Replaces the view with the result of `next`.
-    pub(crate) fn change_view(&self, next: impl FnOnce(&View<V, I>) -> View<V, I>) {
-        let _view_lock = self.view_lock.lock();
-        let old = self.view.load_full();
-        let view = next(&old);
-        let id = view.id;
-        self.view.store(Arc::new(view));
-        // Store after the view: a reader that sees the old id read its seq before the new view took writes.
-        self.view_id.store(id, Ordering::SeqCst);
     }
 }

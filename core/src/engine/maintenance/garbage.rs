@@ -83,7 +83,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut install = self.install.lock();
         let change = TreeChange { removed: &removed, added: Vec::new() };
         let next = self.record_tree(&mut install, change, Vec::new(), true)?;
-        self.change_view(|old| old.with_tables(next));
+        self.view.replace(|old| old.with_tables(next));
         self.retired.lock().tables.extend(covered);
         drop((install, view));
         self.remove_retired()

@@ -3,5 +3,7 @@
 //! All are callable from any thread. The lock order is at the top of the engine module.
 
 mod health;
+mod view;
 
 pub(super) use health::{Health, is_transient};
+pub(super) use view::CurrentView;
