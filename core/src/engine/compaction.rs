@@ -145,11 +145,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     pub(super) fn pressure(&self, view: &View<V, I>) -> Pressure {
-        let list = self.snapshots.lock();
-        let (oldest_snapshot, time) = list.oldest();
-        drop(list);
+        let (oldest_snapshot, time) = self.snapshots.oldest();
         Pressure {
-            now_ms: self.cut_ms(time),
+            now_ms: self.snapshots.cut_ms(time),
             oldest_snapshot,
             writers_wait: view.tables.levels()[0].tables.len() >= self.options.level0_slowdown_tables,
             heat: LevelHeat::of(&view.tables, &self.heat.read_most()),
@@ -263,7 +261,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         relocate: &mut impl Relocate,
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
-        let horizon = self.horizon();
+        let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let taken = inputs.iter().map(|input| find(&view.tables, input.id)).collect::<Result<Vec<_>>>()?;
         let families = self.families();

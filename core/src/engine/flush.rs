@@ -20,7 +20,7 @@ use crate::clock::Clock;
 use crate::compact::run::{self, Job, OlderTables, Stay};
 use crate::engine::background::Work;
 use crate::engine::compaction::NewTables;
-use crate::engine::snapshots::Horizon;
+use crate::engine::state::Horizon;
 use crate::engine::stats::FlushTimes;
 use crate::engine::tree::TreeChange;
 use crate::engine::{Engine, Install};
@@ -90,7 +90,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ORDER: sync values before the table that points to them.
         let segments = self.sync_values()?;
         let value_sync = watch.lap();
-        let horizon = self.horizon();
+        let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let ranges = memtable.ranges().unwrap_or_default();
         let tables = self.build_from_memtable(memtable, &ranges, &horizon, &view)?;
@@ -126,7 +126,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         &self,
         memtable: &Arc<Memtable<I>>,
         ranges: &RangeSet,
-        horizon: &Horizon<'_, V, I>,
+        horizon: &Horizon<'_>,
         view: &View<V, I>,
     ) -> Result<Vec<Arc<TableMeta>>> {
         if memtable.is_empty() {

@@ -18,7 +18,7 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::{CurrentView, Health};
+use crate::engine::state::{CurrentView, Health, Snapshots};
 use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -119,11 +119,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) view: CurrentView<V, I>,
     pub(crate) publisher: Publisher,
     pub(crate) families: ArcCell<Families>,
-    pub(crate) snapshots: Mutex<snapshots::SnapshotList>,
-    /// The highest expiry cutoff among running merges; 0 if none runs.
-    pub(crate) expiry_cut: AtomicU64,
-    /// Merges keep entries that expire at or after this time: see [`Engine::keep_expired_from`].
-    pub(crate) expired_kept_from: AtomicU64,
+    pub(crate) snapshots: Snapshots,
     /// The highest seq of a write whose last trace a merge may have removed: see `Engine::admit`.
     pub(crate) dropped_seq: AtomicU64,
     pub(crate) durable_seq: AtomicU64,
@@ -245,7 +241,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The host's time in Unix milliseconds, but at least the expiry cutoff of any running merge. New reads
     /// therefore treat everything that merge drops as expired.
     pub fn now_ms(&self) -> u64 {
-        self.clock.unix_ms().max(self.expiry_cut.load(Ordering::Acquire))
+        self.snapshots.now_ms()
     }
 
     /// A copy of the manifest state.

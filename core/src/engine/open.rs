@@ -25,7 +25,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::{CurrentView, Health};
+use crate::engine::state::{CurrentView, Health, Snapshots};
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{
     Commit, Engine, EngineOptions, Families, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog,
@@ -217,7 +217,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let engine = Self {
             fs,
             dir: dir.to_string(),
-            clock: environment.clock,
+            clock: environment.clock.clone(),
             heat: environment.heat,
             signals: environment.signals,
             shared,
@@ -228,9 +228,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             view: CurrentView::new(view),
             publisher: Publisher::new(last),
             families: ArcCell::new(Arc::new(Families::of(&state))),
-            snapshots: Mutex::default(),
-            expiry_cut: AtomicU64::new(0),
-            expired_kept_from: AtomicU64::new(u64::MAX),
+            snapshots: Snapshots::new(environment.clock),
             next_table: AtomicU64::new(next_table),
             database_id: state.db_id,
             // What earlier processes dropped is not known.

@@ -127,8 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 memtables.map(|m| m.memory_bytes() as u64).sum::<u64>(),
             )
         };
-        // Inside the struct literal, the lock guard would live until its end.
-        let snapshots = self.snapshots.lock().len() as u64;
+        let snapshots = self.snapshots.count() as u64;
         let c = &self.counters;
         EngineStats {
             counters: c.values(),

@@ -58,7 +58,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Removes, without reading them, the tables that lie wholly below one newer range delete. That delete also hides
     /// whatever their tombstones hid. No compaction may be running.
     pub(super) fn remove_covered_tables(&self) -> Result<()> {
-        let (view, (oldest_snapshot, _)) = (self.view(), self.snapshots.lock().oldest());
+        let (view, (oldest_snapshot, _)) = (self.view(), self.snapshots.oldest());
         let mut covered: Vec<Arc<Table<V>>> = Vec::new();
         for table in view.tables.tables().filter(|table| table.meta().props.range_deletes > 0) {
             let ranges = table.range_set()?;

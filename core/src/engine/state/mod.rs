@@ -3,7 +3,9 @@
 //! All are callable from any thread. The lock order is at the top of the engine module.
 
 mod health;
+mod snapshots;
 mod view;
 
 pub(super) use health::{Health, is_transient};
+pub(super) use snapshots::{Horizon, Snapshots};
 pub(super) use view::CurrentView;

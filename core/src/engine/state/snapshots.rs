@@ -1,0 +1,142 @@
+//! The registry of open snapshots and running merges, which agree on what a merge may drop.
+//!
+//! 1. Both register under one lock, so a merge either knows a snapshot or works below its seq.
+//! 2. Read time never falls below the expiry cutoff of a running merge, even if the clock goes back.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use nokv_formats::Seq;
+
+use crate::clock::Clock;
+use crate::planted::{self, Bug};
+use crate::sync::{Arc, AtomicU64, Mutex, Ordering};
+use crate::write::publish::Publisher;
+
+/// Open snapshots, and the expiry cutoffs of running merges.
+pub(crate) struct Snapshots {
+    clock: Arc<dyn Clock>,
+    list: Mutex<SnapshotList>,
+    /// The highest expiry cutoff among running merges; 0 if none runs.
+    expiry_cut: AtomicU64,
+    /// Merges keep entries that expire at or after this time.
+    expired_kept_from: AtomicU64,
+}
+
+#[derive(Default)]
+struct SnapshotList {
+    next: u64,
+    open: BTreeMap<u64, ReadPoint>,
+    /// Expiry cutoffs of running merges.
+    cuts: BTreeMap<u64, u64>,
+}
+
+#[derive(Clone, Copy)]
+struct ReadPoint {
+    seq: Seq,
+    time_ms: u64,
+}
+
+impl Snapshots {
+    pub(crate) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self {
+            clock,
+            list: Mutex::default(),
+            expiry_cut: AtomicU64::new(0),
+            expired_kept_from: AtomicU64::new(u64::MAX),
+        }
+    }
+
+    /// The time at which a new read evaluates expiry, in Unix milliseconds.
+    #[inline]
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.clock.unix_ms().max(self.expiry_cut.load(Ordering::Acquire))
+    }
+
+    /// Registers a snapshot at the published seq. Returns its id, seq and time.
+    #[inline]
+    pub(crate) fn acquire(&self, publisher: &Publisher) -> (u64, Seq, u64) {
+        let mut list = self.list.lock();
+        // Under the lock: a horizon taken later sees this snapshot, one taken earlier is below its seq.
+        let seq = publisher.published();
+        let time_ms = self.now_ms();
+        let id = list.next;
+        list.next += 1;
+        list.open.insert(id, ReadPoint { seq, time_ms });
+        (id, seq, time_ms)
+    }
+
+    #[inline]
+    pub(crate) fn release(&self, id: u64) {
+        self.list.lock().open.remove(&id);
+    }
+
+    /// Seqs and times of the open snapshots, oldest first.
+    pub(crate) fn all(&self) -> Vec<(Seq, u64)> {
+        self.list.lock().open.values().map(|h| (h.seq, h.time_ms)).collect()
+    }
+
+    /// Seq and time of the oldest; the maximum of both if there is none.
+    pub(crate) fn oldest(&self) -> (Seq, u64) {
+        let list = self.list.lock();
+        let seq = list.open.values().map(|h| h.seq).min().unwrap_or(Seq::MAX);
+        (seq, list.open.values().map(|h| h.time_ms).min().unwrap_or(u64::MAX))
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.list.lock().open.len()
+    }
+
+    pub(crate) fn keep_expired_from(&self, unix_ms: u64) {
+        self.expired_kept_from.store(unix_ms, Ordering::Release);
+    }
+
+    /// The expiry cutoff for a merge, given the time of the oldest snapshot.
+    pub(crate) fn cut_ms(&self, oldest_ms: u64) -> u64 {
+        let kept_from = self.expired_kept_from.load(Ordering::Acquire);
+        // `u64::MAX - 1` is as good as no bound.
+        self.now_ms().min(oldest_ms).min(kept_from.saturating_sub(1))
+    }
+
+    /// Registers a merge.
+    pub(crate) fn horizon(&self, publisher: &Publisher) -> Horizon<'_> {
+        let mut list = self.list.lock();
+        let mut seqs: Vec<Seq> = list.open.values().map(|h| h.seq).collect();
+        if planted::is(Bug::SnapshotsForgotten) {
+            seqs.clear();
+        }
+        seqs.push(publisher.published());
+        seqs.sort_unstable();
+        seqs.dedup();
+        let oldest = list.open.values().map(|h| h.time_ms).min().unwrap_or(u64::MAX);
+        let cut_ms = self.cut_ms(oldest);
+        // Under the lock: no snapshot that is made from now on has an earlier time.
+        self.expiry_cut.fetch_max(cut_ms, Ordering::AcqRel);
+        let id = list.next;
+        list.next += 1;
+        list.cuts.insert(id, cut_ms);
+        drop(list);
+        Horizon { snapshots: self, id, seqs, cut_ms }
+    }
+}
+
+/// The snapshots and expiry cutoff that a merge must respect. ReadPoint until its outputs are installed.
+pub(crate) struct Horizon<'e> {
+    snapshots: &'e Snapshots,
+    id: u64,
+    /// Snapshot seqs in ascending order, ending with the published seq.
+    pub(crate) seqs: Vec<Seq>,
+    /// Entries that expired by this time are invisible to every read that starts while the horizon is held.
+    /// Afterwards the clock may go back; a snapshot taken then sees what the merge left, and later merges preserve
+    /// that.
+    pub(crate) cut_ms: u64,
+}
+
+impl Drop for Horizon<'_> {
+    fn drop(&mut self) {
+        let mut list = self.snapshots.list.lock();
+        list.cuts.remove(&self.id);
+        let highest = list.cuts.values().copied().max().unwrap_or(0);
+        self.snapshots.expiry_cut.store(highest, Ordering::Release);
+    }
+}
