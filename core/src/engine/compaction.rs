@@ -223,11 +223,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         install.busy.claim(&view.tables, &choice)
     }
 
-    /// Raises `dropped_seq`. Call it before installing the outputs, because conflict checks depend on it.
-    pub(crate) fn note_dropped(&self, seq: Seq) {
-        self.dropped_seq.fetch_max(seq.0, Ordering::SeqCst);
-    }
-
     pub(crate) fn run_compaction(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
         let started = self.clock.monotonic_ns();
         let result = match &claim.choice {
@@ -287,7 +282,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             relocate,
             &mut outputs,
         )?;
-        self.note_dropped(stats.dropped);
+        self.watermarks.note_dropped(stats.dropped);
         let read: u64 = taken.iter().map(|t| t.meta().file_bytes).sum();
         // ORDER: sync relocated values before the manifest references the tables that point to them.
         let segments = self.sync_values()?;

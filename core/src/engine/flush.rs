@@ -110,7 +110,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.give_back(&tables, e))?;
         self.retire_memtable(memtable, next);
-        self.flushed_seq.fetch_max(memtable.last_seq().0, Ordering::AcqRel);
+        self.watermarks.note_flushed(memtable.last_seq());
         let bytes = tables.iter().map(|t| t.file_bytes).sum();
         let installed = watch.lap();
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
@@ -147,7 +147,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut outputs = NewTables::new(self, seqs);
         let sources = Vec::from([memtable.index().cursor()]);
         let stats = run::run(&job, sources, ranges, &mut older, &mut Stay, &mut outputs)?;
-        self.note_dropped(stats.dropped);
+        self.watermarks.note_dropped(stats.dropped);
         outputs.commit()
     }
 

@@ -22,7 +22,7 @@ use crate::engine::{Engine, TABLE_DIR};
 use crate::error::{Error, IoContext, Result};
 use crate::index::MemIndex;
 use crate::read::view::View;
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::table::Table;
 use crate::vfs::Vfs;
 
@@ -179,7 +179,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         commit.next_ticket = ticket + 1;
         drop(commit);
         drop(install);
-        self.flushed_seq.fetch_max(last.0, Ordering::AcqRel);
+        self.watermarks.note_flushed(last);
         self.publisher.done(ticket, last);
         Ok(())
     }

@@ -18,7 +18,7 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::{CurrentView, Health, Snapshots};
+use crate::engine::state::{CurrentView, Health, Snapshots, Watermarks};
 use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -26,7 +26,7 @@ use crate::manifest::{Manifest, ManifestState, RaftPointer, RegionMeta};
 use crate::memtable::Memtable;
 use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
-use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex, Ordering};
+use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex};
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, Vfs, join};
 use crate::vlog::ValueLog;
@@ -120,12 +120,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) publisher: Publisher,
     pub(crate) families: ArcCell<Families>,
     pub(crate) snapshots: Snapshots,
-    /// The highest seq of a write whose last trace a merge may have removed: see `Engine::admit`.
-    pub(crate) dropped_seq: AtomicU64,
-    pub(crate) durable_seq: AtomicU64,
-    pub(crate) flushed_seq: AtomicU64,
-    /// The last seq that was given to a write without a log record.
-    pub(crate) unlogged_seq: AtomicU64,
+    pub(crate) watermarks: Watermarks,
     /// The log floor that the manifest records.
     pub(crate) wal_floor: AtomicU32,
     /// Typed records before this segment were released; 0 = not set.
@@ -230,12 +225,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Every logged write up to here survives power loss.
     pub fn durable_seq(&self) -> Seq {
-        Seq(self.durable_seq.load(Ordering::Acquire).max(self.flushed_seq.load(Ordering::Acquire)))
+        self.watermarks.durable()
     }
 
     /// Every write up to here is in tables.
     pub fn flushed_seq(&self) -> Seq {
-        Seq(self.flushed_seq.load(Ordering::Acquire))
+        self.watermarks.flushed()
     }
 
     /// The host's time in Unix milliseconds, but at least the expiry cutoff of any running merge. New reads

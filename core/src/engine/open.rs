@@ -25,7 +25,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::{CurrentView, Health, Snapshots};
+use crate::engine::state::{CurrentView, Health, Snapshots, Watermarks};
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{
     Commit, Engine, EngineOptions, Families, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog,
@@ -231,11 +231,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             snapshots: Snapshots::new(environment.clock),
             next_table: AtomicU64::new(next_table),
             database_id: state.db_id,
-            // What earlier processes dropped is not known.
-            dropped_seq: AtomicU64::new(last.0),
-            durable_seq: AtomicU64::new(last.0),
-            flushed_seq: AtomicU64::new(state.flushed_seq.0),
-            unlogged_seq: AtomicU64::new(0),
+            watermarks: Watermarks::new(last, state.flushed_seq),
             wal_floor: AtomicU32::new(wal_floor),
             typed_from: AtomicU32::new(0),
             replayed: (replay.tally, replay.end),

@@ -34,7 +34,6 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::Seq;
 use nokv_formats::envelope::{SECTION_COPIES, SECTION_RAFT_STATE, Sections};
 use nokv_formats::manifest::{Edit, RaftPointer};
 
@@ -100,7 +99,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Flushes, on the calling thread, all writes without a log record that were made before the call.
     fn flush_unlogged(&self) -> Result<()> {
-        let last = Seq(self.unlogged_seq.load(Ordering::Acquire));
+        let last = self.watermarks.unlogged();
         if self.flushed_seq() >= last {
             return Ok(());
         }

@@ -3,7 +3,7 @@
 //! The answer comes from the tree itself, so writers record nothing for open transactions.
 //!
 //! 1. A snapshot at `since` keeps a trace of every later write: the entry itself, or a newer one that hides it (rule 5
-//!    of `compact::filter`). Without such a snapshot, `dropped_seq` tells whether a trace may be gone.
+//!    of `compact::filter`). Without such a snapshot, `Watermarks::dropped` tells whether a trace may be gone.
 //! 2. Only memtables and tables that hold a seq above `since` are read, and only within the range.
 //! 3. [`Engine::precheck_ranges`] reads the immutable sources without a lock, and raises `since` past them. The check
 //!    under the commit lock is left with the active memtable, and with what was sealed or written in between.
@@ -18,7 +18,6 @@ use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::read::budget::ReadTier;
 use crate::read::view::View;
-use crate::sync::Ordering;
 use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 use crate::write::batch::{RangeCondition, ScanConditions, WriteBatch};
@@ -83,7 +82,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// May the sealed memtables and the tables hold, or have held, a write that violates `range`?
     fn changed_in_immutable(&self, view: &View<V, I>, range: &RangeCondition) -> Result<bool> {
         // ORDER: after the view was loaded. A merge notes what it drops before it installs.
-        if self.dropped_seq.load(Ordering::SeqCst) > range.since.0 {
+        if self.watermarks.dropped() > range.since {
             return Ok(true);
         }
         for memtable in view.sealed.iter().filter(|memtable| memtable.last_seq() > range.since) {

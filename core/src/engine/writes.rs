@@ -234,7 +234,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         commit.next_seq = next;
         commit.next_ticket = number;
         if let Some(last) = unlogged {
-            self.unlogged_seq.store(last.0, Ordering::Release);
+            self.watermarks.note_unlogged(last);
         }
         Ok(appended)
     }
@@ -386,8 +386,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         since: Seq,
         budget: Option<&ReadBudget>,
     ) -> Result<bool> {
-        // Load after the view: a merge raises `dropped_seq` before it installs its outputs.
-        if self.dropped_seq.load(Ordering::SeqCst) <= since.0 {
+        // Load after the view: a merge raises `Watermarks::dropped` before it installs its outputs.
+        if self.watermarks.dropped() <= since {
             return Ok(false);
         }
         let bounds = Bounds { version: Version::MAX, seq: Seq::MAX };
@@ -460,7 +460,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !self.is_synced(ticket) {
             self.sync_log()?;
         }
-        self.durable_seq.fetch_max(ticket.last.0, Ordering::AcqRel);
+        self.watermarks.note_synced(ticket.last);
         Ok(())
     }
 
@@ -472,7 +472,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_writable()?;
         let last = Seq(self.commit.lock().next_seq.0 - 1);
         self.sync_log()?;
-        self.durable_seq.fetch_max(last.0, Ordering::AcqRel);
+        self.watermarks.note_synced(last);
         Ok(last)
     }
 

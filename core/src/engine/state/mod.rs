@@ -5,7 +5,9 @@
 mod health;
 mod snapshots;
 mod view;
+mod watermarks;
 
 pub(super) use health::{Health, is_transient};
 pub(super) use snapshots::{Horizon, Snapshots};
 pub(super) use view::CurrentView;
+pub(super) use watermarks::Watermarks;

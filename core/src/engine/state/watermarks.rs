@@ -1,0 +1,69 @@
+//! Sequence numbers that record how far writes were synced, flushed and compacted away. Each only rises.
+
+use nokv_formats::Seq;
+
+use crate::sync::{AtomicU64, Ordering};
+
+/// The engine's seq watermarks. The published seq belongs to the publisher.
+pub(crate) struct Watermarks {
+    synced: AtomicU64,
+    flushed: AtomicU64,
+    unlogged: AtomicU64,
+    dropped: AtomicU64,
+}
+
+impl Watermarks {
+    /// The watermarks after a recovery that ended at `last`.
+    pub(crate) fn new(last: Seq, flushed: Seq) -> Self {
+        Self {
+            synced: AtomicU64::new(last.0),
+            flushed: AtomicU64::new(flushed.0),
+            unlogged: AtomicU64::new(0),
+            // What earlier processes dropped is not known.
+            dropped: AtomicU64::new(last.0),
+        }
+    }
+
+    /// Every logged write up to here survives power loss.
+    #[inline]
+    pub(crate) fn durable(&self) -> Seq {
+        Seq(self.synced.load(Ordering::Acquire)).max(self.flushed())
+    }
+
+    #[inline]
+    pub(crate) fn note_synced(&self, seq: Seq) {
+        self.synced.fetch_max(seq.0, Ordering::AcqRel);
+    }
+
+    /// Every write up to here is in tables.
+    #[inline]
+    pub(crate) fn flushed(&self) -> Seq {
+        Seq(self.flushed.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn note_flushed(&self, seq: Seq) {
+        self.flushed.fetch_max(seq.0, Ordering::AcqRel);
+    }
+
+    /// The last seq of a write that bypassed the WAL.
+    pub(crate) fn unlogged(&self) -> Seq {
+        Seq(self.unlogged.load(Ordering::Acquire))
+    }
+
+    /// The caller holds the commit lock.
+    #[inline]
+    pub(crate) fn note_unlogged(&self, seq: Seq) {
+        self.unlogged.store(seq.0, Ordering::Release);
+    }
+
+    /// The highest seq of a write whose last trace a merge may have removed. Read it after loading the view.
+    #[inline]
+    pub(crate) fn dropped(&self) -> Seq {
+        Seq(self.dropped.load(Ordering::SeqCst))
+    }
+
+    /// A merge calls this before it installs its outputs, because conflict checks depend on it.
+    pub(crate) fn note_dropped(&self, seq: Seq) {
+        self.dropped.fetch_max(seq.0, Ordering::SeqCst);
+    }
+}
