@@ -54,8 +54,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let install = self.install.lock();
         let commit = self.commit.lock();
         let floor_segment = batch_log.segments().first().map_or(0, |s| s.number);
-        let config =
-            BatchLogConfig { segment_bytes: self.options.wal_segment_bytes / 8 * 8, db_id: self.database_id };
+        let config = BatchLogConfig {
+            segment_bytes: self.options.wal_segment_bytes / 8 * 8,
+            db_id: self.database_id(),
+        };
         let from = RecoverFrom { floor_segment, clean_end: None, end_before: None };
         let mut changes: Vec<(Seq, WriteBatch)> = Vec::new();
         let mut oldest: Option<Seq> = None;
@@ -86,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             changes.extend(first.map(|first| (first, batch)));
             Ok(())
         };
-        replay_read_only(&self.fs, &self.path(WAL_DIR), config, from, &mut visit)?;
+        replay_read_only(self.fs(), &self.directory.path(WAL_DIR), config, from, &mut visit)?;
         drop(commit);
         drop(install);
         // The requested records or their values may already have been deleted.

@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut report = CheckReport::default();
         let view = self.view();
         if let Err(what) = level::check(&view.tables, &view.tables, &Installing::default()) {
-            report.problems.push(Error::corrupt(self.path("CURRENT"), 0, what));
+            report.problems.push(Error::corrupt(self.directory.path("CURRENT"), 0, what));
         }
         for table in view.tables.tables() {
             let bytes = table.meta().file_bytes;
@@ -103,7 +103,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 fn name_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, table: Option<&Arc<Table<V>>>) -> String {
-    table.map_or_else(|| "memtable".to_string(), |t| engine.table_path(t.meta().id))
+    table.map_or_else(|| "memtable".to_string(), |t| engine.directory.table_path(t.meta().id))
 }
 
 /// Records corruption in the report. Other errors abort the check.

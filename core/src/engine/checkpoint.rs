@@ -35,7 +35,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::InvalidArgument`] if `target` holds a database or other files.
     pub fn checkpoint(&self, target: &str) -> Result<Seq> {
         self.health.check_open()?;
-        let fs = &self.fs;
+        let fs = self.fs();
         if probe(fs, target)? || !crate::engine::open::list_or_empty(fs, target)?.is_empty() {
             return Err(Error::InvalidArgument(alloc::format!("{target} is not empty")));
         }
@@ -49,14 +49,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let (fs, _anchor) = &fs.anchor(target).at("open", target)?;
         for (_, _, meta) in state.tables() {
             let name = table_name(meta.id);
-            self.link_or_copy(fs, &self.table_path(meta.id), &join(&tables, &name), meta.file_bytes)?;
+            self.link_or_copy(
+                fs,
+                &self.directory.table_path(meta.id),
+                &join(&tables, &name),
+                meta.file_bytes,
+            )?;
         }
         fs.sync_dir(&tables).at("sync", &tables)?;
         let mut extra = Vec::new();
         self.push_value_log_edits(&install, &segments, &mut extra);
         state.apply(&extra)?;
         for segment in &segments {
-            let from = segment_path(&self.dir, segment.bucket, segment.segment);
+            let from = segment_path(self.dir(), segment.bucket, segment.segment);
             let to = segment_path(target, segment.bucket, segment.segment);
             if let Some((dir, _)) = to.rsplit_once('/') {
                 fs.create_dir_all(dir).at("create directory", dir)?;

@@ -19,7 +19,6 @@ use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::manifest::{CleanClose, HeadEnd};
 use crate::planted::{self, Bug};
-use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -39,7 +38,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let result = self.close_inner();
         self.health.mark_closed();
-        *self.lock.lock() = None;
+        self.directory.unlock();
         result
     }
 
@@ -71,7 +70,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             edits.push(Edit::WalFloor { segment: floor });
         }
         self.push_value_log_edits(&install, &segments, &mut edits);
-        edits.push(Edit::NextFileId { id: self.next_table.load(Ordering::Acquire) });
+        edits.push(Edit::NextFileId { id: self.directory.next_table_id().0 });
         self.record(&mut install, &edits, true)?;
         if is_empty {
             // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.

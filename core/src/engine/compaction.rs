@@ -8,7 +8,6 @@
 //!
 //! A value log that outputs point into was synced before step b.
 
-use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
@@ -28,9 +27,9 @@ use crate::read::level_cursor::LevelCursor;
 use crate::read::range_set::RangeSet;
 use crate::read::scan::SourceCursor;
 use crate::read::view::{Tables, View};
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::table::{CursorOptions, Table, TableBuilder};
-use crate::vfs::{Vfs, join};
+use crate::vfs::Vfs;
 
 /// A claimed compaction. Its tables stay reserved until it has run.
 #[derive(Debug)]
@@ -56,9 +55,9 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
     pub(crate) fn commit(mut self) -> Result<Vec<Arc<TableMeta>>> {
         let done = core::mem::take(&mut self.done);
         if !done.is_empty() && !planted::is(Bug::TableNameNotSynced) {
-            let dir = self.engine.path(TABLE_DIR);
+            let dir = self.engine.directory.path(TABLE_DIR);
             // ORDER: sync the directory entries before the manifest references them.
-            self.engine.fs.sync_dir(&dir).at("sync", &dir)?;
+            self.engine.fs().sync_dir(&dir).at("sync", &dir)?;
         }
         self.made.clear();
         Ok(done.into_iter().map(Arc::new).collect())
@@ -69,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Drop for NewTables<'_, V, I> {
     fn drop(&mut self) {
         // The job failed, so these files are orphans. The next open deletes any that remain.
         for id in &self.made {
-            let _ = self.engine.fs.unlink(&self.engine.table_path(*id));
+            let _ = self.engine.fs().unlink(&self.engine.directory.table_path(*id));
         }
     }
 }
@@ -78,9 +77,9 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
     type File = V::File;
 
     fn create(&mut self) -> Result<TableBuilder<V::File>> {
-        let id = self.engine.take_table_id();
-        let path = self.engine.table_path(id);
-        let file = self.engine.fs.create(&path).at("create", &path)?;
+        let id = self.engine.directory.take_table_id();
+        let path = self.engine.directory.table_path(id);
+        let file = self.engine.fs().create(&path).at("create", &path)?;
         self.made.push(id);
         let uid = u128::from(self.engine.database_id()) << 64 | u128::from(id.0);
         let options = crate::table::TableOptions {
@@ -105,32 +104,9 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    pub(crate) fn table_path(&self, id: TableId) -> String {
-        join(&self.path(TABLE_DIR), &table_name(id))
-    }
-
     /// Cursor options for reading entire tables.
     pub(crate) fn bulk_cursor(&self) -> CursorOptions {
         CursorOptions { read_ahead: self.options.io_buffer_bytes, ..CursorOptions::COMPACTION }
-    }
-
-    pub(crate) fn take_table_id(&self) -> TableId {
-        TableId(self.next_table.fetch_add(1, Ordering::AcqRel))
-    }
-
-    /// Deletes new tables whose manifest edit failed because the disk is full.
-    pub(crate) fn give_back(&self, tables: &[Arc<TableMeta>], error: &Error) {
-        if error.is_no_space() {
-            for meta in tables {
-                let _ = self.fs.unlink(&self.table_path(meta.id));
-            }
-        }
-    }
-
-    /// A handle of a table that is or will be live.
-    pub(crate) fn table(&self, meta: Arc<TableMeta>) -> Arc<Table<V>> {
-        let path = self.table_path(meta.id);
-        Arc::new(Table::new(self.fs.clone(), &path, TableMeta::clone(&meta), self.shared.clone()))
     }
 
     pub(crate) fn claim_compaction(&self) -> Option<Claim> {
@@ -293,10 +269,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
         self.push_value_log_edits(&install, &segments, &mut edits);
         let removed: Vec<TableId> = inputs.iter().map(|input| input.id).collect();
-        let added = tables.iter().map(|meta| (to.level, to.ingest, self.table(meta.clone()))).collect();
+        let added =
+            tables.iter().map(|meta| (to.level, to.ingest, self.directory.table(meta.clone()))).collect();
         let change = TreeChange { removed: &removed, added };
         let next = self.record_tree(&mut install, change, edits, true);
-        let next = next.inspect_err(|e| self.give_back(&tables, e))?;
+        let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.view.replace(|old| old.with_tables(next));
         self.retired.lock().tables.extend(taken);
         self.counters.merged(read, written, stats.entries_in, stats.entries_out);
@@ -356,9 +333,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             gone
         };
         for table in gone {
-            let path = self.table_path(table.meta().id);
+            let path = self.directory.table_path(table.meta().id);
             table.forget();
-            match self.fs.unlink(&path) {
+            match self.fs().unlink(&path) {
                 Ok(()) => {}
                 Err(e) if e.kind == crate::vfs::IoErrorKind::NotFound => {}
                 Err(e) => return Err(Error::io("unlink", path, e)),

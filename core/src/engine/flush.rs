@@ -94,7 +94,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let view = self.view();
         let ranges = memtable.ranges().unwrap_or_default();
         let tables = self.build_from_memtable(memtable, &ranges, &horizon, &view)?;
-        self.sync_typed().inspect_err(|e| self.give_back(&tables, e))?;
+        self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         let build = watch.lap();
         let mut install = self.install.lock();
         let floor = self.log_floor(install.manifest.state(), self.flush_floor(Some(memtable)));
@@ -106,9 +106,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             planted::wrong::log_removed_before_edit(self.batch_log.as_ref(), floor)?;
         }
         // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
-        let added = tables.iter().map(|meta| (0, false, self.table(meta.clone()))).collect();
+        let added = tables.iter().map(|meta| (0, false, self.directory.table(meta.clone()))).collect();
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
-        let next = next.inspect_err(|e| self.give_back(&tables, e))?;
+        let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.retire_memtable(memtable, next);
         self.watermarks.note_flushed(memtable.last_seq());
         let bytes = tables.iter().map(|t| t.file_bytes).sum();

@@ -11,7 +11,6 @@ use crate::engine::compaction::Claim;
 use crate::engine::{Engine, GcStep};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::sync::Ordering;
 use crate::vfs::Vfs;
 use crate::vlog::SegmentUse;
 
@@ -40,7 +39,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Ok(false)
         };
         // Later writes are left alone, or a steady writer would keep this call from ending.
-        let (up_to, first_new) = (self.flushed_seq(), TableId(self.next_table.load(Ordering::Acquire)));
+        let (up_to, first_new) = (self.flushed_seq(), self.directory.next_table_id());
         let is_compacted = complete(&mut || match self.claim_full_step(up_to, first_new)? {
             Some(claim) => self.compact_now(claim, is_cancelled).map(|()| false),
             None => Ok(true),
@@ -87,7 +86,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Keeps the cheapest victims, at least one, whose live values fit in half of the free space.
     fn fitting_the_disk(&self, mut victims: Vec<SegmentUse>) -> Vec<SegmentUse> {
-        let mut free = Some(self.fs.free_space(&self.dir).unwrap_or(u64::MAX) / 2);
+        let mut free = Some(self.directory.free_bytes() / 2);
         victims.sort_by_key(|segment| segment.live);
         let fits = |segment: &&SegmentUse| {
             free = free.and_then(|free| free.checked_sub(segment.live));

@@ -75,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let result = self.take_foreign(paths, replace, seq, &mut metas);
         if let Err(error) = result {
             for meta in &metas {
-                let _ = self.fs.unlink(&self.table_path(meta.id));
+                let _ = self.fs().unlink(&self.directory.table_path(meta.id));
             }
             return Err(error);
         }
@@ -92,7 +92,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         metas: &mut Vec<Arc<TableMeta>>,
     ) -> Result<()> {
         for path in paths {
-            let foreign = Table::<V>::read_meta(&self.fs, path)?;
+            let foreign = Table::<V>::read_meta(self.fs(), path)?;
             if foreign.props.pointers > 0 || foreign.props.range_deletes > 0 {
                 return Err(Error::InvalidArgument(alloc::format!(
                     "{path} holds value pointers or range deletes: only plain tables can be ingested"
@@ -119,18 +119,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     "{path} overlaps another table of this ingest"
                 )));
             }
-            let id = self.take_table_id();
+            let id = self.directory.take_table_id();
             let mut meta = TableMeta { id, global_seq: Some(seq), ..foreign };
             meta.props.seq_min = seq;
             meta.props.seq_max = seq;
             let meta = Arc::new(meta);
             metas.push(meta.clone());
-            copy_file(&self.fs, path, &self.table_path(id), meta.file_bytes, &mut |_| {})?;
+            copy_file(self.fs(), path, &self.directory.table_path(id), meta.file_bytes, &mut |_| {})?;
             // Verify all checksums before the manifest references the table.
-            self.table(meta).verify()?;
+            self.directory.table(meta).verify()?;
         }
-        let dir = self.path(TABLE_DIR);
-        self.fs.sync_dir(&dir).at("sync", &dir)
+        let dir = self.directory.path(TABLE_DIR);
+        self.fs().sync_dir(&dir).at("sync", &dir)
     }
 
     fn install_foreign(
@@ -161,10 +161,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             metas.splice(0..0, deletes);
         }
         let mut install = self.install.lock();
-        let added = metas.iter().map(|meta| (0, false, self.table(meta.clone()))).collect();
+        let added = metas.iter().map(|meta| (0, false, self.directory.table(meta.clone()))).collect();
         let edits = Vec::from([Edit::FlushedSeq { seq: last }]);
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
-        let next = next.inspect_err(|e| self.give_back(&metas, e))?;
+        let next = next.inspect_err(|e| self.directory.discard_if_full(&metas, e))?;
         let mut commit = self.commit.lock();
         // Replace the empty active memtable with one whose seqs follow the new tables.
         let fresh = Arc::new(crate::memtable::Memtable::new(

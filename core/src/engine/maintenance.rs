@@ -6,15 +6,12 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::TableId;
-
 use crate::compact::{AtClose, is_wasteful, neighbours_to_merge, stored_bytes};
 use crate::engine::Engine;
 use crate::engine::compaction::Claim;
 use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::sync::Ordering;
 use crate::vfs::Vfs;
 use crate::vlog::{SegmentUse, pick_automatic};
 
@@ -78,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Returns what is left of the budget.
     fn maintain_tables(&self, mut budget: u64) -> Result<u64> {
-        let first_new = TableId(self.next_table.load(Ordering::Acquire));
+        let first_new = self.directory.next_table_id();
         if self.install.lock().busy.running() > 0 {
             return Ok(budget);
         }

@@ -11,15 +11,14 @@
 //! 4. `snapshots`, `retired`, `in_flight`, `failure`, `gc`, `raft`, `regions`: leaves, never two at once
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::{CurrentView, Health, Snapshots, Watermarks};
-use crate::error::{Error, IoContext, Result};
+use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Watermarks};
+use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
 use crate::manifest::{Manifest, ManifestState, RaftPointer, RegionMeta};
@@ -27,8 +26,8 @@ use crate::memtable::Memtable;
 use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
 use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex};
-use crate::table::{Table, TableShared};
-use crate::vfs::{Anchor, Vfs, join};
+use crate::table::Table;
+use crate::vfs::Vfs;
 use crate::vlog::ValueLog;
 use crate::wal::{BatchLog, Position, Tally};
 use crate::write::publish::Publisher;
@@ -101,16 +100,10 @@ pub(crate) const TABLE_DIR: &str = "tables";
 
 /// An open database.
 pub struct Engine<V: Vfs, I: MemIndex> {
-    pub(crate) fs: V,
-    pub(crate) dir: String,
     pub(crate) options: EngineOptions<I::Config>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) heat: Arc<dyn Heat>,
     pub(crate) signals: Arc<dyn Signals>,
-    pub(crate) database_id: u64,
-    /// Number of the next table file.
-    pub(crate) next_table: AtomicU64,
-    pub(crate) shared: Arc<TableShared>,
     /// `None` when read-only.
     pub(crate) batch_log: Option<BatchLog<V>>,
     pub(crate) vlog: ValueLog<V>,
@@ -151,9 +144,8 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) pins: stats::PinList<V, I>,
     /// Pool of buffers from finished scans.
     pub(crate) scan_buffers: Mutex<Vec<MergeBuffers>>,
-    pub(crate) lock: Mutex<Option<V::Lock>>,
     pub(crate) open_report: OpenReport,
-    anchor: Anchor,
+    pub(crate) directory: Directory<V>,
 }
 
 /// State needed to install a new version of the tree.
@@ -251,12 +243,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The file system.
     pub const fn fs(&self) -> &V {
-        &self.fs
+        self.directory.fs()
     }
 
     /// The database's directory.
     pub fn dir(&self) -> &str {
-        &self.dir
+        self.directory.root()
     }
 
     /// The options passed to `open`.
@@ -296,10 +288,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Makes the database read-only if its directory was deleted or replaced. Writes to open files do not notice that.
     fn check_directory(&self) -> Result<()> {
-        self.anchor.check().at("write to", &self.dir).inspect_err(|error| self.health.poison(error))
-    }
-
-    pub(crate) fn path(&self, name: &str) -> String {
-        join(&self.dir, name)
+        self.directory.check_exists().inspect_err(|error| self.health.poison(error))
     }
 }

@@ -12,7 +12,6 @@
 //!
 //! If the open had to truncate a torn WAL or manifest, it skips step f, and a later open removes those files.
 
-use alloc::string::ToString;
 use alloc::vec::Vec;
 
 use nokv_formats::names::parse_table as parse_table_name;
@@ -25,7 +24,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::{CurrentView, Health, Snapshots, Watermarks};
+use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Watermarks};
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{
     Commit, Engine, EngineOptions, Families, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog,
@@ -215,12 +214,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             tables: Arc::new(tables),
         };
         let engine = Self {
-            fs,
-            dir: dir.to_string(),
             clock: environment.clock.clone(),
             heat: environment.heat,
             signals: environment.signals,
-            shared,
             batch_log,
             vlog,
             install: Mutex::new(Install { manifest, busy: BusySet::default(), flushing: false }),
@@ -229,8 +225,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             publisher: Publisher::new(last),
             families: ArcCell::new(Arc::new(Families::of(&state))),
             snapshots: Snapshots::new(environment.clock),
-            next_table: AtomicU64::new(next_table),
-            database_id: state.db_id,
             watermarks: Watermarks::new(last, state.flushed_seq),
             wal_floor: AtomicU32::new(wal_floor),
             typed_from: AtomicU32::new(0),
@@ -254,9 +248,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             flush_runs: AtomicBool::new(false),
             pins: stats::PinList::default(),
             scan_buffers: Mutex::new(Vec::new()),
-            lock: Mutex::new(lock),
             open_report: report,
-            anchor,
+            directory: Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared),
             options,
         };
         if !engine.options.read_only {
@@ -267,7 +260,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The database id.
     pub const fn database_id(&self) -> u64 {
-        self.database_id
+        self.directory.database_id()
     }
 }
 

@@ -58,13 +58,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[cold]
     fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         // If free space is unknown, rely on the write itself failing.
-        let free = self.fs.free_space(&self.dir).unwrap_or(u64::MAX);
+        let free = self.directory.free_bytes();
         let left = free.checked_sub(self.spare()).and_then(|free| free.checked_sub(bytes));
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
         self.space.budget_bytes.store(left.unwrap_or(0) / GIVEN_OUT, Ordering::Relaxed);
         match left {
             Some(_) => Ok(()),
-            None => Err(Error::io("write", self.dir.to_string(), IoError::new(IoErrorKind::NoSpace))),
+            None => Err(Error::io("write", self.dir().to_string(), IoError::new(IoErrorKind::NoSpace))),
         }
     }
 

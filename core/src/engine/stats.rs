@@ -154,11 +154,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             live_bytes: self.live_estimate(&view.tables),
             segments: self.segment_stats(&view),
             retired_segments,
-            cache: self.shared.cache().stats(),
-            open_files: self.shared.files().len() as u64,
-            table_memory_bytes: self.shared.pinned_bytes() as u64,
-            filter_memory_bytes: self.shared.filters().stats().bytes as u64,
-            lookups: self.shared.lookups(),
+            cache: self.directory.caches().cache().stats(),
+            open_files: self.directory.caches().files().len() as u64,
+            table_memory_bytes: self.directory.caches().pinned_bytes() as u64,
+            filter_memory_bytes: self.directory.caches().filters().stats().bytes as u64,
+            lookups: self.directory.caches().lookups(),
             snapshots,
             retired_tables,
             retired_table_bytes,
@@ -173,7 +173,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return LogStats { end: log.end(), segments: segments.len() as u64, bytes };
         }
         // Read-only: as the open found it, and what files are there now.
-        let files = self.fs.list(&self.path(WAL_DIR)).unwrap_or_default();
+        let files = self.fs().list(&self.directory.path(WAL_DIR)).unwrap_or_default();
         let segments = || files.iter().filter(|f| parse_segment_file_name(&f.name, SEGMENT_EXT).is_some());
         LogStats {
             end: self.open_report.log_end,
@@ -218,16 +218,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Look-ups in the filters and indexes of tables since the open.
     pub fn lookups(&self) -> crate::table::Lookups {
-        self.shared.lookups()
+        self.directory.caches().lookups()
     }
 
     /// Table files that are open now.
     pub fn open_table_files(&self) -> usize {
-        self.shared.files().len()
+        self.directory.caches().files().len()
     }
 
     /// The filters in memory.
     pub fn filter_stats(&self) -> crate::table::FilterStats {
-        self.shared.filters().stats()
+        self.directory.caches().filters().stats()
     }
 }

@@ -21,7 +21,7 @@ use crate::index::MemIndex;
 use crate::level::{self, Install as Installing};
 use crate::manifest::ManifestState;
 use crate::read::view::Tables;
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::table::Table;
 use crate::vfs::Vfs;
 
@@ -56,7 +56,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for (level, ingest, table) in &change.added {
             all.push(Edit::AddTable { level: *level, ingest: *ingest, meta: Arc::new(table.meta().clone()) });
         }
-        all.push(Edit::NextFileId { id: self.next_table.load(Ordering::Acquire) });
+        all.push(Edit::NextFileId { id: self.directory.next_table_id().0 });
         all.extend(edits);
         let next = before.apply(change.removed, change.added.iter().cloned());
         self.check_change(&before, &next, &installing(install.manifest.state(), &all))?;

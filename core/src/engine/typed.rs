@@ -269,11 +269,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if floor == 0 {
             return Ok(());
         }
-        let config =
-            BatchLogConfig { segment_bytes: self.options.wal_segment_bytes / 8 * 8, db_id: self.database_id };
+        let config = BatchLogConfig {
+            segment_bytes: self.options.wal_segment_bytes / 8 * 8,
+            db_id: self.database_id(),
+        };
         let recover_from = RecoverFrom { floor_segment: floor, clean_end: None, end_before: None };
         let mut each = |record: BatchLogRecord<'_>| kept.visit(&record, visit);
-        replay_read_only(&self.fs, &self.path(WAL_DIR), config, recover_from, &mut each).map(|_| ())
+        replay_read_only(self.fs(), &self.directory.path(WAL_DIR), config, recover_from, &mut each)
+            .map(|_| ())
     }
 
     /// The segments of the log, oldest first, with what they hold. When read-only, those that were replayed; of all but
@@ -294,7 +297,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn replayed_segments(&self) -> Vec<WalSegment> {
         let (tally, end) = &self.replayed;
         // Segments past the end are preallocated, or would be truncated.
-        let files = list_segments(&self.fs, &self.path(WAL_DIR), SEGMENT_EXT).unwrap_or_default();
+        let files = list_segments(self.fs(), &self.directory.path(WAL_DIR), SEGMENT_EXT).unwrap_or_default();
         let replayed =
             files.into_iter().filter(|f| (self.recorded_floor()..=end.segment).contains(&f.number));
         let segment = |file: SegmentFile| WalSegment {

@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut picked = pick_automatic(&stats, options.discard_ratio, worth_bytes);
         if self.is_short_of_space() {
             // Live values are copied before any space is freed.
-            let free = self.fs.free_space(&self.dir).unwrap_or(u64::MAX);
+            let free = self.directory.free_bytes();
             picked.retain(|s| s.live <= free / 2);
         }
         if picked.is_empty() {

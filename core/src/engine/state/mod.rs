@@ -2,11 +2,13 @@
 //!
 //! All are callable from any thread. The lock order is at the top of the engine module.
 
+mod directory;
 mod health;
 mod snapshots;
 mod view;
 mod watermarks;
 
+pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
 pub(super) use snapshots::{Horizon, Snapshots};
 pub(super) use view::CurrentView;

@@ -1,0 +1,111 @@
+//! The database directory: its file lock, its paths, and the numbers and handles of its table files.
+//!
+//! No table number is handed out twice. The file lock is held until [`Directory::unlock`] or the drop.
+
+use alloc::string::{String, ToString};
+
+use nokv_formats::names::table as table_name;
+use nokv_formats::{TableId, TableMeta};
+
+use crate::engine::TABLE_DIR;
+use crate::error::{Error, IoContext, Result};
+use crate::sync::{Arc, AtomicU64, Mutex, Ordering};
+use crate::table::{Table, TableShared};
+use crate::vfs::{Anchor, Vfs, join};
+
+/// An open database directory.
+pub(crate) struct Directory<V: Vfs> {
+    fs: V,
+    dir: String,
+    database_id: u64,
+    next_table: AtomicU64,
+    shared: Arc<TableShared>,
+    /// `None` when read-only or closed.
+    lock: Mutex<Option<V::Lock>>,
+    anchor: Anchor,
+}
+
+impl<V: Vfs> Directory<V> {
+    pub(crate) fn new(
+        fs: V,
+        dir: &str,
+        anchor: Anchor,
+        lock: Option<V::Lock>,
+        database_id: u64,
+        next_table: u64,
+        shared: Arc<TableShared>,
+    ) -> Self {
+        Self {
+            fs,
+            dir: dir.to_string(),
+            database_id,
+            next_table: AtomicU64::new(next_table),
+            shared,
+            lock: Mutex::new(lock),
+            anchor,
+        }
+    }
+
+    pub(crate) const fn fs(&self) -> &V {
+        &self.fs
+    }
+
+    pub(crate) fn root(&self) -> &str {
+        &self.dir
+    }
+
+    pub(crate) const fn database_id(&self) -> u64 {
+        self.database_id
+    }
+
+    /// The caches that all tables share.
+    pub(crate) fn caches(&self) -> &TableShared {
+        &self.shared
+    }
+
+    pub(crate) fn path(&self, name: &str) -> String {
+        join(&self.dir, name)
+    }
+
+    pub(crate) fn table_path(&self, id: TableId) -> String {
+        join(&self.path(TABLE_DIR), &table_name(id))
+    }
+
+    /// The number that the next table file gets.
+    pub(crate) fn next_table_id(&self) -> TableId {
+        TableId(self.next_table.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn take_table_id(&self) -> TableId {
+        TableId(self.next_table.fetch_add(1, Ordering::AcqRel))
+    }
+
+    /// A handle of a table that is or will be live.
+    pub(crate) fn table(&self, meta: Arc<TableMeta>) -> Arc<Table<V>> {
+        let path = self.table_path(meta.id);
+        Arc::new(Table::new(self.fs.clone(), &path, TableMeta::clone(&meta), self.shared.clone()))
+    }
+
+    /// Deletes new tables whose manifest edit failed because the disk is full.
+    pub(crate) fn discard_if_full(&self, tables: &[Arc<TableMeta>], error: &Error) {
+        if error.is_no_space() {
+            for meta in tables {
+                let _ = self.fs.unlink(&self.table_path(meta.id));
+            }
+        }
+    }
+
+    /// Free disk space; `u64::MAX` if it is unknown.
+    pub(crate) fn free_bytes(&self) -> u64 {
+        self.fs.free_space(&self.dir).unwrap_or(u64::MAX)
+    }
+
+    /// Fails if the directory was deleted or replaced.
+    pub(crate) fn check_exists(&self) -> Result<()> {
+        self.anchor.check().at("write to", &self.dir)
+    }
+
+    pub(crate) fn unlock(&self) {
+        *self.lock.lock() = None;
+    }
+}
