@@ -110,7 +110,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 result
             }
             Work::PrepareLog => {
-                let result = match &self.batch_log {
+                let result = match self.wal.log() {
                     Some(batch_log) => batch_log.prepare_next_if_wanted().map(|_| ()),
                     None => Ok(()),
                 };

@@ -43,7 +43,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::InvalidArgument`] if the log does not go back to `since` any more: start from a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         self.health.check_open()?;
-        let Some(batch_log) = &self.batch_log else {
+        let Some(batch_log) = self.wal.log() else {
             return Err(Error::InvalidArgument("a read-only database has no log to follow".to_string()));
         };
         let published = self.published();

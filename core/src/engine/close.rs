@@ -59,12 +59,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // Seal the head segments so that the next open can verify their lengths.
         self.vlog.seal_heads();
         let segments = self.sync_values()?;
-        let Some(batch_log) = &self.batch_log else { return Ok(()) };
+        let Some(batch_log) = self.wal.log() else { return Ok(()) };
         let end = batch_log.seal_for_close()?;
         let mut install = self.install.lock();
         let mut edits = Vec::new();
         let state = install.manifest.state();
-        let floor = self.log_floor(state, end.segment);
+        let floor = self.wal.log_floor(state, end.segment);
         let is_empty = flushed.is_ok() && state.flushed_seq >= self.last_seq();
         if is_empty && floor > state.wal_floor {
             edits.push(Edit::WalFloor { segment: floor });

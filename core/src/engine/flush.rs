@@ -97,13 +97,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         let build = watch.lap();
         let mut install = self.install.lock();
-        let floor = self.log_floor(install.manifest.state(), self.flush_floor(Some(memtable)));
+        let floor = self.wal.log_floor(install.manifest.state(), self.flush_floor(Some(memtable)));
         let mut edits =
             Vec::from([Edit::WalFloor { segment: floor }, Edit::FlushedSeq { seq: memtable.last_seq() }]);
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
         self.push_value_log_edits(&install, &segments, &mut edits);
         if planted::is(Bug::LogRemovedBeforeEdit) {
-            planted::wrong::log_removed_before_edit(self.batch_log.as_ref(), floor)?;
+            planted::wrong::log_removed_before_edit(self.wal.log(), floor)?;
         }
         // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
         let added = tables.iter().map(|meta| (0, false, self.directory.table(meta.clone()))).collect();
@@ -172,7 +172,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.health.poison(error);
         }
         if result.is_ok() {
-            self.wal_floor.store(install.manifest.state().wal_floor, Ordering::Release);
+            self.wal.set_recorded_floor(install.manifest.state().wal_floor);
         }
         result
     }

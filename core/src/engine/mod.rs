@@ -17,7 +17,7 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Watermarks};
+use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
 use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -25,11 +25,11 @@ use crate::manifest::{Manifest, ManifestState, RaftPointer, RegionMeta};
 use crate::memtable::Memtable;
 use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
-use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex};
+use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU64, Mutex};
 use crate::table::Table;
 use crate::vfs::Vfs;
 use crate::vlog::ValueLog;
-use crate::wal::{BatchLog, Position, Tally};
+use crate::wal::BatchLog;
 use crate::write::publish::Publisher;
 
 mod background;
@@ -104,8 +104,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) heat: Arc<dyn Heat>,
     pub(crate) signals: Arc<dyn Signals>,
-    /// `None` when read-only.
-    pub(crate) batch_log: Option<BatchLog<V>>,
+    pub(crate) wal: Wal<V>,
     pub(crate) vlog: ValueLog<V>,
     pub(crate) install: Mutex<Install<V>>,
     pub(crate) commit: Mutex<Commit<I>>,
@@ -114,12 +113,6 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) families: ArcCell<Families>,
     pub(crate) snapshots: Snapshots,
     pub(crate) watermarks: Watermarks,
-    /// The log floor that the manifest records.
-    pub(crate) wal_floor: AtomicU32,
-    /// Typed records before this segment were released; 0 = not set.
-    pub(crate) typed_from: AtomicU32,
-    /// Record counts and end position from WAL replay. Used in read-only mode.
-    pub(crate) replayed: (Tally, Position),
     /// Copies of the manifest's Raft pointers and regions, readable without the `install` lock.
     pub(crate) raft: Mutex<BTreeMap<u64, RaftPointer>>,
     pub(crate) regions: Mutex<BTreeMap<u64, RegionMeta>>,
@@ -263,7 +256,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The log; `None` when read-only.
     pub const fn batch_log(&self) -> Option<&BatchLog<V>> {
-        self.batch_log.as_ref()
+        self.wal.log()
     }
 
     /// The value log.

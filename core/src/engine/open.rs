@@ -24,7 +24,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Watermarks};
+use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{
     Commit, Engine, EngineOptions, Families, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog,
@@ -37,7 +37,7 @@ use crate::manifest::{Manifest, ManifestState, probe};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::View;
-use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU32, AtomicU64, Mutex};
+use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU64, Mutex};
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
@@ -217,7 +217,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             clock: environment.clock.clone(),
             heat: environment.heat,
             signals: environment.signals,
-            batch_log,
+            wal: Wal::new(batch_log, wal_floor, (replay.tally, replay.end)),
             vlog,
             install: Mutex::new(Install { manifest, busy: BusySet::default(), flushing: false }),
             commit: Mutex::new(Commit { next_seq: Seq(last.0 + 1), next_ticket: 0, active, paused: false }),
@@ -226,9 +226,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             families: ArcCell::new(Arc::new(Families::of(&state))),
             snapshots: Snapshots::new(environment.clock),
             watermarks: Watermarks::new(last, state.flushed_seq),
-            wal_floor: AtomicU32::new(wal_floor),
-            typed_from: AtomicU32::new(0),
-            replayed: (replay.tally, replay.end),
             raft: Mutex::new(state.raft),
             regions: Mutex::new(state.regions),
             watchdog: watchdog::Counters::default(),

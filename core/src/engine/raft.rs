@@ -44,9 +44,9 @@ use crate::index::MemIndex;
 use crate::manifest::ManifestState;
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::vfs::Vfs;
-use crate::wal::{GroupSpan, Position, Section};
+use crate::wal::{Position, Section};
 
 /// Most bytes that [`Engine::rewrite_forward`] copies at once. A group with more takes a snapshot instead.
 pub const REWRITE_BYTES_MAX: usize = 64 << 20;
@@ -89,7 +89,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.flush_unlogged()?;
         }
         let mut install = self.install.lock();
-        self.check_position(&install, &pointer)?;
+        self.wal.check_position(install.manifest.state(), &pointer)?;
         let edits = Vec::from([Edit::RaftPointer(pointer)]);
         if let Some(at) = pointer.position() {
             self.carry_state(&install, &edits, pointer.group, at)?;
@@ -113,7 +113,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Durably appends the group's latest hard state again if it precedes `at`, up to which `edits` release the
     /// WAL.
     fn carry_state(&self, install: &Install<V>, edits: &[Edit], group: u64, at: Position) -> Result<()> {
-        let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
+        let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         let Some(from) = batch_log.newest_state(group).filter(|from| *from < at) else { return Ok(()) };
         self.check_edits(install, edits)?;
         let body = batch_log.body_at(from)?;
@@ -147,7 +147,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ORDER: sync first, so that no record can be appended before the removal position after a crash.
         self.sync_log()?;
         let mut install = self.install.lock();
-        let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
+        let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         let before = batch_log.durable();
         // ORDER: the log forgets the group once the edit is durable: until then its records count for the floor.
         self.record_group(&mut install, Vec::from([Edit::RaftRemove { group, before }]))?;
@@ -163,8 +163,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Error::InvalidArgument`] if `at` is past the end of the WAL; manifest and I/O errors.
     pub fn release_typed_before(&self, at: Position) -> Result<()> {
         self.health.check_writable()?;
-        let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
-        if at.segment <= self.typed_from.load(Ordering::Acquire) {
+        let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
+        if at.segment <= self.wal.typed_from() {
             return Ok(());
         }
         let end = batch_log.end();
@@ -172,13 +172,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let text = alloc::format!("the log ends at {end}, before {at}");
             return Err(Error::InvalidArgument(text));
         }
-        self.typed_from.fetch_max(at.segment, Ordering::AcqRel);
+        self.wal.advance_typed_from(at.segment);
         let mut install = self.install.lock();
         let state = install.manifest.state();
         // Keep tracking groups with a pointer: a flush must sync their records before it installs a table.
         let is_pointed = |group| state.raft.get(&group).and_then(RaftPointer::position).is_some();
         batch_log.forget_groups_below(at.segment, |group| !is_pointed(group));
-        let floor = self.log_floor(state, self.flush_floor(None));
+        let floor = self.wal.log_floor(state, self.flush_floor(None));
         if floor > state.wal_floor {
             self.record(&mut install, &[Edit::WalFloor { segment: floor }], true)?;
         }
@@ -216,7 +216,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Copies the live records. Returns the group's prior positions, the start of the copies and their count.
     fn copy_to_end(&self, group: u64) -> Result<(Standing, Position, u64)> {
-        let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
+        let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         for _ in 0..REWRITE_TRIES {
             let span = batch_log.group_span(group);
             let (standing, kept, snapshot) = {
@@ -248,24 +248,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Err(Error::Busy("the Raft group has concurrent writes"))
     }
 
-    /// Checks that the pointer is at a durable batch boundary in the WAL.
-    fn check_position(&self, install: &Install<V>, pointer: &RaftPointer) -> Result<()> {
-        let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
-        let Some(at) = pointer.position() else { return Ok(()) };
-        let floor = Position::start_of(install.manifest.state().wal_floor);
-        let state = install.manifest.state();
-        // An unchanged position was validated when it was set.
-        let is_known = state.raft.get(&pointer.group).and_then(RaftPointer::position) == Some(at);
-        if at < floor || at > batch_log.durable() || !(is_known || batch_log.is_batch_boundary(at)?) {
-            let text = alloc::format!(
-                "the pointer of group {}, {at}, is not a durable batch boundary in the log",
-                pointer.group
-            );
-            return Err(Error::InvalidArgument(text));
-        }
-        Ok(())
-    }
-
     /// Validates `edits` on a copy of the state, so that a caller's mistake cannot poison the database.
     pub(super) fn check_edits(&self, install: &Install<V>, edits: &[Edit]) -> Result<ManifestState> {
         let mut next = install.manifest.state().clone();
@@ -280,7 +262,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Edit::RaftRemove { group, before } => Some((*group, *before)),
             _ => None,
         });
-        let floor = self.log_floor_without(&next, self.flush_floor(None), gone);
+        let floor = self.wal.log_floor_without(&next, self.flush_floor(None), gone);
         if floor > next.wal_floor {
             edits.push(Edit::WalFloor { segment: floor });
         }
@@ -290,36 +272,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.release_log(install).inspect_err(|error| self.health.poison_if_fatal(error))
     }
 
-    /// The first segment that the log must keep if its batches are needed from `flush_floor` on.
-    pub(crate) fn log_floor(&self, state: &ManifestState, flush_floor: u32) -> u32 {
-        self.log_floor_without(state, flush_floor, None)
-    }
-
-    /// Like [`Engine::log_floor`], but ignores the records of the group in `gone` before the given position.
-    fn log_floor_without(
-        &self,
-        state: &ManifestState,
-        flush_floor: u32,
-        gone: Option<(u64, Position)>,
-    ) -> u32 {
-        let mut floor = flush_floor;
-        for pointer in state.raft.values().filter_map(RaftPointer::position) {
-            floor = floor.min(pointer.segment);
-        }
-        // A group without a pointer position pins all its records.
-        let first_of = |group: u64, span: &GroupSpan| {
-            let is_pointed = state.raft.get(&group).and_then(RaftPointer::position).is_some();
-            let is_gone = gone.is_some_and(|(id, before)| id == group && span.last < before);
-            let first = gone.filter(|(id, _)| *id == group).map_or(span.first, |(_, at)| at.max(span.first));
-            (!is_pointed && !is_gone).then_some(first)
-        };
-        let typed = self.batch_log.as_ref().and_then(|log| log.first_typed_segment(first_of));
-        floor.min(typed.unwrap_or(floor)).max(state.wal_floor)
-    }
-
     /// Unlinks what lies below the recorded floor, unless that is for the watchdog to do.
     pub(crate) fn release_log(&self, install: &Install<V>) -> Result<()> {
-        let Some(batch_log) = &self.batch_log else { return Ok(()) };
+        let Some(batch_log) = self.wal.log() else { return Ok(()) };
         let state = install.manifest.state();
         if self.options.watchdog.enabled && (!state.raft.is_empty() || batch_log.has_groups()) {
             return Ok(());
@@ -332,7 +287,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // Block WAL appends.
         let commit = self.commit.lock();
         if planted::is(Bug::FloorTooHigh) {
-            return self.batch_log.as_ref().map_or(0, |log| log.end().segment);
+            return self.wal.log().map_or(0, |log| log.end().segment);
         }
         let view = self.view.load();
         // An empty active memtable pins no WAL segment.
@@ -342,12 +297,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .filter(|m| !(untouched && Arc::ptr_eq(m, &commit.active)))
             .map(|m| m.wal_segment())
             .min()
-            .unwrap_or_else(|| self.batch_log.as_ref().map_or(0, |log| log.end().segment))
-    }
-
-    /// The floor that the manifest records.
-    pub(crate) fn recorded_floor(&self) -> u32 {
-        self.wal_floor.load(Ordering::Acquire)
+            .unwrap_or_else(|| self.wal.log().map_or(0, |log| log.end().segment))
     }
 }
 

@@ -75,7 +75,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Is the next log segment to be made now?
     pub(super) fn wants_log_segment(&self) -> bool {
-        let Some(log) = self.batch_log.as_ref().filter(|log| log.wants_next()) else { return false };
+        let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
         let flush_waits = self.has_flush_work() && self.health.is_out_of_space();
         let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
@@ -88,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !self.space.log_is_short.load(Ordering::Relaxed) {
             return None;
         }
-        let log = self.batch_log.as_ref().filter(|log| log.is_running_out())?;
+        let log = self.wal.log().filter(|log| log.is_running_out())?;
         self.refresh_free_space(log.next_bytes()).err()
     }
 
@@ -96,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn give_back_space(&self) {
         // The cached budget is stale.
         self.space.budget_bytes.store(0, Ordering::Relaxed);
-        if let Some(log) = &self.batch_log {
+        if let Some(log) = self.wal.log() {
             self.space.log_is_short.store(true, Ordering::Relaxed);
             log.drop_next();
         }

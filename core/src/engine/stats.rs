@@ -5,16 +5,15 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::walfs::{Position, parse_segment_file_name};
+use nokv_formats::walfs::Position;
 use nokv_formats::{CfId, Seq};
 
 use crate::compact::{BusySet, LevelHeat, Scores, scores};
-use crate::engine::{Engine, WAL_DIR};
+use crate::engine::Engine;
 use crate::index::MemIndex;
 use crate::sync::Arc;
 use crate::table::{CacheStats, Lookups};
 use crate::vfs::Vfs;
-use crate::wal::batch_log::SEGMENT_EXT;
 
 mod bytes;
 mod counters;
@@ -149,7 +148,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             memtable_bytes: view.memtables().map(|m| m.memory_bytes() as u64).sum::<u64>()
                 + retired_memtable_bytes,
             memtable_entries: view.memtables().map(|m| m.index().len() as u64).sum(),
-            log: self.log_stats(),
+            log: self.wal.stats(&self.directory, self.open_report.log_end),
             levels: self.level_stats(&view),
             live_bytes: self.live_estimate(&view.tables),
             segments: self.segment_stats(&view),
@@ -163,22 +162,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             retired_tables,
             retired_table_bytes,
             pins: self.pins(),
-        }
-    }
-
-    fn log_stats(&self) -> LogStats {
-        if let Some(log) = &self.batch_log {
-            let segments = log.segments();
-            let bytes = segments.iter().map(|s| s.end).sum();
-            return LogStats { end: log.end(), segments: segments.len() as u64, bytes };
-        }
-        // Read-only: as the open found it, and what files are there now.
-        let files = self.fs().list(&self.directory.path(WAL_DIR)).unwrap_or_default();
-        let segments = || files.iter().filter(|f| parse_segment_file_name(&f.name, SEGMENT_EXT).is_some());
-        LogStats {
-            end: self.open_report.log_end,
-            segments: segments().count() as u64,
-            bytes: segments().map(|f| f.size).sum(),
         }
     }
 

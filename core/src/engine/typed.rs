@@ -23,8 +23,6 @@ use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::manifest::ManifestState;
 use crate::vfs::Vfs;
-use crate::wal::batch_log::SEGMENT_EXT;
-use crate::wal::survey::{SegmentFile, list_segments};
 use crate::wal::{
     Appended, BatchLogConfig, BatchLogRecord, Position, RecordCounts, RecoverFrom, Section, replay_read_only,
 };
@@ -129,7 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         /// More than the framing of a record, or of one of its sections.
         const FRAMING_BYTES: u64 = 64;
         let bytes = sections.iter().fold(FRAMING_BYTES, |sum, s| sum + FRAMING_BYTES + s.bytes.len() as u64);
-        let Some(batch_log) = self.batch_log.as_ref().filter(|log| log.free_bytes() < bytes) else {
+        let Some(batch_log) = self.wal.log().filter(|log| log.free_bytes() < bytes) else {
             return Ok(());
         };
         match batch_log.prepare_next() {
@@ -204,7 +202,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Appends a record without operations. The commit lock makes its first seq that of the next operation.
     pub(super) fn append_sections(&self, commit: &Commit<I>, sections: &[Section<'_>]) -> Result<Appended> {
-        let batch_log = self.batch_log.as_ref().ok_or(Error::Closed)?;
+        let batch_log = self.wal.log().ok_or(Error::Closed)?;
         check_seqs(commit.next_seq)?;
         let appended = batch_log.append(commit.next_seq, sections);
         appended.inspect(|appended| self.note_appended(batch_log, *appended)).map_err(|error| {
@@ -222,7 +220,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::sync`].
     pub fn sync_log_to(&self, end: Position) -> Result<()> {
         self.health.check_writable()?;
-        match &self.batch_log {
+        match self.wal.log() {
             Some(batch_log) if batch_log.durable() < end => self.sync_log(),
             _ => Ok(()),
         }
@@ -231,7 +229,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Syncs typed records before a table is installed. Otherwise a power failure could keep a batch but lose the
     /// typed records logged with or before it.
     pub(crate) fn sync_typed(&self) -> Result<()> {
-        match &self.batch_log {
+        match self.wal.log() {
             Some(batch_log) if batch_log.has_groups() => self.sync_log(),
             _ => Ok(()),
         }
@@ -259,7 +257,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let install = self.install.lock();
         let state = install.manifest.state();
         let kept = KeptRecords::of(state, only);
-        if let Some(batch_log) = &self.batch_log {
+        if let Some(batch_log) = self.wal.log() {
             let snapshot = batch_log.snapshot(kept.from.segment)?;
             drop(install);
             return snapshot.visit(kept.from, &mut |record| kept.visit(record, visit));
@@ -282,37 +280,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The segments of the log, oldest first, with what they hold. When read-only, those that were replayed; of all but
     /// the last, `bytes` is what the file has.
     pub fn wal_segments(&self) -> Vec<WalSegment> {
-        let Some(batch_log) = &self.batch_log else { return self.replayed_segments() };
-        let tally = batch_log.tally_of_segments();
-        let segment = |info: crate::wal::SegmentInfo| WalSegment {
-            number: info.number,
-            bytes: info.end,
-            file_bytes: info.file_bytes,
-            sealed: info.sealed,
-            counts: tally.of_segment(info.number),
-        };
-        batch_log.segments().into_iter().map(segment).collect()
-    }
-
-    fn replayed_segments(&self) -> Vec<WalSegment> {
-        let (tally, end) = &self.replayed;
-        // Segments past the end are preallocated, or would be truncated.
-        let files = list_segments(self.fs(), &self.directory.path(WAL_DIR), SEGMENT_EXT).unwrap_or_default();
-        let replayed =
-            files.into_iter().filter(|f| (self.recorded_floor()..=end.segment).contains(&f.number));
-        let segment = |file: SegmentFile| WalSegment {
-            number: file.number,
-            bytes: if file.number == end.segment { end.offset } else { file.file_bytes },
-            file_bytes: file.file_bytes,
-            sealed: file.number < end.segment,
-            counts: tally.of_segment(file.number),
-        };
-        replayed.map(segment).collect()
+        self.wal.segments(&self.directory)
     }
 
     /// Record counts of the WAL.
     pub fn record_counts(&self) -> RecordCounts {
-        self.batch_log.as_ref().map_or_else(|| self.replayed.0.total(), |log| log.tally_of_segments().total())
+        self.wal.record_counts()
     }
 }
 

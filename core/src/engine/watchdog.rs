@@ -216,10 +216,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Manifest and I/O errors. Remaining segments are left for a later pass.
     pub fn watchdog_step(&self) -> Result<Decision> {
         self.health.check_writable()?;
-        let Some(batch_log) = &self.batch_log else { return Err(Error::Closed) };
+        let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         let mut install = self.install.lock();
         let state = install.manifest.state();
-        let (recorded, floor) = (state.wal_floor, self.log_floor(state, self.flush_floor(None)));
+        let (recorded, floor) = (state.wal_floor, self.wal.log_floor(state, self.flush_floor(None)));
         let decision = self.decide_for(floor);
         let Some(below) = decision.remove_below else { return Ok(decision) };
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
@@ -240,7 +240,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn decide_for(&self, floor: u32) -> Decision {
-        let segments: Vec<_> = match &self.batch_log {
+        let segments: Vec<_> = match self.wal.log() {
             Some(batch_log) => {
                 let tally = batch_log.tally_of_segments();
                 batch_log.segments().iter().map(|s| (s.number, tally.of_segment(s.number))).collect()
@@ -249,7 +249,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         let active = segments.last().map_or(0, |(number, _)| *number);
         let mut options = self.options.watchdog;
-        if self.typed_from.load(Ordering::Acquire) > 0 {
+        if self.wal.typed_from() > 0 {
             // A host that manages typed record retention may log nothing else, so only the segment count is
             // meaningful.
             options.warn_ratio = 0.0;
@@ -259,14 +259,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Returns the WAL status. Takes no lock that is held across I/O.
     pub fn wal_status(&self) -> WalStatus {
-        let decision = self.decide_for(self.recorded_floor());
+        let decision = self.decide_for(self.wal.recorded_floor());
         let segments: Vec<WalSegment> = self.wal_segments();
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         WalStatus {
             active_segment: segments.last().map_or(0, |s| s.number),
             segment_count: segments.len() as u64,
             active_bytes: segments.last().map_or(0, |s| s.bytes),
-            segments_removed: self.batch_log.as_ref().map_or(0, crate::wal::BatchLog::segments_removed),
+            segments_removed: self.wal.log().map_or(0, crate::wal::BatchLog::segments_removed),
             record_counts: self.record_counts(),
             segments_with_raft_records: decision.segments_with_raft_records as u64,
             removable_raft_segments: decision.removable_raft_segments as u64,
@@ -281,10 +281,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// How far Raft groups lag. Takes no lock that is held across I/O.
     pub fn raft_status(&self) -> RaftStatus {
-        let (tally, active) = match &self.batch_log {
-            Some(batch_log) => (batch_log.tally(), batch_log.end().segment),
-            None => (self.replayed.0.clone(), self.replayed.1.segment),
-        };
+        let (tally, active) = self.wal.tally();
         let pointers = self.raft.lock().clone();
         let segment_of =
             |group: &u64| pointers.get(group).and_then(RaftPointer::position).map(|at| at.segment);

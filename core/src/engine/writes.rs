@@ -187,7 +187,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if commit.paused {
             return Err(Error::Busy("an ingest is in progress"));
         }
-        let batch_log = self.batch_log.as_ref().ok_or(Error::Closed)?;
+        let batch_log = self.wal.log().ok_or(Error::Closed)?;
         check_seqs(commit.next_seq)?;
         if commit.active.memory_bytes() >= self.options.memtable_bytes || self.seals_early(commit) {
             self.rotate_locked(commit)?;
@@ -443,7 +443,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether the batch is durable or has no WAL record to sync.
     #[inline]
     pub fn is_synced(&self, ticket: &Ticket<I>) -> bool {
-        match (ticket.end, &self.batch_log) {
+        match (ticket.end, self.wal.log()) {
             (Some(end), Some(log)) => log.durable() >= end,
             _ => true,
         }
@@ -481,7 +481,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// As [`Engine::sync_to`].
     pub fn sync_log(&self) -> Result<()> {
-        let Some(batch_log) = &self.batch_log else { return Ok(()) };
+        let Some(batch_log) = self.wal.log() else { return Ok(()) };
         if planted::is(Bug::SyncDoesNothing) {
             return Ok(());
         }
@@ -519,7 +519,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.view.load().sealed.len() >= self.options.sealed_memtables_max {
             return Err(Error::Busy("memtables are waiting to be flushed"));
         }
-        let batch_log = self.batch_log.as_ref().ok_or(Error::Closed)?;
+        let batch_log = self.wal.log().ok_or(Error::Closed)?;
         commit.active.note_sealed_at(self.clock.monotonic_ns());
         commit.active.seal(Seq(commit.next_seq.0 - 1));
         let fresh = Arc::new(Memtable::new(

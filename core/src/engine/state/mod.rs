@@ -6,10 +6,12 @@ mod directory;
 mod health;
 mod snapshots;
 mod view;
+mod wal;
 mod watermarks;
 
 pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
 pub(super) use snapshots::{Horizon, Snapshots};
 pub(super) use view::CurrentView;
+pub(super) use wal::Wal;
 pub(super) use watermarks::Watermarks;
