@@ -10,7 +10,6 @@ use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::manifest::ManifestState;
-use crate::sync::Arc;
 use crate::vfs::Vfs;
 
 /// Live and dropped column families.
@@ -97,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Err(Error::InvalidArgument("column family ids are exhausted".to_string()));
         }
         self.record(&mut install, &[Edit::CreateFamily { id, name: name.to_string() }], true)?;
-        self.families.store(Arc::new(Families::of(install.manifest.state())));
+        self.catalog.refresh_families(install.manifest.state());
         Ok(id)
     }
 
@@ -115,7 +114,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let at_seq = self.published();
         self.record(&mut install, &[Edit::DropFamily { id, at_seq }], true)?;
-        self.families.store(Arc::new(Families::of(install.manifest.state())));
+        self.catalog.refresh_families(install.manifest.state());
         Ok(())
     }
 }

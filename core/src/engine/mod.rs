@@ -17,15 +17,15 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
+use crate::engine::state::{Catalog, CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
 use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
-use crate::manifest::{Manifest, ManifestState, RaftPointer, RegionMeta};
+use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
 use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
-use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU64, Mutex};
+use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex};
 use crate::table::Table;
 use crate::vfs::Vfs;
 use crate::vlog::ValueLog;
@@ -110,12 +110,9 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) commit: Mutex<Commit<I>>,
     pub(crate) view: CurrentView<V, I>,
     pub(crate) publisher: Publisher,
-    pub(crate) families: ArcCell<Families>,
+    pub(crate) catalog: Catalog,
     pub(crate) snapshots: Snapshots,
     pub(crate) watermarks: Watermarks,
-    /// Copies of the manifest's Raft pointers and regions, readable without the `install` lock.
-    pub(crate) raft: Mutex<BTreeMap<u64, RaftPointer>>,
-    pub(crate) regions: Mutex<BTreeMap<u64, RegionMeta>>,
     pub(crate) watchdog: watchdog::Counters,
     pub(crate) retired: Mutex<Retired<V, I>>,
     pub(crate) in_flight: Mutex<InFlight>,
@@ -231,7 +228,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The column families.
     pub fn families(&self) -> Arc<Families> {
-        self.families.load_full()
+        self.catalog.families_owned()
     }
 
     /// The file system.

@@ -24,11 +24,9 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::{CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
+use crate::engine::state::{Catalog, CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
 use crate::engine::stats_compaction::CompactionCounters;
-use crate::engine::{
-    Commit, Engine, EngineOptions, Families, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog,
-};
+use crate::engine::{Commit, Engine, EngineOptions, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog};
 use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -37,7 +35,7 @@ use crate::manifest::{Manifest, ManifestState, probe};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::View;
-use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU64, Mutex};
+use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex};
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
@@ -223,11 +221,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             commit: Mutex::new(Commit { next_seq: Seq(last.0 + 1), next_ticket: 0, active, paused: false }),
             view: CurrentView::new(view),
             publisher: Publisher::new(last),
-            families: ArcCell::new(Arc::new(Families::of(&state))),
+            catalog: Catalog::new(&state),
             snapshots: Snapshots::new(environment.clock),
             watermarks: Watermarks::new(last, state.flushed_seq),
-            raft: Mutex::new(state.raft),
-            regions: Mutex::new(state.regions),
             watchdog: watchdog::Counters::default(),
             retired: Mutex::new(Retired { tables: Vec::new(), memtables: Vec::new(), segments: Vec::new() }),
             in_flight: Mutex::default(),

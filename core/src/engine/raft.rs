@@ -70,7 +70,7 @@ struct Live {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The pointers of all Raft groups, by group.
     pub fn raft_pointers(&self) -> Vec<RaftPointer> {
-        self.raft.lock().values().copied().collect()
+        self.catalog.raft_pointers()
     }
 
     /// Durably sets a Raft group's pointer. First syncs the WAL and, unless only the commit index changed, flushes
@@ -83,7 +83,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_writable()?;
         // ORDER: the referenced records and the applied writes are durable before the pointer.
         self.sync_log()?;
-        let old = self.raft.lock().get(&pointer.group).copied();
+        let old = self.catalog.raft_pointer(pointer.group);
         let old = old.unwrap_or(RaftPointer { group: pointer.group, ..RaftPointer::default() });
         if (RaftPointer { committed: pointer.committed, ..old }) != pointer {
             self.flush_unlogged()?;
@@ -267,7 +267,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             edits.push(Edit::WalFloor { segment: floor });
         }
         self.record(install, &edits, true)?;
-        *self.raft.lock() = install.manifest.state().raft.clone();
+        self.catalog.refresh_raft_pointers(install.manifest.state());
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(install).inspect_err(|error| self.health.poison_if_fatal(error))
     }

@@ -52,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         first: Seq,
         before: &[Member<'_, I>],
     ) -> Result<()> {
-        let families = self.families.load();
+        let families = self.catalog.families();
         if scans.before_ms.is_some_and(|before_ms| self.now_ms() >= before_ms)
             || scans.ranges.iter().any(|range| range.cf > CfId::WRITE && !families.is_live(range.cf))
         {

@@ -14,7 +14,7 @@ use crate::vfs::Vfs;
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The regions of this store, by number.
     pub fn regions(&self) -> Vec<RegionMeta> {
-        self.regions.lock().values().cloned().collect()
+        self.catalog.regions()
     }
 
     /// [`Engine::set_regions`] for a single region.
@@ -50,7 +50,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut install = self.install.lock();
         self.check_edits(&install, &edits)?;
         self.record(&mut install, &edits, true)?;
-        *self.regions.lock() = install.manifest.state().regions.clone();
+        self.catalog.refresh_regions(install.manifest.state());
         Ok(())
     }
 }

@@ -282,7 +282,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// How far Raft groups lag. Takes no lock that is held across I/O.
     pub fn raft_status(&self) -> RaftStatus {
         let (tally, active) = self.wal.tally();
-        let pointers = self.raft.lock().clone();
+        let pointers = self.catalog.raft_pointers_by_group();
         let segment_of =
             |group: &u64| pointers.get(group).and_then(RaftPointer::position).map(|at| at.segment);
         let unpointed = tally.groups().iter().filter(|(group, _)| segment_of(group).is_none());

@@ -309,7 +309,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // Recovery would take a record with an unknown family for a truncated manifest.
         let family = batch.family_max();
-        if family > CfId::WRITE && !self.families.load().was_made(family) {
+        if family > CfId::WRITE && !self.catalog.families().was_made(family) {
             return Err(Error::UnknownFamily(format!("number {}", family.0)));
         }
         if let Some(scans) = &batch.scans {

@@ -2,6 +2,7 @@
 //!
 //! All are callable from any thread. The lock order is at the top of the engine module.
 
+mod catalog;
 mod directory;
 mod health;
 mod snapshots;
@@ -9,6 +10,7 @@ mod view;
 mod wal;
 mod watermarks;
 
+pub(super) use catalog::Catalog;
 pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
 pub(super) use snapshots::{Horizon, Snapshots};
