@@ -9,7 +9,7 @@ use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::vfs::Vfs;
 use crate::wal::{Appended, BatchLog};
 
@@ -70,7 +70,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Some(work) = self.next_log_work() {
             return Some(work);
         }
-        if self.has_removable() && !self.removing.swap(true, Ordering::AcqRel) {
+        if self.has_removable() && self.schedule.removing.try_set() {
             return Some(Work::RemoveRetired);
         }
         if small_only || self.health.is_stopping() {
@@ -83,7 +83,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// the write path even when flushes and compactions occupy all other threads.
     pub fn next_log_work(&self) -> Option<Work<I>> {
         let is_due = self.health.check_writable().is_ok() && self.wants_log_segment();
-        (is_due && !self.log_busy.swap(true, Ordering::AcqRel)).then_some(Work::PrepareLog)
+        (is_due && self.schedule.preallocating.try_set()).then_some(Work::PrepareLog)
     }
 
     /// Periodically checks whether the next WAL segment should be preallocated, and signals the host if so.
@@ -106,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Work::Collect(step) => self.run_collect(step),
             Work::RemoveRetired => {
                 let result = self.remove_retired();
-                self.removing.store(false, Ordering::Release);
+                self.schedule.removing.clear();
                 result
             }
             Work::PrepareLog => {
@@ -114,7 +114,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     Some(batch_log) => batch_log.prepare_next_if_wanted().map(|_| ()),
                     None => Ok(()),
                 };
-                self.log_busy.store(false, Ordering::Release);
+                self.schedule.preallocating.clear();
                 result
             }
         };

@@ -15,7 +15,6 @@
 use crate::engine::{Commit, Engine};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
-use crate::sync::Ordering;
 use crate::vfs::Vfs;
 
 /// Minimum number of keys written and deleted in one memtable for an early flush. Scanning that many takes under a
@@ -102,7 +101,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return;
         }
         let last = self.publisher.published().0;
-        if self.idle_at.swap(last, Ordering::Relaxed) != last {
+        if !self.schedule.check_idle(last) {
             return;
         }
         let view = self.view.load();

@@ -30,7 +30,7 @@ use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::range_set::RangeSet;
 use crate::read::view::{Tables, View};
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::vfs::Vfs;
 
 /// Times the stages of a flush.
@@ -61,25 +61,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return None;
         }
         let memtable = self.view.load().sealed.last()?.clone();
-        if self.publisher.published() < memtable.last_seq() {
-            // A batch is still being inserted; its publisher will signal the host. Recheck after setting the
-            // marker, in case it was published in between.
-            self.flush_waits_for.store(memtable.last_seq().0, Ordering::SeqCst);
-            if self.publisher.published() < memtable.last_seq() {
-                return None;
-            }
+        if !self.schedule.poll_flush(&self.publisher, memtable.last_seq()) {
+            return None;
         }
         install.flushing = true;
         Some(Work::Flush(memtable))
     }
 
     pub(crate) fn run_flush(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
-        self.flush_runs.store(true, Ordering::Release);
+        self.schedule.flushing.set();
         let mut result = self.flush_memtable(memtable);
         if planted::is(Bug::FailedFlushForgotten) && result.is_err() {
             result = planted::wrong::failed_flush_forgotten(self, memtable);
         }
-        self.flush_runs.store(false, Ordering::Release);
+        self.schedule.flushing.clear();
         self.install.lock().flushing = false;
         result
     }

@@ -17,7 +17,7 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::{Catalog, CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
+use crate::engine::state::{Catalog, CurrentView, Directory, Health, Schedule, Snapshots, Wal, Watermarks};
 use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -25,7 +25,7 @@ use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
 use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
-use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex};
+use crate::sync::{Arc, Mutex};
 use crate::table::Table;
 use crate::vfs::Vfs;
 use crate::vlog::ValueLog;
@@ -116,21 +116,14 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) watchdog: watchdog::Counters,
     pub(crate) retired: Mutex<Retired<V, I>>,
     pub(crate) in_flight: Mutex<InFlight>,
-    /// The published seq at the last idle check.
-    pub(crate) idle_at: AtomicU64,
-    /// The seq that must be published before a flush that was asked for can start; 0 if none waits.
-    pub(crate) flush_waits_for: AtomicU64,
+    pub(crate) schedule: Schedule,
     pub(crate) health: Health,
     pub(crate) gc: Mutex<gc::GcState>,
     pub(crate) gc_counters: gc::GcCounters,
     pub(crate) growth: gc::Growth,
     pub(crate) compaction_counters: stats_compaction::CompactionCounters,
     pub(crate) space: space::Space,
-    pub(crate) removing: AtomicBool,
-    pub(crate) log_busy: AtomicBool,
     pub(crate) counters: stats::Counters,
-    /// A flush runs: as `Install::flushing`, for statistics.
-    pub(crate) flush_runs: AtomicBool,
     pub(crate) pins: stats::PinList<V, I>,
     /// Pool of buffers from finished scans.
     pub(crate) scan_buffers: Mutex<Vec<MergeBuffers>>,

@@ -24,7 +24,7 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::{Catalog, CurrentView, Directory, Health, Snapshots, Wal, Watermarks};
+use crate::engine::state::{Catalog, CurrentView, Directory, Health, Schedule, Snapshots, Wal, Watermarks};
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{Commit, Engine, EngineOptions, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog};
 use crate::error::{Error, IoContext, Result};
@@ -35,7 +35,7 @@ use crate::manifest::{Manifest, ManifestState, probe};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::View;
-use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex};
+use crate::sync::{Arc, Mutex};
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
@@ -227,18 +227,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             watchdog: watchdog::Counters::default(),
             retired: Mutex::new(Retired { tables: Vec::new(), memtables: Vec::new(), segments: Vec::new() }),
             in_flight: Mutex::default(),
-            idle_at: AtomicU64::new(0),
-            flush_waits_for: AtomicU64::new(0),
+            schedule: Schedule::new(),
             health: Health::new(options.read_only),
             gc: Mutex::default(),
             gc_counters: GcCounters::default(),
             growth: Growth::default(),
             compaction_counters: CompactionCounters::default(),
             space: Space::default(),
-            removing: AtomicBool::new(false),
-            log_busy: AtomicBool::new(false),
             counters: stats::Counters::default(),
-            flush_runs: AtomicBool::new(false),
             pins: stats::PinList::default(),
             scan_buffers: Mutex::new(Vec::new()),
             open_report: report,

@@ -132,7 +132,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             counters: c.values(),
             families: c.families(),
             flush: c.flush_stages(),
-            flush_active: self.flush_runs.load(crate::sync::Ordering::Acquire),
+            flush_active: self.schedule.flushing.is_set(),
             compaction: c.compaction_stage(),
             latencies: Latencies {
                 get: c.get.values(),

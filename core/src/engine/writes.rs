@@ -33,7 +33,7 @@ use crate::read::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::read::point;
 use crate::read::resolve::Bounds;
 use crate::read::view::View;
-use crate::sync::{Arc, Ordering};
+use crate::sync::Arc;
 use crate::vfs::Vfs;
 use crate::wal::{Appended, Position, Section};
 use crate::write::WriteBatch;
@@ -418,11 +418,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         tally.done(batch.bytes());
         let moved =
             planted::is(Bug::PublishedBeforeApplied) || self.publisher.done(ticket.number, ticket.last);
-        let waited_for = self.flush_waits_for.load(Ordering::SeqCst);
-        if waited_for != 0
-            && self.publisher.published().0 >= waited_for
-            && self.flush_waits_for.swap(0, Ordering::SeqCst) != 0
-        {
+        if self.schedule.take_flush_wakeup(&self.publisher) {
             self.signals.work_ready();
         }
         moved

@@ -5,6 +5,7 @@
 mod catalog;
 mod directory;
 mod health;
+mod schedule;
 mod snapshots;
 mod view;
 mod wal;
@@ -13,6 +14,7 @@ mod watermarks;
 pub(super) use catalog::Catalog;
 pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
+pub(super) use schedule::Schedule;
 pub(super) use snapshots::{Horizon, Snapshots};
 pub(super) use view::CurrentView;
 pub(super) use wal::Wal;

@@ -1,0 +1,83 @@
+//! Lock-free scheduling state of background work. Flushes and compactions are claimed under the install lock instead.
+//!
+//! 1. At most one file removal and one WAL preallocation run at a time.
+//! 2. A flush that waits for a batch to be published is woken by that batch's writer.
+
+use nokv_formats::Seq;
+
+use crate::sync::{AtomicBool, AtomicU64, Ordering};
+use crate::write::publish::Publisher;
+
+/// Marks a kind of step as running.
+pub(crate) struct RunFlag(AtomicBool);
+
+impl RunFlag {
+    fn new() -> Self {
+        Self(AtomicBool::new(false))
+    }
+
+    /// Sets the flag. Returns false if it was set already.
+    pub(crate) fn try_set(&self) -> bool {
+        !self.0.swap(true, Ordering::AcqRel)
+    }
+
+    pub(crate) fn set(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    pub(crate) fn clear(&self) {
+        self.0.store(false, Ordering::Release);
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
+/// Which steps run, and what the next flush waits for.
+pub(crate) struct Schedule {
+    pub(crate) removing: RunFlag,
+    pub(crate) preallocating: RunFlag,
+    /// For statistics only.
+    pub(crate) flushing: RunFlag,
+    /// The seq that must be published before the next flush can start; 0 if none waits.
+    flush_waits_for: AtomicU64,
+    /// The published seq at the last idle check.
+    idle_at: AtomicU64,
+}
+
+impl Schedule {
+    pub(crate) fn new() -> Self {
+        Self {
+            removing: RunFlag::new(),
+            preallocating: RunFlag::new(),
+            flushing: RunFlag::new(),
+            flush_waits_for: AtomicU64::new(0),
+            idle_at: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether a memtable that ends at `last` is fully inserted. If not, requests a wakeup.
+    pub(crate) fn poll_flush(&self, publisher: &Publisher, last: Seq) -> bool {
+        if publisher.published() >= last {
+            return true;
+        }
+        // Recheck after setting the marker, in case the batch was published in between.
+        self.flush_waits_for.store(last.0, Ordering::SeqCst);
+        publisher.published() >= last
+    }
+
+    /// Called after publishing. Returns true, once, when the waiting flush can start.
+    #[inline]
+    pub(crate) fn take_flush_wakeup(&self, publisher: &Publisher) -> bool {
+        let waited_for = self.flush_waits_for.load(Ordering::SeqCst);
+        waited_for != 0
+            && publisher.published().0 >= waited_for
+            && self.flush_waits_for.swap(0, Ordering::SeqCst) != 0
+    }
+
+    /// Whether the published seq is the same as at the previous call.
+    pub(crate) fn check_idle(&self, published: u64) -> bool {
+        self.idle_at.swap(published, Ordering::Relaxed) == published
+    }
+}
