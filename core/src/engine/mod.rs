@@ -17,13 +17,14 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
-use crate::engine::state::{Catalog, CurrentView, Directory, Health, Schedule, Snapshots, Wal, Watermarks};
+use crate::engine::state::{
+    Catalog, CurrentView, Directory, Health, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
+};
 use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
 use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
-use crate::read::merge::MergeBuffers;
 use crate::read::view::View;
 use crate::sync::{Arc, Mutex};
 use crate::table::Table;
@@ -125,8 +126,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) space: space::Space,
     pub(crate) counters: stats::Counters,
     pub(crate) pins: stats::PinList<V, I>,
-    /// Pool of buffers from finished scans.
-    pub(crate) scan_buffers: Mutex<Vec<MergeBuffers>>,
+    pub(crate) scan_buffers: ScanBuffers,
     pub(crate) open_report: OpenReport,
     pub(crate) directory: Directory<V>,
 }

@@ -24,7 +24,9 @@ use crate::engine::compaction::table_name;
 use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
-use crate::engine::state::{Catalog, CurrentView, Directory, Health, Schedule, Snapshots, Wal, Watermarks};
+use crate::engine::state::{
+    Catalog, CurrentView, Directory, Health, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
+};
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{Commit, Engine, EngineOptions, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog};
 use crate::error::{Error, IoContext, Result};
@@ -236,7 +238,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             space: Space::default(),
             counters: stats::Counters::default(),
             pins: stats::PinList::default(),
-            scan_buffers: Mutex::new(Vec::new()),
+            scan_buffers: ScanBuffers::default(),
             open_report: report,
             directory: Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared),
             options,

@@ -21,9 +21,6 @@ use crate::sync::{Arc, ArcGuard};
 use crate::table::CursorOptions;
 use crate::vfs::Vfs;
 
-/// Limits on the number and size of pooled scan buffers.
-const SCAN_BUFFERS_MAX: usize = 16;
-const SCAN_BUFFER_BYTES_MAX: usize = 64 << 10;
 /// A scan that skips this many invisible keys wakes the background workers.
 const SKIPPED_KEYS_TO_NOTIFY: u64 = 1 << 10;
 
@@ -313,7 +310,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ReadMode::At(snapshot) => (snapshot.time_ms(), None),
         };
         let scan = Scan::within(Arc::clone(&view), range, seq, now_ms, options, budget)?;
-        let reused = self.scan_buffers.try_lock().and_then(|mut kept| kept.pop());
+        let reused = self.scan_buffers.take();
         Ok(match reused {
             None => scan,
             Some(buffers) => {
@@ -333,15 +330,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             // Its sources may be worth a flush or a merge now.
             self.signals.work_ready();
         }
-        let buffers = scan.take_buffers();
-        let bytes = buffers.memory_bytes();
-        if bytes > 0
-            && bytes <= SCAN_BUFFER_BYTES_MAX
-            && let Some(mut kept) = self.scan_buffers.try_lock()
-            && kept.len() < SCAN_BUFFERS_MAX
-        {
-            kept.push(buffers);
-        }
+        self.scan_buffers.put(scan.take_buffers());
     }
 
     /// Every entry of every family as it is stored, deletes and hidden ones included, in comparator order.

@@ -5,6 +5,7 @@
 mod catalog;
 mod directory;
 mod health;
+mod scan_buffers;
 mod schedule;
 mod snapshots;
 mod view;
@@ -14,6 +15,7 @@ mod watermarks;
 pub(super) use catalog::Catalog;
 pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
+pub(super) use scan_buffers::ScanBuffers;
 pub(super) use schedule::Schedule;
 pub(super) use snapshots::{Horizon, Snapshots};
 pub(super) use view::CurrentView;
