@@ -70,7 +70,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Some(work) = self.next_log_work() {
             return Some(work);
         }
-        if self.has_removable() && self.schedule.removing.try_set() {
+        if self.retired.has_removable() && self.schedule.removing.try_set() {
             return Some(Work::RemoveRetired);
         }
         if small_only || self.health.is_stopping() {

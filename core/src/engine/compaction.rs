@@ -275,7 +275,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let next = self.record_tree(&mut install, change, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.view.replace(|old| old.with_tables(next));
-        self.retired.lock().tables.extend(taken);
+        self.retired.add_tables(taken);
         self.counters.merged(read, written, stats.entries_in, stats.entries_out);
         Ok(())
     }
@@ -323,32 +323,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Deletes obsolete files that no reader holds.
     pub(crate) fn remove_retired(&self) -> Result<()> {
-        let gone = {
-            let mut retired = self.retired.lock();
-            retired.memtables.retain(|m| Arc::strong_count(m) > 1);
-            let (gone, kept) = core::mem::take(&mut retired.tables)
-                .into_iter()
-                .partition::<Vec<_>, _>(|t| Arc::strong_count(t) == 1);
-            retired.tables = kept;
-            gone
-        };
-        for table in gone {
-            let path = self.directory.table_path(table.meta().id);
-            table.forget();
-            match self.fs().unlink(&path) {
-                Ok(()) => {}
-                Err(e) if e.kind == crate::vfs::IoErrorKind::NotFound => {}
-                Err(e) => return Err(Error::io("unlink", path, e)),
-            }
-        }
-        self.remove_dead_segments()
-    }
-
-    pub(crate) fn has_removable(&self) -> bool {
-        let retired = self.retired.lock();
-        retired.tables.iter().any(|t| Arc::strong_count(t) == 1)
-            || retired.memtables.iter().any(|m| Arc::strong_count(m) == 1)
-            || (!retired.segments.is_empty() && retired.tables.is_empty() && retired.memtables.is_empty())
+        self.retired.remove_tables(&self.directory)?;
+        self.retired.remove_segments(&self.vlog, &*self.signals)
     }
 }
 

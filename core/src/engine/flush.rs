@@ -152,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let sealed = old.sealed.iter().filter(|m| !Arc::ptr_eq(m, memtable)).cloned().collect();
             View { id: old.id + 1, active: old.active.clone(), sealed, tables }
         });
-        self.retired.lock().memtables.push(memtable.clone());
+        self.retired.add_memtable(memtable.clone());
     }
 
     /// Appends `edits` to the manifest. Any error except a recoverable disk-full error makes the database

@@ -11,14 +11,13 @@
 //! 4. `snapshots`, `retired`, `in_flight`, `failure`, `gc`, `raft`, `regions`: leaves, never two at once
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 
 use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
 use crate::engine::state::{
-    Catalog, CurrentView, Directory, Health, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
+    Catalog, CurrentView, Directory, Health, Retired, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
 };
 use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
@@ -27,7 +26,6 @@ use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
 use crate::read::view::View;
 use crate::sync::{Arc, Mutex};
-use crate::table::Table;
 use crate::vfs::Vfs;
 use crate::vlog::ValueLog;
 use crate::wal::BatchLog;
@@ -115,7 +113,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) snapshots: Snapshots,
     pub(crate) watermarks: Watermarks,
     pub(crate) watchdog: watchdog::Counters,
-    pub(crate) retired: Mutex<Retired<V, I>>,
+    pub(crate) retired: Retired<V, I>,
     pub(crate) in_flight: Mutex<InFlight>,
     pub(crate) schedule: Schedule,
     pub(crate) health: Health,
@@ -145,16 +143,6 @@ pub(crate) struct Commit<I> {
     pub(crate) active: Arc<Memtable<I>>,
     /// Set during an ingest; writers get `Busy`.
     pub(crate) paused: bool,
-}
-
-/// Obsolete objects that readers may still hold.
-pub(crate) struct Retired<V: Vfs, I> {
-    /// Tables to unlink when their last reader leaves.
-    pub(crate) tables: Vec<Arc<Table<V>>>,
-    /// Flushed memtables that a pinned view may hold.
-    pub(crate) memtables: Vec<Arc<Memtable<I>>>,
-    /// Collected value-log segments, deleted once no retired table or memtable references them.
-    pub(crate) segments: Vec<gc::SegmentId>,
 }
 
 /// Writers that appended to the value log and did not publish their pointers yet.

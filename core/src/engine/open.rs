@@ -25,10 +25,10 @@ use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
 use crate::engine::state::{
-    Catalog, CurrentView, Directory, Health, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
+    Catalog, CurrentView, Directory, Health, Retired, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
 };
 use crate::engine::stats_compaction::CompactionCounters;
-use crate::engine::{Commit, Engine, EngineOptions, Install, Retired, TABLE_DIR, WAL_DIR, stats, watchdog};
+use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
 use crate::error::{Error, IoContext, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
@@ -227,7 +227,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             snapshots: Snapshots::new(environment.clock),
             watermarks: Watermarks::new(last, state.flushed_seq),
             watchdog: watchdog::Counters::default(),
-            retired: Mutex::new(Retired { tables: Vec::new(), memtables: Vec::new(), segments: Vec::new() }),
+            retired: Retired::new(),
             in_flight: Mutex::default(),
             schedule: Schedule::new(),
             health: Health::new(options.read_only),

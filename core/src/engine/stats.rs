@@ -11,7 +11,6 @@ use nokv_formats::{CfId, Seq};
 use crate::compact::{BusySet, LevelHeat, Scores, scores};
 use crate::engine::Engine;
 use crate::index::MemIndex;
-use crate::sync::Arc;
 use crate::table::{CacheStats, Lookups};
 use crate::vfs::Vfs;
 
@@ -115,17 +114,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns current statistics.
     pub fn stats(&self) -> EngineStats {
         let view = self.view();
-        let (retired_tables, retired_table_bytes, retired_segments, retired_memtable_bytes) = {
-            let retired = self.retired.lock();
-            let held = || retired.tables.iter().filter(|t| Arc::strong_count(t) > 1);
-            let memtables = retired.memtables.iter().filter(|m| Arc::strong_count(m) > 1);
-            (
-                held().count() as u64,
-                held().map(|t| t.meta().file_bytes).sum(),
-                retired.segments.len() as u64,
-                memtables.map(|m| m.memory_bytes() as u64).sum::<u64>(),
-            )
-        };
+        let retired = self.retired.stats();
         let snapshots = self.snapshots.count() as u64;
         let c = &self.counters;
         EngineStats {
@@ -146,21 +135,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             flushed: self.flushed_seq(),
             sealed_memtables: view.sealed.len() as u64,
             memtable_bytes: view.memtables().map(|m| m.memory_bytes() as u64).sum::<u64>()
-                + retired_memtable_bytes,
+                + retired.memtable_bytes,
             memtable_entries: view.memtables().map(|m| m.index().len() as u64).sum(),
             log: self.wal.stats(&self.directory, self.open_report.log_end),
             levels: self.level_stats(&view),
             live_bytes: self.live_estimate(&view.tables),
             segments: self.segment_stats(&view),
-            retired_segments,
+            retired_segments: retired.segments,
             cache: self.directory.caches().cache().stats(),
             open_files: self.directory.caches().files().len() as u64,
             table_memory_bytes: self.directory.caches().pinned_bytes() as u64,
             filter_memory_bytes: self.directory.caches().filters().stats().bytes as u64,
             lookups: self.directory.caches().lookups(),
             snapshots,
-            retired_tables,
-            retired_table_bytes,
+            retired_tables: retired.tables,
+            retired_table_bytes: retired.table_bytes,
             pins: self.pins(),
         }
     }

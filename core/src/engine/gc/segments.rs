@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use nokv_formats::manifest::Edit;
 use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 
-use super::{SegmentId, ValueLogStep};
+use super::SegmentId;
 use crate::engine::{Engine, Install};
 use crate::error::Result;
 use crate::index::MemIndex;
@@ -71,33 +71,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Segments that are not retired. May include one that GC retires during the call, but none retired earlier.
     pub(super) fn segments_there(&self) -> Vec<SegmentInfo> {
         // Read the retired list first: a segment is removed from the value log before it is removed from that list.
-        let gone = self.retired.lock().segments.clone();
+        let gone = self.retired.segments();
         let mut segments = self.vlog.segments();
         segments.retain(|s| !gone.contains(&s.id()));
         segments
-    }
-
-    /// Deletes retired segments once no retired table or memtable references them.
-    pub(crate) fn remove_dead_segments(&self) -> Result<()> {
-        let free: Vec<SegmentId> = {
-            let retired = self.retired.lock();
-            let by_tables = |id: &SegmentId| {
-                retired
-                    .tables
-                    .iter()
-                    .any(|t| t.meta().props.live.iter().any(|l| (l.bucket, l.segment) == *id))
-            };
-            let by_memtables = |id: &SegmentId| retired.memtables.iter().any(|m| m.names_segment(id.0, id.1));
-            let is_read = |id: &&SegmentId| by_tables(id) || by_memtables(id);
-            let is_free = |id: &&SegmentId| planted::is(Bug::SegmentRemovedUnderReader) || !is_read(id);
-            retired.segments.iter().filter(is_free).copied().collect()
-        };
-        for id in free {
-            self.vlog.remove_segment(id.0, id.1)?;
-            self.signals.value_log(&ValueLogStep::Removed { bucket: id.0, segment: id.1 });
-            self.retired.lock().segments.retain(|s| *s != id);
-        }
-        Ok(())
     }
 
     /// Syncs the value log. Returns the segments whose directory entries and earlier appends are now durable.

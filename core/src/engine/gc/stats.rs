@@ -110,10 +110,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         uses.retain(|s| s.live <= s.bytes);
         let queued = pick_victims(&uses, self.options.gc.discard_ratio);
         let heads = self.vlog.segments().into_iter().filter(|s| s.head);
-        let pending = {
-            let retired = self.retired.lock();
-            retired.segments.len() + retired.tables.len()
-        };
+        let pending = self.retired.file_count();
         let plan = GcPlan::new(&self.options.gc, self.gc_load_of(&self.scores_now()));
         let gc = self.gc.lock();
         GcStats {

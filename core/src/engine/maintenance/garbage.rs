@@ -84,7 +84,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let change = TreeChange { removed: &removed, added: Vec::new() };
         let next = self.record_tree(&mut install, change, Vec::new(), true)?;
         self.view.replace(|old| old.with_tables(next));
-        self.retired.lock().tables.extend(covered);
+        self.retired.add_tables(covered);
         drop((install, view));
         self.remove_retired()
     }

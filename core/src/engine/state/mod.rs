@@ -5,6 +5,7 @@
 mod catalog;
 mod directory;
 mod health;
+mod retired;
 mod scan_buffers;
 mod schedule;
 mod snapshots;
@@ -15,6 +16,7 @@ mod watermarks;
 pub(super) use catalog::Catalog;
 pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
+pub(super) use retired::Retired;
 pub(super) use scan_buffers::ScanBuffers;
 pub(super) use schedule::Schedule;
 pub(super) use snapshots::{Horizon, Snapshots};

@@ -16,7 +16,6 @@ use crate::engine::Engine;
 use crate::engine::gc::SegmentId;
 use crate::index::MemIndex;
 use crate::read::view::{Tables, View};
-use crate::sync::Arc;
 use crate::vfs::Vfs;
 
 /// One level of the tree.
@@ -112,11 +111,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             levels.push(s);
         }
-        for table in self.retired.lock().tables.iter().filter(|t| Arc::strong_count(t) > 1) {
-            if let Some(level) = levels.get_mut(table.level() as usize) {
-                level.pinned_bytes += table.meta().file_bytes;
-            }
-        }
+        self.retired.add_pinned_bytes(&mut levels);
         levels
     }
 
@@ -130,20 +125,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 *expired.entry((l.bucket, l.segment)).or_default() += (l.bytes as f64 * share) as u64;
             }
         }
-        let mut pinned: BTreeMap<SegmentId, u64> = BTreeMap::new();
-        {
-            let retired = self.retired.lock();
-            for table in retired.tables.iter().filter(|t| Arc::strong_count(t) > 1) {
-                for l in &table.meta().props.live {
-                    *pinned.entry((l.bucket, l.segment)).or_default() += l.bytes;
-                }
-            }
-            for memtable in retired.memtables.iter().filter(|m| Arc::strong_count(m) > 1) {
-                for (id, bytes) in memtable.live() {
-                    *pinned.entry(id).or_default() += bytes;
-                }
-            }
-        }
+        let pinned = self.retired.pinned_values();
         let of = |map: &BTreeMap<SegmentId, u64>, id| map.get(&id).copied().unwrap_or(0);
         let all = self.vlog.segments().into_iter().map(|s| {
             let id = (s.bucket, s.segment);

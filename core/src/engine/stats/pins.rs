@@ -124,7 +124,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             view.memtables().filter(|m| !current.memtables().any(|c| Arc::ptr_eq(m, c))).collect();
         bytes += left.iter().map(|t| t.meta().file_bytes).sum::<u64>();
         bytes += memtables.iter().map(|m| m.memory_bytes() as u64).sum::<u64>();
-        let segments = self.retired.lock().segments.clone();
+        let segments = self.retired.segments();
         for info in self.vlog.segments() {
             let id = (info.bucket, info.segment);
             let names = || {

@@ -1,0 +1,162 @@
+//! Obsolete tables, memtables and value-log segments that readers may still hold.
+//!
+//! 1. An object is added only after the manifest edit that makes it obsolete.
+//! 2. A table or memtable has no reader once this list holds its only reference.
+//! 3. Files are deleted outside the lock.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::engine::gc::SegmentId;
+use crate::engine::state::Directory;
+use crate::engine::{LevelStats, ValueLogStep};
+use crate::error::{Error, Result};
+use crate::heat::Signals;
+use crate::index::MemIndex;
+use crate::memtable::Memtable;
+use crate::planted::{self, Bug};
+use crate::sync::{Arc, Mutex};
+use crate::table::Table;
+use crate::vfs::Vfs;
+use crate::vlog::ValueLog;
+
+/// Defers deletion until the last reader has finished.
+pub(crate) struct Retired<V: Vfs, I> {
+    lists: Mutex<Lists<V, I>>,
+}
+
+struct Lists<V: Vfs, I> {
+    /// Tables to unlink when their last reader leaves.
+    tables: Vec<Arc<Table<V>>>,
+    /// Flushed memtables that a pinned view may hold.
+    memtables: Vec<Arc<Memtable<I>>>,
+    /// Collected value-log segments, deleted once no retired table or memtable references them.
+    segments: Vec<SegmentId>,
+}
+
+/// What readers keep from being freed.
+pub(crate) struct RetiredStats {
+    pub(crate) tables: u64,
+    pub(crate) table_bytes: u64,
+    pub(crate) segments: u64,
+    pub(crate) memtable_bytes: u64,
+}
+
+impl<V: Vfs, I: MemIndex> Retired<V, I> {
+    pub(crate) fn new() -> Self {
+        Self { lists: Mutex::new(Lists { tables: Vec::new(), memtables: Vec::new(), segments: Vec::new() }) }
+    }
+
+    pub(crate) fn add_tables(&self, tables: Vec<Arc<Table<V>>>) {
+        self.lists.lock().tables.extend(tables);
+    }
+
+    pub(crate) fn add_memtable(&self, memtable: Arc<Memtable<I>>) {
+        self.lists.lock().memtables.push(memtable);
+    }
+
+    pub(crate) fn add_segments(&self, segments: impl Iterator<Item = SegmentId>) {
+        self.lists.lock().segments.extend(segments);
+    }
+
+    pub(crate) fn segments(&self) -> Vec<SegmentId> {
+        self.lists.lock().segments.clone()
+    }
+
+    pub(crate) fn has_removable(&self) -> bool {
+        let retired = self.lists.lock();
+        retired.tables.iter().any(|t| Arc::strong_count(t) == 1)
+            || retired.memtables.iter().any(|m| Arc::strong_count(m) == 1)
+            || (!retired.segments.is_empty() && retired.tables.is_empty() && retired.memtables.is_empty())
+    }
+
+    /// Frees the memtables and deletes the tables that no reader holds.
+    pub(crate) fn remove_tables(&self, directory: &Directory<V>) -> Result<()> {
+        let gone = {
+            let mut retired = self.lists.lock();
+            retired.memtables.retain(|m| Arc::strong_count(m) > 1);
+            let (gone, kept) = core::mem::take(&mut retired.tables)
+                .into_iter()
+                .partition::<Vec<_>, _>(|t| Arc::strong_count(t) == 1);
+            retired.tables = kept;
+            gone
+        };
+        for table in gone {
+            let path = directory.table_path(table.meta().id);
+            table.forget();
+            match directory.fs().unlink(&path) {
+                Ok(()) => {}
+                Err(e) if e.kind == crate::vfs::IoErrorKind::NotFound => {}
+                Err(e) => return Err(Error::io("unlink", path, e)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes retired segments once no retired table or memtable references them.
+    pub(crate) fn remove_segments(&self, vlog: &ValueLog<V>, signals: &dyn Signals) -> Result<()> {
+        let free: Vec<SegmentId> = {
+            let retired = self.lists.lock();
+            let by_tables = |id: &SegmentId| {
+                retired
+                    .tables
+                    .iter()
+                    .any(|t| t.meta().props.live.iter().any(|l| (l.bucket, l.segment) == *id))
+            };
+            let by_memtables = |id: &SegmentId| retired.memtables.iter().any(|m| m.names_segment(id.0, id.1));
+            let is_read = |id: &&SegmentId| by_tables(id) || by_memtables(id);
+            let is_free = |id: &&SegmentId| planted::is(Bug::SegmentRemovedUnderReader) || !is_read(id);
+            retired.segments.iter().filter(is_free).copied().collect()
+        };
+        for id in free {
+            vlog.remove_segment(id.0, id.1)?;
+            signals.value_log(&ValueLogStep::Removed { bucket: id.0, segment: id.1 });
+            self.lists.lock().segments.retain(|s| *s != id);
+        }
+        Ok(())
+    }
+
+    /// The number of files that await deletion.
+    pub(crate) fn file_count(&self) -> usize {
+        let retired = self.lists.lock();
+        retired.segments.len() + retired.tables.len()
+    }
+
+    pub(crate) fn stats(&self) -> RetiredStats {
+        let retired = self.lists.lock();
+        let held = || retired.tables.iter().filter(|t| Arc::strong_count(t) > 1);
+        let memtables = retired.memtables.iter().filter(|m| Arc::strong_count(m) > 1);
+        RetiredStats {
+            tables: held().count() as u64,
+            table_bytes: held().map(|t| t.meta().file_bytes).sum(),
+            segments: retired.segments.len() as u64,
+            memtable_bytes: memtables.map(|m| m.memory_bytes() as u64).sum(),
+        }
+    }
+
+    /// Adds the bytes of the tables that readers hold to the levels that those tables left.
+    pub(crate) fn add_pinned_bytes(&self, levels: &mut [LevelStats]) {
+        for table in self.lists.lock().tables.iter().filter(|t| Arc::strong_count(t) > 1) {
+            if let Some(level) = levels.get_mut(table.level() as usize) {
+                level.pinned_bytes += table.meta().file_bytes;
+            }
+        }
+    }
+
+    /// For each segment, the bytes referenced by the tables and memtables that readers hold.
+    pub(crate) fn pinned_values(&self) -> BTreeMap<SegmentId, u64> {
+        let mut pinned: BTreeMap<SegmentId, u64> = BTreeMap::new();
+        let retired = self.lists.lock();
+        for table in retired.tables.iter().filter(|t| Arc::strong_count(t) > 1) {
+            for l in &table.meta().props.live {
+                *pinned.entry((l.bucket, l.segment)).or_default() += l.bytes;
+            }
+        }
+        for memtable in retired.memtables.iter().filter(|m| Arc::strong_count(m) > 1) {
+            for (id, bytes) in memtable.live() {
+                *pinned.entry(id).or_default() += bytes;
+            }
+        }
+        pinned
+    }
+}
