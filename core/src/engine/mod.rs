@@ -10,14 +10,13 @@
 //! 3. `view`: replacing the view
 //! 4. `snapshots`, `retired`, `in_flight`, `failure`, `gc`, `raft`, `regions`: leaves, never two at once
 
-use alloc::collections::BTreeMap;
-
 use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
 use crate::engine::state::{
-    Catalog, CurrentView, Directory, Health, Retired, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
+    Catalog, CurrentView, Directory, Health, InFlight, Retired, ScanBuffers, Schedule, Snapshots, Wal,
+    Watermarks,
 };
 use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
@@ -114,7 +113,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) watermarks: Watermarks,
     pub(crate) watchdog: watchdog::Counters,
     pub(crate) retired: Retired<V, I>,
-    pub(crate) in_flight: Mutex<InFlight>,
+    pub(crate) in_flight: InFlight,
     pub(crate) schedule: Schedule,
     pub(crate) health: Health,
     pub(crate) gc: Mutex<gc::GcState>,
@@ -143,36 +142,6 @@ pub(crate) struct Commit<I> {
     pub(crate) active: Arc<Memtable<I>>,
     /// Set during an ingest; writers get `Busy`.
     pub(crate) paused: bool,
-}
-
-/// Writers that appended to the value log and did not publish their pointers yet.
-#[derive(Default)]
-pub(crate) struct InFlight {
-    next: u64,
-    running: BTreeMap<u64, ()>,
-}
-
-impl InFlight {
-    pub(crate) fn enter(&mut self) -> u64 {
-        let id = self.next;
-        self.next += 1;
-        self.running.insert(id, ());
-        id
-    }
-
-    pub(crate) fn leave(&mut self, id: u64) {
-        self.running.remove(&id);
-    }
-
-    /// Writers that enter from now on have at least this number.
-    pub(crate) const fn barrier(&self) -> u64 {
-        self.next
-    }
-
-    /// Did every writer below `barrier` leave?
-    pub(crate) fn passed(&self, barrier: u64) -> bool {
-        self.running.first_key_value().is_none_or(|(id, ())| *id >= barrier)
-    }
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {

@@ -25,7 +25,8 @@ use crate::engine::gc::{GcCounters, Growth};
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
 use crate::engine::state::{
-    Catalog, CurrentView, Directory, Health, Retired, ScanBuffers, Schedule, Snapshots, Wal, Watermarks,
+    Catalog, CurrentView, Directory, Health, InFlight, Retired, ScanBuffers, Schedule, Snapshots, Wal,
+    Watermarks,
 };
 use crate::engine::stats_compaction::CompactionCounters;
 use crate::engine::{Commit, Engine, EngineOptions, Install, TABLE_DIR, WAL_DIR, stats, watchdog};
@@ -228,7 +229,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             watermarks: Watermarks::new(last, state.flushed_seq),
             watchdog: watchdog::Counters::default(),
             retired: Retired::new(),
-            in_flight: Mutex::default(),
+            in_flight: InFlight::default(),
             schedule: Schedule::new(),
             health: Health::new(options.read_only),
             gc: Mutex::default(),

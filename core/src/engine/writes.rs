@@ -78,7 +78,7 @@ pub struct Separated<'e, V: Vfs, I: MemIndex> {
 
 impl<V: Vfs, I: MemIndex> Drop for Separated<'_, V, I> {
     fn drop(&mut self) {
-        self.engine.in_flight.lock().leave(self.id);
+        self.engine.in_flight.leave(self.id);
     }
 }
 
@@ -134,7 +134,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Registers an in-flight value-log writer until the guard is dropped.
     pub(crate) fn enter_flight(&self) -> Separated<'_, V, I> {
-        let id = self.in_flight.lock().enter();
+        let id = self.in_flight.enter();
         Separated { engine: self, id }
     }
 

@@ -207,7 +207,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.vlog.seal_head(s.bucket, s.segment);
         }
         // ORDER: victims are sealed, so writers and merges that enter from now on append elsewhere.
-        let barrier = self.in_flight.lock().barrier();
+        let barrier = self.in_flight.barrier();
         let mut buckets: Vec<u16> = picked.iter().map(|s| s.bucket).collect();
         buckets.sort_unstable();
         buckets.dedup();

@@ -81,7 +81,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next action of `job`; `None` while it is blocked by writers, flushes or compactions.
     pub(super) fn gc_next_action(&self, job: &mut Job) -> Result<Option<Action>> {
-        if !self.in_flight.lock().passed(job.barrier) {
+        if !self.in_flight.passed(job.barrier) {
             return Ok(None);
         }
         self.gc_drop_refused(job);

@@ -5,6 +5,7 @@
 mod catalog;
 mod directory;
 mod health;
+mod in_flight;
 mod retired;
 mod scan_buffers;
 mod schedule;
@@ -16,6 +17,7 @@ mod watermarks;
 pub(super) use catalog::Catalog;
 pub(super) use directory::Directory;
 pub(super) use health::{Health, is_transient};
+pub(super) use in_flight::InFlight;
 pub(super) use retired::Retired;
 pub(super) use scan_buffers::ScanBuffers;
 pub(super) use schedule::Schedule;
