@@ -174,7 +174,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let waiting = if sealed >= 2 { (sealed as f64 - 1.0) / memtables } else { 0.0 };
         let by_sealed = waiting * waiting;
         let replaced = view.memtables().map(|memtable| memtable.replaced_values()).sum();
-        let by_garbage = self.growth.debt(replaced);
+        let by_garbage = self.gc.growth.debt(replaced);
         let share = by_level0.max(by_sealed).max(by_garbage).min(1.0);
         if share <= 0.0 {
             return Stall::None;

@@ -108,7 +108,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         is_cancelled: &dyn Fn() -> bool,
         wait: &dyn Fn() -> Result<()>,
     ) -> Result<()> {
-        self.gc_abandon_queued();
+        self.gc.abandon_queued();
         let mut gc = match self.gc_start_with(victims) {
             Err(Error::NothingToCollect) => return Ok(()),
             started => started?,

@@ -14,6 +14,7 @@ use nokv_formats::Seq;
 
 use crate::clock::Clock;
 use crate::compact::BusySet;
+use crate::engine::gc::Collector;
 use crate::engine::state::{
     Catalog, CurrentView, Directory, Health, InFlight, Retired, ScanBuffers, Schedule, Snapshots, Wal,
     Watermarks,
@@ -116,9 +117,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     pub(crate) in_flight: InFlight,
     pub(crate) schedule: Schedule,
     pub(crate) health: Health,
-    pub(crate) gc: Mutex<gc::GcState>,
-    pub(crate) gc_counters: gc::GcCounters,
-    pub(crate) growth: gc::Growth,
+    pub(crate) gc: Collector,
     pub(crate) compaction_counters: stats_compaction::CompactionCounters,
     pub(crate) space: space::Space,
     pub(crate) counters: stats::Counters,

@@ -21,7 +21,7 @@ use nokv_formats::{Seq, TableId, TableMeta};
 use crate::clock::Clock;
 use crate::compact::BusySet;
 use crate::engine::compaction::table_name;
-use crate::engine::gc::{GcCounters, Growth};
+use crate::engine::gc::Collector;
 use crate::engine::replay::{Replay, recover_log};
 use crate::engine::space::Space;
 use crate::engine::state::{
@@ -232,9 +232,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             in_flight: InFlight::default(),
             schedule: Schedule::new(),
             health: Health::new(options.read_only),
-            gc: Mutex::default(),
-            gc_counters: GcCounters::default(),
-            growth: Growth::default(),
+            gc: Collector::default(),
             compaction_counters: CompactionCounters::default(),
             space: Space::default(),
             counters: stats::Counters::default(),

@@ -126,7 +126,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let out_of_line = batch.bytes().saturating_sub(separated.bytes()) as u64;
         self.counters.shared.separated_bytes.add(out_of_line);
         self.counters.shared.value_log_bytes.add(appended_bytes);
-        if self.growth.add(appended_bytes) {
+        if self.gc.growth.add(appended_bytes) {
             self.signals.work_ready();
         }
         Ok((Cow::Owned(separated), Some(guard)))

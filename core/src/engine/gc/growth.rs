@@ -3,10 +3,7 @@
 //! Repeated overwrites produce garbage at the full write rate. So GC checks the log whenever it has grown by an
 //! eighth, and writes are throttled once overwrites in the memtables alone reach several times that amount.
 
-use crate::engine::Engine;
-use crate::index::MemIndex;
 use crate::sync::{AtomicU64, Ordering};
-use crate::vfs::Vfs;
 
 /// A GC check is due when the log has grown by `1 / LOG_SHARE` of its size.
 const LOG_SHARE: u64 = 8;
@@ -44,7 +41,12 @@ impl Growth {
         before < enough && before.saturating_add(bytes) >= enough
     }
 
-    fn is_enough(&self) -> bool {
+    /// Starts tracking, with the threshold of an empty log.
+    pub(super) fn enable(&self, segment_bytes: u64) {
+        self.enough.store(Self::between_looks(0, segment_bytes), Ordering::Relaxed);
+    }
+
+    pub(super) fn is_enough(&self) -> bool {
         self.appended.load(Ordering::Relaxed) >= self.enough.load(Ordering::Relaxed)
     }
 
@@ -65,24 +67,6 @@ impl Growth {
         }
         let most = enough.saturating_mul(SLOWEST_AT - SLOW_FROM);
         ((replaced - from) as f64 / most as f64).min(1.0)
-    }
-}
-
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Enables growth tracking for [`Engine::is_collection_due`]. For hosts that run automatic GC.
-    pub fn watch_value_log(&self) {
-        let bytes = Growth::between_looks(0, self.options.value_log_segment_bytes);
-        self.growth.enough.store(bytes, Ordering::Relaxed);
-    }
-
-    /// Whether the value log has grown enough to call [`Engine::gc_tick`] early. False while a pass runs, while a
-    /// flush is pending (it will reveal more garbage), and if the database is read-only or closing.
-    pub fn is_collection_due(&self) -> bool {
-        self.growth.is_enough()
-            && self.health.check_writable().is_ok()
-            && !self.health.is_stopping()
-            && self.view.load().sealed.is_empty()
-            && !self.has_collections()
     }
 }
 

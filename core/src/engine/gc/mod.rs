@@ -20,18 +20,19 @@
 //!    from [`Engine::next_collection`] on any number of threads. A step rewrites one table. Load is checked between
 //!    steps, and GC pauses while it is high.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
+
+use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 
 use crate::engine::Engine;
 use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::sync::Arc;
 use crate::vfs::Vfs;
-use crate::vlog::{Sampled, SegmentUse};
+use crate::vlog::{GcPlan, SegmentUse, pick_victims};
 
+mod collector;
 mod growth;
 mod pass;
 mod segments;
@@ -39,9 +40,8 @@ mod stats;
 mod step;
 mod verify;
 
-pub(crate) use growth::Growth;
+pub(crate) use collector::Collector;
 pub use pass::GcTick;
-pub(crate) use stats::GcCounters;
 pub use stats::{GcStats, HeadInfo};
 pub(crate) use step::CollectStep;
 pub use verify::{Contradiction, Refusal};
@@ -107,48 +107,6 @@ pub struct Collection {
     job: Job,
 }
 
-/// State shared by all GC jobs. Guarded by a leaf lock.
-#[derive(Default)]
-pub(crate) struct GcState {
-    /// Buckets that have a job.
-    buckets: BTreeSet<u16>,
-    /// Automatic jobs with no running step.
-    queue: Vec<Job>,
-    /// Automatic jobs that have not ended, and those of them that were started.
-    automatic: usize,
-    started: usize,
-    /// Manual collections that have not ended.
-    manual: usize,
-    /// Verified victims of all jobs.
-    moving: Arc<BTreeSet<SegmentId>>,
-    refused: BTreeMap<SegmentId, Refusal>,
-    /// Sample counter, used to vary the start offset.
-    turn: u64,
-    last_sample: Option<(SegmentId, Sampled)>,
-}
-
-impl GcState {
-    fn end(&mut self, job: &Job) {
-        for bucket in &job.buckets {
-            self.buckets.remove(bucket);
-        }
-        let moving = Arc::make_mut(&mut self.moving);
-        moving.retain(|id| !job.all.contains(id));
-        if job.is_automatic {
-            self.automatic = self.automatic.saturating_sub(1);
-            self.started = self.started.saturating_sub(usize::from(job.is_started));
-        } else {
-            self.manual = self.manual.saturating_sub(1);
-        }
-    }
-
-    /// Excludes the segment from further GC.
-    fn refuse(&mut self, id: SegmentId, refusal: Refusal) {
-        Arc::make_mut(&mut self.moving).remove(&id);
-        self.refused.entry(id).or_insert(refusal);
-    }
-}
-
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Starts collecting all segments whose garbage ratio is at least `discard_ratio`, except in buckets that
     /// already have a job.
@@ -163,42 +121,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 "discard_ratio {discard_ratio} is not between 0 and 1"
             )));
         }
-        self.gc_start_with(crate::vlog::pick_victims(&self.collectable_segments(), discard_ratio))
+        self.gc_start_with(pick_victims(&self.collectable_segments(), discard_ratio))
     }
 
     /// Starts a manual collection of those segments whose buckets have no job.
     pub(super) fn gc_start_with(&self, mut picked: Vec<SegmentUse>) -> Result<Collection> {
-        {
-            let mut gc = self.gc.lock();
-            if picked.is_empty() {
-                // A running manual GC may already have taken the candidates.
-                let running = gc.manual > 0;
-                return Err(if running { self.gc_reject() } else { Error::NothingToCollect });
-            }
-            picked.retain(|s| !gc.buckets.contains(&s.bucket));
-            if picked.is_empty() {
-                return Err(self.gc_reject());
-            }
-            gc.buckets.extend(picked.iter().map(|s| s.bucket));
-            gc.manual += 1;
-        }
+        self.gc.reserve_manual(&mut picked)?;
         let job = self.gc_job(&picked, false);
         if job.victims.is_empty() {
-            self.gc.lock().end(&job);
+            self.gc.end(&job);
             return Err(Error::NothingToCollect);
         }
         Ok(Collection { job })
-    }
-
-    /// Ends the automatic jobs that are between two steps, which frees their buckets.
-    pub(super) fn gc_abandon_queued(&self) {
-        let mut gc = self.gc.lock();
-        core::mem::take(&mut gc.queue).iter().for_each(|job| gc.end(job));
-    }
-
-    fn gc_reject(&self) -> Error {
-        self.gc_counters.rejected();
-        Error::GcRejected
     }
 
     /// Builds a job from the segments in `picked` that still exist. The caller has reserved their buckets.
@@ -244,7 +178,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<GcStep> {
         let result = self.gc_step_inner(&mut gc.job, is_cancelled);
         if !matches!(result, Ok(GcStep::Wait | GcStep::Again)) {
-            self.gc.lock().end(&gc.job);
+            self.gc.end(&gc.job);
         }
         if let Err(error) = &result
             && !is_transient(error)
@@ -268,12 +202,38 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Cancels a collection. Values already relocated stay relocated.
     pub fn gc_abandon(&self, gc: Collection) {
-        self.gc.lock().end(&gc.job);
+        self.gc.end(&gc.job);
     }
 
     /// Segments excluded from GC because they failed verification.
     pub fn gc_refusals(&self) -> Vec<Refusal> {
-        self.gc.lock().refused.values().cloned().collect()
+        self.gc.refusals()
+    }
+
+    /// Value-log collection at this moment.
+    pub fn gc_stats(&self) -> GcStats {
+        let counters = self.counters.shared.values();
+        let mut uses = self.segment_uses();
+        uses.retain(|s| s.live <= s.bytes);
+        let queued = pick_victims(&uses, self.options.gc.discard_ratio);
+        let heads = self.vlog.segments().into_iter().filter(|s| s.head);
+        let pending = self.retired.file_count();
+        let plan = GcPlan::new(&self.options.gc, self.gc_load_of(&self.scores_now()));
+        GcStats {
+            gc_runs: counters.gc_runs,
+            segments_removed: counters.gc_segments,
+            head_updates: self.vlog.head_updates(),
+            gc_parallelism: plan.parallelism() as u64,
+            discard_queue: queued.len() as u64,
+            pending_deletes: pending as u64,
+            heads: heads
+                .map(|s| {
+                    let len = s.size.saturating_sub(SEGMENT_HEADER_BYTES);
+                    (s.bucket, HeadInfo { len, offset: s.size, fid: s.segment })
+                })
+                .collect(),
+            ..self.gc.stats()
+        }
     }
 }
 

@@ -6,7 +6,7 @@
 use alloc::vec::Vec;
 
 use super::step::CollectStep;
-use super::{GcState, Job, ValueLogStep};
+use super::{Job, ValueLogStep};
 use crate::engine::state::is_transient;
 use crate::engine::{Engine, Work};
 use crate::error::{Error, Result};
@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.health.is_stopping() {
             return Ok(GcTick::Nothing);
         }
-        if self.gc.lock().automatic > 0 {
+        if self.gc.has_automatic() {
             return Ok(GcTick::Running);
         }
         let options = &self.options.gc;
@@ -68,7 +68,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 Err(error) => return Err(error),
             }
         } else {
-            self.growth.looked(log_bytes, segment_bytes);
+            self.gc.growth.looked(log_bytes, segment_bytes);
         }
         let mut picked = pick_automatic(&stats, options.discard_ratio, worth_bytes);
         if self.is_short_of_space() {
@@ -81,27 +81,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         match GcPlan::new(options, self.gc_load()) {
             GcPlan::Skip => {
-                self.gc_counters.skipped();
+                self.gc.counters.skipped();
                 self.signals.value_log(&ValueLogStep::Skipped);
                 return Ok(GcTick::Skipped);
             }
-            GcPlan::Run { reduced: true, .. } => self.gc_counters.throttled(),
+            GcPlan::Run { reduced: true, .. } => self.gc.counters.throttled(),
             GcPlan::Run { .. } => {}
         }
         let mut jobs = jobs_of(&picked, segment_bytes);
-        {
-            let mut gc = self.gc.lock();
-            jobs.retain(|bucket, _| !gc.buckets.contains(bucket));
-            gc.buckets.extend(jobs.keys());
-            gc.automatic += jobs.len();
-        }
+        self.gc.reserve_automatic(&mut jobs);
         let jobs: Vec<Job> = jobs.values().map(|segments| self.gc_job(segments, true)).collect();
-        let (jobs, over): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| !job.victims.is_empty());
-        let count = jobs.len();
-        let mut gc = self.gc.lock();
-        over.iter().for_each(|job| gc.end(job));
-        gc.queue.extend(jobs);
-        drop(gc);
+        let count = self.gc.enqueue(jobs);
         Ok(if count == 0 { GcTick::Nothing } else { GcTick::Started(count) })
     }
 
@@ -126,18 +116,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next step of an automatic collection, claimed for the caller; `None` when there is none now, because
     /// none is due, writers or flushes must come first, or the load is too high.
     pub fn next_collection(&self) -> Option<Work<I>> {
-        let waiting = self.gc.lock().queue.len();
+        let waiting = self.gc.queue_len();
         if waiting == 0 || self.health.is_stopping() || self.health.check_writable().is_err() {
             return None;
         }
         let allowed = GcPlan::new(&self.options.gc, self.gc_load()).parallelism();
         for _ in 0..waiting {
-            let mut job = take_job(&mut self.gc.lock(), allowed)?;
+            let mut job = self.gc.take_job(allowed)?;
             match self.gc_next_action(&mut job) {
                 Ok(Some(action)) => return Some(Work::Collect(CollectStep::new(job, action))),
-                Ok(None) => self.gc.lock().queue.push(job),
+                Ok(None) => self.gc.requeue_back(job),
                 Err(error) => {
-                    self.gc.lock().end(&job);
+                    self.gc.end(&job);
                     if !is_transient(&error) {
                         self.health.poison(&error);
                     }
@@ -149,21 +139,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Do automatic jobs wait or run?
     pub fn has_collections(&self) -> bool {
-        self.gc.lock().automatic > 0
+        self.gc.has_automatic()
     }
-}
 
-/// Takes the first runnable job, given a limit of `allowed` concurrent jobs.
-fn take_job(gc: &mut GcState, allowed: usize) -> Option<Job> {
-    if allowed == 0 {
-        return None;
+    /// Enables growth tracking for [`Engine::is_collection_due`]. For hosts that run automatic GC.
+    pub fn watch_value_log(&self) {
+        self.gc.growth.enable(self.options.value_log_segment_bytes);
     }
-    let may_start = gc.started < allowed;
-    let at = gc.queue.iter().position(|job| job.is_started || may_start)?;
-    let mut job = gc.queue.remove(at);
-    if !job.is_started {
-        job.is_started = true;
-        gc.started += 1;
+
+    /// Whether the value log has grown enough to call [`Engine::gc_tick`] early. False while a pass runs, while a
+    /// flush is pending (it will reveal more garbage), and if the database is read-only or closing.
+    pub fn is_collection_due(&self) -> bool {
+        self.gc.growth.is_enough()
+            && self.health.check_writable().is_ok()
+            && !self.health.is_stopping()
+            && self.view.load().sealed.is_empty()
+            && !self.has_collections()
     }
-    Some(job)
 }

@@ -51,7 +51,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // Read the view first, so that the segment list covers everything it references.
         let live = self.value_log_live();
         let mut segments = self.segments_there();
-        let refused: Vec<SegmentId> = self.gc.lock().refused.keys().copied().collect();
+        let refused: Vec<SegmentId> = self.gc.refused_ids();
         segments.retain(|s| {
             let is_empty_head = s.head && s.size <= SEGMENT_HEADER_BYTES;
             !refused.contains(&s.id()) && !is_empty_head

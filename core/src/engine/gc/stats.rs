@@ -2,14 +2,9 @@
 
 use alloc::collections::BTreeMap;
 
-use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
-
 use super::SegmentId;
-use crate::engine::Engine;
-use crate::index::MemIndex;
 use crate::sync::{AtomicU64, Ordering};
-use crate::vfs::Vfs;
-use crate::vlog::{GcPlan, Sampled, pick_victims};
+use crate::vlog::Sampled;
 
 /// Counters since the open.
 #[derive(Default)]
@@ -24,6 +19,21 @@ pub(crate) struct GcCounters {
 }
 
 impl GcCounters {
+    /// The counters, with all other fields at their defaults.
+    pub(super) fn values(&self) -> GcStats {
+        let load = |a: &AtomicU64| a.load(Ordering::Relaxed);
+        GcStats {
+            gc_throttled: load(&self.throttled),
+            gc_skipped: load(&self.skipped),
+            gc_rejected: load(&self.rejected),
+            gc_refused: load(&self.refused),
+            moved_bytes: load(&self.moved_bytes),
+            sampled_records: load(&self.sampled_records),
+            sampled_bytes: load(&self.sampled_bytes),
+            ..GcStats::default()
+        }
+    }
+
     pub(super) fn throttled(&self) {
         self.throttled.fetch_add(1, Ordering::Relaxed);
     }
@@ -98,44 +108,4 @@ pub struct GcStats {
     pub pending_deletes: u64,
     /// Heads, by bucket.
     pub heads: BTreeMap<u16, HeadInfo>,
-}
-
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Value-log collection at this moment.
-    pub fn gc_stats(&self) -> GcStats {
-        let c = &self.gc_counters;
-        let load = |a: &AtomicU64| a.load(Ordering::Relaxed);
-        let counters = self.counters.shared.values();
-        let mut uses = self.segment_uses();
-        uses.retain(|s| s.live <= s.bytes);
-        let queued = pick_victims(&uses, self.options.gc.discard_ratio);
-        let heads = self.vlog.segments().into_iter().filter(|s| s.head);
-        let pending = self.retired.file_count();
-        let plan = GcPlan::new(&self.options.gc, self.gc_load_of(&self.scores_now()));
-        let gc = self.gc.lock();
-        GcStats {
-            gc_runs: counters.gc_runs,
-            segments_removed: counters.gc_segments,
-            head_updates: self.vlog.head_updates(),
-            gc_active: (gc.started + gc.manual) as u64,
-            gc_scheduled: gc.automatic.saturating_sub(gc.started) as u64,
-            gc_throttled: load(&c.throttled),
-            gc_skipped: load(&c.skipped),
-            gc_rejected: load(&c.rejected),
-            gc_parallelism: plan.parallelism() as u64,
-            gc_refused: load(&c.refused),
-            moved_bytes: load(&c.moved_bytes),
-            sampled_records: load(&c.sampled_records),
-            sampled_bytes: load(&c.sampled_bytes),
-            last_sample: gc.last_sample,
-            discard_queue: queued.len() as u64,
-            pending_deletes: pending as u64,
-            heads: heads
-                .map(|s| {
-                    let len = s.size.saturating_sub(SEGMENT_HEADER_BYTES);
-                    (s.bucket, HeadInfo { len, offset: s.size, fid: s.segment })
-                })
-                .collect(),
-        }
-    }
 }

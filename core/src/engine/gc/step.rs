@@ -84,7 +84,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if !self.in_flight.passed(job.barrier) {
             return Ok(None);
         }
-        self.gc_drop_refused(job);
+        self.gc.drop_refused(job);
         if job.victims.is_empty() {
             return Ok(Some(Action::Remove(Vec::new())));
         }
@@ -147,7 +147,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<()> {
         // Relocated values are unreferenced until the outputs are installed, so other jobs must wait for this one.
         let in_flight = self.enter_flight();
-        let victims = self.gc.lock().moving.clone();
+        let victims = self.gc.moving();
         let mut mover =
             Mover { engine: self, is_cancelled, victims, moved_bytes: 0, record: Vec::new(), damaged: None };
         let (level, ingest) =
@@ -165,7 +165,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         result?;
         job.report.moved_bytes += moved_bytes;
-        self.gc_counters.moved(moved_bytes);
+        self.gc.counters.moved(moved_bytes);
         self.signals.value_log(&ValueLogStep::Merged { moved_bytes });
         Ok(())
     }
@@ -206,11 +206,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         match &result {
             Ok(()) if job.victims.is_empty() => {
                 self.gc_ended(&job);
-                self.gc.lock().end(&job);
+                self.gc.end(&job);
             }
             // More steps remain, or this one was cancelled or must be retried.
-            Ok(()) | Err(Error::Busy(_)) => self.gc.lock().queue.insert(0, job),
-            Err(_) => self.gc.lock().end(&job),
+            Ok(()) | Err(Error::Busy(_)) => self.gc.requeue_front(job),
+            Err(_) => self.gc.end(&job),
         }
         self.signals.work_ready();
         result

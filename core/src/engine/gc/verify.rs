@@ -19,9 +19,8 @@ use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::read::view::View;
-use crate::sync::Arc;
 use crate::vfs::Vfs;
-use crate::vlog::{SampleLimit, Sampled, SegmentUse};
+use crate::vlog::{SampleLimit, SegmentUse};
 
 /// Why a segment failed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,9 +97,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         job.verified = true;
         job.victims = agreed;
-        let mut gc = self.gc.lock();
-        Arc::make_mut(&mut gc.moving).extend(job.victims.iter().map(|v| v.id));
-        drop(gc);
+        self.gc.start_moving(job);
         self.signals.value_log(&ValueLogStep::Started {
             buckets: job.buckets.clone(),
             segments: job.victims.len(),
@@ -143,7 +140,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         match (sampled, in_tree) {
             (Ok(sampled), _) => {
-                self.note_sample(victim.id, sampled);
+                self.gc.note_sample(victim.id, sampled);
                 let bytes = sampled.segment_bytes.saturating_sub(SEGMENT_HEADER_BYTES);
                 let span = sampled.to - sampled.from;
                 Ok(check_sample(bytes, live, span, measured).map(|what| refuse(span, what)))
@@ -157,11 +154,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     fn sample_limit(&self, victim: &Victim) -> SampleLimit {
         let options = &self.options.gc;
-        let turn = {
-            let mut gc = self.gc.lock();
-            gc.turn = gc.turn.wrapping_add(1);
-            gc.turn
-        };
+        let turn = self.gc.next_sample_number();
         let records = match self.options.value_log_max_entries {
             0 => u64::MAX,
             most => (f64::from(most) * options.sample_count_ratio) as u64,
@@ -173,23 +166,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    fn note_sample(&self, id: SegmentId, sampled: Sampled) {
-        self.gc_counters.sampled(sampled.records, sampled.to - sampled.from);
-        self.gc.lock().last_sample = Some((id, sampled));
-    }
-
     fn gc_refuse(&self, refusal: Refusal) {
-        self.gc_counters.refused();
+        self.gc.counters.refused();
         self.signals.value_log(&ValueLogStep::Refused(refusal.clone()));
-        self.gc.lock().refuse((refusal.bucket, refusal.segment), refusal);
-    }
-
-    /// Drops excluded segments from the job, whichever job excluded them.
-    pub(super) fn gc_drop_refused(&self, job: &mut Job) {
-        let gc = self.gc.lock();
-        let before = job.victims.len();
-        job.victims.retain(|v| !gc.refused.contains_key(&v.id));
-        job.report.refused += (before - job.victims.len()) as u64;
+        self.gc.refuse(refusal);
     }
 
     /// Excludes a segment with an unreadable value from GC.
@@ -208,7 +188,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Excludes a segment whose accounted live bytes exceed its size.
     pub(super) fn gc_refuse_overdrawn(&self, s: &SegmentUse) {
-        if self.gc.lock().refused.contains_key(&(s.bucket, s.segment)) {
+        if self.gc.is_refused((s.bucket, s.segment)) {
             return;
         }
         self.gc_refuse(Refusal {

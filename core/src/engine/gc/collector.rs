@@ -1,0 +1,206 @@
+//! The state that all GC jobs share: reserved buckets, the job queue and excluded segments. It does no I/O.
+//!
+//! A job holds its buckets from their reservation until [`Collector::end`]. The host is never called under the lock.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use super::growth::Growth;
+use super::stats::GcCounters;
+use super::{GcStats, Job, Refusal, SegmentId};
+use crate::error::{Error, Result};
+use crate::sync::{Arc, Mutex};
+use crate::vlog::{Sampled, SegmentUse};
+
+/// Schedules value-log GC jobs.
+#[derive(Default)]
+pub(crate) struct Collector {
+    state: Mutex<GcState>,
+    pub(super) counters: GcCounters,
+    pub(crate) growth: Growth,
+}
+
+#[derive(Default)]
+struct GcState {
+    /// Buckets that have a job.
+    buckets: BTreeSet<u16>,
+    /// Automatic jobs with no running step.
+    queue: Vec<Job>,
+    /// Automatic jobs that have not ended, and those of them that were started.
+    automatic: usize,
+    started: usize,
+    /// Manual collections that have not ended.
+    manual: usize,
+    /// Verified victims of all jobs.
+    moving: Arc<BTreeSet<SegmentId>>,
+    refused: BTreeMap<SegmentId, Refusal>,
+    /// Sample counter, used to vary the start offset.
+    samples: u64,
+    last_sample: Option<(SegmentId, Sampled)>,
+}
+
+impl GcState {
+    fn end(&mut self, job: &Job) {
+        for bucket in &job.buckets {
+            self.buckets.remove(bucket);
+        }
+        let moving = Arc::make_mut(&mut self.moving);
+        moving.retain(|id| !job.all.contains(id));
+        if job.is_automatic {
+            self.automatic = self.automatic.saturating_sub(1);
+            self.started = self.started.saturating_sub(usize::from(job.is_started));
+        } else {
+            self.manual = self.manual.saturating_sub(1);
+        }
+    }
+
+    /// Excludes the segment from further GC.
+    fn refuse(&mut self, id: SegmentId, refusal: Refusal) {
+        Arc::make_mut(&mut self.moving).remove(&id);
+        self.refused.entry(id).or_insert(refusal);
+    }
+}
+
+impl Collector {
+    /// Reserves buckets for one manual job. Drops the segments of `picked` whose bucket already has a job.
+    pub(super) fn reserve_manual(&self, picked: &mut Vec<SegmentUse>) -> Result<()> {
+        let mut gc = self.state.lock();
+        if picked.is_empty() {
+            // A running manual GC may already have taken the candidates.
+            let running = gc.manual > 0;
+            return Err(if running { self.reject() } else { Error::NothingToCollect });
+        }
+        picked.retain(|s| !gc.buckets.contains(&s.bucket));
+        if picked.is_empty() {
+            return Err(self.reject());
+        }
+        gc.buckets.extend(picked.iter().map(|s| s.bucket));
+        gc.manual += 1;
+        Ok(())
+    }
+
+    fn reject(&self) -> Error {
+        self.counters.rejected();
+        Error::GcRejected
+    }
+
+    /// Reserves a bucket for each automatic job. Drops those whose bucket already has a job.
+    pub(super) fn reserve_automatic(&self, jobs: &mut BTreeMap<u16, Vec<SegmentUse>>) {
+        let mut gc = self.state.lock();
+        jobs.retain(|bucket, _| !gc.buckets.contains(bucket));
+        gc.buckets.extend(jobs.keys());
+        gc.automatic += jobs.len();
+    }
+
+    /// Queues the jobs that have victims and returns their number. Ends the others.
+    pub(super) fn enqueue(&self, jobs: Vec<Job>) -> usize {
+        let (jobs, empty): (Vec<Job>, Vec<Job>) = jobs.into_iter().partition(|job| !job.victims.is_empty());
+        let count = jobs.len();
+        let mut gc = self.state.lock();
+        empty.iter().for_each(|job| gc.end(job));
+        gc.queue.extend(jobs);
+        count
+    }
+
+    pub(super) fn queue_len(&self) -> usize {
+        self.state.lock().queue.len()
+    }
+
+    /// Whether automatic jobs wait or run.
+    pub(super) fn has_automatic(&self) -> bool {
+        self.state.lock().automatic > 0
+    }
+
+    /// Takes the first runnable job, given a limit of `allowed` concurrent jobs.
+    pub(super) fn take_job(&self, allowed: usize) -> Option<Job> {
+        if allowed == 0 {
+            return None;
+        }
+        let mut gc = self.state.lock();
+        let may_start = gc.started < allowed;
+        let at = gc.queue.iter().position(|job| job.is_started || may_start)?;
+        let mut job = gc.queue.remove(at);
+        if !job.is_started {
+            job.is_started = true;
+            gc.started += 1;
+        }
+        Some(job)
+    }
+
+    pub(super) fn requeue_front(&self, job: Job) {
+        self.state.lock().queue.insert(0, job);
+    }
+
+    pub(super) fn requeue_back(&self, job: Job) {
+        self.state.lock().queue.push(job);
+    }
+
+    /// Releases the buckets of a job.
+    pub(super) fn end(&self, job: &Job) {
+        self.state.lock().end(job);
+    }
+
+    /// Ends the automatic jobs that are between two steps, which frees their buckets.
+    pub(crate) fn abandon_queued(&self) {
+        let mut gc = self.state.lock();
+        core::mem::take(&mut gc.queue).iter().for_each(|job| gc.end(job));
+    }
+
+    /// Enables relocation out of the job's verified victims.
+    pub(super) fn start_moving(&self, job: &Job) {
+        let mut gc = self.state.lock();
+        Arc::make_mut(&mut gc.moving).extend(job.victims.iter().map(|v| v.id));
+    }
+
+    /// The verified victims of all jobs.
+    pub(super) fn moving(&self) -> Arc<BTreeSet<SegmentId>> {
+        self.state.lock().moving.clone()
+    }
+
+    pub(super) fn next_sample_number(&self) -> u64 {
+        let mut gc = self.state.lock();
+        gc.samples = gc.samples.wrapping_add(1);
+        gc.samples
+    }
+
+    pub(super) fn note_sample(&self, id: SegmentId, sampled: Sampled) {
+        self.counters.sampled(sampled.records, sampled.to - sampled.from);
+        self.state.lock().last_sample = Some((id, sampled));
+    }
+
+    /// Excludes a segment from further GC.
+    pub(super) fn refuse(&self, refusal: Refusal) {
+        self.state.lock().refuse((refusal.bucket, refusal.segment), refusal);
+    }
+
+    pub(super) fn is_refused(&self, id: SegmentId) -> bool {
+        self.state.lock().refused.contains_key(&id)
+    }
+
+    pub(super) fn refused_ids(&self) -> Vec<SegmentId> {
+        self.state.lock().refused.keys().copied().collect()
+    }
+
+    pub(super) fn refusals(&self) -> Vec<Refusal> {
+        self.state.lock().refused.values().cloned().collect()
+    }
+
+    /// Drops excluded segments from the job, whichever job excluded them.
+    pub(super) fn drop_refused(&self, job: &mut Job) {
+        let gc = self.state.lock();
+        let before = job.victims.len();
+        job.victims.retain(|v| !gc.refused.contains_key(&v.id));
+        job.report.refused += (before - job.victims.len()) as u64;
+    }
+
+    /// The statistics of jobs and samples. The other fields are left at their defaults.
+    pub(super) fn stats(&self) -> GcStats {
+        let gc = self.state.lock();
+        GcStats {
+            gc_active: (gc.started + gc.manual) as u64,
+            gc_scheduled: gc.automatic.saturating_sub(gc.started) as u64,
+            last_sample: gc.last_sample,
+            ..self.counters.values()
+        }
+    }
+}
