@@ -7,6 +7,7 @@ use nokv_formats::manifest::Edit;
 use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 
 use super::SegmentId;
+use super::verify::Verifier;
 use crate::engine::{Engine, Install};
 use crate::error::Result;
 use crate::index::MemIndex;
@@ -36,11 +37,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(in crate::engine) fn collectable_segments(&self) -> Vec<SegmentUse> {
         let mut uses = self.segment_uses();
         uses.retain(|s| {
-            let overdrawn = s.live > s.bytes;
-            if overdrawn {
-                self.gc_refuse_overdrawn(s);
+            let overcounted = s.live > s.bytes;
+            if overcounted {
+                Verifier::new(self).refuse_overcounted(s);
             }
-            !overdrawn
+            !overcounted
         });
         uses
     }

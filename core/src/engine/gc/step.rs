@@ -7,6 +7,7 @@ use alloc::vec::Vec;
 use nokv_formats::manifest::Edit;
 use nokv_formats::{KeyRef, ValuePtr, Version};
 
+use super::verify::Verifier;
 use super::{Job, SegmentId, ValueLogStep, Victim};
 use crate::compact::run::Relocate;
 use crate::compact::{Input, LevelSet, Ticket};
@@ -132,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
         match action {
-            Action::Verify => self.gc_verify(job),
+            Action::Verify => Verifier::new(self).verify(job),
             Action::Merge(input, token) => self.gc_merge(job, input, token, is_cancelled),
             Action::Remove(victims) => self.gc_remove(job, &victims),
         }
@@ -160,7 +161,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let (Err(_), Some((id, error))) = (&result, damaged) {
             // Leave the corrupt segment in place and continue with the others.
             self.counters.background_error();
-            self.gc_leave_damaged(id, &error);
+            Verifier::new(self).refuse_corrupt(id, &error);
             return Ok(());
         }
         result?;

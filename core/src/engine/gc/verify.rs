@@ -15,12 +15,15 @@ use nokv_formats::vlog::{Record, SEGMENT_HEADER_BYTES};
 use nokv_formats::{KeyRef, Kind, ValuePtr};
 
 use super::{Job, SegmentId, ValueLogStep, Victim};
-use crate::engine::Engine;
+use crate::engine::gc::Collector;
+use crate::engine::state::{CurrentView, Health};
+use crate::engine::{Engine, EngineOptions};
 use crate::error::{Error, Result};
+use crate::heat::Signals;
 use crate::index::MemIndex;
 use crate::read::view::View;
 use crate::vfs::Vfs;
-use crate::vlog::{SampleLimit, SegmentUse};
+use crate::vlog::{SampleLimit, SegmentUse, ValueLog};
 
 /// Why a segment failed verification.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -82,16 +85,31 @@ pub(super) const fn check_sample(
     None
 }
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
+/// Samples victims and excludes those that fail. It changes no file.
+pub(super) struct Verifier<'e, V: Vfs, I: MemIndex> {
+    view: &'e CurrentView<V, I>,
+    vlog: &'e ValueLog<V>,
+    gc: &'e Collector,
+    health: &'e Health,
+    options: &'e EngineOptions<I::Config>,
+    signals: &'e dyn Signals,
+}
+
+impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
+    pub(super) fn new(engine: &'e Engine<V, I>) -> Self {
+        let Engine { view, vlog, gc, health, options, signals, .. } = engine;
+        Self { view, vlog, gc, health, options, signals: &**signals }
+    }
+
     /// Verifies all victims. Drops those that fail, and enables relocation for the rest.
-    pub(super) fn gc_verify(&self, job: &mut Job) -> Result<()> {
+    pub(super) fn verify(&self, job: &mut Job) -> Result<()> {
         let mut agreed = Vec::with_capacity(job.victims.len());
         for victim in &job.victims {
             match self.verify_segment(victim)? {
                 None => agreed.push(*victim),
                 Some(refusal) => {
                     job.report.refused += 1;
-                    self.gc_refuse(refusal);
+                    self.refuse(refusal);
                 }
             }
         }
@@ -109,7 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn verify_segment(&self, victim: &Victim) -> Result<Option<Refusal>> {
         let (bucket, segment) = victim.id;
         // Use one view for both counts. It references each record at most once, and no new reference can appear.
-        let view = self.view();
+        let view = self.view.load_full();
         let live = live_in(&view, victim.id);
         let mut measured = 0u64;
         let mut in_tree = None;
@@ -166,20 +184,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    fn gc_refuse(&self, refusal: Refusal) {
+    fn refuse(&self, refusal: Refusal) {
         self.gc.counters.refused();
         self.signals.value_log(&ValueLogStep::Refused(refusal.clone()));
         self.gc.refuse(refusal);
     }
 
     /// Excludes a segment with an unreadable value from GC.
-    pub(super) fn gc_leave_damaged(&self, id: SegmentId, error: &Error) {
+    pub(super) fn refuse_corrupt(&self, id: SegmentId, error: &Error) {
         let bytes = self.vlog.segments().iter().find(|s| (s.bucket, s.segment) == id).map_or(0, |s| s.size);
-        self.gc_refuse(Refusal {
+        self.refuse(Refusal {
             bucket: id.0,
             segment: id.1,
             bytes,
-            expected_live: live_in(&self.view(), id),
+            expected_live: live_in(&self.view.load_full(), id),
             sampled: 0,
             measured_live: 0,
             what: Contradiction::Damaged(error.to_string()),
@@ -187,11 +205,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Excludes a segment whose accounted live bytes exceed its size.
-    pub(super) fn gc_refuse_overdrawn(&self, s: &SegmentUse) {
+    pub(super) fn refuse_overcounted(&self, s: &SegmentUse) {
         if self.gc.is_refused((s.bucket, s.segment)) {
             return;
         }
-        self.gc_refuse(Refusal {
+        self.refuse(Refusal {
             bucket: s.bucket,
             segment: s.segment,
             bytes: s.bytes,
