@@ -41,7 +41,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // Held throughout, so that no live file is deleted.
         let install = self.install.lock();
-        let mut segments = self.without_removed(&install, &self.sync_values()?);
+        let mut segments = self.value_segments().without_removed(&install, &self.value_segments().sync()?);
         segments.retain(|s| s.settled || !planted::is(Bug::CheckpointWithoutHeads));
         let mut state = install.manifest.state().clone();
         let tables = join(target, TABLE_DIR);
@@ -58,7 +58,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         fs.sync_dir(&tables).at("sync", &tables)?;
         let mut extra = Vec::new();
-        self.push_value_log_edits(&install, &segments, &mut extra);
+        self.value_segments().push_edits(&install, &segments, &mut extra);
         state.apply(&extra)?;
         for segment in &segments {
             let from = segment_path(self.dir(), segment.bucket, segment.segment);

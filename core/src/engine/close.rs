@@ -58,7 +58,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.remove_retired()?;
         // Seal the head segments so that the next open can verify their lengths.
         self.vlog.seal_heads();
-        let segments = self.sync_values()?;
+        let segments = self.value_segments().sync()?;
         let Some(batch_log) = self.wal.log() else { return Ok(()) };
         let end = batch_log.seal_for_close()?;
         let mut install = self.install.lock();
@@ -69,7 +69,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if is_empty && floor > state.wal_floor {
             edits.push(Edit::WalFloor { segment: floor });
         }
-        self.push_value_log_edits(&install, &segments, &mut edits);
+        self.value_segments().push_edits(&install, &segments, &mut edits);
         edits.push(Edit::NextFileId { id: self.directory.next_table_id().0 });
         self.record(&mut install, &edits, true)?;
         if is_empty {

@@ -261,13 +261,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.watermarks.note_dropped(stats.dropped);
         let read: u64 = taken.iter().map(|t| t.meta().file_bytes).sum();
         // ORDER: sync relocated values before the manifest references the tables that point to them.
-        let segments = self.sync_values()?;
+        let segments = self.value_segments().sync()?;
         let tables = outputs.commit()?;
         let written: u64 = tables.iter().map(|t| t.file_bytes).sum();
         let mut install = self.install.lock();
         let mut edits = Vec::new();
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
-        self.push_value_log_edits(&install, &segments, &mut edits);
+        self.value_segments().push_edits(&install, &segments, &mut edits);
         let removed: Vec<TableId> = inputs.iter().map(|input| input.id).collect();
         let added =
             tables.iter().map(|meta| (to.level, to.ingest, self.directory.table(meta.clone()))).collect();

@@ -83,7 +83,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut watch = StopWatch::start(&*self.clock);
         let wait = watch.at.saturating_sub(memtable.sealed_at_ns());
         // ORDER: sync values before the table that points to them.
-        let segments = self.sync_values()?;
+        let segments = self.value_segments().sync()?;
         let value_sync = watch.lap();
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
@@ -96,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut edits =
             Vec::from([Edit::WalFloor { segment: floor }, Edit::FlushedSeq { seq: memtable.last_seq() }]);
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
-        self.push_value_log_edits(&install, &segments, &mut edits);
+        self.value_segments().push_edits(&install, &segments, &mut edits);
         if planted::is(Bug::LogRemovedBeforeEdit) {
             planted::wrong::log_removed_before_edit(self.wal.log(), floor)?;
         }

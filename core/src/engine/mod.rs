@@ -229,4 +229,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn check_directory(&self) -> Result<()> {
         self.directory.check_exists().inspect_err(|error| self.health.poison(error))
     }
+
+    const fn value_segments(&self) -> gc::Segments<'_, V, I> {
+        gc::Segments::new(&self.vlog, &self.retired)
+    }
 }

@@ -42,6 +42,7 @@ mod verify;
 
 pub(crate) use collector::Collector;
 pub use pass::GcTick;
+pub(crate) use segments::Segments;
 pub use stats::{GcStats, HeadInfo};
 pub(crate) use step::CollectStep;
 pub use verify::{Contradiction, Refusal};
@@ -147,7 +148,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         buckets.dedup();
         // ORDER: list after reserving the buckets, when only this job can remove their segments. Another job may
         // have freed some of `picked` earlier, which must not be mistaken for corruption.
-        let there = self.segments_there();
+        let there = self.value_segments().list();
         let victims: Vec<Victim> =
             picked.iter().map(Victim::from).filter(|v| there.iter().any(|s| s.id() == v.id)).collect();
         Job {

@@ -3,16 +3,21 @@
 //! A pass starts only after all jobs of the previous one have ended. Otherwise freshly relocated values, which no
 //! table references yet, would look like garbage.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
+
+use super::segments::live_bytes;
 use super::step::CollectStep;
-use super::{Job, ValueLogStep};
+use super::verify::Verifier;
+use super::{Job, SegmentId, ValueLogStep};
 use crate::engine::state::is_transient;
 use crate::engine::{Engine, Work};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
-use crate::vlog::{GcLoad, GcPlan, flush_first, jobs_of, pick_automatic};
+use crate::vlog::{GcLoad, GcPlan, SegmentUse, flush_first, jobs_of, pick_automatic};
 
 /// What [`Engine::gc_tick`] did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,5 +160,46 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && !self.health.is_stopping()
             && self.view.load().sealed.is_empty()
             && !self.has_collections()
+    }
+
+    /// Live bytes of each segment, as tables and memtables say.
+    pub fn value_log_live(&self) -> BTreeMap<SegmentId, u64> {
+        live_bytes(&self.view())
+    }
+
+    /// GC candidates with their live bytes. Omits retired segments, excluded segments and empty heads.
+    pub(in crate::engine) fn collectable_segments(&self) -> Vec<SegmentUse> {
+        let mut uses = self.segment_uses();
+        uses.retain(|s| {
+            let overcounted = s.live > s.bytes;
+            if overcounted {
+                Verifier::new(self).refuse_overcounted(s);
+            }
+            !overcounted
+        });
+        uses
+    }
+
+    /// Like [`Engine::collectable_segments`], but keeps segments whose live bytes exceed their size. Has no side
+    /// effects.
+    pub(super) fn segment_uses(&self) -> Vec<SegmentUse> {
+        // Read the view first, so that the segment list covers everything it references.
+        let live = self.value_log_live();
+        let mut segments = self.value_segments().list();
+        let refused: Vec<SegmentId> = self.gc.refused_ids();
+        segments.retain(|s| {
+            let is_empty_head = s.head && s.size <= SEGMENT_HEADER_BYTES;
+            !refused.contains(&s.id()) && !is_empty_head
+        });
+        segments
+            .iter()
+            .map(|s| SegmentUse {
+                bucket: s.bucket,
+                segment: s.segment,
+                bytes: s.size.saturating_sub(SEGMENT_HEADER_BYTES),
+                live: live.get(&(s.bucket, s.segment)).copied().unwrap_or(0),
+                head: s.head,
+            })
+            .collect()
     }
 }

@@ -1,76 +1,49 @@
-//! Value-log segment accounting: live bytes, manifest edits and file deletion.
+//! Value-log segment accounting: live bytes, syncs and manifest edits.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use nokv_formats::manifest::Edit;
-use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 
 use super::SegmentId;
-use super::verify::Verifier;
-use crate::engine::{Engine, Install};
+use crate::engine::Install;
+use crate::engine::state::Retired;
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::planted::{self, Bug};
+use crate::read::view::View;
 use crate::vfs::Vfs;
-use crate::vlog::{SegmentInfo, SegmentUse};
+use crate::vlog::{SegmentInfo, ValueLog};
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Live bytes of each segment, as tables and memtables say.
-    pub fn value_log_live(&self) -> BTreeMap<SegmentId, u64> {
-        let view = self.view();
-        let mut live = BTreeMap::new();
-        for table in view.tables.tables() {
-            for l in &table.meta().props.live {
-                *live.entry((l.bucket, l.segment)).or_default() += l.bytes;
-            }
+/// The bytes of each segment that `view` references.
+pub(super) fn live_bytes<V: Vfs, I: MemIndex>(view: &View<V, I>) -> BTreeMap<SegmentId, u64> {
+    let mut live = BTreeMap::new();
+    for table in view.tables.tables() {
+        for l in &table.meta().props.live {
+            *live.entry((l.bucket, l.segment)).or_default() += l.bytes;
         }
-        for memtable in view.memtables() {
-            for (id, bytes) in memtable.live() {
-                *live.entry(id).or_default() += bytes;
-            }
+    }
+    for memtable in view.memtables() {
+        for (id, bytes) in memtable.live() {
+            *live.entry(id).or_default() += bytes;
         }
-        live
     }
+    live
+}
 
-    /// GC candidates with their live bytes. Omits retired segments, excluded segments and empty heads.
-    pub(in crate::engine) fn collectable_segments(&self) -> Vec<SegmentUse> {
-        let mut uses = self.segment_uses();
-        uses.retain(|s| {
-            let overcounted = s.live > s.bytes;
-            if overcounted {
-                Verifier::new(self).refuse_overcounted(s);
-            }
-            !overcounted
-        });
-        uses
-    }
+/// The value log's segments, as the manifest must record them.
+pub(crate) struct Segments<'e, V: Vfs, I: MemIndex> {
+    vlog: &'e ValueLog<V>,
+    retired: &'e Retired<V, I>,
+}
 
-    /// Like [`Engine::collectable_segments`], but keeps segments whose live bytes exceed their size. Has no side
-    /// effects.
-    pub(super) fn segment_uses(&self) -> Vec<SegmentUse> {
-        // Read the view first, so that the segment list covers everything it references.
-        let live = self.value_log_live();
-        let mut segments = self.segments_there();
-        let refused: Vec<SegmentId> = self.gc.refused_ids();
-        segments.retain(|s| {
-            let is_empty_head = s.head && s.size <= SEGMENT_HEADER_BYTES;
-            !refused.contains(&s.id()) && !is_empty_head
-        });
-        segments
-            .iter()
-            .map(|s| SegmentUse {
-                bucket: s.bucket,
-                segment: s.segment,
-                bytes: s.size.saturating_sub(SEGMENT_HEADER_BYTES),
-                live: live.get(&(s.bucket, s.segment)).copied().unwrap_or(0),
-                head: s.head,
-            })
-            .collect()
+impl<'e, V: Vfs, I: MemIndex> Segments<'e, V, I> {
+    pub(crate) const fn new(vlog: &'e ValueLog<V>, retired: &'e Retired<V, I>) -> Self {
+        Self { vlog, retired }
     }
 
     /// Segments that are not retired. May include one that GC retires during the call, but none retired earlier.
-    pub(super) fn segments_there(&self) -> Vec<SegmentInfo> {
+    pub(super) fn list(&self) -> Vec<SegmentInfo> {
         // Read the retired list first: a segment is removed from the value log before it is removed from that list.
         let gone = self.retired.segments();
         let mut segments = self.vlog.segments();
@@ -79,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Syncs the value log. Returns the segments whose directory entries and earlier appends are now durable.
-    pub(crate) fn sync_values(&self) -> Result<Vec<SegmentInfo>> {
+    pub(crate) fn sync(&self) -> Result<Vec<SegmentInfo>> {
         let mut segments = self.vlog.segments();
         if !planted::is(Bug::TableBeforeValues) {
             self.vlog.sync()?;
@@ -101,18 +74,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         _install: &Install<V>,
         segments: &[SegmentInfo],
     ) -> Vec<SegmentInfo> {
-        let there: Vec<SegmentId> = self.segments_there().iter().map(SegmentInfo::id).collect();
+        let there: Vec<SegmentId> = self.list().iter().map(SegmentInfo::id).collect();
         let stays = |s: &&SegmentInfo| there.binary_search(&s.id()).is_ok();
         segments.iter().filter(stays).copied().collect()
     }
 
     /// Adds the edits that bring the manifest up to date with the `durable` segments.
-    pub(crate) fn push_value_log_edits(
-        &self,
-        install: &Install<V>,
-        durable: &[SegmentInfo],
-        edits: &mut Vec<Edit>,
-    ) {
+    pub(crate) fn push_edits(&self, install: &Install<V>, durable: &[SegmentInfo], edits: &mut Vec<Edit>) {
         let state = install.manifest.state();
         for s in self.without_removed(install, durable) {
             let (bucket, segment) = (s.bucket, s.segment);
