@@ -9,7 +9,8 @@ use nokv_formats::walfs::Position;
 use nokv_formats::{CfId, Seq};
 
 use crate::compact::{BusySet, LevelHeat, Scores, scores};
-use crate::engine::Engine;
+use crate::engine::{CompactionStats, Engine, sizes};
+use crate::error::Result;
 use crate::index::MemIndex;
 use crate::table::{CacheStats, Lookups};
 use crate::vfs::Vfs;
@@ -138,9 +139,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 + retired.memtable_bytes,
             memtable_entries: view.memtables().map(|m| m.index().len() as u64).sum(),
             log: self.wal.stats(&self.directory, self.open_report.log_end),
-            levels: self.level_stats(&view),
-            live_bytes: self.live_estimate(&view.tables),
-            segments: self.segment_stats(&view),
+            levels: bytes::level_stats(&view, &self.retired, self.now_ms()),
+            live_bytes: bytes::live_estimate(&view.tables, self.now_ms()),
+            segments: bytes::segment_stats(
+                &view,
+                &self.value_log_live(),
+                &self.vlog,
+                &self.retired,
+                self.now_ms(),
+            ),
             retired_segments: retired.segments,
             cache: self.directory.caches().cache().stats(),
             open_files: self.directory.caches().files().len() as u64,
@@ -201,5 +208,28 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The filters in memory.
     pub fn filter_stats(&self) -> crate::table::FilterStats {
         self.directory.caches().filters().stats()
+    }
+
+    /// Compactions at this moment. `alert_density` (0 to 1; 0 = never) is the share of value-log bytes among a
+    /// level's bytes above which a weight is suggested.
+    pub fn compaction_stats(&self, alert_density: f64) -> CompactionStats {
+        // Without waiting for a manifest edit that is being made durable.
+        let scores = self.scores_now();
+        let running = self.install.try_lock().map_or(0, |install| install.busy.running() as u64);
+        self.compaction_counters.stats(&scores, running, self.options.pick.value_weight, alert_density)
+    }
+
+    /// Roughly how many file bytes the keys of `cf` in `lower..upper` take, value log included, memtables not.
+    pub fn approximate_size(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> u64 {
+        sizes::approximate_size(&self.view().tables, cf, lower, upper)
+    }
+
+    /// A key strictly between `lower` and `upper` that halves [`Engine::approximate_size`]. It need not be a stored
+    /// key. `None` if the range spans at most one block.
+    ///
+    /// # Errors
+    /// Fails if a table index cannot be read.
+    pub fn middle_key(&self, cf: CfId, lower: &[u8], upper: Option<&[u8]>) -> Result<Option<Vec<u8>>> {
+        sizes::middle_key(&self.view().tables, cf, lower, upper)
     }
 }

@@ -1,11 +1,8 @@
 //! Compaction statistics: per-level counters and backlog.
 
-use crate::compact::{Choice, LevelSet, Reason, density_of, suggested_weight};
-use crate::engine::Engine;
-use crate::index::MemIndex;
+use crate::compact::{Choice, LevelSet, Reason, Scores, density_of, suggested_weight};
 use crate::limits::LEVELS;
 use crate::sync::{AtomicU64, Ordering};
-use crate::vfs::Vfs;
 
 #[derive(Default)]
 struct LevelCounters {
@@ -198,15 +195,16 @@ impl CompactionStats {
     }
 }
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Compactions at this moment. `alert_density` (0 to 1; 0 = never) is the share of value-log bytes among a
-    /// level's bytes above which a weight is suggested.
-    pub fn compaction_stats(&self, alert_density: f64) -> CompactionStats {
-        let c = &self.compaction_counters;
+impl CompactionCounters {
+    /// Combines the counters with the current scores. `value_weight` is in thousandths.
+    pub(crate) fn stats(
+        &self,
+        scores: &Scores,
+        running: u64,
+        value_weight: u64,
+        alert_density: f64,
+    ) -> CompactionStats {
         let load = |a: &AtomicU64| a.load(Ordering::Relaxed);
-        // Without waiting for a manifest edit that is being made durable.
-        let scores = self.scores_now();
-        let running = self.install.try_lock().map_or(0, |install| install.busy.running() as u64);
         let unit = |mille: u64| mille as f64 / 1000.0;
         let density: [u64; LEVELS] =
             core::array::from_fn(|n| density_of(scores.value_bytes[n], scores.level_bytes[n]));
@@ -214,7 +212,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let alert = (alert_density.clamp(0.0, 1.0) * 1000.0) as u64;
         CompactionStats {
             ingest: core::array::from_fn(|n| {
-                let l = &c.levels[n];
+                let l = &self.levels[n];
                 IngestStats {
                     ingest_runs: load(&l.ingest_runs),
                     ingest_ns: load(&l.ingest_ns),
@@ -232,25 +230,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 value_density: unit(density[n]),
                 target_bytes: scores.target_bytes[n],
             }),
-            runs: load(&c.runs),
-            failed: load(&c.failed),
-            total_ns: load(&c.total_ns),
-            last_ns: load(&c.last_ns),
-            max_ns: load(&c.max_ns),
+            runs: load(&self.runs),
+            failed: load(&self.failed),
+            total_ns: load(&self.total_ns),
+            last_ns: load(&self.last_ns),
+            max_ns: load(&self.max_ns),
             reasons: MergeReasons {
-                level_zero: load(&c.reasons[slot(Reason::LevelZero)]),
-                level_full: load(&c.reasons[slot(Reason::LevelFull)]),
-                ingest_full: load(&c.reasons[slot(Reason::IngestFull)]),
-                ingest_merge: load(&c.reasons[slot(Reason::IngestMerge)]),
-                expired: load(&c.reasons[slot(Reason::Expired)]),
-                dead: load(&c.reasons[slot(Reason::Dead)]),
-                manual: load(&c.reasons[slot(Reason::Manual)]),
+                level_zero: load(&self.reasons[slot(Reason::LevelZero)]),
+                level_full: load(&self.reasons[slot(Reason::LevelFull)]),
+                ingest_full: load(&self.reasons[slot(Reason::IngestFull)]),
+                ingest_merge: load(&self.reasons[slot(Reason::IngestMerge)]),
+                expired: load(&self.reasons[slot(Reason::Expired)]),
+                dead: load(&self.reasons[slot(Reason::Dead)]),
+                manual: load(&self.reasons[slot(Reason::Manual)]),
             },
             backlog: scores.due() as u64,
             running,
             max_score: unit(scores.max()),
             debt_bytes: scores.debt_bytes,
-            value_weight: unit(self.options.pick.value_weight),
+            value_weight: unit(value_weight),
             value_weight_suggested: unit(suggested_weight(densest, alert)),
         }
     }

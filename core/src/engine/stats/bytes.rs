@@ -12,11 +12,12 @@ use alloc::vec::Vec;
 use nokv_formats::TableMeta;
 use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 
-use crate::engine::Engine;
 use crate::engine::gc::SegmentId;
+use crate::engine::state::Retired;
 use crate::index::MemIndex;
 use crate::read::view::{Tables, View};
 use crate::vfs::Vfs;
+use crate::vlog::ValueLog;
 
 /// One level of the tree.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -91,93 +92,98 @@ impl LevelStats {
     }
 }
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    pub(super) fn level_stats(&self, view: &View<V, I>) -> Vec<LevelStats> {
-        let now = self.now_ms();
-        let mut levels: Vec<LevelStats> = Vec::new();
-        for level in view.tables.levels() {
-            let mut s = LevelStats::default();
-            for table in &*level.tables {
-                s.tables += 1;
-                s.bytes += table.meta().file_bytes;
-                s.value_bytes += value_bytes(table.meta());
-                s.add(table.meta(), now);
-            }
-            for table in &level.ingest {
-                s.ingest_tables += 1;
-                s.ingest_bytes += table.meta().file_bytes;
-                s.ingest_value_bytes += value_bytes(table.meta());
-                s.add(table.meta(), now);
-            }
-            levels.push(s);
+pub(super) fn level_stats<V: Vfs, I: MemIndex>(
+    view: &View<V, I>,
+    retired: &Retired<V, I>,
+    now_ms: u64,
+) -> Vec<LevelStats> {
+    let mut levels: Vec<LevelStats> = Vec::new();
+    for level in view.tables.levels() {
+        let mut s = LevelStats::default();
+        for table in &*level.tables {
+            s.tables += 1;
+            s.bytes += table.meta().file_bytes;
+            s.value_bytes += value_bytes(table.meta());
+            s.add(table.meta(), now_ms);
         }
-        self.retired.add_pinned_bytes(&mut levels);
-        levels
-    }
-
-    pub(super) fn segment_stats(&self, view: &View<V, I>) -> Vec<SegmentStats> {
-        let now = self.now_ms();
-        let live = self.value_log_live();
-        let mut expired: BTreeMap<SegmentId, u64> = BTreeMap::new();
-        for table in view.tables.tables() {
-            let share = expired_share(table.meta(), now);
-            for l in table.meta().props.live.iter().filter(|_| share > 0.0) {
-                *expired.entry((l.bucket, l.segment)).or_default() += (l.bytes as f64 * share) as u64;
-            }
+        for table in &level.ingest {
+            s.ingest_tables += 1;
+            s.ingest_bytes += table.meta().file_bytes;
+            s.ingest_value_bytes += value_bytes(table.meta());
+            s.add(table.meta(), now_ms);
         }
-        let pinned = self.retired.pinned_values();
-        let of = |map: &BTreeMap<SegmentId, u64>, id| map.get(&id).copied().unwrap_or(0);
-        let all = self.vlog.segments().into_iter().map(|s| {
-            let id = (s.bucket, s.segment);
-            let records = s.size.saturating_sub(SEGMENT_HEADER_BYTES);
-            let named = of(&live, id).min(records);
-            let expired_bytes = of(&expired, id).min(named);
-            // Most bytes that readers hold are also live. Only the excess counts as pinned.
-            let pinned_bytes = of(&pinned, id).saturating_sub(named).min(records - named);
-            SegmentStats {
-                bucket: s.bucket,
-                segment: s.segment,
-                head: s.head,
-                size: s.size,
-                live_bytes: named - expired_bytes,
-                expired_bytes,
-                pinned_bytes,
-                dead_bytes: records - named - pinned_bytes,
-            }
-        });
-        all.collect()
+        levels.push(s);
     }
+    retired.add_pinned_bytes(&mut levels);
+    levels
+}
 
-    /// Estimates live data: tables that overlap no deeper table, less tombstones and expired entries, plus the
-    /// values they reference.
-    pub(super) fn live_estimate(&self, tables: &Tables<V>) -> u64 {
-        let now = self.now_ms();
-        let levels = tables.levels();
-        let mut live = 0;
-        for (n, level) in levels.iter().enumerate() {
-            let set = |ingest: bool| if ingest { &level.ingest } else { &level.tables };
-            for ingest in [false, true] {
-                // The sorted tables of a level are older than its ingest set.
-                let deeper = levels.iter().skip(if ingest { n } else { n + 1 });
-                for table in set(ingest) {
-                    let props = &table.meta().props;
-                    let is_hiding = deeper.clone().any(|below| {
-                        let at = below.tables.partition_point(|t| t.meta().props.largest < props.smallest);
-                        below.tables.get(at).is_some_and(|t| t.meta().props.smallest <= props.largest)
-                    });
-                    if is_hiding {
-                        continue;
-                    }
-                    let mut s = LevelStats::default();
-                    s.add(table.meta(), now);
-                    live += table.meta().file_bytes.saturating_sub(s.dead_bytes + s.expired_bytes);
-                    live +=
-                        (value_bytes(table.meta()) as f64 * (1.0 - expired_share(table.meta(), now))) as u64;
+/// `live` holds the referenced bytes of each segment.
+pub(super) fn segment_stats<V: Vfs, I: MemIndex>(
+    view: &View<V, I>,
+    live: &BTreeMap<SegmentId, u64>,
+    vlog: &ValueLog<V>,
+    retired: &Retired<V, I>,
+    now_ms: u64,
+) -> Vec<SegmentStats> {
+    let mut expired: BTreeMap<SegmentId, u64> = BTreeMap::new();
+    for table in view.tables.tables() {
+        let share = expired_share(table.meta(), now_ms);
+        for l in table.meta().props.live.iter().filter(|_| share > 0.0) {
+            *expired.entry((l.bucket, l.segment)).or_default() += (l.bytes as f64 * share) as u64;
+        }
+    }
+    let pinned = retired.pinned_values();
+    let of = |map: &BTreeMap<SegmentId, u64>, id| map.get(&id).copied().unwrap_or(0);
+    let all = vlog.segments().into_iter().map(|s| {
+        let id = (s.bucket, s.segment);
+        let records = s.size.saturating_sub(SEGMENT_HEADER_BYTES);
+        let named = of(live, id).min(records);
+        let expired_bytes = of(&expired, id).min(named);
+        // Most bytes that readers hold are also live. Only the excess counts as pinned.
+        let pinned_bytes = of(&pinned, id).saturating_sub(named).min(records - named);
+        SegmentStats {
+            bucket: s.bucket,
+            segment: s.segment,
+            head: s.head,
+            size: s.size,
+            live_bytes: named - expired_bytes,
+            expired_bytes,
+            pinned_bytes,
+            dead_bytes: records - named - pinned_bytes,
+        }
+    });
+    all.collect()
+}
+
+/// Estimates live data: tables that overlap no deeper table, less tombstones and expired entries, plus the
+/// values they reference.
+pub(super) fn live_estimate<V: Vfs>(tables: &Tables<V>, now_ms: u64) -> u64 {
+    let levels = tables.levels();
+    let mut live = 0;
+    for (n, level) in levels.iter().enumerate() {
+        let set = |ingest: bool| if ingest { &level.ingest } else { &level.tables };
+        for ingest in [false, true] {
+            // The sorted tables of a level are older than its ingest set.
+            let deeper = levels.iter().skip(if ingest { n } else { n + 1 });
+            for table in set(ingest) {
+                let props = &table.meta().props;
+                let is_hiding = deeper.clone().any(|below| {
+                    let at = below.tables.partition_point(|t| t.meta().props.largest < props.smallest);
+                    below.tables.get(at).is_some_and(|t| t.meta().props.smallest <= props.largest)
+                });
+                if is_hiding {
+                    continue;
                 }
+                let mut s = LevelStats::default();
+                s.add(table.meta(), now_ms);
+                live += table.meta().file_bytes.saturating_sub(s.dead_bytes + s.expired_bytes);
+                live +=
+                    (value_bytes(table.meta()) as f64 * (1.0 - expired_share(table.meta(), now_ms))) as u64;
             }
         }
-        live
     }
+    live
 }
 
 #[cfg(test)]
