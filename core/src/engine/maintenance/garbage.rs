@@ -2,12 +2,11 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{EntryRef, KeyRef, Kind, Seq, TableMeta, ValuePtr};
+use nokv_formats::{EntryRef, KeyRef, Kind, ValuePtr};
 
 use crate::compact::{is_wasteful, stored_bytes};
 use crate::cursor::Cursor;
-use crate::engine::Engine;
-use crate::engine::tree::TreeChange;
+use crate::engine::state::{Catalog, CurrentView};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::sync::Arc;
@@ -54,44 +53,20 @@ fn sample<V: Vfs>(
     Ok(false)
 }
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Removes, without reading them, the tables that lie wholly below one newer range delete. That delete also hides
-    /// whatever their tombstones hid. No compaction may be running.
-    pub(super) fn remove_covered_tables(&self) -> Result<()> {
-        let (view, (oldest_snapshot, _)) = (self.view(), self.snapshots.oldest());
-        let mut covered: Vec<Arc<Table<V>>> = Vec::new();
-        for table in view.tables.tables().filter(|table| table.meta().props.range_deletes > 0) {
-            let ranges = table.range_set()?;
-            let is_covered = |TableMeta { props, .. }: &TableMeta| {
-                let ranges = ranges.fragments();
-                let at = ranges
-                    .partition_point(|range| KeyRef::new(range.cf, &range.end) <= props.largest.as_ref());
-                let hides = |seq: &Seq| props.seq_max < *seq && *seq <= oldest_snapshot;
-                ranges.get(at).is_some_and(|range| {
-                    KeyRef::new(range.cf, &range.start) <= props.smallest.as_ref()
-                        && range.seqs.iter().any(hides)
-                })
-            };
-            covered.extend(view.tables.tables().filter(|other| is_covered(other.meta())).cloned());
-        }
-        if covered.is_empty() {
-            return Ok(());
-        }
-        covered.sort_by_key(|table| table.meta().id);
-        covered.dedup_by_key(|table| table.meta().id);
-        let removed: Vec<_> = covered.iter().map(|table| table.meta().id).collect();
-        let mut install = self.install.lock();
-        let change = TreeChange { removed: &removed, added: Vec::new() };
-        let next = self.record_tree(&mut install, change, Vec::new(), true)?;
-        self.view.replace(|old| old.with_tables(next));
-        self.retired.add_tables(covered);
-        drop((install, view));
-        self.remove_retired()
+/// Estimates garbage by sampling the tables of the current view.
+pub(super) struct GarbageEstimator<'e, V: Vfs, I: MemIndex> {
+    view: &'e CurrentView<V, I>,
+    catalog: &'e Catalog,
+}
+
+impl<'e, V: Vfs, I: MemIndex> GarbageEstimator<'e, V, I> {
+    pub(super) const fn new(view: &'e CurrentView<V, I>, catalog: &'e Catalog) -> Self {
+        Self { view, catalog }
     }
 
     /// For each table in source order, an estimate of such garbage in bytes.
-    pub(super) fn found_garbage(&self, now_ms: u64) -> Result<Vec<u64>> {
-        let view = self.view();
+    pub(super) fn estimate(&self, now_ms: u64) -> Result<Vec<u64>> {
+        let view = self.view.load_full();
         let total = view.tables.tables().map(stored_bytes).fold(0, u64::saturating_add);
         let values = view.tables.tables().map(|table| table.value_bytes()).fold(0, u64::saturating_add);
         let samples_expiry = view.tables.tables().count() <= TABLES_SAMPLED_MAX;
@@ -112,7 +87,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(0);
         }
         let (mut expired, mut all) = (0.0, 1.0);
-        for (_, cf) in self.families().iter() {
+        for (_, cf) in self.catalog.families_owned().iter() {
             let (first, mut places) = (KeyRef::new(cf, &[]), Vec::new());
             let stride = table.blocks_in(first, None)?.len() / EXPIRY_SAMPLES + 1;
             table.pieces(first, None, stride, &mut |key, _| places.push(key))?;
@@ -129,7 +104,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The bytes of the large values that older tables hold for the keys of `table`.
     fn replaced_values(&self, table: &Arc<Table<V>>) -> Result<u64> {
-        let (view, props, mut bytes) = (self.view(), &table.meta().props, 0);
+        let (view, props, mut bytes) = (self.view.load_full(), &table.meta().props, 0);
         let mut own = table.cursor(CursorOptions::default());
         for older in view.tables.tables() {
             let theirs = &older.meta().props;
@@ -158,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             stored_bytes(table) as f64 * table.share_of(start, end)
         };
         let props = &table.meta().props;
-        let families = self.families();
+        let families = self.catalog.families_owned();
         let dropped =
             families.dropped().range(props.smallest.cf..).take_while(|(cf, _)| **cf <= props.largest.cf);
         let mut bytes = 0.0;
@@ -171,7 +146,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
         if props.range_deletes > 0 {
-            let (ranges, view) = (table.range_set()?, self.view());
+            let (ranges, view) = (table.range_set()?, self.view.load_full());
             let stride = (props.range_deletes as usize).div_ceil(RANGES_SAMPLED).max(1);
             for range in ranges.fragments().iter().step_by(stride) {
                 let is_older = |other: &&Arc<Table<V>>| other.meta().props.seq_min < props.seq_min;
