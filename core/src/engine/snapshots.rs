@@ -2,9 +2,10 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::Seq;
+use nokv_formats::{CfId, Seq};
 
-use crate::engine::Engine;
+use crate::engine::{Engine, Versions};
+use crate::error::Result;
 use crate::index::MemIndex;
 use crate::sync::Arc;
 use crate::vfs::Vfs;
@@ -58,5 +59,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// themselves. Running merges are unaffected.
     pub fn keep_expired_from(&self, unix_ms: u64) {
         self.snapshots.keep_expired_from(unix_ms);
+    }
+
+    /// The stored versions of the keys of `cf` in `lower..upper` at a snapshot. Leaves the block cache alone.
+    ///
+    /// # Errors
+    /// [`crate::Error::Closed`], corruption or an I/O error.
+    pub fn versions(
+        &self,
+        snapshot: &Snapshot<V, I>,
+        cf: CfId,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+    ) -> Result<Versions<V, I>> {
+        self.health.check_open()?;
+        Versions::new(self.view(), snapshot, cf, lower, upper)
     }
 }

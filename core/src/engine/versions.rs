@@ -1,6 +1,6 @@
 //! Iterates over all versions in a key range that are visible at a snapshot, for copying to another store.
 //!
-//! [`Engine::versions`] yields a version exactly if [`Engine::get_at`] finds it at that version. Entries are sorted
+//! [`Versions`] yields a version exactly if `Engine::get_at` finds it at that version. Entries are sorted
 //! by key, then by descending version and seq, so anything that shadows an entry comes first:
 //! 1. an entry of the same version;
 //! 2. a delete or expired entry of a version at least as high, if its seq is higher;
@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
 
-use crate::engine::{Engine, Entries, Snapshot};
+use crate::engine::{Entries, Snapshot};
 use crate::error::Result;
 use crate::index::MemIndex;
 use crate::read::merge::MergeCursor;
@@ -68,21 +68,16 @@ impl Hidden {
     }
 }
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The stored versions of the keys of `cf` in `lower..upper` at a snapshot. Leaves the block cache alone.
-    ///
-    /// # Errors
-    /// [`crate::Error::Closed`], corruption or an I/O error.
-    pub fn versions(
-        &self,
+impl<V: Vfs, I: MemIndex> Versions<V, I> {
+    /// Positions a cursor on the first visible version in `lower..upper`.
+    pub(super) fn new(
+        view: Arc<View<V, I>>,
         snapshot: &Snapshot<V, I>,
         cf: CfId,
         lower: &[u8],
         upper: Option<&[u8]>,
-    ) -> Result<Versions<V, I>> {
-        self.health.check_open()?;
-        let view = self.view();
-        let mut versions = Versions {
+    ) -> Result<Self> {
+        let mut versions = Self {
             entries: Entries::new(MergeCursor::new(sources(&view, CursorOptions::COMPACTION))),
             ranges: view.ranges()?,
             end: End { cf, upper: upper.map(<[u8]>::to_vec) },
@@ -96,15 +91,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         versions.settle()?;
         Ok(versions)
     }
-}
 
-impl<V: Vfs, I: MemIndex> Versions<V, I> {
     /// The view it holds.
     pub const fn view(&self) -> &Arc<View<V, I>> {
         &self.view
     }
 
-    /// The current version; `None` at the end. A [`Kind::Pointer`] is unresolved: see [`Engine::value_of`].
+    /// The current version; `None` at the end. A [`Kind::Pointer`] is unresolved: see
+    /// [`Engine::value_of`](super::Engine::value_of).
     pub fn entry(&self) -> Option<(KeyRef<'_>, EntryRef<'_>)> {
         let (entry, _) = self.entries.entry()?;
         let key = self.entries.key();
