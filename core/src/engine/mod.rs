@@ -3,12 +3,15 @@
 //! The host calls reads and writes from any number of threads, and runs the background [`Work`] that
 //! [`Engine::next_work`] hands out. Nothing here waits: a step that cannot go on says [`Error::Busy`].
 //!
+//! The types in `state` and `gc::Collector` own the state, each with its contract in its header. [`Engine`] runs the
+//! operations that span several of them, and holds the two locks that order those operations.
+//!
 //! Lock order, outer first. `install` is held while the manifest is synced; only background steps and family changes take
 //! it. `commit` is held across a sync only when an append has to make a log segment that was not made ahead.
 //! 1. `install`: the manifest, the busy set
 //! 2. `commit`: seqs, tickets, the log's append order
 //! 3. `view`: replacing the view
-//! 4. `snapshots`, `retired`, `in_flight`, `failure`, `gc`, `raft`, `regions`: leaves, never two at once
+//! 4. the locks inside `snapshots`, `retired`, `in_flight`, `health`, `gc`, `catalog`: leaves, never two at once
 
 use nokv_formats::Seq;
 
@@ -99,32 +102,33 @@ pub(crate) const TABLE_DIR: &str = "tables";
 
 /// An open database.
 pub struct Engine<V: Vfs, I: MemIndex> {
-    pub(crate) options: EngineOptions<I::Config>,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) heat: Arc<dyn Heat>,
-    pub(crate) signals: Arc<dyn Signals>,
-    pub(crate) wal: Wal<V>,
-    pub(crate) vlog: ValueLog<V>,
-    pub(crate) install: Mutex<Install<V>>,
-    pub(crate) commit: Mutex<Commit<I>>,
-    pub(crate) view: CurrentView<V, I>,
-    pub(crate) publisher: Publisher,
-    pub(crate) catalog: Catalog,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) watermarks: Watermarks,
-    pub(crate) watchdog: watchdog::Counters,
-    pub(crate) retired: Retired<V, I>,
-    pub(crate) in_flight: InFlight,
-    pub(crate) schedule: Schedule,
-    pub(crate) health: Health,
-    pub(crate) gc: Collector,
-    pub(crate) compaction_counters: stats_compaction::CompactionCounters,
-    pub(crate) space: space::Space,
-    pub(crate) counters: stats::Counters,
-    pub(crate) pins: stats::PinList<V, I>,
-    pub(crate) scan_buffers: ScanBuffers,
-    pub(crate) open_report: OpenReport,
-    pub(crate) directory: Directory<V>,
+    options: EngineOptions<I::Config>,
+    clock: Arc<dyn Clock>,
+    heat: Arc<dyn Heat>,
+    signals: Arc<dyn Signals>,
+    wal: Wal<V>,
+    vlog: ValueLog<V>,
+    install: Mutex<Install<V>>,
+    commit: Mutex<Commit<I>>,
+    view: CurrentView<V, I>,
+    publisher: Publisher,
+    catalog: Catalog,
+    snapshots: Snapshots,
+    watermarks: Watermarks,
+    watchdog: watchdog::Counters,
+    retired: Retired<V, I>,
+    in_flight: InFlight,
+    schedule: Schedule,
+    health: Health,
+    gc: Collector,
+    compaction_counters: stats_compaction::CompactionCounters,
+    space: space::Space,
+    counters: stats::Counters,
+    pins: stats::PinList<V, I>,
+    scan_buffers: ScanBuffers,
+    open_report: OpenReport,
+    /// Last, so that the file lock and the anchor outlive all open files.
+    directory: Directory<V>,
 }
 
 /// State needed to install a new version of the tree.
