@@ -6,13 +6,15 @@ use alloc::vec::Vec;
 use nokv_formats::{KeyBuf, Kind, ValuePtr};
 
 use crate::cursor::Cursor;
-use crate::engine::Engine;
+use crate::engine::state::Directory;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::level::{self, Install as Installing};
+use crate::read::view::View;
 use crate::sync::Arc;
-use crate::table::Table;
+use crate::table::{CursorOptions, Table};
 use crate::vfs::Vfs;
+use crate::vlog::ValueLog;
 
 /// The result of an integrity check.
 #[derive(Debug, Clone, Default)]
@@ -36,16 +38,29 @@ impl CheckReport {
     }
 }
 
-impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// Verifies all tables, all referenced value-log records and the LSM tree invariants. `progress` receives the
-    /// bytes read since its last call.
-    ///
-    /// # Errors
-    /// An I/O error or [`Error::Closed`]. Corruption goes into the report instead.
-    pub fn check(&self, progress: &mut dyn FnMut(u64)) -> Result<CheckReport> {
-        self.health.check_open()?;
+/// Reads all tables of a view, and all values that it references.
+pub(super) struct Checker<'e, V: Vfs> {
+    directory: &'e Directory<V>,
+    vlog: &'e ValueLog<V>,
+    cursor_options: CursorOptions,
+}
+
+impl<'e, V: Vfs> Checker<'e, V> {
+    pub(super) const fn new(
+        directory: &'e Directory<V>,
+        vlog: &'e ValueLog<V>,
+        cursor_options: CursorOptions,
+    ) -> Self {
+        Self { directory, vlog, cursor_options }
+    }
+
+    pub(super) fn run<I: MemIndex>(
+        &self,
+        view: &View<V, I>,
+        progress: &mut dyn FnMut(u64),
+    ) -> Result<CheckReport> {
         let mut report = CheckReport::default();
-        let view = self.view();
+
         if let Err(what) = level::check(&view.tables, &view.tables, &Installing::default()) {
             report.problems.push(Error::corrupt(self.directory.path("CURRENT"), 0, what));
         }
@@ -66,7 +81,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn check_pointers(&self, table: &Arc<Table<V>>, report: &mut CheckReport) -> Result<()> {
-        let mut cursor = table.cursor(self.bulk_cursor());
+        let mut cursor = table.cursor(self.cursor_options);
         cursor.seek_first()?;
         self.check_cursor(&mut cursor, Some(table), report)
     }
@@ -81,14 +96,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         while cursor.valid() {
             let key = cursor.key();
             if previous.as_ref().is_some_and(|p| p.as_ref() >= key) {
-                return Err(Error::corrupt(name_of(self, table), 0, "keys out of order"));
+                return Err(Error::corrupt(self.source_name(table), 0, "keys out of order"));
             }
             previous.get_or_insert_default().set(key);
             while let Some(entry) = cursor.entry() {
                 report.entries += 1;
                 if entry.kind == Kind::Pointer {
                     let ptr = ValuePtr::decode(entry.value)
-                        .map_err(|m| Error::malformed(name_of(self, table), 0, m))?;
+                        .map_err(|m| Error::malformed(self.source_name(table), 0, m))?;
                     report.values += 1;
                     report.bytes += u64::from(ptr.value_len);
                     let result = self.vlog.read(&ptr, cursor.key(), entry.version).map(|_| ());
@@ -100,10 +115,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         Ok(())
     }
-}
 
-fn name_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, table: Option<&Arc<Table<V>>>) -> String {
-    table.map_or_else(|| "memtable".to_string(), |t| engine.directory.table_path(t.meta().id))
+    fn source_name(&self, table: Option<&Arc<Table<V>>>) -> String {
+        table.map_or_else(|| "memtable".to_string(), |t| self.directory.table_path(t.meta().id))
+    }
 }
 
 /// Records corruption in the report. Other errors abort the check.

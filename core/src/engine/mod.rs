@@ -237,4 +237,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     const fn value_segments(&self) -> gc::Segments<'_, V, I> {
         gc::Segments::new(&self.vlog, &self.retired)
     }
+
+    /// Verifies all tables, all referenced value-log records and the LSM tree invariants. `progress` receives the
+    /// bytes read since its last call.
+    ///
+    /// # Errors
+    /// An I/O error or [`Error::Closed`]. Corruption goes into the report instead.
+    pub fn check(&self, progress: &mut dyn FnMut(u64)) -> Result<CheckReport> {
+        self.health.check_open()?;
+        check::Checker::new(&self.directory, &self.vlog, self.bulk_cursor()).run(&self.view(), progress)
+    }
 }
