@@ -19,30 +19,30 @@ use nokv_core::arena::entries::EntryPosition;
 use nokv_core::formats::{EntryRef, KeyRef, Seq};
 use nokv_core::{Cursor, Result};
 
+use crate::bitmap::KeyBitmap;
 use crate::key::{Branch, TreeKey};
 use crate::node::{Any, InnerRef, LeafRef, Node, NodeRef};
-use crate::seen::Seen;
 use crate::tree::Art;
 
 /// The direction of iteration.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Way {
+enum Direction {
     Forward,
     Back,
 }
 
-impl Way {
+impl Direction {
     /// The next child after `branch` in this direction, or the first one if `branch` is `None`.
     #[inline]
     fn child<'a>(
         self,
         inner: InnerRef<'a>,
         branch: Option<Branch>,
-        seen: &mut Seen,
+        bitmap: &mut KeyBitmap,
     ) -> Option<(Branch, NodeRef<'a>)> {
         match self {
-            Self::Forward => inner.next(branch, seen),
-            Self::Back => inner.prev(branch, seen),
+            Self::Forward => inner.next(branch, bitmap),
+            Self::Back => inner.prev(branch, bitmap),
         }
     }
 }
@@ -53,14 +53,14 @@ struct Step {
     inner: NonNull<Any>,
     branch: Branch,
     /// The cached key bytes of `inner`.
-    seen: Seen,
+    bitmap: KeyBitmap,
 }
 
 /// A cursor over an [`Art`].
 pub struct ArtCursor {
     tree: Arc<Art>,
     /// From the root to the leaf; nodes of `tree`.
-    way: Vec<Step>,
+    path: Vec<Step>,
     /// A leaf of `tree`.
     leaf: Option<NonNull<Any>>,
     /// An entry of that leaf.
@@ -76,7 +76,7 @@ unsafe impl Sync for ArtCursor {}
 /// Converts a raw node pointer to a reference whose lifetime is that of the tree borrow.
 #[inline]
 fn resolve(_tree: &Art, raw: NonNull<Any>) -> NodeRef<'_> {
-    // SAFETY: called only with nodes of the cursor's own tree (fields `way` and `leaf`).
+    // SAFETY: called only with nodes of the cursor's own tree (fields `path` and `leaf`).
     unsafe { NodeRef::from_raw(raw) }
 }
 
@@ -89,7 +89,7 @@ fn inner_of(tree: &Art, step: Step) -> InnerRef<'_> {
 
 impl ArtCursor {
     pub(crate) const fn new(tree: Arc<Art>) -> Self {
-        Self { tree, way: Vec::new(), leaf: None, entry: EntryPosition::END }
+        Self { tree, path: Vec::new(), leaf: None, entry: EntryPosition::END }
     }
 
     #[inline]
@@ -97,58 +97,58 @@ impl ArtCursor {
         resolve(&self.tree, self.leaf.expect("the cursor is on a key")).any_leaf()
     }
 
-    fn stand_on(&mut self, leaf: Option<(NonNull<Any>, EntryPosition)>) {
+    fn set_position(&mut self, leaf: Option<(NonNull<Any>, EntryPosition)>) {
         (self.leaf, self.entry) =
             leaf.map_or((None, EntryPosition::END), |(leaf, entry)| (Some(leaf), entry));
     }
 
-    /// Moves to the first leaf of the subtree at `node`, in direction `way`.
-    fn descend(&mut self, node: NonNull<Any>, way: Way) {
+    /// Moves to the first leaf of the subtree at `node`, in `direction`.
+    fn descend(&mut self, node: NonNull<Any>, direction: Direction) {
         let mut at = resolve(&self.tree, node);
         let found = loop {
             match at.get() {
                 Node::Leaf(leaf) => break Some((leaf.node().raw(), leaf.entries().first())),
                 Node::Inner(inner) => {
                     // An inner node always has children.
-                    let mut seen = Seen::NOTHING;
-                    let Some((branch, child)) = way.child(inner, None, &mut seen) else { break None };
-                    self.way.push(Step { inner: inner.node().raw(), branch, seen });
+                    let mut bitmap = KeyBitmap::NOTHING;
+                    let Some((branch, child)) = direction.child(inner, None, &mut bitmap) else { break None };
+                    self.path.push(Step { inner: inner.node().raw(), branch, bitmap });
                     at = child;
                 }
             }
         };
-        self.stand_on(found);
+        self.set_position(found);
     }
 
     /// Moves to the next leaf beyond the saved path, which must be current.
-    fn ascend(&mut self, way: Way) {
+    fn ascend(&mut self, direction: Direction) {
         let tree = &*self.tree;
-        while let Some(step) = self.way.last_mut() {
+        while let Some(step) = self.path.last_mut() {
             let inner = inner_of(tree, *step);
-            if let Some((branch, child)) = way.child(inner, Some(step.branch), &mut step.seen) {
+            if let Some((branch, child)) = direction.child(inner, Some(step.branch), &mut step.bitmap) {
                 let child = child.raw();
                 step.branch = branch;
-                return self.descend(child, way);
+                return self.descend(child, direction);
             }
-            self.way.pop();
+            self.path.pop();
         }
-        self.stand_on(None);
+        self.set_position(None);
     }
 
-    /// Moves to the tree's first leaf in direction `way`.
-    fn seek_end(&mut self, way: Way) {
-        self.way.clear();
+    /// Moves to the tree's first leaf in `direction`.
+    fn seek_end(&mut self, direction: Direction) {
+        self.path.clear();
         match self.tree.root().map(NodeRef::raw) {
-            Some(root) => self.descend(root, way),
-            None => self.stand_on(None),
+            Some(root) => self.descend(root, direction),
+            None => self.set_position(None),
         }
     }
 
-    /// Moves to `key`, or to the nearest key in direction `way`.
-    fn seek_key(&mut self, key: TreeKey<'_>, way: Way) {
-        self.way.clear();
+    /// Moves to `key`, or to the nearest key in `direction`.
+    fn seek_key(&mut self, key: TreeKey<'_>, direction: Direction) {
+        self.path.clear();
         let tree = &*self.tree;
-        let Some(mut at) = tree.root() else { return self.stand_on(None) };
+        let Some(mut at) = tree.root() else { return self.set_position(None) };
         let (leaf, missing) = loop {
             match at.get() {
                 Node::Leaf(leaf) => break (leaf, None),
@@ -159,7 +159,7 @@ impl ArtCursor {
                     else {
                         break (inner.leaf(), Some((inner, branch)));
                     };
-                    self.way.push(Step { inner: inner.node().raw(), branch, seen: Seen::NOTHING });
+                    self.path.push(Step { inner: inner.node().raw(), branch, bitmap: KeyBitmap::NOTHING });
                     at = child;
                 }
             }
@@ -168,59 +168,60 @@ impl ArtCursor {
             // Exact match. It was reached by descent: an inner node's own leaf is linked before the node is
             // published.
             let position = Some((leaf.node().raw(), leaf.entries().first()));
-            return self.stand_on(position);
+            return self.set_position(position);
         };
         if let Some((inner, Some(branch))) = missing
             && depth >= inner.depth()
         {
             // The key belongs in this node, which has no child for it.
-            self.way.push(Step { inner: inner.node().raw(), branch, seen: Seen::NOTHING });
-            return self.ascend(way);
+            self.path.push(Step { inner: inner.node().raw(), branch, bitmap: KeyBitmap::NOTHING });
+            return self.ascend(direction);
         }
         // At `depth`, the key diverges from the whole subtree of the first node deeper than that.
         let mut apart = at.raw();
-        while let Some(step) = self.way.last()
+        while let Some(step) = self.path.last()
             && inner_of(tree, *step).depth() > depth
         {
             apart = step.inner;
-            self.way.pop();
+            self.path.pop();
         }
-        let lies = if key.branch(depth) < leaf.key().branch(depth) { Way::Forward } else { Way::Back };
-        if lies == way { self.descend(apart, way) } else { self.ascend(way) }
+        let side =
+            if key.branch(depth) < leaf.key().branch(depth) { Direction::Forward } else { Direction::Back };
+        if side == direction { self.descend(apart, direction) } else { self.ascend(direction) }
     }
 
-    /// Moves to the adjacent key in direction `way`.
-    fn step(&mut self, way: Way) {
+    /// Moves to the adjacent key in `direction`.
+    fn step(&mut self, direction: Direction) {
         let leaf = self.leaf.expect("the cursor is on a key");
         let tree = &*self.tree;
         let mut below = resolve(tree, leaf);
-        while let Some(step) = self.way.last_mut() {
+        while let Some(step) = self.path.last_mut() {
             let inner = inner_of(tree, *step);
             if inner.is_replaced() || inner.child(step.branch).map(|found| found.1) != Some(below) {
-                return self.step_anew(way);
+                return self.reseek_and_step(direction);
             }
-            if let Some((branch, child)) = way.child(inner, Some(step.branch), &mut step.seen) {
+            if let Some((branch, child)) = direction.child(inner, Some(step.branch), &mut step.bitmap) {
                 // Scans usually continue, so prefetch the following sibling.
-                if let Some((_, behind)) = way.child(inner, Some(branch), &mut step.seen) {
+                if let Some((_, behind)) = direction.child(inner, Some(branch), &mut step.bitmap) {
                     behind.prefetch();
                 }
                 let child = child.raw();
                 step.branch = branch;
-                return self.descend(child, way);
+                return self.descend(child, direction);
             }
             below = inner.node();
-            self.way.pop();
+            self.path.pop();
         }
-        if tree.root() == Some(below) { self.stand_on(None) } else { self.step_anew(way) }
+        if tree.root() == Some(below) { self.set_position(None) } else { self.reseek_and_step(direction) }
     }
 
     /// Rebuilds the path with a seek, then steps.
     #[cold]
-    fn step_anew(&mut self, way: Way) {
+    fn reseek_and_step(&mut self, direction: Direction) {
         let tree = self.tree.clone();
         let key = resolve(&tree, self.leaf.expect("the cursor is on a key")).any_leaf().key();
-        self.seek_key(key, way);
-        self.ascend(way);
+        self.seek_key(key, direction);
+        self.ascend(direction);
     }
 }
 
@@ -231,42 +232,42 @@ impl Cursor for ArtCursor {
     }
 
     fn seek_first(&mut self) -> Result<()> {
-        self.seek_end(Way::Forward);
+        self.seek_end(Direction::Forward);
         Ok(())
     }
 
     fn seek_last(&mut self) -> Result<()> {
-        self.seek_end(Way::Back);
+        self.seek_end(Direction::Back);
         Ok(())
     }
 
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
-        self.seek_key(TreeKey::new(key), Way::Forward);
+        self.seek_key(TreeKey::new(key), Direction::Forward);
         Ok(())
     }
 
     fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
-        self.seek_key(TreeKey::new(key), Way::Back);
+        self.seek_key(TreeKey::new(key), Direction::Back);
         Ok(())
     }
 
     fn next_key(&mut self) -> Result<()> {
-        self.step(Way::Forward);
+        self.step(Direction::Forward);
         Ok(())
     }
 
     fn prev_key(&mut self) -> Result<()> {
-        self.step(Way::Back);
+        self.step(Direction::Back);
         Ok(())
     }
 
     fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
-        self.step_living(Way::Forward, seq, limit.map(TreeKey::new));
+        self.step_living(Direction::Forward, seq, limit.map(TreeKey::new));
         Ok(())
     }
 
     fn prev_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
-        self.step_living(Way::Back, seq, limit.map(TreeKey::new));
+        self.step_living(Direction::Back, seq, limit.map(TreeKey::new));
         Ok(())
     }
 

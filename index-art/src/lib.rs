@@ -35,11 +35,11 @@
 
 extern crate alloc;
 
+mod bitmap;
 mod cursor;
-mod gone;
 mod key;
+mod marks;
 mod node;
-mod seen;
 mod tree;
 
 pub use cursor::ArtCursor;

@@ -21,8 +21,8 @@ use nokv_core::formats::{CfId, EntryRef, KeyRef, Seq, Version};
 use nokv_core::sync::{AtomicPtr, AtomicU8, AtomicU16, AtomicUsize, Fixed, Ordering};
 use nokv_core::{each_new, prefetch};
 
+use crate::bitmap::KeyBitmap;
 use crate::key::{Branch, TreeKey};
-use crate::seen::Seen;
 
 /// The tag in the first byte of every node.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ struct Leaf {
 #[repr(C, align(8))]
 struct Head {
     kind: Kind,
-    /// The flags `REPLACED`, `LOOKED_AT` and `GONE`.
+    /// The flags `REPLACED`, `MARKING` and `ALL_DELETED`.
     state: AtomicU8,
     count: AtomicU16,
     /// The byte offset at which the subtree's keys diverge.
@@ -67,10 +67,10 @@ struct Head {
 
 /// A larger copy has taken the node's place.
 const REPLACED: u8 = 1;
-/// A cursor is checking whether all keys below are deleted; see `gone.rs`.
-const LOOKED_AT: u8 = 2;
+/// A cursor is checking whether all keys below are deleted; see `marks.rs`.
+const MARKING: u8 = 2;
 /// All keys below are deleted.
-const GONE: u8 = 4;
+const ALL_DELETED: u8 = 4;
 
 /// Key bytes of a small node, in words that are searched whole. Byte `i` is lane `i % LANES` of its word.
 struct Bytes<const WORDS: usize>([AtomicUsize; WORDS]);
@@ -147,27 +147,27 @@ impl<const WORDS: usize, const N: usize> Small<WORDS, N> {
 
     /// The least byte from `first` on, and its slot.
     #[inline]
-    fn next(&self, first: u8, seen: &mut Seen) -> Option<(u8, &Slot)> {
-        self.look(seen);
-        let byte = seen.next(first)?;
+    fn next(&self, first: u8, bitmap: &mut KeyBitmap) -> Option<(u8, &Slot)> {
+        self.refresh_bitmap(bitmap);
+        let byte = bitmap.next(first)?;
         Some((byte, self.slot(byte)?))
     }
 
     /// The greatest byte up to `last`, and its slot.
     #[inline]
-    fn prev(&self, last: u8, seen: &mut Seen) -> Option<(u8, &Slot)> {
-        self.look(seen);
-        let byte = seen.prev(last)?;
+    fn prev(&self, last: u8, bitmap: &mut KeyBitmap) -> Option<(u8, &Slot)> {
+        self.refresh_bitmap(bitmap);
+        let byte = bitmap.prev(last)?;
         Some((byte, self.slot(byte)?))
     }
 
-    /// Refreshes `seen` if the node has gained children.
+    /// Refreshes `bitmap` if the node has gained children.
     #[inline]
-    fn look(&self, seen: &mut Seen) {
+    fn refresh_bitmap(&self, bitmap: &mut KeyBitmap) {
         let count = self.head.count.load(Ordering::Acquire);
-        if count != seen.count() {
-            *seen = Seen::of(count);
-            (0..count as usize).for_each(|at| seen.add(self.bytes.get(at)));
+        if count != bitmap.count() {
+            *bitmap = KeyBitmap::of(count);
+            (0..count as usize).for_each(|at| bitmap.add(self.bytes.get(at)));
         }
     }
 
@@ -464,26 +464,26 @@ impl<'a> InnerRef<'a> {
     }
 
     /// Marks the start of a scan that checks whether all keys below are deleted.
-    pub fn begin_look(self) {
-        self.head().state.fetch_or(LOOKED_AT, Ordering::AcqRel);
+    pub fn begin_marking(self) {
+        self.head().state.fetch_or(MARKING, Ordering::AcqRel);
     }
 
-    /// Marks the subtree as `GONE` after a scan found only tombstones. No effect if a key was written meanwhile.
-    pub fn end_look(self) {
+    /// Marks the subtree as `ALL_DELETED` after a scan found only tombstones. No effect if a key was written meanwhile.
+    pub fn finish_marking(self) {
         // If the exchange fails, a later scan checks the subtree again.
-        let _ = self.head().state.compare_exchange(LOOKED_AT, GONE, Ordering::AcqRel, Ordering::Relaxed);
+        let _ = self.head().state.compare_exchange(MARKING, ALL_DELETED, Ordering::AcqRel, Ordering::Relaxed);
     }
 
     /// Are all keys below deleted?
     #[inline]
-    pub fn is_gone(self) -> bool {
-        self.head().state.load(Ordering::Acquire) & GONE != 0
+    pub fn is_all_deleted(self) -> bool {
+        self.head().state.load(Ordering::Acquire) & ALL_DELETED != 0
     }
 
     /// Clears the tombstone marks after a key below was written.
     #[inline]
     pub fn revive(self) {
-        if self.head().state.load(Ordering::Relaxed) & (LOOKED_AT | GONE) != 0 {
+        if self.head().state.load(Ordering::Relaxed) & (MARKING | ALL_DELETED) != 0 {
             self.head().state.fetch_and(REPLACED, Ordering::AcqRel);
         }
     }
@@ -503,9 +503,9 @@ impl<'a> InnerRef<'a> {
         Some((slot, load(slot)?))
     }
 
-    /// The first child, after `branch` if one is given. `seen` must be empty or belong to this node.
+    /// The first child, after `branch` if one is given. `bitmap` must be empty or belong to this node.
     #[inline]
-    pub fn next(self, branch: Option<Branch>, seen: &mut Seen) -> Option<(Branch, NodeRef<'a>)> {
+    pub fn next(self, branch: Option<Branch>, bitmap: &mut KeyBitmap) -> Option<(Branch, NodeRef<'a>)> {
         let first = match branch {
             None => {
                 if let Some(child) = load(&self.head().terminal) {
@@ -516,8 +516,8 @@ impl<'a> InnerRef<'a> {
             Some(branch) => branch.to_byte().map_or(Some(0), |byte| byte.checked_add(1))?,
         };
         let (byte, slot) = match self.body() {
-            Body::Four(node) => node.next(first, seen)?,
-            Body::Sixteen(node) => node.next(first, seen)?,
+            Body::Four(node) => node.next(first, bitmap)?,
+            Body::Sixteen(node) => node.next(first, bitmap)?,
             Body::FortyEight(node) => (first..=u8::MAX).find_map(|byte| Some((byte, node.slot(byte)?)))?,
             Body::Full(node) => (first..=u8::MAX)
                 .map(|byte| (byte, &node.slots[byte as usize]))
@@ -526,15 +526,15 @@ impl<'a> InnerRef<'a> {
         Some((Branch::byte(byte), load(slot)?))
     }
 
-    /// The last child, before `branch` if one is given. `seen` must be empty or belong to this node.
-    pub fn prev(self, branch: Option<Branch>, seen: &mut Seen) -> Option<(Branch, NodeRef<'a>)> {
+    /// The last child, before `branch` if one is given. `bitmap` must be empty or belong to this node.
+    pub fn prev(self, branch: Option<Branch>, bitmap: &mut KeyBitmap) -> Option<(Branch, NodeRef<'a>)> {
         let last = match branch {
             None => Some(u8::MAX),
             Some(branch) => branch.to_byte()?.checked_sub(1),
         };
         let found = last.and_then(|last| match self.body() {
-            Body::Four(node) => node.prev(last, seen),
-            Body::Sixteen(node) => node.prev(last, seen),
+            Body::Four(node) => node.prev(last, bitmap),
+            Body::Sixteen(node) => node.prev(last, bitmap),
             Body::FortyEight(node) => (0..=last).rev().find_map(|byte| Some((byte, node.slot(byte)?))),
             Body::Full(node) => (0..=last)
                 .rev()
@@ -586,8 +586,8 @@ impl<'a> InnerRef<'a> {
         };
         let terminal = head.terminal.load(Ordering::Acquire);
         let copy = Self::alloc(arena, kind, head.depth.get(), head.leaf, terminal);
-        let (mut last, mut seen) = (Some(Branch::END), Seen::NOTHING);
-        while let Some((branch, child)) = self.next(last, &mut seen) {
+        let (mut last, mut bitmap) = (Some(Branch::END), KeyBitmap::NOTHING);
+        while let Some((branch, child)) = self.next(last, &mut bitmap) {
             let added = copy.add(branch, child);
             assert!(added, "the larger kind holds all");
             last = Some(branch);

@@ -12,8 +12,8 @@ use nokv_core::prefetch::KEYS_MAX;
 use nokv_core::sync::{AtomicUsize, Mutex, MutexGuard, Ordering};
 
 use crate::cursor::ArtCursor;
-use crate::gone::Gone;
 use crate::key::{Branch, TreeKey};
+use crate::marks::TombstoneMarks;
 use crate::node::{self, InnerRef, LeafRef, Node, NodeRef, Slot};
 
 /// How many node locks there are.
@@ -21,7 +21,7 @@ const LOCKS: usize = 16;
 
 /// Cache-line padding that prevents false sharing between writers and readers.
 #[repr(align(64))]
-struct Apart<T>(T);
+struct CachePadded<T>(T);
 
 /// The adaptive radix tree. See the crate docs.
 pub struct Art {
@@ -30,11 +30,11 @@ pub struct Art {
     inners: Arena,
     /// Leaves and entries, a new leaf before its entry.
     leaves: Arena,
-    locks: [Apart<Mutex<()>>; LOCKS],
-    inserts: Apart<AtomicUsize>,
+    locks: [CachePadded<Mutex<()>>; LOCKS],
+    inserts: CachePadded<AtomicUsize>,
     /// The number of inserts that are currently clearing tombstone marks.
-    reviving: Apart<AtomicUsize>,
-    gone: Gone,
+    reviving: CachePadded<AtomicUsize>,
+    marks: TombstoneMarks,
 }
 
 /// A slot and its containing node. The root slot has no parent.
@@ -136,7 +136,7 @@ impl Art {
     }
 
     /// Links a leaf according to `plan`, if the plan is still valid. `leaf` allocates it at most once.
-    fn carry_out<'a>(
+    fn apply_plan<'a>(
         &'a self,
         plan: Plan<'a>,
         key: TreeKey<'_>,
@@ -226,7 +226,7 @@ impl Art {
                 // If another writer added the key first, any leaf that we allocated stays unused.
                 Ok(Plan::Found(found)) => return found.add_entry(NewEntry::new(&self.leaves, entry)),
                 Ok(plan) => {
-                    if self.carry_out(plan, key, &mut leaf).is_ok() {
+                    if self.apply_plan(plan, key, &mut leaf).is_ok() {
                         return;
                     }
                 }
@@ -246,14 +246,14 @@ impl Art {
     }
 
     /// The tree-wide state of the tombstone marks.
-    pub(crate) const fn gone(&self) -> &Gone {
-        &self.gone
+    pub(crate) const fn marks(&self) -> &TombstoneMarks {
+        &self.marks
     }
 
     /// Synchronizes a marking cursor with inserts. It then sees the entries of all counted inserts, and later
     /// inserts see its earlier marks. Returns false while an insert is clearing marks, because existing marks may
     /// be stale.
-    pub(crate) fn meet_inserts(&self) -> bool {
+    pub(crate) fn sync_with_inserts(&self) -> bool {
         self.inserts.0.fetch_add(0, Ordering::AcqRel);
         self.reviving.0.fetch_add(0, Ordering::AcqRel) == 0
     }
@@ -269,19 +269,19 @@ impl MemIndex for Art {
             root: Slot::new(ptr::null_mut()),
             inners: Arena::new(bytes / 2),
             leaves: Arena::new(bytes),
-            locks: each_new!(Apart(Mutex::new(())); LOCKS),
-            inserts: Apart(AtomicUsize::new(0)),
-            reviving: Apart(AtomicUsize::new(0)),
-            gone: Gone::default(),
+            locks: each_new!(CachePadded(Mutex::new(())); LOCKS),
+            inserts: CachePadded(AtomicUsize::new(0)),
+            reviving: CachePadded(AtomicUsize::new(0)),
+            marks: TombstoneMarks::default(),
         }
     }
 
     fn insert(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) {
         let key = TreeKey::new(key);
         self.link(key, entry);
-        // ORDER: link the entry, increment this counter, then check for marks; see `gone.rs`.
+        // ORDER: link the entry, increment this counter, then check for marks; see `marks.rs`.
         self.inserts.0.fetch_add(1, Ordering::AcqRel);
-        if entry.kind != Kind::Delete && self.gone.has_marks() {
+        if entry.kind != Kind::Delete && self.marks.has_marks() {
             self.reviving.0.fetch_add(1, Ordering::AcqRel);
             self.revive(key);
             self.reviving.0.fetch_sub(1, Ordering::AcqRel);

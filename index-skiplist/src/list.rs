@@ -20,14 +20,14 @@ use crate::node::{HEIGHT_MAX, NodeRef, Nodes, Target};
 
 /// Cache-line padding that prevents false sharing between writers and readers.
 #[repr(align(128))]
-struct Apart<T>(T);
+struct CachePadded<T>(T);
 
 /// The skiplist. See the crate docs.
 pub struct Skiplist {
     nodes: Nodes,
     /// Levels that may hold a node. A reader that sees an old value only starts lower.
     height: AtomicUsize,
-    inserts: Apart<AtomicUsize>,
+    inserts: CachePadded<AtomicUsize>,
 }
 
 /// At one level: the last node before a key, and the one after it.
@@ -170,7 +170,11 @@ impl MemIndex for Skiplist {
     type Cursor = SkiplistCursor;
 
     fn new((): &(), bytes: usize) -> Self {
-        Self { nodes: Nodes::new(bytes), height: AtomicUsize::new(1), inserts: Apart(AtomicUsize::new(0)) }
+        Self {
+            nodes: Nodes::new(bytes),
+            height: AtomicUsize::new(1),
+            inserts: CachePadded(AtomicUsize::new(0)),
+        }
     }
 
     fn insert(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) {

@@ -72,7 +72,7 @@ fn prefix(user_key: &[u8]) -> u64 {
 
 /// Order of two user keys with equal prefixes.
 #[inline]
-fn order_behind_prefix(a: &[u8], b: &[u8]) -> Order {
+fn compare_after_prefix(a: &[u8], b: &[u8]) -> Order {
     match (a.get(8..), b.get(8..)) {
         (Some(a), Some(b)) => a.cmp(b),
         // One key ends within the prefix, and the other equals or extends it, so the shorter sorts first.
@@ -175,7 +175,7 @@ impl<'a> NodeRef<'a> {
     pub fn order(self, key: &Target<'_>) -> Order {
         let head = self.head();
         if head.prefix == key.prefix && head.cf == key.cf {
-            return order_behind_prefix(self.user_key(), key.user_key);
+            return compare_after_prefix(self.user_key(), key.user_key);
         }
         (head.cf, head.prefix).cmp(&(key.cf, key.prefix))
     }
@@ -316,7 +316,7 @@ mod tests {
         ];
         for a in keys {
             for b in keys {
-                let got = prefix(a).cmp(&prefix(b)).then_with(|| order_behind_prefix(a, b));
+                let got = prefix(a).cmp(&prefix(b)).then_with(|| compare_after_prefix(a, b));
                 assert_eq!(got, a.cmp(b), "{a:?} {b:?}");
             }
         }

@@ -3,12 +3,12 @@
 /// A bitmap of a small node's key bytes, so that iteration sorts them only once. Nodes are append-only, so the
 /// bitmap is current while the count is unchanged.
 #[derive(Debug, Clone, Copy)]
-pub struct Seen {
+pub struct KeyBitmap {
     count: u16,
     bits: [u64; 4],
 }
 
-impl Seen {
+impl KeyBitmap {
     /// An empty cache.
     pub const NOTHING: Self = Self { count: 0, bits: [0; 4] };
 
@@ -66,14 +66,14 @@ mod tests {
     #[test]
     fn seen_bytes_are_in_order_both_ways() {
         for step in [1, 3, 7, 63, 64, 65, 255] {
-            let mut seen = Seen::NOTHING;
+            let mut bitmap = KeyBitmap::NOTHING;
             let there: alloc::vec::Vec<u8> = (0..=u8::MAX).step_by(step).skip(step / 3).collect();
-            there.iter().for_each(|byte| seen.add(*byte));
+            there.iter().for_each(|byte| bitmap.add(*byte));
             for byte in 0..=u8::MAX {
-                assert_eq!(seen.next(byte), there.iter().copied().find(|b| *b >= byte));
-                assert_eq!(seen.prev(byte), there.iter().rev().copied().find(|b| *b <= byte));
+                assert_eq!(bitmap.next(byte), there.iter().copied().find(|b| *b >= byte));
+                assert_eq!(bitmap.prev(byte), there.iter().rev().copied().find(|b| *b <= byte));
             }
         }
-        assert_eq!((Seen::NOTHING.next(0), Seen::NOTHING.prev(255)), (None, None));
+        assert_eq!((KeyBitmap::NOTHING.next(0), KeyBitmap::NOTHING.prev(255)), (None, None));
     }
 }
