@@ -182,7 +182,7 @@ impl<'a> Plan<'a> {
 
     fn file(&mut self, id: u64, file: &FileNode) -> FileNode {
         if !file.is_dirty() {
-            return FileNode::at_rest(file.durable.clone(), file.durable_reserved.clone());
+            return FileNode::after_restart(file.durable.clone(), file.durable_reserved.clone());
         }
         let fate = self.fate(&[Single::File(id), Single::Length(id)]);
         let mut content = file.durable.clone();
@@ -218,7 +218,7 @@ impl<'a> Plan<'a> {
         let reserved = if len == newest { &file.reserved } else { &file.durable_reserved };
         let mut reserved = reserved.clone();
         reserved.clip(len.div_ceil(crate::content::PAGE));
-        FileNode::at_rest(content, reserved)
+        FileNode::after_restart(content, reserved)
     }
 
     /// How many changes of a sector persist; the ends of its history are likelier than the middle.

@@ -230,10 +230,10 @@ impl Faults {
     }
 
     fn call<T>(&self, op: Op, paths: [&str; 2], run: impl FnOnce() -> IoResult<T>) -> IoResult<T> {
-        Self::carry_out(self.decide(op, paths, 0..0), run)
+        Self::run_with_fault(self.decide(op, paths, 0..0), run)
     }
 
-    fn carry_out<T>(verdict: Option<Verdict>, run: impl FnOnce() -> IoResult<T>) -> IoResult<T> {
+    fn run_with_fault<T>(verdict: Option<Verdict>, run: impl FnOnce() -> IoResult<T>) -> IoResult<T> {
         match verdict {
             None => run(),
             Some(Verdict { error, after, .. }) => {
@@ -394,7 +394,7 @@ const fn touched(offset: u64, bytes: &[u8]) -> Range<u64> {
 impl<F: VfsFile> VfsFile for FaultFile<F> {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
         let verdict = self.faults.decide(Op::Read, [&self.path; 2], touched(offset, buf));
-        Faults::carry_out(verdict, || self.inner.read_at(buf, offset))
+        Faults::run_with_fault(verdict, || self.inner.read_at(buf, offset))
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {

@@ -68,7 +68,7 @@ impl FileNode {
     }
 
     /// A file as it is after a start of the machine.
-    pub(crate) fn at_rest(content: Content, reserved: Ranges) -> Self {
+    pub(crate) fn after_restart(content: Content, reserved: Ranges) -> Self {
         let mut file = Self {
             current: content.clone(),
             durable: content,

@@ -29,7 +29,7 @@ use crate::root::Root;
 use crate::sys::{from_errno, from_io};
 
 /// `f_type` of ext2, ext3, ext4 (one number), f2fs, tmpfs.
-const HONOURED: [u64; 3] = [0xef53, 0xf2f5_2010, 0x0102_1994];
+const SUPPORTED_FILE_SYSTEMS: [u64; 3] = [0xef53, 0xf2f5_2010, 0x0102_1994];
 
 /// A flush of no more than this is small beside the pieces that are cached.
 const SMALL_FLUSH_BYTES: u64 = 64 << 10;
@@ -54,7 +54,7 @@ impl StdMap {
     /// Maps the first `len` bytes, which the file has.
     pub(crate) fn new(file: &Arc<File>, len: u64, root: Option<Arc<Root>>) -> IoResult<Self> {
         let stat = rustix::fs::fstatfs(&**file).map_err(from_errno)?;
-        if !HONOURED.contains(&(stat.f_type as u64 & 0xffff_ffff)) {
+        if !SUPPORTED_FILE_SYSTEMS.contains(&(stat.f_type as u64 & 0xffff_ffff)) {
             return Err(IoError::new(IoErrorKind::Unsupported));
         }
         // Fewer blocks than bytes: there are holes, or a compressing file system.
@@ -86,7 +86,7 @@ impl StdMap {
     }
 
     /// Takes the pages of a range out of the map in one step. A flush would do it page by page, in up to ten times the time.
-    fn let_go(&self, offset: u64, len: u64) {
+    fn drop_pages(&self, offset: u64, len: u64) {
         // SAFETY: the map is shared and of a file, so the bytes stay in the page cache, marked as changed, and the next access
         // finds them there. The range lies within the map, whose length is a `usize`.
         let _ = unsafe {
@@ -173,7 +173,7 @@ impl VfsMap for StdMap {
         let new_from = self.flushed_to.fetch_max(reached, Ordering::Relaxed).clamp(offset, end);
         self.advise(end - new_from);
         if self.positional.swap(POSITIONAL_STORES, Ordering::Relaxed) == 0 {
-            self.let_go(new_from, end - new_from);
+            self.drop_pages(new_from, end - new_from);
         }
         // Within the map, whose length is a `usize`.
         self.map.flush_range(offset as usize, len as usize).map_err(from_io)?;

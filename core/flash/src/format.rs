@@ -103,7 +103,7 @@ impl Header {
 
     /// The geometry that `bytes` were written for, and the block that they were written to. `None` if they are no intact
     /// header.
-    pub fn place(bytes: &[u8; HEADER_BYTES]) -> Result<Option<(Geometry, usize)>, MountError> {
+    pub fn parse_location(bytes: &[u8; HEADER_BYTES]) -> Result<Option<(Geometry, usize)>, MountError> {
         if bytes[..4] != MAGIC || crc32c(&bytes[..HEADER_CRC_AT]) != number(&bytes[HEADER_CRC_AT..]) {
             return Ok(None);
         }
@@ -124,7 +124,7 @@ impl Header {
         block: u16,
         geometry: Geometry,
     ) -> Result<Option<Self>, MountError> {
-        let Some((stored, _)) = Self::place(bytes)? else { return Ok(None) };
+        let Some((stored, _)) = Self::parse_location(bytes)? else { return Ok(None) };
         if stored != geometry {
             return Err(MountError::GeometryChanged);
         }
@@ -210,8 +210,8 @@ impl Record {
     }
 
     fn crc(&self, generation: u32, address: u32) -> [u8; CRC_BYTES] {
-        let place = u64::from(address) << 32 | u64::from(generation);
-        extend(crc32c(&place.to_le_bytes()), &self.bytes[..=self.ops_len()]).to_le_bytes()
+        let location = u64::from(address) << 32 | u64::from(generation);
+        extend(crc32c(&location.to_le_bytes()), &self.bytes[..=self.ops_len()]).to_le_bytes()
     }
 
     /// Adds the checksum, and returns the bytes to program.

@@ -74,7 +74,7 @@ impl Image {
         for at in (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&MAGIC)) {
             let Some(header) = bytes[at..].first_chunk::<HEADER_BYTES>() else { break };
             // A file may contain a header too, so the search goes on after one that does not fit.
-            match Header::place(header) {
+            match Header::parse_location(header) {
                 Ok(Some((geometry, block))) => {
                     let Geometry { block_bytes, unit_bytes, .. } = geometry;
                     if Geometry::new(bytes.len(), block_bytes, unit_bytes) == Ok(geometry)

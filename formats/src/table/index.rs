@@ -333,9 +333,9 @@ impl Index {
         };
         let target = word(rest);
         // Equal words are ambiguous because of zero padding and longer shared prefixes, so compare whole separators.
-        let mut from = run.words.first_from(target, |at| near(run.start + at..run.start + at + GROUP));
+        let mut from = run.words.lower_bound(target, |at| near(run.start + at..run.start + at + GROUP));
         let mut to = match run.words.get(from) {
-            Some(word) if word == target => run.words.first_behind(target),
+            Some(word) if word == target => run.words.upper_bound(target),
             _ => from,
         };
         while from < to {

@@ -59,7 +59,7 @@ impl Words {
     /// The index of the first word `>= target`, or the length if there is none. Before reading the lowest of
     /// several levels, it passes the group's start index to `near`, for prefetching.
     #[inline]
-    pub(super) fn first_from(&self, target: u64, near: impl FnOnce(usize)) -> usize {
+    pub(super) fn lower_bound(&self, target: u64, near: impl FnOnce(usize)) -> usize {
         // If all words are below the target, the group index runs past the end of a level.
         let step =
             |at: usize, row: &[Group]| row.get(at).map(|group| at * GROUP + count_below(&group.0, target));
@@ -70,8 +70,8 @@ impl Words {
     }
 
     /// The index of the first word `> target`, or the length if there is none.
-    pub(super) fn first_behind(&self, target: u64) -> usize {
-        target.checked_add(1).map_or(self.len, |next| self.first_from(next, |_| ()))
+    pub(super) fn upper_bound(&self, target: u64) -> usize {
+        target.checked_add(1).map_or(self.len, |next| self.lower_bound(next, |_| ()))
     }
 
     /// Bytes of memory it holds.
@@ -96,11 +96,11 @@ mod tests {
             for target in (0..top).chain([u64::MAX]) {
                 let want = words.partition_point(|word| *word < target);
                 let near = |from| assert!(want == len || (from..from + GROUP).contains(&want));
-                assert_eq!(sorted.first_from(target, near), want, "{target} of {len}");
+                assert_eq!(sorted.lower_bound(target, near), want, "{target} of {len}");
                 let behind = words.partition_point(|word| *word <= target);
-                assert_eq!(sorted.first_behind(target), behind, "{target} of {len}");
+                assert_eq!(sorted.upper_bound(target), behind, "{target} of {len}");
             }
         }
-        assert_eq!((Words::default().first_from(5, |_| ()), Words::default().len()), (0, 0));
+        assert_eq!((Words::default().lower_bound(5, |_| ()), Words::default().len()), (0, 0));
     }
 }
