@@ -46,7 +46,7 @@ pub(crate) struct Frames<F> {
 
 /// The result of parsing at an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Look {
+pub(crate) enum ParsedFrame {
     /// A valid record.
     Record(FrameLocation),
     /// A zero head, or the end of the file.
@@ -146,28 +146,28 @@ impl<F: VfsFile> Frames<F> {
     }
 
     /// Parses the frame at `at`.
-    pub fn look(&mut self, at: u64) -> Result<Look> {
+    pub fn parse_at(&mut self, at: u64) -> Result<ParsedFrame> {
         let len = self.len;
         let bytes = self.bytes(at, FRAME_HEAD_BYTES)?;
         let Some(head) = bytes.first_chunk() else {
             let is_end = bytes.iter().all(|b| *b == 0);
-            return Ok(if is_end { Look::End } else { Look::Damage(SHORT_HEAD) });
+            return Ok(if is_end { ParsedFrame::End } else { ParsedFrame::Damage(SHORT_HEAD) });
         };
         match Ahead::read(*head, len.saturating_sub(at)) {
-            Ahead::End => Ok(Look::End),
-            Ahead::Damage(what) => Ok(Look::Damage(what)),
+            Ahead::End => Ok(ParsedFrame::End),
+            Ahead::Damage(what) => Ok(ParsedFrame::Damage(what)),
             Ahead::Frame(head) => self.check(at, head),
         }
     }
 
     /// Validates the record whose header is at `at`.
-    fn check(&mut self, at: u64, head: FrameHead) -> Result<Look> {
+    fn check(&mut self, at: u64, head: FrameHead) -> Result<ParsedFrame> {
         let location = FrameLocation { at, end: at + head.frame_len as u64, head };
         if head.frame_len <= self.window_bytes {
             let found = match frame_at(self.bytes(at, head.frame_len)?, 0) {
-                Found::Record(_) => Look::Record(location),
-                Found::End => Look::End,
-                Found::Damage(m) => Look::Damage(m.what),
+                Found::Record(_) => ParsedFrame::Record(location),
+                Found::End => ParsedFrame::End,
+                Found::Damage(m) => ParsedFrame::Damage(m.what),
             };
             return Ok(found);
         }
@@ -175,10 +175,10 @@ impl<F: VfsFile> Frames<F> {
         let (mut tail, tail_len) = ([0; 16], head.frame_len - FRAME_HEAD_BYTES - head.payload_len);
         let read = self.read(&mut tail[..tail_len.min(16)], payload_end)?;
         if let Err(what) = head.check_tail(&tail[..read]) {
-            return Ok(Look::Damage(what));
+            return Ok(ParsedFrame::Damage(what));
         }
         let crc = self.crc(at + 4, payload_end)?;
-        Ok(head.check_crc(crc).map_or_else(Look::Damage, |()| Look::Record(location)))
+        Ok(head.check_crc(crc).map_or_else(ParsedFrame::Damage, |()| ParsedFrame::Record(location)))
     }
 
     /// The checksum of `from..to`, read in pieces.
@@ -242,7 +242,7 @@ impl<F: VfsFile> Frames<F> {
                     return Ok(None);
                 };
                 *budget = left;
-                if let Look::Record(location) = self.check(at, head)? {
+                if let ParsedFrame::Record(location) = self.check(at, head)? {
                     return Ok(Some(location));
                 }
             }

@@ -24,7 +24,7 @@ pub struct Memtable<I> {
     has_ranges: AtomicBool,
     range_bytes: AtomicUsize,
     /// See [`RangeSet::pieces`].
-    range_pieces: AtomicUsize,
+    range_fragments: AtomicUsize,
     /// Dead key spans that scans found in older sources while this memtable was active.
     dead_spans: Mutex<DeadSpans>,
     /// Highest version of an entry; range deletes do not count.
@@ -61,7 +61,7 @@ impl<I: MemIndex> Memtable<I> {
             ranges: RwLock::new(RangeSet::new()),
             has_ranges: AtomicBool::new(false),
             range_bytes: AtomicUsize::new(0),
-            range_pieces: AtomicUsize::new(0),
+            range_fragments: AtomicUsize::new(0),
             dead_spans: Mutex::new(DeadSpans::default()),
             version_max: AtomicU64::new(0),
             has_versions: AtomicBool::new(false),
@@ -84,7 +84,7 @@ impl<I: MemIndex> Memtable<I> {
             let mut ranges = self.ranges.write();
             ranges.insert(op.key.cf, op.key.user_key, op.value, seq);
             self.range_bytes.store(ranges.memory_bytes(), Ordering::Relaxed);
-            self.range_pieces.store(ranges.pieces(), Ordering::Relaxed);
+            self.range_fragments.store(ranges.pieces(), Ordering::Relaxed);
             self.has_ranges.store(true, Ordering::Release);
             return;
         }
@@ -198,8 +198,8 @@ impl<I: MemIndex> Memtable<I> {
     }
 
     /// Number of range tombstone fragments. Inserting another may take time linear in it.
-    pub(crate) fn range_pieces(&self) -> usize {
-        self.range_pieces.load(Ordering::Relaxed)
+    pub(crate) fn range_fragments(&self) -> usize {
+        self.range_fragments.load(Ordering::Relaxed)
     }
 
     pub(crate) const fn dead_spans(&self) -> &Mutex<DeadSpans> {

@@ -14,12 +14,12 @@ use crate::vfs::VfsFile;
 const PIECE_BYTES: usize = 64 << 10;
 
 /// Reads `from..to` and writes it in place, up to the end of the file.
-pub(crate) fn write_again<F: VfsFile>(file: &F, path: &str, from: u64, to: u64) -> Result<()> {
-    write_again_in_pieces(file, path, from, to, PIECE_BYTES)
+pub(crate) fn rewrite_range<F: VfsFile>(file: &F, path: &str, from: u64, to: u64) -> Result<()> {
+    rewrite_in_chunks(file, path, from, to, PIECE_BYTES)
 }
 
-/// [`write_again`] with a buffer of at most `piece_bytes`.
-pub(crate) fn write_again_in_pieces<F: VfsFile>(
+/// [`rewrite_range`] with a buffer of at most `piece_bytes`.
+pub(crate) fn rewrite_in_chunks<F: VfsFile>(
     file: &F,
     path: &str,
     from: u64,

@@ -80,7 +80,7 @@ impl<'a> Filter<'a> {
 
     /// Whether `by` is newer than `seq` and in the same stripe.
     #[inline]
-    fn kills(&self, by: Seq, seq: Seq) -> bool {
+    fn shadows(&self, by: Seq, seq: Seq) -> bool {
         by > seq && self.stripe(by) == self.stripe(seq)
     }
 
@@ -94,10 +94,10 @@ impl<'a> Filter<'a> {
         older: &mut impl Older,
     ) -> Fate {
         let shadowed =
-            matches!(self.previous, Some((v, s)) if v == entry.version && self.kills(s, entry.seq));
+            matches!(self.previous, Some((v, s)) if v == entry.version && self.shadows(s, entry.seq));
         self.previous = Some((entry.version, entry.seq));
-        let hidden_whole = self.deletes.iter().any(|d| self.kills(*d, entry.seq))
-            || ranges.iter().any(|r| self.kills(*r, entry.seq));
+        let hidden_whole = self.deletes.iter().any(|d| self.shadows(*d, entry.seq))
+            || ranges.iter().any(|r| self.shadows(*r, entry.seq));
         let expired = entry.kind.has_value() && entry.is_expired(self.cut_ms);
         let is_delete = entry.kind == Kind::Delete || expired;
         if is_delete {

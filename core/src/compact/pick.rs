@@ -9,10 +9,10 @@
 //! - *Within the source set* (level 0 or an ingest set): an input pulls in every overlapping table that may hold a
 //!   lower seq, i.e. whose `seq_min` is below the input's `seq_max` ([`close`]).
 //! - *Between*: a target below another level is taken only if the levels between hold nothing of R
-//!   ([`Picker::target_of_zero`]); from level n it is level n + 1, and between them stands ingest n + 1, whose
+//!   ([`Picker::level0_target`]); from level n it is level n + 1, and between them stands ingest n + 1, whose
 //!   overlapping tables come along, closed as above.
 //! - *At the target*: every table of the level that overlaps the hull of all inputs is an input.
-//! - *In flight*: an input of a running compaction is never an input, and [`BusySet::leaves_free`] refuses a choice when
+//! - *In flight*: an input of a running compaction is never an input, and [`BusySet::allows_move`] refuses a choice when
 //!   a running one will put data of R between `from` and `to`, or into the same sorted level.
 //!
 //! Newer data that is not compacted (newer tables of the set, or ingest n above level n) remains above `to`. The
@@ -114,12 +114,12 @@ fn overlap(meta: &TableMeta, smallest: KeyRef<'_>, largest: KeyRef<'_>) -> bool 
     meta.props.smallest.as_ref() <= largest && smallest <= meta.props.largest.as_ref()
 }
 
-fn meet(a: &TableMeta, b: &TableMeta) -> bool {
+fn tables_overlap(a: &TableMeta, b: &TableMeta) -> bool {
     overlap(a, b.props.smallest.as_ref(), b.props.largest.as_ref())
 }
 
 /// The key range that spans all `tables`; `None` if there are none.
-fn hull<'a>(tables: &[&'a TableMeta]) -> Option<(KeyRef<'a>, KeyRef<'a>)> {
+fn key_span<'a>(tables: &[&'a TableMeta]) -> Option<(KeyRef<'a>, KeyRef<'a>)> {
     let smallest = tables.iter().map(|meta| meta.props.smallest.as_ref()).min()?;
     let largest = tables.iter().map(|meta| meta.props.largest.as_ref()).max()?;
     Some((smallest, largest))
@@ -131,7 +131,7 @@ fn close<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
     while let Some(table) = taken.get(at).copied() {
         for other in set {
             let older = other.props.seq_min < table.props.seq_max;
-            if older && meet(other, table) && !taken.iter().any(|meta| meta.id == other.id) {
+            if older && tables_overlap(other, table) && !taken.iter().any(|meta| meta.id == other.id) {
                 taken.push(other);
             }
         }
@@ -151,7 +151,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         wants.retain(|(score, _)| *score >= 1000);
         // Highest score first. Ties go to the upper level, which is the one that stalls writers.
         wants.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
-        wants.iter().find_map(|(score, level_set)| self.relieve(*level_set, *score, pressure))
+        wants.iter().find_map(|(score, level_set)| self.pick_for_level(*level_set, *score, pressure))
     }
 
     fn set(&self, level_set: LevelSet) -> Vec<&'a TableMeta> {
@@ -161,7 +161,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     }
 
     /// Picks a compaction that lowers the score of `level_set`.
-    fn relieve(&self, level_set: LevelSet, score: u64, pressure: &Pressure) -> Option<Choice> {
+    fn pick_for_level(&self, level_set: LevelSet, score: u64, pressure: &Pressure) -> Option<Choice> {
         match level_set {
             LevelSet { level: 0, .. } => {
                 let merge = || self.drain(level_set, Reason::LevelZero, |_| true);
@@ -199,7 +199,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
 
     /// The level that data of this range goes to from level 0: the base level, or one above it that holds some of
     /// the range.
-    fn target_of_zero(&self, smallest: KeyRef<'_>, largest: KeyRef<'_>) -> u8 {
+    fn level0_target(&self, smallest: KeyRef<'_>, largest: KeyRef<'_>) -> u8 {
         let holds = |n: &u8| {
             let level = &self.version.levels()[usize::from(*n)];
             level.ingest.iter().chain(&*level.tables).any(|t| overlap(t.meta(), smallest, largest))
@@ -220,8 +220,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                 return None;
             }
             let taken = self.take(&set, seed)?;
-            let (smallest, largest) = hull(&taken)?;
-            let level = if from.level == 0 { self.target_of_zero(smallest, largest) } else { from.level };
+            let (smallest, largest) = key_span(&taken)?;
+            let level = if from.level == 0 { self.level0_target(smallest, largest) } else { from.level };
             self.merge_into(from, taken, level, reason)
         })
     }
@@ -237,7 +237,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         // Oldest first, so that an excluded table also excludes the newer ones that depend on it.
         for meta in set.iter().take(seed).rev() {
             let bytes: u64 = taken.iter().map(|t| t.file_bytes).sum();
-            let (smallest, largest) = hull(&taken)?;
+            let (smallest, largest) = key_span(&taken)?;
             if bytes >= self.opts.input_bytes {
                 break;
             }
@@ -276,20 +276,20 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         let ingest_set = LevelSet { level: to, ingest: true };
         if from != ingest_set {
             let set = self.set(ingest_set);
-            let (smallest, largest) = hull(&all)?;
+            let (smallest, largest) = key_span(&all)?;
             let mut along: Vec<_> = set.iter().copied().filter(|m| overlap(m, smallest, largest)).collect();
             close(&set, &mut along);
             inputs.extend(along.iter().map(|meta| (ingest_set, *meta)));
             all.extend(along);
         }
-        let (smallest, largest) = hull(&all)?;
+        let (smallest, largest) = key_span(&all)?;
         let level = &self.version.levels()[usize::from(to)];
         let below: Vec<_> = level.overlapping(to, &(smallest..=largest)).map(TableInfo::meta).collect();
         inputs.extend(below.iter().map(|meta| (to_set, *meta)));
         all.extend(below);
-        let (smallest, largest) = hull(&all)?;
+        let (smallest, largest) = key_span(&all)?;
         if all.iter().any(|meta| self.busy.holds(meta.id))
-            || !self.busy.leaves_free(from, to_set, smallest, largest)
+            || !self.busy.allows_move(from, to_set, smallest, largest)
         {
             return None;
         }
@@ -331,15 +331,15 @@ impl<'a, T: TableInfo> Picker<'a, T> {
 
     /// The ingest set that `taken`, a closed part of level 0, may move into now.
     fn ingest_target(&self, from: LevelSet, taken: &[&TableMeta]) -> Option<LevelSet> {
-        let (smallest, largest) = hull(taken)?;
-        let to = LevelSet { level: self.target_of_zero(smallest, largest), ingest: true };
+        let (smallest, largest) = key_span(taken)?;
+        let to = LevelSet { level: self.level0_target(smallest, largest), ingest: true };
         // Cap the set's size, or reads would probe as many tables as in level 0.
         let set = self.set(to);
         let waiting = set.iter().filter(|meta| !self.busy.holds(meta.id)).count();
         let full = waiting >= self.opts.ingest_tables.max(1).saturating_mul(4);
         let free = !full
             && !taken.iter().any(|meta| self.busy.holds(meta.id))
-            && self.busy.leaves_free(from, to, smallest, largest);
+            && self.busy.allows_move(from, to, smallest, largest);
         free.then_some(to)
     }
 
@@ -366,8 +366,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     /// Picks a compaction to reclaim expired and deleted entries, even in tables that no score selects.
     fn reclaim(&self, pressure: &Pressure) -> Option<Choice> {
         for source in self.version.sources() {
-            let Some(reason) = self.why_reclaim(source.level, source.table, pressure) else { continue };
-            let choice = self.sink(&source, reason);
+            let Some(reason) = self.reclaim_reason(source.level, source.table, pressure) else { continue };
+            let choice = self.push_down_or_rewrite(&source, reason);
             if choice.is_some() {
                 return choice;
             }
@@ -376,11 +376,11 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     }
 
     /// Takes a table one step down, or rewrites it if nothing is below it.
-    fn sink(&self, source: &Source<'a, T>, reason: Reason) -> Option<Choice> {
+    fn push_down_or_rewrite(&self, source: &Source<'a, T>, reason: Reason) -> Option<Choice> {
         let meta = source.table.meta();
         let level_set = LevelSet { level: source.level, ingest: source.ingest };
         if source.level == 0 || source.ingest {
-            self.drain(level_set, reason, |other| meet(other, meta))
+            self.drain(level_set, reason, |other| tables_overlap(other, meta))
         } else if self.is_lowest(source.level, meta) {
             self.rewrite(level_set, meta, reason)
         } else {
@@ -388,7 +388,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         }
     }
 
-    fn why_reclaim(&self, level: u8, table: &T, pressure: &Pressure) -> Option<Reason> {
+    fn reclaim_reason(&self, level: u8, table: &T, pressure: &Pressure) -> Option<Reason> {
         let meta = table.meta();
         let props = &meta.props;
         // What a snapshot still sees would be written out again, and chosen again.
@@ -425,12 +425,12 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     /// Whether no deeper level overlaps the table.
     fn is_lowest(&self, level: u8, meta: &TableMeta) -> bool {
         let below = self.version.levels().iter().skip(usize::from(level) + 1);
-        below.flat_map(|l| l.ingest.iter().chain(&*l.tables)).all(|other| !meet(other.meta(), meta))
+        below.flat_map(|l| l.ingest.iter().chain(&*l.tables)).all(|other| !tables_overlap(other.meta(), meta))
     }
 
     fn rewrite(&self, level_set: LevelSet, meta: &TableMeta, reason: Reason) -> Option<Choice> {
         let (smallest, largest) = (meta.props.smallest.as_ref(), meta.props.largest.as_ref());
-        if !self.busy.leaves_free(level_set, level_set, smallest, largest) {
+        if !self.busy.allows_move(level_set, level_set, smallest, largest) {
             return None;
         }
         Some(merge(Vec::from([(level_set, meta)]), level_set, reason))

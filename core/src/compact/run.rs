@@ -21,7 +21,7 @@ use crate::table::{Table, TableBuilder};
 use crate::vfs::{Vfs, VfsFile};
 
 /// Entries between cancellation checks.
-const CANCEL_LOOK: u64 = 4096;
+const CANCEL_CHECK_ENTRIES: u64 = 4096;
 
 /// Parameters of a flush or compaction.
 pub struct Job<'a> {
@@ -148,7 +148,7 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
             covering = ranges.all.covering(key);
         }
         stats.entries_in += 1;
-        if stats.entries_in % CANCEL_LOOK == 0 && (job.is_cancelled)() {
+        if stats.entries_in % CANCEL_CHECK_ENTRIES == 0 && (job.is_cancelled)() {
             return Err(Error::Busy("the database is closing"));
         }
         let fate = if job.dropped.contains_key(&key.cf) {

@@ -14,7 +14,7 @@ use crate::vfs::Vfs;
 use crate::wal::{Appended, BatchLog};
 
 /// WAL bytes appended between checks for whether to preallocate the next segment.
-const LOG_LOOK_BYTES: u64 = 64 << 10;
+const PREALLOCATE_CHECK_BYTES: u64 = 64 << 10;
 
 /// A claimed background step. Always run it: dropping it never releases the claim.
 pub enum Work<I> {
@@ -63,7 +63,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.health.check_writable().is_err() {
             return None;
         }
-        self.seal_what_is_in_the_way();
+        self.seal_if_slowing_scans();
         if let Some(work) = self.claim_flush() {
             return Some(work);
         }
@@ -89,7 +89,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Periodically checks whether the next WAL segment should be preallocated, and signals the host if so.
     #[inline]
     pub(super) fn note_appended(&self, log: &BatchLog<V>, Appended { start, end, .. }: Appended) {
-        if start.offset / LOG_LOOK_BYTES != end.offset / LOG_LOOK_BYTES && log.wants_next() {
+        if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES && log.wants_next()
+        {
             self.signals.work_ready();
         }
     }
@@ -136,7 +137,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 }
                 // ORDER: after recording the transient error, which keeps other threads from making the segment again.
                 if error.is_no_space() {
-                    self.give_back_space();
+                    self.release_preallocated();
                 }
             }
         }

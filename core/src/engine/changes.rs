@@ -16,7 +16,7 @@ use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Adds `op`, with its value in place of a pointer to it.
-    fn push_whole(&self, batch: &mut WriteBatch, op: &Op<'_>) -> Result<()> {
+    fn push_resolved(&self, batch: &mut WriteBatch, op: &Op<'_>) -> Result<()> {
         if op.kind != Kind::Pointer {
             return batch.push(op);
         }
@@ -77,7 +77,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     let op = op.map_err(|m| Error::malformed("log record", record.start.offset, m))?;
                     if seq > since && seq <= published {
                         first.get_or_insert(seq);
-                        match self.push_whole(&mut batch, &op) {
+                        match self.push_resolved(&mut batch, &op) {
                             Err(Error::Corrupt { .. }) if self.was_collected(&op, seq) => gone = seq,
                             pushed => pushed?,
                         }

@@ -60,7 +60,6 @@ impl<'e, V: Vfs> Checker<'e, V> {
         progress: &mut dyn FnMut(u64),
     ) -> Result<CheckReport> {
         let mut report = CheckReport::default();
-
         if let Err(what) = level::check(&view.tables, &view.tables, &Installing::default()) {
             report.problems.push(Error::corrupt(self.directory.path("CURRENT"), 0, what));
         }

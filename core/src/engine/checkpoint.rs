@@ -70,8 +70,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 self.link_or_copy(fs, &from, &to, segment.size)?;
             } else {
                 // The size includes in-flight appends that no table references, so the file may be shorter.
-                let there = fs.size(&from).at("get size of", &from)?;
-                self.copy(fs, &from, &to, segment.size.min(there))?;
+                let existing = fs.size(&from).at("get size of", &from)?;
+                self.copy(fs, &from, &to, segment.size.min(existing))?;
             }
             if let Some((dir, _)) = to.rsplit_once('/') {
                 fs.sync_dir(dir).at("sync", dir)?;
@@ -89,7 +89,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .into_iter()
             // Without a WAL floor, the first open creates a new WAL. The copy has no Raft records, so it must not
             // belong to any group: it would have lost its vote.
-            .filter(|edit| !is_of_member(edit))
+            .filter(|edit| !is_source_only(edit))
             .collect();
         Manifest::create_with(fs.clone(), target, &edits)?;
         Ok(state.flushed_seq)
@@ -113,7 +113,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 }
 
 /// Whether the edit applies only to the source database: its WAL, Raft groups or regions.
-const fn is_of_member(edit: &Edit) -> bool {
+const fn is_source_only(edit: &Edit) -> bool {
     matches!(edit, Edit::WalFloor { .. } | Edit::RaftPointer(_) | Edit::RaftRemove { .. } | Edit::Region(_))
 }
 

@@ -57,7 +57,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             if victims.is_empty() {
                 return Ok(true);
             }
-            self.collect_now(self.fitting_the_disk(victims), is_cancelled, wait)?;
+            self.collect_now(self.limit_to_free_space(victims), is_cancelled, wait)?;
             Ok(false)
         })?;
         self.finish_work(self.remove_retired())?;
@@ -85,7 +85,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Keeps the cheapest victims, at least one, whose live values fit in half of the free space.
-    fn fitting_the_disk(&self, mut victims: Vec<SegmentUse>) -> Vec<SegmentUse> {
+    fn limit_to_free_space(&self, mut victims: Vec<SegmentUse>) -> Vec<SegmentUse> {
         let mut free = Some(self.directory.free_bytes() / 2);
         victims.sort_by_key(|segment| segment.live);
         let fits = |segment: &&SegmentUse| {

@@ -72,7 +72,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Err(Error::Busy("writes are not yet applied"));
         }
         let mut metas = Vec::new();
-        let result = self.take_foreign(paths, replace, seq, &mut metas);
+        let result = self.copy_external(paths, replace, seq, &mut metas);
         if let Err(error) = result {
             for meta in &metas {
                 let _ = self.fs().unlink(&self.directory.table_path(meta.id));
@@ -80,11 +80,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Err(error);
         }
         self.sync_typed()?;
-        self.install_foreign(metas, replace, seq, ticket)?;
+        self.install_external(metas, replace, seq, ticket)?;
         Ok(seq)
     }
 
-    fn take_foreign(
+    fn copy_external(
         &self,
         paths: &[&str],
         replace: Option<&ReplacedRange>,
@@ -92,13 +92,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         metas: &mut Vec<Arc<TableMeta>>,
     ) -> Result<()> {
         for path in paths {
-            let foreign = Table::<V>::read_meta(self.fs(), path)?;
-            if foreign.props.pointers > 0 || foreign.props.range_deletes > 0 {
+            let external = Table::<V>::read_meta(self.fs(), path)?;
+            if external.props.pointers > 0 || external.props.range_deletes > 0 {
                 return Err(Error::InvalidArgument(alloc::format!(
                     "{path} holds value pointers or range deletes: only plain tables can be ingested"
                 )));
             }
-            let (low, high) = (&foreign.props.smallest, &foreign.props.largest);
+            let (low, high) = (&external.props.smallest, &external.props.largest);
             let families = self.families();
             if !(low.cf.0..=high.cf.0).all(|cf| families.is_live(CfId(cf))) {
                 return Err(Error::InvalidArgument(alloc::format!(
@@ -120,7 +120,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 )));
             }
             let id = self.directory.take_table_id();
-            let mut meta = TableMeta { id, global_seq: Some(seq), ..foreign };
+            let mut meta = TableMeta { id, global_seq: Some(seq), ..external };
             meta.props.seq_min = seq;
             meta.props.seq_max = seq;
             let meta = Arc::new(meta);
@@ -133,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.fs().sync_dir(&dir).at("sync", &dir)
     }
 
-    fn install_foreign(
+    fn install_external(
         &self,
         mut metas: Vec<Arc<TableMeta>>,
         replace: Option<&ReplacedRange>,

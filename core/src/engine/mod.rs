@@ -40,7 +40,7 @@ mod check;
 mod checkpoint;
 mod close;
 mod compaction;
-mod early;
+mod early_flush;
 mod families;
 mod flush;
 mod full_compaction;

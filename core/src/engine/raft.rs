@@ -37,7 +37,7 @@ use alloc::vec::Vec;
 use nokv_formats::envelope::{SECTION_COPIES, SECTION_RAFT_STATE, Sections};
 use nokv_formats::manifest::{Edit, RaftPointer};
 
-use crate::engine::typed::KeptRecords;
+use crate::engine::typed::RetainedRecords;
 use crate::engine::{Engine, Install, RecordKind};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -54,9 +54,9 @@ pub const REWRITE_BYTES_MAX: usize = 64 << 20;
 const REWRITE_TRIES: usize = 4;
 
 /// A group's pointer position, and the position of its last removal.
-type Standing = (Option<Position>, Option<Position>);
+type GroupPositions = (Option<Position>, Option<Position>);
 
-fn standing_of(state: &ManifestState, group: u64) -> Standing {
+fn positions_of(state: &ManifestState, group: u64) -> GroupPositions {
     (state.raft.get(&group).and_then(RaftPointer::position), state.raft_removed.get(&group).copied())
 }
 
@@ -92,7 +92,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.wal.check_position(install.manifest.state(), &pointer)?;
         let edits = Vec::from([Edit::RaftPointer(pointer)]);
         if let Some(at) = pointer.position() {
-            self.carry_state(&install, &edits, pointer.group, at)?;
+            self.reappend_hard_state(&install, &edits, pointer.group, at)?;
         }
         self.record_group(&mut install, edits)
     }
@@ -112,7 +112,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Durably appends the group's latest hard state again if it precedes `at`, up to which `edits` release the
     /// WAL.
-    fn carry_state(&self, install: &Install<V>, edits: &[Edit], group: u64, at: Position) -> Result<()> {
+    fn reappend_hard_state(
+        &self,
+        install: &Install<V>,
+        edits: &[Edit],
+        group: u64,
+        at: Position,
+    ) -> Result<()> {
         let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         let Some(from) = batch_log.newest_state(group).filter(|from| *from < at) else { return Ok(()) };
         self.check_edits(install, edits)?;
@@ -176,8 +182,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut install = self.install.lock();
         let state = install.manifest.state();
         // Keep tracking groups with a pointer: a flush must sync their records before it installs a table.
-        let is_pointed = |group| state.raft.get(&group).and_then(RaftPointer::position).is_some();
-        batch_log.forget_groups_below(at.segment, |group| !is_pointed(group));
+        let has_pointer = |group| state.raft.get(&group).and_then(RaftPointer::position).is_some();
+        batch_log.forget_groups_below(at.segment, |group| !has_pointer(group));
         let floor = self.wal.log_floor(state, self.flush_floor(None));
         if floor > state.wal_floor {
             self.record(&mut install, &[Edit::WalFloor { segment: floor }], true)?;
@@ -195,12 +201,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// [`Engine::set_raft_pointer`].
     pub fn rewrite_forward(&self, group: u64) -> Result<u64> {
         self.health.check_writable()?;
-        let (standing, at, copied) = self.copy_to_end(group)?;
+        let (positions, at, copied) = self.copy_to_end(group)?;
         // ORDER: the copies are durable before the pointer that references them.
         self.sync_log()?;
         let mut install = self.install.lock();
         let state = install.manifest.state();
-        if standing_of(state, group) != standing {
+        if positions_of(state, group) != positions {
             return Err(Error::Busy("the Raft group's log pointer changed concurrently"));
         }
         if copied == 0 && !state.raft.contains_key(&group) {
@@ -209,22 +215,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let old = state.raft.get(&group).copied().unwrap_or(RaftPointer { group, ..RaftPointer::default() });
         let edits =
             Vec::from([Edit::RaftPointer(RaftPointer { segment: at.segment, offset: at.offset, ..old })]);
-        self.carry_state(&install, &edits, group, at)?;
+        self.reappend_hard_state(&install, &edits, group, at)?;
         self.record_group(&mut install, edits)?;
         Ok(copied)
     }
 
     /// Copies the live records. Returns the group's prior positions, the start of the copies and their count.
-    fn copy_to_end(&self, group: u64) -> Result<(Standing, Position, u64)> {
+    fn copy_to_end(&self, group: u64) -> Result<(GroupPositions, Position, u64)> {
         let Some(batch_log) = self.wal.log() else { return Err(Error::Closed) };
         for _ in 0..REWRITE_TRIES {
             let span = batch_log.group_span(group);
-            let (standing, kept, snapshot) = {
+            let (positions, kept, snapshot) = {
                 let install = self.install.lock();
                 let state = install.manifest.state();
-                let kept = KeptRecords::of(state, Some(group));
+                let kept = RetainedRecords::of(state, Some(group));
                 let snapshot = batch_log.snapshot(kept.from.segment)?;
-                (standing_of(state, group), kept, snapshot)
+                (positions_of(state, group), kept, snapshot)
             };
             let mut live = Live::default();
             let mut take = |_, kind: RecordKind, _, bytes: &[u8]| live.take(kind, bytes);
@@ -235,7 +241,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 continue;
             }
             if live.records.is_empty() {
-                return Ok((standing, batch_log.end(), 0));
+                return Ok((positions, batch_log.end(), 0));
             }
             let pieces: Vec<_> = live.records.iter().map(|(_, bytes)| [bytes.as_slice()]).collect();
             let mut sections = Vec::with_capacity(pieces.len() + 1);
@@ -243,7 +249,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let kinds = live.records.iter().map(|(kind, _)| kind.tag());
             sections.extend(kinds.zip(&pieces).map(|(kind, parts)| Section { kind, group, parts }));
             let appended = self.append_sections(&commit, &sections)?;
-            return Ok((standing, appended.start, live.records.len() as u64));
+            return Ok((positions, appended.start, live.records.len() as u64));
         }
         Err(Error::Busy("the Raft group has concurrent writes"))
     }

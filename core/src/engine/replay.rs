@@ -180,7 +180,7 @@ pub(super) fn unknown_log<V: Vfs>(fs: &V, wal_dir: &str, db_id: u64) -> Result<O
     let mut first: Option<u32> = None;
     for entry in &entries {
         let Some(number) = parse_segment_file_name(&entry.name, SEGMENT_EXT) else { continue };
-        if !is_set_aside(fs, wal_dir, &entries, &entry.name)? {
+        if !is_quarantined(fs, wal_dir, &entries, &entry.name)? {
             first = Some(first.map_or(number, |n| n.min(number)));
         }
     }
@@ -196,7 +196,7 @@ pub(super) fn unknown_log<V: Vfs>(fs: &V, wal_dir: &str, db_id: u64) -> Result<O
 }
 
 /// Whether an identical `.damaged` copy of the file exists.
-fn is_set_aside<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry], name: &str) -> Result<bool> {
+fn is_quarantined<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry], name: &str) -> Result<bool> {
     let (mut own, mut other) = (Vec::new(), Vec::new());
     read_segment(fs, &join(dir, name), &mut own)?;
     for entry in entries {

@@ -11,7 +11,7 @@ use crate::table::Table;
 use crate::vfs::Vfs;
 
 /// Maximum number of split candidates. Beyond it, blocks are grouped.
-const BLOCKS_LOOKED_AT: usize = 4096;
+const SPLIT_CANDIDATES_MAX: usize = 4096;
 
 /// Estimates the table and value-log bytes of `lower..upper`.
 pub(super) fn approximate_size<V: Vfs>(
@@ -40,7 +40,7 @@ pub(super) fn middle_key<V: Vfs>(
     for table in tables.tables() {
         blocks += table.blocks_in(from, upper)?.len();
     }
-    let stride = blocks / BLOCKS_LOOKED_AT + 1;
+    let stride = blocks / SPLIT_CANDIDATES_MAX + 1;
     let mut pieces: Vec<(Vec<u8>, u64)> = Vec::new();
     for table in tables.tables() {
         let values: u64 = table.meta().props.live.iter().map(|live| live.bytes).sum();

@@ -2,7 +2,7 @@
 //!
 //! Called by writers and background steps. A delete frees space only through flush, compaction and GC, which all
 //! write before they delete. If the file system reports its free space, some is reserved for them:
-//! 1. Large values and WAL preallocation are refused if less than [`Engine::spare`] would remain.
+//! 1. Large values and WAL preallocation are refused if less than [`Engine::reserve_bytes`] would remain.
 //! 2. If no segment can be preallocated, the last quarter of the active one is reserved for batches that delete.
 //! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment is
 //!    deleted. None is preallocated while a flush waits for space.
@@ -19,9 +19,9 @@ use crate::vfs::{IoError, IoErrorKind, Vfs};
 use crate::write::WriteBatch;
 
 /// Maximum reserve for the manifest and the first WAL segment of the next open.
-const SPARE_BYTES: u64 = 1 << 20;
-/// `1 / GIVEN_OUT` of the unreserved free space may be written before it is checked again.
-const GIVEN_OUT: u64 = 8;
+const RESERVE_MARGIN_BYTES: u64 = 1 << 20;
+/// `1 / BUDGET_DIVISOR` of the unreserved free space may be written before it is checked again.
+const BUDGET_DIVISOR: u64 = 8;
 
 /// Cached free space state.
 #[derive(Default)]
@@ -36,10 +36,10 @@ pub(crate) struct Space {
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The reserve for background work: enough to flush all memtables, plus a margin.
-    fn spare(&self) -> u64 {
+    fn reserve_bytes(&self) -> u64 {
         let memtables: u64 =
             self.view.load().memtables().map(|memtable| memtable.memory_bytes() as u64).sum();
-        memtables.saturating_add(SPARE_BYTES.min(self.options.wal_segment_bytes))
+        memtables.saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
     }
 
     /// Checks that `bytes` of new data may be written.
@@ -59,9 +59,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         // If free space is unknown, rely on the write itself failing.
         let free = self.directory.free_bytes();
-        let left = free.checked_sub(self.spare()).and_then(|free| free.checked_sub(bytes));
+        let left = free.checked_sub(self.reserve_bytes()).and_then(|free| free.checked_sub(bytes));
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
-        self.space.budget_bytes.store(left.unwrap_or(0) / GIVEN_OUT, Ordering::Relaxed);
+        self.space.budget_bytes.store(left.unwrap_or(0) / BUDGET_DIVISOR, Ordering::Relaxed);
         match left {
             Some(_) => Ok(()),
             None => Err(Error::io("write", self.dir().to_string(), IoError::new(IoErrorKind::NoSpace))),
@@ -84,7 +84,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Returns the disk-full error if the rest of the WAL is reserved for deletes. The caller holds `commit`.
     #[inline]
-    pub(super) fn log_is_for_deletes(&self) -> Option<Error> {
+    pub(super) fn wal_reserve_error(&self) -> Option<Error> {
         if !self.space.log_is_short.load(Ordering::Relaxed) {
             return None;
         }
@@ -93,7 +93,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Deletes the preallocated WAL segment after a background step ran out of space.
-    pub(super) fn give_back_space(&self) {
+    pub(super) fn release_preallocated(&self) {
         // The cached budget is stale.
         self.space.budget_bytes.store(0, Ordering::Relaxed);
         if let Some(log) = self.wal.log() {

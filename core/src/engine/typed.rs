@@ -65,7 +65,7 @@ impl RecordKind {
 }
 
 /// A memtable is sealed when the log has this many segments since its first batch.
-const LOG_SEGMENTS_OF_A_MEMTABLE: u32 = 4;
+const MEMTABLE_WAL_SEGMENTS_MAX: u32 = 4;
 
 /// A typed record to append.
 #[derive(Debug, Clone, Copy)]
@@ -143,7 +143,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Seals a slowly filling memtable so that it does not pin an unbounded number of WAL segments.
     fn bound_log(&self, commit: &mut Commit<I>, end: u32) -> Result<()> {
         let is_untouched = commit.next_seq == commit.active.first_seq();
-        if is_untouched || end.saturating_sub(commit.active.wal_segment()) < LOG_SEGMENTS_OF_A_MEMTABLE {
+        if is_untouched || end.saturating_sub(commit.active.wal_segment()) < MEMTABLE_WAL_SEGMENTS_MAX {
             return Ok(());
         }
         match self.rotate_locked(commit) {
@@ -256,7 +256,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // The lock prevents segment deletion until the snapshot has opened the files.
         let install = self.install.lock();
         let state = install.manifest.state();
-        let kept = KeptRecords::of(state, only);
+        let kept = RetainedRecords::of(state, only);
         if let Some(batch_log) = self.wal.log() {
             let snapshot = batch_log.snapshot(kept.from.segment)?;
             drop(install);
@@ -295,7 +295,7 @@ fn to_sections<'a>(sections: &[TypedSection<'a>], pieces: &'a [[&'a [u8]; 1]]) -
 }
 
 /// Selects the typed records that are retained according to the manifest.
-pub(super) struct KeptRecords {
+pub(super) struct RetainedRecords {
     /// Only this group counts.
     only: Option<u64>,
     /// No record before this position is retained.
@@ -306,7 +306,7 @@ pub(super) struct KeptRecords {
     removed: BTreeMap<u64, Position>,
 }
 
-impl KeptRecords {
+impl RetainedRecords {
     /// Of one group, or of all.
     pub(super) fn of(state: &ManifestState, only: Option<u64>) -> Self {
         let floor = Position::start_of(state.wal_floor);

@@ -40,7 +40,7 @@ struct End {
 }
 
 impl End {
-    fn is_behind(&self, key: KeyRef<'_>) -> bool {
+    fn is_after(&self, key: KeyRef<'_>) -> bool {
         key.cf == self.cf && self.upper.as_ref().is_none_or(|upper| key.user_key < upper.as_slice())
     }
 }
@@ -56,7 +56,7 @@ struct Hidden {
 
 impl Hidden {
     /// Consumes the next entry and returns whether it is visible at `now_ms`.
-    fn sees(&mut self, entry: &EntryRef<'_>, now_ms: u64) -> bool {
+    fn is_next_visible(&mut self, entry: &EntryRef<'_>, now_ms: u64) -> bool {
         let is_newest = self.version.replace(entry.version) != Some(entry.version);
         let expired = entry.kind.has_value() && entry.is_expired(now_ms);
         let is_hidden = entry.seq < self.below;
@@ -102,7 +102,7 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
     pub fn entry(&self) -> Option<(KeyRef<'_>, EntryRef<'_>)> {
         let (entry, _) = self.entries.entry()?;
         let key = self.entries.key();
-        self.end.is_behind(key).then_some((key, entry))
+        self.end.is_after(key).then_some((key, entry))
     }
 
     /// Advances to the next version.
@@ -131,8 +131,8 @@ impl<V: Vfs, I: MemIndex> Versions<V, I> {
     /// Skips entries invisible to the snapshot.
     fn settle(&mut self) -> Result<()> {
         while let Some((entry, _)) = self.entries.entry()
-            && self.end.is_behind(self.entries.key())
-            && !(entry.seq <= self.seq && self.hidden.sees(&entry, self.now_ms))
+            && self.end.is_after(self.entries.key())
+            && !(entry.seq <= self.seq && self.hidden.is_next_visible(&entry, self.now_ms))
         {
             self.step()?;
         }

@@ -285,11 +285,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let pointers = self.catalog.raft_pointers_by_group();
         let segment_of =
             |group: &u64| pointers.get(group).and_then(RaftPointer::position).map(|at| at.segment);
-        let unpointed = tally.groups().iter().filter(|(group, _)| segment_of(group).is_none());
+        let without_pointer = tally.groups().iter().filter(|(group, _)| segment_of(group).is_none());
         let segments: Vec<u32> = pointers
             .keys()
             .filter_map(segment_of)
-            .chain(unpointed.map(|(_, span)| span.first.segment))
+            .chain(without_pointer.map(|(_, span)| span.first.segment))
             .collect();
         raft_status(segments, active, self.options.watchdog.lag_warn_segments)
     }

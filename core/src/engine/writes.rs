@@ -107,7 +107,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         self.check_separated_size(batch, threshold)?;
         self.check_free_space(batch.bytes() as u64)?;
-        let guard = self.enter_flight();
+        let guard = self.register_in_flight();
         let mut ops = Vec::with_capacity(batch.bytes().min(64 << 10));
         let mut appended_bytes = 0;
         for op in batch.iter() {
@@ -133,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Registers an in-flight value-log writer until the guard is dropped.
-    pub(crate) fn enter_flight(&self) -> Separated<'_, V, I> {
+    pub(crate) fn register_in_flight(&self) -> Separated<'_, V, I> {
         let id = self.in_flight.enter();
         Separated { engine: self, id }
     }
@@ -193,7 +193,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.rotate_locked(commit)?;
             self.signals.work_ready();
         }
-        let refusal = self.log_is_for_deletes();
+        let refusal = self.wal_reserve_error();
         let first = commit.next_seq;
         let mut next = first;
         let mut number = commit.next_ticket;
@@ -373,13 +373,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         budget: Option<&ReadBudget>,
     ) -> Result<bool> {
         Ok(view.touched_since_from(key, key_hash(key), since, ReadTier::of(budget))?.is_some()
-            || self.may_have_vanished(view, key, since, budget)?)
+            || self.may_be_compacted_away(view, key, since, budget)?)
     }
 
     /// Whether compaction may have removed every trace of a write to `key` after `since`. A tombstone is dropped
     /// along with what it covers, unless a snapshot is older. A surviving unversioned value proves that there was
     /// no such tombstone.
-    fn may_have_vanished(
+    fn may_be_compacted_away(
         &self,
         view: &View<V, I>,
         key: KeyRef<'_>,

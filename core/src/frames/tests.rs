@@ -64,14 +64,14 @@ fn pieces_say_what_the_whole_says() {
             locations.swap(i, course.below(i as u64 + 1) as usize);
         }
         for at in (0..bytes.len()).step_by(8).chain(locations.into_iter().take(200)) {
-            let look = frames.look(at as u64).expect("no read fails");
+            let look = frames.parse_at(at as u64).expect("no read fails");
             match (frame_at(&bytes, at), look) {
-                (Found::End, Look::End) => {}
-                (Found::Damage(m), Look::Damage(what)) => {
+                (Found::End, ParsedFrame::End) => {}
+                (Found::Damage(m), ParsedFrame::Damage(what)) => {
                     assert_eq!(m.what, what, "seed {seed}, at {at}");
                     damages += 1;
                 }
-                (Found::Record(frame), Look::Record(location)) => {
+                (Found::Record(frame), ParsedFrame::Record(location)) => {
                     assert_eq!((frame.offset, frame.end), (location.at, location.end));
                     assert_eq!(frames.payload(&location).expect("no read fails"), Some(frame.payload));
                     records += 1;
@@ -135,10 +135,10 @@ fn a_long_record_that_is_damaged_takes_no_memory() {
     let mut bytes = Vec::new();
     encode_frame(&[5; 100 << 10], &mut bytes);
     let mut frames = open(&bytes);
-    assert!(matches!(frames.look(0), Ok(Look::Record(_))));
+    assert!(matches!(frames.parse_at(0), Ok(ParsedFrame::Record(_))));
     bytes[5000] ^= 1;
     let mut frames = open(&bytes);
-    assert_eq!(frames.look(0).expect("no read fails"), Look::Damage("the checksum of a record"));
+    assert_eq!(frames.parse_at(0).expect("no read fails"), ParsedFrame::Damage("the checksum of a record"));
     assert_eq!(frames.long.capacity(), 0);
     assert!(frames.window.capacity() <= WINDOW_BYTES);
 }
@@ -153,7 +153,7 @@ fn bytes_that_changed_since_they_were_checked_are_not_handed_out() {
         let file = fs.create("file").expect("a new name");
         file.write_at(&bytes, 0).expect("written");
         let mut frames = Frames::open(&fs, "file").expect("it is there");
-        let Ok(Look::Record(location)) = frames.look(0) else { panic!("a whole record") };
+        let Ok(ParsedFrame::Record(location)) = frames.parse_at(0) else { panic!("a whole record") };
         bytes[20] ^= 1;
         file.write_at(&bytes, 0).expect("written");
         frames.refresh();

@@ -16,7 +16,7 @@ use alloc::boxed::Box;
 
 use nokv_formats::KeyRef;
 
-use super::node::{At, BUSY, Block, GROUP, Group, Head, Print, encoded};
+use super::node::{At, BUSY, Block, Fingerprint, GROUP, Group, Head, encoded};
 use super::once::OnceBox;
 use super::window;
 use crate::splitmix;
@@ -25,7 +25,7 @@ use crate::sync::{AtomicU64, Mutex, Ordering};
 /// A bucket's admission state. It has its own cache line, which touches of tracked keys do not write.
 #[repr(align(64))]
 #[derive(Default)]
-pub(super) struct Door {
+pub(super) struct Admission {
     /// Held while replacing a node, and while setting or clearing a key's removed mark.
     pub(super) claim: Mutex<()>,
     /// The cached rank of the coldest node, as a window word.
@@ -40,7 +40,7 @@ pub(super) struct Door {
 #[derive(Clone, Copy)]
 pub(super) struct Bucket<'r> {
     pub(super) head: &'r OnceBox<Head>,
-    pub(super) door: &'r Door,
+    pub(super) admission: &'r Admission,
     /// Maximum number of slots.
     pub(super) ways: usize,
     pub(super) window_slots: u32,
@@ -71,27 +71,27 @@ pub(super) enum Entered<'r> {
 impl<'r> Bucket<'r> {
     /// Searches only the first group, which holds the earliest keys and so most hot ones.
     #[inline]
-    pub(super) fn find_first(self, print: Print) -> Option<At<'r>> {
-        self.head.get()?.group.find(print)
+    pub(super) fn find_first(self, fingerprint: Fingerprint) -> Option<At<'r>> {
+        self.head.get()?.group.find(fingerprint)
     }
 
-    /// The node of `print`.
+    /// The node of `fingerprint`.
     #[inline]
-    pub(super) fn find(self, print: Print) -> Option<At<'r>> {
-        self.find_first(print).or_else(|| self.find_any(print))
+    pub(super) fn find(self, fingerprint: Fingerprint) -> Option<At<'r>> {
+        self.find_first(fingerprint).or_else(|| self.find_any(fingerprint))
     }
 
     #[inline(never)]
-    fn find_any(self, print: Print) -> Option<At<'r>> {
-        match self.locate(print) {
+    fn find_any(self, fingerprint: Fingerprint) -> Option<At<'r>> {
+        match self.locate(fingerprint) {
             Probe::Here(at) => Some(at),
             _ => None,
         }
     }
 
-    fn locate(self, print: Print) -> Probe<'r> {
+    fn locate(self, fingerprint: Fingerprint) -> Probe<'r> {
         let Some(head) = self.head.get() else { return Probe::NoHead };
-        if let Some(probe) = scan(&head.group, self.ways, print) {
+        if let Some(probe) = scan(&head.group, self.ways, fingerprint) {
             return probe;
         }
         let (mut link, mut groups) = (&head.next, 1);
@@ -101,7 +101,7 @@ impl<'r> Bucket<'r> {
             }
             let Some(block) = link.get() else { return Probe::End(link, groups) };
             for group in &block.groups {
-                if let Some(probe) = scan(group, self.ways - groups * GROUP, print) {
+                if let Some(probe) = scan(group, self.ways - groups * GROUP, fingerprint) {
                     return probe;
                 }
                 groups += 1;
@@ -110,18 +110,19 @@ impl<'r> Bucket<'r> {
         }
     }
 
-    /// Finds or inserts `print`. The slow path after [`Bucket::find_first`].
+    /// Finds or inserts `fingerprint`. The slow path after [`Bucket::find_first`].
     #[inline(never)]
-    pub(super) fn enter(self, print: Print, key: KeyRef<'_>, tick: u32) -> Entered<'r> {
-        let mut probe = self.locate(print);
+    pub(super) fn enter(self, fingerprint: Fingerprint, key: KeyRef<'_>, tick: u32) -> Entered<'r> {
+        let mut probe = self.locate(fingerprint);
         loop {
             match probe {
                 Probe::Here(at) => return Entered::Was(at),
                 Probe::Free(at) => {
-                    let swap = at.tag().compare_exchange(0, print.tag, Ordering::AcqRel, Ordering::Acquire);
+                    let swap =
+                        at.tag().compare_exchange(0, fingerprint.tag, Ordering::AcqRel, Ordering::Acquire);
                     if swap.is_ok() {
                         at.keep_key(key);
-                        at.node().check.store(print.check, Ordering::Release);
+                        at.node().check.store(fingerprint.check, Ordering::Release);
                         return Entered::New(at);
                     }
                 }
@@ -134,31 +135,31 @@ impl<'r> Bucket<'r> {
                     let left = self.ways.div_ceil(GROUP) - groups;
                     link.get_or_fill(Block::new(groups.min(left), self.window_slots));
                 }
-                Probe::Full => return self.compete(print, key, tick),
+                Probe::Full => return self.try_admit(fingerprint, key, tick),
             }
-            probe = self.locate(print);
+            probe = self.locate(fingerprint);
         }
     }
 
-    fn compete(self, print: Print, key: KeyRef<'_>, tick: u32) -> Entered<'r> {
-        let draws = self.door.drops.fetch_add(1, Ordering::Relaxed);
-        if print.tag & self.sample_mask != 0 {
+    fn try_admit(self, fingerprint: Fingerprint, key: KeyRef<'_>, tick: u32) -> Entered<'r> {
+        let draws = self.admission.drops.fetch_add(1, Ordering::Relaxed);
+        if fingerprint.tag & self.sample_mask != 0 {
             return Entered::Dropped;
         }
-        let draw = splitmix::mix((draws ^ print.tag).wrapping_mul(splitmix::GAMMA));
+        let draw = splitmix::mix((draws ^ fingerprint.tag).wrapping_mul(splitmix::GAMMA));
         let is_drawn = |rank: u64| u128::from(draw) * (u128::from(rank) + 1) < 1 << 64;
-        let known = window::counted(self.door.coldest.load(Ordering::Relaxed), tick, 1);
+        let known = window::counted(self.admission.coldest.load(Ordering::Relaxed), tick, 1);
         if !is_drawn(u64::from(known)) {
             return Entered::Dropped;
         }
-        let Some(claim) = self.door.claim.try_lock() else { return Entered::Dropped };
-        if let Some(at) = self.find(print) {
-            self.door.drops.fetch_sub(1, Ordering::Relaxed);
+        let Some(claim) = self.admission.claim.try_lock() else { return Entered::Dropped };
+        if let Some(at) = self.find(fingerprint) {
+            self.admission.drops.fetch_sub(1, Ordering::Relaxed);
             return Entered::Was(at);
         }
         let Some((rank, at)) = self.coldest(tick) else { return Entered::Dropped };
         let word = window::word(tick, u32::try_from(rank).unwrap_or(window::COUNT_MAX));
-        self.door.coldest.store(word, Ordering::Relaxed);
+        self.admission.coldest.store(word, Ordering::Relaxed);
         if !is_drawn(rank) {
             return Entered::Dropped;
         }
@@ -166,13 +167,13 @@ impl<'r> Bucket<'r> {
         let Some(mut held) = at.node().key.try_lock() else { return Entered::Dropped };
         let was_removed = at.is_removed();
         at.tag().store(BUSY, Ordering::Release);
-        self.door.retired.fetch_add(at.reset(word), Ordering::Relaxed);
+        self.admission.retired.fetch_add(at.reset(word), Ordering::Relaxed);
         *held = encoded(key);
-        at.node().check.store(print.check, Ordering::Release);
-        at.tag().store(print.tag, Ordering::Release);
+        at.node().check.store(fingerprint.check, Ordering::Release);
+        at.tag().store(fingerprint.tag, Ordering::Release);
         drop(held);
         drop(claim);
-        self.door.drops.fetch_sub(1, Ordering::Relaxed);
+        self.admission.drops.fetch_sub(1, Ordering::Relaxed);
         if was_removed { Entered::New(at) } else { Entered::Instead(at) }
     }
 
@@ -207,26 +208,26 @@ impl<'r> Bucket<'r> {
     }
 
     /// Invalidates the cached coldest rank.
-    pub(super) fn forget_coldest(self) {
-        self.door.coldest.store(0, Ordering::Relaxed);
+    pub(super) fn reset_coldest(self) {
+        self.admission.coldest.store(0, Ordering::Relaxed);
     }
 
     /// Shifts every count.
     pub(super) fn decay(self, shift: u32) {
         // Block replacements, so that each decay applies to one key's count.
-        let _claim = self.door.claim.lock();
+        let _claim = self.admission.claim.lock();
         self.each(|at| at.decay(shift));
-        self.forget_coldest();
+        self.reset_coldest();
     }
 
     /// Frees every slot and returns the number of keys removed. Concurrent touches may be lost.
     pub(super) fn clear(self) -> u64 {
-        let _claim = self.door.claim.lock();
-        self.forget_coldest();
+        let _claim = self.admission.claim.lock();
+        self.reset_coldest();
         let mut gone = 0;
         self.each(|at| {
             gone += u64::from(!at.is_removed());
-            self.door.retired.fetch_add(at.reset(0), Ordering::Relaxed);
+            self.admission.retired.fetch_add(at.reset(0), Ordering::Relaxed);
             *at.node().key.lock() = Default::default();
             at.node().check.store(0, Ordering::Release);
             at.tag().store(0, Ordering::Release);
@@ -245,10 +246,10 @@ impl<'r> Bucket<'r> {
 
 /// Searches the first `ways` slots of `group`. `None` if other keys occupy them all.
 #[inline]
-fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Probe<'r>> {
+fn scan<'r>(group: &'r Group, ways: usize, fingerprint: Fingerprint) -> Option<Probe<'r>> {
     for (way, tag) in group.tags.iter().enumerate() {
         let tag = tag.load(Ordering::Acquire);
-        if tag != print.tag && tag != 0 {
+        if tag != fingerprint.tag && tag != 0 {
             continue;
         }
         if way >= ways {
@@ -260,7 +261,7 @@ fn scan<'r>(group: &'r Group, ways: usize, print: Print) -> Option<Probe<'r>> {
         }
         let check = at.node().check.load(Ordering::Acquire);
         // 0 means that an insert is in progress. Assume a match instead of waiting to rule out a tag collision.
-        if check == print.check || check == 0 {
+        if check == fingerprint.check || check == 0 {
             return Some(Probe::Here(at));
         }
     }

@@ -36,14 +36,14 @@ pub const REPORTED_KEY_BYTES_MAX: usize = 1024;
 
 /// A key's 128-bit fingerprint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Print {
+pub(super) struct Fingerprint {
     /// The tag: neither 0 nor [`BUSY`]. Its low bits decide sampling, those from bit 32 on choose the bucket.
     pub(super) tag: u64,
     /// The other half, not 0.
     pub(super) check: u64,
 }
 
-impl Print {
+impl Fingerprint {
     #[inline(always)]
     pub(super) fn of(key: KeyRef<'_>, seed: u64) -> Self {
         let (tag, check) = key_print(key, seed);
@@ -124,13 +124,13 @@ impl Group {
         At { group: self, way }
     }
 
-    /// The slot of `print`, if it is in this group and fully inserted.
+    /// The slot of `fingerprint`, if it is in this group and fully inserted.
     #[inline]
-    pub(super) fn find(&self, print: Print) -> Option<At<'_>> {
+    pub(super) fn find(&self, fingerprint: Fingerprint) -> Option<At<'_>> {
         for (way, tag) in self.tags.iter().enumerate() {
-            if tag.load(Ordering::Acquire) == print.tag {
+            if tag.load(Ordering::Acquire) == fingerprint.tag {
                 let at = self.at(way);
-                return (at.node().check.load(Ordering::Acquire) == print.check).then_some(at);
+                return (at.node().check.load(Ordering::Acquire) == fingerprint.check).then_some(at);
             }
         }
         None
@@ -167,17 +167,17 @@ impl<'r> At<'r> {
         Window { words: words.unwrap_or_default(), slots: self.group.window_slots }
     }
 
-    /// Is the key still the one of `print`?
-    pub(super) fn is(self, print: Print) -> bool {
-        self.tag().load(Ordering::Acquire) == print.tag
-            && self.node().check.load(Ordering::Acquire) == print.check
+    /// Is the key still the one of `fingerprint`?
+    pub(super) fn is(self, fingerprint: Fingerprint) -> bool {
+        self.tag().load(Ordering::Acquire) == fingerprint.tag
+            && self.node().check.load(Ordering::Acquire) == fingerprint.check
     }
 
     /// The key's fingerprint; `None` if the slot is free or being reassigned.
-    pub(super) fn print(self) -> Option<Print> {
+    pub(super) fn fingerprint(self) -> Option<Fingerprint> {
         let tag = self.tag().load(Ordering::Acquire);
         let check = self.node().check.load(Ordering::Acquire);
-        (tag != 0 && tag != BUSY && check != 0).then_some(Print { tag, check })
+        (tag != 0 && tag != BUSY && check != 0).then_some(Fingerprint { tag, check })
     }
 
     pub(super) fn is_removed(self) -> bool {
@@ -208,17 +208,17 @@ impl<'r> At<'r> {
         *self.node().key.lock() = encoded(key);
     }
 
-    /// Calls `visit` with the key of `print`, unless the slot was reassigned or the key was too long to store.
+    /// Calls `visit` with the key of `fingerprint`, unless the slot was reassigned or the key was too long to store.
     pub(super) fn with_key<T>(
         &self,
-        print: Print,
+        fingerprint: Fingerprint,
         seed: u64,
         visit: impl FnOnce(KeyRef<'_>) -> T,
     ) -> Option<T> {
         let held = self.node().key.lock();
         let (cf, user_key) = held.split_first_chunk::<4>()?;
         let key = KeyRef::new(CfId(u32::from_le_bytes(*cf)), user_key);
-        (Print::of(key, seed) == print).then(|| visit(key))
+        (Fingerprint::of(key, seed) == fingerprint).then(|| visit(key))
     }
 
     /// Shifts the counts.

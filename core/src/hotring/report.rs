@@ -5,11 +5,11 @@ use alloc::vec::Vec;
 
 use nokv_formats::KeyBuf;
 
-use super::node::{At, HotKey, Print};
+use super::node::{At, Fingerprint, HotKey};
 use super::ring::HotRing;
 
 struct Found<'r> {
-    print: Print,
+    fingerprint: Fingerprint,
     count: u64,
     at: At<'r>,
     seed: u64,
@@ -17,7 +17,7 @@ struct Found<'r> {
 
 impl Found<'_> {
     fn key(&self) -> Option<KeyBuf> {
-        self.at.with_key(self.print, self.seed, |key| key.to_buf())
+        self.at.with_key(self.fingerprint, self.seed, |key| key.to_buf())
     }
 }
 
@@ -28,19 +28,19 @@ fn collect<'r>(rings: &[&'r HotRing], now_ns: u64) -> Vec<Found<'r>> {
         let tick = ring.tick(now_ns);
         for bucket in ring.buckets() {
             bucket.each(|at| {
-                let Some(print) = at.print() else { return };
+                let Some(fingerprint) = at.fingerprint() else { return };
                 let count = at.count(tick);
                 // If the slot was reassigned meanwhile, the count belongs to another key.
-                if count > 0 && at.is(print) {
-                    found.push(Found { print, count, at, seed: ring.seed() });
+                if count > 0 && at.is(fingerprint) {
+                    found.push(Found { fingerprint, count, at, seed: ring.seed() });
                 }
             });
         }
     }
     if rings.len() > 1 {
-        found.sort_unstable_by_key(|f| f.print);
+        found.sort_unstable_by_key(|f| f.fingerprint);
         found.dedup_by(|next, kept| {
-            let is_same = next.print == kept.print;
+            let is_same = next.fingerprint == kept.fingerprint;
             if is_same {
                 kept.count = kept.count.saturating_add(next.count);
             }
@@ -71,7 +71,7 @@ pub(super) fn top(rings: &[&HotRing], n: usize, now_ns: u64) -> Vec<HotKey> {
     let vacancies = n - top.len();
     let mut ties: BinaryHeap<KeyBuf> = BinaryHeap::new();
     for f in found.iter().filter(|f| f.count == bar) {
-        let key = f.at.with_key(f.print, f.seed, |key| {
+        let key = f.at.with_key(f.fingerprint, f.seed, |key| {
             let wanted = ties.len() < vacancies || ties.peek().is_some_and(|largest| key < largest.as_ref());
             wanted.then(|| key.to_buf())
         });

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use nokv_formats::KeyRef;
 
-use super::bucket::{Bucket, Door, Entered};
-use super::node::{At, Head, HotKey, Print, REMOVED};
+use super::bucket::{Admission, Bucket, Entered};
+use super::node::{At, Fingerprint, Head, HotKey, REMOVED};
 use super::once::OnceBox;
 use super::{BITS_MAX, DEFAULT_BITS, RingOptions, RingStats, report};
 use crate::sync::{AtomicU64, Ordering};
@@ -30,7 +30,7 @@ struct Counters {
 pub struct HotRing {
     options: RingOptions,
     heads: Box<[OnceBox<Head>]>,
-    doors: Box<[Door]>,
+    admissions: Box<[Admission]>,
     /// Nodes that a bucket may have.
     ways: usize,
     sample_mask: u64,
@@ -61,7 +61,7 @@ impl HotRing {
         }
         Self {
             heads: (0..buckets).map(|_| OnceBox::new()).collect(),
-            doors: (0..buckets).map(|_| Door::default()).collect(),
+            admissions: (0..buckets).map(|_| Admission::default()).collect(),
             ways,
             sample_mask: 1u64.checked_shl(u32::from(options.node_sample_bits)).unwrap_or(0).wrapping_sub(1),
             tick: AtomicU64::new(0),
@@ -81,13 +81,13 @@ impl HotRing {
     /// Counts a touch and returns the key's new count; 0 if the key is not tracked.
     #[inline(always)] // A call would store the key and registers, and the addition waits for all stores.
     pub fn touch(&self, key: KeyRef<'_>, now_ns: u64) -> u64 {
-        self.touch_print(self.print(key), key, now_ns)
+        self.touch_fingerprint(self.fingerprint(key), key, now_ns)
     }
 
     #[inline(always)]
-    pub(super) fn touch_print(&self, print: Print, key: KeyRef<'_>, now_ns: u64) -> u64 {
+    pub(super) fn touch_fingerprint(&self, fingerprint: Fingerprint, key: KeyRef<'_>, now_ns: u64) -> u64 {
         let tick = self.tick(now_ns);
-        match self.enter(print, key, tick) {
+        match self.enter(fingerprint, key, tick) {
             Some(at) => self.hit(at, key, tick),
             None => 0,
         }
@@ -97,7 +97,7 @@ impl HotRing {
     #[inline]
     pub fn record(&self, key: KeyRef<'_>, now_ns: u64) {
         let tick = self.tick(now_ns);
-        if let Some(at) = self.enter(self.print(key), key, tick) {
+        if let Some(at) = self.enter(self.fingerprint(key), key, tick) {
             self.add(at, key, tick);
         }
     }
@@ -106,16 +106,22 @@ impl HotRing {
     /// was rejected. Concurrent touches cannot exceed the limit. Untracked keys are not limited.
     #[inline]
     pub fn touch_and_clamp(&self, key: KeyRef<'_>, limit: u64, now_ns: u64) -> (u64, bool) {
-        self.clamp_print(self.print(key), key, limit, now_ns)
+        self.clamp_fingerprint(self.fingerprint(key), key, limit, now_ns)
     }
 
     #[inline]
-    pub(super) fn clamp_print(&self, print: Print, key: KeyRef<'_>, limit: u64, now_ns: u64) -> (u64, bool) {
+    pub(super) fn clamp_fingerprint(
+        &self,
+        fingerprint: Fingerprint,
+        key: KeyRef<'_>,
+        limit: u64,
+        now_ns: u64,
+    ) -> (u64, bool) {
         if limit == 0 {
-            return (self.touch_print(print, key, now_ns), false);
+            return (self.touch_fingerprint(fingerprint, key, now_ns), false);
         }
         let tick = self.tick(now_ns);
-        let Some(at) = self.enter(print, key, tick) else { return (0, false) };
+        let Some(at) = self.enter(fingerprint, key, tick) else { return (0, false) };
         if at.is_removed() {
             return (self.hit(at, key, tick), false);
         }
@@ -128,7 +134,7 @@ impl HotRing {
             }
         } else {
             let (count, limited, passed) = at.window().add_below(tick, limit);
-            keep_passed(at, passed);
+            add_expired(at, passed);
             (count, limited)
         };
         if limited {
@@ -144,25 +150,25 @@ impl HotRing {
 
     /// Undoes a touch counted at `now_ns`, e.g. after a failed operation.
     pub fn untouch(&self, key: KeyRef<'_>, now_ns: u64) {
-        let print = self.print(key);
-        let Some(at) = self.bucket(print).find(print) else { return };
+        let fingerprint = self.fingerprint(key);
+        let Some(at) = self.bucket(fingerprint).find(fingerprint) else { return };
         if at.window().is_none() {
             let base = at.node().base.load(Ordering::Relaxed);
             let less = |touches: u64| (touches > base).then(|| touches - 1);
             let _ = at.node().touches.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
         } else {
-            at.window().take_back(self.tick(now_ns));
+            at.window().undo_touch(self.tick(now_ns));
         }
     }
 
     /// The key's count.
     pub fn frequency(&self, key: KeyRef<'_>, now_ns: u64) -> u64 {
-        self.frequency_print(self.print(key), now_ns)
+        self.frequency_of_fingerprint(self.fingerprint(key), now_ns)
     }
 
     #[inline]
-    pub(super) fn frequency_print(&self, print: Print, now_ns: u64) -> u64 {
-        self.bucket(print).find(print).map_or(0, |at| at.count(self.tick(now_ns)))
+    pub(super) fn frequency_of_fingerprint(&self, fingerprint: Fingerprint, now_ns: u64) -> u64 {
+        self.bucket(fingerprint).find(fingerprint).map_or(0, |at| at.count(self.tick(now_ns)))
     }
 
     /// The hottest keys, by descending count, then by key.
@@ -178,11 +184,11 @@ impl HotRing {
     /// Removes a key; false if it was not tracked. Its slot stays reserved until another key replaces it at the
     /// cap.
     pub fn remove(&self, key: KeyRef<'_>) -> bool {
-        let print = self.print(key);
-        let bucket = self.bucket(print);
+        let fingerprint = self.fingerprint(key);
+        let bucket = self.bucket(fingerprint);
         // Block replacements, so that the mark cannot land on another key.
-        let _claim = bucket.door.claim.lock();
-        let Some(at) = bucket.find(print) else { return false };
+        let _claim = bucket.admission.claim.lock();
+        let Some(at) = bucket.find(fingerprint) else { return false };
         *at.node().key.lock() = Box::default();
         at.node().touches.fetch_add(at.window().clear(), Ordering::Relaxed);
         at.node().head_start.store(0, Ordering::Relaxed);
@@ -190,7 +196,7 @@ impl HotRing {
         if was_there {
             self.counters.nodes.fetch_sub(1, Ordering::Relaxed);
             self.counters.removes.fetch_add(1, Ordering::Relaxed);
-            bucket.forget_coldest();
+            bucket.reset_coldest();
         }
         was_there
     }
@@ -230,8 +236,8 @@ impl HotRing {
         let (mut touches, mut drops) = (0u64, 0u64);
         for bucket in self.buckets() {
             bucket.each(|at| touches += at.touches());
-            touches += bucket.door.retired.load(Ordering::Relaxed);
-            drops += bucket.door.drops.load(Ordering::Relaxed);
+            touches += bucket.admission.retired.load(Ordering::Relaxed);
+            drops += bucket.admission.drops.load(Ordering::Relaxed);
         }
         // A removal may be counted before its insert, making the counter briefly negative.
         let nodes = (self.counters.nodes.load(Ordering::Relaxed) as i64).max(0) as u64;
@@ -258,7 +264,8 @@ impl HotRing {
 
     /// Memory that it holds now, in bytes. Looks at every node.
     pub fn memory_bytes(&self) -> usize {
-        let fixed = self.heads.len() * size_of::<OnceBox<Head>>() + self.doors.len() * size_of::<Door>();
+        let fixed =
+            self.heads.len() * size_of::<OnceBox<Head>>() + self.admissions.len() * size_of::<Admission>();
         size_of::<Self>() + fixed + self.buckets().map(Bucket::memory_bytes).sum::<usize>()
     }
 
@@ -267,26 +274,26 @@ impl HotRing {
     }
 
     pub(super) fn buckets(&self) -> impl Iterator<Item = Bucket<'_>> {
-        self.heads.iter().zip(&self.doors).map(|(head, door)| self.bucket_of(head, door))
+        self.heads.iter().zip(&self.admissions).map(|(head, admission)| self.bucket_of(head, admission))
     }
 
     #[inline]
-    pub(super) fn print(&self, key: KeyRef<'_>) -> Print {
-        Print::of(key, self.options.seed)
+    pub(super) fn fingerprint(&self, key: KeyRef<'_>) -> Fingerprint {
+        Fingerprint::of(key, self.options.seed)
     }
 
     #[inline]
-    fn bucket(&self, print: Print) -> Bucket<'_> {
+    fn bucket(&self, fingerprint: Fingerprint) -> Bucket<'_> {
         // The number of buckets is a power of two and at least one.
-        let i = (print.tag >> 32) as usize & (self.heads.len() - 1);
-        self.bucket_of(&self.heads[i], &self.doors[i])
+        let i = (fingerprint.tag >> 32) as usize & (self.heads.len() - 1);
+        self.bucket_of(&self.heads[i], &self.admissions[i])
     }
 
     #[inline]
-    const fn bucket_of<'r>(&'r self, head: &'r OnceBox<Head>, door: &'r Door) -> Bucket<'r> {
+    const fn bucket_of<'r>(&'r self, head: &'r OnceBox<Head>, admission: &'r Admission) -> Bucket<'r> {
         Bucket {
             head,
-            door,
+            admission,
             ways: self.ways,
             window_slots: self.options.window_slots,
             sample_mask: self.sample_mask,
@@ -311,20 +318,20 @@ impl HotRing {
     }
 
     #[inline]
-    fn enter(&self, print: Print, key: KeyRef<'_>, tick: u32) -> Option<At<'_>> {
-        let bucket = self.bucket(print);
-        bucket.find_first(print).or_else(|| self.enter_bucket(bucket, print, key, tick))
+    fn enter(&self, fingerprint: Fingerprint, key: KeyRef<'_>, tick: u32) -> Option<At<'_>> {
+        let bucket = self.bucket(fingerprint);
+        bucket.find_first(fingerprint).or_else(|| self.enter_bucket(bucket, fingerprint, key, tick))
     }
 
     #[inline(never)]
     fn enter_bucket<'r>(
         &'r self,
         bucket: Bucket<'r>,
-        print: Print,
+        fingerprint: Fingerprint,
         key: KeyRef<'_>,
         tick: u32,
     ) -> Option<At<'r>> {
-        let (at, is_instead) = match bucket.enter(print, key, tick) {
+        let (at, is_instead) = match bucket.enter(fingerprint, key, tick) {
             Entered::Was(at) => return Some(at),
             Entered::New(at) => (at, false),
             Entered::Instead(at) => (at, true),
@@ -348,7 +355,7 @@ impl HotRing {
         if at.window().is_none() {
             at.node().touches.fetch_add(1, Ordering::Relaxed);
         } else {
-            keep_passed(at, at.window().add(tick));
+            add_expired(at, at.window().add(tick));
         }
     }
 
@@ -365,10 +372,10 @@ impl HotRing {
     /// Tracks a removed key again, unless the bucket is locked.
     #[cold]
     fn revive(&self, at: At<'_>, key: KeyRef<'_>) {
-        let print = self.print(key);
+        let fingerprint = self.fingerprint(key);
         // A replacement checks the removed mark under this lock to keep the node count right.
-        let Some(_claim) = self.bucket(print).door.claim.try_lock() else { return };
-        if !at.is(print) {
+        let Some(_claim) = self.bucket(fingerprint).admission.claim.try_lock() else { return };
+        if !at.is(fingerprint) {
             return;
         }
         let base = if at.window().is_none() { at.node().touches.load(Ordering::Relaxed) } else { 0 };
@@ -382,7 +389,7 @@ impl HotRing {
 
 /// Adds expired window counts to the node's touch total.
 #[inline]
-fn keep_passed(at: At<'_>, passed: u32) {
+fn add_expired(at: At<'_>, passed: u32) {
     if passed > 0 {
         at.node().touches.fetch_add(u64::from(passed), Ordering::Relaxed);
     }

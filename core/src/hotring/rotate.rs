@@ -58,9 +58,9 @@ impl RotatingRing {
     pub fn touch(&self, key: KeyRef<'_>, now_ns: u64) -> u64 {
         let (active, warm) = self.generations();
         // Both generations hash alike.
-        let print = active.print(key);
-        let count = active.touch_print(print, key, now_ns);
-        warm.map_or(count, |warm| count.max(warm.frequency_print(print, now_ns)))
+        let fingerprint = active.fingerprint(key);
+        let count = active.touch_fingerprint(fingerprint, key, now_ns);
+        warm.map_or(count, |warm| count.max(warm.frequency_of_fingerprint(fingerprint, now_ns)))
     }
 
     /// Counts a touch without computing the frequency.
@@ -73,13 +73,13 @@ impl RotatingRing {
     #[inline]
     pub fn touch_and_clamp(&self, key: KeyRef<'_>, limit: u64, now_ns: u64) -> (u64, bool) {
         let (active, warm) = self.generations();
-        let print = active.print(key);
-        let warm = warm.map_or(0, |warm| warm.frequency_print(print, now_ns));
+        let fingerprint = active.fingerprint(key);
+        let warm = warm.map_or(0, |warm| warm.frequency_of_fingerprint(fingerprint, now_ns));
         if limit > 0 && warm >= limit {
             active.count_clamp();
             return (warm, true);
         }
-        let (count, limited) = active.clamp_print(print, key, limit, now_ns);
+        let (count, limited) = active.clamp_fingerprint(fingerprint, key, limit, now_ns);
         (count.max(warm), limited)
     }
 
@@ -91,9 +91,9 @@ impl RotatingRing {
     /// The larger of the key's counts.
     pub fn frequency(&self, key: KeyRef<'_>, now_ns: u64) -> u64 {
         let (active, warm) = self.generations();
-        let print = active.print(key);
-        let count = active.frequency_print(print, now_ns);
-        warm.map_or(count, |warm| count.max(warm.frequency_print(print, now_ns)))
+        let fingerprint = active.fingerprint(key);
+        let count = active.frequency_of_fingerprint(fingerprint, now_ns);
+        warm.map_or(count, |warm| count.max(warm.frequency_of_fingerprint(fingerprint, now_ns)))
     }
 
     /// The hottest keys by the sum of both generations, by descending count, then by key.

@@ -101,7 +101,7 @@ impl<'r> Window<'r> {
     }
 
     /// Takes one touch at `tick` back.
-    pub(super) fn take_back(self, tick: u32) {
+    pub(super) fn undo_touch(self, tick: u32) {
         let Some(word) = self.word_of(tick) else { return };
         let less = |old: u64| ((old >> 32) as u32 == tick && old as u32 > 0).then(|| old - 1);
         let _ = word.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
@@ -197,9 +197,9 @@ mod tests {
         let words = words(4);
         let window = Window { words: &words, slots: 3 };
         window.add(5);
-        window.take_back(5);
-        window.take_back(5);
-        window.take_back(8);
+        window.undo_touch(5);
+        window.undo_touch(5);
+        window.undo_touch(8);
         assert_eq!(window.sum(5), 0);
         assert_eq!(window.add_below(5, 1), (1, false, 0));
         assert_eq!(window.add_below(5, 1), (1, true, 0));
@@ -208,7 +208,7 @@ mod tests {
     #[test]
     fn without_words_there_is_no_window() {
         let window = Window { words: &[], slots: 0 };
-        window.take_back(5);
+        window.undo_touch(5);
         assert_eq!((window.add(5), window.sum(5), window.clear()), (0, 0, 0));
     }
 }

@@ -11,7 +11,7 @@ use super::replay::{is_fresh, parse_name, replay};
 use crate::error::{Error, IoContext, Result};
 use crate::frames::Frames;
 use crate::planted::{self, Bug};
-use crate::rewrite::write_again_in_pieces;
+use crate::rewrite::rewrite_in_chunks;
 use crate::vfs::{DirEntry, IoErrorKind, OpenMode, Vfs, VfsFile, join};
 
 pub(crate) const TMP: &str = "CURRENT.tmp";
@@ -147,7 +147,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<
     if fs.capabilities().atomic_rename {
         current.generation = next_generation(current, dir)?;
         let (tmp, path) = (join(dir, TMP), join(dir, NAME));
-        unlink_if_there(fs, &tmp)?;
+        unlink_if_exists(fs, &tmp)?;
         let file = fs.create(&tmp).at("create", &tmp)?;
         // ORDER: sync the contents before the rename.
         let written = file.write_at(&current.to_bytes(), 0).at("write", &tmp);
@@ -179,7 +179,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<
     let stays = join(dir, SLOTS[1 - older]);
     match fs.open(&stays, OpenMode::ReadWrite) {
         Ok(file) => {
-            write_again_in_pieces(&file, &stays, 0, BYTES_MAX, SLOT_PIECE_BYTES)?;
+            rewrite_in_chunks(&file, &stays, 0, BYTES_MAX, SLOT_PIECE_BYTES)?;
             file.sync().at("sync", &stays)?;
         }
         Err(error) if error.kind == IoErrorKind::NotFound => {}
@@ -219,12 +219,12 @@ pub(super) fn highest_generation<V: Vfs>(fs: &V, dir: &str) -> u64 {
 fn unlink_all<V: Vfs>(fs: &V, dir: &str, names: &[&str]) -> Result<()> {
     let mut any = false;
     for name in names {
-        any |= unlink_if_there(fs, &join(dir, name))?;
+        any |= unlink_if_exists(fs, &join(dir, name))?;
     }
     if any { sync_dir(fs, dir) } else { Ok(()) }
 }
 
-pub(crate) fn unlink_if_there<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
+pub(crate) fn unlink_if_exists<V: Vfs>(fs: &V, path: &str) -> Result<bool> {
     match fs.unlink(path) {
         Ok(()) => Ok(true),
         Err(error) if error.kind == IoErrorKind::NotFound => Ok(false),

@@ -9,7 +9,7 @@ use nokv_formats::{Malformed, TableId};
 
 use super::state::ManifestState;
 use crate::error::{Error, Result};
-use crate::frames::{Frames, Look};
+use crate::frames::{Frames, ParsedFrame};
 use crate::vfs::VfsFile;
 
 /// The result of replaying a manifest.
@@ -42,7 +42,7 @@ pub(super) fn replay<F: VfsFile>(file: &str, frames: &mut Frames<F>, db_id: u64)
     let mut state = ManifestState::default();
     let end = walk(file, frames, db_id, &mut |data, at, number| {
         let group = Group::decode_data(data).map_err(|m| undecodable(file, at, m))?;
-        check_place(file, &group, db_id, at, number)?;
+        check_group_identity(file, &group, db_id, at, number)?;
         state
             .fold(&group.edits)
             .map_err(|(_, what)| Error::corrupt(file, at, format!("rule broken: {what}")))?;
@@ -104,7 +104,13 @@ pub(crate) fn undecodable(file: &str, at: u64, m: Malformed) -> Error {
 }
 
 /// Checks that the group at `at` is group `number` of the database `db_id`.
-pub(crate) fn check_place(file: &str, group: &Group, db_id: u64, at: u64, number: u64) -> Result<()> {
+pub(crate) fn check_group_identity(
+    file: &str,
+    group: &Group,
+    db_id: u64,
+    at: u64,
+    number: u64,
+) -> Result<()> {
     let corrupt = |what: &'static str| Error::corrupt(file, at, what);
     if group.db_id != db_id {
         return Err(corrupt("an edit group belongs to another database"));
@@ -194,10 +200,10 @@ fn check_torn<F: VfsFile>(
 type Framed<'a> = core::result::Result<(&'a [u8], u64), &'static str>;
 
 fn frame<F: VfsFile>(frames: &mut Frames<F>, at: u64) -> Result<Framed<'_>> {
-    let location = match frames.look(at)? {
-        Look::Record(location) => location,
-        Look::End => return Ok(Err("a whole record")),
-        Look::Damage(what) => return Ok(Err(what)),
+    let location = match frames.parse_at(at)? {
+        ParsedFrame::Record(location) => location,
+        ParsedFrame::End => return Ok(Err("a whole record")),
+        ParsedFrame::Damage(what) => return Ok(Err(what)),
     };
     Ok(frames.payload(&location)?.map(|data| (data, location.end)).ok_or("the checksum of a record"))
 }

@@ -92,7 +92,7 @@ pub(crate) const BUILT_IN_FAMILIES: [(CfId, &str); 3] =
     [(CfId::DEFAULT, "default"), (CfId::LOCK, "lock"), (CfId::WRITE, "write")];
 
 /// An invalid edit's index in its group, and the rule it violates.
-type Broken = (usize, &'static str);
+type Violation = (usize, &'static str);
 
 impl ManifestState {
     /// Applies a group of edits; all or none.
@@ -171,9 +171,9 @@ impl ManifestState {
 
     /// Checks the database id and that the built-in column families exist.
     pub(super) fn check_database(&self, db_id: u64) -> core::result::Result<(), &'static str> {
-        must(self.db_id == db_id, "the database that CURRENT names")?;
+        require(self.db_id == db_id, "the database that CURRENT names")?;
         let are_there = BUILT_IN_FAMILIES.iter().all(|(id, name)| self.family(name) == Some(*id));
-        must(are_there, "the families default, lock and write")
+        require(are_there, "the families default, lock and write")
     }
 
     /// Whether the table was removed since the last manifest rewrite.
@@ -187,7 +187,7 @@ impl ManifestState {
     }
 
     /// Applies a group in place; after an error the state is part old, part new.
-    pub(super) fn fold(&mut self, edits: &[Edit]) -> core::result::Result<(), Broken> {
+    pub(super) fn fold(&mut self, edits: &[Edit]) -> core::result::Result<(), Violation> {
         let mut group = GroupScope { heads_before: self.vlog_heads.clone(), ..GroupScope::default() };
         for (at, edit) in edits.iter().enumerate() {
             self.fold_one(edit, &mut group).map_err(|what| (at, what))?;
@@ -202,8 +202,8 @@ impl ManifestState {
         }
         match edit {
             Edit::Database { id } => {
-                must(*id != 0, "a database id is not 0")?;
-                must(self.db_id == 0 || self.db_id == *id, "a database keeps its id")?;
+                require(*id != 0, "a database id is not 0")?;
+                require(self.db_id == 0 || self.db_id == *id, "a database keeps its id")?;
                 self.db_id = *id;
             }
             Edit::AddTable { level, ingest, meta } => self.add_table(*level, *ingest, meta, group)?,
@@ -214,89 +214,92 @@ impl ManifestState {
                 self.retired.insert(*id);
             }
             Edit::WalFloor { segment } => {
-                rise(&mut self.wal_floor, *segment, "the log floor never moves back")?;
+                raise(&mut self.wal_floor, *segment, "the log floor never moves back")?;
                 self.raft_removed.retain(|_, before| before.segment >= *segment);
             }
             Edit::FlushedSeq { seq } => {
-                rise(&mut self.flushed_seq, *seq, "the flushed seq never moves back")?;
+                raise(&mut self.flushed_seq, *seq, "the flushed seq never moves back")?;
                 self.last_seq = self.last_seq.max(*seq);
             }
             // A flush may have raised it already, by the seqs of its table.
             Edit::LastSeq { seq } => self.last_seq = self.last_seq.max(*seq),
             Edit::ExpiryCut { unix_ms } => {
-                rise(&mut self.expiry_cut, *unix_ms, "the expiry cut never moves back")?;
+                raise(&mut self.expiry_cut, *unix_ms, "the expiry cut never moves back")?;
             }
             Edit::NextFileId { id } => self.next_file_id = self.next_file_id.max(*id),
             Edit::CreateFamily { id, name } => {
-                must(!name.is_empty(), "a family has a name")?;
-                must(self.family(name).is_none(), "no two families have the same name")?;
-                must(!self.families.contains_key(id), "a column family id is never reused")?;
+                require(!name.is_empty(), "a family has a name")?;
+                require(self.family(name).is_none(), "no two families have the same name")?;
+                require(!self.families.contains_key(id), "a column family id is never reused")?;
                 self.families.insert(*id, Family { name: name.clone(), dropped_at: None });
             }
             Edit::DropFamily { id, at_seq } => {
                 let family = self.families.get_mut(id).ok_or("a dropped family exists")?;
-                must(family.dropped_at.is_none(), "a family is dropped once")?;
+                require(family.dropped_at.is_none(), "a family is dropped once")?;
                 family.dropped_at = Some(*at_seq);
             }
             Edit::VlogHead { bucket, segment } => {
                 let head = self.vlog_heads.entry(*bucket).or_insert(*segment);
-                rise(head, *segment, "a value-log head never moves back")?;
+                raise(head, *segment, "a value-log head never moves back")?;
             }
             Edit::VlogSegment { bucket, segment, sealed, size } => {
                 let new = VlogSegmentState { sealed: *sealed, size: *size };
                 match self.vlog_segments.get_mut(&(*bucket, *segment)) {
                     Some(old) => {
-                        must(!old.sealed || *old == new, "a sealed value-log segment keeps its size")?;
-                        must(new.size >= old.size, "a value-log segment does not shrink")?;
+                        require(!old.sealed || *old == new, "a sealed value-log segment keeps its size")?;
+                        require(new.size >= old.size, "a value-log segment does not shrink")?;
                         *old = new;
                     }
                     None => {
                         let known = group.heads_before.get(bucket).is_none_or(|head| segment >= head);
-                        must(known, "a value-log segment number is never reused")?;
+                        require(known, "a value-log segment number is never reused")?;
                         self.vlog_segments.insert((*bucket, *segment), new);
                     }
                 }
             }
             Edit::VlogRemove { bucket, segment } => {
                 let old = self.vlog_segments.remove(&(*bucket, *segment));
-                must(old.is_some(), "a removed value-log segment exists")?;
+                require(old.is_some(), "a removed value-log segment exists")?;
                 group.vlog_removed = true;
             }
             Edit::RaftPointer(pointer) => self.move_raft_pointer(pointer)?,
             Edit::RaftRemove { group, before } => {
-                must(*group <= GROUP_MAX, "a raft group id is below 2^56")?;
+                require(*group <= GROUP_MAX, "a raft group id is below 2^56")?;
                 self.raft.remove(group);
                 self.raft_removed.insert(*group, *before);
             }
             Edit::Region(region) => self.set_region(region)?,
             Edit::RegionRemove { id } => {
-                must(self.regions.remove(id).is_some(), "a removed region exists")?;
+                require(self.regions.remove(id).is_some(), "a removed region exists")?;
             }
         }
         Ok(())
     }
 
     fn move_raft_pointer(&mut self, pointer: &RaftPointer) -> core::result::Result<(), &'static str> {
-        must(pointer.group <= GROUP_MAX, "a raft group id is below 2^56")?;
-        must(pointer.applied_index <= pointer.committed, "a raft group applies what is committed")?;
+        require(pointer.group <= GROUP_MAX, "a raft group id is below 2^56")?;
+        require(pointer.applied_index <= pointer.committed, "a raft group applies what is committed")?;
         if let Some(old) = self.raft.get(&pointer.group) {
             let (from, to) = (old.position().unwrap_or_default(), pointer.position().unwrap_or_default());
-            must(from <= to, "a raft group's log position never moves back")?;
-            must(old.truncated_index <= pointer.truncated_index, "a raft log's truncation never moves back")?;
+            require(from <= to, "a raft group's log position never moves back")?;
+            require(
+                old.truncated_index <= pointer.truncated_index,
+                "a raft log's truncation never moves back",
+            )?;
         }
         self.raft.insert(pointer.group, *pointer);
         Ok(())
     }
 
     fn set_region(&mut self, region: &RegionMeta) -> core::result::Result<(), &'static str> {
-        must(region.id != 0, "a region id is not 0")?;
+        require(region.id != 0, "a region id is not 0")?;
         let in_order = region.end_key.is_empty() || region.start_key < region.end_key;
-        must(in_order, "a region's keys are in order")?;
+        require(in_order, "a region's keys are in order")?;
         if let Some(old) = self.regions.get(&region.id) {
             let (was, is) = (old.epoch, region.epoch);
             let grows = was.version <= is.version && was.conf_version <= is.conf_version;
-            must(grows, "a region's epoch never moves back")?;
-            must(old.state <= region.state, "a region's state never moves back")?;
+            require(grows, "a region's epoch never moves back")?;
+            require(old.state <= region.state, "a region's state never moves back")?;
         }
         self.regions.insert(region.id, region.clone());
         Ok(())
@@ -309,15 +312,15 @@ impl ManifestState {
         meta: &Arc<TableMeta>,
         group: &mut GroupScope,
     ) -> core::result::Result<(), &'static str> {
-        must(level != 0 || !ingest, "level 0 has no ingest set")?;
+        require(level != 0 || !ingest, "level 0 has no ingest set")?;
         match group.removed.remove(&meta.id) {
             Some(old) => {
-                must(old == *meta, "a table that moves stays the same")?;
+                require(old == *meta, "a table that moves stays the same")?;
                 self.retired.remove(&meta.id);
             }
             None => {
-                must(!self.retired.contains(&meta.id), "a table number is never reused")?;
-                must(self.table(meta.id).is_none(), "a table number is never reused")?;
+                require(!self.retired.contains(&meta.id), "a table number is never reused")?;
+                require(self.table(meta.id).is_none(), "a table number is never reused")?;
             }
         }
         let tables = self.levels.get_mut(usize::from(level)).ok_or("a level below 7")?.set(ingest);
@@ -340,7 +343,7 @@ impl ManifestState {
         } else {
             group.added.iter().all(resolves)
         };
-        must(named, "every value-log segment that a table references exists")
+        require(named, "every value-log segment that a table references exists")
     }
 }
 
@@ -353,12 +356,12 @@ struct GroupScope {
     vlog_removed: bool,
 }
 
-fn must(holds: bool, what: &'static str) -> core::result::Result<(), &'static str> {
+fn require(holds: bool, what: &'static str) -> core::result::Result<(), &'static str> {
     if holds { Ok(()) } else { Err(what) }
 }
 
-fn rise<T: PartialOrd>(field: &mut T, to: T, what: &'static str) -> core::result::Result<(), &'static str> {
-    must(to >= *field, what)?;
+fn raise<T: PartialOrd>(field: &mut T, to: T, what: &'static str) -> core::result::Result<(), &'static str> {
+    require(to >= *field, what)?;
     *field = to;
     Ok(())
 }

@@ -10,7 +10,7 @@ use nokv_formats::crc;
 use nokv_formats::current::{CleanClose, Current};
 use nokv_formats::manifest::{Edit, Group};
 
-use super::current_file::{self, probe, sync_dir, unlink_if_there};
+use super::current_file::{self, probe, sync_dir, unlink_if_exists};
 use super::replay::{parse_name, replay};
 use super::state::{BUILT_IN_FAMILIES, ManifestState};
 use crate::error::{Error, IoContext, Result};
@@ -291,12 +291,12 @@ impl<V: Vfs> Manifest<V> {
         let end = self.len + frame.len() as u64;
         if let Err(error) = file.write_at(&frame, self.len).at("write", &path) {
             if !error.is_no_space() {
-                return self.die(error);
+                return self.poison(error);
             }
             // ORDER: the part that was written is durably gone before the next group takes its place.
             let rolled_back = file.set_len(self.len).and_then(|()| file.sync());
             if let Err(rollback) = rolled_back.at("roll back a write of", &path) {
-                return self.die(rollback);
+                return self.poison(rollback);
             }
             self.durable = self.len;
             return Err(error);
@@ -305,7 +305,7 @@ impl<V: Vfs> Manifest<V> {
             && !planted::is(Bug::EditNotSynced)
             && let Err(error) = file.sync().at("sync", &path)
         {
-            return self.die(error);
+            return self.poison(error);
         }
         if sync {
             self.durable = end;
@@ -330,7 +330,7 @@ impl<V: Vfs> Manifest<V> {
         if let Some(file) = &self.file
             && let Err(error) = file.sync().at("sync", &path)
         {
-            return self.die(error);
+            return self.poison(error);
         }
         self.durable = self.len;
         Ok(())
@@ -371,7 +371,7 @@ impl<V: Vfs> Manifest<V> {
         for entry in self.fs.list(&self.dir).at("list", &self.dir)? {
             let stale = parse_name(&entry.name).is_some_and(|number| number != self.current.manifest);
             if stale || entry.name == "CURRENT.tmp" {
-                removed += usize::from(unlink_if_there(&self.fs, &join(&self.dir, &entry.name))?);
+                removed += usize::from(unlink_if_exists(&self.fs, &join(&self.dir, &entry.name))?);
             }
         }
         Ok(removed)
@@ -410,7 +410,7 @@ impl<V: Vfs> Manifest<V> {
         Ok(())
     }
 
-    fn die<T>(&mut self, error: Error) -> Result<T> {
+    fn poison<T>(&mut self, error: Error) -> Result<T> {
         self.dead = Some(error.to_string());
         Err(error)
     }
@@ -424,7 +424,7 @@ impl<V: Vfs> Manifest<V> {
                 self.current = old;
                 Err(error)
             }
-            Err(error) => self.die(error),
+            Err(error) => self.poison(error),
         }
     }
 
@@ -441,9 +441,9 @@ impl<V: Vfs> Manifest<V> {
         if let Err(error) = file.write_at(&frame, 0).at("write", &path) {
             drop(file);
             if !error.is_no_space() {
-                return self.die(error);
+                return self.poison(error);
             }
-            unlink_if_there(&self.fs, &path)?;
+            unlink_if_exists(&self.fs, &path)?;
             return Err(error);
         }
         // ORDER: the new file and its name are durable before CURRENT names it.
@@ -451,7 +451,7 @@ impl<V: Vfs> Manifest<V> {
         let skip_dir_sync = planted::is(Bug::ManifestNameNotSynced);
         let named = synced.and_then(|()| if skip_dir_sync { Ok(()) } else { sync_dir(&self.fs, &self.dir) });
         if let Err(error) = named {
-            return self.die(error);
+            return self.poison(error);
         }
         let before = self.current.clone();
         let old = (self.current.manifest != 0).then(|| self.path());
@@ -460,7 +460,7 @@ impl<V: Vfs> Manifest<V> {
         if let Err(error) = self.write_current() {
             self.current = before;
             if self.dead.is_none() {
-                unlink_if_there(&self.fs, &path)?;
+                unlink_if_exists(&self.fs, &path)?;
             }
             return Err(error);
         }

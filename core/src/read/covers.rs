@@ -74,7 +74,7 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
     /// The newest range delete up to the scan's seq that covers `key`.
     #[inline]
     pub(crate) fn newest(&mut self, key: KeyRef<'_>) -> Option<Seq> {
-        if !self.is_empty() && !self.knows(key) {
+        if !self.is_empty() && !self.is_cached(key) {
             self.look_up(key);
         }
         self.newest.map(|(seq, _)| seq)
@@ -83,14 +83,14 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
     /// Counts steps over hidden keys for the source of the range delete over `key`, so that it is flushed or compacted
     /// sooner. It is that merge which drops the keys.
     pub(crate) fn add_skipped(&self, key: KeyRef<'_>, steps: u64) {
-        match self.newest.filter(|_| self.knows(key)).map(|(_, n)| &self.sources[n]) {
+        match self.newest.filter(|_| self.is_cached(key)).map(|(_, n)| &self.sources[n]) {
             Some(Source::Memtable(memtable)) => memtable.add_skipped(steps),
             Some(Source::Table(table, _)) => table.add_skipped(steps),
             None => {}
         }
     }
 
-    fn knows(&self, key: KeyRef<'_>) -> bool {
+    fn is_cached(&self, key: KeyRef<'_>) -> bool {
         self.known.as_ref().is_some_and(|ScanRange { lower, upper }| {
             lower.as_ref() <= key && upper.as_ref().is_none_or(|upper| key < upper.as_ref())
         })

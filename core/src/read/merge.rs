@@ -159,7 +159,7 @@ impl<C: Cursor> MergeCursor<C> {
     #[inline]
     pub fn next_key(&mut self) -> Result<()> {
         if self.direction == Direction::Backward {
-            self.turn(Direction::Forward)?;
+            self.change_direction(Direction::Forward)?;
         }
         self.step(C::next_key)
     }
@@ -167,7 +167,7 @@ impl<C: Cursor> MergeCursor<C> {
     /// Moves to the previous key. The cursor must be valid.
     pub fn prev_key(&mut self) -> Result<()> {
         if self.direction == Direction::Forward {
-            self.turn(Direction::Backward)?;
+            self.change_direction(Direction::Backward)?;
         }
         self.step(C::prev_key)
     }
@@ -176,7 +176,7 @@ impl<C: Cursor> MergeCursor<C> {
     /// one source only. The search may stop at `limit`.
     pub fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         if self.direction == Direction::Backward {
-            self.turn(Direction::Forward)?;
+            self.change_direction(Direction::Forward)?;
         }
         self.step_living(limit, |source, limit| source.next_living(seq, limit))
     }
@@ -184,7 +184,7 @@ impl<C: Cursor> MergeCursor<C> {
     /// As [`MergeCursor::next_living`], the other way.
     pub fn prev_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         if self.direction == Direction::Forward {
-            self.turn(Direction::Backward)?;
+            self.change_direction(Direction::Backward)?;
         }
         self.step_living(limit, |source, limit| source.prev_living(seq, limit))
     }
@@ -246,7 +246,7 @@ impl<C: Cursor> MergeCursor<C> {
                     // The common case: the next key is in the same source, and in no other.
                     Ordering::Less => {}
                     Ordering::Greater => {
-                        self.sink(slot);
+                        self.sift_down(slot);
                         self.gather_from(top);
                     }
                     Ordering::Equal => {
@@ -280,7 +280,7 @@ impl<C: Cursor> MergeCursor<C> {
     }
 
     /// Moves the sources that are not on the key to the other side of it.
-    fn turn(&mut self, direction: Direction) -> Result<()> {
+    fn change_direction(&mut self, direction: Direction) -> Result<()> {
         let key = self.key().to_buf();
         self.direction = direction;
         self.heap.clear();
@@ -388,14 +388,14 @@ impl<C: Cursor> MergeCursor<C> {
     fn pop(&mut self) -> Option<Slot> {
         let (top, last) = (*self.heap.first()?, self.heap.pop()?);
         if !self.heap.is_empty() {
-            self.sink(last);
+            self.sift_down(last);
         }
         Some(top)
     }
 
     /// Puts `slot` into the heap in place of its top.
     #[inline]
-    fn sink(&mut self, slot: Slot) {
+    fn sift_down(&mut self, slot: Slot) {
         let mut parent = 0;
         loop {
             let left = 2 * parent + 1;

@@ -190,7 +190,8 @@ pub(crate) fn get_within<V: Vfs, I: MemIndex>(
             return Ok(true);
         }
         asked = Some(table);
-        let next = look_into(table, key, hash, bounds, now_ms, tier, &mut resolver, &mut counts, &mut hit)?;
+        let next =
+            search_table(table, key, hash, bounds, now_ms, tier, &mut resolver, &mut counts, &mut hit)?;
         Ok(next != Next::Done)
     });
     if let Some(table) = asked {
@@ -207,7 +208,7 @@ pub(crate) fn get_within<V: Vfs, I: MemIndex>(
     clippy::too_many_arguments,
     reason = "the state of one read, taken apart so that it stays in registers"
 )]
-fn look_into<V: Vfs>(
+fn search_table<V: Vfs>(
     table: &Arc<Table<V>>,
     key: KeyRef<'_>,
     hash: u64,

@@ -26,9 +26,9 @@ const COUNTED_ONE_IN: u64 = 64;
 /// Deleted keys in a row that a scan steps over one by one. Then it asks the memtable where they end.
 const TOMBSTONES_BEFORE_SEEK: u64 = 8;
 /// Number of dead keys skipped in older sources between [`DeadSpan`] lookups.
-const DEAD_KEYS_PER_LOOK: u64 = 8;
+const DEAD_KEYS_PER_LOOKUP: u64 = 8;
 /// Minimum run of dead keys that is recorded as a span.
-const DEAD_KEYS_TO_RECORD: u64 = 3 * DEAD_KEYS_PER_LOOK;
+const DEAD_KEYS_TO_RECORD: u64 = 3 * DEAD_KEYS_PER_LOOKUP;
 
 /// The keys that one move has stepped over.
 #[derive(Default)]
@@ -152,7 +152,7 @@ pub struct Scan<V: Vfs, I: MemIndex> {
     /// Bit n: source n is a memtable whose entries are all of version MAX.
     plain: u64,
     /// Index of the source with the visible entry, among those that hold the current key; `None` if invalid.
-    stands: Option<usize>,
+    visible_source: Option<usize>,
     /// Number of invisible keys skipped.
     skipped: u64,
     /// Set if the scan is non-blocking.
@@ -196,7 +196,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             now_ms,
             resolver: Resolver::new(bounds),
             plain,
-            stands: None,
+            visible_source: None,
             skipped: 0,
             budget,
             view,
@@ -217,14 +217,14 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// Reuses the buffers of an earlier scan. The scan is invalid until the next seek.
     #[must_use]
     pub fn with_buffers(mut self, buffers: MergeBuffers) -> Self {
-        self.stands = None;
+        self.visible_source = None;
         self.merge.use_buffers(buffers);
         self
     }
 
     /// Takes the buffers for reuse. The scan is invalid until the next seek.
     pub fn take_buffers(&mut self) -> MergeBuffers {
-        self.stands = None;
+        self.visible_source = None;
         self.merge.take_buffers()
     }
 
@@ -255,19 +255,19 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
 
     /// Whether the cursor is positioned.
     pub const fn valid(&self) -> bool {
-        self.stands.is_some()
+        self.visible_source.is_some()
     }
 
     /// The current key.
     #[inline]
     pub fn key(&self) -> Option<KeyRef<'_>> {
-        self.stands.map(|_| self.merge.key())
+        self.visible_source.map(|_| self.merge.key())
     }
 
     /// The current entry. For a [`Kind::Pointer`], the value is the encoded pointer.
     #[inline(always)]
     pub fn entry(&self) -> Option<EntryRef<'_>> {
-        self.merge.source(self.stands?).1.entry()
+        self.merge.source(self.visible_source?).1.entry()
     }
 
     /// Seeks to the first entry.
@@ -312,7 +312,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// Moves to the next entry, becoming invalid after the last. Does nothing if already invalid.
     #[expect(clippy::should_implement_trait, reason = "a cursor: moves, and can fail")]
     pub fn next(&mut self) -> Result<()> {
-        if self.stands.is_none() {
+        if self.visible_source.is_none() {
             return Ok(());
         }
         self.clear();
@@ -322,7 +322,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
 
     /// Moves to the previous entry.
     pub fn prev(&mut self) -> Result<()> {
-        if self.stands.is_none() {
+        if self.visible_source.is_none() {
             return Ok(());
         }
         self.clear();
@@ -331,7 +331,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     }
 
     const fn clear(&mut self) {
-        self.stands = None;
+        self.visible_source = None;
     }
 
     fn find_forward(&mut self) -> Result<()> {
@@ -345,11 +345,11 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     /// Moves on from the merge's key to the first one that is visible.
     #[inline]
     fn find<const FORWARD: bool>(&mut self) -> Result<()> {
-        if self.ends_here::<FORWARD>()? {
+        if self.stops_at_key::<FORWARD>()? {
             return Ok(());
         }
         let mut run = DeadRun::default();
-        let found = self.cross::<FORWARD>(&mut run);
+        let found = self.skip_dead_run::<FORWARD>(&mut run);
         // Also after an error: the next non-blocking scan gets further.
         self.record(run);
         found
@@ -357,7 +357,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
 
     /// Returns true if the merge is past the range or on a visible key, which then becomes current.
     #[inline(always)]
-    fn ends_here<const FORWARD: bool>(&mut self) -> Result<bool> {
+    fn stops_at_key<const FORWARD: bool>(&mut self) -> Result<bool> {
         let is_past = !self.merge.valid()
             || if FORWARD {
                 self.range.upper.as_ref().is_some_and(|upper| self.merge.key() >= upper.as_ref())
@@ -372,7 +372,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     }
 
     /// Steps over the merge's key, which is dead, and over the dead ones that follow.
-    fn cross<const FORWARD: bool>(&mut self, run: &mut DeadRun) -> Result<()> {
+    fn skip_dead_run<const FORWARD: bool>(&mut self, run: &mut DeadRun) -> Result<()> {
         loop {
             self.skip();
             run.keys += 1;
@@ -389,7 +389,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
                     (false, false) => self.merge.prev_key()?,
                 }
             }
-            if self.ends_here::<FORWARD>()? {
+            if self.stops_at_key::<FORWARD>()? {
                 return Ok(());
             }
         }
@@ -402,7 +402,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             return None;
         }
         run.older_keys += 1;
-        if !run.older_keys.is_multiple_of(DEAD_KEYS_PER_LOOK) {
+        if !run.older_keys.is_multiple_of(DEAD_KEYS_PER_LOOKUP) {
             return None;
         }
         let key = self.merge.key();
@@ -471,7 +471,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             && entry.seq <= self.bounds.seq
         {
             if entry.kind.has_value() && entry.expires_at == NEVER && self.covers.is_empty() {
-                self.stands = Some(0);
+                self.visible_source = Some(0);
                 return Ok(true);
             }
             if entry.kind == Kind::Delete && self.is_plain(n) {
@@ -524,7 +524,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
                 break;
             }
         }
-        self.stands = best;
+        self.visible_source = best;
         Ok(best.is_some())
     }
 }

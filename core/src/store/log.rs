@@ -100,7 +100,7 @@ impl<V: Vfs> Log<V> {
         self.end.offset
     }
 
-    pub const fn takes_records(&self) -> bool {
+    pub const fn accepts_appends(&self) -> bool {
         self.file.is_some()
     }
 

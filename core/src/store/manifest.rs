@@ -22,7 +22,7 @@ use crate::engine::{TABLE_DIR, WAL_DIR, list_or_empty, sync_parents};
 use crate::error::{Error, IoContext, Result};
 use crate::frames::Frames;
 use crate::limits::LEVELS;
-use crate::manifest::replay::{check_place, parse_name, undecodable, walk};
+use crate::manifest::replay::{check_group_identity, parse_name, undecodable, walk};
 use crate::manifest::{BUILT_IN_FAMILIES, current_file, manifest_name};
 use crate::vfs::{OpenMode, Vfs, VfsFile};
 
@@ -180,7 +180,7 @@ impl<V: Vfs> Manifest<V> {
                 self.first_bytes = data.len() as u64;
             }
             let group = Group::decode_each(data, &mut |edit| self.tree.apply(&edit));
-            check_place(&path, &group.map_err(|m| undecodable(&path, at, m))?, db_id, at, number)
+            check_group_identity(&path, &group.map_err(|m| undecodable(&path, at, m))?, db_id, at, number)
         })?;
         if self.tree.has_engine_edits || !self.tree.engine_tables.is_empty() {
             return Err(needs_engine(&path));
@@ -263,7 +263,7 @@ impl<V: Vfs> Manifest<V> {
         let frame = self.encode_state(files)?;
         let number = self.current.manifest + 1;
         let path = files.path(&manifest_name(number));
-        current_file::unlink_if_there(&files.fs, &path)?;
+        current_file::unlink_if_exists(&files.fs, &path)?;
         let file = files.fs.create(&path).at("create", &path)?;
         append_synced(&file, &path, 0, &frame)?;
         // ORDER: the new file and its name are durable before CURRENT names it.

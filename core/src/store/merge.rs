@@ -105,7 +105,7 @@ pub struct Scan<'a, V: Vfs> {
     merge: Option<Merge<'a, V>>,
     end: Option<Vec<u8>>,
     /// Has the current key been given? The merge moves on only when the next one is asked for.
-    is_given: bool,
+    is_yielded: bool,
 }
 
 impl<'a, V: Vfs> Scan<'a, V> {
@@ -118,13 +118,13 @@ impl<'a, V: Vfs> Scan<'a, V> {
     ) -> Result<Self> {
         let mut merge = Merge::new(files, memtable.entries_from(start), &tree.runs, start)?;
         merge.push(tree.base_from(start), start)?;
-        Ok(Self { merge: Some(merge), end: end.map(<[u8]>::to_vec), is_given: false })
+        Ok(Self { merge: Some(merge), end: end.map(<[u8]>::to_vec), is_yielded: false })
     }
 
     fn step(&mut self) -> Result<Option<(Vec<u8>, Vec<u8>)>> {
         let Some(mut merge) = self.merge.take() else { return Ok(None) };
         loop {
-            if core::mem::replace(&mut self.is_given, true) {
+            if core::mem::replace(&mut self.is_yielded, true) {
                 merge.advance()?;
             }
             match merge.current().filter(|(key, _)| self.end.as_deref().is_none_or(|end| *key < end)) {

@@ -155,7 +155,7 @@ impl<V: Vfs> Store<V> {
             return Ok(());
         }
         let adds_data = batch.ops().any(|op| op.kind.has_value());
-        let has_space = self.change(&mut |store| store.make_room(bytes, adds_data))?;
+        let has_space = self.change(&mut |store| store.prepare_write(bytes, adds_data))?;
         if adds_data && !has_space {
             return Err(Error::io("write", &self.files.dir, IoError::new(IoErrorKind::NoSpace)));
         }

@@ -52,7 +52,7 @@ impl Output<'_> {
 
 impl<V: Vfs> Store<V> {
     /// Does the work that must precede a batch of `bytes`, and tells whether it leaves the reserve free.
-    pub(super) fn make_room(&mut self, bytes: usize, adds_data: bool) -> Result<bool> {
+    pub(super) fn prepare_write(&mut self, bytes: usize, adds_data: bool) -> Result<bool> {
         self.begin_writes()?;
         let is_full = self.memtable.bytes() + bytes > self.limits.memtable_bytes()
             || self.log.bytes() >= self.limits.log_bytes();
@@ -66,7 +66,7 @@ impl<V: Vfs> Store<V> {
 
     /// Flushes if asked to, then merges what is due. Tells whether it did anything.
     pub(super) fn work(&mut self, flush: bool, is_short_of_space: bool) -> Result<bool> {
-        let flush = (flush && !self.memtable.is_empty()) || !self.log.takes_records();
+        let flush = (flush && !self.memtable.is_empty()) || !self.log.accepts_appends();
         if flush {
             self.flush()?;
         }

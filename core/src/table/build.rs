@@ -14,7 +14,7 @@ use nokv_formats::{
     VlogLive, crc,
 };
 
-use super::compress::{self, Compression, Tries};
+use super::compress::{self, Backoff, Compression};
 use crate::error::{Error, IoContext, Result};
 use crate::planted::{self, Bug};
 use crate::vfs::VfsFile;
@@ -67,7 +67,7 @@ pub struct TableBuilder<F: VfsFile> {
     /// CRC-32C of the file before `out`.
     crc: u32,
     scratch: Vec<u8>,
-    tries: Tries,
+    backoff: Backoff,
     block: BlockBuilder,
     block_open: bool,
     block_continues: bool,
@@ -115,7 +115,7 @@ impl<F: VfsFile> TableBuilder<F> {
             written: 0,
             crc: 0,
             scratch: Vec::new(),
-            tries: Tries::default(),
+            backoff: Backoff::default(),
             block: BlockBuilder::new(options.restart_interval),
             block_open: false,
             block_continues: false,
@@ -260,7 +260,7 @@ impl<F: VfsFile> TableBuilder<F> {
         let raw_len = self.out.len() - start;
         let mut codec = Codec::None;
         if self
-            .tries
+            .backoff
             .try_next(|| compress::compress(self.options.compression, &self.out[start..], &mut self.scratch))
         {
             codec = self.options.compression;

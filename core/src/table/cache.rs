@@ -25,11 +25,11 @@ use crate::sync::{AtomicU64, Held, Mutex, MutexGuard, Ordering, thread_number};
 const SHARDS_MAX: usize = 64;
 const SHARD_BYTES_MIN: usize = 512 << 10;
 const COUNTERS: usize = 16;
-/// Time is measured in a shard's rejections. A second miss is *soon* within `blocks / SOON_SHARE` rejections (at
-/// least [`SOON_MIN`]), and *late* within `blocks`.
-const SOON_SHARE: usize = 8;
-const SOON_MIN: usize = 16;
-/// Blocks that are read together, see [`BlockCache::worth_reading`].
+/// Time is measured in a shard's rejections. A second miss is *soon* within `blocks / ADMISSION_WINDOW_DIVISOR`
+/// rejections (at least [`ADMISSION_WINDOW_MIN`]), and *late* within `blocks`.
+const ADMISSION_WINDOW_DIVISOR: usize = 8;
+const ADMISSION_WINDOW_MIN: usize = 16;
+/// Blocks that are read together, see [`BlockCache::readahead_range`].
 const NEIGHBOURS: usize = 16;
 /// Reading neighbours requires `1 / FREE_SHARE` of the shard to be free, and space for at least two blocks.
 const FREE_SHARE: usize = 16;
@@ -72,7 +72,7 @@ fn charge(block: &Block) -> usize {
 type Freed = (Arc<BlockSlots>, Option<Arc<Block>>);
 
 #[derive(PartialEq, Eq)]
-enum Turn {
+enum ClockStep {
     Left,
     Spared,
 }
@@ -156,17 +156,18 @@ impl BlockCache {
 
     /// The blocks to read because `number` is missing. While there is free space, the second miss among neighbours brings them all: one
     /// read of many blocks costs a fraction of many reads.
-    pub(super) fn worth_reading(&self, slots: &BlockSlots, number: usize) -> Range<usize> {
+    pub(super) fn readahead_range(&self, slots: &BlockSlots, number: usize) -> Range<usize> {
         let first = number - number % NEIGHBOURS;
         let neighbours = slots.within(first..first + NEIGHBOURS);
         let has_space = !neighbours.is_empty() && {
             let shard = self.shards.of(slots.table, number);
             shard.has_space((shard.capacity / FREE_SHARE).max(2 * shard.bytes / shard.blocks.max(1)))
         };
-        if !has_space || !neighbours.iter().any(BlockSlot::seems_full) {
+        if !has_space || !neighbours.iter().any(BlockSlot::seems_occupied) {
             return number..number + 1;
         }
-        let mut missing = (first..).zip(neighbours).filter(|(_, slot)| !slot.seems_full()).map(|(n, _)| n);
+        let mut missing =
+            (first..).zip(neighbours).filter(|(_, slot)| !slot.seems_occupied()).map(|(n, _)| n);
         let from = missing.next().map_or(number, |n| n.min(number));
         from..missing.last().unwrap_or(from).max(number) + 1
     }
@@ -224,14 +225,14 @@ impl Shard {
         let refused_at = slot.refused_at.swap(0, Ordering::Relaxed);
         if refused_at != 0 && bytes <= self.capacity {
             let since = self.refusals.wrapping_sub(refused_at) as usize;
-            if since < (self.blocks / SOON_SHARE).max(SOON_MIN) {
+            if since < (self.blocks / ADMISSION_WINDOW_DIVISOR).max(ADMISSION_WINDOW_MIN) {
                 // Readers may keep raising hit counters, so bound the number of second chances.
                 let mut spared = 4 * self.queue.len();
-                while !self.has_space(bytes) && self.turn(spared > 0, freed).is_some() {
+                while !self.has_space(bytes) && self.clock_step(spared > 0, freed).is_some() {
                     spared = spared.saturating_sub(1);
                 }
             } else if since < self.blocks {
-                while !self.has_space(bytes) && self.turn(true, freed) == Some(Turn::Left) {}
+                while !self.has_space(bytes) && self.clock_step(true, freed) == Some(ClockStep::Left) {}
             }
         }
         if !self.has_space(bytes) {
@@ -257,14 +258,14 @@ impl Shard {
     }
 
     /// Evicts the oldest block, or requeues it if `may_spare` and it has a hit left. `None` if the queue is empty.
-    fn turn(&mut self, may_spare: bool, freed: &mut Vec<Freed>) -> Option<Turn> {
+    fn clock_step(&mut self, may_spare: bool, freed: &mut Vec<Freed>) -> Option<ClockStep> {
         let queued = self.queue.pop_front()?;
-        let Some(slots) = queued.slots.upgrade() else { return Some(Turn::Left) };
+        let Some(slots) = queued.slots.upgrade() else { return Some(ClockStep::Left) };
         let slot = slots.of(queued.number);
         if may_spare && slot.and_then(BlockSlot::get).is_some_and(|block| block.spend_use()) {
             self.queue.push_back(queued);
             freed.push((slots, None));
-            return Some(Turn::Spared);
+            return Some(ClockStep::Spared);
         }
         let left = slot.and_then(|slot| slot.replace(None));
         if let Some(block) = &left {
@@ -272,7 +273,7 @@ impl Shard {
             self.evictions += 1;
         }
         freed.push((slots, left));
-        Some(Turn::Left)
+        Some(ClockStep::Left)
     }
 }
 

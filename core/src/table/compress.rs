@@ -30,21 +30,21 @@ pub(super) const fn name(codec: Compression) -> &'static str {
 }
 
 /// After this many consecutive incompressible blocks, only one in this many is attempted.
-const IN_VAIN_MAX: u64 = 8;
+const INCOMPRESSIBLE_MAX: u64 = 8;
 
 /// Compression backoff. Incompressible data comes in long runs, and attempting it takes a third of compaction time.
 #[derive(Default)]
-pub(super) struct Tries {
+pub(super) struct Backoff {
     /// Blocks since the last one that shrank.
     plain: u64,
 }
 
-impl Tries {
+impl Backoff {
     /// Lets `compress` try the next block, if that is worth it. True if it shrank.
     pub(super) fn try_next(&mut self, compress: impl FnOnce() -> bool) -> bool {
         // Multiples of the golden ratio: the gaps vary, so no pattern of blocks is always missed.
-        let is_picked = self.plain.wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / IN_VAIN_MAX;
-        let shrank = (self.plain < IN_VAIN_MAX || is_picked) && compress();
+        let is_picked = self.plain.wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / INCOMPRESSIBLE_MAX;
+        let shrank = (self.plain < INCOMPRESSIBLE_MAX || is_picked) && compress();
         self.plain = if shrank { 0 } else { self.plain + 1 };
         shrank
     }
@@ -113,22 +113,22 @@ mod tests {
 
     #[test]
     fn few_blocks_of_a_stretch_that_does_not_shrink_are_tried_and_few_behind_it_are_missed() {
-        let (mut tries, mut in_vain) = (Tries::default(), 0);
+        let (mut backoff, mut in_vain) = (Backoff::default(), 0);
         for _ in 0..801 {
-            tries.try_next(|| {
+            backoff.try_next(|| {
                 in_vain += 1;
                 false
             });
         }
         assert!((100..=110).contains(&in_vain), "{in_vain}");
-        assert!((0..100).filter(|_| !tries.try_next(|| true)).count() <= 13);
+        assert!((0..100).filter(|_| !backoff.try_next(|| true)).count() <= 13);
     }
 
     #[test]
     fn blocks_that_take_turns_are_not_missed_for_good() {
         for (period, shrinks) in [(2, 0), (2, 1), (7, 3), (8, 1), (8, 5)] {
-            let mut tries = Tries { plain: IN_VAIN_MAX };
-            let shrunk = (0..100 * period).filter(|n| tries.try_next(|| n % period == shrinks)).count();
+            let mut backoff = Backoff { plain: INCOMPRESSIBLE_MAX };
+            let shrunk = (0..100 * period).filter(|n| backoff.try_next(|| n % period == shrinks)).count();
             assert!(shrunk >= 90, "{shrunk} of 100, one in {period}");
         }
     }

@@ -16,7 +16,7 @@ use crate::sync::Held;
 use crate::vfs::Vfs;
 
 /// Maximum size of one read of neighbouring blocks.
-const TOGETHER_BYTES_MAX: u64 = 128 << 10;
+const COALESCED_READ_BYTES_MAX: u64 = 128 << 10;
 
 impl Loaded {
     /// The first block that may hold `key` or a later key. Prefetches its cache slot.
@@ -42,7 +42,13 @@ impl<V: Vfs> Table<V> {
     }
 
     /// Checks that the block and the index agree on whether its first key continues from the previous block.
-    pub(super) fn agrees(&self, loaded: &Loaded, i: usize, offset: u64, layout: &Layout) -> Result<()> {
+    pub(super) fn check_continuation(
+        &self,
+        loaded: &Loaded,
+        i: usize,
+        offset: u64,
+        layout: &Layout,
+    ) -> Result<()> {
         if layout.continues() == loaded.index.continues(i) {
             return Ok(());
         }
@@ -80,7 +86,7 @@ impl<V: Vfs> Table<V> {
         }
         let (offset, len) = self.block_extent(loaded, i)?;
         let block = Block::load(self.read_stored(offset, len, tier)?, self.origin(offset))?;
-        self.agrees(loaded, i, offset, block.layout())?;
+        self.check_continuation(loaded, i, offset, block.layout())?;
         Ok(self.cache(loaded, i, Arc::new(block)))
     }
 
@@ -92,11 +98,11 @@ impl<V: Vfs> Table<V> {
         i: usize,
         tier: ReadTier,
     ) -> Result<Option<Arc<Block>>> {
-        let numbers = self.shared.cache.worth_reading(&loaded.cached, i);
+        let numbers = self.shared.cache.readahead_range(&loaded.cached, i);
         let (from, _) = self.block_extent(loaded, numbers.start)?;
         let (last, last_len) = self.block_extent(loaded, numbers.end - 1)?;
         let bytes = last - from + last_len as u64;
-        if numbers.len() == 1 || bytes > TOGETHER_BYTES_MAX {
+        if numbers.len() == 1 || bytes > COALESCED_READ_BYTES_MAX {
             return Ok(None);
         }
         // The read may fail, or have to wait, because of a neighbour alone.
@@ -106,10 +112,12 @@ impl<V: Vfs> Table<V> {
             let at = (offset - from) as usize;
             let block =
                 Block::copy(stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.origin(offset))?;
-            self.agrees(loaded, n, offset, block.layout()).map(|()| block)
+            self.check_continuation(loaded, n, offset, block.layout()).map(|()| block)
         };
         let block = self.cache(loaded, i, Arc::new(decode_block(i)?));
-        for n in numbers.filter(|n| *n != i && loaded.cached.of(*n).is_some_and(|slot| !slot.seems_full())) {
+        for n in
+            numbers.filter(|n| *n != i && loaded.cached.of(*n).is_some_and(|slot| !slot.seems_occupied()))
+        {
             if decode_block(n).is_ok_and(|spare| !self.shared.cache.add_spare(&loaded.cached, n, spare)) {
                 break;
             }

@@ -37,7 +37,7 @@ pub struct FilterStats {
 }
 
 /// Where the filter of a table is.
-pub(super) enum Home {
+pub(super) enum Residency {
     /// The table has none, or it is too large to be kept.
     None,
     /// Pinned while the table is open.
@@ -51,7 +51,7 @@ pub(super) struct Slot {
     filter: ArcCell<Option<Filter>>,
     used: AtomicBool,
     /// Estimated bytes read by unfiltered lookups since the eviction.
-    owed: AtomicU64,
+    unfiltered_bytes: AtomicU64,
     is_loading: AtomicBool,
     /// Index in the ring; `usize::MAX` when it is not there. Changed under the ring's lock only.
     at: AtomicUsize,
@@ -59,12 +59,12 @@ pub(super) struct Slot {
     pub(super) bytes: usize,
 }
 
-const AWAY: usize = usize::MAX;
+const EVICTED: usize = usize::MAX;
 
 impl Slot {
     /// Probes the filter; `None` if it was evicted.
     #[inline]
-    pub(super) fn ask(&self, key_hash: u64) -> Option<bool> {
+    pub(super) fn probe(&self, key_hash: u64) -> Option<bool> {
         let held = self.filter.load();
         let filter: &Option<Filter> = &held;
         let filter = filter.as_ref()?;
@@ -77,13 +77,14 @@ impl Slot {
     /// Counts an unfiltered lookup and returns whether to reload the filter. Only one caller at a time gets true,
     /// and must then call [`Slot::loaded`] or [`Slot::postpone`].
     pub(super) fn is_due(&self) -> bool {
-        let owed = self.owed.fetch_add(SEARCH_BYTES, Ordering::Relaxed).saturating_add(SEARCH_BYTES);
-        owed >= self.bytes as u64 && !self.is_loading.swap(true, Ordering::Acquire)
+        let unfiltered_bytes =
+            self.unfiltered_bytes.fetch_add(SEARCH_BYTES, Ordering::Relaxed).saturating_add(SEARCH_BYTES);
+        unfiltered_bytes >= self.bytes as u64 && !self.is_loading.swap(true, Ordering::Acquire)
     }
 
     /// Ends the reload that [`Slot::is_due`] requested, whether or not it succeeded.
     pub(super) fn loaded(&self) {
-        self.owed.store(0, Ordering::Relaxed);
+        self.unfiltered_bytes.store(0, Ordering::Relaxed);
         self.is_loading.store(false, Ordering::Release);
     }
 
@@ -93,7 +94,7 @@ impl Slot {
     }
 
     /// Is the filter in memory?
-    pub(super) fn is_here(&self) -> bool {
+    pub(super) fn is_resident(&self) -> bool {
         self.filter.load().is_some()
     }
 }
@@ -105,8 +106,8 @@ struct Ring {
     /// Bytes of evictable filters.
     bytes: usize,
     /// Count and bytes of pinned filters.
-    staying: usize,
-    staying_bytes: usize,
+    pinned: usize,
+    pinned_bytes: usize,
 }
 
 /// The filters of a database. All methods may be called from any thread.
@@ -125,7 +126,7 @@ impl Ring {
             return None;
         }
         let slot = self.slots.swap_remove(at);
-        slot.at.store(AWAY, Ordering::Relaxed);
+        slot.at.store(EVICTED, Ordering::Relaxed);
         if let Some(moved) = self.slots.get(at) {
             moved.at.store(at, Ordering::Relaxed);
         }
@@ -165,33 +166,33 @@ impl FilterCache {
     }
 
     /// Pins, caches or drops a newly read filter.
-    pub(super) fn admit(&self, filter: Option<Filter>) -> Home {
-        let Some(filter) = filter else { return Home::None };
+    pub(super) fn admit(&self, filter: Option<Filter>) -> Residency {
+        let Some(filter) = filter else { return Residency::None };
         let bytes = filter.memory_bytes();
         let mut ring = self.ring.lock();
-        let staying = ring.staying_bytes.saturating_add(bytes);
-        if self.bound == 0 || staying <= self.bound / 2 {
-            ring.staying += 1;
-            ring.staying_bytes = staying;
+        let pinned = ring.pinned_bytes.saturating_add(bytes);
+        if self.bound == 0 || pinned <= self.bound / 2 {
+            ring.pinned += 1;
+            ring.pinned_bytes = pinned;
             let evicted = self.evict_for(&mut ring, 0);
             drop(ring);
             drop(evicted);
-            return Home::Stays(filter);
+            return Residency::Stays(filter);
         }
         drop(ring);
         if bytes > self.bound {
-            return Home::None;
+            return Residency::None;
         }
         let slot = Arc::new(Slot {
             filter: ArcCell::new(self.nothing.clone()),
             used: AtomicBool::new(true),
-            owed: AtomicU64::new(0),
+            unfiltered_bytes: AtomicU64::new(0),
             is_loading: AtomicBool::new(false),
-            at: AtomicUsize::new(AWAY),
+            at: AtomicUsize::new(EVICTED),
             bytes,
         });
         self.insert(&slot, filter);
-        Home::Clock(slot)
+        Residency::Clock(slot)
     }
 
     /// Reinserts a reloaded filter.
@@ -203,11 +204,11 @@ impl FilterCache {
     fn insert(&self, slot: &Arc<Slot>, filter: Filter) {
         let filter = Arc::new(Some(filter));
         let mut ring = self.ring.lock();
-        if slot.at.load(Ordering::Relaxed) != AWAY {
+        if slot.at.load(Ordering::Relaxed) != EVICTED {
             return;
         }
         let evicted = self.evict_for(&mut ring, slot.bytes);
-        if ring.staying_bytes + ring.bytes + slot.bytes > self.bound {
+        if ring.pinned_bytes + ring.bytes + slot.bytes > self.bound {
             // Pinned filters leave too little space.
             return;
         }
@@ -224,7 +225,7 @@ impl FilterCache {
     /// Evicts until `more` bytes fit. The caller drops what it gets outside the lock.
     fn evict_for(&self, ring: &mut Ring, more: usize) -> Vec<Arc<Option<Filter>>> {
         let mut evicted = Vec::new();
-        while self.bound != 0 && ring.staying_bytes + ring.bytes + more > self.bound {
+        while self.bound != 0 && ring.pinned_bytes + ring.bytes + more > self.bound {
             let Some(slot) = ring.evict() else { break };
             evicted.push(slot.filter.load_full());
             slot.filter.store(self.nothing.clone());
@@ -234,17 +235,17 @@ impl FilterCache {
     }
 
     /// Removes the filter of a dropped table.
-    pub(super) fn remove(&self, home: &Home) {
+    pub(super) fn remove(&self, home: &Residency) {
         let mut ring = self.ring.lock();
         let gone = match home {
-            Home::None => None,
-            Home::Stays(filter) => {
-                ring.staying -= 1;
-                ring.staying_bytes -= filter.memory_bytes();
+            Residency::None => None,
+            Residency::Stays(filter) => {
+                ring.pinned -= 1;
+                ring.pinned_bytes -= filter.memory_bytes();
                 None
             }
-            Home::Clock(slot) => match slot.at.load(Ordering::Relaxed) {
-                AWAY => None,
+            Residency::Clock(slot) => match slot.at.load(Ordering::Relaxed) {
+                EVICTED => None,
                 at => ring.take(at),
             },
         };
@@ -256,8 +257,8 @@ impl FilterCache {
     pub fn stats(&self) -> FilterStats {
         let ring = self.ring.lock();
         FilterStats {
-            filters: ring.staying + ring.slots.len(),
-            bytes: ring.staying_bytes + ring.bytes,
+            filters: ring.pinned + ring.slots.len(),
+            bytes: ring.pinned_bytes + ring.bytes,
             evictions: self.evictions.load(Ordering::Relaxed),
             reloads: self.reloads.load(Ordering::Relaxed),
         }
@@ -274,9 +275,9 @@ mod tests {
         Filter::build(&hashes, 8)
     }
 
-    fn slot(home: &Home) -> &Arc<Slot> {
+    fn slot(home: &Residency) -> &Arc<Slot> {
         match home {
-            Home::Clock(slot) => slot,
+            Residency::Clock(slot) => slot,
             _ => panic!("not on the clock"),
         }
     }
@@ -284,8 +285,8 @@ mod tests {
     #[test]
     fn without_a_bound_all_stay() {
         let cache = FilterCache::new(0);
-        let homes: Vec<Home> = (0..100).map(|_| cache.admit(Some(filter(1000)))).collect();
-        assert!(homes.iter().all(|home| matches!(home, Home::Stays(_))));
+        let homes: Vec<Residency> = (0..100).map(|_| cache.admit(Some(filter(1000)))).collect();
+        assert!(homes.iter().all(|home| matches!(home, Residency::Stays(_))));
         assert_eq!(cache.stats().filters, 100);
         homes.iter().for_each(|home| cache.remove(home));
         assert_eq!(cache.stats(), FilterStats::default());
@@ -301,8 +302,8 @@ mod tests {
                 homes.push(cache.admit(Some(filter(1000))));
                 assert!(cache.stats().bytes <= bound, "{:?}", cache.stats());
             }
-            let staying = homes.iter().filter(|home| matches!(home, Home::Stays(_))).count();
-            assert_eq!(staying, bound / 2 / one);
+            let pinned = homes.iter().filter(|home| matches!(home, Residency::Stays(_))).count();
+            assert_eq!(pinned, bound / 2 / one);
             for home in &homes {
                 cache.remove(home);
             }
@@ -315,15 +316,15 @@ mod tests {
     fn a_filter_that_is_asked_outlives_those_that_are_not() {
         let one = filter(1000).memory_bytes();
         let cache = FilterCache::new(10 * one);
-        let homes: Vec<Home> = (0..10).map(|_| cache.admit(Some(filter(1000)))).collect();
+        let homes: Vec<Residency> = (0..10).map(|_| cache.admit(Some(filter(1000)))).collect();
         let hot = slot(&homes[9]);
         let mut rest = Vec::new();
         for _ in 0..50 {
-            assert_eq!(hot.ask(0), Some(true));
+            assert_eq!(hot.probe(0), Some(true));
             rest.push(cache.admit(Some(filter(1000))));
         }
-        assert!(hot.is_here());
-        assert!(rest[..40].iter().all(|home| !slot(home).is_here()));
+        assert!(hot.is_resident());
+        assert!(rest[..40].iter().all(|home| !slot(home).is_resident()));
         assert!(cache.stats().evictions >= 40);
     }
 
@@ -332,17 +333,17 @@ mod tests {
         let cache = FilterCache::new(1 << 20);
         let big = filter(60_000);
         let bytes = big.memory_bytes() as u64;
-        let mut homes: Vec<Home> = (0..40).map(|_| cache.admit(Some(big.clone()))).collect();
+        let mut homes: Vec<Residency> = (0..40).map(|_| cache.admit(Some(big.clone()))).collect();
         let gone = homes.remove(20);
         let gone = slot(&gone);
-        assert_eq!(gone.ask(7), None);
+        assert_eq!(gone.probe(7), None);
         let searches = bytes.div_ceil(SEARCH_BYTES);
         assert!((1..searches).all(|_| !gone.is_due()));
         assert!(gone.is_due());
         assert!(!gone.is_due(), "another thread reads it already");
         cache.put_back(gone, big);
         gone.loaded();
-        assert_eq!(gone.ask(0), Some(true));
+        assert_eq!(gone.probe(0), Some(true));
         assert_eq!(cache.stats().reloads, 1);
         assert!(cache.stats().bytes <= 1 << 20);
     }

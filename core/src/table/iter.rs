@@ -175,7 +175,7 @@ impl Walk {
         let start = (offset - self.ahead_at) as usize;
         let stored = self.ahead.get(start..start + len).unwrap_or(&[]);
         let block = Block::copy(stored, bytes, open.table.origin(offset))?;
-        open.table.agrees(open.loaded, i, offset, block.layout())?;
+        open.table.check_continuation(open.loaded, i, offset, block.layout())?;
         let block = Arc::new(block);
         self.block =
             Some(if self.options.fill_cache { open.table.cache(open.loaded, i, block) } else { block });
@@ -260,7 +260,7 @@ impl Walk {
 
     /// Returns the offset of the next key in this block and the end of its entries; equal if there is no next key.
     #[inline]
-    fn behind(&self) -> core::result::Result<(usize, usize), Malformed> {
+    fn next_key_offset(&self) -> core::result::Result<(usize, usize), Malformed> {
         let block = self.block.as_ref().ok_or(Malformed::new(0, "block"))?;
         Ok((block.view().skip_older(self.next)?, block.layout().entries_end()))
     }
@@ -268,7 +268,7 @@ impl Walk {
     fn step<V: Vfs>(&mut self, open: &Open<'_, V>) -> Result<()> {
         self.valid = false;
         loop {
-            let (mut at, end) = self.behind().map_err(|m| self.damaged(open, m))?;
+            let (mut at, end) = self.next_key_offset().map_err(|m| self.damaged(open, m))?;
             if at < end {
                 return self.enter_or(open, at);
             }
@@ -310,7 +310,7 @@ impl Walk {
         let mut at = start.map_err(|m| self.damaged(open, m))?;
         loop {
             self.enter_or(open, at)?;
-            let (next, end) = self.behind().map_err(|m| self.damaged(open, m))?;
+            let (next, end) = self.next_key_offset().map_err(|m| self.damaged(open, m))?;
             if next >= before.min(end) {
                 return Ok(());
             }

@@ -14,7 +14,7 @@ use nokv_formats::{CfId, EntryRef, KeyRef, Malformed, RangeDelete, TableMeta, Ta
 use super::TableShared;
 use super::block::BlockOrigin;
 use super::compress::Compression;
-use super::filters::{Home, Slot};
+use super::filters::{Residency, Slot};
 use super::lazy::Lazy;
 use super::lookups::Lookups;
 use super::slots::BlockSlots;
@@ -47,7 +47,7 @@ pub(super) struct Loaded {
     pub(super) index: Index,
     /// Its blocks that are in the cache.
     pub(super) cached: Arc<BlockSlots>,
-    pub(super) filter: Home,
+    pub(super) filter: Residency,
     pub(super) filter_at: Range<u64>,
     pub(super) ranges: Arc<[RangeDelete]>,
     range_set: Arc<RangeSet>,
@@ -235,22 +235,22 @@ impl<V: Vfs> Table<V> {
         tier: ReadTier,
     ) -> Result<bool> {
         let answer = match &loaded.filter {
-            Home::None => {
+            Residency::None => {
                 // Too large to be kept, or there is none.
                 let missed = u64::from(!loaded.filter_at.is_empty());
                 counts.filters += missed;
                 counts.filter_misses += missed;
                 return Ok(true);
             }
-            Home::Stays(filter) => Some(filter.may_contain(key_hash)),
-            Home::Clock(slot) => slot.ask(key_hash),
+            Residency::Stays(filter) => Some(filter.may_contain(key_hash)),
+            Residency::Clock(slot) => slot.probe(key_hash),
         };
         counts.filters += 1;
         let may = match answer {
             Some(may) => may,
             None => {
                 counts.filter_misses += 1;
-                self.ask_again(loaded, key_hash, tier)?
+                self.reload_and_probe(loaded, key_hash, tier)?
             }
         };
         counts.filter_excluded += u64::from(!may);
@@ -259,8 +259,8 @@ impl<V: Vfs> Table<V> {
 
     /// Reloads and probes an evicted filter if a reload is due. Otherwise returns true.
     #[cold]
-    fn ask_again(&self, loaded: &Loaded, key_hash: u64, tier: ReadTier) -> Result<bool> {
-        let Home::Clock(slot) = &loaded.filter else { return Ok(true) };
+    fn reload_and_probe(&self, loaded: &Loaded, key_hash: u64, tier: ReadTier) -> Result<bool> {
+        let Residency::Clock(slot) = &loaded.filter else { return Ok(true) };
         if !slot.is_due() {
             return Ok(true);
         }
@@ -387,9 +387,9 @@ impl<V: Vfs> Table<V> {
     pub fn memory_bytes(&self) -> usize {
         let Some(loaded) = self.loaded.get() else { return 0 };
         let filter = match &loaded.filter {
-            Home::Stays(filter) => filter.memory_bytes(),
-            Home::Clock(slot) if slot.is_here() => slot.bytes,
-            Home::Clock(_) | Home::None => 0,
+            Residency::Stays(filter) => filter.memory_bytes(),
+            Residency::Clock(slot) if slot.is_resident() => slot.bytes,
+            Residency::Clock(_) | Residency::None => 0,
         };
         loaded.memory_bytes + filter
     }
@@ -468,7 +468,7 @@ impl<V: Vfs> Table<V> {
         let loaded = Loaded {
             index,
             cached,
-            filter: Home::None,
+            filter: Residency::None,
             filter_at,
             ranges: ranges.into(),
             range_set,

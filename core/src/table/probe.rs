@@ -7,7 +7,7 @@ use nokv_formats::block::HEADER_BYTES;
 use nokv_formats::{EntryRef, KeyRef};
 
 use super::block::Block;
-use super::filters::Home;
+use super::filters::Residency;
 use super::lookups::Lookups;
 use super::open::Table;
 use super::slots::{BlockSlot, Part};
@@ -26,7 +26,7 @@ impl<V: Vfs> Table<V> {
     /// Prefetches the filter's cache line for a lookup.
     #[inline]
     pub(crate) fn prefetch_filter(&self, key_hash: u64) {
-        if let Some(Home::Stays(filter)) = self.loaded.get().map(|loaded| &loaded.filter) {
+        if let Some(Residency::Stays(filter)) = self.loaded.get().map(|loaded| &loaded.filter) {
             prefetch::start_of(filter.words_of(key_hash));
         }
     }
@@ -35,7 +35,7 @@ impl<V: Vfs> Table<V> {
     #[inline]
     pub(crate) fn likely_slot(&self, key: KeyRef<'_>, key_hash: u64) -> Option<&BlockSlot> {
         let loaded = self.loaded.get()?;
-        if matches!(&loaded.filter, Home::Stays(filter) if !filter.may_contain(key_hash)) {
+        if matches!(&loaded.filter, Residency::Stays(filter) if !filter.may_contain(key_hash)) {
             return None;
         }
         loaded.cached.of(loaded.index.find(key)).inspect(|slot| prefetch::start_of(*slot))

@@ -47,7 +47,7 @@ pub(crate) type Take<'t> = &'t mut dyn FnMut(KeyRef<'_>, &EntryRef<'_>) -> Resul
 /// # Errors
 /// Errors from `take`; I/O errors other than unreadable data.
 pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'_>) -> Result<Salvaged> {
-    let bytes = read_what_can_be_read(fs, path)?;
+    let bytes = read_best_effort(fs, path)?;
     let mut walk =
         Walk { path, meta, take, last: KeyBuf::default(), stamp: None, found: Salvaged::default() };
     let footer = footer_of(&bytes).filter(|footer| footer.uid == meta.props.uid);
@@ -68,7 +68,7 @@ pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'
 }
 
 /// Bytes that cannot be read are zeros.
-fn read_what_can_be_read<V: Vfs>(fs: &V, path: &str) -> Result<Vec<u8>> {
+fn read_best_effort<V: Vfs>(fs: &V, path: &str) -> Result<Vec<u8>> {
     let file = fs.open(path, OpenMode::Read).at("open", path)?;
     let size = file.size().at("size", path)?;
     let size = usize::try_from(size).map_err(|_| Error::InvalidArgument(too_large(path)))?;

@@ -47,7 +47,7 @@ impl BlockSlot {
 
     /// A racy check for whether the slot is occupied.
     #[inline]
-    pub(super) fn seems_full(&self) -> bool {
+    pub(super) fn seems_occupied(&self) -> bool {
         self.head.load(Ordering::Relaxed) != 0
     }
 

@@ -36,7 +36,7 @@ impl<V: Vfs> Table<V> {
             if seen.entries() == 0 {
                 seen.smallest.set(cursor.key());
             } else if last.as_ref() >= cursor.key() {
-                return Err(self.lies(&loaded, &cursor, "keys in order"));
+                return Err(self.corrupt_at(&loaded, &cursor, "keys in order"));
             }
             last.set(cursor.key());
             self.verify_key(&loaded, filter.as_ref(), &cursor)?;
@@ -44,7 +44,7 @@ impl<V: Vfs> Table<V> {
             while let Some(entry) = cursor.entry() {
                 let stamp = (entry.version, entry.seq);
                 if newer.is_some_and(|newer| !stamp_order(newer, stamp).is_lt()) {
-                    return Err(self.lies(&loaded, &cursor, "entries of a key newest first"));
+                    return Err(self.corrupt_at(&loaded, &cursor, "entries of a key newest first"));
                 }
                 newer = Some(stamp);
                 self.count(&loaded, &cursor, &entry, &mut seen)?;
@@ -65,7 +65,7 @@ impl<V: Vfs> Table<V> {
         Ok(())
     }
 
-    fn lies(&self, loaded: &Loaded, cursor: &TableCursor<V>, what: &'static str) -> Error {
+    fn corrupt_at(&self, loaded: &Loaded, cursor: &TableCursor<V>, what: &'static str) -> Error {
         let (number, at) = cursor.head();
         let offset = loaded.index.block(number).map_or(0, |(offset, _)| offset + at as u64);
         Error::corrupt(self.path(), offset, alloc::format!("expected {what}"))
@@ -76,10 +76,10 @@ impl<V: Vfs> Table<V> {
         let (key, hash) = (cursor.key(), key_hash(cursor.key()));
         let (number, at) = cursor.head();
         if filter.is_some_and(|filter| !filter.may_contain(hash)) {
-            return Err(self.lies(loaded, cursor, "key in the filter"));
+            return Err(self.corrupt_at(loaded, cursor, "key in the filter"));
         }
         if loaded.index.find(key) != number {
-            return Err(self.lies(loaded, cursor, "key in the block that the index names"));
+            return Err(self.corrupt_at(loaded, cursor, "key in the block that the index names"));
         }
         let Some(block) = cursor.block() else { return Ok(()) };
         let found = block.view().find(key, hash).and_then(|found| match found {
@@ -88,7 +88,7 @@ impl<V: Vfs> Table<V> {
         });
         match found {
             Ok(Some((found, here))) if found == here => Ok(()),
-            _ => Err(self.lies(loaded, cursor, "key where the block's hash index names it")),
+            _ => Err(self.corrupt_at(loaded, cursor, "key where the block's hash index names it")),
         }
     }
 
@@ -111,12 +111,12 @@ impl<V: Vfs> Table<V> {
                     live.binary_search_by_key(&(ptr.bucket, ptr.segment), |l| (l.bucket, l.segment)).is_ok()
                 });
                 if !named {
-                    return Err(self.lies(loaded, cursor, "pointer into a segment of the properties"));
+                    return Err(self.corrupt_at(loaded, cursor, "pointer into a segment of the properties"));
                 }
             }
             Kind::Delete => seen.deletes += 1,
             Kind::Purge => seen.purges += 1,
-            Kind::RangeDelete => return Err(self.lies(loaded, cursor, "kind of an entry")),
+            Kind::RangeDelete => return Err(self.corrupt_at(loaded, cursor, "kind of an entry")),
         }
         seen.raw_key_bytes += cursor.key().user_key.len() as u64;
         seen.seq_min = seen.seq_min.min(entry.seq);

@@ -2,8 +2,8 @@
 //!
 //! Thread-safe; see [`super`].
 //!
-//! Lock order: `sync_turn` or `start_turns`, then a bucket's state, then the rest. Only the two turn locks are held
-//! across I/O. Reads take neither, and an append takes `start_turns` only to create a segment.
+//! Lock order: `sync_lock` or `creation_locks`, then a bucket's state, then the rest. Only the first two are held
+//! across I/O. Reads take neither, and an append takes `creation_locks` only to create a segment.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
@@ -94,7 +94,7 @@ pub struct ValueLog<V: Vfs> {
     read_only: bool,
     pub(super) buckets: Vec<Mutex<Bucket<V>>>,
     /// For each bucket, held while a segment is created, so that readers of the bucket do not wait for that.
-    start_turns: Vec<Mutex<()>>,
+    creation_locks: Vec<Mutex<()>>,
     /// Segments of buckets that the options do not have any more: readable, never appended to.
     retired: Mutex<BTreeMap<(u16, u32), u64>>,
     readers: Mutex<Readers<V>>,
@@ -108,7 +108,7 @@ pub struct ValueLog<V: Vfs> {
     has_rotations: AtomicBool,
     head_updates: AtomicU64,
     /// Serialises syncs: the second finds most of the work done. Appends and reads never take it.
-    pub(super) sync_turn: Mutex<()>,
+    pub(super) sync_lock: Mutex<()>,
 }
 
 struct Readers<V: Vfs> {
@@ -151,7 +151,7 @@ impl<V: Vfs> ValueLog<V> {
         let mut buckets: Vec<Bucket<V>> = (0..opts.buckets).map(|_| Bucket::new()).collect();
         let mut retired = BTreeMap::new();
         let found = list_segments(&fs, dir)?;
-        check_named(dir, state, &found)?;
+        check_manifest_segments(dir, state, &found)?;
         let mut not_settled = BTreeMap::new();
         for (bucket, segment, size) in found {
             if !clean && !state.vlog_segments.get(&(bucket, segment)).is_some_and(|s| s.sealed) {
@@ -182,7 +182,7 @@ impl<V: Vfs> ValueLog<V> {
             opts,
             read_only,
             buckets: buckets.into_iter().map(Mutex::new).collect(),
-            start_turns: (0..opts.buckets).map(|_| Mutex::new(())).collect(),
+            creation_locks: (0..opts.buckets).map(|_| Mutex::new(())).collect(),
             retired: Mutex::new(retired),
             readers: Mutex::new(Readers { open: BTreeMap::new(), tick: 0 }),
             buffers: Mutex::new(heapless::Vec::new()),
@@ -191,7 +191,7 @@ impl<V: Vfs> ValueLog<V> {
             rotations: Mutex::new(Vec::new()),
             has_rotations: AtomicBool::new(false),
             head_updates: AtomicU64::new(0),
-            sync_turn: Mutex::new(()),
+            sync_lock: Mutex::new(()),
         })
     }
 
@@ -272,7 +272,7 @@ impl<V: Vfs> ValueLog<V> {
     /// Reserves `len` bytes in the bucket's head, rotating it if needed.
     fn reserve(&self, bucket: u16, len: u64) -> Result<(Arc<Segment<V>>, u64)> {
         let at = usize::from(bucket);
-        let (Some(state), Some(turn)) = (self.buckets.get(at), self.start_turns.get(at)) else {
+        let (Some(state), Some(turn)) = (self.buckets.get(at), self.creation_locks.get(at)) else {
             return Err(Error::Closed);
         };
         let reserve_in = |head: Arc<Segment<V>>, state: &mut Bucket<V>| {
@@ -602,7 +602,7 @@ impl<V: Vfs> Source<V> {
 }
 
 /// Checks that every segment in the manifest exists with the recorded length.
-fn check_named(dir: &str, state: &ManifestState, found: &[(u16, u32, u64)]) -> Result<()> {
+fn check_manifest_segments(dir: &str, state: &ManifestState, found: &[(u16, u32, u64)]) -> Result<()> {
     for ((bucket, segment), named) in &state.vlog_segments {
         let corrupt = |at, what: &'static str| Error::corrupt(segment_path(dir, *bucket, *segment), at, what);
         let at = found

@@ -10,7 +10,7 @@ use super::bucket::{Bucket, Segment};
 use super::files::{bucket_dir, root_dir, segment_path};
 use super::log::ValueLog;
 use crate::error::{Error, IoContext, Result};
-use crate::rewrite::write_again;
+use crate::rewrite::rewrite_range;
 use crate::sync::{Arc, AtomicBool, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
@@ -30,7 +30,7 @@ impl<V: Vfs> ValueLog<V> {
     /// After an error nothing is appended or synced until the database is reopened.
     pub fn sync(&self) -> Result<()> {
         self.check_alive()?;
-        let _turn = self.sync_turn.lock();
+        let _turn = self.sync_lock.lock();
         self.check_alive()?;
         let unfinished = Unfinished(&self.dead);
         self.sync_all()?;
@@ -46,8 +46,8 @@ impl<V: Vfs> ValueLog<V> {
                 Ok(file) => {
                     if from != u64::MAX {
                         // Values without a WAL record may lie between the header and the first logged value.
-                        write_again(&file, &path, 0, SEGMENT_HEADER_BYTES)?;
-                        write_again(&file, &path, from, u64::MAX)?;
+                        rewrite_range(&file, &path, 0, SEGMENT_HEADER_BYTES)?;
+                        rewrite_range(&file, &path, from, u64::MAX)?;
                     }
                     file.sync().at("sync", &path)?;
                 }

@@ -103,13 +103,13 @@ impl<V: Vfs> Log<V> {
         self.changed();
         self.announce(tail);
         if self.options.sync_every_write || self.options.bytes_per_sync != 0 {
-            self.sync_as_asked(tail, bytes)?;
+            self.sync_by_policy(tail, bytes)?;
         }
         self.forget_sealed();
         Ok(())
     }
 
-    fn sync_as_asked(&self, tail: &Tail<V>, bytes: u64) -> Result<()> {
+    fn sync_by_policy(&self, tail: &Tail<V>, bytes: u64) -> Result<()> {
         if self.options.sync_every_write {
             return self.sync_appended(tail);
         }

@@ -13,7 +13,7 @@ use nokv_formats::walfs::{Found, Position, Scanner};
 
 use super::open::rebuild_headers;
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, read_segment, survey_segment};
-use super::truncate::{pending, pretend};
+use super::truncate::{apply_in_memory, pending};
 use crate::error::{IoContext, Result};
 use crate::vfs::{Anchor, Vfs};
 
@@ -146,7 +146,7 @@ pub fn dump<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Dump<V>> {
         segments.push(survey_segment(&fs, &found, false)?);
     }
     if let Some(truncation) = pending(&fs, dir)? {
-        pretend(&mut segments, &truncation);
+        apply_in_memory(&mut segments, &truncation);
     }
     rebuild_headers(&mut segments, 0);
     let end = match classify(&segments) {

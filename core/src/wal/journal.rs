@@ -120,7 +120,7 @@ impl<V: Vfs> Journal<V> {
             return Err(Error::InvalidArgument(text.to_string()));
         }
         let log = Log::open(fs, dir, options)?;
-        let start = last_mark(&log)?.map_or(Position::start_of(0), behind_mark);
+        let start = last_mark(&log)?.map_or(Position::start_of(0), after_mark);
         // Finish an interrupted truncation.
         log.release_below(start.segment)?;
         Ok(Self { log, sync, start: Mutex::new(start), spare: Mutex::new(Vec::new()) })
@@ -223,7 +223,7 @@ impl<V: Vfs> Journal<V> {
         self.log.sync()?;
         {
             let mut start = self.start.lock();
-            *start = (*start).max(behind_mark(position));
+            *start = (*start).max(after_mark(position));
         }
         self.log.release_below(position.segment).map(|_| ())
     }
@@ -251,7 +251,7 @@ fn end_of<V: Vfs>(log: &Log<V>) -> Position {
     log.segments().last().map_or(Position::default(), |s| Position { segment: s.number, offset: s.end })
 }
 
-fn behind_mark(position: Position) -> Position {
+fn after_mark(position: Position) -> Position {
     const FRAME_BYTES: u64 = match frame_len(MARK_BYTES) {
         Some(len) => len as u64,
         None => 0,

@@ -323,7 +323,7 @@ impl<V: Vfs> Log<V> {
     }
 
     /// Whether the log still accepts appends.
-    pub(super) fn takes_records(&self) -> bool {
+    pub(super) fn accepts_appends(&self) -> bool {
         matches!(&self.mode, Mode::Writing { tail, .. } if !tail.state().is_closed())
     }
 

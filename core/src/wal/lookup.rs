@@ -156,7 +156,7 @@ impl<V: Vfs> Log<V> {
                 continue;
             }
             let trusted = if span.info.sealed { self.trusted_index(&span.info, &mut bytes) } else { None };
-            let entries = match trusted.map_or_else(|| self.scan_again(&span.info), Ok) {
+            let entries = match trusted.map_or_else(|| self.rescan(&span.info), Ok) {
                 Ok(entries) => entries,
                 // Lookups in this segment will report the corruption.
                 Err(e) if e.is_corrupt() => continue,
@@ -176,7 +176,7 @@ impl<V: Vfs> Log<V> {
     }
 
     /// Rebuilds a segment's index from its records, and rewrites the index file if it is sealed.
-    fn scan_again(&self, info: &SegmentInfo) -> Result<Vec<IndexEntry>> {
+    fn rescan(&self, info: &SegmentInfo) -> Result<Vec<IndexEntry>> {
         let entries = self.index_entries_of(info)?;
         if let (true, Mode::Writing { tail, .. }) = (info.sealed, &self.mode) {
             // Failing to write it loses nothing.

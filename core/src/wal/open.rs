@@ -18,7 +18,7 @@ use super::owner::refuse_database_log;
 use super::segment::{Segment, copy_before_write, make_dir, zero_file};
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, log_index_of, survey_segment};
 use super::tail::{Config, Rotated, Tail, remove_segment};
-use super::truncate::{finish, pending, pretend};
+use super::truncate::{apply_in_memory, finish, pending};
 use crate::error::{Error, IoContext, Result};
 use crate::planted::{self, Bug};
 use crate::sync::Arc;
@@ -30,7 +30,7 @@ impl<V: Vfs> Log<V> {
         let mut surveyed = survey(&fs, dir, &options.ext)?;
         check_markers(&surveyed, &options)?;
         if let Some(truncation) = pending(&fs, dir)? {
-            pretend(&mut surveyed, &truncation);
+            apply_in_memory(&mut surveyed, &truncation);
         }
         let report = rebuild_headers(&mut surveyed, options.marker);
         let damage = match classify(&surveyed) {
@@ -91,7 +91,7 @@ impl<V: Vfs> Log<V> {
             report.cut_at = Some(Position { segment, offset: damage.offset });
             report.cut_what = Some(damage.what);
             report.records_cut = behind;
-            remove_behind(&fs, dir, &options.ext, &mut surveyed, segment)?;
+            remove_after(&fs, dir, &options.ext, &mut surveyed, segment)?;
         }
         let (active, settled) = resume(&fs, &config, surveyed, options.create)?;
         let tail = Box::new(Tail::new(fs.clone(), config, active, settled));
@@ -177,7 +177,7 @@ pub(crate) fn rebuild_headers(surveyed: &mut [Surveyed], marker: u32) -> OpenRep
 }
 
 /// Zeroes and deletes the segments after `segment`, newest first, so that a crash midway recovers to the same end.
-pub(crate) fn remove_behind<V: Vfs>(
+pub(crate) fn remove_after<V: Vfs>(
     fs: &V,
     dir: &str,
     ext: &str,
@@ -247,7 +247,7 @@ pub(super) fn open_surveyed<V: Vfs>(fs: &V, config: &Config, s: &Surveyed) -> Re
     let capacity =
         if s.file_bytes < HEADER_BYTES as u64 { config.bytes_of(s.number) } else { s.file_bytes / 8 * 8 };
     let segment = Segment::open(fs, s.path.clone(), s.number, capacity, header)?;
-    segment.write_again(old.write_offset.min(s.end), s.end)?;
+    segment.rewrite_range(old.write_offset.min(s.end), s.end)?;
     if !planted::is(Bug::CutBytesStay) {
         segment.zero_from(s.end)?;
     }

@@ -25,7 +25,7 @@ const MANIFEST_PREFIX: &str = "MANIFEST-";
 
 /// Refuses the log directory of a database, and the database's own directory. Writes nothing.
 pub(super) fn refuse_database_log<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<()> {
-    if let Some(current) = current_beside(fs, dir)?.or(named_inside(fs, dir)?) {
+    if let Some(current) = current_in_parent(fs, dir)?.or(database_file_in(fs, dir)?) {
         let text = format!("{dir} belongs to a database ({current}): only the database may write there");
         return Err(Error::InvalidArgument(text));
     }
@@ -70,7 +70,7 @@ fn first_record<V: Vfs>(fs: &V, segment: &SegmentFile) -> Result<First> {
 }
 
 /// The path of a `CURRENT` file or manifest in `dir` itself.
-fn named_inside<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
+fn database_file_in<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
     let entries = match fs.list(dir) {
         // If `dir` is not a directory, creating the log reports that.
         Err(e) if matches!(e.kind, IoErrorKind::NotFound | IoErrorKind::InvalidInput) => return Ok(None),
@@ -83,7 +83,7 @@ fn named_inside<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
 }
 
 /// The path of the `CURRENT` file in the directory that `dir` lies in.
-fn current_beside<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
+fn current_in_parent<V: Vfs>(fs: &V, dir: &str) -> Result<Option<String>> {
     for name in CURRENT_NAMES {
         if let Some(parent) = parent_by_name(dir) {
             let path = join(parent, name);

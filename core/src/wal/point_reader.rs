@@ -77,7 +77,7 @@ impl<'l, V: Vfs> PointReader<'l, V> {
     /// As [`Log::read`].
     #[inline]
     pub fn read(&mut self, position: Position) -> Result<&[u8]> {
-        let found = match self.remembered(position) {
+        let found = match self.buffered(position) {
             Some(found) => found,
             None => self.read_file(position)?,
         };
@@ -88,7 +88,7 @@ impl<'l, V: Vfs> PointReader<'l, V> {
     }
 
     #[inline]
-    fn remembered(&self, at: Position) -> Option<Found> {
+    fn buffered(&self, at: Position) -> Option<Found> {
         if at.segment != self.segment || !at.offset.is_multiple_of(8) {
             return None;
         }
@@ -96,13 +96,13 @@ impl<'l, V: Vfs> PointReader<'l, V> {
         let found = near.or_else(|| self.single.find(at.offset).map(Found::Single))?;
         // ORDER: validate after the lookup, so that a truncated record is returned only if the truncation began
         // later.
-        self.is_there().then_some(found)
+        self.buffers_valid().then_some(found)
     }
 
     /// Whether the buffers are still valid. Segment deletion does not advance the epoch, since sequential readers
     /// continue.
     #[inline]
-    fn is_there(&self) -> bool {
+    fn buffers_valid(&self) -> bool {
         let readers = &self.log.readers;
         readers.epoch() == self.epoch && self.segment >= readers.floor()
     }
@@ -111,7 +111,7 @@ impl<'l, V: Vfs> PointReader<'l, V> {
     fn read_file(&mut self, at: Position) -> Result<Found> {
         loop {
             let epoch = self.log.readers.epoch();
-            if at.segment != self.segment || !self.is_there() {
+            if at.segment != self.segment || !self.buffers_valid() {
                 (self.epoch, self.segment, self.end, self.file) = (epoch, at.segment, 0, None);
                 (self.near, self.earned) = (0..0, 0);
                 self.window.forget();

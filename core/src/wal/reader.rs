@@ -72,7 +72,7 @@ enum Availability {
 }
 
 /// The result of one read attempt.
-enum Look {
+enum Attempt {
     Found(Step),
     Nothing,
     /// Retry: the log changed, or the reader moved to the next segment.
@@ -133,7 +133,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
     #[expect(clippy::should_implement_trait, reason = "lends its buffer and can fail")]
     pub fn next(&mut self) -> Result<Next<'_>> {
         let before = (self.at, self.ordinal, self.last);
-        let (step, is_over) = self.step_or_end(|log| !log.takes_records())?;
+        let (step, is_over) = self.step_or_end(|log| !log.accepts_appends())?;
         let Some(step) = step else { return Ok(if is_over { Next::End } else { Next::NoNewData }) };
         let payload = self.window.get(step.payload);
         let payload = match &self.decoder {
@@ -182,30 +182,30 @@ impl<'l, V: Vfs> LogReader<'l, V> {
                 (self.epoch, self.known, self.file) = (epoch, None, None);
                 self.window.forget();
             }
-            match self.look() {
-                Ok(Look::Found(step)) => return Ok(Some(step)),
-                Ok(Look::Nothing) => return Ok(None),
-                Ok(Look::Again) => {}
+            match self.try_step() {
+                Ok(Attempt::Found(step)) => return Ok(Some(step)),
+                Ok(Attempt::Nothing) => return Ok(None),
+                Ok(Attempt::Again) => {}
                 // Retry if a concurrent truncation may have caused the error.
-                Err(e) if self.log.readers.epoch() == epoch && !self.starts_again() => return Err(e),
+                Err(e) if self.log.readers.epoch() == epoch && !self.try_restart() => return Err(e),
                 Err(_) => {}
             }
         }
     }
 
-    fn look(&mut self) -> Result<Look> {
+    fn try_step(&mut self) -> Result<Attempt> {
         let at = match self.at {
             Some(at) => at,
             None => {
-                let Some((first, _)) = self.log.bounds() else { return Ok(Look::Nothing) };
+                let Some((first, _)) = self.log.bounds() else { return Ok(Attempt::Nothing) };
                 let start = self.slot.start(&self.log.readers, self.epoch, first);
-                let Some(start) = start else { return Ok(Look::Again) };
+                let Some(start) = start else { return Ok(Attempt::Again) };
                 self.at = Some(start);
                 start
             }
         };
         if self.log.options.commit_check && at > self.log.committed() && !self.log.is_read_only() {
-            return Ok(Look::Nothing);
+            return Ok(Attempt::Nothing);
         }
         let known = self.known.take().filter(|known| known.number == at.segment && at.offset < known.end);
         let availability = match known {
@@ -219,18 +219,18 @@ impl<'l, V: Vfs> LogReader<'l, V> {
                 look
             }
             Availability::Past => {
-                if self.stand(Position::start_of(at.segment.saturating_add(1))) {
+                if self.move_to(Position::start_of(at.segment.saturating_add(1))) {
                     self.ordinal = Some(0);
                 }
-                Ok(Look::Again)
+                Ok(Attempt::Again)
             }
-            Availability::Wait => Ok(Look::Nothing),
+            Availability::Wait => Ok(Attempt::Nothing),
         }
     }
 
     /// Moves, unless a truncation began since this reader looked at the log.
-    fn stand(&mut self, to: Position) -> bool {
-        let stands = self.slot.stand(&self.log.readers, self.epoch, to);
+    fn move_to(&mut self, to: Position) -> bool {
+        let stands = self.slot.move_to(&self.log.readers, self.epoch, to);
         if stands {
             self.at = Some(to);
         }
@@ -238,7 +238,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
     }
 
     /// Restarts from the beginning if the first segment was deleted before any record was read.
-    fn starts_again(&mut self) -> bool {
+    fn try_restart(&mut self) -> bool {
         let is_gone = |at: Position| at.segment < self.log.readers.floor();
         let again = self.from_start && self.last.is_none() && self.at.is_some_and(is_gone);
         if again {
@@ -275,7 +275,7 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         }
     }
 
-    fn read(&mut self, at: Position, reach: Reach) -> Result<Look> {
+    fn read(&mut self, at: Position, reach: Reach) -> Result<Attempt> {
         if self.file.as_ref().is_none_or(|(segment, _)| *segment != at.segment) {
             self.file = Some((at.segment, self.log.open_segment(at.segment)?));
             self.window.forget();
@@ -290,12 +290,12 @@ impl<'l, V: Vfs> LogReader<'l, V> {
         })?;
         let payload = self.record_at(at, reach.end)?;
         let len = frame_len(payload.len()).unwrap_or(8) as u64;
-        if !self.stand(Position { offset: at.offset + len, ..at }) {
-            return Ok(Look::Again);
+        if !self.move_to(Position { offset: at.offset + len, ..at }) {
+            return Ok(Attempt::Again);
         }
         self.ordinal = Some(ordinal + 1);
         self.last = Some(at);
-        Ok(Look::Found(Step { at, log_index, payload }))
+        Ok(Attempt::Found(Step { at, log_index, payload }))
     }
 
     /// The payload of the record at `at`, in the window.
@@ -346,7 +346,7 @@ mod tests {
             .step_or_end(|log| {
                 log.append(b"two", 2).unwrap();
                 log.close().unwrap();
-                !log.takes_records()
+                !log.accepts_appends()
             })
             .unwrap();
         assert_eq!(step.map(|step| step.log_index), Some(2));

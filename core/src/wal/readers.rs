@@ -2,7 +2,7 @@
 //!
 //! [`super::reader`] updates its own slot; [`super::truncate`], [`super::retention`] and [`super::backup`] use the
 //! whole registry. Invariants:
-//! 1. A reader advances only under its slot's lock, and only if the epoch is unchanged ([`Slot::stand`]). A
+//! 1. A reader advances only under its slot's lock, and only if the epoch is unchanged ([`Slot::move_to`]). A
 //!    truncation that advances the epoch and then scans the slots therefore sees every reader's final position.
 //! 2. The list lock serializes starting a reader with raising the floor, so no reader starts below the floor.
 //!    Moving the floor also requires the log's state lock, so it never passes the active segment.
@@ -118,11 +118,11 @@ impl Slot {
     pub fn start(&self, readers: &Readers, epoch: u64, first: u32) -> Option<Position> {
         let _list = readers.state.lock();
         let start = Position::start_of(first.max(readers.floor()));
-        self.stand(readers, epoch, start).then_some(start)
+        self.move_to(readers, epoch, start).then_some(start)
     }
 
     /// Moves the reader. Returns false if `epoch` is stale, in which case it must retry.
-    pub fn stand(&self, readers: &Readers, epoch: u64, to: Position) -> bool {
+    pub fn move_to(&self, readers: &Readers, epoch: u64, to: Position) -> bool {
         let mut at = self.at.lock();
         let is_current = readers.epoch() == epoch;
         if is_current {

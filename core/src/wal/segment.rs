@@ -99,7 +99,7 @@ impl<V: Vfs> Segment<V> {
         file.write_at(&shape.header.to_bytes(), 0).at("write", temporary)?;
         file.sync().at("sync", temporary)?;
         match fs.rename_noreplace(temporary, path) {
-            Err(e) if e.kind == IoErrorKind::Unsupported => rename_after_look(fs, temporary, path),
+            Err(e) if e.kind == IoErrorKind::Unsupported => rename_if_absent(fs, temporary, path),
             other => other,
         }
         .at("rename", path)
@@ -242,8 +242,8 @@ impl<V: Vfs> Segment<V> {
     }
 
     /// Rewrites `from..to`, which may exist only in the page cache.
-    pub fn write_again(&self, from: u64, to: u64) -> Result<()> {
-        crate::rewrite::write_again(&self.file, &self.path, from, to)
+    pub fn rewrite_range(&self, from: u64, to: u64) -> Result<()> {
+        crate::rewrite::rewrite_range(&self.file, &self.path, from, to)
     }
 
     /// Zeros everything from `from` to the end of the file that is not zero, and makes that durable.
@@ -260,7 +260,7 @@ impl<V: Vfs> Segment<V> {
 /// | after the rename | the segment |
 ///
 /// Another process cannot make `path` in between: whoever makes segments holds the lock file of the log.
-fn rename_after_look<V: Vfs>(fs: &V, temporary: &str, path: &str) -> IoResult<()> {
+fn rename_if_absent<V: Vfs>(fs: &V, temporary: &str, path: &str) -> IoResult<()> {
     match fs.size(path) {
         Err(e) if e.kind == IoErrorKind::NotFound => fs.rename(temporary, path),
         Err(e) => Err(e),

@@ -102,8 +102,8 @@ impl<V: Vfs> SegmentFile<V> {
     /// Returns any I/O error.
     pub fn mark_for_deletion(&self) -> Result<bool> {
         self.writable()?;
-        self.state.lock().doomed = true;
-        self.remove_if_doomed()
+        self.state.lock().delete_pending = true;
+        self.remove_if_pending()
     }
 
     /// Removes the segment and its index, durably. Its readers keep their file.
@@ -117,10 +117,10 @@ impl<V: Vfs> SegmentFile<V> {
         }
     }
 
-    pub(super) fn remove_if_doomed(&self) -> Result<bool> {
+    pub(super) fn remove_if_pending(&self) -> Result<bool> {
         {
             let mut state = self.state.lock();
-            if !state.doomed || state.removed || self.readers.count() != 0 {
+            if !state.delete_pending || state.removed || self.readers.count() != 0 {
                 return Ok(state.removed);
             }
             state.removed = true;

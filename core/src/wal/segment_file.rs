@@ -71,7 +71,7 @@ pub(super) struct State<V: Vfs> {
     pub(super) index: Vec<IndexEntry>,
     pub(super) frame: Vec<u8>,
     pub(super) sealed_in_memory: bool,
-    pub(super) doomed: bool,
+    pub(super) delete_pending: bool,
     pub(super) removed: bool,
     pub(super) dead: Option<Error>,
 }
@@ -112,7 +112,7 @@ impl<V: Vfs> SegmentFile<V> {
             index: Vec::new(),
             frame: Vec::new(),
             sealed_in_memory: false,
-            doomed: false,
+            delete_pending: false,
             removed: false,
             dead: None,
         };
@@ -407,7 +407,7 @@ impl<V: Vfs> State<V> {
     pub(super) fn alive(&self) -> Result<()> {
         match &self.dead {
             Some(e) => Err(e.clone()),
-            None if self.removed || self.doomed => Err(Error::Closed),
+            None if self.removed || self.delete_pending => Err(Error::Closed),
             None => Ok(()),
         }
     }

@@ -72,7 +72,7 @@ impl<'s, V: Vfs> SegmentReader<'s, V> {
             };
             let len = read.as_ref().map_or(0, |payload| frame_len(payload.len()).unwrap_or(8)) as u64;
             let next = Position { offset: self.at.offset + len, ..self.at };
-            if !self.slot.stand(&self.segment.readers, epoch, next) {
+            if !self.slot.move_to(&self.segment.readers, epoch, next) {
                 continue;
             }
             self.file = Some(file);
@@ -92,6 +92,6 @@ impl<V: Vfs> Drop for SegmentReader<'_, V> {
     fn drop(&mut self) {
         self.segment.readers.leave(&self.slot);
         // The next explicit removal reports any failure.
-        let _ = self.segment.remove_if_doomed();
+        let _ = self.segment.remove_if_pending();
     }
 }

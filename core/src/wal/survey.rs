@@ -9,7 +9,7 @@ use nokv_formats::walfs::{
 };
 
 use crate::error::{Error, IoContext, Result};
-use crate::frames::{Frames, Look};
+use crate::frames::{Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
 /// A segment of a log.
@@ -143,7 +143,7 @@ impl Surveyed {
     }
 
     /// Whether log indexes are exhausted.
-    fn is_counted_out(&self) -> bool {
+    fn indexes_exhausted(&self) -> bool {
         let first = self.header.as_ref().map_or(0, |h| h.first_log_index);
         first != 0 && first.saturating_add(self.entries) == NO_LOG_INDEX
     }
@@ -210,11 +210,11 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         head.get(44..).and_then(|b| b.first_chunk()).map_or(0, |b| u64::from_le_bytes(*b));
     let first_index = surveyed.header.as_ref().map_or(0, |h| h.first_log_index);
     let stop = loop {
-        match frames.look(surveyed.end)? {
-            Look::Record(_) if log_index_of(first_index, surveyed.entries).is_none() => {
-                break Look::Damage("a log index below u64::MAX");
+        match frames.parse_at(surveyed.end)? {
+            ParsedFrame::Record(_) if log_index_of(first_index, surveyed.entries).is_none() => {
+                break ParsedFrame::Damage("a log index below u64::MAX");
             }
-            Look::Record(location) => {
+            ParsedFrame::Record(location) => {
                 surveyed.entries += 1;
                 surveyed.end = location.end;
             }
@@ -223,15 +223,15 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
     };
     let behind = frames.count_from(surveyed.end.saturating_add(8))?;
     surveyed.damage = match stop {
-        Look::Damage(what) => Some(Damage { offset: surveyed.end, what, behind }),
+        ParsedFrame::Damage(what) => Some(Damage { offset: surveyed.end, what, behind }),
         _ if behind > 0 => Some(Damage { offset: surveyed.end, what: "a record, not zeros", behind }),
-        _ => short_of_header(&surveyed),
+        _ => header_end_mismatch(&surveyed),
     };
     Ok(surveyed)
 }
 
 /// A sealed segment must end where its header says, an active one not before.
-fn short_of_header(s: &Surveyed) -> Option<Damage> {
+fn header_end_mismatch(s: &Surveyed) -> Option<Damage> {
     let header = s.header.as_ref().ok()?;
     let wrong = if header.is_sealed() {
         header.write_offset != s.end || header.entry_count != s.entries
@@ -243,7 +243,7 @@ fn short_of_header(s: &Surveyed) -> Option<Damage> {
 }
 
 /// Detects the lost tail of an unsealed segment from a gap in the log indexes.
-fn lost_end(s: &Surveyed, next: Option<&Surveyed>) -> Option<Damage> {
+fn lost_tail(s: &Surveyed, next: Option<&Surveyed>) -> Option<Damage> {
     let (first, next_first) = (s.info().first_log_index, next?.info().first_log_index);
     let follows = first.saturating_add(s.entries);
     let is_lost = !s.is_sealed() && first != 0 && next_first != 0 && next_first != follows;
@@ -281,13 +281,13 @@ pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
             return Verdict::Corrupt { segment, damage, behind: later.saturating_add(s.entries) };
         }
         previous = Some(s.number);
-        let Some(damage) = s.damage.clone().or_else(|| lost_end(s, segments.get(i + 1))) else { continue };
+        let Some(damage) = s.damage.clone().or_else(|| lost_tail(s, segments.get(i + 1))) else { continue };
         let behind = damage.behind.saturating_add(later);
         let segment = s.number;
         let before_claim = Position { segment, offset: damage.offset } < claim;
         // With a rebuilt header, the durable position is unknown, not zero.
         let is_torn =
-            !s.is_sealed() && !s.is_counted_out() && (behind == 0 || !(s.header_rebuilt || before_claim));
+            !s.is_sealed() && !s.indexes_exhausted() && (behind == 0 || !(s.header_rebuilt || before_claim));
         return if is_torn {
             Verdict::Torn { segment, damage, behind }
         } else {

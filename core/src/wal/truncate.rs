@@ -1,6 +1,6 @@
 //! Atomic, durable truncation of a log's suffix.
 //!
-//! Implements [`Log::truncate_after`]. Opening completes an interrupted truncation ([`finish`], [`pretend`]).
+//! Implements [`Log::truncate_after`]. Opening completes an interrupted truncation ([`finish`], [`apply_in_memory`]).
 //!
 //! Order of the steps; each is durable before the next:
 //! a. what stays is synced; the truncation point is checked to be a boundary     nothing changed
@@ -62,7 +62,7 @@ impl<V: Vfs> Log<V> {
                 }
                 Ok(truncation)
             },
-            |end| self.forget_behind(log_index, end, last_kept.get()),
+            |end| self.invalidate_after(log_index, end, last_kept.get()),
         )
     }
 
@@ -123,7 +123,7 @@ impl<V: Vfs> Log<V> {
     }
 
     /// Invalidates cached state for records after `end`.
-    fn forget_behind(&self, log_index: u64, end: Position, last_kept: Position) {
+    fn invalidate_after(&self, log_index: u64, end: Position, last_kept: Position) {
         if log_index == 0 {
             self.positions.clear();
         } else {
@@ -291,7 +291,7 @@ pub(crate) fn finish<V: Vfs>(fs: &V, config: &Config, truncation: &Truncation) -
 }
 
 /// Makes `surveyed` look as if the truncation were finished.
-pub(crate) fn pretend(surveyed: &mut Vec<Surveyed>, truncation: &Truncation) {
+pub(crate) fn apply_in_memory(surveyed: &mut Vec<Surveyed>, truncation: &Truncation) {
     match truncation {
         Truncation::Reset => surveyed.clear(),
         Truncation::Cut { end, .. } => {

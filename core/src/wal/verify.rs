@@ -7,7 +7,7 @@ use nokv_formats::walfs::{SegmentHeader, decode_index, index_file_name};
 
 use super::dump::{EndState, dump};
 use super::survey::{SegmentInfo, Surveyed, list_segments, read_segment, survey_segment};
-use super::truncate::{pending, pretend};
+use super::truncate::{apply_in_memory, pending};
 use crate::error::{Error, Result};
 use crate::vfs::{IoErrorKind, Vfs, join};
 
@@ -66,7 +66,7 @@ pub fn verify<V: Vfs>(fs: V, dir: &str, ext: &str) -> Result<Verified> {
     }
     // Ignore records that a pending truncation will remove.
     if let Some(truncation) = pending(&fs, dir)? {
-        pretend(&mut surveyed, &truncation);
+        apply_in_memory(&mut surveyed, &truncation);
     }
     let check = |(s, index): (&Surveyed, IndexState)| SegmentCheck {
         info: s.info(),

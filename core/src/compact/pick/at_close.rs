@@ -61,9 +61,12 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
         let (opts, busy) = (&PickOptions { value_weight: 0, ..*self.options }, &BusySet::new());
         let picker = Picker { version: self.version, busy, opts, scores: scores(self.version, busy, opts) };
         let fits = |choice: &Choice| self.cost(choice) <= self.budget;
-        (self.wasteful_tables().iter().find_map(|source| picker.sink(source, Reason::Dead).filter(fits)))
-            .or_else(|| (0..=LAST).find_map(|level| self.merge_small(level).filter(fits)))
-            .or_else(|| picker.most_urgent(&self.pressure).filter(fits))
+        (self
+            .wasteful_tables()
+            .iter()
+            .find_map(|source| picker.push_down_or_rewrite(source, Reason::Dead).filter(fits)))
+        .or_else(|| (0..=LAST).find_map(|level| self.merge_small(level).filter(fits)))
+        .or_else(|| picker.most_urgent(&self.pressure).filter(fits))
     }
 
     /// The bytes that a compaction reads.

@@ -10,62 +10,62 @@ const LOG_SHARE: u64 = 8;
 /// The minimum growth is `1 / SEGMENT_SHARE` of a segment, the size at which a head segment becomes collectable.
 const SEGMENT_SHARE: u64 = 16;
 /// Write throttling starts at this multiple of the growth threshold.
-const SLOW_FROM: u64 = 2;
+const THROTTLE_START: u64 = 2;
 /// Write throttling peaks at this multiple of the growth threshold.
-const SLOWEST_AT: u64 = 6;
+const THROTTLE_PEAK: u64 = 6;
 
 /// How much the value log grew.
 pub(crate) struct Growth {
     /// Bytes appended since the last GC check.
     appended: AtomicU64,
     /// Growth threshold for the next check; [`u64::MAX`] if automatic GC is off.
-    enough: AtomicU64,
+    threshold: AtomicU64,
 }
 
 impl Default for Growth {
     fn default() -> Self {
-        Self { appended: AtomicU64::new(0), enough: AtomicU64::new(u64::MAX) }
+        Self { appended: AtomicU64::new(0), threshold: AtomicU64::new(u64::MAX) }
     }
 }
 
 impl Growth {
     /// The growth threshold for a log of `log_bytes`.
-    fn between_looks(log_bytes: u64, segment_bytes: u64) -> u64 {
+    fn threshold_for(log_bytes: u64, segment_bytes: u64) -> u64 {
         (log_bytes / LOG_SHARE).max(segment_bytes / SEGMENT_SHARE).max(1)
     }
 
     /// Counts appended bytes. Returns true if they cross the threshold.
     pub(crate) fn add(&self, bytes: u64) -> bool {
         let before = self.appended.fetch_add(bytes, Ordering::Relaxed);
-        let enough = self.enough.load(Ordering::Relaxed);
-        before < enough && before.saturating_add(bytes) >= enough
+        let threshold = self.threshold.load(Ordering::Relaxed);
+        before < threshold && before.saturating_add(bytes) >= threshold
     }
 
     /// Starts tracking, with the threshold of an empty log.
     pub(super) fn enable(&self, segment_bytes: u64) {
-        self.enough.store(Self::between_looks(0, segment_bytes), Ordering::Relaxed);
+        self.threshold.store(Self::threshold_for(0, segment_bytes), Ordering::Relaxed);
     }
 
-    pub(super) fn is_enough(&self) -> bool {
-        self.appended.load(Ordering::Relaxed) >= self.enough.load(Ordering::Relaxed)
+    pub(super) fn exceeds_threshold(&self) -> bool {
+        self.appended.load(Ordering::Relaxed) >= self.threshold.load(Ordering::Relaxed)
     }
 
     /// Resets the counter and the threshold after a GC check.
-    pub(super) fn looked(&self, log_bytes: u64, segment_bytes: u64) {
-        if self.enough.load(Ordering::Relaxed) != u64::MAX {
-            self.enough.store(Self::between_looks(log_bytes, segment_bytes), Ordering::Relaxed);
+    pub(super) fn reset(&self, log_bytes: u64, segment_bytes: u64) {
+        if self.threshold.load(Ordering::Relaxed) != u64::MAX {
+            self.threshold.store(Self::threshold_for(log_bytes, segment_bytes), Ordering::Relaxed);
             self.appended.store(0, Ordering::Relaxed);
         }
     }
 
     /// The throttling factor, from 0 to 1, for `replaced` bytes of values overwritten within the memtables.
     pub(crate) fn debt(&self, replaced: u64) -> f64 {
-        let enough = self.enough.load(Ordering::Relaxed);
-        let from = enough.saturating_mul(SLOW_FROM);
+        let threshold = self.threshold.load(Ordering::Relaxed);
+        let from = threshold.saturating_mul(THROTTLE_START);
         if replaced <= from {
             return 0.0;
         }
-        let most = enough.saturating_mul(SLOWEST_AT - SLOW_FROM);
+        let most = threshold.saturating_mul(THROTTLE_PEAK - THROTTLE_START);
         ((replaced - from) as f64 / most as f64).min(1.0)
     }
 }
@@ -78,13 +78,13 @@ mod tests {
     fn a_look_is_due_once_for_each_eighth() {
         let growth = Growth::default();
         assert!(!growth.add(u64::MAX / 2), "nobody collects");
-        growth.looked(0, 160);
-        assert!(!growth.is_enough());
-        growth.enough.store(10, Ordering::Relaxed);
-        growth.looked(0, 160);
+        growth.reset(0, 160);
+        assert!(!growth.exceeds_threshold());
+        growth.threshold.store(10, Ordering::Relaxed);
+        growth.reset(0, 160);
         assert!(!growth.add(9) && growth.add(1) && !growth.add(1), "told once");
-        assert!(growth.is_enough());
-        growth.looked(800, 160);
+        assert!(growth.exceeds_threshold());
+        growth.reset(800, 160);
         assert!(!growth.add(99) && growth.add(1));
     }
 
@@ -92,7 +92,7 @@ mod tests {
     fn writers_are_slowed_down_smoothly() {
         let growth = Growth::default();
         assert_eq!(growth.debt(u64::MAX), 0.0, "nobody collects");
-        growth.enough.store(100, Ordering::Relaxed);
+        growth.threshold.store(100, Ordering::Relaxed);
         assert_eq!([0, 200, 400, 600, 9000].map(|bytes| growth.debt(bytes)), [0.0, 0.0, 0.5, 1.0, 1.0]);
     }
 }

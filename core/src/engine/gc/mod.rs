@@ -148,9 +148,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         buckets.dedup();
         // ORDER: list after reserving the buckets, when only this job can remove their segments. Another job may
         // have freed some of `picked` earlier, which must not be mistaken for corruption.
-        let there = self.value_segments().list();
+        let existing = self.value_segments().list();
         let victims: Vec<Victim> =
-            picked.iter().map(Victim::from).filter(|v| there.iter().any(|s| s.id() == v.id)).collect();
+            picked.iter().map(Victim::from).filter(|v| existing.iter().any(|s| s.id() == v.id)).collect();
         Job {
             buckets,
             all: victims.iter().map(|v| v.id).collect(),

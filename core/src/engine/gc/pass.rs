@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 Err(error) => return Err(error),
             }
         } else {
-            self.gc.growth.looked(log_bytes, segment_bytes);
+            self.gc.growth.reset(log_bytes, segment_bytes);
         }
         let mut picked = pick_automatic(&stats, options.discard_ratio, worth_bytes);
         if self.is_short_of_space() {
@@ -114,8 +114,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             pointers = pointers.saturating_add(table.meta().props.pointers);
         }
         let usual = bytes.checked_div(pointers).unwrap_or(0);
-        let named: u64 = view.active.live().values().sum();
-        named.saturating_add(view.active.deletes().saturating_mul(usual))
+        let referenced: u64 = view.active.live().values().sum();
+        referenced.saturating_add(view.active.deletes().saturating_mul(usual))
     }
 
     /// The next step of an automatic collection, claimed for the caller; `None` when there is none now, because
@@ -155,7 +155,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether the value log has grown enough to call [`Engine::gc_tick`] early. False while a pass runs, while a
     /// flush is pending (it will reveal more garbage), and if the database is read-only or closing.
     pub fn is_collection_due(&self) -> bool {
-        self.gc.growth.is_enough()
+        self.gc.growth.exceeds_threshold()
             && self.health.check_writable().is_ok()
             && !self.health.is_stopping()
             && self.view.load().sealed.is_empty()

@@ -74,8 +74,8 @@ impl<'e, V: Vfs, I: MemIndex> Segments<'e, V, I> {
         _install: &Install<V>,
         segments: &[SegmentInfo],
     ) -> Vec<SegmentInfo> {
-        let there: Vec<SegmentId> = self.list().iter().map(SegmentInfo::id).collect();
-        let stays = |s: &&SegmentInfo| there.binary_search(&s.id()).is_ok();
+        let existing: Vec<SegmentId> = self.list().iter().map(SegmentInfo::id).collect();
+        let stays = |s: &&SegmentInfo| existing.binary_search(&s.id()).is_ok();
         segments.iter().filter(stays).copied().collect()
     }
 

@@ -42,7 +42,7 @@ impl CollectStep {
 }
 
 /// Moves values out of victims.
-struct Mover<'e, V: Vfs, I: MemIndex> {
+struct Relocator<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     is_cancelled: &'e dyn Fn() -> bool,
     victims: Arc<BTreeSet<SegmentId>>,
@@ -53,7 +53,7 @@ struct Mover<'e, V: Vfs, I: MemIndex> {
     damaged: Option<(SegmentId, Error)>,
 }
 
-impl<V: Vfs, I: MemIndex> Relocate for Mover<'_, V, I> {
+impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
     fn relocate(&mut self, key: KeyRef<'_>, version: Version, ptr: &ValuePtr) -> Result<Option<ValuePtr>> {
         let from = (ptr.bucket, ptr.segment);
         if !self.victims.contains(&from) {
@@ -93,8 +93,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(Some(Action::Verify));
         }
         let view = self.view();
-        let named = |m: &Arc<Memtable<I>>| job.victims.iter().any(|v| m.names_segment(v.id.0, v.id.1));
-        if named(&view.active) {
+        let referenced = |m: &Arc<Memtable<I>>| job.victims.iter().any(|v| m.names_segment(v.id.0, v.id.1));
+        if referenced(&view.active) {
             match self.rotate_memtable() {
                 Ok(()) | Err(Error::Busy(_)) => {}
                 Err(error) => return Err(error),
@@ -102,20 +102,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.signals.work_ready();
             return Ok(None);
         }
-        if view.sealed.iter().any(named) {
+        if view.sealed.iter().any(referenced) {
             return Ok(None);
         }
         let is_victim = |id: &SegmentId| job.victims.iter().any(|v| v.id == *id);
-        let mut named: BTreeSet<SegmentId> = BTreeSet::new();
+        let mut referenced: BTreeSet<SegmentId> = BTreeSet::new();
         let mut claimed = None;
-        for input in tables_that_name(&view.tables, is_victim, &mut named) {
+        for input in referencing_tables(&view.tables, is_victim, &mut referenced) {
             claimed = self.claim_rewrite(input).map(|token| (input, token));
             if claimed.is_some() {
                 break;
             }
         }
         // Remove unreferenced segments first: that frees space without needing any.
-        let free: Vec<Victim> = job.victims.iter().filter(|v| !named.contains(&v.id)).copied().collect();
+        let free: Vec<Victim> = job.victims.iter().filter(|v| !referenced.contains(&v.id)).copied().collect();
         if !free.is_empty() {
             if let Some((_, token)) = claimed {
                 self.install.lock().busy.release(token);
@@ -147,17 +147,23 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         is_cancelled: &dyn Fn() -> bool,
     ) -> Result<()> {
         // Relocated values are unreferenced until the outputs are installed, so other jobs must wait for this one.
-        let in_flight = self.enter_flight();
+        let in_flight = self.register_in_flight();
         let victims = self.gc.moving();
-        let mut mover =
-            Mover { engine: self, is_cancelled, victims, moved_bytes: 0, record: Vec::new(), damaged: None };
+        let mut relocator = Relocator {
+            engine: self,
+            is_cancelled,
+            victims,
+            moved_bytes: 0,
+            record: Vec::new(),
+            damaged: None,
+        };
         let (level, ingest) =
             if planted::is(Bug::CollectionOnTop) { (0, false) } else { (input.level, input.ingest) };
         let level_set = LevelSet { level, ingest };
-        let result = self.merge_tables(&[input], level_set, &mut mover, is_cancelled);
+        let result = self.merge_tables(&[input], level_set, &mut relocator, is_cancelled);
         drop(in_flight);
         self.install.lock().busy.release(token);
-        let (moved_bytes, damaged) = (mover.moved_bytes, mover.damaged);
+        let (moved_bytes, damaged) = (relocator.moved_bytes, relocator.damaged);
         if let (Err(_), Some((id, error))) = (&result, damaged) {
             // Leave the corrupt segment in place and continue with the others.
             self.counters.background_error();
@@ -226,21 +232,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 }
 
-/// Returns the tables that reference a victim, and adds those victims to `named`.
-fn tables_that_name<V: Vfs>(
+/// Returns the tables that reference a victim, and adds those victims to `referenced`.
+fn referencing_tables<V: Vfs>(
     tables: &Tables<V>,
     is_victim: impl Fn(&SegmentId) -> bool,
-    named: &mut BTreeSet<SegmentId>,
+    referenced: &mut BTreeSet<SegmentId>,
 ) -> Vec<Input> {
     let mut found = Vec::new();
     for source in tables.sources() {
         let live = &source.table.meta().props.live;
-        let mut names_any = false;
+        let mut references_any = false;
         for id in live.iter().map(|l| (l.bucket, l.segment)).filter(&is_victim) {
-            names_any = true;
-            named.insert(id);
+            references_any = true;
+            referenced.insert(id);
         }
-        if names_any {
+        if references_any {
             let id = source.table.meta().id;
             found.push(Input { level: source.level, ingest: source.ingest, id });
         }

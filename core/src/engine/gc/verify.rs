@@ -103,10 +103,10 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
 
     /// Verifies all victims. Drops those that fail, and enables relocation for the rest.
     pub(super) fn verify(&self, job: &mut Job) -> Result<()> {
-        let mut agreed = Vec::with_capacity(job.victims.len());
+        let mut passed = Vec::with_capacity(job.victims.len());
         for victim in &job.victims {
             match self.verify_segment(victim)? {
-                None => agreed.push(*victim),
+                None => passed.push(*victim),
                 Some(refusal) => {
                     job.report.refused += 1;
                     self.refuse(refusal);
@@ -114,7 +114,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
             }
         }
         job.verified = true;
-        job.victims = agreed;
+        job.victims = passed;
         self.gc.start_moving(job);
         self.signals.value_log(&ValueLogStep::Started {
             buckets: job.buckets.clone(),
@@ -136,7 +136,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
                 return Err(Error::Busy("the database is closing"));
             }
             let ptr = ValuePtr { bucket, segment, offset, value_len: record.value.len() as u32 };
-            match is_named(&view, record.key, &ptr) {
+            match is_referenced(&view, record.key, &ptr) {
                 Ok(true) => measured += len,
                 Ok(false) => {}
                 Err(error) => {
@@ -234,7 +234,7 @@ fn live_in<V: Vfs, I: MemIndex>(view: &View<V, I>, id: SegmentId) -> u64 {
 }
 
 /// Does an entry of the view point to this record?
-fn is_named<V: Vfs, I: MemIndex>(view: &View<V, I>, key: KeyRef<'_>, ptr: &ValuePtr) -> Result<bool> {
+fn is_referenced<V: Vfs, I: MemIndex>(view: &View<V, I>, key: KeyRef<'_>, ptr: &ValuePtr) -> Result<bool> {
     let ptr = ptr.to_bytes();
     let names = |kind: Kind, value: &[u8]| kind == Kind::Pointer && value == ptr.as_slice();
     for memtable in view.memtables() {

@@ -88,10 +88,10 @@ impl<'e, V: Vfs, I: MemIndex> GarbageEstimator<'e, V, I> {
         }
         let (mut expired, mut all) = (0.0, 1.0);
         for (_, cf) in self.catalog.families_owned().iter() {
-            let (first, mut places) = (KeyRef::new(cf, &[]), Vec::new());
+            let (first, mut sample_keys) = (KeyRef::new(cf, &[]), Vec::new());
             let stride = table.blocks_in(first, None)?.len() / EXPIRY_SAMPLES + 1;
-            table.pieces(first, None, stride, &mut |key, _| places.push(key))?;
-            for key in places {
+            table.pieces(first, None, stride, &mut |key, _| sample_keys.push(key))?;
+            for key in sample_keys {
                 sample(table, KeyRef::new(cf, &key), None, EXPIRY_SAMPLES as u64, &mut |entry, size| {
                     let size = size as f64 * stride as f64;
                     all += size;

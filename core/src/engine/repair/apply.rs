@@ -75,7 +75,7 @@ impl<V: Vfs> Repair<'_, V> {
         // ORDER: new tables and their directory entries are durable before the manifest references them.
         self.sync_dir(&table_dir)?;
         self.sync_dir(dir)?;
-        self.settle_values(&mut state)?;
+        self.register_value_segments(&mut state)?;
         let mut dirs = BTreeSet::new();
         let aside: Vec<_> = work.aside.iter().filter(|path| fs.size(path).is_ok()).collect();
         for path in aside.iter().copied().chain(&work.copied) {
@@ -186,7 +186,7 @@ impl<V: Vfs> Repair<'_, V> {
     }
 
     /// Syncs and registers segments that tables reference but the manifest does not list.
-    fn settle_values(&self, state: &mut ManifestState) -> Result<()> {
+    fn register_value_segments(&self, state: &mut ManifestState) -> Result<()> {
         let found = list_segments(self.fs, self.dir)?;
         let pointed: BTreeSet<(u16, u32)> = state
             .tables()

@@ -19,7 +19,7 @@ use crate::engine::open::list_or_empty;
 use crate::engine::replay::unknown_log;
 use crate::engine::{TABLE_DIR, WAL_DIR};
 use crate::error::{Error, Result};
-use crate::frames::{Frames, Look};
+use crate::frames::{Frames, ParsedFrame};
 use crate::manifest::{BUILT_IN_FAMILIES, Family, ManifestState, VlogSegmentState, find_state, probe};
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Salvaged, Table, TableShared, salvage};
@@ -59,7 +59,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     let rebuilt = found.state.is_none();
     plan.work.state = match found.state {
         Some(state) => state,
-        None => start_anew(fs, dir, found.db_id)?,
+        None => fresh_state(fs, dir, found.db_id)?,
     };
     let mut survey = Survey {
         fs,
@@ -85,7 +85,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
 }
 
 /// The state of a database of which every manifest is lost.
-fn start_anew<V: Vfs>(fs: &V, dir: &str, db_id: Option<u64>) -> Result<ManifestState> {
+fn fresh_state<V: Vfs>(fs: &V, dir: &str, db_id: Option<u64>) -> Result<ManifestState> {
     let db_id = match db_id {
         Some(id) => Some(id),
         None => id_of_log(fs, dir)?.or(id_of_tables(fs, dir)?),
@@ -108,7 +108,7 @@ fn id_of_log<V: Vfs>(fs: &V, dir: &str) -> Result<Option<u64>> {
     for number in segments_of(fs, dir)? {
         let path = join(&join(dir, WAL_DIR), &segment_file_name(number, SEGMENT_EXT));
         let mut frames = Frames::open(fs, &path)?;
-        if let Look::Record(bounds) = frames.look(HEADER_BYTES as u64)?
+        if let ParsedFrame::Record(bounds) = frames.parse_at(HEADER_BYTES as u64)?
             && let Some(payload) = frames.payload(&bounds)?
             && let Ok((envelope, _)) = Envelope::decode(payload)
         {
@@ -338,7 +338,7 @@ impl<V: Vfs> Survey<'_, V> {
                 return Ok(false);
             }
             Err(error) if is_damage(&error) => {
-                self.save_what_is_left(path, level, ingest, meta, &error)?;
+                self.plan_salvage(path, level, ingest, meta, &error)?;
                 return Ok(false);
             }
             Err(error) => return Err(error),
@@ -370,7 +370,7 @@ impl<V: Vfs> Survey<'_, V> {
         self.step(path, "leave it out: it is missing", lost);
     }
 
-    fn save_what_is_left(
+    fn plan_salvage(
         &mut self,
         path: String,
         level: u8,

@@ -74,10 +74,10 @@ impl<V: Vfs> Wal<V> {
         }
         // A group without a pointer position pins all its records.
         let first_of = |group: u64, span: &GroupSpan| {
-            let is_pointed = state.raft.get(&group).and_then(RaftPointer::position).is_some();
+            let has_pointer = state.raft.get(&group).and_then(RaftPointer::position).is_some();
             let is_gone = gone.is_some_and(|(id, before)| id == group && span.last < before);
             let first = gone.filter(|(id, _)| *id == group).map_or(span.first, |(_, at)| at.max(span.first));
-            (!is_pointed && !is_gone).then_some(first)
+            (!has_pointer && !is_gone).then_some(first)
         };
         let typed = self.batch_log.as_ref().and_then(|log| log.first_typed_segment(first_of));
         floor.min(typed.unwrap_or(floor)).max(state.wal_floor)

@@ -138,19 +138,19 @@ pub(super) fn segment_stats<V: Vfs, I: MemIndex>(
     let all = vlog.segments().into_iter().map(|s| {
         let id = (s.bucket, s.segment);
         let records = s.size.saturating_sub(SEGMENT_HEADER_BYTES);
-        let named = of(live, id).min(records);
-        let expired_bytes = of(&expired, id).min(named);
+        let referenced = of(live, id).min(records);
+        let expired_bytes = of(&expired, id).min(referenced);
         // Most bytes that readers hold are also live. Only the excess counts as pinned.
-        let pinned_bytes = of(&pinned, id).saturating_sub(named).min(records - named);
+        let pinned_bytes = of(&pinned, id).saturating_sub(referenced).min(records - referenced);
         SegmentStats {
             bucket: s.bucket,
             segment: s.segment,
             head: s.head,
             size: s.size,
-            live_bytes: named - expired_bytes,
+            live_bytes: referenced - expired_bytes,
             expired_bytes,
             pinned_bytes,
-            dead_bytes: records - named - pinned_bytes,
+            dead_bytes: records - referenced - pinned_bytes,
         }
     });
     all.collect()

@@ -53,9 +53,9 @@ fn a_full_cache_takes_what_is_missed_twice_in_a_short_time_and_keeps_what_is_hit
     let slots = cache.slots(1, 100);
     read(&cache, &slots, [0, 1, 2, 3, 0, 50]);
     assert_eq!(cached(&slots), [0, 1, 2, 3]);
-    read(&cache, &slots, (10..10 + SOON_MIN).chain([50]));
+    read(&cache, &slots, (10..10 + ADMISSION_WINDOW_MIN).chain([50]));
     assert_eq!(cached(&slots), [0, 1, 2, 3]);
-    read(&cache, &slots, (30..29 + SOON_MIN).chain([50]));
+    read(&cache, &slots, (30..29 + ADMISSION_WINDOW_MIN).chain([50]));
     assert_eq!(cached(&slots), [0, 2, 3, 50]);
 }
 
@@ -105,16 +105,16 @@ fn blocks_of_a_table_that_is_gone_free_their_memory_and_their_room() {
 fn the_second_miss_among_neighbours_brings_them_all_while_there_is_room() {
     let cache = BlockCache::new(32 * one());
     let slots = cache.slots(1, 70);
-    assert_eq!(cache.worth_reading(&slots, 20), 20..21);
+    assert_eq!(cache.readahead_range(&slots, 20), 20..21);
     read(&cache, &slots, [16, 20, 31, 65]);
-    assert_eq!(cache.worth_reading(&slots, 25), 17..31);
-    assert_eq!(cache.worth_reading(&slots, 69), 64..70);
-    assert_eq!(cache.worth_reading(&slots, 32), 32..33);
+    assert_eq!(cache.readahead_range(&slots, 25), 17..31);
+    assert_eq!(cache.readahead_range(&slots, 69), 64..70);
+    assert_eq!(cache.readahead_range(&slots, 32), 32..33);
     for number in 32..64 {
         assert_eq!(cache.add_spare(&slots, number, Arc::into_inner(small_block()).unwrap()), number < 60);
     }
     assert_eq!((cache.stats().blocks, cache.stats().evictions), (32, 0));
-    assert_eq!(cache.worth_reading(&slots, 25), 25..26);
+    assert_eq!(cache.readahead_range(&slots, 25), 25..26);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use nokv_formats::walfs::{FRAME_HEAD_BYTES, HEADER_BYTES, Position, segment_file
 
 use super::{BatchLog, SEGMENT_EXT};
 use crate::error::{Error, IoContext, Result};
-use crate::frames::{Frames, Look};
+use crate::frames::{Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
 impl<V: Vfs> BatchLog<V> {
@@ -50,7 +50,7 @@ impl<V: Vfs> BatchLog<V> {
             let corrupt =
                 || Error::corrupt(&path, position.offset, "expected a whole batch of this database");
             let mut frames = Frames::open(&self.tail.fs, &path)?;
-            let Look::Record(found) = frames.look(position.offset)? else { return Err(corrupt()) };
+            let ParsedFrame::Record(found) = frames.parse_at(position.offset)? else { return Err(corrupt()) };
             let payload = frames.payload(&found)?.ok_or_else(corrupt)?;
             let (envelope, chunk) =
                 Envelope::decode(payload).map_err(|m| Error::malformed(&path, position.offset, m))?;

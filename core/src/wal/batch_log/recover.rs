@@ -32,11 +32,11 @@ use nokv_formats::walfs::{FLAG_ACTIVE, HEADER_BYTES, Position, SegmentHeader, se
 
 use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, Tally};
 use crate::error::{Error, IoContext, Result};
-use crate::frames::{Frames, Look, WINDOW_BYTES};
+use crate::frames::{Frames, ParsedFrame, WINDOW_BYTES};
 use crate::planted::{self, Bug};
 use crate::sync::{Arc, AtomicU64};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
-use crate::wal::open::{fresh, remove_behind};
+use crate::wal::open::{fresh, remove_after};
 use crate::wal::segment::{Segment, copy_before_write};
 use crate::wal::survey::{SegmentFile, SegmentInfo, Surveyed, list_segments};
 use crate::wal::tail::{Config, Rotated, Tail};
@@ -275,7 +275,7 @@ impl Walk {
                 // A concurrent writer may have filled the gap since it was read as zeros. If so, the chain
                 // continues.
                 frames.refresh();
-                if matches!(frames.look(s.end)?, Look::Record(_)) {
+                if matches!(frames.parse_at(s.end)?, ParsedFrame::Record(_)) {
                     behind_from = self.records(s, frames, visit)?;
                     continue;
                 }
@@ -301,17 +301,17 @@ impl Walk {
                 return Ok(s.end);
             }
             let at = Position { segment: s.number, offset: s.end };
-            let location = match frames.look(s.end)? {
-                Look::Record(_) if self.end_before == Some(at) => {
+            let location = match frames.parse_at(s.end)? {
+                ParsedFrame::Record(_) if self.end_before == Some(at) => {
                     self.break_at(at, "the value that a pointer of this record names");
                     return Ok(s.end);
                 }
-                Look::Record(location) => location,
-                Look::Damage(what) => {
+                ParsedFrame::Record(location) => location,
+                ParsedFrame::Damage(what) => {
                     self.break_at(at, what);
                     return Ok(s.end.saturating_add(8));
                 }
-                Look::End => return Ok(s.end),
+                ParsedFrame::End => return Ok(s.end),
             };
             let end = Position { segment: s.number, offset: location.end };
             let Some(payload) = frames.payload(&location)? else {
@@ -346,7 +346,7 @@ impl Walk {
             None if number > self.good.segment && (first == 0 || self.is_open_start) => {
                 // No record has been seen, so earlier ones may be lost. This segment's first record number proves
                 // nothing, because the previous header may have been lost with its records.
-                if matches!(frames.look(HEADER_BYTES as u64)?, Look::Record(_)) {
+                if matches!(frames.parse_at(HEADER_BYTES as u64)?, ParsedFrame::Record(_)) {
                     self.break_at(self.at, "records in the first segment");
                     return Ok(());
                 }
@@ -546,7 +546,7 @@ impl<V: Vfs> BatchLog<V> {
                 .find(|s| s.number > walk.good.segment && s.entries == 0 && !s.is_sealed())
                 .map_or(u32::MAX, |s| s.number)
         };
-        remove_behind(fs, dir, SEGMENT_EXT, &mut segments, keep)?;
+        remove_after(fs, dir, SEGMENT_EXT, &mut segments, keep)?;
         if let Some(last) = segments.iter_mut().find(|s| is_cut && s.number == walk.good.segment) {
             last.end = walk.good.offset;
             last.entries = walk.good_entries;
@@ -603,7 +603,7 @@ fn settle<V: Vfs>(
             Ordering::Equal => mark.offset.min(s.end),
             Ordering::Greater => s.end,
         };
-        segment.write_again(durable, s.end)?;
+        segment.rewrite_range(durable, s.end)?;
         if !planted::is(Bug::TornTailStays) {
             segment.zero_from(s.end)?;
         }

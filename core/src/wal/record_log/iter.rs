@@ -104,7 +104,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
     #[expect(clippy::should_implement_trait, reason = "lends its buffer and can fail")]
     pub fn next(&mut self) -> Result<Option<Record<'_>>> {
         let id = loop {
-            let epoch = self.look()?;
+            let epoch = self.check_epoch()?;
             let Some(location) = self.find(epoch)? else { return Ok(None) };
             match self.reader.read(location.position) {
                 Ok(data) => {
@@ -128,7 +128,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
     }
 
     /// Returns the epoch, or an error if the iterator was invalidated.
-    fn look(&mut self) -> Result<u64> {
+    fn check_epoch(&mut self) -> Result<u64> {
         let mut shared = self.log.shared.lock();
         let epoch = shared.epoch;
         match shared.slot(self.slot) {
@@ -170,7 +170,7 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
             None => match log.position_for_index(self.next_id) {
                 Ok(position) => position,
                 // A concurrent truncation can cause any error here.
-                Err(e) => return self.find_again(epoch, e),
+                Err(e) => return self.retry_after_truncation(epoch, e),
             },
         };
         let segment_end = log.extent(position.segment).map_or(0, |info| info.end);
@@ -180,9 +180,9 @@ impl<'l, V: Vfs> RecordIter<'l, V> {
     }
 
     /// Waits for a concurrent truncation and retries. Returns `failed` if there was none.
-    fn find_again(&mut self, epoch: u64, failed: Error) -> Result<Option<RecordLocation>> {
+    fn retry_after_truncation(&mut self, epoch: u64, failed: Error) -> Result<Option<RecordLocation>> {
         drop(self.log.cutting.lock());
-        let now = self.look()?;
+        let now = self.check_epoch()?;
         if now == epoch { Err(failed) } else { self.find(now) }
     }
 

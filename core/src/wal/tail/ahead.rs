@@ -54,7 +54,7 @@ impl<V: Vfs> Tail<V> {
     /// Preallocates the next segment, off the append path. Returns false if it already exists.
     pub fn prepare_next(&self) -> Result<bool> {
         self.state.lock().alive()?;
-        self.prepare_behind(None)
+        self.prepare_after(None)
     }
 
     /// Like [`Tail::prepare_next`], but only if the active segment is half full. An append may have rotated since
@@ -64,11 +64,11 @@ impl<V: Vfs> Tail<V> {
         state.alive()?;
         let half_full = is_half_full(&state).then_some(state.active.segment.number);
         drop(state);
-        if half_full.is_none() { Ok(false) } else { self.prepare_behind(half_full) }
+        if half_full.is_none() { Ok(false) } else { self.prepare_after(half_full) }
     }
 
     /// Creates the next segment, unless it exists or the active segment is not `expected`.
-    fn prepare_behind(&self, expected: Option<u32>) -> Result<bool> {
+    fn prepare_after(&self, expected: Option<u32>) -> Result<bool> {
         let mut next = self.next.lock();
         // Stable while `next` is held.
         let active = self.active_number.load(Ordering::Acquire);

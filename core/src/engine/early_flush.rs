@@ -5,9 +5,9 @@
 //!
 //! | trigger | threshold |
 //! |---|---|
-//! | most written keys were deleted again: locks, queues, sliding windows | [`GONE_MIN`] deletes per flush |
+//! | most written keys were deleted again: locks, queues, sliding windows | [`CHURN_MIN`] deletes per flush |
 //! | scans skipped many invisible keys | half as many skips as writes |
-//! | range tombstones are numerous enough to slow inserts | [`RANGE_PIECES_MAX`] fragments per flush |
+//! | range tombstones are numerous enough to slow inserts | [`RANGE_FRAGMENTS_MAX`] fragments per flush |
 //! | writes paused after a burst of deletes | one flush per burst |
 //!
 //! Flushing one entry costs about as much as scanning a few, so the cost is proportional to the saving.
@@ -19,19 +19,19 @@ use crate::vfs::Vfs;
 
 /// Minimum number of keys written and deleted in one memtable for an early flush. Scanning that many takes under a
 /// millisecond.
-const GONE_MIN: u64 = 4 << 10;
+const CHURN_MIN: u64 = 4 << 10;
 /// Minimum number of dead keys skipped by scans for an early flush.
 const SKIPPED_MIN: u64 = 16 << 10;
 /// Range tombstone fragments that trigger an early flush. At this count an insert takes a few microseconds.
-const RANGE_PIECES_MAX: usize = 8 << 10;
+const RANGE_FRAGMENTS_MAX: usize = 8 << 10;
 /// Minimum number of deletes for an idle flush.
-const QUIET_MIN: u64 = 4 << 10;
+const IDLE_DELETES_MIN: u64 = 4 << 10;
 /// An idle flush also needs one delete per this many table entries, since compaction must merge the two.
-const QUIET_SHARE: u64 = 256;
+const IDLE_ENTRIES_PER_DELETE: u64 = 256;
 
 /// Memtable statistics that drive the early flush triggers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Signs {
+struct FlushTriggers {
     /// Operations written to it.
     ops: u64,
     /// Number of point deletes.
@@ -42,26 +42,26 @@ struct Signs {
     skipped: u64,
 }
 
-impl Signs {
+impl FlushTriggers {
     /// Allows a put and a delete per key, plus as many other writes, such as queue head updates.
-    const fn is_mostly_gone(self) -> bool {
-        self.gone >= GONE_MIN && self.gone.saturating_mul(4) >= self.ops
+    const fn is_mostly_deleted(self) -> bool {
+        self.gone >= CHURN_MIN && self.gone.saturating_mul(4) >= self.ops
     }
 
-    const fn is_in_the_way(self) -> bool {
+    const fn slows_scans(self) -> bool {
         self.skipped >= SKIPPED_MIN && self.skipped.saturating_mul(2) >= self.ops
     }
 
     /// Whether an idle flush pays off. `table_entries` is the entry count of all tables.
-    const fn is_worth_a_pause(self, table_entries: u64) -> bool {
-        self.deletes >= QUIET_MIN
+    const fn wants_idle_flush(self, table_entries: u64) -> bool {
+        self.deletes >= IDLE_DELETES_MIN
             && self.deletes.saturating_mul(4) >= self.ops
-            && self.deletes >= table_entries / QUIET_SHARE
+            && self.deletes >= table_entries / IDLE_ENTRIES_PER_DELETE
     }
 }
 
-fn signs_of<I: MemIndex>(memtable: &Memtable<I>, next_seq: u64) -> Signs {
-    Signs {
+fn triggers_of<I: MemIndex>(memtable: &Memtable<I>, next_seq: u64) -> FlushTriggers {
+    FlushTriggers {
         ops: next_seq.saturating_sub(memtable.first_seq().0),
         deletes: memtable.deletes(),
         gone: memtable.gone(),
@@ -74,22 +74,23 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// flush never stalls a writer.
     pub(super) fn seals_early(&self, commit: &Commit<I>) -> bool {
         let active = &commit.active;
-        let is_mostly_gone =
-            active.gone() >= GONE_MIN && signs_of(active, commit.next_seq.0).is_mostly_gone();
-        (is_mostly_gone || active.range_pieces() >= RANGE_PIECES_MAX) && self.view.load().sealed.is_empty()
+        let is_mostly_deleted =
+            active.gone() >= CHURN_MIN && triggers_of(active, commit.next_seq.0).is_mostly_deleted();
+        (is_mostly_deleted || active.range_fragments() >= RANGE_FRAGMENTS_MAX)
+            && self.view.load().sealed.is_empty()
     }
 
     /// Seals the active memtable if scans skip much of it, or if it filled with deleted keys during another flush.
     /// Errors are ignored: they are transient, or the next writer sees them.
-    pub(super) fn seal_what_is_in_the_way(&self) {
+    pub(super) fn seal_if_slowing_scans(&self) {
         let view = self.view.load();
-        let may_be = view.active.skipped() >= SKIPPED_MIN || view.active.gone() >= GONE_MIN;
-        let is_in_the_way = may_be && view.sealed.is_empty() && {
-            let signs = signs_of(&view.active, self.publisher.published().0 + 1);
-            signs.is_in_the_way() || signs.is_mostly_gone()
+        let may_be = view.active.skipped() >= SKIPPED_MIN || view.active.gone() >= CHURN_MIN;
+        let slows_scans = may_be && view.sealed.is_empty() && {
+            let triggers = triggers_of(&view.active, self.publisher.published().0 + 1);
+            triggers.slows_scans() || triggers.is_mostly_deleted()
         };
         drop(view);
-        if is_in_the_way {
+        if slows_scans {
             let _ = self.rotate_memtable();
         }
     }
@@ -105,11 +106,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return;
         }
         let view = self.view.load();
-        if view.active.deletes() < QUIET_MIN {
+        if view.active.deletes() < IDLE_DELETES_MIN {
             return;
         }
         let table_entries = view.tables.tables().map(|table| table.meta().props.entries()).sum();
-        let is_worth_it = signs_of(&view.active, last + 1).is_worth_a_pause(table_entries);
+        let is_worth_it = triggers_of(&view.active, last + 1).wants_idle_flush(table_entries);
         drop(view);
         if is_worth_it {
             let _ = self.rotate_memtable();
@@ -123,30 +124,39 @@ mod tests {
 
     #[test]
     fn locks_and_queues_are_mostly_gone_and_a_mixed_load_is_not() {
-        let signs = |ops, gone| Signs { ops, deletes: gone, gone, skipped: 0 };
+        let triggers = |ops, gone| FlushTriggers { ops, deletes: gone, gone, skipped: 0 };
         // Written and deleted; written, deleted, and a head written with each.
-        assert!(signs(2 * GONE_MIN, GONE_MIN).is_mostly_gone());
-        assert!(signs(4 * GONE_MIN, GONE_MIN).is_mostly_gone());
-        assert!(!signs(4 * GONE_MIN + 1, GONE_MIN).is_mostly_gone());
-        assert!(!signs(2 * GONE_MIN - 2, GONE_MIN - 1).is_mostly_gone(), "too few to be worth a flush");
+        assert!(triggers(2 * CHURN_MIN, CHURN_MIN).is_mostly_deleted());
+        assert!(triggers(4 * CHURN_MIN, CHURN_MIN).is_mostly_deleted());
+        assert!(!triggers(4 * CHURN_MIN + 1, CHURN_MIN).is_mostly_deleted());
+        assert!(
+            !triggers(2 * CHURN_MIN - 2, CHURN_MIN - 1).is_mostly_deleted(),
+            "too few to be worth a flush"
+        );
         // Deletes of what tables hold have to go there.
-        assert!(!Signs { gone: 0, ..signs(GONE_MIN, GONE_MIN) }.is_mostly_gone());
+        assert!(!FlushTriggers { gone: 0, ..triggers(CHURN_MIN, CHURN_MIN) }.is_mostly_deleted());
     }
 
     #[test]
     fn steps_in_vain_must_have_cost_what_a_flush_does() {
-        let signs = |ops, skipped| Signs { ops, skipped, ..Signs::default() };
-        assert!(signs(2 * SKIPPED_MIN, SKIPPED_MIN).is_in_the_way());
-        assert!(!signs(2 * SKIPPED_MIN + 1, SKIPPED_MIN).is_in_the_way());
-        assert!(!signs(10, SKIPPED_MIN - 1).is_in_the_way());
+        let triggers = |ops, skipped| FlushTriggers { ops, skipped, ..FlushTriggers::default() };
+        assert!(triggers(2 * SKIPPED_MIN, SKIPPED_MIN).slows_scans());
+        assert!(!triggers(2 * SKIPPED_MIN + 1, SKIPPED_MIN).slows_scans());
+        assert!(!triggers(10, SKIPPED_MIN - 1).slows_scans());
     }
 
     #[test]
     fn a_pause_is_used_where_deletes_are_many() {
-        let signs = |ops, deletes| Signs { ops, deletes, ..Signs::default() };
-        assert!(signs(QUIET_MIN, QUIET_MIN).is_worth_a_pause(0));
-        assert!(!signs(QUIET_MIN, QUIET_MIN - 1).is_worth_a_pause(0));
-        assert!(!signs(5 * QUIET_MIN, QUIET_MIN).is_worth_a_pause(0), "most of it is no delete");
-        assert!(!signs(QUIET_MIN, QUIET_MIN).is_worth_a_pause((QUIET_MIN + 1) * QUIET_SHARE));
+        let triggers = |ops, deletes| FlushTriggers { ops, deletes, ..FlushTriggers::default() };
+        assert!(triggers(IDLE_DELETES_MIN, IDLE_DELETES_MIN).wants_idle_flush(0));
+        assert!(!triggers(IDLE_DELETES_MIN, IDLE_DELETES_MIN - 1).wants_idle_flush(0));
+        assert!(
+            !triggers(5 * IDLE_DELETES_MIN, IDLE_DELETES_MIN).wants_idle_flush(0),
+            "most of it is no delete"
+        );
+        assert!(
+            !triggers(IDLE_DELETES_MIN, IDLE_DELETES_MIN)
+                .wants_idle_flush((IDLE_DELETES_MIN + 1) * IDLE_ENTRIES_PER_DELETE)
+        );
     }
 }
