@@ -13,15 +13,18 @@ import collections
 import contextlib
 import random
 import sys
+import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
 from replies import agree, pairs_of, plain
 from servers import Client, Error, Process, Servers, Status, wait_for
-from templates import REDIS, VALKEY, Command, Generator
+from templates import EXPIRING, REDIS, VALKEY, Command, Generator
 
 ROUND_COMMANDS = 250
+# A cluster takes its time from timestamps, which may be ahead of the clock.
+CLOCK_SKEW_SECONDS = 3
 MODES = ["alone", "pipeline", "multi", "script"]
 SCRIPT = b"redis.setresp(%d) return redis.pcall(unpack(ARGV))"
 DATA_GROUPS = set(b"string bitmap generic hash list set sorted-set geo hyperloglog stream".split())
@@ -142,6 +145,7 @@ def run_round(pair: Pair, rng: random.Random, history: list[Command], counts: co
             if damaged < len(commands) and NOT_DAMAGED.isdisjoint(commands[damaged][:2]):
                 commands[damaged] = generator.damage(commands[damaged])
             sent = [as_script(c, protocol, rng.random() < 0.5) for c in commands] if mode == "script" else commands
+            sent = [[name.lower() if rng.random() < 0.125 else name, *words] for name, *words in sent]
             replies = zip(commands, run_batch(theirs, mode, sent), run_batch(ours, mode, sent), strict=True)
             for at, (command, a, b) in enumerate(replies):
                 history.append(command)
@@ -154,6 +158,28 @@ def run_round(pair: Pair, rng: random.Random, history: list[Command], counts: co
         if expected is not master:
             catch_up(master, expected)
         compare_keys(expected, replica, f"replica {replica.folder.name}", True)
+
+
+def check_expiry(pair: Pair, rng: random.Random) -> None:
+    """Both servers drop the keys that expire, and give the others the same deadlines."""
+    generator = Generator(rng, [EXPIRING])
+    commands = [command for _ in range(30) for command in generator.draw()]
+    with Client(pair.real.port) as theirs, Client(pair.ours.port) as ours:
+        start = time.monotonic()
+        for client in theirs, ours:
+            client.must("FLUSHALL")
+            client.pipeline(commands)
+        wait_for(lambda: not any(client.must("EXISTS", *"abcd") for client in (theirs, ours)), "keys to expire")
+        # DBSIZE may count an expired key until something removes it.
+        for client in theirs, ours:
+            client.must("DEL", *"abcd")
+        if (a := theirs.must("DBSIZE")) != (b := ours.must("DBSIZE")):
+            raise Difference([b"DBSIZE"], a, b, "after expiry")
+        reads = [[name, key] for key in theirs.must("KEYS", "*") for name in (b"PTTL", b"PEXPIRETIME")]
+        for read, a, b in zip(reads, theirs.pipeline(reads), ours.pipeline(reads), strict=True):
+            if abs(a - b) > 1000 * (time.monotonic() - start + CLOCK_SKEW_SECONDS):
+                raise Difference(read, a, b, "after expiry")
+    compare_keys(pair.real, pair.ours, "after expiry", False)
 
 
 def check_table(pair: Pair) -> None:
@@ -247,6 +273,8 @@ def main() -> int:
             pair = pairs[number % len(pairs)][rng.random() < 0.1]
             with reported(f"seed {args.seed}, round {number}, {pair.name} against {pair.real.folder.name}", history):
                 run_round(pair, rng, history, counts)
+                if number % 4 == 0:
+                    check_expiry(pair, rng)
     print(", ".join(f"{name}: {count}" for name, count in sorted(counts.items())))
     print(f"differences: {differences.total()}", *(f"{name.decode()} {n}" for name, n in differences.items()))
     return 1 if differences else 0

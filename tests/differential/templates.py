@@ -39,7 +39,7 @@ REDIS = {
         GETDEL {{s}}
         GETEX {{s}} [{EXPIRY}|PERSIST]
         SETNX {{s}} {{v}}
-        SETEX {{s}} (-1|0|{{seconds}}) {{v}}
+        SETEX {{s}} (-1|0|x|{{seconds}}) {{v}}
         PSETEX {{s}} {{ms}} {{v}}
         (MSET|MSETNX) +({{s}} {{v}})
         MSETEX (1|2 {{s}} {{v}}) {{s}} {{v}} [NX|XX] [{EXPIRY}|KEEPTTL]
@@ -47,9 +47,9 @@ REDIS = {
         DELEX {{s}} [IFEQ {{v}}|IFNE {{v}}|IFDEQ {{digest}}|IFDNE {{digest}}]
         DIGEST {{s}}
         APPEND {{s}} {{v}}
-        STRLEN {{s}}
+        STRLEN ({{s}}|{{k}})
         (GETRANGE|SUBSTR) {{s}} {{i}} {{i}}
-        SETRANGE {{s}} {{n}} {{v}}
+        SETRANGE {{s}} ({{n}}|39) {{v}}
         (INCR|DECR) {{s}}
         (INCRBY|DECRBY) {{s}} {{by}}
         INCRBYFLOAT {{s}} ({{by}}|{{f}})
@@ -76,10 +76,13 @@ REDIS = {
         (RENAME|RENAMENX) {k} {k}
         COPY {k} {k} [DB (0|1)] [REPLACE]
         MOVE {k} 1
-        (EXPIRE {k} ({seconds}|-1)|PEXPIRE {k} {ms}|EXPIREAT {k} {at}|PEXPIREAT {k} {atms}) [NX|XX|GT|LT]
+        (EXPIRE {k} ({seconds}|-1|0|x)|PEXPIRE {k} {ms}|EXPIREAT {k} {at}|PEXPIREAT {k} {atms}) [NX|XX|GT|LT]
         DBSIZE
         (SORT|SORT_RO) ({l}|{t}|{z}) [LIMIT {i} {i}] [ASC|DESC] [ALPHA] [GET # GET s* GET h*->m1]
         SORT ({l}|{z}) [BY nosort] [DESC] ALPHA STORE {l}
+        SORT {t} ALPHA [DESC] STORE {l}
+        (SORT|SORT_RO) ({l}|{z}) BY (nosort|{m}) [GET #]
+        (PING|ECHO {v}|SELECT 99|GET|HSET {h} {m}|NOSUCH {m} {m})
         EVAL {restore} 2 ({s}|{h}|{l}|{t}|{z}) {k}
     """,
     "hashes": """
@@ -111,10 +114,10 @@ REDIS = {
         LLEN {l}
         (LRANGE|LRANGE|LTRIM) {l} {i} {i}
         LINDEX {l} {i}
-        LSET {l} ({n}|-1|-7|1000000) {m}
-        LREM {l} {i} {m}
-        LINSERT {l} (BEFORE|AFTER) {m} {v}
-        LPOS {l} {m} [RANK {i}] [COUNT {n}] [MAXLEN {n}]
+        LSET {l} ({n}|-1|-7|1000000|-1000000|x) ({m}|{v})
+        LREM {l} {i} ({m}|{v})
+        LINSERT {l} (BEFORE|AFTER) ({m}|{v}) {v}
+        LPOS {l} ({m}|{v}) [RANK {i}] [COUNT {n}] [MAXLEN {n}]
         (LMOVE {l} {l} (LEFT|RIGHT) (LEFT|RIGHT)|RPOPLPUSH {l} {l})
         (LMPOP|BLMPOP 0.001) 2 {l} {l} (LEFT|RIGHT) [COUNT {c}]
         (BLPOP +{l}|BRPOP +{l}|BRPOPLPUSH {l} {l}|BLMOVE {l} {l} (LEFT|RIGHT) (LEFT|RIGHT)) 0.001
@@ -143,11 +146,13 @@ REDIS = {
         (ZRANK|ZREVRANK) {{z}} {{m}} [WITHSCORE]
         (ZCOUNT|ZREMRANGEBYSCORE) {{z}} {{score}} {{score}}
         (ZRANGE|ZRANGESTORE {{z}}) {{z}} ({{i}} {{i}}|{{score}} {{score}} BYSCORE [LIMIT {{i}} {{i}}]) [REV]
+        ZRANGE {{z}} ({{i}} {{i}}|{{score}} {{score}} BYSCORE [LIMIT {{n}} {{n}}]) [REV] WITHSCORES
         (ZRANGE|ZREVRANGE) {{z}} {{i}} {{i}} [WITHSCORES]
         (ZRANGEBYSCORE|ZREVRANGEBYSCORE) {{z}} {{score}} {{score}} [WITHSCORES] [LIMIT {{n}} {{i}}]
         ZREMRANGEBYRANK {{z}} {{i}} {{i}}
         ZADD lex +(0 {{m}}) ; (ZLEXCOUNT|ZREMRANGEBYLEX) lex {{lex}} {{lex}}
         (ZRANGEBYLEX|ZREVRANGEBYLEX) lex {{lex}} {{lex}} [LIMIT {{n}} {{i}}]
+        ZREM lex {{m}}
         ZRANGE lex {{lex}} {{lex}} BYLEX [REV] [LIMIT {{n}} {{i}}]
         (ZPOPMIN|ZPOPMAX) {{z}} [{{n}}]
         (BZPOPMIN|BZPOPMAX) +{{z}} 0.001
@@ -230,6 +235,15 @@ VALKEY = {
         DEL {{h}}
     """,
 }
+
+# For `check_expiry`, which does not compare replies. The keys `a` to `d` expire within milliseconds.
+EXPIRING = """
+    (RPUSH {l} a|SADD {t} a|HSET {h} a 1|ZADD {z} 1 a|SET {s} {v})
+    (PEXPIRE {k} {ms}|EXPIRE {k} {seconds}|PSETEX {s} {ms} {v}|SETEX {s} {seconds} {v})
+    (SET {s} {v}|GETEX {s}) (PX {ms}|EX {seconds})
+    SET a 1 ; (PEXPIRE a {c}|SET a {v} PX {c}|GETEX a PX {c}|PSETEX a {c} {v}) ; (COPY a b REPLACE|RENAME a b|GET a)
+    DEL c ; (RPUSH c a|SADD c a|HSET c a 1|ZADD c 1 a) ; PEXPIRE c {c} ; (COPY c d REPLACE|RENAME c d|TYPE c)
+"""
 
 WORDS = ["a", "b", "foo", "", "0", "1", "2", "2", "-1", "3.5", "007", "9223372036854775807", "x y", "ü", "\r\n"]
 # The manual: a dump of a stream lacks the active times of its consumers.
@@ -328,14 +342,20 @@ class Generator:
                 return rng.randrange(10)
             case "c":
                 return rng.randint(1, 5)
+            case "i" if rare:
+                return rng.choice([2**63 - 1, 1 - 2**63, -(2**63), 10**6, -(10**6), "x"])
             case "i":
-                return rng.choice([2**63 - 1, 1 - 2**63, 10**6, -(10**6)]) if rare else rng.randint(-8, 8)
+                return rng.randint(-8, 8)
             case "by":
                 return rng.choice([2**63 - 1, -(2**63), 1.5]) if rare else rng.randint(-50, 50)
+            case "f" if rare:
+                return rng.choice(["inf", "+inf", "-inf", "1e3", "nan", "1e20", "1e400", "x", 0.1])
             case "f":
-                return rng.choice(["inf", "-inf", "1e3", "nan", "1e20", 0.1]) if rare else rng.randint(-10, 30) / 2
+                return rng.randint(-10, 30) / 2
             case "score":
                 return rng.choice(["-inf", "+inf", rng.randint(-5, 15), f"({rng.randint(-5, 15)}"])
+            case "lex" if rare:
+                return "m1"
             case "lex":
                 return rng.choice(["-", "+", f"[m{rng.randrange(10)}", f"(m{rng.randrange(10)}"])
             case "bit":
