@@ -1,10 +1,8 @@
-//! Tests of the Redis server: differential tests against real Redis, and kills under load.
+//! Redis servers for tests, and the campaigns that kill them under load.
 #![forbid(unsafe_code)]
 
-pub mod compare;
+pub mod in_process;
 pub mod kill;
 pub mod kill_large;
-pub mod oracle;
 pub mod process;
-pub mod stream;
 pub mod wire;

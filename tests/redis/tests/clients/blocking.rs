@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use nokv_redis::Config;
-use nokv_redis_tests::oracle::OurRedis;
+use nokv_redis_tests::in_process::OurRedis;
 use nokv_redis_tests::wire::{Client, Wire};
 
 fn client(at: SocketAddr) -> Client {

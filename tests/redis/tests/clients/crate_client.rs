@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use nokv_redis::Config;
-use nokv_redis_tests::oracle::OurRedis;
+use nokv_redis_tests::in_process::OurRedis;
 use redis::{Commands, ConnectionLike, RedisResult};
 
 fn walk(url: &str) -> RedisResult<()> {

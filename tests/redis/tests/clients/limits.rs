@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nokv_redis::Config;
-use nokv_redis_tests::oracle::OurRedis;
+use nokv_redis_tests::in_process::OurRedis;
 use nokv_redis_tests::process::{ServerProcess, Shape};
 use nokv_redis_tests::wire::{Client, Wire};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_redis::{Bound, Config, conf_file};
-use nokv_redis_tests::oracle::OurRedis;
+use nokv_redis_tests::in_process::OurRedis;
 use nokv_redis_tests::wire::{Client, Wire};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio_rustls::rustls::crypto::ring;
