@@ -4,8 +4,6 @@
 //! prints how long writes were stalled.
 
 use std::collections::BTreeMap;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -14,6 +12,7 @@ use nokv::CoreApi;
 use nokv::cluster::Client;
 
 use crate::process::Cluster;
+use crate::redis::world::Redis;
 
 const WRITERS: u64 = 8;
 /// Keys of each writer.
@@ -66,8 +65,7 @@ fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
     let cluster = Cluster::start(dir.path());
     let client = cluster.client();
     // A Redis server that cannot open its keys ends the whole command.
-    let mut redis = TcpStream::connect(cluster.redis()).expect("it listens");
-    redis.write_all(b"PING\r\n").and_then(|()| redis.read_exact(&mut [0; 7])).expect("a reply");
+    Redis::new(cluster.redis()).ask("PING");
     let end = AtomicBool::new(false);
     let all = Mutex::new((Known::new(), Vec::new()));
     std::thread::scope(|scope| {

@@ -83,7 +83,7 @@ fn signal(pid: u64, name: &str) {
 
 fn connect(address: &str) -> Redis {
     until("the server listens", || TcpStream::connect(address).ok());
-    Redis::connect(address)
+    Redis::new(address)
 }
 
 fn stats(address: &str) -> Json {
@@ -162,7 +162,7 @@ fn a_local_cluster_survives_sighup_and_divides_its_memory() {
     fs::remove_file(dir.path().join("node-1.log")).expect("a log file");
     nodes.iter().map(|(_, pid)| *pid).chain([cluster.pid()]).for_each(|pid| signal(pid, "HUP"));
     until("a new log file", || dir.path().join("node-1.log").exists().then_some(()));
-    let mut redis = Redis::connect(&cluster.redis());
+    let mut redis = Redis::new(cluster.redis());
     assert_eq!((redis.ask("SET a 1").as_str(), cluster.nodes()), ("+OK", nodes));
     let memory = |node: &Json| {
         stats(node["metrics"].as_str().expect("an address"))["engine"]["memory"]["budget_bytes"].as_u64()
@@ -212,7 +212,7 @@ fn a_node_serves_redis_from_one_file() {
 
     let mut node = Server::start(dir, "serve --config node.toml");
     let (address, gateway) = (node.address(), node.address());
-    let mut redis = Redis::connect(&gateway);
+    let mut redis = Redis::new(&gateway);
     redis.send("GET a");
     run(dir, &address, "cluster init").expect("a cluster");
     assert!(redis.reply().contains("NOAUTH"));
@@ -225,7 +225,7 @@ fn a_node_serves_redis_from_one_file() {
 
     // SHUTDOWN stops neither the node nor, for long, its gateway.
     redis.send("SHUTDOWN");
-    assert_eq!(redis.0.read(&mut [0]).expect("the end"), 0);
+    assert_eq!(redis.input().read(&mut [0]).expect("the end"), 0);
     assert_eq!(connect(&gateway).pipeline("AUTH \"se cret\"\nINCR a"), ["+OK", ":2"]);
 
     // A directory overrides the variable, and a flag does too.
@@ -251,7 +251,7 @@ fn redis_clients_leave_the_node_its_file_descriptors() {
     let mut node = Server::spawn(shell.args(["-c", serve, NOKV]).current_dir(&dir).stdout(Stdio::piped()));
     let (address, gateway) = (node.address(), node.address());
     run(dir.path(), &address, "cluster init").expect("a cluster");
-    let clients = setting(&mut Redis::connect(&gateway), "maxclients");
+    let clients = setting(&mut Redis::new(&gateway), "maxclients");
     // The node has 1,024 files, 100 clients and 256 unauthenticated connections, and more for its peers.
     assert!((2000..4000 - 1024 - 100 - 256).contains(&clients), "{clients}");
 }
@@ -270,7 +270,7 @@ fn the_budget_sizes_an_embedded_server() {
     }
     let line = format!("redis --workdir db --addr 127.0.71.3:0 --memory 64MiB --metrics-addr {metrics}");
     let mut server = Server::start(dir, &line);
-    let mut redis = Redis::connect(&server.address());
+    let mut redis = Redis::new(server.address());
     assert_eq!(setting(&mut redis, "maxmemory-clients"), 16 << 20);
     let parts = &stats(&metrics)["engine"]["memory"]["consumers"];
     let sizes = ["memtables", "block_cache", "filters"].map(|part| parts[part]["budget_bytes"].as_u64());

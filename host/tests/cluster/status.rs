@@ -87,13 +87,13 @@ fn a_node_is_ready_once_it_is_assigned_an_id_and_while_its_gateway_serves() {
 
     // Without the directory of its socket, the gateway cannot start again.
     std::fs::remove_dir_all(&sockets).expect("removed");
-    let mut client = Redis::connect(&gateway);
+    let mut client = Redis::new(&gateway);
     client.send("SHUTDOWN");
     await_cause(json!("the Redis gateway of this node is not serving"));
     assert_eq!([get(&metrics, "/live").0, get(&metrics, "/health").0], [200, 200]);
     std::fs::create_dir(&sockets).expect("a directory");
     await_cause(Json::Null);
-    assert_eq!(Redis::connect(&gateway).ask("SET a 1"), "+OK");
+    assert_eq!(Redis::new(&gateway).ask("SET a 1"), "+OK");
 }
 
 #[test]

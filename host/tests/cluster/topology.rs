@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -11,6 +11,7 @@ use serde_json::{Value as Json, json};
 
 use crate::page::until;
 use crate::process::NOKV;
+use crate::redis::world::Redis;
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/cluster");
 
@@ -164,9 +165,8 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
         "redis",
         "nokv-redis -raft-config raft_config.example.json -addr 127.0.0.1:0 -workdir unused -metrics-addr 0",
     );
-    let mut stream = TcpStream::connect(format!("127.0.0.1:{}", redis.says(" -p "))).expect("a connection");
-    stream.write_all(b"MSET a 1 z 2\r\n").expect("a command");
-    assert_eq!(BufReader::new(stream).lines().next().and_then(Result::ok).as_deref(), Some("+OK"));
+    let address = format!("127.0.0.1:{}", redis.says(" -p "));
+    assert_eq!(Redis::new(address).ask("MSET a 1 z 2"), "+OK");
     // Counters are published at the next tick.
     assert_eq!(until(|| redis.stats()["redis"]["commands_total"].as_u64().filter(|total| *total > 0)), 1);
     dashboard_and_alerts_name_what_is_served(&second, &redis);

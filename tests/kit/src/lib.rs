@@ -12,6 +12,8 @@ use nokv_db::{BuiltinIndex, Db, MemTableEngine, Options, Result, Vfs};
 
 mod any_fs;
 mod ports;
+#[doc(hidden)]
+pub mod resp;
 mod rng;
 pub mod serializable;
 

@@ -17,9 +17,9 @@ use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 
 use super::process::{ServerProcess, Shape};
-use super::wire::{Client, Wire};
 use nokv_harness::real::image::temp_dir;
 use nokv_harness::real::rng::{Rng, mix};
+use nokv_testkit::resp::{Client, Reply};
 
 /// Clients at once.
 const CLIENTS: u64 = 6;
@@ -273,7 +273,7 @@ impl Writer {
                 }
                 self.unknown.push(step);
             }
-            if client.send().is_err() {
+            if client.flush().is_err() {
                 return Ok(());
             }
             while let Some(step) = self.unknown.first() {
@@ -328,7 +328,7 @@ fn answers(client: &mut Client, ops: usize) -> io::Result<Option<String>> {
         }
     }
     Ok(match client.read()? {
-        Wire::Items(_, items) if items.len() == ops => items.iter().find_map(Wire::error),
+        Reply::Items(_, items) if items.len() == ops => items.iter().find_map(Reply::error),
         other => Some(other.show()),
     })
 }
@@ -336,24 +336,24 @@ fn answers(client: &mut Client, ops: usize) -> io::Result<Option<String>> {
 struct Reader(Client);
 
 impl Reader {
-    fn call(&mut self, line: &str) -> Result<Wire, String> {
+    fn call(&mut self, line: &str) -> Result<Reply, String> {
         let reply = self.0.call(line).map_err(|error| format!("{line}: {error}"))?;
         reply.error().map_or(Ok(reply), |error| Err(format!("{line}: {error}")))
     }
 
     fn number(&mut self, line: &str) -> Result<usize, String> {
         match self.call(line)? {
-            Wire::Int(n) => usize::try_from(n).map_err(|_| format!("{line}: {n}")),
+            Reply::Int(n) => usize::try_from(n).map_err(|_| format!("{line}: {n}")),
             other => Err(format!("{line}: {}", other.show())),
         }
     }
 
     fn texts(&mut self, line: &str) -> Result<Vec<String>, String> {
-        let Wire::Items(_, items) = self.call(line)? else { return Err(format!("{line}: no array")) };
+        let Reply::Items(_, items) = self.call(line)? else { return Err(format!("{line}: no array")) };
         items
             .into_iter()
             .map(|item| match item {
-                Wire::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
+                Reply::Bulk(bytes) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
                 other => Err(format!("{line}: {}", other.show())),
             })
             .collect()
@@ -365,12 +365,12 @@ impl Reader {
     }
 
     fn value(&mut self, key: &str) -> Result<Value, String> {
-        let Wire::Line(_, kind) = self.call(&format!("TYPE {key}"))? else {
+        let Reply::Line(_, kind) = self.call(&format!("TYPE {key}"))? else {
             return Err("no type".to_owned());
         };
         Ok(match &kind[..] {
             b"string" => match self.call(&format!("GET {key}"))? {
-                Wire::Bulk(bytes) => Value::Text(String::from_utf8_lossy(&bytes).into_owned()),
+                Reply::Bulk(bytes) => Value::Text(String::from_utf8_lossy(&bytes).into_owned()),
                 other => return Err(format!("{key}: {}", other.show())),
             },
             b"list" => {

@@ -9,9 +9,9 @@
 use std::time::{Duration, Instant};
 
 use super::process::{ServerProcess, Shape};
-use super::wire::{Client, Wire};
 use nokv_harness::real::image::temp_dir;
 use nokv_harness::real::rng::{Rng, mix};
+use nokv_testkit::resp::{Client, Reply};
 
 /// Fields of the hash.
 const FIELDS: usize = 600;
@@ -90,10 +90,10 @@ fn make(client: &mut Client) -> Result<(), String> {
     for n in 0..FIELDS {
         client.push(&[b"HSET".to_vec(), b"src".to_vec(), format!("f{n:04}").into_bytes(), value(n)]);
     }
-    client.send().map_err(|error| error.to_string())?;
+    client.flush().map_err(|error| error.to_string())?;
     for _ in 0..FIELDS {
         let reply = client.read().map_err(|error| error.to_string())?;
-        if reply != Wire::Int(1) {
+        if reply != Reply::Int(1) {
             return Err(reply.show());
         }
     }
@@ -108,20 +108,21 @@ fn seen(client: &mut Client, acknowledged: Copied) -> Result<Copied, String> {
     }
     let (all, len) = (call("HGETALL dst")?, call("HLEN dst")?);
     let state = match &all {
-        Wire::Items(_, items) if items.is_empty() && len == Wire::Int(0) => Copied::Absent,
-        Wire::Items(_, items)
-            if *items == [Wire::Bulk(b"one".to_vec()), Wire::Bulk(b"x".to_vec())] && len == Wire::Int(1) =>
+        Reply::Items(_, items) if items.is_empty() && len == Reply::Int(0) => Copied::Absent,
+        Reply::Items(_, items)
+            if *items == [Reply::Bulk(b"one".to_vec()), Reply::Bulk(b"x".to_vec())]
+                && len == Reply::Int(1) =>
         {
             Copied::One
         }
         _ if is_whole(all.clone(), len.clone()) => Copied::Whole,
-        Wire::Items(_, items) => {
+        Reply::Items(_, items) => {
             return Err(format!("dst has {} fields, HLEN is {}", items.len() / 2, len.show()));
         }
         other => return Err(other.show()),
     };
     let keys = if state == Copied::Absent { 1 } else { 2 };
-    if call("DBSIZE")? != Wire::Int(keys) {
+    if call("DBSIZE")? != Reply::Int(keys) {
         return Err(format!("DBSIZE is not {keys}"));
     }
     if state != acknowledged && state != acknowledged.next().1 {
@@ -130,13 +131,13 @@ fn seen(client: &mut Client, acknowledged: Copied) -> Result<Copied, String> {
     Ok(state)
 }
 
-fn is_whole(all: Wire, len: Wire) -> bool {
-    let Wire::Items(_, items) = all else { return false };
-    let mut pairs: Vec<(Wire, Wire)> =
+fn is_whole(all: Reply, len: Reply) -> bool {
+    let Reply::Items(_, items) = all else { return false };
+    let mut pairs: Vec<(Reply, Reply)> =
         items.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).collect();
     pairs.sort_by(|a, b| a.partial_cmp(b).unwrap_or(std::cmp::Ordering::Equal));
-    let expected = |n: usize| (Wire::Bulk(format!("f{n:04}").into_bytes()), Wire::Bulk(value(n)));
-    len == Wire::Int(FIELDS as i64)
+    let expected = |n: usize| (Reply::Bulk(format!("f{n:04}").into_bytes()), Reply::Bulk(value(n)));
+    len == Reply::Int(FIELDS as i64)
         && pairs.len() == FIELDS
         && pairs.into_iter().enumerate().all(|(n, pair)| pair == expected(n))
 }

@@ -5,4 +5,3 @@ pub mod in_process;
 pub mod kill;
 pub mod kill_large;
 pub mod process;
-pub mod wire;

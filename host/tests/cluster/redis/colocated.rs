@@ -20,8 +20,18 @@ fn family() -> Span {
     space::family_span(nokv::CfId::DEFAULT, b"", b"", None).expect("a family")
 }
 
-impl Redis {
-    /// Runs commands, which `;` separates, one by one. Gives their replies and how many ran at a leader.
+/// Runs commands, which `;` separates, one by one.
+pub(super) trait RedisExt {
+    /// Returns their replies, and how many ran at a leader.
+    fn run(&mut self, commands: &str) -> (String, usize);
+
+    /// Returns their replies. None may be an error.
+    fn all(&mut self, commands: &str) -> String;
+
+    fn assert_at_leaders(&mut self, commands: &str, replies: &str);
+}
+
+impl RedisExt for Redis {
     fn run(&mut self, commands: &str) -> (String, usize) {
         let count = |redis: &mut Self| -> usize {
             let info = redis.ask("INFO stats");
@@ -33,7 +43,7 @@ impl Redis {
         (self.all(commands), count(self) - before)
     }
 
-    pub(super) fn all(&mut self, commands: &str) -> String {
+    fn all(&mut self, commands: &str) -> String {
         let replies: Vec<String> = commands.split(';').map(|command| self.ask(command)).collect();
         assert!(!replies.iter().any(|reply| reply.starts_with('-')), "{replies:?}");
         replies.join(" ")

@@ -28,7 +28,7 @@ fn no_increment_of_64_clients_is_lost_or_doubled_through_ten_leader_changes() {
     let (servers, end, done) =
         ([cluster.redis(), second.address.clone()], AtomicBool::new(false), AtomicUsize::new(0));
     let count = |nth: usize| {
-        let (mut redis, mut seen) = (Redis::connect(&servers[nth % 2]), Vec::new());
+        let (mut redis, mut seen) = (Redis::new(&servers[nth % 2]), Vec::new());
         while !end.load(Relaxed) {
             for reply in redis.pipeline(if nth < 8 { "INCR n\nINCR n\nINCR n" } else { "INCR n" }) {
                 seen.push(reply[1..].parse::<usize>().unwrap_or_else(|_| panic!("{reply}")));
@@ -114,8 +114,8 @@ fn replies_are_those_of_a_server_on_a_directory() {
         format!("SET zbig {}\nMGET{}{}", "x".repeat(60_000), " zbig".repeat(40), "\nGET zbig".repeat(40));
     assert!(ours.pipeline(&large) == model.pipeline(&large));
     // A client that has said all, and nonsense at last, still gets its replies in order.
-    ours.send("INCR zn\nINCR zn\n*x\r");
-    ours.0.get_ref().shutdown(std::net::Shutdown::Write).expect("half a close");
+    ours.send("INCR zn\nINCR zn\n*x");
+    ours.stream().shutdown(std::net::Shutdown::Write).expect("half a close");
     assert_eq!([ours.reply(), ours.reply()], [":1", ":2"]);
     assert!(ours.reply().starts_with("-ERR Protocol error"));
 }

@@ -6,7 +6,7 @@ use nokv_proto::pb::tiny_kv_client::TinyKvClient;
 use nokv_proto::pb::{Context, GetRequest, KvGetRequest, KvScanRequest, RegionEpoch, ScanRequest};
 use serde_json::{Value as Json, json};
 
-use super::colocated::numbers;
+use super::colocated::{RedisExt, numbers};
 use super::world::{Server, World, key, leader};
 use crate::process::{nokv, ok};
 

@@ -1,13 +1,12 @@
 //! Nodes in this process, Redis servers as processes, and a small Redis client.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo};
 use nokv_client::Bytes;
 use nokv_proto::v1::Region;
+pub use nokv_testkit::resp::Client as Redis;
 use tempfile::TempDir;
 
 use crate::process::NOKV;
@@ -147,7 +146,7 @@ impl Server {
     }
 
     pub fn connect(&self) -> Redis {
-        Redis::connect(&self.address)
+        Redis::new(&self.address)
     }
 }
 
@@ -155,50 +154,5 @@ impl Drop for Server {
     fn drop(&mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
-    }
-}
-
-/// A connection. Replies read `+OK`, `:1`, `text`, `nil`, `[a b]`.
-pub struct Redis(pub BufReader<TcpStream>);
-
-impl Redis {
-    pub fn connect(address: &str) -> Self {
-        let stream = TcpStream::connect(address).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        Self(BufReader::new(stream))
-    }
-
-    pub fn send(&mut self, lines: &str) {
-        self.0.get_mut().write_all(format!("{lines}\n").as_bytes()).expect("a command is sent");
-    }
-
-    pub fn reply(&mut self) -> String {
-        let mut line = String::new();
-        assert!(self.0.read_line(&mut line).expect("a reply") > 0, "the connection ended");
-        let (kind, rest) = line.trim_end().split_at(1);
-        match (kind, rest.parse::<usize>()) {
-            ("$" | "*" | "_", Err(_)) => "nil".to_owned(),
-            ("$", Ok(len)) => {
-                let mut bytes = vec![0; len + 2];
-                self.0.read_exact(&mut bytes).expect("a string");
-                String::from_utf8_lossy(&bytes[..len]).into_owned()
-            }
-            ("*" | "~" | "%", Ok(len)) => {
-                let parts = if kind == "%" { 2 * len } else { len };
-                format!("[{}]", (0..parts).map(|_| self.reply()).collect::<Vec<_>>().join(" "))
-            }
-            _ => line.trim_end().to_owned(),
-        }
-    }
-
-    pub fn ask(&mut self, command: &str) -> String {
-        self.send(command);
-        self.reply()
-    }
-
-    /// Sends all lines at once.
-    pub fn pipeline(&mut self, lines: &str) -> Vec<String> {
-        self.send(lines);
-        lines.lines().map(|_| self.reply()).collect()
     }
 }

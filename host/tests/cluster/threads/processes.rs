@@ -27,7 +27,7 @@ fn a_gateway_opens_no_connection_to_its_own_node() {
     let mut node = Server::start(dir.path(), line);
     let (address, gateway) = (node.address(), node.address());
     run(dir.path(), &address, "cluster init").expect("a cluster");
-    let mut redis = Redis::connect(&gateway);
+    let mut redis = Redis::new(&gateway);
     assert_eq!(redis.pipeline("SET a 1\nINCR a\nGET a"), ["+OK", ":2", "2"]);
     assert_eq!((has_clients(&gateway), has_clients(&address)), (true, false));
     assert_eq!((threads_named(&node, "nokv-store"), threads_named(&node, "nokv-net")), (1, 0));
@@ -48,7 +48,7 @@ fn nodes_with_different_thread_counts_serve_one_cluster() {
             format!("serve --workdir {address} --addr {address} --peer {peers} --redis-addr 127.0.72.2:0");
         let mut node = Server::start(dir, &format!("{line} {flags}"));
         let (_, gateway) = (node.address(), node.address());
-        (node, Redis::connect(&gateway))
+        (node, Redis::new(&gateway))
     };
     let flags = ["--config node.toml", "--network-threads 1", "--network-threads 0"];
     let mut nodes: Vec<_> = addresses.iter().zip(flags).map(start).collect();

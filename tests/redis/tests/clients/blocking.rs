@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use nokv_redis::Config;
 use nokv_redis_tests::in_process::OurRedis;
-use nokv_redis_tests::wire::{Client, Wire};
+use nokv_testkit::resp::{Client, Reply};
 
 fn client(at: SocketAddr) -> Client {
     Client::connect(at).expect("a connection")
 }
 
-fn call(client: &mut Client, line: &str) -> Wire {
+fn call(client: &mut Client, line: &str) -> Reply {
     client.call(line).expect("a reply")
 }
 
@@ -19,7 +19,7 @@ fn call(client: &mut Client, line: &str) -> Wire {
 fn ask(client: &mut Client, line: &str) {
     let words: Vec<Vec<u8>> = line.split(' ').map(|word| word.as_bytes().to_vec()).collect();
     client.push(&words);
-    client.send().expect("sent");
+    client.flush().expect("sent");
 }
 
 /// Returns when so many clients wait.
@@ -27,7 +27,7 @@ fn until_waiting(client: &mut Client, count: usize) {
     let end = Instant::now() + Duration::from_secs(60);
     let wanted = format!("blocked_clients:{count}\r\n");
     loop {
-        let Wire::Bulk(info) = call(client, "INFO clients") else { panic!("no INFO") };
+        let Reply::Bulk(info) = call(client, "INFO clients") else { panic!("no INFO") };
         if String::from_utf8_lossy(&info).contains(&wanted) {
             return;
         }
@@ -62,15 +62,15 @@ fn who_came_first_is_served_first() {
     let mut control = client(server.at());
     // By one push, and by a push for each.
     let mut waiters = waiting(server.at(), &mut control, 300, "BLPOP none q 0");
-    assert_eq!(call(&mut control, &format!("RPUSH q {}", numbers(200))), Wire::Int(200));
+    assert_eq!(call(&mut control, &format!("RPUSH q {}", numbers(200))), Reply::Int(200));
     for n in 200..300 {
-        assert_eq!(call(&mut control, &format!("RPUSH q {n}")), Wire::Int(1));
+        assert_eq!(call(&mut control, &format!("RPUSH q {n}")), Reply::Int(1));
     }
     for (n, waiter) in waiters.iter_mut().enumerate() {
         assert_eq!(next(waiter), format!("*[\"q\" \"{n}\"]"));
     }
     until_waiting(&mut control, 0);
-    assert_eq!(call(&mut control, "EXISTS q"), Wire::Int(0));
+    assert_eq!(call(&mut control, "EXISTS q"), Reply::Int(0));
 
     // In a transaction they are served at its end.
     let mut waiters = waiting(server.at(), &mut control, 10, "BZPOPMIN z 0");
@@ -78,7 +78,7 @@ fn who_came_first_is_served_first() {
         call(&mut control, line);
     }
     assert_eq!(next(&mut waiters[0]), "*[\"z\" \"one\" \"1\"]");
-    assert_eq!(call(&mut control, "ZADD z 1 a 2 b 3 c 4 d 5 e 6 f 7 g 8 h 9 i"), Wire::Int(9));
+    assert_eq!(call(&mut control, "ZADD z 1 a 2 b 3 c 4 d 5 e 6 f 7 g 8 h 9 i"), Reply::Int(9));
     for (n, waiter) in waiters[1..].iter_mut().enumerate() {
         let member = char::from(b'a' + n as u8);
         assert_eq!(next(waiter), format!("*[\"z\" \"{member}\" \"{}\"]", n + 1));
@@ -90,12 +90,12 @@ fn who_came_first_is_served_first() {
         ask(waiter, &format!("BLMOVE l{n} l{} LEFT RIGHT 0", n + 1));
     }
     until_waiting(&mut control, 50);
-    assert_eq!(call(&mut control, "RPUSH l0 x"), Wire::Int(1));
+    assert_eq!(call(&mut control, "RPUSH l0 x"), Reply::Int(1));
     for waiter in &mut waiters {
         assert_eq!(next(waiter), "\"x\"");
     }
     assert_eq!(call(&mut control, "LRANGE l50 0 -1").show(), "*[\"x\"]");
-    assert_eq!(call(&mut control, "DBSIZE"), Wire::Int(1));
+    assert_eq!(call(&mut control, "DBSIZE"), Reply::Int(1));
 }
 
 #[test]
@@ -110,15 +110,15 @@ fn who_waits_too_long_is_told_in_time() {
     }
     let sent = started.elapsed();
     for waiter in &mut waiters {
-        assert_eq!(waiter.read().expect("a reply"), Wire::Nil);
+        assert_eq!(waiter.read().expect("a reply"), Reply::Nil);
     }
     let waited = started.elapsed();
     eprintln!("200 clients with 0.3 s: sent within {sent:?}, all told after {waited:?}");
     assert!(waited >= Duration::from_millis(300) && waited < sent + Duration::from_secs(10), "{waited:?}");
     until_waiting(&mut control, 0);
     // Nothing waits any more: what comes now stays.
-    assert_eq!(call(&mut control, "RPUSH q a"), Wire::Int(1));
-    assert_eq!(call(&mut control, "LLEN q"), Wire::Int(1));
+    assert_eq!(call(&mut control, "RPUSH q a"), Reply::Int(1));
+    assert_eq!(call(&mut control, "LLEN q"), Reply::Int(1));
     // Whoever was told goes on.
     assert_eq!(call(&mut waiters[0], "BLPOP q 0.3").show(), "*[\"q\" \"a\"]");
 }
@@ -136,16 +136,16 @@ fn who_goes_while_it_waits_gets_nothing_and_takes_nothing() {
     for (n, waiter) in rest.iter_mut().enumerate() {
         assert_eq!(next(waiter), format!("*[\"q\" \"{n}\"]"));
     }
-    assert_eq!(call(&mut control, "LLEN q"), Wire::Int(10));
+    assert_eq!(call(&mut control, "LLEN q"), Reply::Int(10));
     // One that is woken by CLIENT UNBLOCK, and one that is killed.
     let mut two: Vec<Client> = (0..2).map(|_| client(server.at())).collect();
-    let ids: Vec<Wire> = two.iter_mut().map(|client| call(client, "CLIENT ID")).collect();
+    let ids: Vec<Reply> = two.iter_mut().map(|client| call(client, "CLIENT ID")).collect();
     two.iter_mut().for_each(|client| ask(client, "BLPOP none 0"));
     until_waiting(&mut control, 2);
-    let id = |n: usize| if let Wire::Int(id) = ids[n] { id } else { panic!("no number") };
-    assert_eq!(call(&mut control, &format!("CLIENT UNBLOCK {} ERROR", id(0))), Wire::Int(1));
+    let id = |n: usize| if let Reply::Int(id) = ids[n] { id } else { panic!("no number") };
+    assert_eq!(call(&mut control, &format!("CLIENT UNBLOCK {} ERROR", id(0))), Reply::Int(1));
     assert!(next(&mut two[0]).contains("UNBLOCKED"));
-    assert_eq!(call(&mut control, &format!("CLIENT KILL ID {}", id(1))), Wire::Int(1));
+    assert_eq!(call(&mut control, &format!("CLIENT KILL ID {}", id(1))), Reply::Int(1));
     assert!(two[1].read().is_err());
     until_waiting(&mut control, 0);
 }

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use nokv_redis::Config;
 use nokv_redis_tests::in_process::OurRedis;
 use nokv_redis_tests::process::{ServerProcess, Shape};
-use nokv_redis_tests::wire::{Client, Wire};
+use nokv_testkit::resp::{Client, Reply};
 
 const MIB: u64 = 1 << 20;
 
@@ -34,7 +34,7 @@ fn others_are_served(at: SocketAddr) -> Duration {
     for n in 0..200 {
         let asked = Instant::now();
         let answer = other.call(&format!("SET other {n}")).expect("a reply");
-        assert_eq!(answer, Wire::Line(b'+', b"OK".to_vec()));
+        assert_eq!(answer, Reply::Line(b'+', b"OK".to_vec()));
         longest = longest.max(asked.elapsed());
     }
     longest
@@ -78,7 +78,7 @@ fn ten_thousand_idle_connections() {
     }
     let took = started.elapsed();
     let mut control = client(server.at());
-    let Wire::Bulk(info) = control.call("INFO clients").expect("a reply") else { panic!("no INFO") };
+    let Reply::Bulk(info) = control.call("INFO clients").expect("a reply") else { panic!("no INFO") };
     let info = String::from_utf8_lossy(&info).into_owned();
     assert!(info.contains(&format!("connected_clients:{}\r\n", count + 1)), "{info}");
     let longest = others_are_served(server.at());
@@ -105,7 +105,7 @@ fn a_client_that_never_reads_costs_no_more_than_its_limit() {
     let value = vec![b'v'; MIB as usize];
     let words = |words: &[&[u8]]| words.iter().map(|word| word.to_vec()).collect::<Vec<_>>();
     control.push(&words(&[b"SET", b"large", &value]));
-    control.send().expect("sent");
+    control.flush().expect("sent");
     assert_eq!(control.read().expect("a reply").error(), None);
 
     // One that listens is let go.
@@ -116,10 +116,10 @@ fn a_client_that_never_reads_costs_no_more_than_its_limit() {
     let mut published = 0;
     let reached = loop {
         control.push(&words(&[b"PUBLISH", b"news", &value]));
-        control.send().expect("sent");
+        control.flush().expect("sent");
         published += 1;
         highest = highest.max(server.resident_bytes());
-        if control.read().expect("a reply") == Wire::Int(0) {
+        if control.read().expect("a reply") == Reply::Int(0) {
             break true;
         }
         if published == 100 {
@@ -138,7 +138,7 @@ fn a_client_that_never_reads_costs_no_more_than_its_limit() {
     for _ in 0..4096 {
         greedy.push(&words(&[b"GET", b"large"]));
     }
-    greedy.send().expect("sent");
+    greedy.flush().expect("sent");
     let before = server.resident_bytes();
     let longest = others_are_served(server.at());
     let more = server.resident_bytes().saturating_sub(before);
@@ -149,12 +149,12 @@ fn a_client_that_never_reads_costs_no_more_than_its_limit() {
     assert!(more < 48 * MIB, "{}", mib(more));
     // What it reads is right, and it goes on.
     for _ in 0..64 {
-        assert!(greedy.read().expect("a reply") == Wire::Bulk(value.clone()));
+        assert!(greedy.read().expect("a reply") == Reply::Bulk(value.clone()));
     }
 
     // With a limit of its own, one answer that is larger ends it.
     control.push(&words(&[b"CONFIG", b"SET", b"client-output-buffer-limit", b"normal 1000000 0 0"]));
-    control.send().expect("sent");
+    control.flush().expect("sent");
     assert_eq!(control.read().expect("a reply").error(), None);
     let mut third = client(server.at());
     assert!(third.call("GET large").is_err());
@@ -245,10 +245,10 @@ fn as_many_arguments_as_there_may_be() {
     };
     let mut answered = Vec::new();
     for (words, expected) in [
-        (&["RPUSH", "l"][..], Wire::Int(MOST as i64 - 2)),
-        (&["LLEN", "l"], Wire::Int(MOST as i64 - 2)),
-        (&["EXISTS"], Wire::Int(0)),
-        (&["SADD", "s"], Wire::Int(10)),
+        (&["RPUSH", "l"][..], Reply::Int(MOST as i64 - 2)),
+        (&["LLEN", "l"], Reply::Int(MOST as i64 - 2)),
+        (&["EXISTS"], Reply::Int(0)),
+        (&["SADD", "s"], Reply::Int(10)),
     ] {
         let count = if words[0] == "LLEN" { 2 } else { MOST };
         let asked = Instant::now();
@@ -290,7 +290,7 @@ fn a_pipeline_of_a_hundred_thousand_commands() {
         let at = server.at();
         let others = scope.spawn(move || others_are_served(at));
         for n in 1..=COMMANDS {
-            assert_eq!(reader.read().expect("a reply"), Wire::Int(n as i64));
+            assert_eq!(reader.read().expect("a reply"), Reply::Int(n as i64));
         }
         others.join().expect("they are")
     });
@@ -307,7 +307,7 @@ fn a_pipeline_of_a_hundred_thousand_commands() {
         let more = server.resident_bytes().saturating_sub(before);
         assert_eq!(reader.read().expect("a reply").error(), None);
         for _ in 0..COMMANDS {
-            assert!(reader.read().expect("a reply") == Wire::Bulk(values.clone()));
+            assert!(reader.read().expect("a reply") == Reply::Bulk(values.clone()));
         }
         more
     });

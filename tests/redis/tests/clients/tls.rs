@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use nokv_redis::{Bound, Config, conf_file};
 use nokv_redis_tests::in_process::OurRedis;
-use nokv_redis_tests::wire::{Client, Wire};
+use nokv_testkit::resp::{Client, Reply};
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
@@ -120,7 +120,7 @@ impl CertDir {
         let mut client = Client::over(StreamOwned::new(connection, stream));
         // In TLS 1.3 a client hears of a refusal when it reads.
         match client.call("PING")? {
-            Wire::Line(b'+', _) => Ok(client),
+            Reply::Line(b'+', _) => Ok(client),
             other => panic!("{}", other.show()),
         }
     }
@@ -138,27 +138,27 @@ fn commands_pipelines_and_messages_go_through_tls() {
     let value = vec![b'v'; 3 << 20];
     client.push(&words(&[b"SET", b"large", &value]));
     client.push(&words(&[b"GET", b"large"]));
-    client.send().expect("sent");
-    assert_eq!(client.read().expect("a reply"), Wire::Line(b'+', b"OK".to_vec()));
-    assert!(client.read().expect("a reply") == Wire::Bulk(value));
+    client.flush().expect("sent");
+    assert_eq!(client.read().expect("a reply"), Reply::Line(b'+', b"OK".to_vec()));
+    assert!(client.read().expect("a reply") == Reply::Bulk(value));
     for _ in 0..10_000 {
         client.push(&words(&[b"INCR", b"n"]));
     }
-    client.send().expect("sent");
+    client.flush().expect("sent");
     for n in 1..=10_000 {
-        assert_eq!(client.read().expect("a reply"), Wire::Int(n));
+        assert_eq!(client.read().expect("a reply"), Reply::Int(n));
     }
     // What is not asked for arrives, too.
     let mut listener = place.connect(server.at(), &place.ours, None).expect("a connection");
     listener.call("SUBSCRIBE news").expect("a reply");
-    assert_eq!(client.call("PUBLISH news hello").expect("a reply"), Wire::Int(1));
+    assert_eq!(client.call("PUBLISH news hello").expect("a reply"), Reply::Int(1));
     let heard = listener.read().expect("a message");
     assert!(heard.show().contains("\"hello\""), "{}", heard.show());
     // So does the answer of one that waits.
     let at = server.at();
     listener = place.connect(at, &place.ours, None).expect("a connection");
     listener.push(&words(&[b"BLPOP", b"q", b"30"]));
-    listener.send().expect("sent");
+    listener.flush().expect("sent");
     client.call("RPUSH q x").expect("a reply");
     assert_eq!(listener.read().expect("a reply").show(), "*[\"q\" \"x\"]");
 }

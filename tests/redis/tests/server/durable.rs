@@ -1,16 +1,15 @@
 //! With `appendfsync always`, nothing that reveals a write is sent before the write is durable.
 
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
-use std::time::Duration;
 
 use nokv_core::vfs::Vfs;
 use nokv_db::Options;
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
 use nokv_testkit::open_db;
+use nokv_testkit::resp::Client;
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op};
 
 /// Lets syncs through, or holds them.
@@ -70,9 +69,7 @@ fn server<V: Vfs>(fs: V, conf: &str) -> Server {
 
 impl Server {
     fn client(&self) -> Client {
-        let stream = TcpStream::connect(self.at).expect("a connection");
-        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-        Client(BufReader::new(stream))
+        Client::new(self.at)
     }
 }
 
@@ -85,42 +82,14 @@ impl Drop for Server {
     }
 }
 
-struct Client(BufReader<TcpStream>);
+/// Reads up to a line that is `last`.
+fn read_until(client: &mut Client, last: &str) {
+    while client.line() != last {}
+}
 
-impl Client {
-    fn send(&mut self, command: &str) {
-        self.0.get_mut().write_all(format!("{command}\r\n").as_bytes()).expect("sent");
-    }
-
-    fn line(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("a line");
-        line.trim_end().to_owned()
-    }
-
-    /// Reads up to a line that is `last`.
-    fn until(&mut self, last: &str) {
-        while self.line() != last {}
-    }
-
-    /// Reads up to a line that shows `command`.
-    fn sees(&mut self, command: &str) {
-        while !self.line().contains(command) {}
-    }
-
-    fn ask(&mut self, command: &str) -> String {
-        self.send(command);
-        self.line()
-    }
-
-    /// Has nothing arrived?
-    fn is_silent(&mut self) -> bool {
-        assert!(self.0.buffer().is_empty(), "all was read");
-        self.0.get_ref().set_nonblocking(true).expect("a mode");
-        let read = self.0.get_mut().read(&mut [0; 64]);
-        self.0.get_ref().set_nonblocking(false).expect("a mode");
-        read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
-    }
+/// Reads up to a line that shows `command`.
+fn await_command(monitor: &mut Client, command: &str) {
+    while !monitor.line().contains(command) {}
 }
 
 #[test]
@@ -138,24 +107,24 @@ fn replies_events_and_messages_wait_for_the_sync() {
     let (mut events, mut messages, mut waits) = (server.client(), server.client(), server.client());
     let (mut monitor, mut writer, mut reader) = (server.client(), server.client(), server.client());
     events.send("subscribe __keyevent@0__:set");
-    events.until(":1");
+    read_until(&mut events, ":1");
     messages.send("subscribe c");
-    messages.until(":1");
+    read_until(&mut messages, ":1");
     assert_eq!(monitor.ask("monitor"), "+OK");
     waits.send("blpop q 0");
-    monitor.sees("blpop");
+    await_command(&mut monitor, "blpop");
 
     gate.set_closed(true);
     writer.send("set k v\r\npublish c m\r\nrpush q x\r\nincr k");
     // What a monitor sees has not been written yet: it is not held up.
-    monitor.sees("incr");
+    await_command(&mut monitor, "incr");
     reader.send("get k");
-    monitor.sees("get");
+    await_command(&mut monitor, "get");
     gate.until_somebody_waits();
     // The server has long turned to others, and has had nobody to tell.
     for n in 0..10 {
         server.client().send(&format!("echo {n}"));
-        monitor.sees(&format!("\"{n}\""));
+        await_command(&mut monitor, &format!("\"{n}\""));
     }
     for (client, who) in [
         (&mut events, "an event"),
@@ -168,11 +137,11 @@ fn replies_events_and_messages_wait_for_the_sync() {
     }
 
     gate.set_closed(false);
-    events.until("__keyevent@0__:set");
+    read_until(&mut events, "__keyevent@0__:set");
     assert_eq!([events.line(), events.line()], ["$1", "k"]);
-    messages.until("message");
-    messages.until("m");
-    waits.until("x");
+    read_until(&mut messages, "message");
+    read_until(&mut messages, "m");
+    read_until(&mut waits, "x");
     assert_eq!([writer.line(), writer.line(), writer.line()], ["+OK", ":1", ":1"]);
     assert!(writer.line().starts_with("-ERR value is not"));
     assert_eq!([reader.line(), reader.line()], ["$1", "v"]);
@@ -191,14 +160,14 @@ fn a_power_cut_takes_nothing_that_was_acknowledged_with_always() {
     let server = server(fs.clone(), "appendfsync always\nnotify-keyspace-events KEA");
     let (mut writer, mut events) = (server.client(), server.client());
     events.send("subscribe __keyevent@0__:set");
-    events.until(":1");
+    read_until(&mut events, ":1");
     for n in 0..10 {
         assert_eq!(writer.ask(&format!("set reply{n} v")), "+OK");
         assert!(is_there_after_a_cut(&fs, &format!("reply{n}")));
-        events.until(&format!("reply{n}"));
+        read_until(&mut events, &format!("reply{n}"));
         // Whoever heard of it, before its reply was read.
         writer.send(&format!("set event{n} v"));
-        events.until(&format!("event{n}"));
+        read_until(&mut events, &format!("event{n}"));
         assert!(is_there_after_a_cut(&fs, &format!("event{n}")));
         assert_eq!(writer.line(), "+OK");
     }

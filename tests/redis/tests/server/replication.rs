@@ -16,6 +16,7 @@ use nokv_redis::rdb::load::Expired;
 use nokv_redis::rdb::start::{Progress, fill};
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
+use nokv_testkit::resp::Client;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -98,45 +99,24 @@ impl Drop for Ours {
     }
 }
 
-struct Client(BufReader<TcpStream>);
+trait ClientExt {
+    /// Sends a command, and returns the scalars of its reply.
+    fn parts(&mut self, command: &str) -> Vec<String>;
 
-impl Client {
-    fn new(at: SocketAddr) -> Self {
-        let stream = TcpStream::connect(at).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        Self(BufReader::new(stream))
-    }
+    /// Repeats a command until its reply contains `wanted`.
+    fn until(&mut self, command: &str, wanted: &str);
+}
 
-    fn line(&mut self) -> String {
-        let mut line = Vec::new();
-        self.0.read_until(b'\n', &mut line).expect("a line");
-        String::from_utf8_lossy(line.trim_ascii_end()).into_owned()
-    }
-
-    fn reply(&mut self) -> Vec<String> {
-        let line = self.line();
-        let (mark, rest) = line.split_at(line.len().min(1));
-        match (mark, rest.parse::<i64>().unwrap_or(-1)) {
-            ("$", count @ 0..) => {
-                let mut bytes = vec![0; count as usize + 2];
-                self.0.read_exact(&mut bytes).expect("a bulk");
-                vec![String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into_owned()]
-            }
-            ("*", count @ 0..) => (0..count).flat_map(|_| self.reply()).collect(),
-            ("$" | "*", _) => vec!["nil".to_owned()],
-            _ => vec![line],
-        }
-    }
-
-    fn ask(&mut self, command: &str) -> Vec<String> {
-        self.0.get_mut().write_all(format!("{command}\r\n").as_bytes()).expect("a request");
-        self.reply()
+impl ClientExt for Client {
+    fn parts(&mut self, command: &str) -> Vec<String> {
+        self.send(command);
+        self.read().expect("a reply").parts()
     }
 
     fn until(&mut self, command: &str, wanted: &str) {
         let end = Instant::now() + TIMEOUT;
         loop {
-            let answer = self.ask(command).join(" ");
+            let answer = self.parts(command).join(" ");
             if answer.contains(wanted) {
                 return;
             }
@@ -152,11 +132,11 @@ fn everything(at: SocketAddr) -> Vec<String> {
     let mut all = Vec::new();
     for db in 0..16 {
         client.ask(&format!("SELECT {db}"));
-        let mut keys = client.ask("KEYS *");
+        let mut keys = client.parts("KEYS *");
         keys.sort();
         for key in keys {
-            let kind = client.ask(&format!("TYPE {key}")).concat();
-            let mut value = client.ask(&match kind.as_str() {
+            let kind = client.parts(&format!("TYPE {key}")).concat();
+            let mut value = client.parts(&match kind.as_str() {
                 "+string" => format!("GET {key}"),
                 "+list" => format!("LRANGE {key} 0 -1"),
                 "+set" => format!("SMEMBERS {key}"),
@@ -173,7 +153,7 @@ fn everything(at: SocketAddr) -> Vec<String> {
                 }
                 _ => {}
             }
-            let expiry = client.ask(&format!("PEXPIRETIME {key}")).concat();
+            let expiry = client.parts(&format!("PEXPIRETIME {key}")).concat();
             all.push(format!("{db} {key} {kind} {expiry} {}", value.join(" ")));
         }
     }
@@ -263,14 +243,14 @@ fn from_redis_and_back_without_a_stop() {
     let mut admin = Client::new(ours.at);
     admin.ask("SET before 1");
     let (host, port) = (redis.at.ip(), redis.at.port());
-    assert_eq!(admin.ask(&format!("REPLICAOF {host} {port}")), ["+OK"]);
+    assert_eq!(admin.parts(&format!("REPLICAOF {host} {port}")), ["+OK"]);
     admin.until("INFO replication", "master_link_status:up");
-    assert!(admin.ask("SET k v").concat().starts_with("-READONLY"));
+    assert!(admin.parts("SET k v").concat().starts_with("-READONLY"));
     // It goes on where it was after a restart.
     drop(admin);
     ours.end();
     let full_syncs = |client: &mut Client| {
-        let info = client.ask("INFO stats").concat();
+        let info = client.parts("INFO stats").concat();
         info.split("sync_full:").nth(1).and_then(|rest| rest.split("\r\n").next()).map(str::to_owned)
     };
     assert_eq!(full_syncs(&mut client).as_deref(), Some("1"));
@@ -281,8 +261,8 @@ fn from_redis_and_back_without_a_stop() {
     stop.store(true, Ordering::Relaxed);
     writer.join().expect("a writer");
     client.ask("SET last 1");
-    assert_eq!(client.ask("WAIT 1 0"), [":1"]);
-    assert_eq!(admin.ask("REPLICAOF NO ONE"), ["+OK"]);
+    assert_eq!(client.ask("WAIT 1 0"), ":1");
+    assert_eq!(admin.ask("REPLICAOF NO ONE"), "+OK");
     assert_same(redis.at, ours.at);
 
     // Back, by replication, while clients write.
@@ -298,11 +278,11 @@ fn from_redis_and_back_without_a_stop() {
     stop.store(true, Ordering::Relaxed);
     writer.join().expect("a writer");
     admin.ask("SET last 2");
-    assert_eq!(admin.ask("WAIT 1 0"), [":1"]);
+    assert_eq!(admin.ask("WAIT 1 0"), ":1");
     assert_same(ours.at, back.at);
 
     // Back, by a file.
-    assert_eq!(admin.ask("SAVE"), ["+OK"]);
+    assert_eq!(admin.ask("SAVE"), "+OK");
     std::fs::copy(dirs[1].path().join("dump.rdb"), dirs[3].path().join("dump.rdb")).expect("a dump");
     let loaded = Redis::start(dirs[3].path(), &[]).expect("it was there before");
     Client::new(loaded.at).until("INFO persistence", "\r\nloading:0");
@@ -343,23 +323,23 @@ fn a_first_copy_that_is_cut_leaves_the_data() {
     let port = listener.local_addr().expect("an address").port();
     let master = std::thread::spawn(move || {
         let (stream, _) = listener.accept().expect("a replica");
-        let mut replica = Client(BufReader::new(stream));
+        let mut replica = Client::over(stream).bare();
         let mut asked = Vec::new();
         for answer in ["+PONG", "+OK", "+OK", "+OK", "+FULLRESYNC 0123456789012345678901234567890123456789 7"]
         {
-            asked.push(replica.reply().join(" "));
-            replica.0.get_mut().write_all(format!("{answer}\r\n").as_bytes()).expect("an answer");
+            asked.push(replica.reply());
+            replica.send_raw(format!("{answer}\r\n").as_bytes()).expect("an answer");
         }
-        replica.0.get_mut().write_all(b"$1000\r\nREDIS0009 and no more").expect("a part");
+        replica.send_raw(b"$1000\r\nREDIS0009 and no more").expect("a part");
         asked
     });
     client.ask(&format!("REPLICAOF 127.0.0.1 {port}"));
     let asked = master.join().expect("a master");
     assert_eq!((&*asked[0], &*asked[4]), ("PING", "PSYNC ? -1"));
     client.until("INFO replication", "nokv_master_link_error:");
-    assert_eq!(client.ask("GET before"), ["1"]);
-    assert_eq!(client.ask("REPLICAOF NO ONE"), ["+OK"]);
-    assert_eq!(client.ask("INCR before"), [":2"]);
+    assert_eq!(client.parts("GET before"), ["1"]);
+    assert_eq!(client.ask("REPLICAOF NO ONE"), "+OK");
+    assert_eq!(client.ask("INCR before"), ":2");
 }
 
 /// The error of a login is over when the master takes the password, although its first copy is still to come.
@@ -372,11 +352,11 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
     let port = listener.local_addr().expect("an address").port();
     client.ask(&format!("REPLICAOF 127.0.0.1 {port}"));
     let talk = |answers: &[&str]| {
-        let mut replica = Client(BufReader::new(listener.accept().expect("a replica").0));
+        let mut replica = Client::over(listener.accept().expect("a replica").0).bare();
         let mut asked = Vec::new();
         for answer in answers {
-            asked.push(replica.reply().join(" "));
-            replica.0.get_mut().write_all(format!("{answer}\r\n").as_bytes()).expect("an answer");
+            asked.push(replica.reply());
+            replica.send_raw(format!("{answer}\r\n").as_bytes()).expect("an answer");
         }
         (replica, asked)
     };
@@ -387,21 +367,17 @@ fn a_login_that_works_ends_the_error_of_the_one_before() {
     // The one in between may have begun before the password was there.
     let (mut replica, asked) = loop {
         let (mut replica, _) = talk(&refused[..1]);
-        let asked = replica.reply().join(" ");
+        let asked = replica.reply();
         if asked.starts_with("AUTH") {
             break (replica, asked);
         }
-        replica
-            .0
-            .get_mut()
-            .write_all(format!("{}\r\n", refused[1..].join("\r\n")).as_bytes())
-            .expect("answers");
-        while !replica.reply().join(" ").starts_with("PSYNC") {}
+        replica.send_raw(format!("{}\r\n", refused[1..].join("\r\n")).as_bytes()).expect("answers");
+        while !replica.reply().starts_with("PSYNC") {}
     };
     assert_eq!(asked, "AUTH secret");
-    replica.0.get_mut().write_all(b"+OK\r\n+OK\r\n+OK\r\n+OK\r\n").expect("answers");
-    while !replica.reply().join(" ").starts_with("PSYNC") {}
-    let said = client.ask("INFO replication").join(" ");
+    replica.send_raw(b"+OK\r\n+OK\r\n+OK\r\n+OK\r\n").expect("answers");
+    while !replica.reply().starts_with("PSYNC") {}
+    let said = client.parts("INFO replication").join(" ");
     assert!(said.contains("master_link_status:down") && !said.contains("nokv_master_link_error"), "{said}");
 }
 
@@ -412,18 +388,18 @@ fn a_copy_that_cannot_be_stored_leaves_the_data() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
     let mut client = Client::new(redis.at);
-    assert_eq!(client.ask("EVAL \"return redis.call('SADD', 's', string.rep('x', 70000))\" 0"), [":1"]);
+    assert_eq!(client.parts("EVAL \"return redis.call('SADD', 's', string.rep('x', 70000))\" 0"), [":1"]);
     let mut ours = Ours::start(dirs[1].path(), "");
     let mut admin = Client::new(ours.at);
     admin.ask("SET before 1");
     admin.ask(&format!("REPLICAOF {} {}", redis.at.ip(), redis.at.port()));
     admin.until("INFO replication", "longer than 65500 bytes (key s of database 0)");
-    assert_eq!(admin.ask("GET before"), ["1"]);
+    assert_eq!(admin.parts("GET before"), ["1"]);
     // As soon as the master has no such member, all is well.
     client.ask("DEL s");
     client.ask("SET after 1");
     admin.until("INFO replication", "master_link_status:up");
-    assert_eq!([admin.ask("GET before"), admin.ask("GET after")].concat(), ["nil", "1"]);
+    assert_eq!([admin.parts("GET before"), admin.parts("GET after")].concat(), ["nil", "1"]);
     drop(admin);
     ours.end();
 }
@@ -452,24 +428,24 @@ fn a_copy_whose_file_is_gone_comes_again() {
     let replica = Ours::start(dir, &format!("replicaof {} {}", master.at.ip(), master.at.port()));
     let mut admin = Client::new(replica.at);
     admin.until("INFO replication", "master_link_status:up");
-    assert_eq!(admin.ask("GET k"), ["v"]);
+    assert_eq!(admin.parts("GET k"), ["v"]);
     // What is durable there is told.
     client.ask("SET k w");
-    assert_eq!(client.ask("WAITAOF 0 1 0"), [":1", ":1"]);
+    assert_eq!(client.parts("WAITAOF 0 1 0"), [":1", ":1"]);
 
     // Values of modules come by a full sync, and by the stream behind it.
     client.ask("JSON.SET j $ [1]");
     client.ask("BF.ADD f a");
-    assert_eq!(client.ask("SAVE"), ["+OK"]);
-    assert!(client.ask("INFO persistence").concat().contains("nokv_rdb_last_save_left_out:0\r\n"));
-    assert_eq!(admin.ask("REPLICAOF NO ONE"), ["+OK"]);
+    assert_eq!(client.ask("SAVE"), "+OK");
+    assert!(client.parts("INFO persistence").concat().contains("nokv_rdb_last_save_left_out:0\r\n"));
+    assert_eq!(admin.ask("REPLICAOF NO ONE"), "+OK");
     admin.ask("SET own 1");
     admin.ask(&format!("REPLICAOF {} {}", master.at.ip(), master.at.port()));
     admin.until("EXISTS own", ":0");
     client.ask("BF.ADD f b");
     client.ask("JSON.ARRAPPEND j $ 2");
     admin.until("JSON.GET j", "[1,2]");
-    assert_eq!(admin.ask("BF.MEXISTS f a b c"), [":1", ":1", ":0"]);
+    assert_eq!(admin.parts("BF.MEXISTS f a b c"), [":1", ":1", ":0"]);
 }
 
 /// CLIENT PAUSE on a replica keeps its data as they are, while the master's stream goes on to arrive.
@@ -483,11 +459,11 @@ fn a_paused_replica_reads_on_and_changes_nothing() {
     here.ask(&format!("REPLICAOF 127.0.0.1 {}", master.at.port()));
     here.until("GET k", "before");
     let offset = |of: &mut Client, name: &str| {
-        let info = of.ask("INFO replication").concat();
+        let info = of.parts("INFO replication").concat();
         let line = info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
         line.and_then(|number| number.parse::<u64>().ok()).expect("an offset")
     };
-    assert_eq!(here.ask("CLIENT PAUSE 600000 WRITE"), ["+OK"]);
+    assert_eq!(here.ask("CLIENT PAUSE 600000 WRITE"), "+OK");
     there.ask("SET k behind");
     let sent = offset(&mut there, "master_repl_offset");
     let end = Instant::now() + TIMEOUT;
@@ -495,21 +471,21 @@ fn a_paused_replica_reads_on_and_changes_nothing() {
         assert!(Instant::now() < end, "the stream does not arrive");
         std::thread::yield_now();
     }
-    assert_eq!(here.ask("GET k"), ["before"]);
+    assert_eq!(here.parts("GET k"), ["before"]);
     assert!(offset(&mut here, "slave_repl_offset") < sent);
-    assert_eq!(here.ask("CLIENT UNPAUSE"), ["+OK"]);
+    assert_eq!(here.ask("CLIENT UNPAUSE"), "+OK");
     here.until("GET k", "behind");
 }
 
 /// Accepts a replica as a scripted master; gives the connection and the replica's PSYNC request.
 fn accept_replica(listener: &TcpListener) -> (Client, String) {
-    let mut replica = Client(BufReader::new(listener.accept().expect("a replica").0));
+    let mut replica = Client::over(listener.accept().expect("a replica").0).bare();
     loop {
-        let asked = replica.reply().join(" ");
+        let asked = replica.reply();
         if asked.starts_with("PSYNC") {
             return (replica, asked);
         }
-        replica.0.get_mut().write_all(b"+OK\r\n").expect("an answer");
+        replica.send_raw(b"+OK\r\n").expect("an answer");
     }
 }
 
@@ -523,9 +499,9 @@ fn full_sync(records: &[u8]) -> Vec<u8> {
 
 /// Sends `bytes`, and gives what the replica sends until it closes the connection.
 fn send_until_closed(mut replica: Client, bytes: &[u8]) -> String {
-    replica.0.get_mut().write_all(bytes).expect("a stream");
+    replica.send_raw(bytes).expect("a stream");
     let mut answered = String::new();
-    replica.0.read_to_string(&mut answered).expect("a closed connection");
+    replica.input().read_to_string(&mut answered).expect("a closed connection");
     answered
 }
 
@@ -540,10 +516,10 @@ fn a_command_that_cannot_be_applied_is_never_acknowledged_or_skipped() {
         let mut offsets = answered.lines().filter_map(|line| line.parse::<usize>().ok());
         assert!(offsets.all(|offset| offset <= GOOD.len()), "{answered}");
         let mut client = Client::new(ours.at);
-        let info = client.ask("INFO replication").concat();
+        let info = client.parts("INFO replication").concat();
         let why = "cannot apply the master's EXEC after offset 9: ERR syntax error (in SET a)";
         assert!(info.contains("master_link_status:down") && info.contains(why), "{info}");
-        assert_eq!(client.ask("MGET a half after"), ["1", "nil", "nil"]);
+        assert_eq!(client.parts("MGET a half after"), ["1", "nil", "nil"]);
     };
     let mut ours = Ours::start(dir.path(), &conf);
     let stream = [&full_sync(b""), GOOD.as_bytes(), BAD.as_bytes()].concat();
@@ -566,15 +542,15 @@ fn a_command_that_cannot_be_applied_is_never_acknowledged_or_skipped() {
     // A full sync brings the command's effect, and invalidates client-side caches.
     let (mut replica, _) = accept_replica(&listener);
     let (mut client, mut cache) = (Client::new(ours.at), Client::new(ours.at));
-    let id = cache.ask("CLIENT ID").concat();
+    let id = cache.parts("CLIENT ID").concat();
     cache.ask("SUBSCRIBE __redis__:invalidate");
-    assert_eq!(client.ask(&format!("CLIENT TRACKING ON REDIRECT {}", &id[1..])), ["+OK"]);
-    assert_eq!(client.ask("GET a"), ["1"]);
-    replica.0.get_mut().write_all(&full_sync(b"\x00\x01a\x012")).expect("a snapshot");
-    assert_eq!(cache.reply(), ["message", "__redis__:invalidate", "nil"]);
+    assert_eq!(client.parts(&format!("CLIENT TRACKING ON REDIRECT {}", &id[1..])), ["+OK"]);
+    assert_eq!(client.parts("GET a"), ["1"]);
+    replica.send_raw(&full_sync(b"\x00\x01a\x012")).expect("a snapshot");
+    assert_eq!(cache.reply(), "[message __redis__:invalidate nil]");
     client.until("INFO replication", "master_link_status:up");
-    assert_eq!(client.ask("GET a"), ["2"]);
-    assert!(!client.ask("INFO replication").concat().contains("nokv_master_link_error"));
+    assert_eq!(client.parts("GET a"), ["2"]);
+    assert!(!client.parts("INFO replication").concat().contains("nokv_master_link_error"));
 }
 
 #[test]
@@ -591,9 +567,9 @@ fn a_snapshot_that_would_be_applied_in_part_is_refused() {
         client.ask("SET before 1");
         client.ask(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()));
         let (mut replica, _) = accept_replica(&listener);
-        replica.0.get_mut().write_all(&full_sync(&records)).expect("a snapshot");
+        replica.send_raw(&full_sync(&records)).expect("a snapshot");
         client.until("INFO replication", why);
-        assert_eq!(client.ask("GET before"), ["1"]);
+        assert_eq!(client.parts("GET before"), ["1"]);
     }
 }
 
@@ -630,15 +606,15 @@ fn a_snapshot_waits_for_a_running_script() {
     client.ask(&format!("REPLICAOF 127.0.0.1 {}", listener.local_addr().expect("an address").port()));
     let (mut replica, _) = accept_replica(&listener);
     let reads = b"EVAL \"while redis.call('GET', 'before') do end\" 0\r\n";
-    script.0.get_mut().write_all(reads).expect("a request");
+    script.send_raw(reads).expect("a request");
     client.until("GET before", "-BUSY");
-    replica.0.get_mut().write_all(&full_sync(b"")).expect("a snapshot");
+    replica.send_raw(&full_sync(b"")).expect("a snapshot");
     // A replica that holds a snapshot sends empty lines, and no acknowledgement.
     for _ in 0..3 {
         assert_eq!(replica.line(), "");
     }
-    assert_eq!(client.ask("SCRIPT KILL"), ["+OK"]);
+    assert_eq!(client.ask("SCRIPT KILL"), "+OK");
     assert!(script.line().contains("Script killed"));
     client.until("INFO replication", "master_link_status:up");
-    assert_eq!(client.ask("GET before"), ["nil"]);
+    assert_eq!(client.ask("GET before"), "nil");
 }

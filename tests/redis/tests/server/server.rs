@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use nokv_db::Options;
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
+use nokv_testkit::resp::Client;
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
@@ -51,15 +52,13 @@ impl Drop for Server {
     }
 }
 
-struct Client(TcpStream);
-
 impl Server {
     fn client(&self) -> Client {
         let stream = TcpStream::connect(self.at).expect("a connection");
         stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
         // Under Wine, a blocked write does not end when the server closes the connection.
         stream.set_write_timeout(cfg!(windows).then_some(Duration::from_secs(20))).expect("a timeout");
-        Client(stream)
+        Client::over(stream).bare()
     }
 
     /// Asks until the answer is this one.
@@ -77,56 +76,13 @@ impl Server {
     }
 }
 
-impl Client {
-    fn send(&mut self, bytes: impl AsRef<[u8]>) {
-        // Whoever is refused may be gone.
-        let _ = self.0.write_all(bytes.as_ref());
-    }
+/// Sends bytes, and ignores errors: the server may close the connection before it has read them all.
+fn send(client: &mut Client, bytes: impl AsRef<[u8]>) {
+    let _ = client.send_raw(bytes.as_ref());
+}
 
-    /// A line, without its end; empty if the connection has ended.
-    fn line(&mut self) -> String {
-        let mut line = Vec::new();
-        let mut byte = [0];
-        while !line.ends_with(b"\r\n") {
-            match self.0.read(&mut byte) {
-                Ok(1) => line.push(byte[0]),
-                _ => return String::new(),
-            }
-        }
-        String::from_utf8_lossy(&line[..line.len() - 2]).into_owned()
-    }
-
-    /// A whole reply; its parts with blanks between them.
-    fn reply(&mut self) -> String {
-        let line = self.line();
-        let (mark, rest) = line.split_at(line.len().min(1));
-        let count = || rest.parse::<i64>().unwrap_or(0);
-        match mark {
-            "$" | "=" if count() < 0 => "nil".to_owned(),
-            "$" | "=" => {
-                let mut bytes = vec![0; count() as usize + 2];
-                self.0.read_exact(&mut bytes).expect("a bulk");
-                String::from_utf8_lossy(&bytes[..bytes.len() - 2]).into_owned()
-            }
-            "*" | "~" | ">" | "%" if count() >= 0 => {
-                let parts = if mark == "%" { 2 * count() } else { count() };
-                let parts: Vec<String> = (0..parts).map(|_| self.reply()).collect();
-                parts.join(" ")
-            }
-            "*" | "_" => "nil".to_owned(),
-            ":" | "+" => rest.to_owned(),
-            _ => line,
-        }
-    }
-
-    fn ask(&mut self, command: &str) -> String {
-        self.send(format!("{command}\r\n"));
-        self.reply()
-    }
-
-    fn is_gone(&mut self) -> bool {
-        self.0.read_to_end(&mut Vec::new()).is_ok() || self.0.read(&mut [0]).is_err()
-    }
+fn is_closed(client: &mut Client) -> bool {
+    client.input().read_to_end(&mut Vec::new()).is_ok() || client.input().read(&mut [0]).is_err()
 }
 
 #[test]
@@ -137,24 +93,24 @@ fn a_stranger_may_send_little_and_one_over_ends_the_connection() {
         format!("*{count}\r\n{}", word.repeat(count))
     };
     let mut client = server.client();
-    client.send(words(10, 1));
+    send(&mut client, words(10, 1));
     assert!(client.reply().starts_with("-ERR unknown command"));
-    client.send(words(1, 16 << 10));
+    send(&mut client, words(1, 16 << 10));
     assert!(client.reply().starts_with("-ERR unknown command"));
     assert_eq!(client.ask("get a"), "-NOAUTH Authentication required.");
     assert!(client.ask("hello 3").starts_with("-NOAUTH HELLO must be called"));
     assert!(client.ask("auth wrong").starts_with("-WRONGPASS"));
     assert_eq!(client.ask("auth secret"), "OK");
-    client.send(words(11, 1));
+    send(&mut client, words(11, 1));
     assert!(client.reply().starts_with("-ERR unknown command"));
     for (request, what) in [
         ("*11\r\n".to_owned(), "-ERR Protocol error: unauthenticated multibulk length"),
         ("*1\r\n$16385\r\n".to_owned(), "-ERR Protocol error: unauthenticated bulk length"),
     ] {
         let mut client = server.client();
-        client.send(request);
+        send(&mut client, request);
         assert_eq!(client.reply(), what);
-        assert!(client.is_gone());
+        assert!(is_closed(&mut client));
     }
 }
 
@@ -162,7 +118,7 @@ fn a_stranger_may_send_little_and_one_over_ends_the_connection() {
 fn headers_of_large_requests_take_nothing() {
     let server = server("");
     let mut waiting: Vec<Client> = (0..20).map(|_| server.client()).collect();
-    waiting.iter_mut().for_each(|client| client.send("*1048576\r\n$536870912\r\n"));
+    waiting.iter_mut().for_each(|client| send(client, "*1048576\r\n$536870912\r\n"));
     server.until("info clients", |info| info.contains("connected_clients:21"));
     server.until("info memory", |info| {
         let line = info.lines().find_map(|line| line.strip_prefix("mem_clients_normal:"));
@@ -175,9 +131,9 @@ fn headers_of_large_requests_take_nothing() {
         ("*1\r\n$536870913\r\n", "-ERR Protocol error: invalid bulk length"),
     ] {
         let mut client = server.client();
-        client.send(request);
+        send(&mut client, request);
         assert_eq!(client.reply(), what);
-        assert!(client.is_gone());
+        assert!(is_closed(&mut client));
     }
 }
 
@@ -189,21 +145,21 @@ fn a_transaction_and_a_command_are_bounded_by_the_query_buffer() {
     let mut client = server.client();
     assert_eq!(client.ask("multi"), "OK");
     for _ in 0..3 {
-        client.send(&set);
+        send(&mut client, &set);
         assert_eq!(client.reply(), "QUEUED");
     }
     assert_eq!(client.ask("discard"), "OK");
     assert_eq!(client.ask("multi"), "OK");
     for _ in 0..3 {
-        client.send(&set);
+        send(&mut client, &set);
         assert_eq!(client.reply(), "QUEUED");
     }
-    client.send(&set);
-    assert!(client.is_gone());
+    send(&mut client, &set);
+    assert!(is_closed(&mut client));
     let mut client = server.client();
-    client.send("*2\r\n$3\r\nget\r\n$2000000\r\n");
-    client.send(vec![b'x'; 2_000_000]);
-    assert!(client.is_gone());
+    send(&mut client, "*2\r\n$3\r\nget\r\n$2000000\r\n");
+    send(&mut client, vec![b'x'; 2_000_000]);
+    assert!(is_closed(&mut client));
 }
 
 #[test]
@@ -215,7 +171,7 @@ fn a_subscriber_that_does_not_read_goes_and_others_are_served() {
     let publish = format!("*3\r\n$7\r\npublish\r\n$1\r\nc\r\n$100000\r\n{}\r\n", "m".repeat(100_000));
     let mut delivered = 0;
     loop {
-        client.send(&publish);
+        send(&mut client, &publish);
         if client.reply() != "1" {
             break;
         }
@@ -231,9 +187,9 @@ fn a_client_that_does_not_read_its_replies_waits_with_bounded_memory() {
     let server = server("");
     let mut client = server.client();
     let value = "x".repeat(100_000);
-    client.send(format!("*3\r\n$3\r\nset\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len()));
+    send(&mut client, format!("*3\r\n$3\r\nset\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len()));
     assert_eq!(client.reply(), "OK");
-    client.send("get k\r\n".repeat(1000));
+    send(&mut client, "get k\r\n".repeat(1000));
     let most = |info: &str| {
         let line = info.lines().find_map(|line| line.strip_prefix("client_recent_max_output_buffer:"));
         line.and_then(|bytes| bytes.trim().parse::<usize>().ok()).unwrap_or(usize::MAX)
@@ -255,7 +211,7 @@ fn a_streamed_reply_waits_for_its_reader_and_arrives_whole() {
     let fill = "eval \"for i = 1, 1024 do redis.call('rpush', 'l', ('x'):rep(40000)) end return 1\" 0";
     // 195 MiB: more than 128 MiB stay unread even if the kernel grows the socket buffers to 36 MiB.
     (0..5).for_each(|_| assert_eq!(client.ask(fill), "1"));
-    client.send("lrange l 0 -1\r\n");
+    send(&mut client, "lrange l 0 -1\r\n");
     server.until("info clients", |info| {
         let line = info.lines().find_map(|line| line.strip_prefix("client_recent_max_output_buffer:"));
         let unread: usize = line.and_then(|bytes| bytes.trim().parse().ok()).expect("a number");
@@ -271,17 +227,20 @@ fn a_streamed_reply_waits_for_its_reader_and_arrives_whole() {
 fn a_client_may_send_all_of_its_requests_before_it_reads() {
     let server = server("");
     let mut client = server.client();
-    client.0.set_write_timeout(Some(TIMEOUT)).expect("a timeout");
+    client.stream().set_write_timeout(Some(TIMEOUT)).expect("a timeout");
     let value = "x".repeat(50_000);
     let set = format!("*3\r\n$3\r\nset\r\n$1\r\nk\r\n${}\r\n{value}\r\n", value.len());
     // More than the sockets hold, both ways.
     const PAIRS: usize = 400;
-    client.0.write_all(format!("{set}get k\r\n").repeat(PAIRS).as_bytes()).expect("the server takes all");
-    client.0.shutdown(std::net::Shutdown::Write).expect("an end");
+    client
+        .stream()
+        .write_all(format!("{set}get k\r\n").repeat(PAIRS).as_bytes())
+        .expect("the server takes all");
+    client.stream().shutdown(std::net::Shutdown::Write).expect("an end");
     for _ in 0..PAIRS {
         assert_eq!((client.reply().as_str(), client.reply().len()), ("OK", value.len()));
     }
-    assert!(client.is_gone());
+    assert!(is_closed(&mut client));
 }
 
 #[test]
@@ -289,8 +248,8 @@ fn a_web_page_ends_its_connection_before_its_commands_run() {
     let server = server("");
     for line in ["POST / HTTP/1.1", "Host: localhost"] {
         let mut page = server.client();
-        page.send(format!("{line}\r\nset planted 1\r\n"));
-        assert!(page.is_gone());
+        send(&mut page, format!("{line}\r\nset planted 1\r\n"));
+        assert!(is_closed(&mut page));
         assert_eq!(server.client().ask("exists planted"), "0");
     }
 }
@@ -352,7 +311,7 @@ fn the_port_changes_while_the_server_runs() {
     assert_eq!(server.client().ask("ping"), "PONG");
     drop(free);
     assert_eq!(client.ask(&format!("config set port {}", new.port())), "OK");
-    let mut other = Client(TcpStream::connect(new).expect("a connection"));
+    let mut other = Client::new(new).bare();
     assert_eq!((other.ask("ping"), client.ask("ping")), ("PONG".into(), "PONG".into()));
     assert!(TcpStream::connect(server.at).is_err());
 }
@@ -404,7 +363,7 @@ fn users_may_do_what_their_rules_say() {
     assert_eq!(root.ask("get a1"), "x");
     assert!(root.ask("acl log").contains("config|get"));
     assert_eq!(root.ask("acl deluser bob"), "1");
-    assert!(bob.is_gone());
+    assert!(is_closed(&mut bob));
 }
 
 #[test]
@@ -413,7 +372,7 @@ fn messages_and_events_arrive_in_both_protocols() {
     let (mut two, mut three, mut client) = (server.client(), server.client(), server.client());
     assert_eq!(two.ask("psubscribe __key*"), "psubscribe __key* 1");
     assert!(three.ask("hello 3").starts_with("server redis"));
-    three.send("subscribe __keyevent@0__:set\r\n");
+    send(&mut three, "subscribe __keyevent@0__:set\r\n");
     assert_eq!(three.line(), ">3");
     assert_eq!([three.reply(), three.reply(), three.reply()], ["subscribe", "__keyevent@0__:set", "1"]);
     assert_eq!(client.ask("set k v"), "OK");
@@ -434,7 +393,7 @@ fn a_pause_holds_writes_up() {
     let (mut one, mut two) = (server.client(), server.client());
     assert_eq!(one.ask("client pause 100000 write"), "OK");
     assert_eq!(two.ask("get k"), "nil");
-    two.send("set k v\r\nget k\r\n");
+    send(&mut two, "set k v\r\nget k\r\n");
     assert_eq!(one.ask("get k"), "nil");
     assert_eq!(one.ask("client unpause"), "OK");
     assert_eq!((two.reply(), two.reply()), ("OK".to_owned(), "v".to_owned()));
@@ -445,9 +404,9 @@ fn a_client_that_sent_much_while_it_waits_is_missed_when_it_goes() {
     let server = server("");
     let set = format!("*3\r\n$3\r\nset\r\n$1\r\nk\r\n$3000000\r\n{}\r\n", "x".repeat(3_000_000));
     let mut blocked = server.client();
-    blocked.send("blpop q 0\r\n");
+    send(&mut blocked, "blpop q 0\r\n");
     server.until("info clients", |info| info.contains("blocked_clients:1"));
-    blocked.send(&set);
+    send(&mut blocked, &set);
     drop(blocked);
     server.until("info clients", |info| info.contains("blocked_clients:0"));
     let mut client = server.client();
@@ -458,8 +417,8 @@ fn a_client_that_sent_much_while_it_waits_is_missed_when_it_goes() {
     assert_eq!(client.ask("client pause 1000000 write"), "OK");
     let mut paused = server.client();
     assert_eq!(paused.ask("client setname paused"), "OK");
-    paused.send("set a b\r\n");
-    paused.send(&set);
+    send(&mut paused, "set a b\r\n");
+    send(&mut paused, &set);
     drop(paused);
     server.until("client list", |list| !list.contains("name=paused"));
     assert_eq!(client.ask("client unpause"), "OK");
@@ -471,8 +430,8 @@ fn what_a_client_sends_while_it_waits_counts_and_is_served_afterwards() {
     let server = server("client-query-buffer-limit 2mb");
     let mut client = server.client();
     let mut waits = server.client();
-    waits.send("blpop q 0\r\n");
-    waits.send(format!("rpush list {}\r\n", "x".repeat(70)).repeat(20_000));
+    send(&mut waits, "blpop q 0\r\n");
+    send(&mut waits, format!("rpush list {}\r\n", "x".repeat(70)).repeat(20_000));
     server.until("client list", |list| {
         let sizes = list.split(' ').filter_map(|field| field.strip_prefix("tot-mem=")?.parse::<u64>().ok());
         sizes.max() > Some(83 * 20_000)
@@ -481,9 +440,9 @@ fn what_a_client_sends_while_it_waits_counts_and_is_served_afterwards() {
     assert_eq!(client.ask("rpush q v"), "1");
     assert_eq!(waits.reply(), "q v");
     assert!((1..=20_000).all(|n| waits.reply() == n.to_string()));
-    waits.send("blpop q 0\r\n");
-    waits.send("ping\r\n".repeat(400_000));
-    assert!(waits.is_gone());
+    send(&mut waits, "blpop q 0\r\n");
+    send(&mut waits, "ping\r\n".repeat(400_000));
+    assert!(is_closed(&mut waits));
     assert_eq!(client.ask("rpush q v"), "1");
     assert_eq!(client.ask("llen q"), "1");
 }
@@ -492,9 +451,9 @@ fn what_a_client_sends_while_it_waits_counts_and_is_served_afterwards() {
 fn replies_are_left_out_and_names_are_checked() {
     let server = server("");
     let mut client = server.client();
-    client.send("client reply skip\r\nset a 1\r\nget a\r\n");
+    send(&mut client, "client reply skip\r\nset a 1\r\nget a\r\n");
     assert_eq!(client.reply(), "1");
-    client.send("client reply off\r\nping\r\nclient reply on\r\n");
+    send(&mut client, "client reply off\r\nping\r\nclient reply on\r\n");
     assert_eq!(client.reply(), "OK");
     assert!(client.ask("client setname \"a b\"").starts_with("-ERR Client names"));
     assert_eq!(client.ask("client setinfo lib-name x"), "OK");
@@ -516,8 +475,8 @@ fn the_statistics_have_the_counters_and_the_end_is_clean() {
     let stats = server.db.stats().redis;
     assert_eq!((stats.commands_total, stats.connections_active), (1, 1));
     assert_eq!(stats.commands_per_operation.get("set"), Some(&1));
-    client.send("shutdown\r\n");
-    assert!(client.is_gone());
+    send(&mut client, "shutdown\r\n");
+    assert!(is_closed(&mut client));
     server.end();
     assert_eq!(server.db.get(b"a").expect("a read").as_deref(), Some(&b"1"[..]));
 }

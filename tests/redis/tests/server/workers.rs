@@ -97,7 +97,7 @@ fn large_commands_leave_the_connection_thread() {
     .map(|command| server.pending(command));
     server.open();
     assert_eq!(owner.reply(), "c");
-    let [lcs, members, count, len, scan, script] = clients.each_mut().map(harness::Client::reply);
+    let [lcs, members, count, len, scan, script] = clients.each_mut().map(|client| client.reply());
     assert_eq!([lcs, count, len, scan, script], ["2001", "1", "100000", "0 ", "nil"]);
     assert_eq!(members.split(' ').count(), 50_000);
 }

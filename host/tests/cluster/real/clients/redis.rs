@@ -2,60 +2,54 @@
 //!
 //! Beside the strings that all clients share, it has two Redis lists.
 
-use std::io::{self, BufRead, BufReader, Write};
+use std::io;
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use nokv_sim::history::lists::Step;
+use nokv_testkit::resp::{Client, Reply};
 
 use super::{Answer, DEADLINE_MS, Failure, SLOTS, Session, key_of, list_name, read};
 use crate::real::hosts;
 
 pub struct Redis {
     gateway: SocketAddr,
-    stream: Option<BufReader<TcpStream>>,
+    client: Option<Client>,
 }
 
 impl Redis {
     pub fn new(gateway: u64) -> Self {
-        Self { gateway: hosts::address(gateway).parse().expect("an address"), stream: None }
+        Self { gateway: hosts::address(gateway).parse().expect("an address"), client: None }
     }
 
     /// Sends commands, one a line. Returns the last reply.
     pub fn ask(&mut self, lines: &str) -> io::Result<Vec<String>> {
         let deadline = Duration::from_millis(DEADLINE_MS);
-        let mut stream = match self.stream.take() {
-            Some(stream) => stream,
-            None => BufReader::new(TcpStream::connect_timeout(&self.gateway, deadline)?),
+        let mut client = match self.client.take() {
+            Some(client) => client,
+            None => Client::over(TcpStream::connect_timeout(&self.gateway, deadline)?),
         };
-        stream.get_ref().set_read_timeout(Some(deadline))?;
-        stream.get_mut().write_all(format!("{lines}\n").as_bytes())?;
-        let last = lines.lines().try_fold(Vec::new(), |_, _| reply(&mut stream))?;
-        self.stream = Some(stream);
+        client.stream().set_read_timeout(Some(deadline))?;
+        client.send_raw(format!("{lines}\n").as_bytes())?;
+        let last = lines.lines().try_fold(Vec::new(), |_, _| parts(&client.read()?))?;
+        self.client = Some(client);
         Ok(last)
     }
 }
 
-fn line(stream: &mut impl BufRead) -> io::Result<String> {
-    let mut line = String::new();
-    stream.read_line(&mut line)?;
-    Ok(line.strip_suffix("\r\n").ok_or(io::ErrorKind::UnexpectedEof)?.to_owned())
-}
-
-/// The parts of a reply. An inner array is joined into one part. No value here has a line break.
-fn reply(stream: &mut impl BufRead) -> io::Result<Vec<String>> {
-    let head = line(stream)?;
-    match head.split_at(1) {
-        ("$", "-1") => Ok(Vec::new()),
-        ("$", _) => Ok(vec![line(stream)?]),
-        ("+" | ":", word) => Ok(vec![word.to_owned()]),
-        ("*", len) => (0..len.parse::<u32>().expect(&head)).map(|_| Ok(reply(stream)?.concat())).collect(),
-        _ => Err(io::Error::other(head)),
+/// The parts of a reply. An inner array is joined into one part.
+fn parts(reply: &Reply) -> io::Result<Vec<String>> {
+    match reply {
+        Reply::Nil => Ok(Vec::new()),
+        Reply::Line(b'+', _) | Reply::Int(_) | Reply::Bulk(_) => Ok(vec![reply.bare()]),
+        Reply::Items(_, items) => items.iter().map(|item| Ok(parts(item)?.concat())).collect(),
+        Reply::Line(..) => Err(io::Error::other(reply.text())),
     }
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
+        assert_ne!(error.kind(), io::ErrorKind::InvalidData, "{error}");
         let text = error.to_string();
         if text.starts_with('-') && !text.contains("this write is unknown") {
             Self::Refused(text)

@@ -1,7 +1,6 @@
 //! A server without a block cache, on a file system at which workers can be held.
 
-use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -9,6 +8,7 @@ use std::time::{Duration, Instant};
 use nokv_db::Options;
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
+use nokv_testkit::resp::Client;
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 use tracing::span::{Attributes, Id, Record};
@@ -128,10 +128,9 @@ impl Server {
     }
 
     pub fn client(&self) -> Client {
-        let stream = TcpStream::connect(self.at).expect("a connection");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
-        stream.set_nodelay(true).expect("an option");
-        Client(BufReader::new(stream))
+        let client = Client::new(self.at).bare();
+        client.stream().set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+        client
     }
 
     pub fn ask(&self, command: &str) -> String {
@@ -292,47 +291,5 @@ impl Drop for Server {
         if !std::thread::panicking() {
             self.join();
         }
-    }
-}
-
-pub struct Client(BufReader<TcpStream>);
-
-impl Client {
-    pub fn send(&mut self, commands: &str) {
-        self.0.get_mut().write_all(format!("{commands}\r\n").as_bytes()).expect("a request");
-    }
-
-    /// A whole reply, with blanks between its parts.
-    pub fn reply(&mut self) -> String {
-        let mut line = String::new();
-        self.0.read_line(&mut line).expect("a reply");
-        let line = line.trim_end();
-        let (mark, rest) = line.split_at_checked(1).expect("the connection is open");
-        match (mark, rest.parse::<usize>()) {
-            ("$" | "=", Ok(len)) => {
-                let mut bytes = vec![0; len + 2];
-                self.0.read_exact(&mut bytes).expect("a bulk");
-                String::from_utf8_lossy(&bytes[..len]).into_owned()
-            }
-            ("*" | "~" | ">" | "%", Ok(count)) => {
-                let parts = if mark == "%" { 2 * count } else { count };
-                (0..parts).map(|_| self.reply()).collect::<Vec<_>>().join(" ")
-            }
-            ("$" | "*" | "_", _) => "nil".to_owned(),
-            (":" | "+", _) => rest.to_owned(),
-            _ => line.to_owned(),
-        }
-    }
-
-    pub fn ask(&mut self, command: &str) -> String {
-        self.send(command);
-        self.reply()
-    }
-
-    fn is_silent(&mut self) -> bool {
-        self.0.get_ref().set_nonblocking(true).expect("an option");
-        let is_silent = self.0.fill_buf().is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        self.0.get_ref().set_nonblocking(false).expect("an option");
-        is_silent
     }
 }
