@@ -8,14 +8,14 @@ use nokv_core::clock::ManualClock;
 use nokv_core::engine::{EngineOptions, Environment, Member};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::heat::{NoHeat, NoSignals};
-use nokv_core::splitmix::{mix, next};
+use nokv_core::splitmix::mix;
 use nokv_core::store::Batch;
 use nokv_core::table::CursorOptions;
 use nokv_core::vfs::{Capabilities, IoErrorKind, OpenMode};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, Result, Store, Vfs, VfsFile};
 use nokv_db::MemTableEngine;
-use nokv_testkit::{TestEngine, open_engine};
+use nokv_testkit::{Rng, TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
 
 const RAM: usize = 16 << 10;
@@ -33,12 +33,12 @@ fn key(number: u64) -> Vec<u8> {
     format!("key{number}").into_bytes()
 }
 
-fn random_change(rng: &mut u64, keys: u64, value_bytes_max: u64) -> Change {
-    let op = |rng: &mut u64| {
-        let value = vec![next(rng) as u8; (next(rng) % (value_bytes_max + 1)) as usize];
-        (key(next(rng) % keys), (!next(rng).is_multiple_of(5)).then_some(value))
+fn random_change(rng: &mut Rng, keys: u64, value_bytes_max: u64) -> Change {
+    let op = |rng: &mut Rng| {
+        let value = vec![rng.next() as u8; rng.below(value_bytes_max + 1) as usize];
+        (key(rng.below(keys)), (!rng.one_in(5)).then_some(value))
     };
-    (0..=next(rng) % 3).map(|_| op(rng)).collect()
+    (0..=rng.below(3)).map(|_| op(rng)).collect()
 }
 
 fn write<V: Vfs>(store: &mut Store<V>, change: &Change) -> Result<()> {
@@ -66,7 +66,7 @@ fn contents<V: Vfs>(store: &Store<V>) -> Result<Model> {
 }
 
 /// A store with tables in the base and in runs, and records in the log.
-fn filled(fs: &MemFs, rng: &mut u64) -> Model {
+fn filled(fs: &MemFs, rng: &mut Rng) -> Model {
     let (mut store, mut model) = (open(fs).unwrap(), Model::new());
     for _ in 0..500 {
         let change = random_change(rng, 600, 600);
@@ -112,15 +112,15 @@ fn assert_engine_reads(fs: &MemFs, model: &Model) {
 #[test]
 fn random_operations_match_a_model() {
     for (seed, keys, value_bytes_max) in [(1, 20, 10), (2, 3000, 40), (3, 500, 1024)] {
-        let (fs, mut rng, mut model) = (MemFs::new(), seed, Model::new());
+        let (fs, mut rng, mut model) = (MemFs::new(), Rng::new(seed), Model::new());
         let mut store = open(&fs).unwrap();
         for _ in 0..2500 {
             let change = random_change(&mut rng, keys, value_bytes_max);
             write(&mut store, &change).unwrap();
             apply(&mut model, &change);
-            let (a, b) = (key(next(&mut rng) % keys), key(next(&mut rng) % keys));
+            let (a, b) = (key(rng.below(keys)), key(rng.below(keys)));
             assert_eq!(store.get(&a).unwrap().as_ref(), model.get(&a));
-            match next(&mut rng) % 100 {
+            match rng.below(100) {
                 0 => {
                     drop(store);
                     store = open(&fs).unwrap();
@@ -155,7 +155,7 @@ fn a_crash_at_any_call_loses_no_acknowledged_write() {
         }));
         // The smallest storage has the smallest tables, so that few writes reach every kind of merge.
         let open = |fs: &MemFs| Store::open(fs.clone(), "db", RAM, 256 << 10).unwrap();
-        let (mut store, mut rng, mut model) = (open(&fs), seed, Model::new());
+        let (mut store, mut rng, mut model) = (open(&fs), Rng::new(seed), Model::new());
         for _ in 0..130 {
             let (change, before) = (random_change(&mut rng, 150, 1000), model.clone());
             write(&mut store, &change).unwrap();
@@ -186,7 +186,7 @@ fn a_crash_at_any_call_loses_no_acknowledged_write() {
 
 #[test]
 fn a_failed_call_is_reported_and_loses_nothing() {
-    let (start, mut rng) = (MemFs::new(), 4);
+    let (start, mut rng) = (MemFs::new(), Rng::new(4));
     let model = filled(&start, &mut rng);
     let changes: Vec<_> = (0..60).map(|_| random_change(&mut rng, 600, 1000)).collect();
     for call in (0..).step_by(7) {
@@ -257,11 +257,11 @@ fn deletes_cure_a_full_storage() {
         let fs = MemFs::new();
         fs.set_capacity(capacity);
         let open = || Store::open(fs.clone(), "db", RAM, storage).unwrap();
-        let (mut store, mut model, mut rng) = (open(), Model::new(), 5);
+        let (mut store, mut model, mut rng) = (open(), Model::new(), Rng::new(5));
         for round in 0..4 {
             let before = model.len();
             let error = loop {
-                let (key, value) = (key(next(&mut rng)), vec![round; value_bytes]);
+                let (key, value) = (key(rng.next()), vec![round; value_bytes]);
                 match store.set(&key, &value) {
                     Ok(()) => model.insert(key, value),
                     Err(error) => break error,
@@ -286,7 +286,7 @@ fn deletes_cure_a_full_storage() {
 
 #[test]
 fn damage_gives_an_error_or_the_right_answer() {
-    let (start, mut rng) = (MemFs::new(), 6);
+    let (start, mut rng) = (MemFs::new(), Rng::new(6));
     let model = filled(&start, &mut rng);
     // Damage in the last record of the log cannot be told from a torn write, so that record changes nothing.
     open(&start).unwrap().delete(b"absent").unwrap();
@@ -296,8 +296,8 @@ fn damage_gives_an_error_or_the_right_answer() {
             for _ in 0..12 {
                 let (fs, path) = (start.kill_clone(), format!("{dir}/{}", entry.name));
                 // Half of the flips hit the end, where a table has its index.
-                let span = if next(&mut rng).is_multiple_of(2) { entry.size } else { entry.size.min(400) };
-                let at = entry.size - 1 - next(&mut rng) % span;
+                let span = if rng.one_in(2) { entry.size } else { entry.size.min(400) };
+                let at = entry.size - 1 - rng.below(span);
                 let byte = fs.contents(&path).unwrap()[at as usize] ^ 4;
                 fs.open(&path, OpenMode::ReadWrite).unwrap().write_at(&[byte], at).unwrap();
                 let read = open(&fs).and_then(|store| {

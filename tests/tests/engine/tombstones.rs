@@ -6,9 +6,8 @@ use std::sync::Arc;
 
 use nokv_core::engine::ReadMode;
 use nokv_core::read::ReadBudget;
-use nokv_core::splitmix;
 use nokv_db::{CfId, Expiry, Iter, IterOptions, ManualClock, Options, Result};
-use nokv_testkit::{AnyFs, TestDb, open_db};
+use nokv_testkit::{AnyFs, Rng, TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 const CF: CfId = CfId::DEFAULT;
@@ -84,13 +83,13 @@ fn a_pop_visits_few_rows_however_many_came_before() {
 }
 
 /// Seeks, then steps both ways at random.
-fn check_walk(mut iter: Iter<AnyFs, nokv_db::BuiltinIndex>, live: &Model, from: &[u8], rng: &mut u64) {
+fn check_walk(mut iter: Iter<AnyFs, nokv_db::BuiltinIndex>, live: &Model, from: &[u8], rng: &mut Rng) {
     iter.seek(from, CF).unwrap();
     let mut wanted = live.range(from.to_vec()..).next();
     for _ in 0..12 {
         assert_eq!(iter.key(), wanted.map(|(key, _)| &key[..]));
         let Some((at, _)) = wanted else { return };
-        if splitmix::next(rng).is_multiple_of(2) {
+        if rng.one_in(2) {
             iter.next_entry().unwrap();
             wanted = live.range::<Vec<u8>, _>((Excluded(at), Unbounded)).next();
         } else {
@@ -106,9 +105,9 @@ fn scans_agree_with_a_model_at_every_snapshot() {
     for seed in 0..3 {
         let clock = Arc::new(ManualClock::new(1000));
         let db = open(Some(clock.clone()));
-        let (mut rng, mut now, mut model, mut held) = (seed, 1000, Model::new(), Vec::new());
+        let (mut rng, mut now, mut model, mut held) = (Rng::new(seed), 1000, Model::new(), Vec::new());
         for _ in 0..400 {
-            let [choice, start, length] = [20, KEYS, 120].map(|limit| splitmix::next(&mut rng) % limit);
+            let [choice, start, length] = [20, KEYS, 120].map(|limit| rng.below(limit));
             let end = start + length + 1;
             match choice {
                 0..3 => (start..end).for_each(|n| {
@@ -145,13 +144,13 @@ fn scans_agree_with_a_model_at_every_snapshot() {
                 let iter = |reverse| {
                     db.iter_at(snapshot, IterOptions { reverse, ..IterOptions::default() }).unwrap()
                 };
-                let reverse = splitmix::next(&mut rng).is_multiple_of(2);
+                let reverse = rng.one_in(2);
                 let mut seen: Vec<_> = iter(reverse).map(|row| row.unwrap().0).collect();
                 if reverse {
                     seen.reverse();
                 }
                 assert!(seen.iter().eq(live.keys()), "seed {seed}");
-                check_walk(iter(false), live, &key(splitmix::next(&mut rng) % KEYS), &mut rng);
+                check_walk(iter(false), live, &key(rng.below(KEYS)), &mut rng);
             }
         }
     }

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_core::engine::Member;
-use nokv_core::splitmix;
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{
     BuiltinIndex, CfId, Compression, Error, Expiry, IterOptions, ManualClock, Options, ReplacedRange, Result,
     TableWriter, Transaction, Value, Version, Vfs, WriteBatch, WriteOptions,
 };
-use nokv_testkit::{TestDb, open_db};
+use nokv_testkit::{Rng, TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 
 type Tx<'a, V = MemFs> = Transaction<'a, V, BuiltinIndex>;
@@ -245,8 +244,8 @@ fn an_iterator_sees_the_writes_before_its_creation_and_may_move_to_another_threa
 
 #[test]
 fn iterators_match_a_model_of_snapshot_and_writes() {
-    let mut state = 1;
-    let mut random = |below: u64| splitmix::next(&mut state) % below;
+    let mut rng = Rng::new(1);
+    let mut random = |below: u64| rng.below(below);
     let key_of =
         |n: u64| [&b""[..], b"\0", b"a", b"a\0", b"a\xff", b"b", b"\xff", b"\xff\xff"][n as usize].to_vec();
     let db = open_db(MemFs::new(), options()).unwrap();

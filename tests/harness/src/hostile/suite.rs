@@ -4,8 +4,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use nokv_testkit::Rng;
+
 use super::corpus::{inputs, name_of};
-use super::mutate::{Random, mutate};
+use super::mutate::mutate;
 use super::{TARGETS, Target};
 use crate::campaign::{Scale, picked_of, text_of};
 
@@ -77,9 +79,9 @@ pub fn run_target(target: &Target, scale: Scale, meter: Meter) -> u64 {
     }
     let mutations = scale.pick(scale.share(target.mutations), target.mutations * FULL);
     for i in 0..mutations {
-        let mut random = Random::new(i);
-        let (input, other) = (&inputs[random.below(inputs.len())], &inputs[random.below(inputs.len())]);
-        one(target, &mutate(input, other, &mut random), meter, keep.as_ref());
+        let mut rng = Rng::new(i);
+        let (input, other) = (&inputs[rng.index(inputs.len())], &inputs[rng.index(inputs.len())]);
+        one(target, &mutate(input, other, &mut rng), meter, keep.as_ref());
     }
     inputs.len() as u64 + mutations
 }
