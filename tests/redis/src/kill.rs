@@ -18,7 +18,8 @@ use std::time::{Duration, Instant};
 
 use super::process::{ServerProcess, Shape};
 use nokv_harness::real::image::temp_dir;
-use nokv_harness::real::rng::{Rng, mix};
+use nokv_harness::real::mix;
+use nokv_testkit::Rng;
 use nokv_testkit::resp::{Client, Reply};
 
 /// Clients at once.
@@ -214,7 +215,7 @@ impl Writer {
     }
 
     fn text(&mut self) -> String {
-        let bytes = self.rng.pick(&[0, 10, 100, 300, 3000]);
+        let bytes = self.rng.choose(&[0, 10, 100, 300, 3000]);
         format!("{}-{}", self.next, "x".repeat(bytes))
     }
 
@@ -234,7 +235,7 @@ impl Writer {
             13 => Op::HDel(name),
             14..=16 => Op::ZAdd(name, self.rng.below(1000) as i64 - 500),
             17 => Op::ZRem(name),
-            _ if self.rng.one_in(6) => Op::Del(self.rng.pick(&["l", "h", "z", "n"])),
+            _ if self.rng.one_in(6) => Op::Del(self.rng.choose(&["l", "h", "z", "n"])),
             _ => Op::Incr,
         }
     }

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use super::process::{ServerProcess, Shape};
 use nokv_harness::real::image::temp_dir;
-use nokv_harness::real::rng::{Rng, mix};
+use nokv_harness::real::mix;
+use nokv_testkit::Rng;
 use nokv_testkit::resp::{Client, Reply};
 
 /// Fields of the hash.

@@ -13,6 +13,7 @@ use counting::{asked_by, peak_of};
 use nokv_db::core::formats::KeyRef;
 use nokv_db::core::hotring::{HotRing, RingOptions, RotatingRing};
 use nokv_db::{CfId, Db, IterOptions, Options};
+use nokv_testkit::Rng;
 
 /// The heap is that of the whole program: one test at a time.
 static ALONE: Mutex<()> = Mutex::new(());
@@ -104,17 +105,13 @@ fn an_open_database_stays_within_memtables_caches_and_a_slack() {
     let mut peaks = Vec::new();
     let (whole, ()) = peak_of(|| {
         let db = Db::open(options).unwrap();
-        let mut x = 1u64;
-        let mut next = || {
-            x = x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            x >> 33
-        };
+        let mut rng = Rng::new(1);
         for _ in 0..8 {
             for i in 0..8_000 {
                 let len = if i % 40 == 0 { 6_000 } else { 300 };
-                db.set(&key(next() % 20_000), &vec![i as u8; len]).unwrap();
+                db.set(&key(rng.below(20_000)), &vec![i as u8; len]).unwrap();
                 if i % 4 == 0 {
-                    db.get(&key(next() % 20_000)).unwrap();
+                    db.get(&key(rng.below(20_000))).unwrap();
                 }
             }
             let scanned = db.iter(IterOptions::default()).unwrap().take(5_000).filter(Result::is_ok).count();

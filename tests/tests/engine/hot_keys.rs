@@ -8,7 +8,7 @@ use std::time::Duration;
 use nokv_core::vfs::Vfs;
 use nokv_db::core::hotring::HotKey;
 use nokv_db::{CfId, Error, ManualClock, Options, Version, WriteBatch, WriteOptions};
-use nokv_testkit::{TestDb, open_db};
+use nokv_testkit::{Rng, TestDb, open_db};
 use nokv_vfs_mem::MemFs;
 
 /// The window is two slots of a second.
@@ -292,13 +292,10 @@ fn the_ten_hottest_are_listed_in_order_with_a_cap_of_a_hundredth_of_the_keys() {
             sum
         })
         .collect();
-    let mut course = 0x2545_f491_4f6c_dd1du64;
+    let mut rng = Rng::new(1);
     let mut exact = vec![0u64; KEYS];
     for _ in 0..300_000 {
-        course ^= course << 13;
-        course ^= course >> 7;
-        course ^= course << 17;
-        let at = (course >> 11) as f64 / (1u64 << 53) as f64 * sum;
+        let at = (rng.next() >> 11) as f64 / (1u64 << 53) as f64 * sum;
         let k = zipf.partition_point(|s| *s <= at).min(KEYS - 1);
         exact[k] += 1;
         db.get(format!("key{k:05}").as_bytes()).unwrap();

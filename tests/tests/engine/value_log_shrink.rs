@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use nokv_core::formats::vlog::record_len;
 use nokv_db::{CfId, Db, IterOptions, Options, WriteBatch, WriteOptions};
+use nokv_testkit::Rng;
 
 const VALUE_BYTES: usize = 4 << 10;
 const WRITERS: u64 = 2;
@@ -40,16 +41,7 @@ fn key(n: u64) -> Vec<u8> {
 
 /// The value of the write with this number; no two are equal.
 fn value(write: u64) -> Vec<u8> {
-    let mut state = write.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut bytes = Vec::with_capacity(VALUE_BYTES);
-    bytes.extend_from_slice(&write.to_le_bytes());
-    while bytes.len() < VALUE_BYTES {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        bytes.extend_from_slice(&state.to_le_bytes());
-    }
-    bytes
+    [write.to_le_bytes().to_vec(), Rng::new(write).bytes(VALUE_BYTES - 8)].concat()
 }
 
 /// Bytes of value-log files.

@@ -4,16 +4,12 @@
 use nokv_core::Error;
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_core::wal::{Log, LogOptions, Next, Position};
+use nokv_testkit::Rng;
 use nokv_vfs_mem::{FaultFs, MemFs, Op, Rule};
 
 fn payload(i: u64) -> Vec<u8> {
     let len = if i.is_multiple_of(11) { 9000 } else { 40 + i % 50 * 7 };
     vec![i as u8; len as usize]
-}
-
-fn below(x: &mut u64, n: usize) -> usize {
-    *x = x.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-    (*x >> 33) as usize % n
 }
 
 #[test]
@@ -23,11 +19,12 @@ fn it_gives_what_the_log_gives() {
             Log::open(MemFs::new(), "log", LogOptions { segment_bytes: 64 << 10, ..LogOptions::default() })
                 .unwrap();
         let mut reader = log.point_reader(window_bytes);
-        let (mut x, mut appended, mut positions) = (window_bytes as u64, 0, Vec::<(Position, u64)>::new());
+        let (mut rng, mut appended, mut positions) =
+            (Rng::new(window_bytes as u64), 0, Vec::<(Position, u64)>::new());
         for step in 0..6000 {
-            match below(&mut x, 400) {
+            match rng.index(400) {
                 0 if positions.len() > 50 => {
-                    let keep = positions.len() - below(&mut x, 50);
+                    let keep = positions.len() - rng.index(50);
                     log.truncate_after(keep as u64).unwrap();
                     positions.truncate(keep);
                 }
@@ -40,7 +37,7 @@ fn it_gives_what_the_log_gives() {
                 // Mostly near the end, sometimes anywhere, sometimes where no record is.
                 what => {
                     let reach = if what < 350 { 60 } else { positions.len() };
-                    let back = below(&mut x, reach.min(positions.len()));
+                    let back = rng.index(reach.min(positions.len()));
                     let (position, i) = positions[positions.len() - 1 - back];
                     assert_eq!(reader.read(position), Ok(&payload(i)[..]), "step {step}, {position}");
                     let beside = Position { offset: position.offset + what as u64 % 24, ..position };

@@ -11,8 +11,8 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::*;
 use nokv_proto::{Bytes, Message, pb};
 
+use super::generator::{Generator, rounds};
 use super::raw::{CALLS, RAFT, Raw, SNAPSHOT, TRANSFER, framed};
-use super::rng::{Rng, rounds};
 use super::{Site, run};
 
 /// A message whose named fields come from these methods of the RNG, or from these expressions.
@@ -25,7 +25,7 @@ macro_rules! make {
     }};
 }
 
-impl Rng {
+impl Generator {
     fn keys(&mut self) -> Vec<Bytes> {
         self.list(Self::key)
     }
@@ -74,7 +74,7 @@ impl Rng {
 }
 
 /// A command, and the region that takes it.
-fn command(d: &mut Rng) -> (u64, Command) {
+fn command(d: &mut Generator) -> (u64, Command) {
     let kind = d.below(20);
     let command = match kind {
         0 => Command::Get(make!(d, Get: keys keys, at time, pushed numbers)),
@@ -117,10 +117,10 @@ fn command(d: &mut Rng) -> (u64, Command) {
 fn every_absurd_command_is_answered() {
     let site = Site::start();
     super::memory::wait_for_programs(&site);
-    let d = &mut Rng::new(0);
+    let d = &mut Generator::new(0);
     run(async {
         let (raw, mut kinds) = (Raw::connect(&site.address).await, HashSet::new());
-        let request = |d: &mut Rng| {
+        let request = |d: &mut Generator| {
             let (region, command) = command(d);
             let region = if d.below(16) == 0 { d.number() } else { region };
             Request { any_replica: d.flag(), ..site.request(region, command) }.encode_to_vec()
@@ -151,7 +151,7 @@ fn every_absurd_command_is_answered() {
 }
 
 /// A request of NoKV 0.7, and its method.
-fn old_request(d: &mut Rng) -> (&'static str, Vec<u8>) {
+fn old_request(d: &mut Generator) -> (&'static str, Vec<u8>) {
     let region_epoch = d.maybe(|_| pb::RegionEpoch { conf_ver: 1, version: 1 });
     let context = d.maybe(|d| pb::Context {
         region_id: d.pick(&[2, 2, 2, 2, 0, 1, u64::MAX]),
@@ -164,10 +164,10 @@ fn old_request(d: &mut Rng) -> (&'static str, Vec<u8>) {
             pb::$outer { context, request: d.maybe(|_| request) }.encode_to_vec()
         }};
     }
-    let get = |d: &mut Rng| make!(d, pb::GetRequest: key key, version time);
+    let get = |d: &mut Generator| make!(d, pb::GetRequest: key key, version time);
     let mutation =
-        |d: &mut Rng| make!(d, pb::Mutation: op small, key key, value key, assertion_not_exist flag);
-    let region = |d: &mut Rng| make!(d, pb::RegionMeta: id number, start_key key, end_key key);
+        |d: &mut Generator| make!(d, pb::Mutation: op small, key key, value key, assertion_not_exist flag);
+    let region = |d: &mut Generator| make!(d, pb::RegionMeta: id number, start_key key, end_key key);
     match d.below(14) {
         0 => ("TinyKv/KvGet", kv!(KvGetRequest, pb::GetRequest: key key, version time)),
         1 => ("TinyKv/KvBatchGet", kv!(KvBatchGetRequest, pb::BatchGetRequest:; requests = d.list(get))),
@@ -207,7 +207,7 @@ fn old_request(d: &mut Rng) -> (&'static str, Vec<u8>) {
 #[test]
 fn so_is_every_absurd_request_of_nokv_0_7() {
     let site = Site::start();
-    let d = &mut Rng::new(0);
+    let d = &mut Generator::new(0);
     run(async {
         let (raw, mut answered) = (&Raw::connect(&site.address).await, BTreeSet::new());
         // On a busy machine, a whole round can run into the node's timeouts.
@@ -232,8 +232,8 @@ fn so_is_every_absurd_request_of_nokv_0_7() {
 }
 
 /// A batch without its sender.
-fn batch(d: &mut Rng) -> RaftBatch {
-    let message = |d: &mut Rng| {
+fn batch(d: &mut Generator) -> RaftBatch {
+    let message = |d: &mut Generator| {
         let raft = make!(d, RaftMessage: to number, from number, term number, index number, commit number;
             kind = d.below(20) as u32,
             entries = d.list(|d| make!(d, RaftEntry: kind small, term number, index number, data key)),
@@ -243,7 +243,7 @@ fn batch(d: &mut Rng) -> RaftBatch {
         make!(d, GroupMessage: from peer, to peer;
             region = region, range = d.maybe(|_| range), message = d.maybe(|_| raft))
     };
-    let order = |d: &mut Rng| {
+    let order = |d: &mut Generator| {
         let all = [
             order::What::Split(d.region()),
             order::What::Forget(d.untrue()),
@@ -251,11 +251,11 @@ fn batch(d: &mut Rng) -> RaftBatch {
         ];
         make!(d, Order: region number, version untrue; what = d.maybe(|d| d.pick(&all)))
     };
-    let beat = |d: &mut Rng| {
+    let beat = |d: &mut Generator| {
         make!(d, Beat: replicas small, free_bytes number, reserve_bytes number, sync_ms number, sick small, idle numbers;
-            led = d.list(Rng::region),
+            led = d.list(Generator::region),
             reports = d.list(|d| make!(d, RegionReport: bytes number, cut key, merge_bytes number, ready numbers)),
-            lost = d.list(|d| LostPeer { peer: d.number(), region: d.maybe(Rng::region) }))
+            lost = d.list(|d| LostPeer { peer: d.number(), region: d.maybe(Generator::region) }))
     };
     match d.below(8) {
         0 => make!(d, RaftBatch: time_limit untrue, unix_ms untrue, level untrue),
@@ -268,7 +268,7 @@ fn batch(d: &mut Rng) -> RaftBatch {
 #[test]
 fn absurd_batches_and_snapshots_of_a_store_end_no_node() {
     let site = Site::start();
-    let (d, cluster) = (&mut Rng::new(site.now()), site.client.cluster().id());
+    let (d, cluster) = (&mut Generator::new(site.now()), site.client.cluster().id());
     // The node dials the sender.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address").to_string();

@@ -59,7 +59,7 @@ fn silent_and_half_open_connections_are_closed() {
         open(&site.address, &PREFACE[..9]),
     ]);
     // One that answers no ping has half a minute.
-    if super::rng::rounds(1) > 1 {
+    if super::generator::rounds(1) > 1 {
         sockets.push(open(&site.address, PREFACE));
     }
     assert!(is_healthy(&metrics));

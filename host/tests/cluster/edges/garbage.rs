@@ -8,8 +8,8 @@ use nokv_proto::Message;
 use nokv_proto::v1::Status;
 use nokv_proto::v1::request::Command;
 
+use super::generator::{Generator, rounds};
 use super::raw::{CALLS, framed};
-use super::rng::{Rng, rounds};
 use super::{CLIENT_BYTES, MIB, Process, Site};
 
 /// The start of HTTP/2, with empty settings.
@@ -35,7 +35,7 @@ fn rest(mut socket: TcpStream) -> String {
 }
 
 fn spoil(address: &str, sound: &[u8]) {
-    let mut rng = Rng::new(0);
+    let mut rng = Generator::new(0);
     for _ in 0..rounds(100) {
         let socket = send(address, &rng.spoil(sound));
         let _ = socket.shutdown(Shutdown::Write);

@@ -19,10 +19,10 @@ use crate::process::NOKV;
 mod absurd;
 mod crowds;
 mod garbage;
+mod generator;
 mod memory;
 mod protocol;
 mod raw;
-mod rng;
 
 const MIB: usize = 1 << 20;
 /// `--client-bytes` of the nodes, and `maxmemory-clients` of the gateways.
@@ -147,6 +147,6 @@ impl Site {
 
 fn run<T>(work: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let timeout = Duration::from_secs(180) * rng::rounds(1) as u32;
+    let timeout = Duration::from_secs(180) * generator::rounds(1) as u32;
     runtime.block_on(async { tokio::time::timeout(timeout, work).await.expect("it ends") })
 }

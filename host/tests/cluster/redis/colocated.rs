@@ -8,6 +8,7 @@ use nokv_client::{Bytes, put};
 use nokv_proto::attached;
 use nokv_proto::v1::Scan;
 use nokv_proto::v1::request::Command;
+use nokv_testkit::Rng;
 
 use super::programs::{call, program};
 use super::world::{Redis, Server, World, key, until};
@@ -311,10 +312,10 @@ fn data_of_level_2_stays_usable_and_moves_to_its_keys() {
 #[test]
 fn a_split_by_size_cuts_only_a_collection_that_is_too_large() {
     let world = World::with(1, |options| NodeOptions { split_bytes: Some(300_000), ..options });
-    let (client, cluster, mut seed) = (&world.client, world.client.cluster(), 1);
+    let (client, cluster, mut rng) = (&world.client, world.client.cluster(), Rng::new(1));
     for (name, count) in [("a", 480_u16), ("b", 240), ("c", 800)] {
         let rows = (0..count).map(|nth| {
-            let value: Vec<u8> = (0..500).map(|_| super::commands::draw(&mut seed, 256) as u8).collect();
+            let value = rng.bytes(500);
             put(attached::key(&key(name), attached::ELEMENT, &nth.to_be_bytes()), value)
         });
         client.wait(cluster.write(rows.chain([put(key(name), "")]).collect())).expect("a write");

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 
 use nokv::cluster::NodeOptions;
 use nokv_client::{ClusterError, delete, put};
+use nokv_testkit::Rng;
 
 use super::world::{Redis, Server, World, await_programs, key, leader, move_leader, until};
 use crate::process::Cluster;
@@ -71,16 +72,11 @@ const COMMANDS: &str = "SET @s #|SET @s # NX|SET @s # PXAT 9999999999999|INCR @s
     RENAME @h @h|COPY @z @z REPLACE|SUNIONSTORE @e @e @e|ZUNIONSTORE @z 1 @z|MOVE @h 3|PERSIST @h|PEXPIREAT @l 999999999999#|\
     PEXPIRETIME @l|SORT @e STORE @l|PFADD @p #|DBSIZE|PING|GET";
 
-pub fn draw(seed: &mut u64, below: usize) -> usize {
-    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-    (*seed >> 33) as usize % below
-}
-
-fn random_command(seed: &mut u64) -> String {
+fn random_command(rng: &mut Rng) -> String {
     let commands: Vec<&str> = COMMANDS.split('|').collect();
-    let letters = commands[draw(seed, commands.len())].chars().map(|letter| match letter {
-        '@' => ['a', 'z'][draw(seed, 2)],
-        '#' => char::from(b'0' + draw(seed, 10) as u8),
+    let letters = commands[rng.index(commands.len())].chars().map(|letter| match letter {
+        '@' => ['a', 'z'][rng.index(2)],
+        '#' => char::from(b'0' + rng.index(10) as u8),
         letter => letter,
     });
     letters.collect()
@@ -92,7 +88,7 @@ fn replies_are_those_of_a_server_on_a_directory() {
     let servers = [world.attaching_server(), Server::start("--workdir", dir.path().to_str().expect("UTF-8"))];
     let [mut ours, mut model] = servers.each_ref().map(Server::connect);
     let rounds = std::env::var("NOKV_PIPELINES").map_or(12, |rounds| rounds.parse().expect("a number"));
-    let mut seed = 1;
+    let mut rng = Rng::new(1);
     for step in ["SELECT 0", "SWAPDB 0 3", "HELLO 3", "SWAPDB 0 3", "split", "cut"] {
         match step {
             "split" => ["am", "m", "zzz"].into_iter().for_each(|at| world.split(at)),
@@ -104,7 +100,7 @@ fn replies_are_those_of_a_server_on_a_directory() {
             _ => drop((ours.ask(step), model.ask(step))),
         }
         for _ in 0..rounds {
-            let lines: Vec<String> = (0..=draw(&mut seed, 16)).map(|_| random_command(&mut seed)).collect();
+            let lines: Vec<String> = (0..=rng.index(16)).map(|_| random_command(&mut rng)).collect();
             let lines = lines.join("\n");
             assert_eq!(ours.pipeline(&lines), model.pipeline(&lines), "after {step}:\n{lines}");
         }
@@ -129,9 +125,9 @@ fn ranks_behind_writes_of_a_transaction_are_right_on_two_servers() {
     let (mut ours, mut model) = (servers.each_ref().map(Server::connect), directory.connect());
     let fill = (0..1_500).fold("ZADD z".to_owned(), |fill, n| format!("{fill} {n} m{n}"));
     assert_eq!(ours[0].ask(&fill), model.ask(&fill));
-    let mut seed = 1;
+    let mut rng = Rng::new(1);
     for _ in 0..20 {
-        let [moved, new, asked, rank] = [1_500, 1_500, 1_500, 1_400].map(|below| draw(&mut seed, below));
+        let [moved, new, asked, rank] = [1_500, 1_500, 1_500, 1_400].map(|below| rng.index(below));
         let lines = [
             format!("ZINCRBY z 400 m{moved}"),
             format!("ZADD z {new} n{new}"),
@@ -140,9 +136,9 @@ fn ranks_behind_writes_of_a_transaction_are_right_on_two_servers() {
             format!("ZRANGE z {rank} {rank}"),
             format!("ZREVRANGE z {rank} {rank}"),
         ];
-        let redis = &mut ours[draw(&mut seed, 2)];
+        let redis = &mut ours[rng.index(2)];
         // An index is made only before the first change. Without MULTI the read would go to its leader.
-        if draw(&mut seed, 2) == 0 {
+        if rng.index(2) == 0 {
             let read = "MULTI\nZRANK z m1499\nEXEC";
             assert_eq!(redis.pipeline(read), model.pipeline(read));
         }

@@ -150,6 +150,7 @@ impl Drive {
     /// A value of `len` bytes that no other write has.
     pub fn value(&mut self, len: usize) -> Arc<[u8]> {
         self.counter += 1;
+        // Not `Rng`: recorded crash cases must replay with the same bytes.
         let mut x = self.counter.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
         (0..len)
             .map(|_| {

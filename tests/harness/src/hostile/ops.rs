@@ -123,6 +123,7 @@ impl Run {
     fn value(&mut self, class: u8) -> Arc<[u8]> {
         self.counter += 1;
         let len = LENGTHS[usize::from(class) % LENGTHS.len()];
+        // Not `Rng`: the fuzz corpus was minimized with these bytes.
         let mut x = self.counter.wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (0..len)
             .map(|_| {

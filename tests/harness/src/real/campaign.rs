@@ -8,14 +8,15 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use nokv_testkit::Rng;
 use tempfile::TempDir;
 
 use super::child::ChildArgs;
 use super::image::{Image, temp_dir};
+use super::mix;
 use super::model::{Model, Resolved};
 use super::process::Process;
 use super::record::Record;
-use super::rng::{Rng, mix};
 use super::script::Shape;
 use super::verify::{Question, Verdict, keep};
 use crate::campaign::text_of;

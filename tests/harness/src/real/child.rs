@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use nokv_db::core::vfs::IoErrorKind;
 use nokv_db::{CfId, Db, Error, WriteOptions};
+use nokv_testkit::Rng;
 
+use super::mix;
 use super::options::{file_system, options};
 use super::record::{Record, STEPS_MAX};
-use super::rng::{Rng, mix};
 use super::script::{EXTRA, EXTRA_ID, Op, Shape, Step, batch_of};
 
 /// What a child is told.

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use super::campaign::{Done, Plan, run};
 use super::child::{ChildArgs, work};
-use super::rng::mix;
+use super::mix;
 use super::verify;
 use crate::campaign::{Scale, not_run};
 

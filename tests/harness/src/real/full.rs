@@ -12,12 +12,14 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
+use nokv_testkit::Rng;
+
 use super::child::ChildArgs;
 use super::image::{Image, temp_dir};
+use super::mix;
 use super::model::Model;
 use super::process::{Process, add_child_args, program};
 use super::record::Record;
-use super::rng::{Rng, mix};
 use super::script::Shape;
 use super::verify::{Question, keep};
 use crate::campaign::not_run;

@@ -18,8 +18,12 @@ pub mod process;
 pub mod record;
 #[cfg(target_os = "linux")]
 pub mod resources;
-pub mod rng;
 pub mod script;
 pub mod verify;
 
 pub use entry::{child_main, images, kills, resources, tmpfs_full};
+
+/// Derives a seed from two numbers.
+pub const fn mix(a: u64, b: u64) -> u64 {
+    nokv_core::splitmix::nth(a, b)
+}

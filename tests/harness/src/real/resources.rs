@@ -13,14 +13,15 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use nokv_db::{CfId, Db, Options, WriteBatch, WriteOptions};
+use nokv_testkit::Rng;
 
 use super::child::ChildArgs;
 use super::image::{Image, temp_dir};
+use super::mix;
 use super::model::Model;
 use super::options::{file_system, options};
 use super::process::Process;
 use super::record::Record;
-use super::rng::{Rng, mix};
 use super::script::{FAMILIES, Shape};
 use super::verify::Question;
 use crate::campaign::Scale;

@@ -8,8 +8,9 @@
 //! - *unlogged* ones, written by one more thread without a log record. What is there of them is a prefix of its steps.
 
 use nokv_db::{CfId, WriteBatch};
+use nokv_testkit::Rng;
 
-use super::rng::{Rng, mix};
+use super::mix;
 
 /// Families that a workload writes: the built-in ones and one that it makes.
 pub const FAMILIES: u32 = 4;
@@ -64,16 +65,7 @@ impl ValueId {
         if self.index == MARKER {
             return self.step.to_le_bytes().to_vec();
         }
-        let mut x = mix(mix(seed, self.thread), mix(self.step, self.index)) | 1;
-        let mut bytes = Vec::with_capacity(self.len as usize + 8);
-        while bytes.len() < self.len as usize {
-            x ^= x << 13;
-            x ^= x >> 7;
-            x ^= x << 17;
-            bytes.extend_from_slice(&x.to_le_bytes());
-        }
-        bytes.truncate(self.len as usize);
-        bytes
+        Rng::new(mix(mix(seed, self.thread), mix(self.step, self.index))).bytes(self.len as usize)
     }
 }
 
@@ -128,7 +120,7 @@ fn mark(thread: u64, step: u64) -> Op {
 
 impl Shape {
     fn value(&self, rng: &mut Rng, thread: u64, step: u64, index: u64, large: bool) -> ValueId {
-        let len = if large { 500 + rng.below(self.large) } else { rng.pick(&[0, 10, 60, 150, 300]) };
+        let len = if large { 500 + rng.below(self.large) } else { rng.choose(&[0, 10, 60, 150, 300]) };
         ValueId { thread, step, index, len }
     }
 

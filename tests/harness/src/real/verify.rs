@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use nokv_db::{CfId, Db, IterOptions, StdFs, Version, WriteBatch, WriteOptions};
+use nokv_testkit::Rng;
 
 use super::child::is_full;
+use super::mix;
 use super::model::{Model, Resolved};
 use super::options::{file_system, options};
-use super::rng::{Rng, mix};
 use super::script::{EXTRA, FAMILIES, Key, MARKER, Step, ValueId, marker, private};
 
 /// What is wrong.

@@ -16,6 +16,7 @@ use nokv_redis::rdb::load::Expired;
 use nokv_redis::rdb::start::{Progress, fill};
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
+use nokv_testkit::Rng;
 use nokv_testkit::resp::Client;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -169,55 +170,46 @@ fn assert_same(one: SocketAddr, other: SocketAddr) {
     assert!(one.len() > 50, "{}", one.len());
 }
 
-/// Commands of all kinds, by a seeded row of numbers.
-struct Load(u64);
-
-impl Load {
-    fn below(&mut self, end: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % end
-    }
-
-    fn command(&mut self) -> String {
-        let (key, n) = (self.below(40), self.below(1_000));
-        match self.below(26) {
-            0 => format!("SET s{key} {n}"),
-            1 => format!("SET s{key} {n} EX 1000"),
-            2 => format!("INCRBY n{key} {n}"),
-            3 => format!("INCRBYFLOAT f{key} 0.{n}"),
-            4 => format!("APPEND a{key} {n}"),
-            5 => format!("EXPIRE s{key} {}", 1_000 + n),
-            6 => format!("SET gone{key} 1 PX 1"),
-            7 => format!("INCR gone{key}"),
-            8 | 9 => format!("RPUSH l{key} {n} {}", n + 1),
-            10 => format!("LPOP l{key}"),
-            11 => format!("LMOVE l{key} l{} LEFT RIGHT", self.below(40)),
-            12 | 13 => format!("SADD m{key} {n} x{n}"),
-            14 => format!("SPOP m{key}"),
-            15 | 16 => format!("ZADD z{key} {n} {n} 0.5 half"),
-            17 => format!("ZPOPMIN z{key}"),
-            18 | 19 => format!("HSET h{key} f{n} {n}"),
-            20 => format!("HINCRBYFLOAT h{key} f 1.25"),
-            21 => format!("SELECT {}", self.below(3)),
-            22 => format!("DEL s{key}"),
-            23 => format!("RENAME l{key} l{}", self.below(40)),
-            24 => format!("PERSIST s{key}"),
-            _ => format!("SETRANGE a{key} 5 {n}"),
-        }
+/// A random write to a key of any type.
+fn random_command(rng: &mut Rng) -> String {
+    let (key, n) = (rng.below(40), rng.below(1_000));
+    match rng.below(26) {
+        0 => format!("SET s{key} {n}"),
+        1 => format!("SET s{key} {n} EX 1000"),
+        2 => format!("INCRBY n{key} {n}"),
+        3 => format!("INCRBYFLOAT f{key} 0.{n}"),
+        4 => format!("APPEND a{key} {n}"),
+        5 => format!("EXPIRE s{key} {}", 1_000 + n),
+        6 => format!("SET gone{key} 1 PX 1"),
+        7 => format!("INCR gone{key}"),
+        8 | 9 => format!("RPUSH l{key} {n} {}", n + 1),
+        10 => format!("LPOP l{key}"),
+        11 => format!("LMOVE l{key} l{} LEFT RIGHT", rng.below(40)),
+        12 | 13 => format!("SADD m{key} {n} x{n}"),
+        14 => format!("SPOP m{key}"),
+        15 | 16 => format!("ZADD z{key} {n} {n} 0.5 half"),
+        17 => format!("ZPOPMIN z{key}"),
+        18 | 19 => format!("HSET h{key} f{n} {n}"),
+        20 => format!("HINCRBYFLOAT h{key} f 1.25"),
+        21 => format!("SELECT {}", rng.below(3)),
+        22 => format!("DEL s{key}"),
+        23 => format!("RENAME l{key} l{}", rng.below(40)),
+        24 => format!("PERSIST s{key}"),
+        _ => format!("SETRANGE a{key} 5 {n}"),
     }
 }
 
 /// Writes until it is told to stop, now and then in transactions.
 fn write_until(at: SocketAddr, seed: u64, stop: Arc<AtomicBool>) -> JoinHandle<()> {
     std::thread::spawn(move || {
-        let (mut client, mut load) = (Client::new(at), Load(seed));
+        let (mut client, mut rng) = (Client::new(at), Rng::new(seed));
         while !stop.load(Ordering::Relaxed) {
-            let is_transaction = load.below(10) == 0;
+            let is_transaction = rng.below(10) == 0;
             if is_transaction {
                 client.ask("MULTI");
             }
-            for _ in 0..load.below(5) {
-                client.ask(&load.command());
+            for _ in 0..rng.below(5) {
+                client.ask(&random_command(&mut rng));
             }
             if is_transaction {
                 client.ask("EXEC");
@@ -232,9 +224,9 @@ fn from_redis_and_back_without_a_stop() {
     let dirs: Vec<_> = (0..4).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
     let mut client = Client::new(redis.at);
-    let mut load = Load(1);
+    let mut rng = Rng::new(1);
     for _ in 0..2_000 {
-        client.ask(&load.command());
+        client.ask(&random_command(&mut rng));
     }
     // What was there before goes.
     let stop = Arc::new(AtomicBool::new(false));
@@ -273,7 +265,7 @@ fn from_redis_and_back_without_a_stop() {
     let mut replica = Client::new(back.at);
     replica.until("INFO replication", "master_link_status:up");
     for _ in 0..2_000 {
-        admin.ask(&load.command());
+        admin.ask(&random_command(&mut rng));
     }
     stop.store(true, Ordering::Relaxed);
     writer.join().expect("a writer");
@@ -296,9 +288,9 @@ fn a_new_database_takes_the_dump_of_redis_once() {
     let dirs: Vec<_> = (0..2).map(|_| tempfile::tempdir().expect("a directory")).collect();
     let Some(redis) = Redis::start(dirs[0].path(), &[]) else { return };
     let mut client = Client::new(redis.at);
-    let mut load = Load(4);
+    let mut rng = Rng::new(4);
     for _ in 0..3_000 {
-        client.ask(&load.command());
+        client.ask(&random_command(&mut rng));
     }
     client.ask("SAVE");
     std::fs::copy(dirs[0].path().join("dump.rdb"), dirs[1].path().join("dump.rdb")).expect("a dump");

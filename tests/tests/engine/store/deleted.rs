@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_db::{CfId, Error, Expiry, IterOptions, ManualClock, Options, WriteBatch, WriteOptions};
-use nokv_testkit::TestDb;
+use nokv_testkit::{Rng, TestDb};
 use nokv_vfs_mem::MemFs;
 
-use super::{Rng, open, options};
+use super::{open, options};
 
 /// The number of keys that a test writes and then deletes or lets expire.
 const MANY: u64 = 30_000;
@@ -50,7 +50,7 @@ fn scan(db: &TestDb, lower: &str) -> (Vec<String>, u64) {
 #[test]
 fn locks_that_were_given_back() {
     let mut rng = Rng::new(3);
-    let names: Vec<u64> = (0..MANY).map(|_| rng.below(u64::MAX)).collect();
+    let names: Vec<u64> = (0..MANY).map(|_| rng.below(1 << 53)).collect();
     let (db, _) = after(|db, n| {
         let name = format!("lock:{}", names[n as usize]);
         db.set(name.as_bytes(), b"mine").unwrap();

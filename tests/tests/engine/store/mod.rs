@@ -41,20 +41,3 @@ pub(crate) fn open(fs: &MemFs, options: Options) -> TestDb {
 
 /// A duration that no test should reach.
 pub(crate) const LONG: Duration = Duration::from_secs(60);
-
-/// A seeded xorshift generator.
-pub(crate) struct Rng(u64);
-
-impl Rng {
-    pub(crate) const fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(2).wrapping_add(1))
-    }
-
-    /// A random number below `n`.
-    pub(crate) const fn below(&mut self, n: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) % n
-    }
-}

@@ -10,10 +10,10 @@ use nokv_db::{
     CfId, Compression, Error, IterOptions, ManualClock, Options, RecordKind, TableWriter, Version,
     WriteBatch, WriteOptions,
 };
-use nokv_testkit::TestDb;
+use nokv_testkit::{Rng, TestDb};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use super::{Rng, open, options};
+use super::{open, options};
 
 /// The trace of one run: its file system calls, the results it got, and the files that it left.
 #[derive(Debug, PartialEq, Eq)]

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use nokv_db::{CfId, Options, Position, RaftPointer, RecordKind, WriteBatch};
-use nokv_testkit::TestDb;
+use nokv_testkit::{Rng, TestDb};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
-use super::{Rng, open, options};
+use super::{open, options};
 
 const ENTRIES: RecordKind = RecordKind::RaftEntries;
 const STATE: RecordKind = RecordKind::RaftState;

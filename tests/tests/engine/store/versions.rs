@@ -8,10 +8,10 @@ use nokv_db::{
     CfId, Compression, Entry, IterOptions, Kind, ManualClock, Options, Snapshot, StoredVersion, TableWriter,
     Version, WriteBatch,
 };
-use nokv_testkit::{AnyFs, TestDb};
+use nokv_testkit::{AnyFs, Rng, TestDb};
 use nokv_vfs_mem::MemFs;
 
-use super::{Rng, open, options};
+use super::{open, options};
 
 const CF: CfId = CfId::WRITE;
 const KEYS: u64 = 12;

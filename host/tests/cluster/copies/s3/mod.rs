@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use nokv::{Db, Options};
 use nokv_client::put;
+use nokv_testkit::Rng;
 use serde_json::Value as Json;
 
 use super::points::{Following, timestamp};
@@ -13,17 +14,6 @@ use crate::page::until;
 use server::{Fault, Server, confined};
 
 mod server;
-
-/// Bytes that do not compress.
-fn noise(seed: u64, bytes: usize) -> Vec<u8> {
-    let mut state = (seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let mut noise = Vec::with_capacity(bytes);
-    while noise.len() < bytes {
-        state = (state ^ (state >> 29)).wrapping_mul(0xbf58_476d_1ce4_e5b9).wrapping_add(1);
-        noise.extend_from_slice(&state.to_le_bytes());
-    }
-    noise
-}
 
 #[track_caller]
 fn json(mut nokv: Command, args: &[&str]) -> Json {
@@ -78,7 +68,7 @@ fn a_checkpoint_resumes_in_both_directions(server: &Server) {
     let (dir, copy, to) = (server.path("db"), server.path("copy"), "s3://bucket/all of/db+1/");
     // One file must be large enough for a multipart upload.
     let db = Db::open(Options { value_log_bucket_count: 1, ..Options::new(&dir) }).unwrap();
-    let values: Vec<Vec<u8>> = (0..12).map(|n| noise(n, 1 << 20)).collect();
+    let values: Vec<Vec<u8>> = (0..12).map(|n| Rng::new(n).bytes(1 << 20)).collect();
     (0..).zip(&values).for_each(|(n, value): (u8, _)| db.set(&[n], value).unwrap());
     db.close().unwrap();
     let (upload, download) = (["checkpoint", "--workdir", &dir, to], ["restore", to, "--workdir", &copy]);
@@ -115,7 +105,7 @@ fn a_checkpoint_resumes_in_both_directions(server: &Server) {
 
 fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
     let (source, target, to) = (World::start(1, None), World::start(1, None), "s3://bucket/orders");
-    (0..10).for_each(|n| _ = source.write(vec![put(key(500 + n), noise(n, 1 << 20))]));
+    (0..10).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
     server.set_rule(unreliable());
     let replaced = Following::start(server.nokv(), &source, to);
     assert!(server.requests("partNumber") >= 2);
@@ -156,7 +146,7 @@ fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
     let address = source.address();
     let backup = ["cluster", "backup", to, "--cluster", &address];
     let verify = || json(server.nokv(), &["cluster", "backups", to, "--verify"]);
-    (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), noise(n, 1 << 20))]));
+    (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
     for (number, request) in (1..).zip([["POST", "uploadId"], ["PUT", ".sst"], ["PUT", ".manifest"]]) {
         source.write(vec![put(key(number), "for both runs")]);
         let start = || server.nokv().args(backup).stderr(Stdio::null()).spawn().unwrap();
@@ -195,7 +185,7 @@ fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
 
 fn an_upload_survives_the_loss_of_its_last_response(server: &Server) {
     let (source, to, mut is_lost) = (World::start(1, None), "s3://bucket/lost", false);
-    (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), noise(n, 1 << 20))]));
+    (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
     server.set_rule(move |line| {
         let completes = line.starts_with("POST") && line.contains("uploadId");
         if completes && !std::mem::replace(&mut is_lost, true) { Fault::Cut } else { Fault::None }

@@ -62,7 +62,8 @@ pub fn check_index<I: MemIndex>(make: impl Fn() -> I) {
     each_index_law!(run);
 }
 
-/// A small generator with a fixed course (xorshift64*).
+/// An xorshift64* generator. The model and crash campaigns keep it instead of `nokv_testkit::Rng`, because their seeds
+/// must go on finding the planted bugs.
 #[derive(Debug, Clone)]
 pub struct Course(u64);
 

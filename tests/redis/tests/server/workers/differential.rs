@@ -1,5 +1,7 @@
 //! The same random commands on a server whose data is all on disk, so that they run on workers, and on one in memory.
 
+use nokv_testkit::Rng;
+
 use super::harness::Server;
 
 /// Capital letters after `?` are placeholders: a key of a type, any key, a member, a number, or the step.
@@ -15,47 +17,34 @@ const COMMANDS: &str = "SET ?S ?N; SET ?K ?M NX; SET ?S ?N KEEPTTL GET; GET ?K; 
     XADD ?X MAXLEN 5 ?I-0 f ?M; XGROUP CREATE ?X g 0 MKSTREAM; XREADGROUP GROUP g c COUNT 1 STREAMS ?X >; XPENDING ?X g; \
     JSON.SET ?J $ [?N]; JSON.ARRAPPEND ?J $ ?N; JSON.GET ?J; BF.ADD ?B ?M; BF.EXISTS ?B ?M; PUBLISH __key ?M";
 
-/// Knuth's linear congruential generator.
-struct Rng(u64);
-
-impl Rng {
-    fn below(&mut self, n: usize) -> usize {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) as usize % n
+fn random_command(rng: &mut Rng, step: usize) -> String {
+    let all: Vec<_> = COMMANDS.split("; ").collect();
+    let mut parts = all[rng.index(all.len())].split('?');
+    let mut command = parts.next().expect("a name").to_owned();
+    for (kind, rest) in parts.map(|part| part.split_at(1)) {
+        command += &match kind {
+            "N" => rng.index(10).to_string(),
+            "M" => format!("m{}", rng.index(6)),
+            "I" => (step + 1).to_string(),
+            "K" => {
+                format!("{}{}", ["S", "L", "H", "T", "Z", "X", "J", "B"][rng.index(8)], rng.index(3))
+            }
+            kind => format!("{kind}{}", rng.index(3)),
+        };
+        command += rest;
     }
+    command
+}
 
-    fn command(&mut self, step: usize) -> String {
-        let all: Vec<_> = COMMANDS.split("; ").collect();
-        let mut parts = all[self.below(all.len())].split('?');
-        let mut command = parts.next().expect("a name").to_owned();
-        for (kind, rest) in parts.map(|part| part.split_at(1)) {
-            command += &match kind {
-                "N" => self.below(10).to_string(),
-                "M" => format!("m{}", self.below(6)),
-                "I" => (step + 1).to_string(),
-                "K" => {
-                    format!("{}{}", ["S", "L", "H", "T", "Z", "X", "J", "B"][self.below(8)], self.below(3))
-                }
-                kind => format!("{kind}{}", self.below(3)),
-            };
-            command += rest;
-        }
-        command
-    }
-
-    /// Requests that are sent together: a command, a pipeline, a transaction or a script.
-    fn requests(&mut self, step: usize) -> Vec<String> {
-        let three: Vec<_> = (0..3).map(|_| self.command(step)).collect();
-        let call = |command: &String| format!("redis.pcall('{}')", command.replace(' ', "', '"));
-        match self.below(6) {
-            0 => three,
-            1 => [vec!["MULTI".to_owned()], three, vec!["EXEC".to_owned()]].concat(),
-            2 => vec![format!(
-                "EVAL \"return {{{}}}\" 0",
-                three.iter().map(call).collect::<Vec<_>>().join(", ")
-            )],
-            _ => three[..1].to_vec(),
-        }
+/// Requests that are sent together: a command, a pipeline, a transaction or a script.
+fn random_requests(rng: &mut Rng, step: usize) -> Vec<String> {
+    let three: Vec<_> = (0..3).map(|_| random_command(rng, step)).collect();
+    let call = |command: &String| format!("redis.pcall('{}')", command.replace(' ', "', '"));
+    match rng.index(6) {
+        0 => three,
+        1 => [vec!["MULTI".to_owned()], three, vec!["EXEC".to_owned()]].concat(),
+        2 => vec![format!("EVAL \"return {{{}}}\" 0", three.iter().map(call).collect::<Vec<_>>().join(", "))],
+        _ => three[..1].to_vec(),
     }
 }
 
@@ -81,9 +70,9 @@ fn compare(seed: u64, steps: usize) {
     let mut clients = servers.each_ref().map(Server::client);
     let mut listeners = servers.each_ref().map(Server::client);
     listeners.iter_mut().for_each(|listener| drop(listener.ask("PSUBSCRIBE __key*")));
-    let (mut rng, mut on_workers) = (Rng(seed), 0);
+    let (mut rng, mut on_workers) = (Rng::new(seed), 0);
     for step in 0..steps {
-        let (requests, reads) = (rng.requests(step), cold.worker_reads());
+        let (requests, reads) = (random_requests(&mut rng, step), cold.worker_reads());
         let [got, expected] = clients.each_mut().map(|client| {
             client.send(&requests.join("\r\n"));
             requests.iter().map(|_| client.reply()).collect::<Vec<_>>()

@@ -1,6 +1,7 @@
 //! A seeded generator of random input.
 
 use nokv_proto::Bytes;
+use nokv_testkit::Rng;
 
 fn setting(name: &str) -> u64 {
     std::env::var(name).map_or(1, |text| text.parse().expect("a number"))
@@ -10,20 +11,19 @@ pub fn rounds(usual: usize) -> usize {
     usual * setting("NOKV_EDGES_ROUNDS") as usize
 }
 
-pub struct Rng {
-    state: u64,
+pub struct Generator {
+    rng: Rng,
     /// A timestamp of the cluster.
     pub now: u64,
 }
 
-impl Rng {
+impl Generator {
     pub fn new(now: u64) -> Self {
-        Self { state: setting("NOKV_EDGES_SEED"), now }
+        Self { rng: Rng::new(setting("NOKV_EDGES_SEED")), now }
     }
 
     pub fn below(&mut self, bound: usize) -> usize {
-        self.state = self.state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-        (self.state >> 33) as usize % bound
+        self.rng.index(bound)
     }
 
     pub fn flag(&mut self) -> bool {
@@ -31,7 +31,7 @@ impl Rng {
     }
 
     pub fn pick<T: Clone>(&mut self, all: &[T]) -> T {
-        all[self.below(all.len())].clone()
+        self.rng.choose(all)
     }
 
     pub fn number(&mut self) -> u64 {
