@@ -3,9 +3,8 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::nodes::Nodes;
+use crate::fixture::{Nodes, Server, until};
 use crate::page::get;
-use crate::redis::world::{Server, until};
 
 fn metrics(at: &str) -> String {
     let mut stream = TcpStream::connect(at).expect("a connection");

@@ -2,9 +2,7 @@
 
 use std::net::TcpStream;
 
-use crate::nodes::Nodes;
-use crate::process::Cluster;
-use crate::redis::world::{Server, until};
+use crate::fixture::{Nodes, Server, Supervisor, until};
 
 const PEERS: &str = "--peer 1=@1 --peer 2=@2 --peer 3=@3";
 
@@ -131,9 +129,9 @@ fn a_redis_server_waits_for_its_cluster_for_longer_than_any_request() {
 #[test]
 fn a_local_cluster_keeps_its_nodes_when_its_file_is_lost() {
     let dir = tempfile::tempdir().expect("a directory");
-    Cluster::start_with(dir.path(), &["--nodes", "1"], 4).stop();
+    Supervisor::start_with(dir.path(), &["--nodes", "1"], 4).stop();
     std::fs::write(dir.path().join("cluster.json"), "").expect("a file");
-    assert_eq!(Cluster::start(dir.path()).nodes().len(), 1);
+    assert_eq!(Supervisor::start(dir.path()).nodes().len(), 1);
 }
 
 #[test]

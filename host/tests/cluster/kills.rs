@@ -11,8 +11,7 @@ use std::time::{Duration, Instant};
 use nokv::CoreApi;
 use nokv::cluster::Client;
 
-use crate::process::Cluster;
-use crate::redis::world::Redis;
+use crate::fixture::{Redis, Supervisor, until};
 
 const WRITERS: u64 = 8;
 /// Keys of each writer.
@@ -52,7 +51,7 @@ fn check(client: &Client, known: &Known) {
 }
 
 /// The node that leads a region, as the nodes say.
-fn leader_of(cluster: &Cluster, client: &Client, region: u64) -> Option<usize> {
+fn leader_of(cluster: &Supervisor, client: &Client, region: u64) -> Option<usize> {
     let leads =
         |addr: &str| client.wait(client.cluster().status(addr)).is_ok_and(|s| s.led.contains(&region));
     cluster.nodes().iter().position(|(addr, _)| leads(addr))
@@ -62,7 +61,7 @@ fn leader_of(cluster: &Cluster, client: &Client, region: u64) -> Option<usize> {
 fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
     let kills = std::env::var("NOKV_KILLS").map_or(KILLS, |text| text.parse().expect("a number"));
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     let client = cluster.client();
     // A Redis server that cannot open its keys ends the whole command.
     Redis::new(cluster.redis()).ask("PING");
@@ -88,7 +87,7 @@ fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
             };
             cluster.kill(node.unwrap_or((kill % 3) as usize));
             let answers = |(addr, _): &(String, u64)| client.wait(client.cluster().status(addr)).is_ok();
-            crate::page::until(|| cluster.nodes().iter().all(answers).then_some(()));
+            until("all nodes answer", || cluster.nodes().iter().all(answers).then_some(()));
         }
         std::thread::sleep(Duration::from_millis(300));
         end.store(true, Ordering::Relaxed);
@@ -96,7 +95,7 @@ fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
     let (known, mut times) = all.into_inner().expect("no writer failed");
     check(&client, &known);
     cluster.kill_all();
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     check(&cluster.client(), &known);
     times.sort_unstable();
     let at = |share: f64| times[((times.len() - 1) as f64 * share) as usize];

@@ -6,12 +6,12 @@ mod core_api;
 mod diagnostics;
 #[cfg(target_os = "linux")]
 mod edges;
+#[path = "../fixture/mod.rs"]
+mod fixture;
 mod forming;
 mod kills;
-mod nodes;
 mod operate;
 mod page;
-mod process;
 #[cfg(target_os = "linux")]
 mod real;
 mod records;

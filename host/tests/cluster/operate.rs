@@ -1,68 +1,20 @@
 //! Routine operations on manually started nodes: one joins, one is drained, one dies, and no data is lost.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use serde_json::Value as Json;
 
-use crate::page::until;
-use crate::process::{NOKV, nokv, ok};
+use crate::fixture::{Nodes, nokv, ok, until};
 
-struct Node {
-    process: Child,
-    address: String,
-}
-
-impl Node {
-    /// Starts `nokv serve`, and waits until it listens.
-    fn start(dir: &Path, id: u64, address: &str, args: &[&str]) -> Self {
-        let mut process = Command::new(NOKV)
-            .args(["serve", "--end-with-stdin", "--store-id", &id.to_string(), "--addr", address])
-            .args(args)
-            .arg("--workdir")
-            .arg(dir.join(format!("n{id}")))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("nokv runs");
-        let mut line = String::new();
-        let output = process.stdout.take().expect("its output");
-        BufReader::new(output).read_line(&mut line).expect("a greeting");
-        let address = line.trim_end().rsplit(' ').next().unwrap_or_default().to_owned();
-        assert!(line.contains("listens at"), "node {id} ended: {line:?}");
-        Self { process, address }
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
-}
-
-fn free_address() -> String {
-    nokv_testkit::reserve_address().to_string()
-}
-
-/// Three nodes that know each other, made a cluster; and the address where the first one serves its metrics.
-fn three(dir: &Path) -> (Vec<Option<Node>>, String) {
-    let addresses = [free_address(), free_address(), free_address()];
-    let metrics = free_address();
-    let start = |id: u64| {
-        let peers: Vec<String> = (1..).zip(&addresses).map(|(id, at)| format!("--peer={id}={at}")).collect();
-        let own = format!("--peer={id}=");
-        let mut args: Vec<&str> = peers.iter().filter(|p| !p.starts_with(&own)).map(String::as_str).collect();
-        if id == 1 {
-            args.extend(["--metrics-addr", &metrics]);
-        }
-        Some(Node::start(dir, id, &addresses[id as usize - 1], &args))
-    };
-    let nodes = vec![start(1), start(2), start(3)];
-    ok(&["cluster", "init", "--pd-addr", &addresses.join(",")]);
-    (nodes, metrics)
+/// Starts a cluster of three nodes. The first serves its metrics at `@9`.
+fn three() -> Nodes {
+    let mut nodes = Nodes::new("127.0.0.151");
+    nodes.start(1, "--peer=2=@2 --peer=3=@3 --metrics-addr @9");
+    nodes.start(2, "--peer=1=@1 --peer=3=@3");
+    nodes.start(3, "--peer=1=@1 --peer=2=@2");
+    nodes.ok("cluster init --pd-addr @1,@2,@3");
+    nodes
 }
 
 fn json(args: &[&str]) -> Json {
@@ -86,8 +38,8 @@ fn stores_of(at: &str, region: u64) -> Vec<u64> {
 #[test]
 fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut nodes, metrics) = three(dir.path());
-    let at = nodes[0].as_ref().expect("it runs").address.clone();
+    let mut nodes = three();
+    let (at, metrics) = (nodes.expand("@1"), nodes.expand("@9"));
     let on = |args: &[&str]| ok(&[&["cluster"], args, &["--pd-addr", &at, "--timeout", "5m"]].concat());
     on(&["status", "--wait"]);
     let records = dir.path().join("records.tsv");
@@ -112,7 +64,7 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
     let said = refused(&["cluster", "add", "9", "--pd-addr", &at]);
     assert!(said.contains("the cluster has no store 9"), "{said}");
 
-    nodes.push(Some(Node::start(dir.path(), 4, "127.0.0.1:0", &["--join", &at])));
+    nodes.start_with(4, "--store-id 4 --addr 127.0.0.1:0 --join @1");
     let stores = json(&["cluster", "stores", "--pd-addr", &at]);
     assert_eq!(stores["stores"].as_array().map(Vec::len), Some(4), "{stores}");
     // A number that somebody has is refused, and leaves the cluster as it was.
@@ -131,13 +83,13 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
     assert!(said.contains("choose another --store-id"), "{said}");
 
     on(&["drain", "3", "--wait"]);
-    nodes[2] = None;
+    nodes.kill(3);
     check();
     assert!(!stores_of(&at, 2).contains(&3));
 
     // One that was not drained.
-    nodes.push(Some(Node::start(dir.path(), 5, "127.0.0.1:0", &["--join", &at])));
-    nodes[1] = None;
+    nodes.start_with(5, "--store-id 5 --addr 127.0.0.1:0 --join @1");
+    nodes.kill(2);
     on(&["remove", "2", "--wait"]);
     on(&["status", "--wait"]);
     check();
@@ -148,7 +100,7 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
     on(&["lead", "2", "5"]);
     assert_eq!(stores_of(&at, 2).first(), Some(&5));
     // The same words as on the page.
-    let line = until(|| {
+    let line = until("the metric of store 2", || {
         let mut stream = TcpStream::connect(&metrics).ok()?;
         write!(stream, "GET /metrics HTTP/1.1\r\nHost: {metrics}\r\n\r\n").ok()?;
         let mut text = String::new();
@@ -160,14 +112,14 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
 
 #[test]
 fn commands_say_what_to_do_without_a_cluster() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let node = Node::start(dir.path(), 1, "127.0.0.1:0", &[]);
-    let said = refused(&["cluster", "status", "--pd-addr", &node.address]);
+    let mut nodes = Nodes::new("127.0.0.152");
+    let address = nodes.start_with(1, "--store-id 1 --addr @1");
+    let said = refused(&["cluster", "status", "--pd-addr", &address]);
     assert!(said.contains("belongs to no cluster yet") && said.contains("nokv cluster init"), "{said}");
-    let said = refused(&["cluster", "status", "--workdir", dir.path().to_str().expect("UTF-8")]);
+    let said = refused(&["cluster", "status", "--workdir", nodes.dir.path().to_str().expect("UTF-8")]);
     assert!(said.contains("no cluster specified") && said.contains("--pd-addr"), "{said}");
-    ok(&["cluster", "init", "--pd-addr", &node.address]);
-    let said = refused(&["cluster", "init", "--pd-addr", &node.address]);
+    ok(&["cluster", "init", "--pd-addr", &address]);
+    let said = refused(&["cluster", "init", "--pd-addr", &address]);
     assert!(said.contains("part of a cluster already"), "{said}");
 }
 
@@ -177,8 +129,9 @@ fn a_cluster_has_the_replicas_that_init_names_and_none_of_data_on_pd() {
     let options = nokv::cluster::NodeOptions::new(9, dir.path().join("pd"));
     let options = nokv::cluster::NodeOptions { no_data: true, first_id: 200_000, ..options };
     let pd = nokv::cluster::Node::start(options).expect("a node");
-    let node = Node::start(dir.path(), 1, "127.0.0.1:0", &["--history", "1h"]);
-    let all = format!("{},{}", pd.address(), node.address);
+    let mut nodes = Nodes::new("127.0.0.153");
+    let address = nodes.start_with(1, "--store-id 1 --addr @1 --history 1h");
+    let all = format!("{},{address}", pd.address());
     assert!(refused(&["cluster", "init", "--replicas", "2", "--pd-addr", &all]).contains("1, 3 or 5"));
     ok(&["cluster", "init", "--replicas", "1", "--pd-addr", &all]);
     assert_eq!(json(&["cluster", "status", "--wait", "--pd-addr", &all])["replicas"], 1);

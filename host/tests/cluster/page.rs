@@ -1,11 +1,10 @@
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::Value as Json;
 
-use crate::process::{Cluster, NOKV};
+use crate::fixture::{NOKV, Supervisor, until};
 
 /// Status and JSON of a path.
 pub fn get(at: &str, path: &str) -> (u16, Json) {
@@ -18,18 +17,6 @@ pub fn get(at: &str, path: &str) -> (u16, Json) {
     (status, serde_json::from_str(body).unwrap_or_default())
 }
 
-/// Looks again and again, for longer than anything here takes.
-pub fn until<T>(look: impl Fn() -> Option<T>) -> T {
-    let end = Instant::now() + Duration::from_secs(60);
-    loop {
-        match look() {
-            Some(found) => return found,
-            None => assert!(Instant::now() < end, "the cluster is not well yet"),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
-
 /// HOST:PORT behind `http://` in a line.
 fn address(line: &str) -> String {
     let rest = line.split("http://").nth(1).unwrap_or_else(|| panic!("no address: {line}"));
@@ -39,10 +26,10 @@ fn address(line: &str) -> String {
 #[test]
 fn a_cluster_reports_its_nodes_and_region_leaders() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::start_with(dir.path(), &["--metrics-addr", "0"], 5);
+    let cluster = Supervisor::start_with(dir.path(), &["--metrics-addr", "0"], 5);
     let at = address(&cluster.greeting[4]);
     // It greets before its first leaders are there.
-    let vars = until(|| {
+    let vars = until("the cluster is healthy", || {
         let (status, vars) = get(&at, "/debug/vars");
         assert_eq!(status, 200);
         (vars["NoKV.Redis"].is_object() && vars["NoKV.Health"]["writable"] == true).then_some(vars)

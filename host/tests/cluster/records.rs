@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::process::{Cluster, ok};
+use crate::fixture::{Supervisor, ok};
 
 /// Records of different lengths, in the order of their keys.
 fn file(at: &Path) -> String {
@@ -24,7 +24,7 @@ fn a_file_comes_out_as_it_went_in_also_when_a_node_dies_and_when_all_do() {
     let text = file(&records);
     let records = records.to_str().expect("UTF-8");
     let data = dir.path().join("cluster");
-    let cluster = Cluster::start(&data);
+    let cluster = Supervisor::start(&data);
     let addresses = cluster.addresses();
     std::thread::scope(|scope| {
         let import = scope.spawn(|| ok(&["import", "--pd-addr", &addresses, "--format", "tsv", records]));
@@ -36,7 +36,7 @@ fn a_file_comes_out_as_it_went_in_also_when_a_node_dies_and_when_all_do() {
         || String::from_utf8(ok(&["export", "--pd-addr", &addresses, "--format", "tsv"])).expect("UTF-8");
     assert!(export() == text, "after one node died");
     cluster.kill_all();
-    let cluster = Cluster::start(&data);
+    let cluster = Supervisor::start(&data);
     let addresses = cluster.addresses();
     let export = ok(&["export", "--pd-addr", &addresses, "--format", "tsv"]);
     assert!(export == text.as_bytes(), "after all died");

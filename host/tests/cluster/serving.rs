@@ -9,8 +9,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use serde_json::Value as Json;
 
-use crate::process::{Cluster, NOKV};
-use crate::redis::world::{Redis, until};
+use crate::fixture::{NOKV, Redis, Supervisor, until};
 
 fn command(dir: &Path, line: &str) -> Command {
     let mut command = Command::new(NOKV);
@@ -157,7 +156,7 @@ fn a_local_cluster_survives_sighup_and_divides_its_memory() {
         refused.contains("use at least 1574MiB") && !dir.path().join("nokv-cluster").exists(),
         "{refused}"
     );
-    let cluster = Cluster::start_with(dir.path(), &["--memory", "2GiB", "--metrics-addr", "0"], 5);
+    let cluster = Supervisor::start_with(dir.path(), &["--memory", "2GiB", "--metrics-addr", "0"], 5);
     let nodes = cluster.nodes();
     fs::remove_file(dir.path().join("node-1.log")).expect("a log file");
     nodes.iter().map(|(_, pid)| *pid).chain([cluster.pid()]).for_each(|pid| signal(pid, "HUP"));

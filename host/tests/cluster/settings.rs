@@ -2,7 +2,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::nodes::Nodes;
+use crate::fixture::Nodes;
 
 /// The value and the source of a setting.
 fn setting(nodes: &Nodes, name: &str) -> Json {

@@ -12,23 +12,16 @@ use nokv_proto::v1::SnapshotPiece;
 use nokv_proto::v1::store_client::StoreClient;
 use nokv_raftstore::server::{Server, ServerOptions};
 
+use crate::fixture::{init, wait_until, with_network};
+
 const MIB: u64 = 1 << 20;
 
 /// Makes a cluster of the one store at `address`.
 fn cluster_of(address: SocketAddr) -> Client {
-    let store = StoreInfo { id: 1, address: address.to_string(), ..StoreInfo::default() };
     let options = ClusterOptions { deadline_ms: 60_000, ..ClusterOptions::default() };
-    let client = Client::new(&[&store.address], options).expect("a client");
-    client.wait(client.cluster().init(vec![store], Vec::new())).expect("a cluster");
+    let client = Client::new(&[address.to_string()], options).expect("a client");
+    init(&client, &[address], Vec::new());
     client
-}
-
-pub fn until(what: &str, mut is_so: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
-        assert!(Instant::now() < end, "never: {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 /// Passes connections on to `to`, and cuts each one after so many bytes.
@@ -53,7 +46,7 @@ fn a_snapshot_arrives_within_its_rate_though_no_connection_carries_half_of_it() 
     const RATE: u64 = 8 * MIB;
     let dir = tempfile::tempdir().expect("a directory");
     let sender = NodeOptions { snapshot_rate: Some(RATE), ..NodeOptions::new(1, dir.path().join("1")) };
-    let sender = Node::start_with_threads(sender, crate::threads::with_network(2)).expect("a node");
+    let sender = Node::start_with_threads(sender, with_network(2)).expect("a node");
     let client = cluster_of(sender.address());
     let pairs: Vec<(Bytes, Bytes)> =
         (0..16).map(|n| (vec![1, n].into(), vec![n; MIB as usize].into())).collect();
@@ -73,11 +66,11 @@ fn a_snapshot_arrives_within_its_rate_though_no_connection_carries_half_of_it() 
     let (sent, received) = (sender.snapshots(), receiver.snapshots());
     std::thread::scope(|scope| {
         scope.spawn(|| {
-            until("the replica moves", || client.wait(client.cluster().move_replica(2, 1, 2)).is_ok())
+            wait_until("the replica moves", || client.wait(client.cluster().move_replica(2, 1, 2)).is_ok())
         });
         // A slow machine only sends less.
         let mut idle_at = begun;
-        until("the data arrives", || {
+        wait_until("the data arrives", || {
             let (now, bytes) = (Instant::now(), sent.sent_bytes());
             if bytes == 0 {
                 idle_at = now;
@@ -134,6 +127,6 @@ fn pieces_are_written_once_and_abandoned_parts_go() {
 
     assert_eq!((send(3, &[(0, "ab")]), send(4, &[(0, "xy")])), (Code::DataLoss, Code::DataLoss));
     assert_eq!((file("77-3.snapshot.part"), file("77-4.snapshot.part")), (None, Some("xy".to_owned())));
-    until("the part goes", || file("77-4.snapshot.part").is_none());
+    wait_until("the part goes", || file("77-4.snapshot.part").is_none());
     assert_eq!(send(4, &[(2, "z")]), Code::FailedPrecondition, "its start is gone");
 }

@@ -1,7 +1,7 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 
-use crate::process::{Cluster, nokv, ok};
+use crate::fixture::{Supervisor, nokv, ok};
 
 /// The answer of the Redis server to one command.
 fn redis(at: &str, command: &str) -> String {
@@ -15,7 +15,7 @@ fn redis(at: &str, command: &str) -> String {
 #[test]
 fn a_key_of_one_door_is_found_at_the_other_and_after_a_restart() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     assert!(cluster.greeting[0].contains("3 nodes"), "{:?}", cluster.greeting);
     assert_eq!(redis(&cluster.redis(), "SET a 1"), "");
     let addresses = cluster.addresses();
@@ -25,7 +25,7 @@ fn a_key_of_one_door_is_found_at_the_other_and_after_a_restart() {
     assert_eq!(nokv(&["get", "--pd-addr", &addresses, "c"]).status.code(), Some(1));
     assert_eq!(cluster.stop(), Some(0));
 
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     let addresses = cluster.addresses();
     assert_eq!(ok(&["scan", "--pd-addr", &addresses]), b"a\t1\nb\t2\n");
     ok(&["del", "--pd-addr", &addresses, "a"]);
@@ -35,7 +35,7 @@ fn a_key_of_one_door_is_found_at_the_other_and_after_a_restart() {
 #[test]
 fn directories_of_nodes_and_clusters_that_are_down_lead_to_the_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     let node = dir.path().join("node-1");
     let (node, whole) = (node.to_str().expect("UTF-8"), dir.path().to_str().expect("UTF-8"));
     let refusal = |args: &[&str]| {
@@ -69,7 +69,7 @@ fn directories_of_nodes_and_clusters_that_are_down_lead_to_the_cluster() {
 #[test]
 fn a_node_refuses_the_directory_of_another_one_and_other_machines() {
     let dir = tempfile::tempdir().expect("a directory");
-    Cluster::start(dir.path()).stop();
+    Supervisor::start(dir.path()).stop();
     let node = dir.path().join("node-1");
     let node = node.to_str().expect("UTF-8");
     let refusal = |args: &[&str]| {
@@ -86,7 +86,7 @@ fn a_node_refuses_the_directory_of_another_one_and_other_machines() {
 #[test]
 fn a_cluster_starts_without_a_broken_node_and_is_not_called_well() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     ok(&["cluster", "status", "--wait", "--pd-addr", &cluster.addresses()]);
     // Node 2 has both regions then.
     for region in ["1", "2"] {
@@ -100,7 +100,7 @@ fn a_cluster_starts_without_a_broken_node_and_is_not_called_well() {
     ok(&["set", "--workdir", embedded.path().to_str().expect("UTF-8"), "no", "store"]);
     std::fs::rename(embedded.path(), third).expect("one file system");
 
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     let addresses = cluster.addresses();
     assert!(
         !nokv(&["cluster", "status", "--wait", "--timeout", "4s", "--pd-addr", &addresses]).status.success()

@@ -2,10 +2,8 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::nodes::Nodes;
+use crate::fixture::{Nodes, Redis, Server, nokv, until};
 use crate::page::get;
-use crate::process::nokv;
-use crate::redis::world::{Redis, Server, until};
 
 /// The exit code, standard output and standard error of a command.
 fn outcome(nodes: &Nodes, line: &str) -> (Option<i32>, String, String) {

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use nokv::cluster::{Client, ClusterOptions, StoreInfo};
 
-use crate::nodes::Nodes;
-use crate::redis::world::until;
+use crate::fixture::{Nodes, until};
 
 fn start_pod(nodes: &mut Nodes, pod: usize) {
     nodes.start_with(pod, &format!("--addr @{pod} --join @1,@2,@3"));

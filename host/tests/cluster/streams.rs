@@ -7,13 +7,13 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::store_client::StoreClient;
 use nokv_proto::v1::{Get, Request};
 
-use crate::tinykv::world::World;
+use crate::fixture::World;
 
 #[test]
 fn a_caller_that_does_not_read_holds_up_only_itself() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     world.run(async |_| {
-        let (cluster, address) = (world.native.cluster(), world.nodes[0].address().to_string());
+        let (cluster, address) = (world.client.cluster(), world.nodes[0].address().to_string());
         let large = Bytes::from(vec![1; 1 << 20]);
         let write = || cluster.write(vec![nokv_client::put("\x01a", large.clone())]);
         write().await.expect("a write");

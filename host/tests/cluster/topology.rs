@@ -9,9 +9,7 @@ use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value as Json, json};
 
-use crate::page::until;
-use crate::process::NOKV;
-use crate::redis::world::Redis;
+use crate::fixture::{NOKV, Redis, until};
 
 const FILES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/cluster");
 
@@ -32,7 +30,7 @@ impl Running {
 
     /// Waits for these words; gives the word behind them.
     fn says(&self, words: &str) -> String {
-        until(|| {
+        until("a line of output", || {
             let said = self.said();
             let (line, _) = said.split_once(words)?.1.split_once('\n')?;
             Some(line.split(' ').next()?.trim_end_matches(':').to_owned())
@@ -168,21 +166,24 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     let address = format!("127.0.0.1:{}", redis.says(" -p "));
     assert_eq!(Redis::new(address).ask("MSET a 1 z 2"), "+OK");
     // Counters are published at the next tick.
-    assert_eq!(until(|| redis.stats()["redis"]["commands_total"].as_u64().filter(|total| *total > 0)), 1);
+    let total = || redis.stats()["redis"]["commands_total"].as_u64().filter(|total| *total > 0);
+    assert_eq!(until("a counted command", total), 1);
     dashboard_and_alerts_name_what_is_served(&second, &redis);
     let top = site.ends(0, "nokv top --once --interval 100ms --pd-addr $PD");
     assert!(top.contains("4 stores") && top.contains(&site.addresses[3]), "{top}");
 
-    until(|| (first.stats()["region"]["running"] == 3).then_some(()));
+    until("three regions run", || (first.stats()["region"]["running"] == 3).then_some(()));
     assert_eq!(first.stats()["raft"]["group_count"], 3);
-    let led = until(|| {
+    let led = until("a leader is logged", || {
         let said = second.said();
         let mut lines = said.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok());
         lines.find(|line| line["message"] == "a store leads a region" && line["region"] == 3)
     });
     assert!(led["node"] == 2 && led["store"].is_u64(), "{led}");
     let sent = |is_down: bool| {
-        until(|| Some(second.stats()["transport"].take()).filter(|sent| sent["WatchdogActive"] == is_down))
+        until("the watchdog changes", || {
+            Some(second.stats()["transport"].take()).filter(|sent| sent["WatchdogActive"] == is_down)
+        })
     };
     let before = sent(false);
 
@@ -200,10 +201,13 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
 }
 
 fn dashboard_and_alerts_name_what_is_served(node: &Running, gateway: &Running) {
-    let served =
-        until(|| Some(node.get("/metrics")).filter(|text| text.contains("\nnokv_cluster_available 1")));
+    let served = until("the cluster is available", || {
+        Some(node.get("/metrics")).filter(|text| text.contains("\nnokv_cluster_available 1"))
+    });
     // A gateway publishes its histograms less often than its counters.
-    let timed = until(|| Some(gateway.get("/metrics")).filter(|text| text.contains("{command=\"mset\"")));
+    let timed = until("a timed command", || {
+        Some(gateway.get("/metrics")).filter(|text| text.contains("{command=\"mset\""))
+    });
     let served = served + &timed;
     let mut served: BTreeSet<&str> =
         served.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
@@ -283,7 +287,7 @@ fn the_file_names_first_leaders() {
     let serve = "nokv serve --raft-config raft_config.example.json --raft-debug-log --log-format json";
     let stores = [1, 2, 3].map(|id| site.start(&format!("s{id}"), &format!("{serve} --store-id {id}")));
     for region in [2, 3] {
-        until(|| {
+        until("store 3 leads", || {
             let said = stores[2].said();
             let mut lines = said.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok());
             lines.find(|line| {

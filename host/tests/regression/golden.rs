@@ -5,9 +5,7 @@ use std::process::Command;
 
 use serde_json::{Value as Json, json};
 
-use crate::nodes::{Nodes, files, start_alone};
-use crate::process::ok;
-use crate::redis::world::Server;
+use crate::fixture::{Nodes, Server, files, ok, start_alone};
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
 

@@ -6,14 +6,6 @@ mod simulated;
 
 #[path = "../cluster/recovery/bank.rs"]
 mod bank;
-#[path = "../cluster/nodes.rs"]
-#[expect(dead_code, reason = "shared with the suite `cluster`")]
-mod nodes;
-#[path = "../cluster/process.rs"]
-#[expect(dead_code, reason = "shared with the suite `cluster`")]
-mod process;
-#[path = "../cluster/redis"]
-#[expect(dead_code, reason = "shared with the suite `cluster`")]
-mod redis {
-    pub mod world;
-}
+#[path = "../fixture/mod.rs"]
+#[expect(dead_code, unused_imports, reason = "shared with the suite `cluster`")]
+mod fixture;

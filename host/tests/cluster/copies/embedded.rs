@@ -10,9 +10,8 @@ use nokv::{CfId, CoreApi, Db, Options, Vfs};
 use nokv_client::Span;
 use nokv_vfs_mem::MemFs;
 
-use super::{World, connect, crashes, interrupt};
-use crate::page::until;
-use crate::process::{NOKV, nokv, ok};
+use super::{DEADLINE_MS, World, crashes, interrupt};
+use crate::fixture::{NOKV, client_options, nokv, ok, until};
 
 struct Killed(Child);
 
@@ -28,7 +27,8 @@ fn redis(flag: &str, place: &str, commands: &str) -> String {
     let args = ["redis", flag, place, "--addr", &at];
     let _server =
         Killed(Command::new(NOKV).args(args).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
-    let (mut stream, mut text) = (until(|| TcpStream::connect(&at).ok()), String::new());
+    let (mut stream, mut text) =
+        (until("the server listens", || TcpStream::connect(&at).ok()), String::new());
     write!(stream, "{}\r\nQUIT\r\n", commands.replace(';', "\r\n")).unwrap();
     stream.read_to_string(&mut text).unwrap();
     assert!(text.ends_with("+OK\r\n") && !text.lines().any(|line| line.starts_with('-')), "{text}");
@@ -58,7 +58,7 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
             Node::start(NodeOptions { join: vec![nodes[0].address().to_string()], ..options }).unwrap(),
         );
     }
-    let mut world = World { client: connect(&nodes), nodes, dir };
+    let mut world = World::connect(nodes, dir, client_options(DEADLINE_MS));
     // The others take over: all that follows is read from their copies.
     let votes = |node: &Node| {
         let peers = nokv_raftstore::rows::load(node.db()).unwrap().peers;
@@ -69,7 +69,7 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
             .map(|m| m.voters.len())
             .sum::<usize>()
     };
-    until(|| world.nodes.iter().all(|node| votes(node) == 6).then_some(()));
+    until("all nodes vote", || world.nodes.iter().all(|node| votes(node) == 6).then_some(()));
     world.nodes.remove(0).stop().unwrap();
     assert_eq!(world.client.get_cf(orders, b"large").unwrap().unwrap().value[..], [5; 100_000]);
     let read = "GET a;HGETALL h;PEXPIRETIME h;XRANGE x - +;ZRANGE z 0 5 BYSCORE;SMEMBERS s;DBSIZE;SELECT 3;LRANGE l 0 -1";
@@ -91,7 +91,7 @@ fn families_and_redis_data_go_into_a_cluster_and_come_back() {
     assert_eq!(redis("--workdir", &part, read), "f v :9000000000000 1-1 k e m new :4");
 
     // A cluster on which a Redis server has only started counts as empty.
-    let (target, backups) = (World::start(1, None), world.path("backups"));
+    let (target, backups) = (World::for_copies(1, None), world.path("backups"));
     assert_eq!(redis("--pd-addr", &target.address(), "DBSIZE"), ":0");
     world.json(&["backup", &backups]);
     target.json(&["restore", &backups]);

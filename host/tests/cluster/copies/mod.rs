@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo};
+use nokv::cluster::NodeOptions;
 use nokv_client::{Bytes, Mutation, Span, delete, put};
 use serde_json::Value as Json;
-use tempfile::TempDir;
 
-use crate::page::until;
-use crate::process::{nokv, ok};
+use crate::fixture::{Setup, World, client_options, nokv, ok, until};
 
 mod backup;
 mod embedded;
@@ -23,17 +21,7 @@ mod s3;
 /// Value, meta and expiry of each key.
 type Content = BTreeMap<Bytes, (Bytes, u32, u64)>;
 
-/// Nodes in this process.
-struct World {
-    client: Client,
-    nodes: Vec<Node>,
-    dir: TempDir,
-}
-
-fn connect(nodes: &[Node]) -> Client {
-    let addresses: Vec<String> = nodes.iter().map(|node| node.address().to_string()).collect();
-    Client::new(&addresses, ClusterOptions { deadline_ms: 60_000, ..ClusterOptions::default() }).unwrap()
-}
+const DEADLINE_MS: u64 = 60_000;
 
 fn key(n: u64) -> Bytes {
     format!("\x01key-{n:04}").into()
@@ -56,18 +44,14 @@ fn mutations(seed: u64) -> Vec<Mutation> {
 }
 
 impl World {
-    fn start(count: u64, history: Option<Duration>) -> Self {
-        let dir = tempfile::tempdir().unwrap();
-        let (mut stores, mut nodes) = (Vec::new(), Vec::new());
-        for id in 1..=count {
-            let options = NodeOptions::new(id, dir.path().join(id.to_string()));
-            let node = Node::start(NodeOptions { others: stores.clone(), history, ..options }).unwrap();
-            stores.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
-            nodes.push(node);
-        }
-        let client = connect(&nodes);
-        client.wait(client.cluster().init(stores, vec![key(100 * count)])).unwrap();
-        Self { client, nodes, dir }
+    /// Starts a cluster whose region boundary depends on `count`, so that a copy lands in other regions.
+    fn for_copies(count: u64, history: Option<Duration>) -> Self {
+        let setup = Setup {
+            splits: vec![key(100 * count)],
+            client: client_options(DEADLINE_MS),
+            ..Setup::new(count)
+        };
+        Self::start(setup, |options| NodeOptions { history, ..options })
     }
 
     fn address(&self) -> String {
@@ -102,7 +86,7 @@ impl World {
 
     /// Waits until the store has removed all versions of a deleted key.
     fn wait_until_collected(&self, key: &[u8]) {
-        until(|| self.nodes[0].db().get(key).unwrap().is_none().then_some(()));
+        until("garbage collection", || self.nodes[0].db().get(key).unwrap().is_none().then_some(()));
     }
 
     /// The lines of `nokv cluster ARGS --json`.

@@ -15,7 +15,7 @@ impl World {
 
 #[test]
 fn a_recovery_that_crashes_leaves_a_whole_backup_or_can_be_repeated() {
-    let (mut world, fs) = (World::start(1, None), MemFs::new());
+    let (mut world, fs) = (World::for_copies(1, None), MemFs::new());
     world.write(mutations(4));
     let (keys, survivors) = (world.content(0).len() as u64, world.stop_and_open());
     let on = |fs: &MemFs| Backups::on(fs.clone(), "recovered");
@@ -33,7 +33,7 @@ fn a_recovery_that_crashes_leaves_a_whole_backup_or_can_be_repeated() {
 
 #[test]
 fn an_unfinished_restore_is_reported() {
-    let (source, mut target) = (World::start(1, None), World::start(1, None));
+    let (source, mut target) = (World::for_copies(1, None), World::for_copies(1, None));
     let backups = Backups::on(MemFs::new(), "backups");
     source.write(mutations(4));
     backups.take(&source.client, &mut |_| {}).unwrap();
@@ -44,7 +44,7 @@ fn an_unfinished_restore_is_reported() {
 
 #[test]
 fn a_transaction_with_more_parts_than_its_status_record_lists_is_reported() {
-    let mut world = World::start(1, None);
+    let mut world = World::for_copies(1, None);
     for n in [200, 300] {
         world.client.wait(world.client.cluster().split_at(key(n))).unwrap();
     }
@@ -56,7 +56,7 @@ fn a_transaction_with_more_parts_than_its_status_record_lists_is_reported() {
     write(40 << 10);
     world.nodes.clear();
     let report =
-        crate::process::ok(&["cluster", "recover", &world.path("1"), "--backup", &world.path("out")]);
+        crate::fixture::ok(&["cluster", "recover", &world.path("1"), "--backup", &world.path("out")]);
     let report = String::from_utf8(report).unwrap().replace(&"x".repeat(40 << 10), "...");
     for words in ["partial transactions: none", "to check): 1\n", "which wrote \"key-0000...\""] {
         assert!(report.contains(words), "{report}");

@@ -9,7 +9,7 @@ use nokv_proto::v1::{Changes, FeedPosition, Refusal, Request};
 use nokv_vfs_mem::MemFs;
 
 use super::{World, interrupt, key};
-use crate::page::until;
+use crate::fixture::until;
 
 impl World {
     fn open_error(&self, from: &Position) -> Option<ClusterError> {
@@ -35,7 +35,7 @@ impl World {
             command: Some(Command::Changes(changes)),
             ..Request::default()
         };
-        until(|| {
+        until("the store answers", || {
             let call = async { Ok(self.client.cluster().net().call(&self.address(), request.clone()).await) };
             match self.client.wait(call).unwrap().unwrap().answer {
                 Some(Answer::ChangeList(list)) => Some(list.next),
@@ -48,7 +48,7 @@ impl World {
 
 #[test]
 fn a_position_of_another_cluster_is_refused() {
-    let (one, other) = (World::start(1, None), World::start(1, None));
+    let (one, other) = (World::for_copies(1, None), World::for_copies(1, None));
     let begin = one.json(&["changes"]).remove(0);
     one.write(vec![put(key(1), "one")]);
     for line in one.json(&["changes", "--since", begin["position"].as_str().unwrap()]) {
@@ -66,7 +66,7 @@ fn a_position_of_another_cluster_is_refused() {
 
 #[test]
 fn a_restored_cluster_refuses_earlier_timestamps_unless_they_name_it() {
-    let (source, target) = (World::start(1, None), World::start(1, None));
+    let (source, target) = (World::for_copies(1, None), World::for_copies(1, None));
     let (backups, all) = (Backups::on(MemFs::new(), "backups"), Span::default());
     source.write(vec![put(key(1), "one")]);
     backups.take(&source.client, &mut |_| {}).unwrap();

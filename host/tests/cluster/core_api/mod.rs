@@ -4,29 +4,28 @@ mod program;
 
 use std::time::{Duration, Instant};
 
-use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo, space};
+use nokv::cluster::{ClusterOptions, space};
 use nokv::{
     BoxedIter, CfId, CoreApi, Db, Entry, ErrorKind, Expiry, IterOptions, Options, Result, Seq, StatsSnapshot,
     Version, WriteBatch,
 };
 use nokv_sim::history::serializable::{self, check, state_of};
 
+use crate::fixture::{Setup, World};
+
 const CF: CfId = CfId::DEFAULT;
 
 /// Runs `test` on one node whose regions divide the keys of these tests.
 fn on_cluster(test: impl FnOnce(&dyn CoreApi)) {
-    let dir = tempfile::tempdir().unwrap();
-    let node = Node::start(NodeOptions::new(1, dir.path().join("node"))).unwrap();
-    let store = StoreInfo { id: 1, address: node.address().to_string(), ..StoreInfo::default() };
     // A loaded machine must not expire locks.
     let options = ClusterOptions { deadline_ms: 60_000, lock_ms: 60_000, ..ClusterOptions::default() };
-    let client = Client::new(&[&store.address], options).unwrap();
-    client.wait(client.cluster().init(vec![store], Vec::new())).unwrap();
+    let world = World::start(Setup { client: options, ..Setup::new(1) }, |node| node);
+    let client = &world.client;
     for key in ["c", "r20", "r40", "room/b", "waiting/"] {
         client.wait(client.cluster().split_at(space::cluster_key(CF, key.as_bytes()).unwrap())).unwrap();
     }
-    test(&client);
-    client.close();
+    test(client);
+    world.client.close();
 }
 
 fn on_both(test: impl Fn(&dyn CoreApi)) {

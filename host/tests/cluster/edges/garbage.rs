@@ -51,7 +51,7 @@ fn try_metrics(process: &Process) {
     let metrics = process.metrics();
     spoil(&metrics, HEALTH);
     rest(send(&metrics, &[&b"GET /"[..], &vec![b'a'; MIB]].concat()));
-    super::until(|| is_healthy(&metrics).then_some(()));
+    super::until("the node is healthy", || is_healthy(&metrics).then_some(()));
 }
 
 /// The HPACK block of a call: POST, http, the path and the content type.

@@ -35,7 +35,7 @@ fn get_program() -> Bytes {
 
 /// Gives the reply to `GET large`.
 pub fn wait_for_programs(site: &Site) -> Bytes {
-    until(|| {
+    until("the coprocessor runs", || {
         site.client
             .wait(site.client.cluster().run_coprocessor("\x01large".into(), get_program(), false, 0))
             .ok()?

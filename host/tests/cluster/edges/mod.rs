@@ -6,15 +6,14 @@ use std::fs;
 use std::process::{Child, Command as Program};
 use std::time::Duration;
 
-use nokv::cluster::{Client, ClusterOptions, StoreInfo};
+use nokv::cluster::{Client, ClusterOptions};
 use nokv_client::put;
 use nokv_proto::Bytes;
 use nokv_proto::v1::Request;
 use nokv_proto::v1::request::Command;
 use tempfile::TempDir;
 
-use crate::page::until;
-use crate::process::NOKV;
+use crate::fixture::{NOKV, init, until};
 
 mod absurd;
 mod crowds;
@@ -60,7 +59,7 @@ impl Process {
 
     /// The address whose port it prints behind these words.
     fn address(&self, words: &str) -> String {
-        until(|| {
+        until("an address", || {
             let said = self.said();
             let (port, _) = said.split_once(words)?.1.split_once(|c: char| !c.is_ascii_digit())?;
             Some(format!("127.0.0.1:{port}"))
@@ -114,8 +113,7 @@ impl Site {
         ));
         let address = node.address("listens at 127.0.0.1:");
         let client = client(&address);
-        let own = StoreInfo { id: 1, address: address.clone(), ..StoreInfo::default() };
-        client.wait(client.cluster().init(vec![own], Vec::new())).expect("a cluster");
+        init(&client, &[&address], Vec::new());
         let site = Self { node, address, client };
         site.set(WITNESS, "intact".into());
         site

@@ -109,7 +109,7 @@ impl Hosts {
     /// A running cluster with three replicas of each region.
     pub fn new(sandbox: Sandbox, spared: &'static [u64]) -> Self {
         // A copy, so that a build beside the run does not change it.
-        let program = std::env::var("NOKV").unwrap_or(crate::process::NOKV.to_owned());
+        let program = std::env::var("NOKV").unwrap_or(crate::fixture::NOKV.to_owned());
         fs::copy(&program, "/run/nokv").expect(&program);
         fs::write("/run/options.toml", OPTIONS).expect("a file");
         fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("the sandbox routes");

@@ -12,9 +12,7 @@ use nokv_sim::Rng;
 use serde_json::{Value as Json, json};
 
 use self::bank::{account, books, transfer};
-use crate::nodes::{Nodes, files, start_alone};
-use crate::process::nokv;
-use crate::redis::world::until;
+use crate::fixture::{Nodes, files, nokv, start_alone, until};
 
 pub mod bank;
 

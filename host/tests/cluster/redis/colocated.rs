@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nokv::cluster::backup::{Backups, export};
-use nokv::cluster::{Node, NodeOptions, Position, Span, space};
+use nokv::cluster::{NodeOptions, Position, Span, space};
 use nokv_client::{Bytes, put};
 use nokv_proto::attached;
 use nokv_proto::v1::Scan;
@@ -11,7 +11,7 @@ use nokv_proto::v1::request::Command;
 use nokv_testkit::Rng;
 
 use super::programs::{call, program};
-use super::world::{Redis, Server, World, key, until};
+use crate::fixture::{Redis, Server, World, key, until};
 
 pub(super) fn numbers(count: usize) -> String {
     (0..count).map(|nth| format!(" {nth}")).collect()
@@ -102,7 +102,7 @@ impl World {
 
 #[test]
 fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     ["m", "zz"].into_iter().for_each(|at| world.split(at));
     let server = world.attaching_server();
     let mut redis = server.connect();
@@ -139,7 +139,7 @@ fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
 
 #[test]
 fn long_keys_long_members_and_builds_in_steps_work() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let server = world.attaching_server();
     let mut redis = server.connect();
     let (long, home) = ("x".repeat(65_500), "k".repeat(attached::HOME_BYTES_MAX));
@@ -161,7 +161,7 @@ fn long_keys_long_members_and_builds_in_steps_work() {
 
 #[test]
 fn scans_hide_colocated_rows_and_copies_keep_them() {
-    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
     let (server, client) = (world.attaching_server(), &world.client);
     let begin = Position::after(client.wait(client.cluster().timestamps(1)).expect("a timestamp"));
     let fill = format!(
@@ -230,7 +230,7 @@ fn a_restore_to_a_point_in_time_has_the_collections_and_expiries_of_that_time() 
 
 #[test]
 fn a_stream_counts_by_its_rows_and_an_empty_one_needs_backup_format_2() {
-    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
     let server = world.attaching_server();
     let mut redis = server.connect();
     redis.all("XADD a 1-1 f v;XDEL a 1-1");
@@ -295,12 +295,7 @@ fn data_of_level_2_stays_usable_and_moves_to_its_keys() {
     world.split("m");
     world.server().connect().all("RPUSH l a b;EXPIRE l 999;SET c 1 EX 999;SADD e x;SETEX d 999 v");
     assert!(world.rows().iter().all(|row| attached::split(row).is_none()));
-    let listen = world.nodes[0].address();
-    world.nodes.remove(0).stop().expect("a stop");
-    world.nodes.push(
-        Node::start(NodeOptions { listen, ..NodeOptions::new(1, world.dir.path().join("1")) })
-            .expect("a node"),
-    );
+    world.restart_first();
     world.await_colocated();
     let server = world.attaching_server();
     let mut redis = server.connect();

@@ -3,8 +3,7 @@
 use nokv::core::formats::redis::{FAMILY_ELEMENTS, FAMILY_EXPIRIES, FAMILY_SCORES};
 use nokv::{Db, IterOptions, Options};
 
-use super::world::Server;
-use crate::process::ok;
+use crate::fixture::{Server, ok};
 
 #[test]
 fn a_deleted_or_replaced_key_leaves_no_elements_and_no_expiry_row() {

@@ -7,8 +7,7 @@ use nokv::cluster::NodeOptions;
 use nokv_client::{ClusterError, delete, put};
 use nokv_testkit::Rng;
 
-use super::world::{Redis, Server, World, await_programs, key, leader, move_leader, until};
-use crate::process::Cluster;
+use crate::fixture::{Redis, Server, Supervisor, World, await_programs, key, leader, move_leader, until};
 
 /// Stops the threads of a test, also of one that fails.
 struct Stop<'a>(&'a AtomicBool);
@@ -22,7 +21,7 @@ impl Drop for Stop<'_> {
 #[test]
 fn no_increment_of_64_clients_is_lost_or_doubled_through_ten_leader_changes() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = Cluster::start(dir.path());
+    let cluster = Supervisor::start(dir.path());
     let (client, second) = (cluster.client(), Server::start("--pd-addr", &cluster.addresses()));
     await_programs(&client);
     let addresses: Vec<String> = cluster.nodes().into_iter().map(|(address, _)| address).collect();
@@ -84,7 +83,7 @@ fn random_command(rng: &mut Rng) -> String {
 
 #[test]
 fn replies_are_those_of_a_server_on_a_directory() {
-    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
     let servers = [world.attaching_server(), Server::start("--workdir", dir.path().to_str().expect("UTF-8"))];
     let [mut ours, mut model] = servers.each_ref().map(Server::connect);
     let rounds = std::env::var("NOKV_PIPELINES").map_or(12, |rounds| rounds.parse().expect("a number"));
@@ -119,7 +118,7 @@ fn replies_are_those_of_a_server_on_a_directory() {
 /// Each server keeps an index of ranks for itself, which the other one's writes outdate.
 #[test]
 fn ranks_behind_writes_of_a_transaction_are_right_on_two_servers() {
-    let (world, dir) = (World::start(1), tempfile::tempdir().expect("a directory"));
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
     let directory = Server::start("--workdir", dir.path().to_str().expect("UTF-8"));
     let servers = [world.attaching_server(), world.attaching_server()];
     let (mut ours, mut model) = (servers.each_ref().map(Server::connect), directory.connect());
@@ -150,7 +149,7 @@ fn ranks_behind_writes_of_a_transaction_are_right_on_two_servers() {
 
 #[test]
 fn transactions_over_two_regions_get_their_turn_on_hot_keys() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     world.split("m");
     let (busy, other, end) = (world.server(), world.server(), AtomicBool::new(false));
     let push = || {

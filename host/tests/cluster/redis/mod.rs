@@ -8,4 +8,3 @@ mod programs;
 mod routes;
 mod servers;
 mod shared;
-pub mod world;

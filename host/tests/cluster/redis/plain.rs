@@ -7,8 +7,7 @@ use nokv_proto::pb::{Context, GetRequest, KvGetRequest, KvScanRequest, RegionEpo
 use serde_json::{Value as Json, json};
 
 use super::colocated::{RedisExt, numbers};
-use super::world::{Server, World, key, leader};
-use crate::process::{nokv, ok};
+use crate::fixture::{Server, World, key, leader, nokv, ok};
 
 impl World {
     fn cli(&self, args: &[&str]) -> String {
@@ -18,7 +17,7 @@ impl World {
 
 /// Clusters whose collections have their elements attached, and apart.
 fn both_layouts(test: impl Fn(&World, Server)) {
-    let attached = World::start(1);
+    let attached = World::for_redis(1);
     test(&attached, attached.attaching_server());
     let apart = World::at_level(1, Some(2));
     test(&apart, apart.server());
@@ -113,7 +112,7 @@ fn set_del_and_import_leave_no_rows_of_the_old_value() {
 
 #[test]
 fn ttl_keys_of_the_old_gateway_become_expiry_times() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     world.split("a");
     let (client, server) = (&world.client, world.server());
     let mut redis = server.connect();

@@ -8,7 +8,7 @@ use nokv_proto::v1::{
     Prewrite, Ran, RedisBatch, RedisCommand, RedisProgram, RedisReports, Request, Rollback, Run,
 };
 
-use super::world::{World, key, leader, move_leader, until};
+use crate::fixture::{World, key, leader, move_leader, until};
 
 pub fn program(lines: &str, attaches: bool) -> Bytes {
     let command = |line: &str| RedisCommand {
@@ -61,7 +61,7 @@ fn send(world: &World, run: &Run) -> String {
 
 #[test]
 fn a_repeated_program_gets_its_first_reply_after_a_split_a_leader_change_and_a_merge() {
-    let world = World::start(3);
+    let world = World::for_redis(3);
     let once = |lines| send(&world, &new_run(&world, lines));
     let first = new_run(&world, "incr a\nincr z\nrpush l x y\nlpop l");
     assert_eq!(send(&world, &first), ":1 :1 :2 $1 x ");
@@ -92,7 +92,7 @@ fn a_repeated_program_gets_its_first_reply_after_a_split_a_leader_change_and_a_m
 
 #[test]
 fn only_the_client_that_meets_a_lock_waits() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let server = world.server();
     let Run { start, key: primary, .. } = new_run(&world, "");
     let mutations = vec![nokv_client::put(key("a"), "9")];
@@ -105,14 +105,14 @@ fn only_the_client_that_meets_a_lock_waits() {
     });
     assert_eq!(server.connect().pipeline("GET a\nINCR n"), ["nil", ":5"]);
     ask(&world, &Command::Rollback(Rollback { start, primary, keys: vec![key("a")] }));
-    let mut replies = waiting.each_mut().map(super::world::Redis::reply);
+    let mut replies = waiting.each_mut().map(crate::fixture::Redis::reply);
     replies.sort();
     assert_eq!(replies, [":1", ":2", ":3"]);
 }
 
 #[test]
 fn the_long_reply_of_a_read_is_not_stored() {
-    let (world, page) = (World::start(1), "x".repeat(1000));
+    let (world, page) = (World::for_redis(1), "x".repeat(1000));
     let run = new_run(&world, &format!("set page {page}\nstrlen page\nget page\nincr a"));
     assert_eq!(send(&world, &run), "+OK :1000 ");
     assert_eq!(world.server().connect().pipeline("INCR a\nGET page\nINCR a"), [":1", page.as_str(), ":2"]);

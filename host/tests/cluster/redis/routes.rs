@@ -1,10 +1,10 @@
 //! Units that leave the usual route: they need more than a leader has, or their client is gone.
 
-use super::world::{World, until};
+use crate::fixture::{World, until};
 
 #[test]
 fn the_requests_of_a_closed_connection_all_run() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let server = world.server();
     let (mut leaving, mut staying) = (server.connect(), server.connect());
     // `SELECT` ends a batch, so replies are written, and refused, while requests still wait.
@@ -15,7 +15,7 @@ fn the_requests_of_a_closed_connection_all_run() {
 
 #[test]
 fn a_script_publishes_to_many_subscriptions() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let server = world.server();
     let (mut subscriber, mut publisher) = (server.connect(), server.connect());
     for nth in 0..200 {
@@ -31,7 +31,7 @@ fn a_script_publishes_to_many_subscriptions() {
 
 #[test]
 fn a_transaction_with_a_server_command_creates_many_collections() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let server = world.server();
     let mut redis = server.connect();
     let script = "for n = 1, 100 do redis.call('sadd', 's' .. n, 'm') end return 7";
@@ -43,7 +43,7 @@ fn a_transaction_with_a_server_command_creates_many_collections() {
 #[test]
 fn a_flush_deletes_exactly_the_keys_that_its_transaction_has_counted() {
     const KEYS: u64 = 150;
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let servers = [world.server(), world.server()];
     let (mut writer, mut flusher) = (servers[0].connect(), servers[1].connect());
     let mut flush = || -> u64 {
@@ -68,7 +68,7 @@ fn a_flush_deletes_exactly_the_keys_that_its_transaction_has_counted() {
 
 #[test]
 fn a_read_that_blocks_in_vain_creates_its_consumer() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let server = world.server();
     let mut redis = server.connect();
     redis.ask("XADD jobs 1-0 f v");

@@ -1,10 +1,10 @@
 //! Several servers on one cluster act as one.
 
-use super::world::{CONTROL, Redis, World, key, leader, move_leader, until};
+use crate::fixture::{CONTROL, Redis, World, key, leader, move_leader, until};
 
 #[test]
 fn messages_arrive_once_and_in_order_while_the_control_region_changes_its_leader() {
-    let mut world = World::start(3);
+    let mut world = World::for_redis(3);
     let (one, two) = (world.server(), world.server());
     let (mut publisher, mut subscriber) = (one.connect(), two.connect());
     assert_eq!(subscriber.pipeline("SUBSCRIBE c\nSSUBSCRIBE s"), ["[subscribe c :1]", "[ssubscribe s :1]"]);
@@ -32,7 +32,7 @@ fn await_text(redis: &mut Redis, command: &str, text: &str) {
 
 #[test]
 fn blocked_clients_watches_and_counts_see_the_writes_of_another_server() {
-    let world = World::start(3);
+    let world = World::for_redis(3);
     let servers = [world.server(), world.server()];
     let (mut one, mut two, mut blocked) = (servers[0].connect(), servers[1].connect(), servers[1].connect());
     let changes: [&dyn Fn(); 3] =
@@ -67,7 +67,7 @@ fn blocked_clients_watches_and_counts_see_the_writes_of_another_server() {
 
 #[test]
 fn cursors_expiries_and_slots_outlive_their_server() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let survivor = world.server();
     let (mut two, mut events) = (survivor.connect(), survivor.connect());
     assert_eq!(two.ask("CONFIG SET notify-keyspace-events KA"), "+OK");
@@ -98,7 +98,7 @@ fn cursors_expiries_and_slots_outlive_their_server() {
 
 #[test]
 fn a_library_of_another_server_is_not_overwritten() {
-    let world = World::start(1);
+    let world = World::for_redis(1);
     let servers = [world.server(), world.server()];
     let (mut one, mut two) = (servers[0].connect(), servers[1].connect());
     let load = |name: &str, value: u32| {

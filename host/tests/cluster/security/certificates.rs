@@ -10,7 +10,7 @@ use nokv_proto::tonic::Code;
 use nokv_proto::v1::store_client::StoreClient;
 
 use super::*;
-use crate::snapshots::until;
+use crate::fixture::wait_until;
 
 #[test]
 fn each_mistake_of_a_client_has_its_own_error() {
@@ -21,7 +21,7 @@ fn each_mistake_of_a_client_has_its_own_error() {
     let (nodes, _root) = certs.cluster(1);
     let with = |ca, cert| client(&nodes[0], certs.files(ca, cert, ""));
     set(&with("ca", "client"), &["a"], "1").expect("a write");
-    until("it expires", || get(&with("ca", "expired"), "a").is_err());
+    wait_until("it expires", || get(&with("ca", "expired"), "a").is_err());
     for (ca, cert, words) in [
         ("", "", "accepts only TLS"),
         ("ca", "", "requires a client certificate"),
@@ -112,18 +112,18 @@ fn the_ca_of_a_running_cluster_is_replaced() {
     certs.certificate("node", "ca", "nokv-store", 2);
 
     certs.write("ca.pem", &(certs.read("ca.pem") + &certs.read("next.pem")));
-    until("both authorities count", || all_answer("ca"));
+    wait_until("both authorities count", || all_answer("ca"));
     certs.certificate("node", "next", "nokv-store", 2);
-    until("the nodes show the new certificate", || all_answer("next"));
+    wait_until("the nodes show the new certificate", || all_answer("next"));
     set(&old, &["a", "z"], "2").expect("a write");
     certs.write("ca.pem", &certs.read("next.pem"));
-    until("the open connection of the old client ends", || get(&old, "a").is_err());
+    wait_until("the open connection of the old client ends", || get(&old, "a").is_err());
     denied(get(&old, "a"), "an untrusted certificate authority");
     set(&root, &["z"], "3").expect("a write with the files as they are now");
 
     let join = vec![nodes[0].address().to_string()];
     let fourth = Node::start(NodeOptions { join, ..certs.options(4) }).expect("it joins");
-    until("a replica moves", || {
+    wait_until("a replica moves", || {
         let _ = root.wait(root.cluster().move_replica(2, 3, 4));
         fourth.snapshots().received_bytes() > 0
     });

@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use super::*;
-use crate::process::{Cluster, NOKV};
+use crate::fixture::{NOKV, Supervisor};
 
 /// Runs a command in the directory: what it printed, or its error.
 fn run(certs: &CertDir, line: &str) -> Result<String, String> {
@@ -39,7 +39,7 @@ fn a_local_cluster_and_its_redis_server_use_tls() {
     let certs = CertDir::new();
     let flags = [("ca", "ca.pem"), ("cert", "node.pem"), ("key", "node.key")]
         .map(|(flag, file)| format!("--cluster-{flag}={}", certs.path(file).display()));
-    let cluster = Cluster::start_with(&certs.path("cluster"), &flags.each_ref().map(String::as_str), 4);
+    let cluster = Supervisor::start_with(&certs.path("cluster"), &flags.each_ref().map(String::as_str), 4);
     let mut redis = TcpStream::connect(cluster.redis()).expect("a connection");
     redis.write_all(b"SET a one\r\n").expect("a command");
     assert_eq!(BufReader::new(redis).lines().next().expect("a reply").expect("text"), "+OK");

@@ -6,8 +6,7 @@ use std::io::Write;
 use std::process::{Child, Stdio};
 
 use super::*;
-use crate::process::NOKV;
-use crate::snapshots::until;
+use crate::fixture::{NOKV, wait_until};
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
 const P521: &str = "ec -pkeyopt ec_paramgen_curve:P-521";
@@ -69,7 +68,7 @@ impl<'a> Redis<'a> {
             .spawn();
         let mut redis = Self { certs, child: child.expect("nokv runs"), port };
         let mut has_ended = false;
-        until("it listens or exits", || {
+        wait_until("it listens or exits", || {
             has_ended = redis.child.try_wait().expect("a status").is_some();
             has_ended || certs.read("log").contains("redis-cli")
         });
@@ -200,7 +199,7 @@ fn version_1_is_accepted_from_clients_that_a_trusted_ca_signed() {
     certs.openssl("x509 -req -in csr -CA ca.pem -CAkey ca.key -days 0 -out past.pem");
     certs.write("trusted.pem", &certs.join(&["ca.pem", "limited.pem"]));
     let redis = Redis::start(&certs, "old", "trusted").expect("a server");
-    until("it expires", || !redis.answers("past", "ca", ""));
+    wait_until("it expires", || !redis.answers("past", "ca", ""));
     for version in ["-tls1_2", "-tls1_3"] {
         for name in ["old", "rsa", "signer"] {
             assert!(redis.answers(name, "ca", version), "{name} {version}");
@@ -211,7 +210,7 @@ fn version_1_is_accepted_from_clients_that_a_trusted_ca_signed() {
         assert!(!redis.answers("nested", "ca", &format!("{version} -cert_chain client.pem")));
     }
     let reasons = ["has expired", "X.509 version 1", "extended key usage", "such as P-521", ADVICE];
-    until("the log has the reasons", || reasons.iter().all(|words| certs.read("log").contains(words)));
+    wait_until("the log has the reasons", || reasons.iter().all(|words| certs.read("log").contains(words)));
 }
 
 #[test]

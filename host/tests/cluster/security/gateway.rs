@@ -4,7 +4,7 @@ use std::io::Write;
 use std::process::{Command, Stdio};
 
 use super::CertDir;
-use crate::redis::world::until;
+use crate::fixture::until;
 use crate::serving::{Server, free, run};
 
 /// Sends Redis commands over TLS, and returns the replies with the description of the session.

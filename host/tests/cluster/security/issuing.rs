@@ -7,7 +7,7 @@ use std::process::Stdio;
 use serde_json::Value as Json;
 
 use super::*;
-use crate::process::NOKV;
+use crate::fixture::NOKV;
 
 impl CertDir {
     fn empty() -> Self {

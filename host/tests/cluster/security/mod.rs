@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use nokv::cluster::{
-    Client, ClusterError, ClusterOptions, CredentialFiles, Credentials, Node, NodeOptions, StoreInfo,
-};
+use nokv::cluster::{Client, ClusterError, ClusterOptions, CredentialFiles, Credentials, Node, NodeOptions};
 use nokv_client::{Bytes, put};
 use nokv_net::Connection;
 use tempfile::TempDir;
+
+use crate::fixture::{addresses_of, init, start_nodes, with_network};
 
 mod certificates;
 mod commands;
@@ -107,16 +107,9 @@ impl CertDir {
     /// A cluster whose keys are cut at `m`, and a client with the rights of a store. All nodes but the second
     /// have network threads.
     fn cluster(&self, count: u64) -> (Vec<Node>, Client) {
-        let (mut nodes, mut others) = (Vec::new(), Vec::new());
-        for id in 1..=count {
-            let options = NodeOptions { others: others.clone(), ..self.options(id) };
-            let threads = crate::threads::with_network(if id == 2 { 0 } else { 2 });
-            let node = Node::start_with_threads(options, threads).expect("a node");
-            others.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
-            nodes.push(node);
-        }
+        let nodes = start_nodes(count, |id| (self.options(id), with_network(if id == 2 { 0 } else { 2 })));
         let root = client(&nodes[0], self.files("ca", "node", ""));
-        root.wait(root.cluster().init(others, vec![key("m")])).expect("a cluster");
+        init(&root, &addresses_of(&nodes), vec![key("m")]);
         (nodes, root)
     }
 }

@@ -11,7 +11,7 @@ use nokv_proto::v1::{self, Request};
 use nokv_proto::{attached, pb};
 
 use super::*;
-use crate::snapshots::until;
+use crate::fixture::wait_until;
 
 /// Sends one command to the region of `at`: why it was refused, if it was.
 fn refusal(client: &Client, node: &Node, at: &str, command: Command) -> Option<Why> {
@@ -45,7 +45,7 @@ fn abandon(root: &Client, node: &Node, [primary, other]: [&str; 2], ttl_ms: u64)
     for at in [primary, other] {
         let prewrite =
             v1::Prewrite { start, primary: key(primary), mutations: vec![put(key(at), "new")], ttl_ms };
-        until("it is locked", || refusal(root, node, at, Command::Prewrite(prewrite.clone())).is_none());
+        wait_until("it is locked", || refusal(root, node, at, Command::Prewrite(prewrite.clone())).is_none());
     }
     start
 }
@@ -130,13 +130,13 @@ fn a_token_works_within_its_rights_until_it_is_revoked() {
     denied(get(&client(&nodes[0], certs.files("ca", "client", "")), "p1"), "requires a token");
 
     certs.write("tokens", &certs.read("tokens").replace("read:p*", ""));
-    until("the open stream loses a right", || get(&shop, "p1").is_err());
+    wait_until("the open stream loses a right", || get(&shop, "p1").is_err());
     assert_eq!(get(&shop, "b1").expect("a read"), "2");
     certs.write("tokens", "");
-    until("the open stream ends", || get(&shop, "b1").is_err());
+    wait_until("the open stream ends", || get(&shop, "b1").is_err());
     denied(set(&shop, &["b1"], "5"), "revoked");
     certs.token("shop", &["read"]);
-    until("the client uses its new token", || get(&shop, "q").is_ok());
+    wait_until("the client uses its new token", || get(&shop, "q").is_ok());
 }
 
 #[test]
@@ -173,7 +173,7 @@ fn the_node_resolves_locks_whose_first_key_is_beyond_a_token() {
             assert!(matches!(refusal(client, node, at, command), Some(Why::Denied(_))));
         }
     }
-    until("the first key commits", || refusal(&root, node, "a1", commit("a1")).is_none());
+    wait_until("the first key commits", || refusal(&root, node, "a1", commit("a1")).is_none());
     assert_eq!(get(&reader, "s1").expect("a read"), "new");
 
     abandon(&root, node, ["a2", "s2"], 200);

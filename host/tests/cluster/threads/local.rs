@@ -3,13 +3,13 @@
 use std::net::TcpListener;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use nokv::cluster::{Client, Node, NodeOptions, StoreInfo};
+use nokv::cluster::{Client, Node, NodeOptions};
 use nokv_client::{BlockingNet, Bytes, Net, Unreachable, Wire, put};
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{Get, Request, Response, Status};
 
-use super::{patient, with_network};
-use crate::snapshots::until;
+use super::patient;
+use crate::fixture::{init, wait_until, with_network};
 
 /// Starts a cluster of one node that advertises `decoy`, and its local client. Nothing answers at `decoy`.
 fn start(options: NodeOptions, decoy: &TcpListener, network_threads: usize) -> (Node, Client, String) {
@@ -18,8 +18,7 @@ fn start(options: NodeOptions, decoy: &TcpListener, network_threads: usize) -> (
     let node = Node::start_with_threads(options, with_network(network_threads)).expect("a node");
     let wire = |runtime| Wire::new(runtime).with_local(node.local_store());
     let client = Client::with_wire(&[&address], patient(), wire).expect("a client");
-    let store = StoreInfo { id: 1, address: address.clone(), ..StoreInfo::default() };
-    client.wait(client.cluster().init(vec![store], Vec::new())).expect("a cluster");
+    init(&client, &[&address], Vec::new());
     (node, client, address)
 }
 
@@ -67,7 +66,7 @@ fn a_local_stream_is_evicted_like_a_connection_and_blocks_nobody() {
     for _ in 0..3 {
         // Each takes the only place from the other, who may notice that first at its next request.
         for (client, address) in [(&remote, &listening), (&local, &address)] {
-            until("the client is served", || call(client, address, Command::Status(Status {})).is_ok());
+            wait_until("the client is served", || call(client, address, Command::Status(Status {})).is_ok());
         }
     }
 }
@@ -87,10 +86,10 @@ fn a_stopping_node_releases_its_local_callers() {
                     }
                 });
             }
-            until("callers are served", || answers.load(Ordering::Relaxed) > 20);
+            wait_until("callers are served", || answers.load(Ordering::Relaxed) > 20);
             node.stop().expect("a clean stop");
         });
-        until("requests fail as unsent", || !ask().expect_err("no store").sent);
+        wait_until("requests fail as unsent", || !ask().expect_err("no store").sent);
         // The client does not keep the directory locked.
         Node::start(NodeOptions::new(1, dir.path())).expect("a restart");
     }

@@ -11,8 +11,8 @@ use nokv_raftstore::server::{Server, ServerOptions};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 
-use super::{cluster_of, with_network};
-use crate::snapshots::until;
+use super::cluster_of;
+use crate::fixture::{wait_until, with_network};
 
 fn start(fs: FaultFs<MemFs>, raft_workers: usize) -> Server {
     let options = Options { mem_table_bytes: 32 << 20, wal_segment_bytes: 1 << 20, ..Options::new("db") };
@@ -44,7 +44,7 @@ fn a_read_does_not_wait_for_the_sync_of_a_write() {
             }
         });
         let write = scope.spawn(|| client.wait(cluster.write(vec![put("\x01a", "2")])));
-        until("the log writer reaches the disk", || is_syncing.load(Ordering::Acquire));
+        wait_until("the log writer reaches the disk", || is_syncing.load(Ordering::Acquire));
         let found = client.wait(cluster.get("\x01a".into())).expect("a read").expect("a value");
         assert!(found.value == "1" && !write.is_finished());
         drop(held);

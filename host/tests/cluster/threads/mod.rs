@@ -2,7 +2,9 @@
 
 use std::net::SocketAddr;
 
-use nokv::cluster::{Client, ClusterOptions, NodeThreads, StoreInfo};
+use nokv::cluster::{Client, ClusterOptions, NodeThreads};
+
+use crate::fixture::init;
 
 mod local;
 mod log;
@@ -11,13 +13,6 @@ mod processes;
 mod reads;
 mod wire;
 
-/// The thread counts of a node with this many network threads.
-pub fn with_network(count: usize) -> NodeThreads {
-    let mut threads = NodeThreads::default();
-    threads.network_threads = count;
-    threads
-}
-
 /// No attempt times out, so a request that is held up makes its test fail.
 fn patient() -> ClusterOptions {
     ClusterOptions { deadline_ms: 60_000, try_ms: 60_000, ..ClusterOptions::default() }
@@ -25,9 +20,8 @@ fn patient() -> ClusterOptions {
 
 /// Makes a cluster of the one store at `address`.
 fn cluster_of(address: SocketAddr) -> Client {
-    let store = StoreInfo { id: 1, address: address.to_string(), ..StoreInfo::default() };
-    let client = Client::new(&[&store.address], patient()).expect("a client");
-    client.wait(client.cluster().init(vec![store], Vec::new())).expect("a cluster");
+    let client = Client::new(&[address.to_string()], patient()).expect("a client");
+    init(&client, &[address], Vec::new());
     client
 }
 

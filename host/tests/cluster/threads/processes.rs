@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use crate::redis::world::{Redis, until};
+use crate::fixture::{Redis, until};
 use crate::serving::{Server, free, run};
 
 fn threads_named(server: &Server, name: &str) -> usize {

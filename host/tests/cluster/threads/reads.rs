@@ -19,8 +19,8 @@ use nokv_raftstore::server::{Server, ServerOptions};
 use nokv_testkit::{TestDb, open_db};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 
-use super::{cluster_of, with_network};
-use crate::snapshots::until;
+use super::cluster_of;
+use crate::fixture::{wait_until, with_network};
 
 fn key(n: usize) -> Bytes {
     format!("\x01{n}").into()
@@ -64,7 +64,7 @@ fn cold_reads_delay_neither_a_cached_read_nor_a_write_of_the_same_client() {
             let held = disk.write().expect("a lock");
             let cold = scope
                 .spawn(|| client.wait(async { Ok(join_all((0..COLD).map(|n| cluster.get(key(n)))).await) }));
-            until("the reads reach the disk", || readers.lock().expect("a lock").len() == READS_AT_ONCE);
+            wait_until("the reads reach the disk", || readers.lock().expect("a lock").len() == READS_AT_ONCE);
             client.wait(cluster.write(vec![put("\x01cached", "2")])).expect("a write");
             let cached = client.wait(cluster.get_many(&vec!["\x01cached".into(); 50])).expect("a read");
             assert!(
@@ -160,7 +160,7 @@ fn cold_reads_that_nobody_waits_for_any_more_do_not_reach_the_disk() {
     let held = disk.gate.write().expect("a lock");
     let mut patient = pin!(join_all((0..THREADS).map(|n| get(n, 60_000))));
     net.block_on(async { assert!(patient.as_mut().now_or_never().is_none()) });
-    until("the reads take all threads", || disk.reads() == THREADS);
+    wait_until("the reads take all threads", || disk.reads() == THREADS);
 
     // Some of these wait for a thread, and the others in the stream's queue.
     let mut late = pin!(join_all((THREADS..MANY).map(|n| get(n, TIMEOUT_MS))));
@@ -168,7 +168,7 @@ fn cold_reads_that_nobody_waits_for_any_more_do_not_reach_the_disk() {
     // The store takes a stream's requests in order, so all deadlines are set after this.
     disk.client.wait(cluster.write(vec![put("\x01other", "1")])).expect("a write");
     let deadline = Instant::now() + Duration::from_millis(TIMEOUT_MS.into());
-    until("the deadlines pass", || Instant::now() > deadline);
+    wait_until("the deadlines pass", || Instant::now() > deadline);
     drop(held);
 
     for response in net.block_on(patient) {
@@ -189,7 +189,7 @@ fn scans_that_wait_for_the_disk_do_not_delay_a_cold_point_read() {
         let held = disk.gate.write().expect("a lock");
         let scans =
             scope.spawn(|| cluster.net().block_on(join_all((0..MANY).map(|_| cluster.scan(0, &span, 1)))));
-        until("the scans reach the disk", || disk.reads() >= THREADS - 1);
+        wait_until("the scans reach the disk", || disk.reads() >= THREADS - 1);
         let found = disk.client.wait(cluster.get(key(MANY))).expect("a read").expect("a value");
         assert!(found.value == vec![MANY as u8; 8000]);
         assert_eq!(disk.reads(), THREADS, "the other scans have left a thread free");

@@ -9,7 +9,7 @@ use nokv_client::{BlockingNet, LocalStore, Net, Respond, Unreachable, Wire};
 use nokv_proto::v1::{Request, Response};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::snapshots::until;
+use crate::fixture::wait_until;
 
 const STORE: &str = "echo";
 /// Requests to this region get no response.
@@ -85,7 +85,7 @@ fn each_request_has_its_own_deadline_and_none_outlives_the_runtime() {
     let (runtime, wire, echo) = start();
     std::thread::scope(|scope| {
         let long = scope.spawn(|| wire.block_on(wire.call_within(STORE, silent(), 3_600_000)));
-        until("the request arrives", || echo.batches() == [1]);
+        wait_until("the request arrives", || echo.batches() == [1]);
         let short = join(wire.call_within(STORE, silent(), 20), wire.call_within(STORE, silent(), 1));
         assert_eq!(wire.block_on(short), (None, None));
         assert!(matches!(wire.block_on(wire.call_within(STORE, Request::default(), 60_000)), Some(Ok(_))));

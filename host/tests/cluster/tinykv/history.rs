@@ -8,19 +8,21 @@ use nokv_proto::pb::{GetRequest, KvGetRequest, KvScanRequest, ScanRequest};
 use nokv_proto::tonic::Code;
 use nokv_vfs_mem::MemFs;
 
+use super::client::context;
 use super::put;
-use super::world::{World, context};
+use crate::fixture::World;
 
 #[test]
 fn a_read_below_the_history_is_out_of_range_but_version_0_finds_nothing() {
-    let world = World::start_with(1, |node| NodeOptions { history: Some(Duration::from_secs(2)), ..node });
+    let world =
+        World::for_tinykv_with(1, |node| NodeOptions { history: Some(Duration::from_secs(2)), ..node });
     world.run(async |old| {
         let id = old.region(b"a").await;
         let (context, mut store) = (Some(context(&old.regions[&id].0)), old.stores[&1].clone());
         let get = KvGetRequest { context, request: Some(GetRequest { key: "a".into(), version: 1 }) };
         let refused = tokio::time::timeout(Duration::from_secs(60), async {
             loop {
-                world.native.cluster().write(vec![nokv_client::put("\x01a", "1")]).await.expect("a write");
+                world.client.cluster().write(vec![nokv_client::put("\x01a", "1")]).await.expect("a write");
                 if let Err(status) = store.kv_get(get.clone()).await {
                     break status.code();
                 }
@@ -36,22 +38,22 @@ fn a_read_below_the_history_is_out_of_range_but_version_0_finds_nothing() {
 
 #[test]
 fn a_commit_below_a_backup_is_in_the_next_one() {
-    let (world, backups) = (World::at_level_3(), Backups::on(MemFs::new(), "backups"));
+    let (world, backups) = (World::for_tinykv_at_level_3(), Backups::on(MemFs::new(), "backups"));
     let (mut start, mut commit) = (0, 0);
     world.run(async |old| {
         old.write(vec![put("a", "old")], &["a"]).await;
         (start, commit) = (old.ts().await, old.ts().await);
     });
-    backups.take(&world.native, &mut |_| {}).unwrap();
+    backups.take(&world.client, &mut |_| {}).unwrap();
     world.run(async |old| {
         assert_eq!(old.prewrite_for(60_000, start, "a", vec![put("a", "late"), put("b", "late")]).await, []);
         assert_eq!(old.commit(start, commit, &["a", "b"]).await.error, None);
     });
     for changes in [2, 0] {
-        assert_eq!(backups.take(&world.native, &mut |_| {}).unwrap().changes, changes);
+        assert_eq!(backups.take(&world.client, &mut |_| {}).unwrap().changes, changes);
     }
-    let target = World::start(1);
-    backups.restore(&target.native, None, &mut |_| {}).unwrap();
+    let target = World::for_tinykv(1);
+    backups.restore(&target.client, None, &mut |_| {}).unwrap();
     target.run(async |old| {
         for key in ["a", "b"] {
             assert_eq!(old.get(key).await.as_deref(), Some(&b"late"[..]));

@@ -3,8 +3,9 @@
 use nokv_client::{Bytes, ClusterError, Position, Span};
 use nokv_proto::pb::{Mutation, TsoRequest};
 
+use super::client::Old;
 use super::put;
-use super::world::{Old, World};
+use crate::fixture::World;
 
 impl Old {
     /// A start timestamp, with the next one reserved for the commit.
@@ -26,15 +27,15 @@ fn key(name: &str) -> Bytes {
 
 /// The commit timestamp of "a" and "z", which must have this value and one timestamp.
 async fn common_commit(world: &World, value: &str) -> u64 {
-    let found = world.native.cluster().stored(0, &[key("a"), key("z")]).await.expect("values");
+    let found = world.client.cluster().stored(0, &[key("a"), key("z")]).await.expect("values");
     assert!(found.iter().all(|one| one.value == value && one.version == found[0].version), "{found:?}");
     found[0].version
 }
 
 #[test]
 fn an_early_commit_timestamp_changes_no_snapshot_and_reaches_the_feed() {
-    let world = World::start(1);
-    let cluster = world.native.cluster();
+    let world = World::for_tinykv(1);
+    let cluster = world.client.cluster();
     world.run(async |old| {
         let start = old.ts_pair().await;
         let mut feed = cluster.changes_since(&Span::default(), Position::after(start)).await.expect("a feed");
@@ -58,7 +59,7 @@ fn an_early_commit_timestamp_changes_no_snapshot_and_reaches_the_feed() {
 
 #[test]
 fn a_commit_timestamp_is_kept_only_if_it_follows_the_last_prewrite() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     world.run(async |old| {
         for order in [["a", "z"], ["z", "a"]] {
             for is_early in [true, false] {
@@ -79,7 +80,7 @@ fn a_commit_timestamp_is_kept_only_if_it_follows_the_last_prewrite() {
 
 #[test]
 fn a_secondary_gets_the_timestamp_of_its_primary_whoever_resolves_it() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     world.run(async |old| {
         for way in ["native reader", "resolve", "resolve as rollback", "rollback"] {
             let start = old.ts_pair().await;
@@ -93,7 +94,7 @@ fn a_secondary_gets_the_timestamp_of_its_primary_whoever_resolves_it() {
             }
             common_commit(&world, way).await;
             // The client's own commit comes after a later write of the key.
-            world.native.cluster().write(vec![nokv_client::put(key("z"), "later")]).await.expect("a write");
+            world.client.cluster().write(vec![nokv_client::put(key("z"), "later")]).await.expect("a write");
             assert_eq!(old.commit(start, start + 1, &["z"]).await.error, None, "{way}");
             assert_eq!(old.get("z").await.as_deref(), Some(&b"later"[..]));
         }
@@ -102,7 +103,7 @@ fn a_secondary_gets_the_timestamp_of_its_primary_whoever_resolves_it() {
 
 #[test]
 fn no_key_commits_without_its_primary_or_its_lock() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let start = old.ts_pair().await;
         old.lock_both(start, "1").await;
         old.rollback(start, &["a"]).await;
@@ -137,7 +138,7 @@ async fn increment(old: &mut Old, starts_after_read: bool) -> bool {
 
 #[test]
 fn concurrent_increments_lose_nothing() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     world.run(async |old| {
         old.write(vec![put("a", "0")], &["a"]).await;
     });
@@ -158,11 +159,11 @@ fn concurrent_increments_lose_nothing() {
 
 #[test]
 fn a_write_that_starts_after_its_read_conflicts_with_another_update_in_between() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     world.run(async |old| {
         // A plain write in between is no reason to refuse one.
         old.get("a").await;
-        world.native.cluster().write(vec![nokv_client::put(key("a"), "5")]).await.expect("a write");
+        world.client.cluster().write(vec![nokv_client::put(key("a"), "5")]).await.expect("a write");
         old.write(vec![put("a", "0")], &["a"]).await;
 
         old.get("a").await;
@@ -178,7 +179,7 @@ fn a_write_that_starts_after_its_read_conflicts_with_another_update_in_between()
 
 #[test]
 fn beside_nodes_of_an_earlier_release_the_timestamp_of_the_client_stands() {
-    let world = World::at_level_3();
+    let world = World::for_tinykv_at_level_3();
     world.run(async |old| {
         let start = old.ts_pair().await;
         old.lock_both(start, "1").await;

@@ -6,8 +6,9 @@ use nokv_proto::pb::{
 };
 use nokv_proto::tonic::{Code, Status};
 
+use super::client::{ask, context};
 use super::put;
-use super::world::{World, ask, context};
+use crate::fixture::World;
 
 /// On a busy machine the node's deadline may come before the limit, so the request is repeated.
 async fn assert_names_the_limit<T>(mut request: impl AsyncFnMut() -> Result<T, Status>) {
@@ -23,10 +24,10 @@ async fn assert_names_the_limit<T>(mut request: impl AsyncFnMut() -> Result<T, S
 
 #[test]
 fn an_answer_above_the_limit_is_an_error_that_names_it() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     for number in 0..9 {
         let large = nokv_client::put(format!("\x01a{number}"), vec![7; 4 << 20]);
-        world.native.wait(world.native.cluster().write(vec![large])).expect("a write");
+        world.client.wait(world.client.cluster().write(vec![large])).expect("a write");
     }
     world.run(async |old| {
         let id = old.region(b"a").await;
@@ -59,7 +60,7 @@ fn an_answer_above_the_limit_is_an_error_that_names_it() {
 
 #[test]
 fn a_batch_of_repeated_keys_and_versions_is_whole_and_in_order() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let (_, first) = old.write(vec![put("a", "1")], &["a"]).await;
         old.write(vec![put("a", "2")], &["a"]).await;
         let large = "x".repeat(1 << 20);

@@ -10,13 +10,15 @@ use nokv_proto::pb::{
 };
 use nokv_proto::v1;
 
+pub mod client;
 mod history;
 mod isolation;
 mod limits;
 mod regions;
-pub mod world;
 
-use world::{Old, World, ask};
+use client::{Old, ask};
+
+use crate::fixture::World;
 
 fn mutation(op: Op, key: &'static str, value: &'static str) -> Mutation {
     Mutation { op: op.into(), key: key.into(), value: value.into(), assertion_not_exist: false }
@@ -128,7 +130,7 @@ fn keys_of(found: &ScanResponse) -> Vec<&[u8]> {
 
 #[test]
 fn values_are_read_as_of_a_version() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let (start, commit) = old.write(vec![put("a", "1"), put("b", "")], &["a", "b"]).await;
         assert_eq!(old.get("a").await.as_deref(), Some(&b"1"[..]));
         assert_eq!(old.get("b").await.as_deref(), Some(&b""[..]), "an empty value is one");
@@ -156,7 +158,7 @@ fn values_are_read_as_of_a_version() {
 
 #[test]
 fn a_scan_ends_at_its_limit_or_the_end_of_the_region_and_reads_past_locks() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         old.write(["a", "b", "c", "d"].map(|key| put(key, "v")).into(), &["a", "b", "c", "d"]).await;
         old.write(vec![mutation(Op::Delete, "b", "")], &["b"]).await;
         old.write(vec![put("m", "v"), put("n", "v")], &["m", "n"]).await;
@@ -195,7 +197,7 @@ fn a_scan_ends_at_its_limit_or_the_end_of_the_region_and_reads_past_locks() {
 
 #[test]
 fn a_prewrite_locks_what_it_can_and_reports_the_rest() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let early = old.ts().await;
         let (_, commit) = old.write(vec![put("a", "1")], &["a"]).await;
         let other = old.ts().await;
@@ -225,7 +227,7 @@ fn a_prewrite_locks_what_it_can_and_reports_the_rest() {
 
 #[test]
 fn a_commit_is_repeated_freely_and_refused_once_the_transaction_is_over() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let (start, commit) = old.write(vec![put("a", "1"), put("b", "1")], &["a", "b"]).await;
         assert_eq!(old.commit(start, commit, &["b", "a"]).await.error, None);
         old.rollback(start, &["a", "b"]).await;
@@ -246,7 +248,7 @@ fn a_commit_is_repeated_freely_and_refused_once_the_transaction_is_over() {
 
 #[test]
 fn the_status_of_a_transaction_is_reported_as_it_was() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let seen = |found: &CheckTxnStatusResponse| (found.action(), found.lock_ttl, found.commit_version);
         let (start, commit) = old.write(vec![put("a", "1")], &["a"]).await;
         assert_eq!(seen(&old.check(start, 0, true, "a").await), (Action::CheckTxnStatusNoAction, 0, commit));
@@ -284,12 +286,12 @@ fn the_status_of_a_transaction_is_reported_as_it_was() {
 
 #[test]
 fn a_lock_that_these_clients_cannot_ask_about_is_removed_for_them() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     world.run(async |old| {
         old.write(vec![put("a", "1")], &["a"]).await;
         // A client of this release died in a transaction that began in another family.
         let start = old.ts().await;
-        let cluster = world.native.cluster();
+        let cluster = world.client.cluster();
         let address = world.nodes[0].address().to_string();
         let status = cluster.status(&address).await.expect("a status");
         let mut regions = status.regions.iter();
@@ -314,7 +316,7 @@ fn a_lock_that_these_clients_cannot_ask_about_is_removed_for_them() {
 
 #[test]
 fn pd_gives_rising_numbers() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let many = old.pd.tso(TsoRequest { count: 100 }).await.expect("timestamps").into_inner();
         assert_eq!(many.count, 100);
         assert!(old.ts().await >= many.timestamp + 100);
@@ -328,7 +330,7 @@ fn pd_gives_rising_numbers() {
 
 #[test]
 fn locks_of_all_kinds_are_reported_with_their_min_commit_ts() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let early = old.ts().await;
         let written = old.write(vec![put("a", "1"), put("b", "1")], &["a", "b"]).await;
         let pair = |errors: Vec<KeyError>| {

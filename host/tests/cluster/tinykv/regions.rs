@@ -6,8 +6,9 @@ use nokv_proto::pb::{
 };
 use nokv_proto::tonic::Code;
 
+use super::client::{Old, context};
 use super::put;
-use super::world::{Old, World, context};
+use crate::fixture::World;
 
 async fn region_of(old: &mut Old, key: &[u8]) -> RegionMeta {
     let id = old.region(key).await;
@@ -25,7 +26,7 @@ async fn refused(old: &mut Old, store: u64, context: Context, key: &'static str)
 
 #[test]
 fn a_stale_epoch_is_answered_with_the_current_region() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let (left, right) = (region_of(old, b"a").await, region_of(old, b"z").await);
         assert_eq!((&left.start_key[..], &left.end_key[..]), (&b""[..], &b"m"[..]));
         assert_eq!((&right.start_key[..], &right.end_key[..]), (&b"m"[..], &b""[..]));
@@ -53,7 +54,7 @@ fn a_stale_epoch_is_answered_with_the_current_region() {
 
 #[test]
 fn a_request_without_sense_is_an_error_of_grpc() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let region = context(&region_of(old, b"a").await);
         let store = old.stores.get_mut(&1).expect("a store");
         let get = Some(GetRequest { key: "a".into(), version: 1 });
@@ -80,7 +81,7 @@ fn a_request_without_sense_is_an_error_of_grpc() {
 
 #[test]
 fn reports_of_foreign_stores_change_nothing() {
-    World::start(1).run(async |old| {
+    World::for_tinykv(1).run(async |old| {
         let before = region_of(old, b"a").await;
         let store = StoreHeartbeatRequest { store_id: 9, leader_num: 50, ..Default::default() };
         let answer = old.pd.store_heartbeat(store).await.expect("accepted").into_inner();
@@ -102,12 +103,12 @@ fn reports_of_foreign_stores_change_nothing() {
 
 #[test]
 fn a_write_goes_on_when_its_region_splits_on_the_way() {
-    let world = World::start(1);
+    let world = World::for_tinykv(1);
     world.run(async |old| {
         let start = old.ts().await;
         assert_eq!(old.prewrite(start, "a", vec![put("a", "1"), put("b", "1")]).await, []);
         let before = region_of(old, b"a").await;
-        while world.native.cluster().split_at(b"\x01c"[..].into()).await.is_err() {}
+        while world.client.cluster().split_at(b"\x01c"[..].into()).await.is_err() {}
         let commit = old.ts().await;
         assert_eq!(old.commit(start, commit, &["a", "b"]).await.error, None);
         let (left, right) = (region_of(old, b"a").await, region_of(old, b"d").await);
@@ -121,11 +122,11 @@ fn a_write_goes_on_when_its_region_splits_on_the_way() {
 
 #[test]
 fn a_client_follows_the_leader_within_its_tries() {
-    let world = World::start(3);
+    let world = World::for_tinykv(3);
     world.run(async |old| {
         old.write(vec![put("a", "0")], &["a"]).await;
         let region = old.region(b"a").await;
-        let cluster = world.native.cluster();
+        let cluster = world.client.cluster();
         for target in [1, 2, 3, 1] {
             // Asked for until it is done, while the client goes on.
             while cluster.move_leader(region, target).await.is_err() {

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::points::{Following, timestamp};
 use super::{World, key};
-use crate::page::until;
+use crate::fixture::until;
 use server::{Fault, Server, confined};
 
 mod server;
@@ -104,7 +104,7 @@ fn a_checkpoint_resumes_in_both_directions(server: &Server) {
 }
 
 fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
-    let (source, target, to) = (World::start(1, None), World::start(1, None), "s3://bucket/orders");
+    let (source, target, to) = (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/orders");
     (0..10).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
     server.set_rule(unreliable());
     let replaced = Following::start(server.nokv(), &source, to);
@@ -121,10 +121,12 @@ fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
     let following = Following::start(impatient, &source, to);
     server.set_rule(|_| Fault::Throttle);
     let last = source.write(vec![put(key(1), "during the outage")]);
-    until(|| (server.requests("") >= 3).then_some(()));
+    until("three S3 requests", || (server.requests("") >= 3).then_some(()));
     server.set_rule(|_| Fault::None);
     let list = || json(server.nokv(), &["cluster", "backups", to]);
-    until(|| (timestamp(&list()["periods"][0]["to_timestamp"]) >= last).then_some(()));
+    until("the backup catches up", || {
+        (timestamp(&list()["periods"][0]["to_timestamp"]) >= last).then_some(())
+    });
     // It does not wait for an error to pass that never will.
     server.set_rule(|_| Fault::Expired);
     assert_eq!(following.wait(), Some(2));
@@ -142,7 +144,7 @@ fn a_restore_to_a_second_survives_throttling_and_cuts(server: &Server) {
 }
 
 fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
-    let (source, target, to) = (World::start(1, None), World::start(1, None), "s3://bucket/late");
+    let (source, target, to) = (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/late");
     let address = source.address();
     let backup = ["cluster", "backup", to, "--cluster", &address];
     let verify = || json(server.nokv(), &["cluster", "backups", to, "--verify"]);
@@ -184,7 +186,7 @@ fn a_late_write_of_a_replaced_command_does_no_harm(server: &Server) {
 }
 
 fn an_upload_survives_the_loss_of_its_last_response(server: &Server) {
-    let (source, to, mut is_lost) = (World::start(1, None), "s3://bucket/lost", false);
+    let (source, to, mut is_lost) = (World::for_copies(1, None), "s3://bucket/lost", false);
     (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
     server.set_rule(move |line| {
         let completes = line.starts_with("POST") && line.contains("uploadId");
@@ -196,7 +198,8 @@ fn an_upload_survives_the_loss_of_its_last_response(server: &Server) {
 }
 
 fn a_recovered_backup_is_restored(server: &Server) {
-    let (mut source, target, to) = (World::start(1, None), World::start(1, None), "s3://bucket/rescue");
+    let (mut source, target, to) =
+        (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/rescue");
     source.write(vec![put(key(1), "one"), put(key(200), "two")]);
     let content = source.content(0);
     source.nodes.clear();

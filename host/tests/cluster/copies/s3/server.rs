@@ -8,8 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use tempfile::TempDir;
 
-use crate::page::until;
-use crate::process::NOKV;
+use crate::fixture::{NOKV, until};
 
 const IDENTITIES: &str = r#"{"identities": [{"name": "test", "actions": ["Admin", "Read", "Write", "List"],
     "credentials": [{"accessKey": "test-key", "secretKey": "test-secret"}]}]}"#;
@@ -155,7 +154,7 @@ impl Server {
                 std::thread::spawn(move || drop(relay(client, ports[0], &traffic)));
             }
         });
-        until(|| TcpStream::connect(("127.0.0.1", ports[0])).ok());
+        until("the S3 server listens", || TcpStream::connect(("127.0.0.1", ports[0])).ok());
         server.create_object("first");
         Some(server)
     }
@@ -181,7 +180,9 @@ impl Server {
             (Some(released), move |line: &str| words.iter().all(|word| line.contains(word)));
         self.set_rule(move |line| released.take_if(|_| is_it(line)).map_or(Fault::None, Fault::Delay));
         let started = start();
-        until(|| self.traffic.lock().unwrap().1.iter().any(|line| is_it(line)).then_some(()));
+        until("an S3 request", || {
+            self.traffic.lock().unwrap().1.iter().any(|line| is_it(line)).then_some(())
+        });
         (started, release)
     }
 

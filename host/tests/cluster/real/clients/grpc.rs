@@ -16,7 +16,7 @@ use tokio::runtime::Runtime;
 use super::{Answer, DEADLINE_MS, Failure, Session, key_of, list_name, take_step, text};
 use crate::real::hosts::{STORES, address};
 use crate::real::sleep_ms;
-use crate::tinykv::world::{context, covers};
+use crate::tinykv::client::{context, covers};
 
 const TRY: Duration = Duration::from_millis(800);
 const LOCK_MS: u64 = 1500;

@@ -1,55 +1,39 @@
-//! In-process nodes, and a client that behaves like that of NoKV 0.7.
+//! A client that behaves like that of NoKV 0.7.
 
 use std::collections::BTreeMap;
 
-use nokv::cluster::{Client, ClusterOptions, Node, NodeOptions, StoreInfo};
+use nokv::cluster::NodeOptions;
 use nokv_proto::pb::pd_client::PdClient;
 use nokv_proto::pb::tiny_kv_client::TinyKvClient;
 use nokv_proto::pb::{Context, GetRegionByKeyRequest, RegionEpoch, RegionError, RegionMeta, TsoRequest};
 use nokv_proto::tonic::transport::Channel;
-use tempfile::TempDir;
+
+use crate::fixture::{Setup, World, with_network};
 
 /// Tries of a request, as in the original.
 pub const TRIES: usize = 5;
 
-/// Nodes of a cluster whose keys are cut at `m`.
-pub struct World {
-    pub nodes: Vec<Node>,
-    /// A client of this release.
-    pub native: Client,
-    _dirs: Vec<TempDir>,
-}
-
 impl World {
-    pub fn start(count: u64) -> Self {
-        Self::start_with(count, |node| node)
+    /// Starts a cluster that is split at `m`, and waits for its leaders.
+    pub fn for_tinykv(count: u64) -> Self {
+        Self::for_tinykv_with(count, |node| node)
     }
 
     /// One node that behaves as in a cluster with nodes of an earlier release.
-    pub fn at_level_3() -> Self {
-        let world = Self::start_with(1, |node| NodeOptions { level: Some(3), ..node });
-        world.native.wait(world.native.cluster().allow_attached()).expect("level 3");
+    pub fn for_tinykv_at_level_3() -> Self {
+        let world = Self::for_tinykv_with(1, |node| NodeOptions { level: Some(3), ..node });
+        world.client.wait(world.client.cluster().allow_attached()).expect("level 3");
         world
     }
 
-    pub fn start_with(count: u64, change: impl Fn(NodeOptions) -> NodeOptions) -> Self {
-        let dirs: Vec<TempDir> = (0..count).map(|_| tempfile::tempdir().expect("a directory")).collect();
-        let mut others: Vec<StoreInfo> = Vec::new();
-        let mut nodes = Vec::new();
-        for (id, dir) in (1..).zip(&dirs) {
-            let node = NodeOptions { others: others.clone(), ..NodeOptions::new(id, dir.path()) };
-            let node =
-                Node::start_with_threads(change(node), crate::threads::with_network(2)).expect("a node");
-            others.push(StoreInfo { id, address: node.address().to_string(), ..StoreInfo::default() });
-            nodes.push(node);
-        }
-        let addresses: Vec<&str> = others.iter().map(|store| store.address.as_str()).collect();
-        let options = ClusterOptions { deadline_ms: 30_000, ..ClusterOptions::default() };
-        let native = Client::new(&addresses, options).expect("a client");
-        native.wait(native.cluster().init(others, vec![b"\x01m"[..].into()])).expect("a cluster");
-        // The original has little patience with the first elections.
-        native.wait(native.cluster().get_many(&[b"\x01a"[..].into(), b"\x01m"[..].into()])).expect("leaders");
-        Self { nodes, native, _dirs: dirs }
+    pub fn for_tinykv_with(count: u64, change: impl Fn(NodeOptions) -> NodeOptions) -> Self {
+        let setup =
+            Setup { threads: with_network(2), splits: vec![b"\x01m"[..].into()], ..Setup::new(count) };
+        let world = Self::start(setup, change);
+        // The original's retries do not outlast the first elections.
+        let client = &world.client;
+        client.wait(client.cluster().get_many(&[b"\x01a"[..].into(), b"\x01m"[..].into()])).expect("leaders");
+        world
     }
 
     /// Runs a client of the original against the nodes.
@@ -131,10 +115,10 @@ macro_rules! ask {
         let id = $old.region($key).await;
         let request = $request;
         let mut response = None;
-        for _ in 0..crate::tinykv::world::TRIES {
+        for _ in 0..crate::tinykv::client::TRIES {
             // Only the cache is looked at: a region that was not told again is lost.
             let (region, store) = $old.regions.get(&id).expect("the region is known").clone();
-            let context = Some(crate::tinykv::world::context(&region));
+            let context = Some(crate::tinykv::client::context(&region));
             let message = nokv_proto::pb::$message { context, request: Some(request.clone()) };
             let store = $old.stores.get_mut(&store).expect("a listed store");
             let answer = store.$method(message).await.expect("no error of gRPC").into_inner();
