@@ -14,7 +14,7 @@ use nokv_core::heat::{NoHeat, NoSignals};
 use nokv_core::table::{Compression, TableBuilder, TableOptions};
 use nokv_core::vfs::Vfs;
 use nokv_db::MemTableEngine;
-use nokv_testkit::{AnyFs, TestEngine, open_engine};
+use nokv_testkit::{AnyFs, Rng, TestEngine, open_engine};
 
 use super::track::{Content, Copy, Op, Track, batch_of};
 
@@ -150,16 +150,7 @@ impl Drive {
     /// A value of `len` bytes that no other write has.
     pub fn value(&mut self, len: usize) -> Arc<[u8]> {
         self.counter += 1;
-        // Not `Rng`: recorded crash cases must replay with the same bytes.
-        let mut x = self.counter.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-        (0..len)
-            .map(|_| {
-                x ^= x << 13;
-                x ^= x >> 7;
-                x ^= x << 17;
-                x as u8
-            })
-            .collect()
+        Rng::new(self.counter).bytes(len).into()
     }
 
     /// A put of a new value.

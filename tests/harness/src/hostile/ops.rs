@@ -17,7 +17,7 @@ use nokv_core::read::scan::Scan;
 use nokv_core::table::CursorOptions;
 use nokv_db::BuiltinIndex;
 use nokv_db::MemTableEngine;
-use nokv_testkit::{AnyFs, TestEngine, open_engine};
+use nokv_testkit::{AnyFs, Rng, TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use super::engine::{environment, work};
@@ -123,14 +123,7 @@ impl Run {
     fn value(&mut self, class: u8) -> Arc<[u8]> {
         self.counter += 1;
         let len = LENGTHS[usize::from(class) % LENGTHS.len()];
-        // Not `Rng`: the fuzz corpus was minimized with these bytes.
-        let mut x = self.counter.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        (0..len)
-            .map(|_| {
-                x = x.rotate_left(7).wrapping_mul(5).wrapping_add(1);
-                x as u8
-            })
-            .collect()
+        Rng::new(self.counter).bytes(len).into()
     }
 
     fn op(&mut self, input: &mut Input<'_>, code: u8) -> Op {
