@@ -372,7 +372,7 @@ impl Default for Config {
 
 impl Config {
     /// Logs the configured settings that have no effect.
-    pub(crate) fn tell_noted(&self) {
+    pub(crate) fn log_ignored_settings(&self) {
         let is_noted = |name: &&str| crate::settings::find(name).is_some_and(|setting| setting.is_noted());
         let names: Vec<&str> = self.noted.keys().copied().filter(is_noted).collect();
         if !names.is_empty() {

@@ -87,9 +87,10 @@ impl User {
 
     /// Returns whether the user is permitted all of the client's subscriptions.
     pub fn may_keep(&self, client: &Client) -> bool {
-        let may_hear = |name: &[u8], is_pattern| self.all_selectors().any(|s| s.may_hear(name, is_pattern));
-        client.channels.iter().chain(client.shard_channels.iter()).all(|name| may_hear(name, false))
-            && client.patterns.iter().all(|pattern| may_hear(pattern, true))
+        let may_subscribe =
+            |name: &[u8], is_pattern| self.all_selectors().any(|s| s.may_subscribe(name, is_pattern));
+        client.channels.iter().chain(client.shard_channels.iter()).all(|name| may_subscribe(name, false))
+            && client.patterns.iter().all(|pattern| may_subscribe(pattern, true))
     }
 }
 
@@ -152,11 +153,11 @@ impl Selector {
             _ => return Ok(()),
         };
         let mut channels = args.iter().enumerate().take(last).skip(1);
-        let denied = channels.find(|(_, channel)| !self.may_hear(channel, is_pattern));
+        let denied = channels.find(|(_, channel)| !self.may_subscribe(channel, is_pattern));
         denied.map_or(Ok(()), |(at, channel)| Err((Denied::Channel(channel.to_vec()), at)))
     }
 
-    fn may_hear(&self, channel: &[u8], is_pattern: bool) -> bool {
+    fn may_subscribe(&self, channel: &[u8], is_pattern: bool) -> bool {
         self.all_channels
             || self.channels.iter().any(|pattern| match is_pattern {
                 // A subscription pattern must equal an allowed pattern; glob matching would not prove

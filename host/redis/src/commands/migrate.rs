@@ -243,7 +243,7 @@ impl Server {
                     stream.say(db, vec![b"DEL".to_vec(), key.clone()]);
                 }
             }
-            if !self.took_out()? {
+            if !self.commit_deletions()? {
                 kept.push(key);
             }
         }

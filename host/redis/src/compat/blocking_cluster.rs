@@ -78,7 +78,7 @@ impl BlockingCluster {
                 News::Swapped => self.blocked_due_ms.set(0),
             }
         }
-        server.look_at_clock();
+        server.refresh_clock();
         server.serve_waiting();
     }
 }

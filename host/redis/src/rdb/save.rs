@@ -149,12 +149,12 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     }
     let backend: Arc<dyn Backend> = keys.txn().backend().clone();
     let (seq, stop) = (backend.seq(), Arc::new(AtomicBool::new(false)));
-    let told = stop.clone();
+    let stop_flag = stop.clone();
     let (sender, result) = channel();
     let done = state.jobs.done.clone();
     let run = move || {
         let written =
-            backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &told));
+            backend.sync().map_err(Fail::from).and_then(|_| write_via(&source, &path, &suffix, &stop_flag));
         // Release the snapshot and the backend before reporting completion.
         drop((source, backend));
         let _ = sender.send(written);
@@ -255,7 +255,7 @@ impl Server {
         let may_start = self.state.saver.running.is_none() && self.state.loading.is_none();
         if may_start && std::mem::take(&mut self.state.saver.is_wanted) {
             self.begin();
-            let started = start(&mut self.keys, &mut self.state).and_then(|_| self.took_out());
+            let started = start(&mut self.keys, &mut self.state).and_then(|_| self.commit_deletions());
             if let Err(fail) = started {
                 self.state.saver.failure = Some(fail.line().into_owned());
             }

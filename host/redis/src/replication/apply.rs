@@ -155,7 +155,7 @@ impl Master {
             parser.clear();
         }
         (self.open, self.parser) = (at - of.taken, parser);
-        server.look_at_clock();
+        server.refresh_clock();
         result.map(|()| of)
     }
 

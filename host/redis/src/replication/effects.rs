@@ -136,10 +136,10 @@ pub(crate) fn rewrite(
             None => del(key),
             Some(_) if args[4..].iter().any(|word| is(word, "absttl")) => vec![words(args)],
             Some(unix_ms) => {
-                let mut told = words(args);
-                told[2] = number(unix_ms);
-                told.push(b"ABSTTL".to_vec());
-                vec![told]
+                let mut replication_form = words(args);
+                replication_form[2] = number(unix_ms);
+                replication_form.push(b"ABSTTL".to_vec());
+                vec![replication_form]
             }
         },
         "spop" if args.len() == 2 => vec![words(&[b"SREM", key, &text(reply)])],
@@ -147,9 +147,9 @@ pub(crate) fn rewrite(
         "spop" => {
             let members = items(reply).chunks(MEMBERS_MAX);
             let srem = |members: &[Reply]| {
-                let mut told = words(&[b"SREM", key]);
-                told.extend(members.iter().map(text));
-                told
+                let mut replication_form = words(&[b"SREM", key]);
+                replication_form.extend(members.iter().map(text));
+                replication_form
             };
             members.map(srem).collect()
         }
@@ -163,7 +163,7 @@ pub(crate) fn rewrite(
         "blmpop" => vec![taken(side(args, 2, b"LPOP", b"RPOP"), reply, Some(1))],
         "zmpop" => vec![taken(side(args, 1, b"ZPOPMIN", b"ZPOPMAX"), reply, Some(1))],
         "bzmpop" => vec![taken(side(args, 2, b"ZPOPMIN", b"ZPOPMAX"), reply, Some(1))],
-        "xautoclaim" | "xclaim" => return streams::told(call, reply),
+        "xautoclaim" | "xclaim" => return streams::replication_form(call, reply),
         _ => vec![words(args)],
     })
 }
@@ -193,11 +193,11 @@ fn side<'w>(args: &[&[u8]], count: usize, first: &'w [u8], last: &'w [u8]) -> &'
 fn taken(command: &[u8], reply: &Reply, elements: Option<usize>) -> Args {
     let parts = items(reply);
     let key = parts.first().map(text).unwrap_or_default();
-    let mut told = vec![command.to_vec(), key];
+    let mut replication_form = vec![command.to_vec(), key];
     if let Some(elements) = elements.and_then(|at| parts.get(at)) {
-        told.push(number(items(elements).len() as u64));
+        replication_form.push(number(items(elements).len() as u64));
     }
-    told
+    replication_form
 }
 
 #[cfg(test)]

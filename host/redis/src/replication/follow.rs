@@ -177,7 +177,7 @@ impl Wire {
         }
     }
 
-    async fn ask(&mut self, args: &[&[u8]]) -> Followed<String> {
+    async fn call(&mut self, args: &[&[u8]]) -> Followed<String> {
         self.send(args).await?;
         self.line().await
     }
@@ -230,30 +230,30 @@ pub async fn handshake(
     // Acknowledgements are small.
     let _ = stream.set_nodelay(true);
     let mut wire = Wire { stream, input: Vec::new(), timeout };
-    let hello = wire.ask(&[b"PING"]).await?;
+    let hello = wire.call(&[b"PING"]).await?;
     if !(hello.starts_with('+') || hello.starts_with("-NOAUTH") || hello.starts_with("-NOPERM")) {
         return Err(format!("the master refuses: {}", hello.trim_start_matches('-')));
     }
     if let Some(password) = password {
         let said = match &user {
-            Some(user) => wire.ask(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?,
-            None => wire.ask(&[b"AUTH", password.as_bytes()]).await?,
+            Some(user) => wire.call(&[b"AUTH", user.as_bytes(), password.as_bytes()]).await?,
+            None => wire.call(&[b"AUTH", password.as_bytes()]).await?,
         };
         if !said.starts_with('+') {
             return Err(format!("the master refuses masterauth: {}", said.trim_start_matches('-')));
         }
     }
     // Old masters reject these options, which is harmless.
-    let said = wire.ask(&[b"REPLCONF", b"listening-port", own_port.to_string().as_bytes()]).await?;
+    let said = wire.call(&[b"REPLCONF", b"listening-port", own_port.to_string().as_bytes()]).await?;
     if said.starts_with('+') {
         // Other errors stay until the replica follows: this connection may end with the same one.
         let link = &mut shared.server.borrow_mut().state.replication.link;
         let is_over = |failure: &mut String| LOGIN_ERRORS.iter().any(|error| failure.starts_with(error));
         link.failure.take_if(is_over);
     }
-    wire.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
+    wire.call(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
     // Without this, Valkey 9 sends RDB 11, and fails if hash fields expire. Redis refuses the option.
-    wire.ask(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
+    wire.call(&[b"REPLCONF", b"version", b"9.0.0"]).await?;
     let (id, from) = {
         let of = &shared.server.borrow().state.replication;
         if of.is_anchored {
@@ -262,7 +262,7 @@ pub async fn handshake(
             ("?".to_owned(), "-1".to_owned())
         }
     };
-    let said = wire.ask(&[b"PSYNC", id.as_bytes(), from.as_bytes()]).await?;
+    let said = wire.call(&[b"PSYNC", id.as_bytes(), from.as_bytes()]).await?;
     let words: Vec<&str> = said.split_whitespace().collect();
     match words[..] {
         ["+CONTINUE", ..] if id == "?" => {

@@ -190,7 +190,7 @@ impl Server {
         // As after SWAPDB of every database: client-side caches are invalid, and blocked clients look again.
         self.begin();
         self.keys.effects().swapped.extend((0..SPACES as u8).map(|db| (db, db)));
-        self.took_out()?;
+        self.commit_deletions()?;
         self.state.loading = None;
         Ok(())
     }

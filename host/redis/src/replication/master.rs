@@ -155,7 +155,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
     let dir = call.state.dir().ok().filter(|dir| !dir.as_os_str().is_empty());
     let path = dir.unwrap_or_else(std::env::temp_dir).join(format!("replica-{}.rdb.tmp", new_id()));
     let stop = Arc::new(AtomicBool::new(false));
-    let told = stop.clone();
+    let replication_form = stop.clone();
     let write_dump = move || {
         let failed = |error: std::io::Error| not_written(&error);
         let file = std::fs::File::options()
@@ -168,7 +168,7 @@ fn full_sync(call: &mut Call<'_>, id: u64) -> Answer<Reply> {
         // The unlinked file stays usable until it is closed.
         let _ = std::fs::remove_file(&path);
         let mut out = std::io::BufWriter::with_capacity(BUFFER_BYTES, file);
-        let written = write(&source, &mut out, &told)?;
+        let written = write(&source, &mut out, &replication_form)?;
         let mut file = out.into_inner().map_err(|error| not_written(error.error()))?;
         file.rewind().map_err(failed)?;
         Ok((file, written.bytes))
@@ -219,9 +219,9 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
         return Ok(wanted.reply(count));
     }
     if call.state.replicas().next().is_some() && !call.in_exec {
-        let mut ask = Vec::new();
-        push_command(&mut ask, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
-        call.state.push_stream(&ask);
+        let mut call = Vec::new();
+        push_command(&mut call, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
+        call.state.push_stream(&call);
     }
     let reply = call.wait_for(&[], seconds, wanted.reply(count));
     if call.client.borrow().blocked.is_some() {

@@ -32,17 +32,17 @@ pub fn absolute(args: &[&[u8]], now: impl Fn() -> u64) -> Option<Vec<Vec<u8>>> {
             let from = 2 + usize::from(name == b"set");
             let at = from + rest.get(from - 2..)?.iter().position(|word| unit_of(word).is_some())?;
             let time = ends(args.get(at + 1)?, unit_of(args[at])?)?;
-            let mut told = words(args);
-            (told[at], told[at + 1]) = (b"PXAT".to_vec(), time);
-            Some(told)
+            let mut replication_form = words(args);
+            (replication_form[at], replication_form[at + 1]) = (b"PXAT".to_vec(), time);
+            Some(replication_form)
         }
         (b"restore", [time, _, options @ ..])
             if *time != b"0" && !options.iter().any(|word| is(word, "absttl")) =>
         {
-            let mut told = words(args);
-            told[2] = ends(time, 1)?;
-            told.push(b"ABSTTL".to_vec());
-            Some(told)
+            let mut replication_form = words(args);
+            replication_form[2] = ends(time, 1)?;
+            replication_form.push(b"ABSTTL".to_vec());
+            Some(replication_form)
         }
         _ => None,
     }
@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn what_says_how_long_is_told_when() {
-        for (sent, told) in [
+        for (sent, replication_form) in [
             ("EXPIRE k 60 NX", "PEXPIREAT k 61000 NX"),
             ("pexpire k 60", "PEXPIREAT k 1060"),
             ("SETEX k 2 ex", "SET k ex PXAT 3000"),
@@ -66,7 +66,7 @@ mod tests {
         ] {
             let sent = words(sent);
             let args: Vec<&[u8]> = sent.iter().map(Vec::as_slice).collect();
-            assert_eq!(absolute(&args, || 1_000), Some(words(told)));
+            assert_eq!(absolute(&args, || 1_000), Some(words(replication_form)));
         }
         for same in [
             "SET k ex",

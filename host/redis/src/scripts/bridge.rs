@@ -12,7 +12,7 @@ use crate::executor::{Executor, Origin, Site};
 use crate::fail::{Answer, Fail};
 use crate::replication::times::absolute;
 use crate::resp::reply::{Protocol, Reply, double, push_integer};
-use crate::server::access::is_told_to_others;
+use crate::server::access::is_propagated_read;
 use crate::server::exec::now_ms;
 use crate::server::room::NO_ROOM;
 use crate::server::tracking;
@@ -258,7 +258,7 @@ impl Bridge<'_, '_> {
 }
 
 fn writes(entry: &Entry) -> bool {
-    entry.command.flags.has(Flags::WRITE) || is_told_to_others(entry.command)
+    entry.command.flags.has(Flags::WRITE) || is_propagated_read(entry.command)
 }
 
 /// Builds an error table marked as already counted in the statistics.

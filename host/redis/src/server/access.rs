@@ -48,12 +48,12 @@ fn may_write<A: AsRef<[u8]>>(state: &State, command: &Command, args: &[A]) -> bo
             let said = args.get(1).and_then(|script| state.scripts.said_by(command.name, script.as_ref()));
             said.is_none_or(|flags| flags.are_unsaid() || !flags.is_read_only())
         }
-        _ => command.flags.has(Flags::WRITE) || is_told_to_others(command),
+        _ => command.flags.has(Flags::WRITE) || is_propagated_read(command),
     }
 }
 
 /// Returns whether the command's only effect is to publish a message or update a cached value.
-pub(crate) fn is_told_to_others(command: &Command) -> bool {
+pub(crate) fn is_propagated_read(command: &Command) -> bool {
     matches!(command.name, "publish" | "spublish" | "pfcount")
 }
 

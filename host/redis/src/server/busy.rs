@@ -149,7 +149,7 @@ impl Server {
             return;
         }
         let answer = answer.unwrap_or(Err(WOULD_BLOCK));
-        self.expire_met();
+        self.expire_lazily();
         self.clock.step();
         let has_failed = answer.as_ref().map_or(true, Reply::is_error);
         self.conclude(client, request, &mut execution, (busy.db, busy.started.elapsed()), has_failed, false);

@@ -216,7 +216,7 @@ pub struct Client {
     /// A command is running. Push messages are held back until its reply is written.
     pub is_asking: bool,
     /// Push messages held back while `is_asking`.
-    told: Vec<u8>,
+    deferred_pushes: Vec<u8>,
     /// The unwritten remainder of a streamed reply.
     pub rest: Option<Box<Rest>>,
     /// Its connection, unless it is encrypted.
@@ -285,7 +285,7 @@ impl Client {
             feed: None,
             written_to: 0,
             is_asking: false,
-            told: Vec::new(),
+            deferred_pushes: Vec::new(),
             rest: None,
             socket: None,
             in_flight: false,
@@ -327,7 +327,7 @@ impl Client {
     /// Output bytes not yet written to the socket.
     pub fn waiting_bytes(&self) -> usize {
         let fed = self.feed.as_ref().map_or(0, |feed| feed.waiting_bytes());
-        self.out.len() + self.told.len() + self.sending + fed
+        self.out.len() + self.deferred_pushes.len() + self.sending + fed
     }
 
     /// Returns whether the client is closing and no streamed reply is unfinished.
@@ -378,10 +378,10 @@ impl Client {
     #[doc(hidden)]
     pub fn answer_later(&mut self) {
         self.is_asking = false;
-        if !self.told.is_empty() {
-            let told = std::mem::take(&mut self.told);
+        if !self.deferred_pushes.is_empty() {
+            let deferred_pushes = std::mem::take(&mut self.deferred_pushes);
             if self.close != Some(Close::Now) {
-                self.out.extend_from_slice(&told);
+                self.out.extend_from_slice(&deferred_pushes);
                 self.wake.notify_one();
                 self.hold_to_limits();
             }
@@ -418,7 +418,7 @@ impl Client {
             return;
         }
         if self.is_asking {
-            message.write(self.protocol, &mut self.told);
+            message.write(self.protocol, &mut self.deferred_pushes);
             self.hold_to_limits();
         } else {
             self.write(message);
@@ -484,7 +484,7 @@ impl Client {
     /// Closes the connection and discards pending output.
     pub fn drop_now(&mut self) {
         self.out = Vec::new();
-        self.told = Vec::new();
+        self.deferred_pushes = Vec::new();
         self.rest = None;
         self.end(Close::Now);
     }

@@ -49,7 +49,7 @@ const CROWD_BYTES: usize = 512 << 20;
 const GOODBYE: Duration = Duration::from_secs(1);
 
 /// Waits until the client is marked for closing.
-pub(super) async fn told_to_end(client: &ClientRef) {
+pub(super) async fn close_requested(client: &ClientRef) {
     let wake = client.borrow().wake.clone();
     while client.borrow().close.is_none() {
         wake.notified().await;
@@ -80,14 +80,18 @@ pub(super) async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     client: ClientRef,
     mut stream: S,
 ) {
-    talk(&shared, &client, &mut stream).await;
+    serve_requests(&shared, &client, &mut stream).await;
     // Flush pending replies on a graceful close.
     let _ = tokio::time::timeout(GOODBYE, stream.shutdown()).await;
     shared.server.borrow_mut().forget(&client);
 }
 
 /// Answers requests until the connection should close.
-pub(super) async fn talk(shared: &Rc<Shared>, client: &ClientRef, stream: impl AsyncRead + AsyncWrite) {
+pub(super) async fn serve_requests(
+    shared: &Rc<Shared>,
+    client: &ClientRef,
+    stream: impl AsyncRead + AsyncWrite,
+) {
     let (mut reader, mut writer) = tokio::io::split(stream);
     let mut link = Link::new(shared, client);
     let mut durable = shared.sync.watch();

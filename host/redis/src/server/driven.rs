@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::client::{Client, ClientRef};
-use super::connection::{Shared, talk};
+use super::connection::{Shared, serve_requests};
 use super::exec::{Clock, Server};
 use super::listen::ServeError;
 use super::remote::{self, Later};
@@ -72,7 +72,7 @@ impl Driven {
         let (shared, client) = (self.0.clone(), ClientRef::new(client.into()));
         state.clients.insert(id, client.clone());
         self.0.spawn(async move {
-            talk(&shared, &client, stream).await;
+            serve_requests(&shared, &client, stream).await;
             shared.server.borrow_mut().forget(&client);
         });
     }
@@ -80,7 +80,7 @@ impl Driven {
     /// Runs the periodic cluster tasks. Call it ten times a second.
     pub fn tick(&self) {
         let mut server = self.0.server.borrow_mut();
-        server.look_at_clock();
+        server.refresh_clock();
         server.tick_remote();
         server.expire_some();
         server.state.resume_tasks();

@@ -39,7 +39,7 @@ impl Server {
         if self.keys.next_own().is_some_and(|time| time <= self.clock.unix_ms()) && self.may_expire_own() {
             self.begin();
             let taken = self.keys.expire_own(limit)?;
-            return Ok(self.took_out()? && taken < limit);
+            return Ok(self.commit_deletions()? && taken < limit);
         }
         if self.keys.next_due() > self.clock.unix_ms()
             || !self.state.config.active_expire
@@ -71,7 +71,7 @@ impl Server {
                 false => self.without_blocking(|server| {
                     server.begin();
                     let is_done = delete(&mut server.keys, &met)?;
-                    Ok(server.took_out()? && is_done)
+                    Ok(server.commit_deletions()? && is_done)
                 }),
             };
         if !would_block(&result) {
@@ -82,7 +82,7 @@ impl Server {
     }
 
     /// Deletes the expired keys that the reads of the last transaction have found, as Redis does.
-    pub(super) fn expire_met(&mut self) {
+    pub(super) fn expire_lazily(&mut self) {
         if !self.is_busy() {
             let met = self.keys.take_met();
             self.delete_expired(met);
@@ -109,14 +109,14 @@ impl Server {
         for key in args.iter().skip(1) {
             self.keys.expire_key(db, key)?;
         }
-        self.took_out().map(drop)
+        self.commit_deletions().map(drop)
     }
 
     /// Commits the deletions and publishes their effects. Returns false on a conflict.
-    pub(crate) fn took_out(&mut self) -> Answer<bool> {
+    pub(crate) fn commit_deletions(&mut self) -> Answer<bool> {
         match self.keys.commit() {
             Ok(seq) => {
-                self.tell(seq);
+                self.publish_own_commit(seq);
                 Ok(true)
             }
             Err(CommitError::Conflict) => Ok(false),

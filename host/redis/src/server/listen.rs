@@ -220,7 +220,7 @@ impl Bound {
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         state.request_bytes_min = self.request_bytes;
         state.loading = to_load.is_some().then(Arc::default);
-        state.config.tell_noted();
+        state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);
         room::configure(&mut keys, &state.config)?;
         state.sync = Some(syncer.handle());
@@ -262,7 +262,7 @@ impl Bound {
         loop {
             tokio::select! {
                 _ = &mut stop => break,
-                () = done.notified() => shared.server.borrow_mut().look_at_threads(),
+                () = done.notified() => shared.server.borrow_mut().poll_threads(),
                 _ = ticks.tick() => {
                     shared.server.borrow_mut().tick();
                     serve_fresh(&shared)?;
@@ -384,7 +384,7 @@ async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
 async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket) {
     let stream = tokio::select! {
         done = tokio::time::timeout(HANDSHAKE, tls.accept(stream)) => done.unwrap_or_else(|late| Err(late.into())),
-        () = connection::told_to_end(&client) => Err(io::ErrorKind::ConnectionAborted.into()),
+        () = connection::close_requested(&client) => Err(io::ErrorKind::ConnectionAborted.into()),
     };
     match stream {
         Ok(stream) => connection::serve(shared, client, stream).await,
@@ -398,21 +398,21 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket
 impl Server {
     /// Runs the periodic tasks.
     fn tick(&mut self) {
-        self.look_at_clock();
+        self.refresh_clock();
         self.state.resume_tasks();
         self.tick_remote();
         self.serve_waiting();
         self.serve_counted();
-        self.look_at_threads();
+        self.poll_threads();
         self.state.shrink_tracking();
         self.state.look_at_clients();
         self.state.migrations.close_idle(Instant::now());
-        self.look_at_memory();
+        self.sample_memory();
         self.state.publish_counters();
     }
 
     /// Samples memory usage only every 16 ticks, because the store has to sum many counters.
-    fn look_at_memory(&mut self) {
+    fn sample_memory(&mut self) {
         self.state.memory_ticks = self.state.memory_ticks.wrapping_add(1);
         if self.state.memory_ticks % 16 == 1 {
             let store = self.keys.txn().backend().space().memory.unwrap_or(0);
@@ -422,14 +422,14 @@ impl Server {
 
     /// Refreshes the clock. The store's clock takes precedence, so that all its servers agree on expiry.
     #[doc(hidden)]
-    pub fn look_at_clock(&mut self) {
+    pub fn refresh_clock(&mut self) {
         self.clock = Clock::of(self.keys.txn().backend().as_ref());
     }
 
     /// Runs one batch of expiry and eviction. Returns true if nothing more can be done now.
     pub(super) fn expire_some(&mut self) -> bool {
         self.state.look_for_watches();
-        self.look_at_clock();
+        self.refresh_clock();
         let is_done = self.expire_due(EXPIRE_AT_ONCE).unwrap_or_else(|fail| {
             self.warn_of_cleanup(&fail);
             true
@@ -439,13 +439,13 @@ impl Server {
         } else if self.keys.has_leftovers() && !self.is_busy() {
             self.begin();
         }
-        let is_done = self.make_more_room() && is_done;
+        let is_done = self.evict_in_background() && is_done;
         self.serve_waiting();
         is_done
     }
 
     /// Polls replicas, the background save and background jobs.
-    fn look_at_threads(&mut self) {
+    fn poll_threads(&mut self) {
         // A snapshot for a replica has to match the replication offset. The next tick comes soon.
         if self.state.is_committing() {
             return;

@@ -170,7 +170,7 @@ impl Server {
             self.state.count_run(entry, spent, false);
         }
         client.borrow_mut().hold_to_limits();
-        self.expire_met();
+        self.expire_lazily();
         true
     }
 

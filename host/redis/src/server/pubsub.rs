@@ -39,7 +39,7 @@ impl PubSub {
         (to, channel, message): (Listeners, &[u8], &[u8]),
         push: impl Fn(&ClientRef, &Reply),
     ) -> usize {
-        let mut told = 0;
+        let mut delivered = 0;
         for (pattern, ids) in self.subscribers(to, channel) {
             let subscribers = ids.iter().filter_map(|id| clients.get(id));
             let pattern = match pattern {
@@ -54,13 +54,13 @@ impl PubSub {
             };
             let mut reply = None;
             for client in subscribers {
-                told += 1;
+                delivered += 1;
                 if client.borrow().close.is_none() {
                     push(client, reply.get_or_insert_with(|| push_of(to, pattern, channel, message)));
                 }
             }
         }
-        told
+        delivered
     }
 
     /// The number of subscribers that a message would reach.

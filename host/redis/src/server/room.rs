@@ -99,7 +99,7 @@ impl Server {
     }
 
     /// Evicts one batch between commands. Returns true if there is nothing more to do.
-    pub(super) fn make_more_room(&mut self) -> bool {
+    pub(super) fn evict_in_background(&mut self) -> bool {
         // On a replica, the master controls eviction.
         let is_quiet = self.state.config.eviction.bytes_max == 0
             || self.state.is_routed()
@@ -146,7 +146,7 @@ impl Server {
             let gone = self.keys.evict(eviction.policy, eviction.samples, wanted, AT_ONCE);
             match gone.and_then(|gone| self.keys.commit().map(|seq| (gone, seq)).map_err(failure)) {
                 Ok((0, _)) => return Room::None,
-                Ok((_, seq)) => self.tell(seq),
+                Ok((_, seq)) => self.publish_own_commit(seq),
                 Err(fail) => {
                     // The command will hit the same error and report it.
                     tracing::debug!(error = %fail.line(), "no keys were evicted");

@@ -27,7 +27,7 @@ pub struct Durable {
 }
 
 /// A request to the sync thread.
-enum Ask {
+enum Request {
     /// Sync now.
     Now,
     /// Sync by this policy from now on.
@@ -39,26 +39,29 @@ enum Ask {
 /// A handle for requesting syncs and observing durability.
 #[derive(Clone)]
 pub struct SyncHandle {
-    ask: Sender<Ask>,
+    requests: Sender<Request>,
     durable: watch::Receiver<Durable>,
 }
 
 impl SyncHandle {
     /// For a store whose commits are all durable. It has no thread.
     pub(super) fn needless() -> Self {
-        Self { ask: channel().0, durable: watch::channel(Durable { seq: u64::MAX, ..Durable::default() }).1 }
+        Self {
+            requests: channel().0,
+            durable: watch::channel(Durable { seq: u64::MAX, ..Durable::default() }).1,
+        }
     }
 
     /// Asks for a sync.
     pub fn now(&self) {
         // The thread exits only at shutdown, which syncs anyway.
-        let _ = self.ask.send(Ask::Now);
+        let _ = self.requests.send(Request::Now);
     }
 
     /// Changes the sync policy.
     pub fn follow(&self, policy: SyncPolicy) {
         // As above.
-        let _ = self.ask.send(Ask::Policy(policy));
+        let _ = self.requests.send(Request::Policy(policy));
     }
 
     /// Subscribes to durability updates.
@@ -80,34 +83,34 @@ pub(super) struct Syncer {
 
 impl Syncer {
     pub(super) fn start(backend: Arc<dyn Backend>, mut policy: SyncPolicy) -> std::io::Result<Self> {
-        let (ask, asked) = channel();
-        let (tell, durable) = watch::channel(Durable::default());
+        let (requests, incoming) = channel();
+        let (progress, durable) = watch::channel(Durable::default());
         let run = move || {
             let mut synced = 0;
             loop {
                 let wait = if policy == SyncPolicy::EverySecond { EVERY } else { Duration::MAX };
                 // Coalesce all queued requests into one sync.
                 let mut is_asked = policy != SyncPolicy::No;
-                let mut next = asked.recv_timeout(wait);
+                let mut next = incoming.recv_timeout(wait);
                 loop {
                     match next {
-                        Ok(Ask::Now) => is_asked = true,
-                        Ok(Ask::Policy(new)) => {
+                        Ok(Request::Now) => is_asked = true,
+                        Ok(Request::Policy(new)) => {
                             policy = new;
                             is_asked = true;
                         }
-                        Ok(Ask::End) | Err(RecvTimeoutError::Disconnected) => return,
+                        Ok(Request::End) | Err(RecvTimeoutError::Disconnected) => return,
                         Err(RecvTimeoutError::Timeout) => break,
                     }
-                    next = asked.recv_timeout(Duration::ZERO);
+                    next = incoming.recv_timeout(Duration::ZERO);
                 }
                 if is_asked {
-                    synced = sync(&*backend, synced, &tell);
+                    synced = sync(&*backend, synced, &progress);
                 }
             }
         };
         let thread = std::thread::Builder::new().name("nokv-redis-sync".to_owned()).spawn(run)?;
-        Ok(Self { handle: SyncHandle { ask, durable }, thread: Some(thread) })
+        Ok(Self { handle: SyncHandle { requests, durable }, thread: Some(thread) })
     }
 
     pub(super) fn handle(&self) -> SyncHandle {
@@ -115,15 +118,15 @@ impl Syncer {
     }
 }
 
-fn sync(backend: &dyn Backend, synced: u64, tell: &watch::Sender<Durable>) -> u64 {
+fn sync(backend: &dyn Backend, synced: u64, progress: &watch::Sender<Durable>) -> u64 {
     let at_unix = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
     if backend.seq() == synced {
-        tell.send_modify(|durable| durable.seq = durable.seq.max(synced));
+        progress.send_modify(|durable| durable.seq = durable.seq.max(synced));
         return synced;
     }
     match backend.sync() {
         Ok(seq) => {
-            tell.send_modify(|durable| {
+            progress.send_modify(|durable| {
                 durable.seq = seq;
                 durable.syncs += 1;
                 durable.at_unix = at_unix();
@@ -132,7 +135,7 @@ fn sync(backend: &dyn Backend, synced: u64, tell: &watch::Sender<Durable>) -> u6
         }
         Err(error) => {
             tracing::error!(%error, "a sync failed; the database takes no more writes");
-            tell.send_modify(|durable| durable.failure = Some(error.to_string()));
+            progress.send_modify(|durable| durable.failure = Some(error.to_string()));
             synced
         }
     }
@@ -140,7 +143,7 @@ fn sync(backend: &dyn Backend, synced: u64, tell: &watch::Sender<Durable>) -> u6
 
 impl Drop for Syncer {
     fn drop(&mut self) {
-        let _ = self.handle.ask.send(Ask::End);
+        let _ = self.handle.requests.send(Request::End);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }

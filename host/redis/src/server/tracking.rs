@@ -66,7 +66,7 @@ impl Tracks {
 
     /// Returns whether a write to a key that the client read is reported to it. `is_own`: the client is the
     /// writer.
-    const fn hears_of_reads(&self, is_own: bool) -> bool {
+    const fn wants_invalidation(&self, is_own: bool) -> bool {
         let is_spared = self.no_loop && is_own;
         !is_spared && !matches!(self.mode, Mode::Broadcast(_))
     }
@@ -236,11 +236,11 @@ pub(crate) fn note_cached(effects: &mut Effects, command: &Command, args: &[&[u8
 impl State {
     /// Sends the invalidations for a commit and registers its reads.
     pub fn tell_trackers(&mut self, changed: Changed<'_>) {
-        self.tell_trackers_at(None, changed);
+        self.send_invalidations(None, changed);
     }
 
     /// As [`State::tell_trackers`]. On a cluster, `timestamp` is that of the transaction.
-    pub(crate) fn tell_trackers_at(&mut self, timestamp: Option<u64>, changed: Changed<'_>) {
+    pub(crate) fn send_invalidations(&mut self, timestamp: Option<u64>, changed: Changed<'_>) {
         let snapshot = timestamp.unwrap_or_default();
         let Changed { by, written, overdue, read, are_all } = changed;
         if are_all {
@@ -258,7 +258,7 @@ impl State {
             }
             let read_at = timestamp.and_then(|_| self.tracking.keys.get(key)).map(|readers| readers.snapshot);
             let (readers, writer) = (self.tracking.take(key), by.filter(|_| is_own(at)));
-            self.tell_readers(&readers, key, writer);
+            self.invalidate_readers(&readers, key, writer);
             // A writer that was not told must still hear of an earlier write that this gateway has not seen yet.
             if let (Some(read_at), Some(id)) = (read_at, writer)
                 && readers.contains(&id)
@@ -295,10 +295,10 @@ impl State {
     /// Sends invalidations for other gateways' writes. Each key's flag says whether its readers have an older
     /// value.
     #[doc(hidden)]
-    pub fn tell_of_others(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
+    pub fn invalidate_remote_writes(&mut self, written: Vec<(bool, (u8, Vec<u8>))>) {
         for (_, (_, key)) in written.iter().filter(|(is_newer, _)| *is_newer) {
             let readers = self.tracking.take(key);
-            self.tell_readers(&readers, key, None);
+            self.invalidate_readers(&readers, key, None);
         }
         self.broadcast(&written.into_iter().map(|(_, key)| key).collect::<Vec<_>>(), None, |_| false);
     }
@@ -342,16 +342,20 @@ impl State {
     }
 
     /// Invalidates `key` for its readers, except those that have since switched to broadcast mode.
-    fn tell_readers(&self, readers: &[u64], key: &[u8], by: Option<u64>) {
+    fn invalidate_readers(&self, readers: &[u64], key: &[u8], by: Option<u64>) {
         if readers.is_empty() {
             return;
         }
         let keys = Reply::Array(vec![Reply::bulk(key)]);
         for id in readers {
-            let is_told = self.clients.get(id).is_some_and(|client| {
-                client.borrow().tracks.as_ref().is_some_and(|tracks| tracks.hears_of_reads(by == Some(*id)))
+            let is_notified = self.clients.get(id).is_some_and(|client| {
+                client
+                    .borrow()
+                    .tracks
+                    .as_ref()
+                    .is_some_and(|tracks| tracks.wants_invalidation(by == Some(*id)))
             });
-            if is_told {
+            if is_notified {
                 self.invalidate(*id, &keys);
             }
         }
@@ -390,7 +394,7 @@ impl State {
     pub fn shrink_tracking(&mut self) {
         for _ in 0..EVICTED_AT_ONCE {
             let Some((key, readers)) = self.tracking.evict(self.config.tracked_keys_max) else { return };
-            self.tell_readers(&readers, &key, None);
+            self.invalidate_readers(&readers, &key, None);
         }
     }
 

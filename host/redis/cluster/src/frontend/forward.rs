@@ -30,7 +30,7 @@ impl Task {
         let (target, batch) = batch(&self.server(), client, &units[..count], region, deadline_ms);
         let result = self.router.evaluate(target, batch).await;
         let server = &mut *self.server();
-        server.look_at_clock();
+        server.refresh_clock();
         match result {
             Ok(report) => {
                 let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);

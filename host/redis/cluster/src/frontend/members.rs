@@ -130,7 +130,7 @@ impl Frontend {
             written.sort();
             written.dedup();
             server.state.common.waiting.note_ready(written);
-            server.look_at_clock();
+            server.refresh_clock();
             server.serve_waiting();
         }
         self.poll_shared_state(&server.state);

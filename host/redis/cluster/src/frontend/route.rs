@@ -361,7 +361,7 @@ fn try_inline(server: &mut Server, client: &ClientRef, unit: &Pending) -> bool {
     if server.is_busy() {
         return false;
     }
-    server.look_at_clock();
+    server.refresh_clock();
     let (args, mode) = (borrowed(&unit.unit.args), Mode { is_tentative: true, ..Mode::default() });
     client.borrow_mut().is_asking = true;
     let Ok(answer) = server.run_inline(client, unit.request(&args), mode, false) else {

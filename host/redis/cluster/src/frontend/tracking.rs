@@ -146,7 +146,7 @@ impl Frontend {
             }
         }
         log.own = log.own.split_off(&(changes.until + 1, 0));
-        state.tell_of_others(written);
+        state.invalidate_remote_writes(written);
     }
 
     /// The feed has failed, or works again from the timestamp `resumed` on.

@@ -315,7 +315,7 @@ impl Frontend {
         started: Instant,
     ) -> Option<Vec<Pending>> {
         let Ended { ran: Ran { mut keys, units, mut execution, responses }, committed, rewatched } = ended;
-        server.look_at_clock();
+        server.refresh_clock();
         server.keys.absorb(&mut keys);
         let has_deleted = is_watch(&units[0]) && !keys.txn().changes().is_empty();
         let failure = match (committed, responses) {

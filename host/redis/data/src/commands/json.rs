@@ -235,7 +235,7 @@ fn put(
     (adds, replaces): (bool, bool),
     work: &mut Work<'_>,
 ) -> Answer<bool> {
-    let places = path.places_within(root, work)?;
+    let places = path.locate_within(root, work)?;
     if !places.is_empty() {
         if replaces {
             charge_copies(new, places.len(), work)?;
@@ -358,7 +358,7 @@ fn merge(call: &mut Call<'_>) -> Answer<Reply> {
         return save(call, slot, &patch.value, "json.merge").map(|()| Reply::Ok);
     };
     let mut work = work_on(call, &slot);
-    let places = path.places_within(&root, &mut work)?;
+    let places = path.locate_within(&root, &mut work)?;
     charge_copies(&patch, places.len(), &mut work)?;
     for place in &places {
         if let Some(old) = at_mut(&mut root, place) {
@@ -377,7 +377,7 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
     let (slot, root) = to_change(call, call.args[1])?;
     let Some(mut root) = root else { return Ok(Reply::Int(0)) };
     let key = slot.key;
-    let places = path.places_within(&root, &mut work_on(call, &slot))?;
+    let places = path.locate_within(&root, &mut work_on(call, &slot))?;
     if places.iter().any(Vec::is_empty) {
         call.keys.remove(&slot)?;
         call.event(Class::MODULE, "json.del", key);

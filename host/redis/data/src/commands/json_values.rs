@@ -145,7 +145,7 @@ pub(super) fn each(
     let (slot, root) = to_change(call, call.args[1])?;
     let mut root = root.ok_or(NO_KEY)?;
     let mut work = work_on(call, &slot);
-    let places = path.places_within(&root, &mut work)?;
+    let places = path.locate_within(&root, &mut work)?;
     let (mut replies, mut has_changed) = (Vec::with_capacity(places.len()), false);
     for place in &places {
         let changed = at_mut(&mut root, place).map(|value| change(value, &mut work)).transpose()?.flatten();

@@ -126,12 +126,12 @@ impl Uses {
     }
 
     /// The index of the first slot in the tag's set.
-    const fn set_of(&self, tag: u64) -> usize {
+    const fn first_slot(&self, tag: u64) -> usize {
         WAYS * (tag as usize & (self.slots.len() / WAYS - 1))
     }
 
     fn find(&self, tag: u64) -> Option<usize> {
-        let set = self.set_of(tag);
+        let set = self.first_slot(tag);
         (set..set + WAYS).find(|at| self.slots[*at] >> USE_BITS == tag && self.slots[*at] != 0)
     }
 
@@ -179,7 +179,7 @@ impl Uses {
         if self.used * 2 > self.slots.len() && self.slots.len() < SETS_MAX * WAYS {
             self.grow();
         }
-        let set = self.set_of(tag);
+        let set = self.first_slot(tag);
         let coldest = (set..set + WAYS).max_by_key(|at| match self.slots[*at] {
             0 => u64::MAX,
             slot => self.coldness_of(slot & USE_MAX, now_ms),

@@ -93,13 +93,13 @@ pub fn combine(
     let total: u64 = there.iter().map(|set| set.head.count).sum();
     let looks = first.head.count.saturating_mul(others.len() as u64);
     if how != Combine::Union && looks.saturating_mul(STEPS_OF_A_LOOK) <= total {
-        return by_looks(keys, how, first, others, &mut each);
+        return by_lookups(keys, how, first, others, &mut each);
     }
     side_by_side(keys, how, &there, &mut each)
 }
 
 /// Walks the first set and looks each member up in the others.
-fn by_looks(
+fn by_lookups(
     keys: &mut Keyspace,
     how: Combine,
     first: &Collection<'_>,

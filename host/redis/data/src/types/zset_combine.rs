@@ -160,10 +160,10 @@ pub fn combine(
     if how == Combine::Inter && first.count() == 0 {
         return Ok(());
     }
-    let by_looks = first.count().saturating_mul(STEPS_OF_A_LOOK) < largest;
+    let by_lookups = first.count().saturating_mul(STEPS_OF_A_LOOK) < largest;
     let mut leader = Walk::new(keys, first)?;
     let mut walks = Vec::new();
-    if !by_looks {
+    if !by_lookups {
         for other in others {
             walks.push(Walk::new(keys, other)?);
         }

@@ -11,7 +11,7 @@ use crate::resp::reply::Reply;
 use crate::types::stream;
 
 /// The commands that replicas run in place of either.
-pub(super) fn told(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
+pub(super) fn replication_form(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     if call.name == "xclaim" {
         return claimed(call, reply);
     }

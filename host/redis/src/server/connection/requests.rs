@@ -43,7 +43,7 @@ impl Link<'_> {
         if self.taken == self.input.len() {
             self.client.borrow_mut().deadline_ms = None;
         }
-        server.look_at_clock();
+        server.refresh_clock();
         (self.alone_to, self.seen_to) = (0, 0);
         let mut done = 0;
         let is_more = loop {
@@ -143,7 +143,7 @@ impl Link<'_> {
         let end = self.taken + request.len;
         if server.state.is_routed() {
             if !self.batch.is_empty() && !server.may_follow(self.client, args) {
-                return self.go_to(self.taken, Step::End { is_more: false });
+                return self.seek(self.taken, Step::End { is_more: false });
             }
             // Another gateway may have just granted the permission.
             if self.fresh_bytes < request.len && server.state.lacks_permission(self.client, args) {
@@ -151,7 +151,7 @@ impl Link<'_> {
                     self.fresh_bytes = bytes.len();
                     server.state.notify_remote(Event::Refused(self.client));
                 }
-                return self.go_to(self.taken, Step::End { is_more: false });
+                return self.seek(self.taken, Step::End { is_more: false });
             }
             self.fresh_bytes = self.fresh_bytes.saturating_sub(request.len);
             let replied = self.client.borrow().out.len();
@@ -162,7 +162,7 @@ impl Link<'_> {
                 last.later_replies.extend(out.drain(replied.min(out.len())..));
             }
             let step = unit.map_or(Step::Ran, |unit| self.gather(unit));
-            return self.go_to(end, step);
+            return self.seek(end, step);
         }
         let is_one_of_many = !is_first || request.len < bytes.len();
         let may_name_many = request.len < bytes.len() || args.len() > FEW_ARGS;
@@ -185,7 +185,7 @@ impl Link<'_> {
             && let Some(unit) = server.submit(self.client, args, true)
         {
             self.batch.push(unit);
-            return self.go_to(end, Step::End { is_more: false });
+            return self.seek(end, Step::End { is_more: false });
         }
         if is_first {
             self.pipeline_from = self.taken;
@@ -201,7 +201,7 @@ impl Link<'_> {
             }
             _ => {}
         }
-        self.go_to(end, Step::Ran)
+        self.seek(end, Step::Ran)
     }
 
     /// Adds a unit to the batch for a cluster.
@@ -216,7 +216,7 @@ impl Link<'_> {
     }
 
     /// Moves the parser to offset `place`.
-    fn go_to(&mut self, place: usize, step: Step) -> Step {
+    fn seek(&mut self, place: usize, step: Step) -> Step {
         self.taken = place;
         self.parser.clear();
         step

@@ -124,7 +124,7 @@ impl Server {
             self.state.busy = Some(Busy::new(client, request, db, Some(execution)));
             return Ok(answer);
         }
-        self.expire_met();
+        self.expire_lazily();
         let spent = self.clock.step();
         let has_failed = answer.as_ref().map_or(true, Reply::is_error);
         self.conclude(client, request, &mut execution, (db, spent), has_failed, is_retry);

@@ -144,7 +144,7 @@ impl Server {
     }
 
     /// Publishes the effects of a transaction of the server itself.
-    pub(in crate::server) fn tell(&mut self, seq: u64) {
+    pub(in crate::server) fn publish_own_commit(&mut self, seq: u64) {
         self.state.publish_effects(self.keys.effects(), seq, None);
     }
 }
@@ -184,7 +184,7 @@ impl State {
         self.counters.freed_lazily += std::mem::take(&mut effects.freed_lazily);
         self.notify_remote(Event::Committed(effects, seq));
         if self.tracking.is_on() {
-            self.tell_trackers_at(
+            self.send_invalidations(
                 self.remote.is_some().then_some(seq),
                 Changed {
                     by,

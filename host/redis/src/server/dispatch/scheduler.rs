@@ -290,7 +290,7 @@ impl Task {
                 server.is_busy() || (writes && server.state.pause.is_some())
             };
             if !must_wait {
-                return self.server().look_at_clock();
+                return self.server().refresh_clock();
             }
             resumed.await;
         }

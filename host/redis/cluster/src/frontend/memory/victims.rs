@@ -129,7 +129,7 @@ impl Frontend {
 
 /// How cold keys are for the clients of this gateway.
 pub(in crate::frontend) fn coldness(server: &mut Server, keys: &[SpaceKey]) -> Vec<u64> {
-    server.look_at_clock();
+    server.refresh_clock();
     let (uses, now_ms) = (server.keys.uses(), server.clock.unix_ms());
     // A gateway with another policy records no uses, and must not make every key look warm.
     let is_recorded = uses.noted() != nokv_redis::store::uses::Noted::Nothing;

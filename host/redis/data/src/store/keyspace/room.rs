@@ -125,7 +125,7 @@ impl Keyspace {
                 }
                 continue;
             }
-            if vain > VAIN_LOOKS_MAX || !self.look_around(policy, samples)? {
+            if vain > VAIN_LOOKS_MAX || !self.sample_keys(policy, samples)? {
                 break;
             }
             // Adjacent keys often have similar access patterns, so skip warm ranges, except on the last pass.
@@ -182,9 +182,9 @@ impl Keyspace {
     }
 
     /// Samples the next batch of keys. Returns false if no database has a candidate.
-    fn look_around(&mut self, policy: Policy, samples: usize) -> Answer<bool> {
+    fn sample_keys(&mut self, policy: Policy, samples: usize) -> Answer<bool> {
         if policy == Policy::VolatileTtl {
-            return self.look_at_soonest();
+            return self.sample_next_expiring();
         }
         let mut seen = Vec::new();
         let wanted = samples.saturating_mul(FOUND_MAX);
@@ -192,7 +192,7 @@ impl Keyspace {
         // The last turn wraps around to the first space and covers the keys before the starting position.
         for turn in 0..=SPACES {
             let until = (turn == SPACES).then_some(&began.1[..]);
-            let is_through = self.look_at_space(policy, until, wanted, &mut seen)?;
+            let is_through = self.sample_space(policy, until, wanted, &mut seen)?;
             if !is_through || (turn + 1 == SPACES && began.1.is_empty()) {
                 break;
             }
@@ -210,7 +210,7 @@ impl Keyspace {
 
     /// Samples one space until `seen` has `wanted` keys. Returns true if it reached the end and moved to the next
     /// space.
-    fn look_at_space(
+    fn sample_space(
         &mut self,
         policy: Policy,
         until: Option<&[u8]>,
@@ -262,7 +262,7 @@ impl Keyspace {
     }
 
     /// Looks for the keys that expire next.
-    fn look_at_soonest(&mut self) -> Answer<bool> {
+    fn sample_next_expiring(&mut self) -> Answer<bool> {
         let mut seen = Vec::new();
         for space in 0..SPACES as u8 {
             // Resume at the saved position, to avoid scanning the tombstones of earlier rows.

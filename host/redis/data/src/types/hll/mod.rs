@@ -207,18 +207,18 @@ impl Default for Hll {
 }
 
 /// Where the bits of a register begin: byte and bit.
-const fn dense_place(register: usize) -> (usize, usize) {
+const fn dense_offset(register: usize) -> (usize, usize) {
     (register * 6 / 8, register * 6 % 8)
 }
 
 fn dense_get(registers: &[u8], at: usize) -> u8 {
-    let (byte, bit) = dense_place(at);
+    let (byte, bit) = dense_offset(at);
     let high = registers.get(byte + 1).copied().unwrap_or(0);
     (u16::from_le_bytes([registers[byte], high]) >> bit) as u8 & 63
 }
 
 fn dense_set(registers: &mut [u8], at: usize, value: u8) {
-    let (byte, bit) = dense_place(at);
+    let (byte, bit) = dense_offset(at);
     let (mask, value) = ((63u16 << bit).to_le_bytes(), (u16::from(value) << bit).to_le_bytes());
     registers[byte] = registers[byte] & !mask[0] | value[0];
     if let Some(next) = registers.get_mut(byte + 1) {

@@ -84,7 +84,7 @@ impl Path {
 
     /// The locations of the matches. Applies no resource limits, so do not use it for client input.
     pub fn places(&self, root: &Value) -> Vec<NormalizedPath> {
-        unlimited(|work| self.places_within(root, work))
+        unlimited(|work| self.locate_within(root, work))
     }
 
     /// The matches with their locations. Applies no resource limits, so do not use it for client input.
@@ -101,7 +101,7 @@ impl Path {
     }
 
     /// The locations of the matches, within a command's resource limits.
-    pub(crate) fn places_within(&self, root: &Value, work: &mut Work<'_>) -> Answer<Vec<NormalizedPath>> {
+    pub(crate) fn locate_within(&self, root: &Value, work: &mut Work<'_>) -> Answer<Vec<NormalizedPath>> {
         self.select_within(root, work)?.places(work)
     }
 

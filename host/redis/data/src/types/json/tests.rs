@@ -83,7 +83,7 @@ fn paths_that_make_no_sense_are_told() {
 fn evaluate(path: &str, root: &Value) -> Answer<(usize, usize)> {
     let mut budget = Budget::new(64 << 20, None);
     let mut work = Work::new(&mut budget, 0);
-    let places = parse(path.as_bytes())?.places_within(root, &mut work)?;
+    let places = parse(path.as_bytes())?.locate_within(root, &mut work)?;
     Ok((places.len(), work.steps()))
 }
 
