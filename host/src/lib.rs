@@ -42,10 +42,14 @@
 //! power failure leaves a prefix of the writes in commit order. Batches are atomic.
 #![forbid(unsafe_code)]
 
-// The implementation of the `nokv` program, public for its tests and tools.
+/// The program `nokv`.
 #[cfg(feature = "cli")]
 #[doc(hidden)]
-pub use nokv_cli as cli;
+pub mod cli {
+    #[allow(deprecated, reason = "keeps the released paths")]
+    pub use nokv_cli::compat::*;
+    pub use nokv_cli::{internal, main, run};
+}
 #[cfg(feature = "cluster")]
 pub mod cluster;
 #[cfg(feature = "metrics")]

@@ -4,13 +4,14 @@
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Arg, Args, Parser, Subcommand, ValueEnum, ValueHint};
 
 use super::cluster::{ClusterArgs, PdArgs, ServeArgs};
+use super::flash::Flash;
 use super::inspect::{RemoteArgs, StatsArgs};
-use super::key_flags;
-use super::moment;
+use super::moment::{self, Moment};
 use super::quantity::size;
 use super::records::tsv::Escapes;
 #[cfg(feature = "redis")]
@@ -35,7 +36,6 @@ use super::workload::WorkloadArgs;
 /// unit: 500ms, 90s, 1h30m.
 #[derive(Debug, Parser)]
 #[command(name = "nokv", version, max_term_width = 100)]
-#[command(subcommands = [super::offsite::restore_command(), super::flash::command()])]
 #[command(after_help = "\
 Examples:
   nokv set --workdir db hello world
@@ -97,14 +97,12 @@ pub enum Command {
     /// Print the value of a key
     ///
     /// A newline follows the value. The exit code is 1 if the key does not exist.
-    #[command(arg = moment::read_flag())]
-    Get(Key),
+    Get(Get),
 
     /// Set the value of a key
     ///
     /// The write is synced to disk before the command exits. Without VALUE, the value is read from standard input,
     /// byte for byte.
-    #[command(args = key_flags::of_set(), mut_arg("value", key_flags::optional))]
     #[command(after_help = "\
 Examples:
   nokv set --workdir db --ttl 30m session:7 Ada
@@ -115,8 +113,7 @@ Examples:
     ///
     /// Deleting a key that does not exist is not an error. --prefix deletes the keys that `scan --keys-only` lists, in
     /// batches; if it is interrupted, run it again.
-    #[command(args = key_flags::of_del(), mut_arg("key", key_flags::optional))]
-    Del(Key),
+    Del(Del),
 
     /// Print records in key order
     ///
@@ -126,8 +123,6 @@ Examples:
   nokv scan --workdir db --prefix user: --limit 10
   nokv scan --workdir db --reverse --limit 1
   nokv scan --workdir db --start order:100 --end order:200 --count")]
-    #[command(args = key_flags::of_scan())]
-    #[command(arg = moment::read_flag())]
     Scan(Scan),
 
     /// Import records from a file
@@ -144,7 +139,6 @@ Examples:
   nokv import --workdir db --format jsonl --key id events.jsonl
   nokv import --workdir db --format rdb dump.rdb
   nokv export --workdir old --format jsonl | nokv import --workdir new --format jsonl -")]
-    #[command(args = key_flags::of_import())]
     Import(Import),
 
     /// Print all records in a format that `import` reads
@@ -152,9 +146,6 @@ Examples:
     /// Records are printed in key order, and importing jsonl or tsv restores the same bytes. Only the default column family is
     /// exported. This omits the data that `nokv redis` keeps in other column families: hashes, lists, sets, expiry
     /// times and databases other than 0. Use `nokv checkpoint` to copy everything.
-    #[command(mut_arg("format", key_flags::with_csv))]
-    #[command(arg = moment::read_flag())]
-    #[command(args = key_flags::of_export())]
     Export(Export),
 
     /// Serve the database to Redis clients
@@ -169,7 +160,6 @@ Examples:
 Example:
   nokv redis --workdir db
   redis-cli -p 6380 set hello world")]
-    #[command(arg = super::cluster::memory_flag())]
     Redis(RedisArgs),
 
     /// Run a local cluster, or manage a running cluster
@@ -346,6 +336,39 @@ Examples:
   nokv man | man -l -
   nokv man --dir ~/.local/share/man/man1")]
     Man(ManArgs),
+
+    /// Download a checkpoint from S3 into a new database
+    ///
+    /// --workdir must be empty or not exist. Every byte is verified. If the command is interrupted, run it again: it
+    /// keeps what it has downloaded. For a cluster, use `nokv cluster restore`.
+    #[command(after_help = "\
+Example:
+  nokv restore s3://bucket/db/monday --workdir db")]
+    Restore(Restore),
+
+    /// Build, read and check flash images of microcontrollers
+    ///
+    /// An image is the whole contents of a chip or partition that the crate nokv-flash manages. No command changes an
+    /// existing image.
+    #[command(subcommand)]
+    #[command(after_help = "\
+Examples:
+  nokv flash build flash.img --workdir db --capacity 1MiB --ram 20KiB --write-size 4
+  nokv flash check flash.img
+  nokv flash scan flash.img --prefix limit/")]
+    Flash(Flash),
+}
+
+impl Command {
+    /// Returns `--at` of a command that reads records.
+    pub const fn read_time(&self) -> Option<Moment> {
+        match self {
+            Self::Get(Get { time, .. })
+            | Self::Scan(Scan { time, .. })
+            | Self::Export(Export { time, .. }) => time.at,
+            _ => None,
+        }
+    }
 }
 
 /// Input formats of `nokv import`.
@@ -373,6 +396,11 @@ pub enum OutputFormat {
     Jsonl,
     /// Key, TAB, value; escapes: \t \n \r \\ and \xNN
     Tsv,
+    /// The columns key and value, for spreadsheets; not an exact copy
+    Csv,
+    /// A Redis RDB file: all databases, types, expiry times and functions
+    #[cfg(feature = "redis")]
+    Rdb,
 }
 
 /// `nokv options`.
@@ -438,6 +466,10 @@ pub struct Import {
     /// Metrics and log.
     #[command(flatten)]
     pub service: ServiceArgs,
+
+    /// With rdb: skip and list keys of unsupported types, instead of rejecting the file
+    #[arg(long, hide = !cfg!(feature = "redis"))]
+    pub skip_unsupported: bool,
 }
 
 /// `nokv compact`.
@@ -454,9 +486,37 @@ pub struct Export {
     /// Output format
     #[arg(long, value_enum)]
     pub format: OutputFormat,
+
+    #[command(flatten)]
+    pub time: ReadTime,
+
+    /// With rdb: the server that must load hashes with field expiry [default: redis]
+    #[arg(long, value_name = "SERVER", value_parser = ["redis", "valkey"], hide = !cfg!(feature = "redis"))]
+    pub rdb_target: Option<String>,
 }
 
-/// `nokv get` and `nokv del`.
+/// `--at` of the commands that read records.
+#[derive(Debug, Args)]
+pub struct ReadTime {
+    /// Read a cluster as it was at this time, within its GC lifetime
+    ///
+    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
+    /// timestamp that nokv printed.
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = moment::parse)]
+    pub at: Option<Moment>,
+}
+
+/// `nokv get`.
+#[derive(Debug, Args)]
+pub struct Get {
+    #[command(flatten)]
+    pub key: Key,
+
+    #[command(flatten)]
+    pub time: ReadTime,
+}
+
+/// The key of `nokv get` and `nokv flash get`.
 #[derive(Debug, Args)]
 pub struct Key {
     /// The key; put "--" before a key that starts with "-"
@@ -475,16 +535,53 @@ pub struct Set {
 
     /// The value
     #[arg(allow_hyphen_values = true)]
-    pub value: OsString,
+    pub value: Option<OsString>,
 
     /// Interpret escapes in KEY and VALUE, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
+
+    /// Expire the key after this time, such as 500ms, 90s or 7d; a bare number is seconds
+    #[arg(long, value_name = "TIME", value_parser = ttl)]
+    pub ttl: Option<Duration>,
+}
+
+fn ttl(text: &str) -> Result<Duration, String> {
+    let seconds = text.parse().map(Duration::from_secs);
+    let time = seconds.or_else(|_| humantime::parse_duration(text)).map_err(|error| error.to_string())?;
+    let is_valid = time >= Duration::from_millis(1) && time <= Duration::from_secs(1000 * 365 * 86_400);
+    is_valid.then_some(time).ok_or_else(|| "it must be between 1ms and 1000 years".to_owned())
+}
+
+/// `nokv del`.
+#[derive(Debug, Args)]
+pub struct Del {
+    /// The key; put "--" before a key that starts with "-"
+    pub key: Option<OsString>,
+
+    /// Interpret escapes in KEY, as printed by scan: \t \n \r \\ \xNN
+    #[arg(long)]
+    pub escaped: bool,
+
+    /// Delete all keys with this prefix, and print their number
+    #[arg(long, value_name = "P", allow_hyphen_values = true)]
+    #[arg(conflicts_with = "key", required_unless_present = "key")]
+    pub prefix: Option<OsString>,
 }
 
 /// `nokv scan`.
 #[derive(Debug, Args)]
 pub struct Scan {
+    #[command(flatten)]
+    pub listing: Listing,
+
+    #[command(flatten)]
+    pub time: ReadTime,
+}
+
+/// What `nokv scan` and `nokv flash scan` print.
+#[derive(Debug, Args)]
+pub struct Listing {
     /// Only print keys with this prefix
     #[arg(long, value_name = "P", allow_hyphen_values = true, default_value = "", hide_default_value = true)]
     pub prefix: OsString,
@@ -500,6 +597,22 @@ pub struct Scan {
     /// Interpret escapes in the prefix and the bounds, as printed by scan: \t \n \r \\ \xNN
     #[arg(long)]
     pub escaped: bool,
+
+    /// Only print this key and greater ones
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    pub start: Option<OsString>,
+
+    /// Only print keys less than this one
+    #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
+    pub end: Option<OsString>,
+
+    /// Print the keys without values, including those of Redis collections
+    #[arg(long)]
+    pub keys_only: bool,
+
+    /// Print only the number of keys, including those of Redis collections
+    #[arg(long)]
+    pub count: bool,
 }
 
 /// `nokv wal`.
@@ -661,4 +774,12 @@ pub struct Checkpoint {
     #[cfg(feature = "redis")]
     #[arg(long, value_name = "PASSWORD", requires = "redis_addr")]
     pub pass: Option<String>,
+}
+
+/// `nokv restore`.
+#[derive(Debug, Args)]
+pub struct Restore {
+    /// The s3:// address that `nokv checkpoint` wrote to, or a directory with a copy of its files
+    #[arg(value_name = "ADDRESS")]
+    pub from: String,
 }

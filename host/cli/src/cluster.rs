@@ -271,13 +271,6 @@ pub struct MemoryArgs {
     pub memory: Option<u64>,
 }
 
-/// Returns `--memory` for `nokv redis`, whose public arguments cannot get another field.
-#[cfg(feature = "redis")]
-pub(super) fn memory_flag() -> clap::Arg {
-    let command = MemoryArgs::augment_args(clap::Command::new("redis"));
-    command.get_arguments().next().cloned().unwrap_or_default()
-}
-
 /// The flags of the Redis gateway inside `nokv serve`.
 #[derive(Debug, Default, Args)]
 pub struct GatewayArgs {
@@ -320,6 +313,8 @@ pub(super) fn addresses(cli: &Cli) -> Result<Option<String>> {
         Command::Redis(args) => args.cluster(cli.pd_addr.as_ref())?,
         // For `serve`, `--pd-addr` names the node's PD; the node is not a client.
         Command::Serve(_) => None,
+        // These commands refuse the flag with their own advice.
+        Command::Restore(_) | Command::Flash(_) => None,
         _ => cli.pd_addr.clone(),
     };
     let variable = || std::env::var(VARIABLE).ok().filter(|addresses| !addresses.trim().is_empty());

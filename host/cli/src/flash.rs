@@ -5,14 +5,13 @@
 
 use std::path::Path;
 
-use clap::ArgMatches;
 use nokv_core::Vfs;
 use nokv_core::store::Store as FlashStore;
 use nokv_db::Error;
 use nokv_flash::Image;
 use serde_json::{Value as Json, json};
 
-use super::key_flags::KeyFlags;
+use super::args::Cli;
 use super::meter::Meter;
 use super::progress::{Progress, Unit};
 use super::store::{Access, Backend, Exit, Failure, Result, Store, Walk};
@@ -21,20 +20,29 @@ use super::{Session, output, unnamed};
 mod args;
 mod files;
 
-use args::{Build, Flash, Source};
-pub(super) use args::{NAME, command};
+pub(super) use args::Flash;
+use args::{Build, Source};
 
 impl<B: Backend> Session<'_, B> {
-    /// Runs the subcommand in the matches of `nokv flash`.
-    pub(super) fn flash(&mut self, matches: &ArgMatches) -> Result<()> {
-        self.key_flags = KeyFlags::of(matches);
-        let (command, workdir) = args::parse(matches)?;
-        match &command {
+    pub(super) fn flash(&mut self, cli: &Cli, command: &Flash) -> Result<()> {
+        let workdir = cli.workdir.as_deref();
+        let uses_workdir = matches!(command, Flash::Build(_) | Flash::Extract(_));
+        for (flag, is_ignored) in [
+            ("--workdir", workdir.is_some() && !uses_workdir),
+            ("--config", cli.config.is_some()),
+            ("--cluster", cli.pd_addr.is_some()),
+        ] {
+            if is_ignored {
+                let what = format!("this command does not use {flag}");
+                return Err(Failure::new(what, "command line", "leave it out"));
+            }
+        }
+        match command {
             Flash::Build(args) => self.build_image(workdir.ok_or_else(unnamed)?, args),
             Flash::Info { image } => self.answer(&describe(&files::read(image)?, image)?),
             Flash::Check(source) => self.check_image(source),
             Flash::Get { source, key } => in_copy(source, &mut |dir| self.get(dir, key)),
-            Flash::Records { source, scan } => in_copy(source, &mut |dir| self.scan(dir, scan)),
+            Flash::Scan { source, listing } => in_copy(source, &mut |dir| self.scan(dir, listing)),
             Flash::Extract(source) => {
                 let (count, bytes) = files::extract(source, workdir.ok_or_else(unnamed)?)?;
                 self.answer(&json!({ "files": count, "bytes": bytes }))

@@ -30,7 +30,7 @@ pub(super) fn long_names(arg: &clap::Arg) -> impl Iterator<Item = &str> {
 }
 
 /// Returns the parser, with a help template that lists the commands by group.
-pub(super) fn command() -> Command {
+pub fn command() -> Command {
     let command = Cli::command();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (title, names) in GROUPS {

@@ -65,23 +65,23 @@ impl<B: Backend> Session<'_, B> {
 
     pub(super) fn set(&mut self, dir: &Path, args: &args::Set) -> Result<()> {
         let key = bytes_of(&args.key, args.escaped)?;
-        let value = match self.key_flags.value_from_stdin {
-            true => value_from_stdin()?,
-            false => bytes_of(&args.value, args.escaped)?,
+        let value = match &args.value {
+            None => value_from_stdin()?,
+            Some(value) => bytes_of(value, args.escaped)?,
         };
         let store = self.open_records(dir, Access::Create)?;
-        match self.key_flags.ttl {
+        match args.ttl {
             Some(ttl) => store.set_with_ttl(&key, &value, ttl)?,
             None => store.set(&key, &value)?,
         }
         store.close()
     }
 
-    pub(super) fn del(&mut self, dir: &Path, args: &args::Key) -> Result<()> {
-        if let Some(prefix) = &self.key_flags.prefix {
+    pub(super) fn del(&mut self, dir: &Path, args: &args::Del) -> Result<()> {
+        if let Some(prefix) = &args.prefix {
             return self.del_prefix(dir, bytes_of(prefix, args.escaped)?);
         }
-        let key = bytes_of(&args.key, args.escaped)?;
+        let key = bytes_of(args.key.as_deref().unwrap_or_default(), args.escaped)?;
         let store = self.open_records(dir, Access::Write)?;
         store.del(&key)?;
         store.close()
@@ -113,14 +113,13 @@ impl<B: Backend> Session<'_, B> {
         self.print_count("deleted", deleted)
     }
 
-    pub(super) fn scan(&mut self, dir: &Path, args: &args::Scan) -> Result<()> {
-        let flags = self.key_flags.clone();
+    pub(super) fn scan(&mut self, dir: &Path, args: &args::Listing) -> Result<()> {
         let bound = |key: Option<&OsStr>| key.map(|key| bytes_of(key, args.escaped)).transpose();
         let range = IterOptions {
             prefix: Some(bytes_of(&args.prefix, args.escaped)?).filter(|prefix| !prefix.is_empty()),
-            lower: bound(flags.start.as_deref())?,
-            upper: bound(flags.end.as_deref())?.filter(|end| !end.is_empty()),
-            key_only: flags.keys_only || flags.count,
+            lower: bound(args.start.as_deref())?,
+            upper: bound(args.end.as_deref())?.filter(|end| !end.is_empty()),
+            key_only: args.keys_only || args.count,
             reverse: args.reverse,
             ..IterOptions::default()
         };
@@ -128,36 +127,35 @@ impl<B: Backend> Session<'_, B> {
             let next = "--start is the lower bound, also with --reverse";
             return Err(Failure::new("--start is greater than --end", "command line", next));
         }
-        let writer: &mut dyn RecordWriter = match (flags.count, flags.keys_only, self.json) {
+        let writer: &mut dyn RecordWriter = match (args.count, args.keys_only, self.json) {
             (true, ..) => &mut Discard,
             (_, true, json) => &mut KeyWriter(json.then(jsonl::Writer::default)),
             (.., true) => &mut jsonl::Writer::default(),
             (.., false) => &mut tsv::Writer,
         };
         let store = self.open_records(dir, Access::Read)?;
-        let count = self.print_records(store, range, args.limit, "scan", writer)?;
-        if flags.count { self.print_count("count", count) } else { Ok(()) }
+        // A progress bar would garble records that are printed to the same terminal.
+        let progress = (self.draw || args.count).then(|| Meter::new("scan", Unit::Records));
+        let count = self.print_records(store, range, args.limit, progress, writer)?;
+        if args.count { self.print_count("count", count) } else { Ok(()) }
     }
 
     pub(super) fn export(&mut self, dir: &Path, args: &args::Export) -> Result<()> {
-        if self.key_flags.rdb {
+        let mut csv = spreadsheet::Writer::default();
+        let (writer, header): (&mut dyn RecordWriter, _) = match args.format {
+            args::OutputFormat::Jsonl => (&mut jsonl::Writer::default(), ""),
+            args::OutputFormat::Tsv => (&mut tsv::Export::default(), ""),
+            args::OutputFormat::Csv => (&mut csv, spreadsheet::HEADER),
             #[cfg(feature = "redis")]
-            return self.export_rdb(dir);
-        }
+            args::OutputFormat::Rdb => return self.export_rdb(dir, args),
+        };
         let store = self.open_records(dir, Access::Read)?;
         if let Some(note) = store.export_note()? {
             self.note(&note)?;
         }
-        let mut csv = spreadsheet::Writer::default();
-        let writer: &mut dyn RecordWriter = match args.format {
-            _ if self.key_flags.csv => {
-                self.out.write_all(spreadsheet::HEADER.as_bytes()).map_err(|e| Failure::output(&e))?;
-                &mut csv
-            }
-            args::OutputFormat::Jsonl => &mut jsonl::Writer::default(),
-            args::OutputFormat::Tsv => &mut tsv::Export::default(),
-        };
-        self.print_records(store, IterOptions::default(), None, "export", writer)?;
+        self.out.write_all(header.as_bytes()).map_err(|e| Failure::output(&e))?;
+        let progress = self.draw.then(|| Meter::new("export", Unit::Records));
+        self.print_records(store, IterOptions::default(), None, progress, writer)?;
         if csv.changed == 0 {
             return Ok(());
         }
@@ -173,12 +171,9 @@ impl<B: Backend> Session<'_, B> {
         store: B::Store,
         range: IterOptions,
         limit: Option<u64>,
-        what: &'static str,
+        mut progress: Option<Meter>,
         writer: &mut dyn RecordWriter,
     ) -> Result<u64> {
-        // A progress bar would garble records that are printed to the same terminal.
-        let draws = self.draw || self.key_flags.count;
-        let mut progress = draws.then(|| Meter::new(what, Unit::Records));
         let is_all = range.prefix.is_none() && range.lower.is_none() && range.upper.is_none();
         let total = limit.or_else(|| if is_all { store.entries_about() } else { None });
         let mut printed = 0;

@@ -3,20 +3,26 @@
 //! - Results go to standard output; errors, notes and progress go to standard error.
 //! - An error is one line: `nokv: what: where: what to do next`.
 //! - If the reader closes standard output early (`| head`), the command exits without an error.
-//! - Commands on a directory access the engine through the traits in [`store`], which [`db`] implements.
+//! - Commands on a directory access the engine through the traits in `store`, which `db` implements.
 #![forbid(unsafe_code)]
 
-pub mod args;
+mod args;
 mod cluster;
-pub mod db;
+#[cfg_attr(
+    not(test),
+    deprecated(
+        note = "the parts of the command line are no API: run the program, or call `nokv::cli::main`"
+    )
+)]
+pub mod compat;
+mod db;
 mod flash;
 mod go_flags;
 mod hangup;
 mod help;
-pub mod import;
-pub mod inspect;
+mod import;
+mod inspect;
 mod interrupt;
-mod key_flags;
 mod keys;
 mod location;
 mod log;
@@ -29,33 +35,32 @@ mod names;
 mod node_file;
 mod offsite;
 mod options;
-pub mod output;
-pub mod page;
-pub mod progress;
+mod output;
+mod progress;
 mod quantity;
 #[cfg(feature = "redis")]
 mod rdb;
-pub mod records;
+mod records;
 #[cfg(feature = "redis")]
-pub mod redis;
+mod redis;
 #[cfg(feature = "redis")]
 mod redis_checkpoint;
 mod regions;
-pub mod remote;
-pub mod screen;
-pub mod service;
+mod remote;
+mod screen;
+mod service;
 #[cfg(any(feature = "redis", feature = "cluster"))]
 mod signals;
-pub mod store;
+mod store;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
-pub mod top;
+mod top;
 mod topology;
-pub mod units;
+mod units;
 mod wal;
-pub mod workload;
+mod workload;
 
 use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, IsTerminal, Write};
@@ -66,11 +71,22 @@ use clap::FromArgMatches;
 use nokv_db::Options;
 
 use args::{Cli, Command};
-use key_flags::KeyFlags;
 use progress::{Progress, Unit};
 use records::source::Source;
 use records::tsv;
 use store::{Access, Backend, Exit, Failure, Result, Store};
+
+/// For the tests of NoKV. Not part of the API.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::help::command;
+    pub use crate::remote::Endpoint;
+    pub use crate::units::clip;
+
+    pub mod records {
+        pub use crate::records::*;
+    }
+}
 
 /// Runs the command in the process's arguments, with the real file system and the standard streams.
 pub fn main() -> ExitCode {
@@ -113,20 +129,9 @@ pub fn run(
         Ok(file) => file,
         Err(failure) => return name.report_failure(&failure, err),
     };
-    let parsed = command.try_get_matches_from(args);
-    if let Some(args) = parsed.as_ref().ok().and_then(offsite::restore_args) {
-        let result = Session::new(backend, (out, err), false, draw).restore_checkpoint(args);
-        return finish(&name, result, out, err);
-    }
-    if let Some(args) = parsed.as_ref().ok().and_then(|matches| matches.subcommand_matches(flash::NAME)) {
-        let result = Session::new(backend, (out, err), args.get_flag("json"), draw).flash(args);
-        return finish(&name, result, out, err);
-    }
-    let of_command = parsed.as_ref().ok().and_then(|matches| matches.subcommand());
-    let memory = of_command.and_then(|(_, flags)| flags.try_get_one::<u64>("memory").ok()?.copied());
-    let parsed = parsed.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, KeyFlags::of(&matches))));
-    let (mut cli, key_flags) = match parsed {
-        Ok(parsed) => parsed,
+    let mut cli = match command.try_get_matches_from(args).and_then(|matches| Cli::from_arg_matches(&matches))
+    {
+        Ok(cli) => cli,
         Err(usage) => return name.usage(&help::suggest(usage), out, err),
     };
     let is_server = hangup::is_server(&cli.command);
@@ -146,23 +151,13 @@ pub fn run(
         }
         name.complete(&mut cli, addresses.is_some());
         match addresses {
-            Some(addresses) => cluster::run(&addresses, &cli, key_flags, (out, err), draw, memory),
-            None if key_flags.at.is_some() => Err(moment::needs_cluster()),
-            None => Session {
-                has_go_flags,
-                key_flags,
-                file,
-                memory,
-                ..Session::new(backend, (out, err), cli.json, draw)
+            Some(addresses) => cluster::run(&addresses, &cli, (out, err), draw),
+            None if cli.command.read_time().is_some() => Err(moment::needs_cluster()),
+            None => {
+                Session { has_go_flags, file, ..Session::new(backend, (out, err), cli.json, draw) }.run(&cli)
             }
-            .run(&cli),
         }
     });
-    finish(&name, result, out, err)
-}
-
-/// Flushes the output and reports a failure.
-fn finish(name: &names::Name, result: Result<()>, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     // Flush on failure too: `wal dump` must show the records that precede a corruption.
     let flushed = out.flush().map_err(|e| Failure::output(&e));
     result.and(flushed).map_or_else(|failure| name.report_failure(&failure, err), |()| Exit::Done)
@@ -182,17 +177,10 @@ struct Session<'a, B> {
     draw: bool,
     /// A flag used Go syntax (`-name`), which selects the NoKV 0.7 output format of `nokv regions`.
     has_go_flags: bool,
-    key_flags: KeyFlags,
     /// The database options loaded from `--config`.
     config: Option<Options>,
     /// The TOML file that they came from.
     file: Option<options::Loaded>,
-    /// `--memory` of `nokv redis`.
-    #[cfg_attr(
-        not(feature = "redis"),
-        expect(dead_code, reason = "only `nokv redis` has no field for the flag")
-    )]
-    memory: Option<u64>,
     /// The Redis server runs on a cluster.
     #[cfg(feature = "redis")]
     is_gateway: bool,
@@ -217,10 +205,8 @@ impl<'a, B: Backend> Session<'a, B> {
             json,
             draw,
             has_go_flags: false,
-            key_flags: KeyFlags::default(),
             config: None,
             file: None,
-            memory: None,
             #[cfg(feature = "redis")]
             is_gateway: false,
             #[cfg(feature = "cluster")]
@@ -237,10 +223,12 @@ impl<B: Backend> Session<'_, B> {
             let next = "pass the log directory instead: nokv wal COMMAND DIR";
             return Err(Failure::new("nokv wal does not use --workdir or --config", "command line", next));
         }
-        // For these commands, `--config` is a topology file.
+        // These commands interpret `--config` themselves.
         match &cli.command {
             Command::Config(command) => return self.topology(cli, command),
             Command::Pd(args) => return self.serve_pd(cli, args),
+            Command::Restore(args) => return self.restore_checkpoint(cli, args),
+            Command::Flash(command) => return self.flash(cli, command),
             _ => {}
         }
         let from_config = self.load_config(cli)?;
@@ -321,8 +309,8 @@ impl<B: Backend> Session<'_, B> {
         match command {
             Command::Import(args) => self.import(dir, args),
             Command::Export(args) => self.export(dir, args),
-            Command::Scan(args) => self.scan(dir, args),
-            Command::Get(args) => self.get(dir, args),
+            Command::Scan(args) => self.scan(dir, &args.listing),
+            Command::Get(args) => self.get(dir, &args.key),
             Command::Set(args) => self.set(dir, args),
             Command::Del(args) => self.del(dir, args),
             Command::Manifest => self.inspect(dir, B::Store::manifest),
@@ -360,6 +348,8 @@ impl<B: Backend> Session<'_, B> {
             | Command::Token(_)
             | Command::Config(_)
             | Command::Man(_)
+            | Command::Restore(_)
+            | Command::Flash(_)
             | Command::Options(_) => Ok(()),
         }
     }

@@ -10,8 +10,6 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use clap::Arg;
-
 use super::store::Failure;
 
 const FORMS: &str = "write a date such as 2026-03-01T14:05:00Z or \"2026-03-01 15:05 +01:00\", a time such as \
@@ -30,15 +28,6 @@ pub enum Moment {
     UnixMs(u64),
     /// A timestamp of a cluster.
     Timestamp(u64),
-}
-
-/// The flag `--at` of the commands that read records.
-pub(super) fn read_flag() -> Arg {
-    let what = "Read a cluster as it was at this time, within its GC lifetime";
-    let forms = "TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as \
-                 \"5m ago\", or a timestamp that nokv printed.";
-    let arg = Arg::new("at").long("at").value_name("TIME").allow_hyphen_values(true).value_parser(parse);
-    arg.help(what).long_help(format!("{what}\n\n{forms}"))
 }
 
 /// The error for `--at` on a directory.

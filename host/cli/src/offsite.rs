@@ -3,11 +3,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgMatches, Command};
 use nokv_db::Error;
 use serde_json::json;
 
 use super::Session;
+use super::args::{Cli, Restore};
 use super::location::{Location, is_url};
 use super::meter::Meter;
 use super::progress::{Progress, Unit};
@@ -18,28 +18,6 @@ mod manifest;
 #[cfg(test)]
 mod tests;
 mod upload;
-
-const RESTORE: &str = "restore";
-
-/// The subcommand `nokv restore`. It is no variant of [`super::args::Command`], which other programs match exhaustively.
-pub(super) fn restore_command() -> Command {
-    let about = "Download a checkpoint from S3 into a new database";
-    let more = "--workdir must be empty or not exist. Every byte is verified. If the command is interrupted, run it \
-                again: it keeps what it has downloaded. For a cluster, use `nokv cluster restore`.";
-    let from = Arg::new("from").value_name("ADDRESS").required(true);
-    Command::new(RESTORE)
-        .about(about)
-        .long_about(format!("{about}\n\n{more}"))
-        .arg(from.help(
-            "The s3:// address that `nokv checkpoint` wrote to, or a directory with a copy of its files",
-        ))
-        .after_help("Example:\n  nokv restore s3://bucket/db/monday --workdir db")
-}
-
-/// Returns the arguments of `nokv restore`, if that is the command.
-pub(super) fn restore_args(matches: &ArgMatches) -> Option<&ArgMatches> {
-    matches.subcommand_matches(RESTORE)
-}
 
 fn failure(location: &Location, address: &str, error: &Error) -> Failure {
     location.explain(error).unwrap_or_else(|| match error {
@@ -88,25 +66,23 @@ impl<B: Backend> Session<'_, B> {
         self.answer(&summary)
     }
 
-    pub(super) fn restore_checkpoint(&mut self, args: &ArgMatches) -> Result<()> {
-        if args.get_one::<String>("pd_addr").is_some() {
+    pub(super) fn restore_checkpoint(&mut self, cli: &Cli, args: &Restore) -> Result<()> {
+        if cli.pd_addr.is_some() {
             let what = "this command restores an embedded database";
             return Err(Failure::new(what, "--cluster", "for a cluster, use nokv cluster restore"));
         }
-        let config = args.get_one::<PathBuf>("config").map(|path| super::options::load(path)).transpose()?;
-        let dir = args.get_one::<PathBuf>("workdir").cloned().or(config.and_then(|config| config.work_dir));
+        let config = cli.config.as_deref().map(super::options::load).transpose()?;
+        let dir = cli.workdir.clone().or(config.and_then(|config| config.work_dir));
         let dir = dir.ok_or_else(super::unnamed)?;
         if is_url(&dir) {
             return Err(Failure::new("a database needs a local directory", "--workdir", "name a directory"));
         }
-        let (dir, address) =
-            (super::db::text_of(&dir)?, args.get_one::<String>("from").map_or("", String::as_str));
+        let (dir, address) = (super::db::text_of(&dir)?, args.from.as_str());
         let location = Location::of(address)?;
         let mut meter = Meter::new("downloaded", Unit::Bytes);
         let progress = &mut |done, total| meter.at(done, Some(total));
         let received = download::download((&location, address), (&nokv_db::StdFs::new(), dir), progress)
             .map_err(|error| failure(&location, address, &error))?;
-        self.json = args.get_flag("json");
         self.answer(
             &json!({"from": address, "to": dir, "bytes": meter.finish(), "transferred_bytes": received}),
         )

@@ -149,12 +149,6 @@ pub fn plural(n: u64, name: &str) -> String {
     format!("{n} {name}{}", if n == 1 { "" } else { "s" })
 }
 
-/// The former name of [`plural`].
-#[deprecated(note = "renamed to `plural`")]
-pub fn things(n: u64, name: &str) -> String {
-    plural(n, name)
-}
-
 /// Formats a size in the largest fitting binary unit, followed by the exact count: `1.5 KiB (1536)`.
 pub fn bytes(n: u64) -> String {
     const UNITS: [&str; 6] = ["KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];

@@ -97,8 +97,8 @@ impl<B: Backend> Session<'_, B> {
     }
 
     /// Writes all keys as of one moment to standard output.
-    pub(super) fn export_rdb(&mut self, dir: &Path) -> Result<()> {
-        if self.key_flags.at.is_some() {
+    pub(super) fn export_rdb(&mut self, dir: &Path, args: &args::Export) -> Result<()> {
+        if args.time.at.is_some() {
             let next = "restore a backup with nokv cluster restore --at, and export that cluster";
             return Err(Failure::new("an RDB file cannot be of a past time", "--at", next));
         }
@@ -112,7 +112,7 @@ impl<B: Backend> Session<'_, B> {
         let store = self.open_records(dir, Access::Read)?;
         let mut keys = Keyspace::transient(store.redis()?, std::array::from_fn(|space| space as u8), 0..0);
         let now = keys.txn().backend().snapshot_ms().unwrap_or_else(now_ms);
-        let chosen = self.key_flags.rdb_target.as_deref();
+        let chosen = args.rdb_target.as_deref();
         let target = Target::NAMES.into_iter().find(|(name, _)| Some(*name) == chosen);
         let written = dump::Source::new(&mut keys, now).and_then(|source| {
             let mut source = source.ok_or(Fail::of("ERR this store has no snapshots"))?;
@@ -140,7 +140,7 @@ impl<B: Backend> Session<'_, B> {
             .then(|| Spool::of(&mut source.reader))
             .transpose()
             .map_err(not_copied)?;
-        let skips = self.key_flags.skip_unsupported;
+        let skips = args.skip_unsupported;
         let mut accept = |record: &Record| {
             let Record::Key(key) = record else { return Ok(()) };
             match key.unsupported() {

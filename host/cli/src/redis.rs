@@ -13,6 +13,7 @@ pub(super) mod settings;
 
 use nokv_redis::{Bound, Config, SyncPolicy, TlsClients, conf_file};
 
+use super::cluster::MemoryArgs;
 use super::memory::{self, Budget, Parts};
 use super::service::ServiceArgs;
 use super::store::{Access, Backend, Failure, Result, Store};
@@ -81,6 +82,9 @@ pub struct RedisArgs {
     /// Metrics and log.
     #[command(flatten)]
     pub service: ServiceArgs,
+
+    #[command(flatten)]
+    pub budget: MemoryArgs,
 }
 
 /// `--sync`.
@@ -278,8 +282,8 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
 
 impl<B: Backend> Session<'_, B> {
     /// Sizes the database and the client buffers by the memory budget. Returns the limit for one request.
-    fn divide_memory(&mut self, config: &mut Config) -> Result<usize> {
-        let (parts, budget) = (Parts::default().redis(config), Budget::new(self.memory));
+    fn divide_memory(&mut self, config: &mut Config, budget: Budget) -> Result<usize> {
+        let parts = Parts::default().redis(config);
         if self.is_gateway {
             return Ok(parts.divide(budget)?.size_redis(config));
         }
@@ -307,7 +311,7 @@ impl<B: Backend> Session<'_, B> {
         }
         let wanted = config.port;
         args.service.start_log_of(&mut config)?;
-        let request_bytes = self.divide_memory(&mut config)?;
+        let request_bytes = self.divide_memory(&mut config, Budget::new(args.budget.memory))?;
         let pid_file = config.pid_file.clone();
         let has_log_file = config.log_file.is_some();
         // Bind first, so that a server that cannot start does not create a database.

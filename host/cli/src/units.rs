@@ -54,12 +54,6 @@ pub fn has_time_unit(name: &str) -> bool {
     name.ends_with("_ms") || name.ends_with("_ns") || name.contains("_ns_") || name.starts_with("seconds_")
 }
 
-/// The former name of [`has_time_unit`].
-#[deprecated(note = "renamed to `has_time_unit`")]
-pub fn tells_time_unit(name: &str) -> bool {
-    has_time_unit(name)
-}
-
 /// Formats a number without a unit, for statistics whose name includes the unit.
 pub fn plain(value: &Json) -> Option<String> {
     let number = value.as_number()?;

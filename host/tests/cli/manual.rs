@@ -10,9 +10,6 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{env, fs};
 
-use clap::CommandFactory;
-use nokv::cli::args::Cli;
-
 /// What pages call the program, longest first. The last one is its name.
 const CALLS: [&str; 4] =
     ["cargo run --release --features cluster -- ", "cargo run --release -- ", "cargo run -- ", "nokv "];
@@ -230,7 +227,7 @@ fn flags_in(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn every_command_and_flag_that_a_page_names_is_there() {
-    let mut root = Cli::command();
+    let mut root = nokv::cli::internal::command();
     root.build();
     let global = flags(&root);
     let mut all = global.clone();

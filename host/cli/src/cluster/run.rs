@@ -17,7 +17,6 @@ use super::{ClusterArgs, page, takes_cluster};
 use crate::Session;
 use crate::args::{Cli, Command};
 use crate::db::Files;
-use crate::key_flags::KeyFlags;
 use crate::memory::Budget;
 use crate::signals::{self, Signals};
 use crate::store::{Backend, Exit, Failure, Result};
@@ -33,10 +32,8 @@ const START_TIMEOUT: Duration = Duration::from_secs(120);
 pub(crate) fn run(
     addresses: &str,
     cli: &Cli,
-    key_flags: KeyFlags,
     (out, err): (&mut dyn Write, &mut dyn Write),
     draw: bool,
-    memory: Option<u64>,
 ) -> Result<()> {
     if !takes_cluster(&cli.command) {
         let next = "pass a directory with --workdir instead";
@@ -60,11 +57,9 @@ pub(crate) fn run(
     let clusters = match &cli.command {
         #[cfg(feature = "redis")]
         Command::Redis(args) => Clusters::new(true).with_tries(args.max_retries()?),
-        _ => Clusters::new(false).at(key_flags.at),
+        _ => Clusters::new(false).at(cli.command.read_time()),
     };
     let mut session = Session {
-        key_flags,
-        memory,
         #[cfg(feature = "redis")]
         is_gateway: true,
         ..Session::new(&clusters, (out, err), cli.json, draw)

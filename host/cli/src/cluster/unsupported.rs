@@ -6,7 +6,6 @@ use std::path::Path;
 use super::{ClusterArgs, PdArgs, ServeArgs};
 use crate::Session;
 use crate::args::Cli;
-use crate::key_flags::KeyFlags;
 use crate::store::{Backend, Failure, Result};
 
 pub(super) fn missing<T>(what: &str) -> Result<T> {
@@ -14,14 +13,7 @@ pub(super) fn missing<T>(what: &str) -> Result<T> {
     Err(Failure::new("this build of nokv does not support clusters", what, next))
 }
 
-pub(crate) fn run(
-    _: &str,
-    _: &Cli,
-    _: KeyFlags,
-    _: (&mut dyn Write, &mut dyn Write),
-    _: bool,
-    _: Option<u64>,
-) -> Result<()> {
+pub(crate) fn run(_: &str, _: &Cli, _: (&mut dyn Write, &mut dyn Write), _: bool) -> Result<()> {
     missing("--cluster or NOKV_CLUSTER")
 }
 

@@ -1,54 +1,14 @@
 //! The arguments of `nokv flash`. The doc comments are the help texts.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, ValueHint};
+use clap::{Args, Subcommand, ValueHint};
 
-use crate::args::{Key, Scan};
-use crate::key_flags;
+use crate::args::{Key, Listing};
 use crate::quantity::size;
-use crate::store::{Failure, Result};
-
-pub(crate) const NAME: &str = "flash";
-
-/// The subcommand `nokv flash`. It is no variant of [`crate::args::Command`], which other programs match exhaustively.
-pub(crate) fn command() -> Command {
-    let about = "Build, read and check flash images of microcontrollers";
-    let more = "An image is the whole contents of a chip or partition that the crate nokv-flash manages. No command \
-                changes an existing image.";
-    Flash::augment_subcommands(Command::new(NAME))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .about(about)
-        .long_about(format!("{about}\n\n{more}"))
-        .after_help(
-            "\
-Examples:
-  nokv flash build flash.img --workdir db --capacity 1MiB --ram 20KiB --write-size 4
-  nokv flash check flash.img
-  nokv flash scan flash.img --prefix limit/",
-        )
-}
-
-/// Returns the subcommand and `--workdir`. Refuses global flags that the subcommand would ignore.
-pub(super) fn parse(matches: &ArgMatches) -> Result<(Flash, Option<&Path>)> {
-    let command = Flash::from_arg_matches(matches);
-    let command = command.map_err(|error| Failure::new(error.kind().to_string(), "command line", ""))?;
-    let has_workdir = matches!(command, Flash::Build(_) | Flash::Extract(_));
-    for (id, flag) in [("workdir", "--workdir"), ("config", "--config"), ("pd_addr", "--cluster")] {
-        if matches.contains_id(id) && !(has_workdir && id == "workdir") {
-            return Err(Failure::new(
-                format!("this command does not use {flag}"),
-                "command line",
-                "leave it out",
-            ));
-        }
-    }
-    Ok((command, matches.get_one::<PathBuf>("workdir").map(PathBuf::as_path)))
-}
 
 #[derive(Debug, Subcommand)]
-pub(super) enum Flash {
+pub enum Flash {
     /// Build an image with the records of the database in --workdir
     ///
     /// Copies what `nokv export` prints: the default column family, without expiry times. IMAGE must not exist. The
@@ -81,12 +41,11 @@ pub(super) enum Flash {
     /// Print the records of an image in key order
     ///
     /// Prints one line per record: TSV, or JSON with --json.
-    #[command(name = "scan", args = key_flags::of_scan())]
-    Records {
+    Scan {
         #[command(flatten)]
         source: Source,
         #[command(flatten)]
-        scan: Scan,
+        listing: Listing,
     },
 
     /// Copy the database of an image to --workdir
@@ -98,7 +57,7 @@ pub(super) enum Flash {
 
 /// A database in an image.
 #[derive(Debug, Args)]
-pub(super) struct Source {
+pub struct Source {
     /// Image file
     #[arg(value_hint = ValueHint::FilePath)]
     pub image: PathBuf,
@@ -109,7 +68,7 @@ pub(super) struct Source {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Build {
+pub struct Build {
     #[command(flatten)]
     pub target: Source,
 

@@ -1,6 +1,6 @@
 //! Fuzz targets for the command line: arguments, and records to import.
 
-use nokv::cli::records::{self, RecordReader, RecordWriter};
+use nokv::cli::internal::records::{self, RecordReader, RecordWriter};
 
 /// Key and value.
 type Pair = (Vec<u8>, Vec<u8>);
@@ -93,8 +93,8 @@ pub fn arguments(bytes: &[u8]) {
     assert_eq!(back, bytes);
     let _ = nokv::split_internal_key(bytes);
     if let Ok(text) = std::str::from_utf8(bytes) {
-        let _ = nokv::cli::remote::Endpoint::parse(text);
-        let _ = nokv::cli::units::clip(bytes, 20);
+        let _ = nokv::cli::internal::Endpoint::parse(text);
+        let _ = nokv::cli::internal::clip(bytes, 20);
     }
 }
 
