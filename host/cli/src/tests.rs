@@ -1,10 +1,12 @@
 //! Every command as scripts call it, on a store in memory.
 
+use std::ffi::OsString;
 use std::io::{self, Write};
 
-use super::store::Exit;
-use super::testing::MapBackend;
-use super::*;
+use crate::args::Cli;
+use crate::run;
+use crate::store::Exit;
+use crate::store::testing::MapBackend;
 
 struct Outcome {
     exit: Exit,

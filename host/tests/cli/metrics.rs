@@ -487,9 +487,9 @@ fn every_metric_in_the_manual_exists() {
     let mut known = names_in(&samples.join("\n"));
     // Only nodes and servers export these, so their names are taken from the source. Crate names are not metrics.
     for file in [
-        "cli/src/cluster/metrics.rs",
-        "cli/src/cluster/page.rs",
-        "cli/src/cluster/diagnostics.rs",
+        "cli/src/commands/cluster/monitor/metrics.rs",
+        "cli/src/commands/cluster/monitor/page.rs",
+        "cli/src/commands/cluster/monitor/diagnostics.rs",
         "metrics/src/histogram.rs",
     ] {
         known.extend(names_in(&read(file)));

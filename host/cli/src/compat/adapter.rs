@@ -143,10 +143,11 @@ pub(super) fn or_empty(matches: &ArgMatches, id: &str) -> Result<OsString> {
 }
 
 pub(super) fn input_format(matches: &ArgMatches, id: &str) -> Result<Option<InputFormat>> {
-    Ok(optional::<crate::args::InputFormat>(matches, id)?.and_then(same_name))
+    Ok(optional::<crate::commands::data::args::InputFormat>(matches, id)?.and_then(same_name))
 }
 
 /// A format without a released variant reads as TSV.
 pub(super) fn output_format(matches: &ArgMatches, id: &str) -> Result<OutputFormat> {
-    Ok(same_name(required::<crate::args::OutputFormat>(matches, id)?).unwrap_or(OutputFormat::Tsv))
+    Ok(same_name(required::<crate::commands::data::args::OutputFormat>(matches, id)?)
+        .unwrap_or(OutputFormat::Tsv))
 }

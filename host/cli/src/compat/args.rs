@@ -12,9 +12,9 @@ use super::redis::RedisArgs;
 use super::service::ServiceArgs;
 use super::top::TopArgs;
 use super::workload::WorkloadArgs;
-use crate::cluster::{ClusterArgs, CredentialArgs, PdArgs, ServeArgs, TokenArgs};
+use crate::commands::cluster::topology::ConfigCommand;
+use crate::commands::cluster::{ClusterArgs, CredentialArgs, PdArgs, ServeArgs, TokenArgs};
 use crate::records::tsv::Escapes;
-use crate::topology::ConfigCommand;
 
 arguments! {
     /// The whole command line.
@@ -77,7 +77,7 @@ subcommands! {
 
 subcommands! {
     /// The subcommands of `nokv wal`.
-    Wal = crate::args::Wal {
+    Wal = crate::commands::maintain::args::Wal {
         "dump" => Dump(WalDir),
         "append" => Append(WalAppend),
         "verify" => Verify(WalDir),
@@ -115,20 +115,20 @@ pub enum OutputFormat {
 
 arguments! {
     /// `nokv get` and `nokv del`.
-    Key = crate::args::Key {
+    Key = crate::commands::data::args::Key {
         key: OsString = or_empty,
         escaped: bool = required,
     }
 
     /// `nokv set`.
-    Set = crate::args::Set {
+    Set = crate::commands::data::args::Set {
         key: OsString = required,
         value: OsString = or_empty,
         escaped: bool = required,
     }
 
     /// `nokv scan`.
-    Scan = crate::args::Listing {
+    Scan = crate::commands::data::args::Listing {
         prefix: OsString = required,
         reverse: bool = required,
         limit: Option<u64> = optional,
@@ -136,7 +136,7 @@ arguments! {
     }
 
     /// `nokv import`.
-    Import = crate::args::Import {
+    Import = crate::commands::data::args::Import {
         format: Option<InputFormat> = input_format,
         key: Option<String> = optional,
         escapes: Option<Escapes> = optional,
@@ -146,37 +146,37 @@ arguments! {
     }
 
     /// `nokv export`.
-    Export = crate::args::Export {
+    Export = crate::commands::data::args::Export {
         format: OutputFormat = output_format,
     }
 
     /// `nokv options`.
-    OptionsArgs = crate::args::OptionsArgs {
+    OptionsArgs = crate::commands::monitor::options::OptionsArgs {
         toml: bool = required,
     }
 
     /// `nokv completions`.
-    Completions = crate::args::Completions {
+    Completions = crate::commands::tools::Completions {
         shell: clap_complete::Shell = required,
     }
 
     /// `nokv man`.
-    ManArgs = crate::args::ManArgs {
+    ManArgs = crate::commands::tools::ManArgs {
         dir: Option<PathBuf> = optional,
     }
 
     /// `nokv compact`.
-    Compact = crate::args::Compact {
+    Compact = crate::commands::maintain::args::Compact {
         service: ServiceArgs = flatten,
     }
 
     /// `nokv repair`.
-    Repair = crate::args::Repair {
+    Repair = crate::commands::maintain::args::Repair {
         apply: bool = required,
     }
 
     /// `nokv checkpoint`.
-    Checkpoint = crate::args::Checkpoint {
+    Checkpoint = crate::commands::maintain::args::Checkpoint {
         to: PathBuf = required,
         #[cfg(feature = "redis")]
         redis_addr: Option<String> = optional,
@@ -187,13 +187,13 @@ arguments! {
     }
 
     /// The location of a log.
-    WalDir = crate::args::WalDir {
+    WalDir = crate::commands::maintain::args::WalDir {
         dir: PathBuf = required,
         ext: String = required,
     }
 
     /// `nokv wal append`.
-    WalAppend = crate::args::WalAppend {
+    WalAppend = crate::commands::maintain::args::WalAppend {
         log: WalDir = flatten,
         value: Vec<OsString> = many,
         hex: Vec<String> = many,
@@ -203,14 +203,14 @@ arguments! {
     }
 
     /// `nokv wal tail`.
-    WalTail = crate::args::WalTail {
+    WalTail = crate::commands::maintain::args::WalTail {
         log: WalDir = flatten,
         follow: bool = required,
         after: Option<(u32, u64)> = optional,
     }
 
     /// `nokv wal backup`.
-    WalBackup = crate::args::WalBackup {
+    WalBackup = crate::commands::maintain::args::WalBackup {
         log: WalDir = flatten,
         to: PathBuf = required,
         after: u32 = required,

@@ -12,14 +12,14 @@ mod tests;
 
 /// Databases in local directories.
 pub mod db {
-    pub use crate::db::{FileStore, Files};
+    pub use crate::store::db::{FileStore, Files};
 }
 
 /// `nokv import`.
 pub mod import {
     use super::adapter::same_name;
     use super::args::Import;
-    pub use crate::import::{BATCH_BYTES_MAX, Report, run};
+    pub use crate::commands::data::import::{BATCH_BYTES_MAX, Report, run};
     use crate::records::RecordReader;
     use crate::records::source::Source;
     use crate::store::Result;
@@ -29,7 +29,7 @@ pub mod import {
     /// # Errors
     /// Fails if the flags do not fit the input, or if its first record is invalid.
     pub fn reader(args: &Import, source: Source) -> Result<Box<dyn RecordReader>> {
-        let args = crate::args::Import {
+        let args = crate::commands::data::args::Import {
             format: args.format.and_then(same_name),
             key: args.key.clone(),
             escapes: args.escapes,
@@ -38,7 +38,7 @@ pub mod import {
             service: args.service.current(),
             skip_unsupported: false,
         };
-        crate::import::reader(&args, source)
+        crate::commands::data::import::reader(&args, source)
     }
 }
 
@@ -48,13 +48,13 @@ pub mod inspect {
 
     arguments! {
         /// `nokv stats`.
-        StatsArgs = crate::inspect::StatsArgs {
+        StatsArgs = crate::commands::monitor::inspect::StatsArgs {
             expvar: Option<String> = optional,
             no_region_metrics: bool = required,
         }
 
         /// `nokv hot` and `nokv pins`.
-        RemoteArgs = crate::inspect::RemoteArgs {
+        RemoteArgs = crate::commands::monitor::inspect::RemoteArgs {
             expvar: Option<String> = optional,
         }
     }
@@ -73,7 +73,7 @@ pub mod output {
 
 /// Progress bars.
 pub mod progress {
-    pub use crate::progress::{Progress, Unit};
+    pub use crate::output::progress::{Progress, Unit};
 }
 
 /// Text formats for records.
@@ -103,11 +103,11 @@ pub mod redis {
 
     use super::adapter::arguments;
     use super::service::ServiceArgs;
-    pub use crate::redis::{AuthClients, Sync};
+    pub use crate::commands::redis::{AuthClients, Sync};
 
     arguments! {
         /// `nokv redis`.
-        RedisArgs = crate::redis::RedisArgs {
+        RedisArgs = crate::commands::redis::RedisArgs {
             addr: Option<String> = optional,
             port: Option<u16> = optional,
             sync: Option<Sync> = optional,
@@ -128,12 +128,12 @@ pub mod redis {
 
 /// Statistics of a running process.
 pub mod remote {
-    pub use crate::remote::Endpoint;
+    pub use crate::commands::monitor::remote::Endpoint;
 }
 
 /// Statistics as text.
 pub mod screen {
-    pub use crate::screen::{WIDTH, is_empty, lines};
+    pub use crate::commands::monitor::screen::{WIDTH, is_empty, lines};
 }
 
 /// Metrics and logging flags.
@@ -144,18 +144,18 @@ pub mod service {
     arguments! {
         /// Flags of long-running commands.
         #[derive(Clone, Default)]
-        ServiceArgs = crate::service::ServiceArgs {
+        ServiceArgs = crate::process::service::ServiceArgs {
             metrics_addr: Option<String> = optional,
             metrics_allow_remote: bool = required,
             log: Option<String> = optional,
-            log_format: crate::log::Format = required,
+            log_format: crate::process::log::Format = required,
         }
     }
 
     impl ServiceArgs {
-        pub(super) fn current(&self) -> crate::service::ServiceArgs {
+        pub(super) fn current(&self) -> crate::process::service::ServiceArgs {
             let Self { metrics_addr, metrics_allow_remote, log, log_format } = self.clone();
-            crate::service::ServiceArgs { metrics_addr, metrics_allow_remote, log, log_format }
+            crate::process::service::ServiceArgs { metrics_addr, metrics_allow_remote, log, log_format }
         }
 
         /// Initializes logging, unless the process already has a global subscriber.
@@ -193,7 +193,7 @@ pub mod top {
 
     arguments! {
         /// `nokv top`.
-        TopArgs = crate::top::TopArgs {
+        TopArgs = crate::commands::monitor::top::TopArgs {
             expvar: Option<String> = optional,
             interval: Duration = required,
             once: bool = required,
@@ -203,7 +203,9 @@ pub mod top {
 
 /// Numbers with units.
 pub mod units {
-    pub use crate::units::{Unit, WIDTH_MAX, amount, clip, count, has_time_unit, plain, show, whole_seconds};
+    pub use crate::output::units::{
+        Unit, WIDTH_MAX, amount, clip, count, has_time_unit, plain, show, whole_seconds,
+    };
 
     /// The former name of [`has_time_unit`].
     #[deprecated(note = "renamed to `has_time_unit`")]
@@ -216,11 +218,11 @@ pub mod units {
 pub mod workload {
     use super::adapter::arguments;
     use super::service::ServiceArgs;
-    pub use crate::workload::Mix;
+    pub use crate::commands::tools::workload::Mix;
 
     arguments! {
         /// `nokv workload`.
-        WorkloadArgs = crate::workload::WorkloadArgs {
+        WorkloadArgs = crate::commands::tools::workload::WorkloadArgs {
             ops: u64 = required,
             mix: Mix = required,
             keys: u64 = required,

@@ -4,7 +4,7 @@ use serde::de::IgnoredAny;
 
 use super::text::Head;
 use super::{csv, deb822, jsonl, tsv};
-use crate::args::InputFormat;
+use crate::commands::data::args::InputFormat;
 
 /// Returns the format of an input that starts with `head`, or `None` if it is unclear. `field` is the value of `--key`.
 pub fn format_of(head: &Head, field: Option<&str>) -> Option<InputFormat> {

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use clap::Parser;
 
 use super::*;
-use crate::args::Import;
+use crate::commands::data::args::Import;
 use crate::records::limits::Expansion;
 
 #[derive(Parser)]
@@ -20,7 +20,8 @@ struct Flags {
 fn count(flags: &str, input: impl Read + 'static) -> Result<u64, String> {
     let flags = Flags::parse_from(std::iter::once("import").chain(flags.split(' ')));
     let source = source::Source::new(input, "x".into(), None).map_err(|failure| failure.what)?;
-    let mut reader = crate::import::reader(&flags.import, source).map_err(|failure| failure.what)?;
+    let mut reader =
+        crate::commands::data::import::reader(&flags.import, source).map_err(|failure| failure.what)?;
     let mut records = 0;
     while reader.next().map_err(|error| error.what)?.is_some() {
         records += 1;

@@ -3,7 +3,7 @@
 use clap::Parser;
 
 use super::*;
-use crate::{args, import};
+use crate::commands::data::{args, import};
 
 #[derive(Parser)]
 struct Flags {

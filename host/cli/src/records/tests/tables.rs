@@ -1,7 +1,7 @@
 //! CSV, TSV with names, JSON arrays, nested keys, and formats found by their first lines.
 
 use super::*;
-use crate::args::InputFormat;
+use crate::commands::data::args::InputFormat;
 use crate::records::text::Head;
 
 fn head(text: &str) -> Head {

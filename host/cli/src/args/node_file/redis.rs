@@ -1,0 +1,74 @@
+//! The table `[redis]` of a node's file. Each value becomes a line of `redis.conf`, and a list becomes several.
+
+use clap::Command;
+use nokv_db::OptionField;
+use nokv_redis::{Config, conf_file, settings};
+use toml::de::{DeTable, DeValue};
+
+use super::{Source, find, nearest, text_of};
+use crate::store::{Failure, Result};
+
+/// The lines of `redis.conf` that are not settings, and may be repeated.
+const DIRECTIVES: [&str; 3] = ["include", "rename-command", "user"];
+
+fn name_of(key: &str) -> String {
+    key.replace('_', "-").to_lowercase()
+}
+
+pub(super) fn is_setting(key: &str) -> bool {
+    settings::find(&name_of(key)).is_some() || DIRECTIVES.contains(&name_of(key).as_str())
+}
+
+/// Converts one value to the words of its line. A setting of several words is written as in `redis.conf`.
+fn words(name: &str, value: &DeValue<'_>) -> Option<String> {
+    let text = match value {
+        DeValue::Boolean(is_on) => if *is_on { "yes" } else { "no" }.to_owned(),
+        other => text_of(other)?,
+    };
+    let has_words = settings::find(name).map_or(name != "include", |setting| setting.is_list);
+    match has_words && !text.is_empty() {
+        true => Some(text.replace(['\r', '\n'], " ")),
+        false => Some(conf_file::quoted(text.as_bytes())),
+    }
+}
+
+fn lines(name: &str, value: &DeValue<'_>) -> Option<Vec<String>> {
+    let DeValue::Array(values) = value else { return Some(vec![words(name, value)?]) };
+    let all = values.iter().map(|value| words(name, value.get_ref())).collect::<Option<Vec<_>>>()?;
+    Some(if DIRECTIVES.contains(&name) { all } else { vec![all.join(" ")] })
+}
+
+/// Returns the settings of the table, or `None` if it is empty.
+pub(super) fn read<'a>(
+    source: &Source<'a>,
+    table: &'a DeTable<'a>,
+    root: &Command,
+) -> Result<Option<Config>> {
+    let mut config = crate::process::memory::redis_defaults();
+    for entry in source.entries(table) {
+        let wrong = |what: String| {
+            Failure::new(what, source.place(&entry), "docs/redis-compatibility.md lists the Redis settings")
+        };
+        let (key, name) = (entry.key.escape_debug(), name_of(entry.key));
+        if !is_setting(&name) {
+            if find(root, entry.key).is_some() || OptionField::find(entry.key).is_some() {
+                return Err(source.wrong(&entry, "is not a Redis setting: move it above the line [redis]"));
+            }
+            let names = settings::all().map(|setting| setting.name).chain(DIRECTIVES).map(str::to_owned);
+            return Err(wrong(format!(
+                "{key} is not a Redis setting; did you mean {}?",
+                nearest(&name, names)
+            )));
+        }
+        let lines = lines(&name, entry.value).ok_or_else(|| {
+            wrong(format!("{key} must be a string, a number, true, false or a list of them"))
+        })?;
+        for words in lines {
+            conf_file::read(format!("{name} {words}"), &mut config).map_err(|error| match error.file {
+                Some(file) => wrong(format!("{} line {}: {}", file.display(), error.line, error.what)),
+                None => wrong(error.what),
+            })?;
+        }
+    }
+    Ok((!table.is_empty()).then_some(config))
+}

@@ -1,0 +1,119 @@
+use std::time::Duration;
+
+use clap::FromArgMatches;
+
+use super::*;
+use crate::args::{self, Cli, go_flags};
+use crate::commands::cluster::ServeArgs;
+
+/// Parses `nokv serve --config FILE` and `more`.
+fn parse(file: impl AsRef<[u8]>, more: &str) -> Result<(Option<PathBuf>, ServeArgs, Loaded)> {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("node.toml");
+    std::fs::write(&path, file).unwrap();
+    let line =
+        ["nokv", "serve", "--config", path.to_str().unwrap()].into_iter().chain(more.split_whitespace());
+    let (typed, command): (Vec<OsString>, _) = (line.map(OsString::from).collect(), help::command());
+    let mut args = go_flags::take(&command, typed.clone());
+    let file = apply(&command, &typed, &mut args)?.unwrap();
+    let cli = Cli::from_arg_matches(&command.try_get_matches_from(args).unwrap()).unwrap();
+    let args::Command::Serve(serve) = cli.command else { panic!("another command") };
+    Ok((cli.workdir, serve, file))
+}
+
+const FILE: &str = r#"# A node.
+workdir = "data"
+store-id = 0x10
+join = [
+  "a:1",
+  "b:1",
+]
+block_cache_bytes = "1GiB"   # the engine's
+history = "2h"
+split_bytes = "64MiB"
+reserve_bytes = 1_000
+insecure = true
+metrics_addr = "9090"
+
+[redis]
+requirepass = "a \"b\" #c"
+maxclients = 7
+protected_mode = false
+bind = ["127.0.0.1", "-::1"]
+user = ["ann on >x ~* +@all", "bob off"]
+"#;
+
+#[test]
+fn a_file_sets_flags_options_and_redis_settings_however_it_was_saved() {
+    let windows = format!("\u{feff}{}", FILE.trim_end().replace('\n', "\r\n"));
+    let utf16: Vec<u8> = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for text in [FILE.as_bytes(), windows.as_bytes(), &utf16] {
+        let (dir, args, file) = parse(text, "").unwrap();
+        assert_eq!((dir, file.work_dir), (Some("data".into()), Some("data".into())));
+        assert_eq!(
+            (args.store_id, args.split_bytes, args.node.reserve_bytes),
+            (16, Some(64 << 20), Some(1000))
+        );
+        assert_eq!((args.node.history, args.node.insecure), (Some(Duration::from_secs(7200)), true));
+        assert_eq!(args.node.join, ["a:1", "b:1"]);
+        assert_eq!(file.options.block_cache_bytes, 1 << 30);
+        assert!(file.keys.iter().eq(["block_cache_bytes"]));
+        let redis = file.node.redis.unwrap();
+        assert_eq!((redis.password.as_deref(), redis.clients_max), (Some("a \"b\" #c"), 7));
+        assert_eq!((redis.is_protected, redis.bind.len(), redis.users.len()), (false, 2, 2));
+    }
+}
+
+#[test]
+fn flags_override_the_file() {
+    let more = "--workdir other --join c:1 -store-id 2 --insecure=false --metrics-allow-remote";
+    let (dir, args, _) = parse(FILE, more).unwrap();
+    assert_eq!((dir, args.store_id, args.node.insecure), (Some("other".into()), 2, false));
+    assert_eq!(args.node.join, ["c:1"]);
+    assert_eq!((args.split_bytes, args.node.service.metrics_allow_remote), (Some(64 << 20), true));
+}
+
+#[test]
+fn every_flag_is_a_key_and_none_hides_an_option() {
+    let mut root = help::command();
+    root.build();
+    assert!(flags(&root).count() > 35);
+    for arg in flags(&root) {
+        let key = arg.get_long().unwrap().replace('-', "_");
+        assert!(OptionField::find(&key).is_none(), "{key}");
+        let refused = parse(format!("{key} = 1979-05-27"), "").err().unwrap();
+        assert!(refused.what.starts_with(&format!("{key} must be ")), "{refused}");
+    }
+}
+
+#[test]
+fn a_mistake_names_its_line_and_the_remedy() {
+    for (text, line, words) in [
+        ("zone = 'a'\nadvertize = 'x'", 2, "did you mean advertise?"),
+        ("listen_addr = 'x'", 1, "addr?"),
+        ("join = [\n'a:1',\n]\n\nblock_cache = 1", 5, "did you mean block_cache_bytes?"),
+        ("zone = 'a'\n\nblock_cache_bytes = 'lots'", 3, "block_cache_bytes must be"),
+        ("zone = 'a'\nValueThreshold = 1", 2, "is named value_threshold_bytes here"),
+        ("\nsplit_bytes = '1KiB'", 2, "split_bytes cannot be \"1KiB\": it must be at least 1MiB"),
+        ("history = 15", 1, "history cannot be \"15\""),
+        ("log_format = 'xml'", 1, "use one of text, json"),
+        ("workdir = ''", 1, "workdir cannot be \"\""),
+        ("insecure = 'yes'", 1, "must be true or false"),
+        ("addr = ['a:1']", 1, "must be a string or a number"),
+        ("store_id = 1\nstore-id = 1", 2, "another spelling"),
+        ("work_dir = 'a'\nworkdir = 'b'", 2, "the same key"),
+        ("zone = 'a'\nzone = 'b'", 2, "duplicate key"),
+        ("config = 'other.toml'", 1, "is not an option"),
+        ("requirepass = 'x'", 1, "below the line [redis]"),
+        ("\n[server]\naddr = 'x'", 2, "the only table is [redis]"),
+        ("[[block_bytes]]\nx = 1", 1, "not a table"),
+        ("[redis]\nmaxclients = 1\nzone = 'a'", 3, "move it above the line [redis]"),
+        ("[redis]\nrequirepas = 'x'", 2, "did you mean requirepass?"),
+        ("[redis]\n\nmaxclients = 'many'", 3, "maxclients: "),
+        ("[redis]\nbind = \"127.0.0.1\"\n[redis.tls]\nport = 1", 3, "is not a Redis setting"),
+    ] {
+        let failure = parse(text, "").err().unwrap_or_else(|| panic!("{text:?} was accepted"));
+        let is_located = failure.place.ends_with(&format!("node.toml line {line}"));
+        assert!(is_located && failure.what.contains(words), "{text:?}: {failure}");
+    }
+}

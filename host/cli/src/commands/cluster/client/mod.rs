@@ -1,0 +1,6 @@
+//! Runs the commands on records against a cluster.
+
+pub(crate) mod overwrite;
+pub(crate) mod past;
+pub(crate) mod store;
+pub(crate) mod waiting;

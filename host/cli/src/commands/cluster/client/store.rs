@@ -1,0 +1,412 @@
+//! Implements [`Backend`] and [`Store`] on a cluster, so that commands accept `--pd-addr` in place of `--workdir`.
+
+use std::io;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::path::Path;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use nokv_client::{Client, ClusterError, ClusterOptions, NextStep, Span, space};
+use nokv_db::{CfId, Expiry, IterOptions};
+use nokv_metrics::internal::Listener;
+use nokv_metrics::{MetricsOptions, MetricsServer};
+use nokv_proto::attached::FENCE;
+use serde_json::Value as Json;
+
+use super::overwrite;
+use super::past::Past;
+use super::waiting::Waiting;
+use crate::args::moment::Moment;
+use crate::commands::cluster::monitor::page;
+use crate::output::progress::Progress;
+use crate::process::service::not_served;
+use crate::store::{
+    Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
+};
+
+const LOG_TARGET: &str = "nokv::cli::cluster::store";
+
+/// How long an operation retries while the cluster is unavailable, for example during a leader election.
+const DEADLINE_MS: u64 = 30_000;
+/// How long a command waits while every address refuses connections. A crashed node restarts within seconds.
+pub(crate) const REFUSED_TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout of the connection probe. If it expires, the client's own retries take over.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// Interval between connection attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The backend for clusters. Its "directory" is a comma-separated list of node addresses.
+#[derive(Debug)]
+pub struct Clusters {
+    /// How long [`Backend::open`] waits while every address refuses connections.
+    refused_for: Duration,
+    /// How long an operation is retried.
+    deadline_ms: u64,
+    /// If set, [`Backend::open`] waits indefinitely until the cluster is available.
+    is_server: bool,
+    /// The time at which records are read, if not the present.
+    at: Option<Moment>,
+}
+
+/// A client connection to one cluster.
+pub struct ClusterStore {
+    client: Client,
+    addresses: String,
+    waiting: Waiting,
+    /// The snapshot that `--at` names.
+    past: Option<Past>,
+    /// The counters of the Redis server, once it has started.
+    counters: Arc<OnceLock<page::Counters>>,
+}
+
+/// Returns whether every address refuses connections. Timeouts and other errors do not count as refusals.
+fn is_refused(addresses: &[&str]) -> bool {
+    let refuses = |at| {
+        TcpStream::connect_timeout(&at, CONNECT_TIMEOUT)
+            .is_err_and(|e| e.kind() == io::ErrorKind::ConnectionRefused)
+    };
+    addresses.iter().all(|name| name.to_socket_addrs().is_ok_and(|mut all| all.all(refuses)))
+}
+
+/// Waits until at least one address stops refusing connections.
+pub(crate) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: &Waiting) -> Result<()> {
+    let _slow = waiting.begin();
+    let end = Instant::now() + timeout;
+    while is_refused(addresses) {
+        if Instant::now() >= end {
+            let next =
+                "start the cluster (nokv cluster), or check --pd-addr; cluster.json lists the addresses";
+            return Err(Failure::new("no node listens there", addresses.join(","), next));
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Ok(())
+}
+
+/// Returns the hint to print with a cluster error.
+pub(crate) const fn next_step(error: &ClusterError) -> &'static str {
+    match error {
+        ClusterError::NoCluster(_) => "bootstrap the cluster first with nokv cluster init",
+        ClusterError::Unreachable { .. } | ClusterError::Failed { .. } => {
+            "check that the node runs and that --pd-addr is its address"
+        }
+        ClusterError::NoLeader(_) | ClusterError::NoTime(_) => {
+            "a cluster needs a majority of its nodes: start those that are down; if their disks are lost, see nokv \
+             cluster recover --help"
+        }
+        ClusterError::OutcomeUnknown { .. } => "read the key to see whether it was written",
+        ClusterError::Denied { .. } => crate::commands::cluster::security::CHECK_CREDENTIALS,
+        ClusterError::TooLarge(_) => "shorten the record",
+        _ => "run the command again",
+    }
+}
+
+impl Clusters {
+    /// A one-off command fails soon if there is no cluster. A server (`is_server`) waits, because it may start first.
+    pub(crate) const fn new(is_server: bool) -> Self {
+        Self { refused_for: REFUSED_TIMEOUT, deadline_ms: DEADLINE_MS, is_server, at: None }
+    }
+
+    /// Applies `--at`.
+    pub(crate) const fn at(self, at: Option<Moment>) -> Self {
+        Self { at, ..self }
+    }
+
+    /// Applies `max_retries` of a topology file. Each retry stands for 6 s of deadline, because a leader election can
+    /// outlast any number of quick retries. Without it, a Redis command has the client's usual deadline.
+    #[cfg(feature = "redis")]
+    pub(crate) fn with_tries(self, tries: i64) -> Self {
+        const TRY_MS: u64 = 6000;
+        let given =
+            u64::try_from(tries).ok().filter(|tries| *tries > 0).map(|tries| tries.saturating_mul(TRY_MS));
+        Self { deadline_ms: given.unwrap_or_else(|| ClusterOptions::default().deadline_ms), ..self }
+    }
+
+    fn unsupported<T>(dir: &Path) -> Result<T> {
+        let next = "pass the directory of a node with --workdir instead";
+        Err(Failure::new("this command works on files, not on a cluster", dir.display().to_string(), next))
+    }
+}
+
+impl Backend for Clusters {
+    type Store = ClusterStore;
+
+    fn open(&self, addresses: &Path, _: Access) -> Result<ClusterStore> {
+        let addresses = addresses.display().to_string();
+        let list: Vec<&str> = addresses.split(',').map(str::trim).filter(|addr| !addr.is_empty()).collect();
+        let options = ClusterOptions { deadline_ms: self.deadline_ms, ..ClusterOptions::default() };
+        let client = Client::new(&list, options)
+            .map_err(|error| Failure::new(error.to_string(), "--pd-addr", "use HOST:PORT of a node"))?;
+        let waiting = Waiting::new(addresses.clone());
+        if !self.is_server {
+            wait_for_listener(&list, self.refused_for, &waiting)?;
+        }
+        let slow = waiting.begin();
+        let past = self.at.map(|at| Past::pin(&client, at, &addresses)).transpose()?;
+        drop(slow);
+        let store =
+            ClusterStore { client, addresses: addresses.clone(), waiting, past, counters: Arc::default() };
+        if self.is_server {
+            store.wait_until_served()?;
+        }
+        Ok(store)
+    }
+
+    fn check(&self, dir: &Path, _: &Progress) -> Result<CheckReport> {
+        Self::unsupported(dir)
+    }
+
+    fn repair(&self, dir: &Path, _: bool, _: &Progress) -> Result<RepairReport> {
+        Self::unsupported(dir)
+    }
+
+    fn wal_dump(
+        &self,
+        dir: &Path,
+        _: &str,
+        _: &mut dyn FnMut(&WalRecord<'_>) -> Result<()>,
+    ) -> Result<WalEnd> {
+        Self::unsupported(dir)
+    }
+}
+
+impl ClusterStore {
+    /// Blocks on an operation, and prints a note if it is slow.
+    fn wait<T>(&self, operation: impl Future<Output = nokv_client::Result<T>>) -> Result<T> {
+        let _slow = self.waiting.begin();
+        self.client.wait(operation).map_err(|error| self.fail(error))
+    }
+
+    /// Waits until the cluster issues timestamps. After a power failure, its nodes may start long after this process.
+    fn wait_until_served(&self) -> Result<()> {
+        let _slow = self.waiting.begin();
+        loop {
+            let Err(error) = self.client.wait(self.client.cluster().timestamps(1)) else { return Ok(()) };
+            let cause = match &error {
+                ClusterError::NoTime(cause) => cause,
+                error => error,
+            };
+            if cause.next_step() != NextStep::TryAgain && !matches!(cause, ClusterError::NoCluster(_)) {
+                return Err(self.fail(cause.clone()));
+            }
+            tracing::warn!(target: LOG_TARGET, %error, "waiting for the cluster before starting the server");
+            std::thread::sleep(RETRY_INTERVAL);
+        }
+    }
+
+    /// The timestamp of reads; 0 for the latest values.
+    fn at(&self) -> u64 {
+        self.past.as_ref().map_or(0, |past| past.at)
+    }
+
+    fn fail(&self, error: ClusterError) -> Failure {
+        if let Some(failure) = self.past.as_ref().and_then(|past| past.explain(&error)) {
+            return failure;
+        }
+        let is_unknown = matches!(error, ClusterError::OutcomeUnknown { .. });
+        Failure { is_unknown, ..Failure::new(error.to_string(), self.addresses.clone(), next_step(&error)) }
+    }
+
+    fn unsupported<T>(&self) -> Result<T> {
+        Clusters::unsupported(Path::new(&self.addresses))
+    }
+
+    fn key(&self, key: &[u8]) -> Result<nokv_client::Bytes> {
+        space::cluster_key(CfId::DEFAULT, key).map_err(|error| self.fail(error))
+    }
+}
+
+impl Store for ClusterStore {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        let stored_key = self.key(key)?;
+        let found =
+            self.wait(self.client.cluster().get_many_at(self.at(), std::slice::from_ref(&stored_key)))?;
+        let Some(found) = found.into_iter().flatten().next() else { return Ok(None) };
+        if let Some(name) = space::redis_collection(&stored_key, &found) {
+            return Err(Failure::new(
+                format!("the key holds {name} of the Redis server"),
+                format!("key {} in {}", key.escape_ascii(), self.addresses),
+                "run nokv redis on this cluster and read it with redis-cli",
+            ));
+        }
+        Ok(Some(found.value.into()))
+    }
+
+    fn set(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.write(&mut std::iter::once((key, value)))
+    }
+
+    fn set_with_ttl(&self, key: &[u8], value: &[u8], ttl: Duration) -> Result<()> {
+        let mut put = nokv_client::put(self.key(key)?, value.to_vec());
+        put.expires_at = self.client.expires_at(Expiry::In(ttl), nokv_percolator::unix_ms(self.mark()?));
+        self.wait(overwrite::write(self.client.cluster(), vec![put]))
+    }
+
+    fn del(&self, key: &[u8]) -> Result<()> {
+        self.remove_many(&[key.to_vec()])
+    }
+
+    fn remove_many(&self, keys: &[Vec<u8>]) -> Result<()> {
+        let deletes = keys.iter().map(|key| self.key(key).map(nokv_client::delete)).collect::<Result<_>>()?;
+        self.wait(overwrite::write(self.client.cluster(), deletes))
+    }
+
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        let put = vec![nokv_client::put(self.key(key)?, value.to_vec())];
+        self.wait(self.client.cluster().write(put)).map(drop)
+    }
+
+    fn remove(&self, key: &[u8]) -> Result<()> {
+        let delete = vec![nokv_client::delete(self.key(key)?)];
+        self.wait(self.client.cluster().write(delete)).map(drop)
+    }
+
+    fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
+        let mut mutations = Vec::new();
+        for (key, value) in pairs {
+            mutations.push(nokv_client::put(self.key(key)?, value.to_vec()));
+        }
+        self.wait(overwrite::write(self.client.cluster(), mutations))
+    }
+
+    fn mark(&self) -> Result<u64> {
+        self.wait(self.client.cluster().timestamps(1))
+    }
+
+    fn changed_since(&self, key: &[u8], mark: u64) -> Result<bool> {
+        Ok(self.count_changed(&[key], mark)? > 0)
+    }
+
+    fn count_changed(&self, keys: &[&[u8]], mark: u64) -> Result<u64> {
+        let keys = keys.iter().map(|key| self.key(key)).collect::<Result<Vec<_>>>()?;
+        let found = self.wait(self.client.cluster().stored(0, &keys))?;
+        Ok(found.iter().filter(|value| value.version > mark).count() as u64)
+    }
+
+    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
+        let prefix = (!prefix.is_empty()).then(|| prefix.to_vec());
+        self.scan_range(IterOptions { prefix, reverse, ..IterOptions::default() }, visit)
+    }
+
+    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        let (prefix, lower) = (range.prefix.unwrap_or_default(), range.lower.unwrap_or_default());
+        let span = space::family_span(range.cf, &prefix, &lower, range.upper.as_deref())
+            .map_err(|error| self.fail(error))?;
+        let cluster = self.client.cluster();
+        let at = self.past.as_ref().map_or_else(|| self.wait(cluster.timestamps(1)), |past| Ok(past.at))?;
+        let (_pin, mut rest) = (
+            cluster.pin_snapshot(at),
+            Some(Span { reverse: range.reverse, keys_only: range.key_only, ..span }),
+        );
+        while let Some(span) = rest {
+            let page = self.wait(cluster.scan(at, &span, 0))?;
+            for pair in page.pairs {
+                let value = pair.value.unwrap_or_default();
+                if space::redis_collection(&pair.key, &value).is_none()
+                    && visit(&space::user_key(&pair.key), &value.value)? == Walk::Stop
+                {
+                    return Ok(());
+                }
+            }
+            rest = page.rest;
+        }
+        Ok(())
+    }
+
+    fn export_note(&self) -> Result<Option<String>> {
+        // Look for any key beyond the default column family, or for the fence key, which is written before the first
+        // co-located row.
+        let start = space::cluster_key(CfId(1), b"").map_err(|error| self.fail(error))?;
+        let mut rest = Some(Span { start, keys_only: true, ..Span::default() });
+        while let Some(span) = rest {
+            let page = match self.client.wait(self.client.cluster().scan(self.at(), &span, 1)) {
+                // The caller could not export data that it may not read, so there is nothing to point out.
+                Err(ClusterError::Denied { .. }) => return Ok(None),
+                page => page.map_err(|error| self.fail(error))?,
+            };
+            if !page.pairs.is_empty() || self.wait(self.client.cluster().get(FENCE.into()))?.is_some() {
+                let note = "only the plain values of the column family default are exported, not other families or Redis \
+                            collections and databases: use nokv cluster export to copy everything";
+                return Ok(Some(note.to_owned()));
+            }
+            rest = page.rest;
+        }
+        Ok(None)
+    }
+
+    /// Does nothing: an acknowledged write is already synced on a majority of the replicas.
+    fn sync(&self) -> Result<()> {
+        Ok(())
+    }
+
+    fn stats(&self) -> Result<Json> {
+        self.unsupported()
+    }
+
+    fn manifest(&self) -> Result<Json> {
+        self.unsupported()
+    }
+
+    fn vlog(&self) -> Result<Json> {
+        self.unsupported()
+    }
+
+    fn regions(&self) -> Result<Json> {
+        self.unsupported()
+    }
+
+    fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer> {
+        let listener = Listener::bind(addr, options).map_err(|error| not_served(&error))?;
+        let counters = self.counters.clone();
+        page::serve_client(listener, &self.client, &self.addresses, Box::new(move || counters.get()?()))
+    }
+
+    #[cfg(feature = "redis")]
+    fn redis(&self) -> Result<Arc<dyn nokv_redis::store::backend::Backend>> {
+        let gateway = Arc::new(nokv_redis_cluster::Gateway::new(self.client.clone()));
+        let counted = Arc::downgrade(&gateway);
+        self.counters.get_or_init(|| Box::new(move || counted.upgrade()?.metrics()));
+        Ok(gateway)
+    }
+
+    fn compact(&self, _: &Progress) -> Result<Json> {
+        self.unsupported()
+    }
+
+    fn checkpoint(&self, _: &Path, _: &Progress) -> Result<Json> {
+        self.unsupported()
+    }
+
+    fn close(self) -> Result<()> {
+        self.client.close();
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn a_cluster_that_nobody_listens_for_is_given_up_early() {
+        let two = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let at_two = two.local_addr().expect("its address").to_string();
+        let closed = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let one = closed.local_addr().expect("its address").to_string();
+        // An accepted connection keeps the port from being assigned to another test.
+        let _near = std::net::TcpStream::connect(&one).expect("a connection");
+        let _far = closed.accept().expect("a connection");
+        drop(closed);
+        let open = |addresses: &str| {
+            let clusters = Clusters { refused_for: Duration::from_millis(1), ..Clusters::new(false) };
+            clusters.open(Path::new(addresses), Access::Read).map(|store| store.addresses.clone())
+        };
+        let refused = open(&one).expect_err("nobody is there");
+        assert_eq!((refused.what.as_str(), refused.place.as_str()), ("no node listens there", one.as_str()));
+        // One listener is enough to go on.
+        let both = format!("{one}, {at_two}");
+        assert_eq!(open(&both), Ok(both));
+    }
+}

@@ -1,0 +1,259 @@
+//! Metrics sources for cluster processes: a node's own statistics, and the cluster state collected from the nodes.
+
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Instant;
+
+use nokv_client::{Client, ClusterError};
+use nokv_db::BuiltinIndex;
+use nokv_db::stats::RedisMetrics;
+use nokv_metrics::internal::{Condition, Handle, Listener, Need, Source, process, render_redis, total};
+use nokv_metrics::{CLUSTER_KEY, MetricsOptions, MetricsServer, REDIS_KEY};
+use nokv_node::Node;
+use nokv_node::local::read_nodes;
+use nokv_node::survey::Survey;
+use nokv_raftstore::server::SnapshotCounters;
+use serde_json::{Value as Json, json};
+
+use super::diagnostics;
+use super::view::{View, hot};
+use crate::process::service::{ServiceArgs, not_served};
+use crate::store::{Failure, Result};
+
+/// Returns the counters of the Redis server, or `None` until it has started.
+pub(crate) type Counters = Box<dyn Fn() -> Option<Arc<dyn RedisMetrics>> + Send + Sync>;
+
+/// Binds the metrics address. Called first, so that a port conflict leaves no files behind.
+pub(crate) fn listener(service: &ServiceArgs) -> Result<Option<Listener>> {
+    let options = MetricsOptions { allow_remote: service.metrics_allow_remote };
+    let bound = service.metrics_addr.as_ref().map(|addr| Listener::bind(addr, options));
+    bound.transpose().map_err(|error| not_served(&error))
+}
+
+fn start(listener: Listener, source: impl Source + 'static) -> Result<MetricsServer> {
+    MetricsServer::start(listener, Box::new(source)).map_err(|error| not_served(&error))
+}
+
+fn no_client(error: ClusterError) -> Failure {
+    Failure::new(error.to_string(), "--metrics-addr", "leave it out")
+}
+
+/// What `/ready` needs to know from the thread that runs a node.
+#[derive(Default)]
+pub(crate) struct Progress {
+    /// The store id; 0 until one has been assigned, and before the first update.
+    id: AtomicU64,
+    lacks_gateway: AtomicBool,
+}
+
+impl Progress {
+    /// Call it periodically. `lacks_gateway`: the node is configured with a Redis gateway, which is not serving.
+    pub(crate) fn update(&self, node: &Node, lacks_gateway: bool) {
+        self.lacks_gateway.store(lacks_gateway, Ordering::Relaxed);
+        self.id.store(node.id(), Ordering::Release);
+    }
+}
+
+/// Serves the metrics of `node`.
+pub(crate) fn serve_node(listener: Listener, node: &Node, progress: Arc<Progress>) -> Result<MetricsServer> {
+    let view = View::new(&[node.own_address()], 0, Box::new(Vec::new)).map_err(no_client)?;
+    start(
+        listener,
+        NodeSource {
+            own: Handle::new(node.db().clone()),
+            traffic: node.traffic(),
+            diagnostics: node.diagnostics(),
+            snapshots: node.snapshots().clone(),
+            view,
+            progress,
+            was_ready: AtomicBool::new(false),
+        },
+    )
+}
+
+/// Serves the metrics of the local cluster whose `cluster.json` is in `dir`.
+pub(crate) fn serve_cluster(
+    listener: Listener,
+    dir: &Path,
+    addresses: &[String],
+    redis: Counters,
+) -> Result<MetricsServer> {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    let name = dir.display().to_string();
+    let view = View::new(addresses, 0, Box::new(move || read_nodes(&dir))).map_err(no_client)?;
+    start(listener, ClusterSource { view, dir: name, since: Instant::now(), redis })
+}
+
+/// Serves the metrics of `client`, such as that of a Redis gateway, which was started with `addresses`.
+pub(crate) fn serve_client(
+    listener: Listener,
+    client: &Client,
+    addresses: &str,
+    redis: Counters,
+) -> Result<MetricsServer> {
+    // The client follows the cluster as its nodes are replaced, also while nobody asks for metrics.
+    let (cluster, known) = (client.cluster().clone(), client.cluster().store_addresses());
+    let members = move || cluster.store_addresses().into_iter().map(|at| json!({"addr": at})).collect();
+    let view = View::new(&known, client.cluster().id(), Box::new(members)).map_err(no_client)?;
+    start(listener, ClusterSource { view, dir: addresses.to_owned(), since: Instant::now(), redis })
+}
+
+type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
+
+/// The metrics source of a node: its own database, plus its view of the cluster.
+struct NodeSource {
+    own: Handle<nokv_vfs_std::StdFs, BuiltinIndex>,
+    traffic: nokv_raftstore::server::Traffic,
+    diagnostics: nokv_raftstore::server::Diagnostics,
+    snapshots: Arc<SnapshotCounters>,
+    view: View,
+    progress: Arc<Progress>,
+    /// Whether any survey since the start has found the store ready.
+    was_ready: AtomicBool,
+}
+
+impl NodeSource {
+    fn why_unready_in(&self, survey: &Survey) -> Option<String> {
+        let why = match self.progress.id.load(Ordering::Acquire) {
+            0 => Some("this node belongs to no cluster yet".to_owned()),
+            id => survey.why_unready(id, !self.was_ready.load(Ordering::Relaxed)),
+        };
+        self.was_ready.fetch_or(why.is_none(), Ordering::Relaxed);
+        why
+    }
+
+    /// Returns a condition that ends a survey once the store is ready if `may_end`, and otherwise never. Either way the
+    /// survey shows whether the store has finished starting.
+    fn ends_when_ready(&self, may_end: bool) -> impl Fn(&Survey) -> bool + Send {
+        move |survey| self.why_unready_in(survey).is_none() && may_end
+    }
+}
+
+impl Source for NodeSource {
+    fn refresh(&self, need: Need) -> Later<'_> {
+        match need {
+            Need::Health => Box::pin(self.view.glance()),
+            Need::Ready => Box::pin(self.view.refresh_until(need, self.ends_when_ready(true))),
+            Need::Metrics => Box::pin(self.view.refresh_until(need, self.ends_when_ready(false))),
+            Need::More => Box::pin(self.view.refresh_with_vars(need, self.ends_when_ready(false))),
+        }
+    }
+
+    fn cluster(&self) -> Option<Json> {
+        Some(self.view.summary())
+    }
+
+    fn why_unready(&self) -> Option<String> {
+        self.why_dead().or_else(|| self.why_unready_in(&self.view.report().0)).or_else(|| {
+            let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
+            lacks_gateway.then(|| "the Redis gateway of this node is not serving".to_owned())
+        })
+    }
+
+    fn stats(&self) -> Option<Json> {
+        let mut stats = self.own.stats()?;
+        stats["transport"] = json!(self.traffic.snapshot());
+        Some(stats)
+    }
+
+    fn condition(&self) -> Condition {
+        self.own.condition()
+    }
+
+    fn process(&self) -> Json {
+        self.own.process()
+    }
+
+    fn add_metrics(&self, text: &mut String) {
+        self.view.add_metrics(text);
+        self.own.add_metrics(text);
+        diagnostics::render(&self.diagnostics, text);
+        let moved = &self.snapshots;
+        total(
+            text,
+            "nokv_snapshot_sent_bytes_total",
+            "Raft snapshot bytes sent, including retransmissions.",
+            moved.sent_bytes(),
+        );
+        total(
+            text,
+            "nokv_snapshot_received_bytes_total",
+            "Raft snapshot bytes received, including retransmissions.",
+            moved.received_bytes(),
+        );
+        total(
+            text,
+            "nokv_snapshot_resumed_total",
+            "Outgoing Raft snapshot transfers resumed after a broken connection.",
+            moved.resumed(),
+        );
+    }
+
+    fn more(&self) -> Vec<(&'static str, Json)> {
+        let mut cluster = self.view.to_json();
+        cluster["hot"] = self.own.stats().map(|stats| hot(&stats)).into();
+        self.own.more().into_iter().chain([(CLUSTER_KEY, cluster)]).collect()
+    }
+}
+
+/// The metrics source of a process that is a client of the cluster, not a node.
+struct ClusterSource {
+    view: View,
+    dir: String,
+    since: Instant,
+    redis: Counters,
+}
+
+impl Source for ClusterSource {
+    fn refresh(&self, need: Need) -> Later<'_> {
+        match need {
+            Need::Health => Box::pin(self.view.refresh_with_vars(need, Survey::is_available)),
+            Need::Ready => Box::pin(self.view.refresh_until(need, |_| true)),
+            Need::Metrics | Need::More => Box::pin(self.view.refresh_with_vars(need, |_| false)),
+        }
+    }
+
+    /// A restart of a client repairs nothing in its cluster.
+    fn why_dead(&self) -> Option<String> {
+        None
+    }
+
+    /// One lost region or an election must not take all gateways out of service at once.
+    fn why_unready(&self) -> Option<String> {
+        let report = self.view.report();
+        report.why_unavailable().filter(|_| !report.0.has_majority())
+    }
+
+    fn add_metrics(&self, text: &mut String) {
+        self.view.add_metrics(text);
+        render_redis(text, &(self.redis)().map(|redis| redis.histograms()).unwrap_or_default());
+    }
+
+    /// Only the Redis counters: this process has no database.
+    fn stats(&self) -> Option<Json> {
+        Some((self.redis)().map_or_else(|| json!({}), |redis| json!({"redis": redis.counts()})))
+    }
+
+    fn condition(&self) -> Condition {
+        let (cause, hindrance) = self.view.problem();
+        let health = json!({
+            "writable": cause.is_none(),
+            "cause": cause,
+            "hindrance": hindrance,
+            "closed": false,
+            "read_only": false,
+        });
+        Condition { is_healthy: cause.is_none(), health }
+    }
+
+    fn process(&self) -> Json {
+        process(&self.dir, self.since)
+    }
+
+    fn more(&self) -> Vec<(&'static str, Json)> {
+        let redis = (self.redis)().map(|redis| (REDIS_KEY, json!(redis.commands())));
+        redis.into_iter().chain([(CLUSTER_KEY, self.view.to_json())]).collect()
+    }
+}

@@ -1,0 +1,285 @@
+//! Describes the health of a cluster, from a [`Survey`]: as the text and JSON of `nokv cluster status`, and for the web
+//! page. [`lists`] has the tables of stores and regions, and [`activity`] those of latencies and keys.
+
+use std::collections::BTreeSet;
+use std::io::{self, Write};
+
+use nokv_client::{Sickness, StoreState};
+use nokv_node::survey::{RegionView, StoreView, Survey};
+use serde_json::{Value as Json, json};
+
+use crate::output::plural;
+use crate::output::units::{Unit, amount, whole_seconds};
+
+pub(crate) mod activity;
+mod lists;
+
+/// A survey, and the ways to show it.
+#[derive(Debug, Default)]
+pub(crate) struct Report(pub(crate) Survey);
+
+/// The state of a store in one word. A store that is draining or given up keeps that state while it is down.
+pub(crate) const fn state(store: &StoreView) -> &'static str {
+    match store.state {
+        StoreState::Good if store.is_up() => "good",
+        StoreState::Good => "down",
+        StoreState::Leaving => "leaving",
+        StoreState::Gone => "gone",
+    }
+}
+
+/// Returns why a store is degraded and should not lead regions, as a keyword and a description.
+const fn disk_problem(store: &StoreView) -> Option<(&'static str, &'static str)> {
+    Some(match store.sick {
+        Sickness::Well => return None,
+        Sickness::Slow => ("slow", "syncs much more slowly than the others"),
+        Sickness::Stalled => ("stalled", "has taken no writes for seconds"),
+        Sickness::Full => ("full", "has only the reserve of its disk left"),
+        Sickness::Exhausted => ("exhausted", "has a full disk and takes no more data"),
+    })
+}
+
+fn size(bytes: u64) -> String {
+    amount(bytes as f64, Unit::Bytes, 0)
+}
+
+fn list(ids: impl IntoIterator<Item = u64>) -> String {
+    ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
+}
+
+/// `store 2`, `stores 1, 2`.
+fn stores(ids: &[u64]) -> String {
+    format!("store{} {}", if ids.len() == 1 { "" } else { "s" }, list(ids.iter().copied()))
+}
+
+fn named(store: &StoreView) -> String {
+    format!("store {} at {}", store.id(), store.info.address)
+}
+
+impl Report {
+    /// The stores that have not left the cluster.
+    fn members(&self) -> impl Iterator<Item = &StoreView> {
+        self.0.stores.iter().filter(|store| !store.is_retired())
+    }
+
+    fn ids(&self, is_listed: impl Fn(&StoreView) -> bool) -> Vec<u64> {
+        self.members().filter(|store| is_listed(store)).map(StoreView::id).collect()
+    }
+
+    /// The members that do not answer.
+    pub(crate) fn down(&self) -> Vec<u64> {
+        self.ids(|store| !store.is_up())
+    }
+
+    /// `node 2 is down`, `nodes 1, 2 are down`.
+    pub(crate) fn down_text(&self) -> Option<String> {
+        match &self.down()[..] {
+            [] => None,
+            [one] => Some(format!("node {one} is down")),
+            many => Some(format!("nodes {} are down", list(many.iter().copied()))),
+        }
+    }
+
+    /// Returns why some or all keys cannot be written.
+    pub(crate) fn why_unavailable(&self) -> Option<String> {
+        if !self.0.stores.iter().any(StoreView::is_up) {
+            return Some("no node answers".to_owned());
+        }
+        if self.0.cluster == 0 {
+            return Some("there is no cluster yet".to_owned());
+        }
+        let down = self.down_text().map_or_else(String::new, |down| format!(": {down}"));
+        if !self.0.has_majority() {
+            return Some(format!("the control region has no majority{down}"));
+        }
+        let Some(view) = self.0.regions.iter().find(|view| !view.is_available()) else {
+            return (!self.0.gaps().is_empty()).then(|| format!("some regions were not heard of yet{down}"));
+        };
+        Some(match view.leader {
+            None if view.is_reachable() => format!("{} has no leader", view.name()),
+            None => format!("{} has no majority{down}", view.name()),
+            Some(_) => format!("{} waits for a replica to catch up{down}", view.name()),
+        })
+    }
+
+    fn problems_of(&self, store: &StoreView) -> Vec<String> {
+        if let Some(why) = &store.why_down {
+            // Stores that have never met it know only how long they have been running without it.
+            let is_exact = self.0.stores.iter().any(|other| other.met.contains(&store.id()));
+            let bound = if is_exact { "" } else { "at least " };
+            let heard = store
+                .silent_ms
+                .map(|ms| format!(", and was last heard of {bound}{} ago", whole_seconds(ms / 1000)));
+            return vec![format!("does not answer{}: {why}", heard.unwrap_or_default())];
+        }
+        let mut problems: Vec<String> =
+            disk_problem(store).map(|(_, what)| what.to_owned()).into_iter().collect();
+        if store.is_stopping {
+            problems.push("is shutting down".to_owned());
+        }
+        let unheard = self.ids(|other| store.unheard.contains(&other.id()));
+        if !unheard.is_empty() {
+            problems.push(format!("gets no heartbeats from {}", stores(&unheard)));
+        }
+        if store.totals.voters_behind > 0 {
+            let lag = match store.totals.lag {
+                0 => String::new(),
+                lag => format!(", with a lag of up to {lag} in the Raft log"),
+            };
+            problems
+                .push(format!("has not caught up in {}{lag}", plural(store.totals.voters_behind, "region")));
+        }
+        problems
+    }
+
+    /// Describes each problem of the cluster. Empty if the cluster is healthy.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        for store in self.members() {
+            problems
+                .extend(self.problems_of(store).into_iter().map(|what| format!("{} {what}", named(store))));
+        }
+        let count = |is_counted: fn(&RegionView) -> bool| {
+            self.0.regions.iter().filter(|view| is_counted(view)).count()
+        };
+        for (count, what) in [
+            (count(|view| !view.is_reachable()), "without a majority"),
+            (count(|view| view.is_reachable() && view.leader.is_none()), "without a leader"),
+            (self.0.under_replicated_regions(), "with too few replicas"),
+        ] {
+            if count > 0 {
+                problems.push(format!("{} {what}", plural(count as u64, "region")));
+            }
+        }
+        if !self.0.gaps().is_empty() {
+            problems.push("some regions were not heard of yet".to_owned());
+        }
+        problems
+    }
+
+    /// The smallest number of voters in any region.
+    fn voters_min(&self) -> Option<usize> {
+        self.0.regions.iter().map(RegionView::voters).min()
+    }
+
+    /// What else limits the cluster's fault tolerance, or this report. None of it makes the cluster unhealthy.
+    fn caveats(&self) -> Vec<String> {
+        let mut caveats = Vec::new();
+        let of_lone_voters = |votes: bool| -> BTreeSet<u64> {
+            let replicas =
+                self.0.regions.iter().filter(|view| view.voters() == 1).flat_map(|view| &view.replicas);
+            replicas.filter(|replica| replica.is_voter() == votes).map(|replica| replica.store).collect()
+        };
+        let learners = of_lone_voters(false);
+        if !learners.is_empty() {
+            caveats.push(format!(
+                "the cluster depends on store {}: the learners on store {} get a vote when three stores can hold a region",
+                list(of_lone_voters(true)),
+                list(learners),
+            ));
+        }
+        let pairs = self.0.regions.iter().filter(|view| view.voters() == 2).count();
+        if pairs > 0 {
+            caveats.push(format!("{} with two voters: both must run", plural(pairs as u64, "region")));
+        }
+        for store in self.members().filter(|store| store.totals.learners_behind > 0) {
+            let regions = plural(store.totals.learners_behind, "region");
+            caveats.push(format!("{} is copying {regions} as a learner", named(store)));
+        }
+        let old = self.ids(|store| store.is_old);
+        if !old.is_empty() {
+            caveats
+                .push(format!("an older release runs on {}: load and lag are unknown there", stores(&old)));
+        }
+        caveats.extend(self.members().filter(|store| store.shortened_history_ms != 0).map(|store| {
+            let history = whole_seconds(store.shortened_history_ms / 1000);
+            format!("history is shortened to {history}, because {} is short of disk space", named(store))
+        }));
+        caveats
+    }
+
+    /// Describes the stores whose wall clock differs from the majority's. Clock skew does not make the cluster
+    /// unhealthy.
+    fn wrong_clocks(&self) -> Vec<String> {
+        let describe = |store: &StoreView| {
+            let way = if store.clock_skew_ms > 0 { "ahead of" } else { "behind" };
+            let skew = whole_seconds(store.clock_skew_ms.unsigned_abs() / 1000);
+            format!("the clock of {} is {skew} {way} the others", named(store))
+        };
+        self.members().filter(|store| store.clock_skew_ms != 0).map(describe).collect()
+    }
+
+    /// The total size of all regions in bytes, counting one replica of each.
+    fn bytes(&self) -> u64 {
+        self.0.regions.iter().map(|view| view.bytes).fold(0, u64::saturating_add)
+    }
+
+    pub(crate) fn status_json(&self) -> Json {
+        let problems = self.problems();
+        let in_service = self.members().filter(|store| store.state == StoreState::Good);
+        json!({
+            "well": problems.is_empty(),
+            "troubles": problems,
+            "available": self.0.is_available(),
+            "tolerated_failures": self.0.tolerated_failures(),
+            "may_stop": self.0.may_stop(),
+            "down": self.down(),
+            "behind": self.ids(|store| store.totals.voters_behind > 0),
+            "notes": self.caveats(),
+            "wrong_clocks": self.wrong_clocks(),
+            "stores": self.members().count(),
+            "regions": self.0.regions.len(),
+            "replicas": self.0.replicas,
+            "voters": self.voters_min(),
+            "bytes": self.bytes(),
+            "free_bytes_min": in_service.filter_map(|store| store.free_bytes).min(),
+            "sick": self.ids(|store| disk_problem(store).is_some()),
+            "no_data": self.ids(|store| store.info.no_data),
+        })
+    }
+
+    /// Says how many nodes may fail, and which may be stopped.
+    fn tolerance(&self) -> String {
+        if !self.0.is_available() {
+            let keys =
+                if self.0.control().is_some_and(RegionView::is_available) { "some keys" } else { "all keys" };
+            return format!(
+                "writes to {keys} wait; answers come from {}",
+                stores(&self.ids(StoreView::is_up))
+            );
+        }
+        let may_stop = match &self.0.may_stop()[..] {
+            [] => "no store may be stopped now".to_owned(),
+            [one] => format!("only store {one} may be stopped now"),
+            many => format!("any one of {} may be stopped now", stores(many)),
+        };
+        format!("{} may fail; {may_stop}", plural(self.0.tolerated_failures() as u64, "more node"))
+    }
+
+    pub(crate) fn status(&self, out: &mut dyn Write) -> io::Result<()> {
+        // Report the actual voter count, which is below the target if there are too few stores.
+        let replicas = self.voters_min().unwrap_or(0) as u64;
+        let down = match self.down().len() {
+            0 => String::new(),
+            count => format!(" ({count} down)"),
+        };
+        writeln!(
+            out,
+            "{}{down}, {} with {} each, {}",
+            plural(self.members().count() as u64, "store"),
+            plural(self.0.regions.len() as u64, "region"),
+            plural(replicas, "replica"),
+            size(self.bytes())
+        )?;
+        writeln!(out, "{}", self.tolerance())?;
+        self.caveats().iter().try_for_each(|caveat| writeln!(out, "{caveat}"))?;
+        let problems = [self.problems(), self.wrong_clocks()].concat();
+        if problems.is_empty() {
+            return writeln!(out, "all is well");
+        }
+        problems.iter().try_for_each(|trouble| writeln!(out, "{trouble}"))
+    }
+}
+
+#[cfg(test)]
+mod tests;

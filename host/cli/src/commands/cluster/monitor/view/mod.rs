@@ -1,0 +1,229 @@
+//! The cluster as a process with a metrics endpoint sees it: for the web page, the health endpoints and the metrics.
+//!
+//! Used by [`super::page`]. The nodes are asked only when an HTTP request needs the data. A node that does not respond
+//! within [`NODE_TIMEOUT_MS`] counts as down. Concurrent requests for one endpoint share a survey. Different endpoints do
+//! not, so that a probe never waits for the longer survey of a scrape.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use nokv_client::{Client, ClusterError, ClusterOptions, Wire, space};
+use nokv_db::stats::HotKeyStat;
+use nokv_metrics::internal::Need;
+use nokv_metrics::{HEALTH_KEY, STATS_KEY};
+use nokv_node::survey::{RegionView, StoreView, Survey, Surveyor};
+use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
+
+use super::metrics;
+use super::report::activity::recent_json;
+use super::report::{Report, state};
+use crate::commands::monitor::remote::Endpoint;
+
+mod shared;
+
+use shared::Shared;
+
+/// A node that does not respond within this time counts as down.
+const NODE_TIMEOUT_MS: u64 = 1_000;
+/// The time that a node's `/health` spends on other nodes at most: half of the default timeout of a Kubernetes probe.
+const GLANCE: Duration = Duration::from_millis(500);
+
+/// Lists nodes in the format of `cluster.json`: `addr`, and optionally `id`, `pid`, `workdir` and `metrics`. They are
+/// asked besides those that the cluster names, and the page shows their other keys.
+type Members = Box<dyn Fn() -> Vec<Json> + Send + Sync>;
+
+/// A cluster and the result of its last survey.
+pub(crate) struct View {
+    surveyor: Surveyor<Wire>,
+    /// Owns the thread that drives the surveyor's connections.
+    _client: Client,
+    members: Members,
+    /// The surveys of each [`Need`].
+    surveys: [Shared<Arc<Report>>; 4],
+    glances: Shared<Json>,
+    report: Mutex<Arc<Report>>,
+    /// The result of the last [`View::glance`].
+    summary: Mutex<Json>,
+    /// The `/debug/vars` of each node whose metrics address is known.
+    vars: Mutex<BTreeMap<u64, Json>>,
+}
+
+/// Returns the `hot` section of a node's statistics, translated to user keys. A node stores each key in several column
+/// families and has internal keys too; only the cluster's `default` column family is shown.
+pub(crate) fn hot(stats: &Json) -> Json {
+    let mut hot = stats["hot"].clone();
+    for list in ["read_keys", "write_keys"] {
+        let Some(keys) = hot.get_mut(list) else { continue };
+        let keys_of_node: Vec<HotKeyStat> = serde_json::from_value(keys.take()).unwrap_or_default();
+        let mut found: Vec<HotKeyStat> = Vec::new();
+        for HotKeyStat { key, count } in keys_of_node {
+            let Some(key) = space::default_key(&key) else { continue };
+            // The list is sorted by count, so the first occurrence of a key is the one to keep.
+            if found.iter().all(|known| known.key != key) {
+                found.push(HotKeyStat { key: key.to_vec(), count });
+            }
+        }
+        *keys = json!(found);
+    }
+    hot
+}
+
+async fn vars_of(id: u64, address: String) -> Option<(u64, Json)> {
+    let asked = Endpoint::alone(&address).vars();
+    Some((id, tokio::time::timeout(Duration::from_millis(NODE_TIMEOUT_MS), asked).await.ok()??))
+}
+
+fn region_json(view: &RegionView) -> Json {
+    let region = &view.region;
+    let behind = view.replicas.iter().filter(|replica| view.is_behind(replica));
+    json!({
+        "id": region.id,
+        "start": space::describe(&region.start),
+        "end": (!region.end.is_empty()).then(|| space::describe(&region.end)),
+        "nodes": region.peers.iter().map(|peer| peer.store).collect::<Vec<_>>(),
+        "leader": view.leader,
+        "commands_per_second": view.commands_per_second(),
+        "behind": behind.map(|replica| replica.store).collect::<Vec<_>>(),
+        "lag": view.lag(),
+    })
+}
+
+impl View {
+    /// `cluster` is the cluster id, or 0 for that of the first of `addresses` to answer.
+    pub(crate) fn new(addresses: &[String], cluster: u64, members: Members) -> Result<Self, ClusterError> {
+        let client = Client::new(addresses, ClusterOptions { cluster, ..ClusterOptions::default() })?;
+        Ok(Self {
+            surveyor: Surveyor::new(client.cluster().clone(), NODE_TIMEOUT_MS),
+            _client: client,
+            members,
+            surveys: Default::default(),
+            glances: Shared::default(),
+            report: Mutex::default(),
+            summary: Mutex::default(),
+            vars: Mutex::default(),
+        })
+    }
+
+    async fn survey(&self, is_enough: impl Fn(&Survey) -> bool + Send) -> Report {
+        let hints =
+            (self.members)().iter().filter_map(|member| member["addr"].as_str().map(str::to_owned)).collect();
+        Report(self.surveyor.survey_until(hints, is_enough).await)
+    }
+
+    /// Takes a new survey, or awaits the one that is running for the same `need`. It ends early once `is_enough` holds.
+    pub(crate) async fn refresh_until(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
+        let report = self.surveys[need as usize].get(async { Arc::new(self.survey(is_enough).await) }).await;
+        *self.report.lock() = report;
+    }
+
+    /// The same, and also fetches the statistics of the nodes whose metrics address is known.
+    pub(crate) async fn refresh_with_vars(&self, need: Need, is_enough: impl Fn(&Survey) -> bool + Send) {
+        let report = self.surveys[need as usize].get(self.survey_with_vars(is_enough)).await;
+        *self.report.lock() = report;
+    }
+
+    async fn survey_with_vars(&self, is_enough: impl Fn(&Survey) -> bool + Send) -> Arc<Report> {
+        let (report, mut asked) = (self.survey(is_enough).await, Vec::new());
+        for member in (self.members)() {
+            let store = member["id"].as_u64().and_then(|id| report.0.store(id)).filter(|store| store.is_up());
+            asked.extend(
+                store.zip(member["metrics"].as_str()).map(|(store, at)| vars_of(store.id(), at.to_owned())),
+            );
+        }
+        let vars = join_all(asked).await.into_iter().flatten().collect();
+        *self.vars.lock() = vars;
+        Arc::new(report)
+    }
+
+    /// Updates [`View::summary`] within [`GLANCE`], so that a node that hangs cannot fail the health checks of others.
+    pub(crate) async fn glance(&self) {
+        let summarize = async {
+            let report = tokio::time::timeout(GLANCE, self.survey(Survey::is_available)).await;
+            report.map_or(Json::Null, |report| {
+                let cause = report.why_unavailable();
+                json!({"available": cause.is_none(), "cause": cause, "down": report.down()})
+            })
+        };
+        let summary = self.glances.get(summarize).await;
+        *self.summary.lock() = summary;
+    }
+
+    /// Whether all keys can be written, and which nodes are down. `null` if the nodes took too long to answer.
+    pub(crate) fn summary(&self) -> Json {
+        self.summary.lock().clone()
+    }
+
+    /// The last survey.
+    pub(crate) fn report(&self) -> Arc<Report> {
+        self.report.lock().clone()
+    }
+
+    /// Appends the cluster metrics from the last survey.
+    pub(crate) fn add_metrics(&self, text: &mut String) {
+        metrics::render(&self.report().0, text);
+    }
+
+    fn node_json(&self, survey: &Survey, store: &StoreView, members: &[Json]) -> Json {
+        let id = store.id();
+        let ids = |is_listed: &dyn Fn(&RegionView) -> bool| {
+            let regions = survey.regions.iter().filter(|view| is_listed(view));
+            store.is_up().then(|| regions.map(|view| view.region.id).collect::<Vec<_>>())
+        };
+        let vars = self.vars.lock().get(&id).cloned();
+        let mut shown = members.iter().find(|member| member["id"] == id).cloned().unwrap_or_default();
+        (shown["id"], shown["addr"]) = (id.into(), store.info.address.clone().into());
+        shown["is_up"] = store.is_up().into();
+        shown["why_down"] = store.why_down.clone().into();
+        shown["state"] = state(store).into();
+        shown["regions"] = ids(&|view| view.replica_on(id).is_some()).into();
+        shown["leads"] = ids(&|view| view.leader == Some(id)).into();
+        shown["behind"] = (store.totals.voters_behind + store.totals.learners_behind).into();
+        shown["recent"] = recent_json(store);
+        shown["hot"] = vars.as_ref().map(|vars| hot(&vars[STATS_KEY])).into();
+        shown["vars"] = vars.into();
+        shown
+    }
+
+    /// Returns the nodes and regions as JSON for the web page.
+    pub(crate) fn to_json(&self) -> Json {
+        let (report, members) = (self.report(), (self.members)());
+        let survey = &report.0;
+        let nodes = survey.stores.iter().filter(|store| !store.is_retired());
+        json!({
+            "regions": survey.regions.iter().map(region_json).collect::<Vec<_>>(),
+            "nodes": nodes.map(|store| self.node_json(survey, store, &members)).collect::<Vec<_>>(),
+            "busy_keys": report.busy_keys_json(),
+            "unavailable": report.why_unavailable(),
+            "troubles": report.problems(),
+            "tolerated_failures": survey.tolerated_failures(),
+            "may_stop": survey.may_stop(),
+        })
+    }
+
+    /// Returns why some or all keys cannot be written, and any other problem such as a node that is down.
+    pub(crate) fn problem(&self) -> (Option<String>, Option<String>) {
+        let report = self.report();
+        let own = self.vars.lock().iter().find_map(|(id, vars)| {
+            let health = &vars[HEALTH_KEY];
+            let cause = health["cause"].as_str().or_else(|| health["hindrance"].as_str())?;
+            Some(format!("node {id}: {cause}"))
+        });
+        (report.why_unavailable(), report.down_text().or(own))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hot_keys_are_those_of_users() {
+        let key = |key: &str, count: u32| json!({"key": key, "count": count});
+        let keys = [key("p\0", 9), key("\u{1}a", 5), key("\u{1}a", 5), key("\u{1}b", 2)];
+        let shown = hot(&json!({"hot": {"read_keys": keys, "read_ring": {"nodes": 3}}}));
+        assert_eq!(shown, json!({"read_keys": [key("a", 5), key("b", 2)], "read_ring": {"nodes": 3}}));
+    }
+}

@@ -1,0 +1,285 @@
+//! The Redis gateway inside `nokv serve`: a client of the cluster, with the node's credentials, on its own thread. Its
+//! requests to the node's own store bypass the network.
+//!
+//! 1. It listens before the node starts, so that a wrong setting leaves no files behind. Clients wait until the cluster
+//!    is available.
+//! 2. It never stops the node. After an error, or a client's `SHUTDOWN`, it starts again.
+//! 3. It stops before the node, which its last commands may need.
+
+use std::path::Path;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock, Weak};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use futures_util::future::{Either, select};
+use nokv_client::{Client, ClusterOptions, LocalStore, Wire};
+use nokv_node::internal::self_address;
+use nokv_node::{Node, NodeOptions};
+use nokv_raftstore::limits;
+use nokv_raftstore::memory::RaftMemory;
+use nokv_redis::acl::Acl;
+use nokv_redis::{Bound, Config};
+use tokio::sync::oneshot;
+
+use crate::commands::cluster::GatewayArgs;
+use crate::commands::monitor::options;
+use crate::commands::redis;
+use crate::process::memory;
+use crate::store::{Failure, Result};
+
+const LOG_TARGET: &str = "nokv::cli::cluster::gateway";
+
+/// The pause between two attempts to reach the cluster.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// The shortest time between two starts.
+const RESTART_INTERVAL: Duration = Duration::from_secs(1);
+/// Scripts and JSON paths need as much stack as on a main thread.
+const STACK_BYTES: usize = 8 << 20;
+
+/// The server's storage backend, once the cluster is available.
+type Backend = Arc<OnceLock<Weak<nokv_redis_cluster::Gateway>>>;
+
+/// Combines the flags with the table `[redis]` of the node's file. Returns `None` if neither asks for a gateway.
+pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOptions) -> Result<Option<Config>> {
+    if file.is_none() && args.redis_addr.is_none() && !args.redis_tls && args.redis_password_file.is_none() {
+        return Ok(None);
+    }
+    let mut config = file.unwrap_or_else(memory::redis_defaults);
+    if let Some(addr) = &args.redis_addr {
+        redis::set_address(&mut config, addr)?;
+    }
+    if let Some(path) = &args.redis_password_file {
+        config.password = Some(password(path)?);
+    }
+    if args.redis_tls {
+        encrypt(&mut config, node)?;
+    }
+    // With TLS the flag does not open the node's own port, and may be left over from before TLS was enabled.
+    match (node.insecure, &node.credentials.ca) {
+        (true, None) => config.is_protected = false,
+        (true, Some(_)) => tracing::warn!(
+            target: LOG_TARGET,
+            "--insecure has no effect on a node with TLS: to open its Redis gateway, set protected-mode = false below \
+             [redis]"
+        ),
+        (false, _) => {}
+    }
+    if config.dir.as_os_str().is_empty() {
+        let dir = &node.database.work_dir;
+        config.dir = std::path::absolute(dir).unwrap_or_else(|_| dir.clone());
+    }
+    // The gateway has the node's rights, so a client that needs no password would bypass the tokens.
+    if node.tokens.is_some() && Acl::new(&config).is_ok_and(|acl| !acl.is_closed()) {
+        let what = "the node requires tokens, but its Redis gateway would admit clients without a password";
+        return Err(Failure::new(
+            what,
+            "--tokens",
+            "add --redis-password-file, or set requirepass below [redis]",
+        ));
+    }
+    for (name, is_set) in [
+        ("daemonize", config.daemonize),
+        ("logfile", config.log_file.is_some()),
+        ("loglevel", config.log_level.is_some()),
+        ("nokv-options", config.options_file.is_some()),
+        ("pidfile", config.pid_file.is_some()),
+    ] {
+        if is_set {
+            tracing::warn!(target: LOG_TARGET, "the Redis setting {name} has no effect in nokv serve");
+        }
+    }
+    Ok(Some(config))
+}
+
+/// Returns the number of file descriptors that a node needs for its files and connections.
+pub(crate) fn descriptors_of(node: &NodeOptions, memory: RaftMemory) -> usize {
+    let (clients, stores) = (node.max_clients.unwrap_or(limits::CLIENTS), memory.store_connections());
+    [node.database.open_files_max, limits::OWN_FILES, nokv_net::UNAUTHENTICATED_MIN, clients, stores]
+        .into_iter()
+        .fold(0, usize::saturating_add)
+}
+
+fn password(path: &Path) -> Result<String> {
+    let wrong = |what: String| Failure::new(what, path.display().to_string(), "check --redis-password-file");
+    let text = options::text_of(path).map_err(wrong)?;
+    match text.trim_end_matches(['\r', '\n']) {
+        line if line.is_empty() || line.contains('\n') => {
+            Err(wrong("the file must have one line".to_owned()))
+        }
+        line => Ok(line.to_owned()),
+    }
+}
+
+/// Makes the gateway's port a TLS port. Files that the settings do not name are the node's.
+fn encrypt(config: &mut Config, node: &NodeOptions) -> Result<()> {
+    let (tls, own) = (&mut config.tls, node.credentials.clone());
+    if tls.cert.is_none() && tls.key.is_none() {
+        (tls.cert, tls.key) = (own.cert, own.key);
+    }
+    tls.ca_cert = tls.ca_cert.take().or(own.ca);
+    let port = std::mem::take(&mut config.port);
+    tls.port = if tls.port == 0 { port } else { tls.port };
+    config.takes_free_port = false;
+    match (tls.port, &tls.cert) {
+        (0, _) => Err(Failure::new("TLS needs a fixed port", "--redis-tls", "name a port in --redis-addr")),
+        (_, None) => {
+            let next =
+                "add --cluster-ca, --cluster-cert and --cluster-key, or set tls-cert-file below [redis]";
+            Err(Failure::new("the node has no certificate", "--redis-tls", next))
+        }
+        _ => Ok(()),
+    }
+}
+
+struct Running {
+    stop: oneshot::Sender<()>,
+    thread: JoinHandle<std::result::Result<(), String>>,
+    backend: Backend,
+    has_metrics: bool,
+}
+
+/// A node's gateway. [`Gateway::step`] starts it and keeps it running.
+pub(crate) struct Gateway {
+    config: Config,
+    /// The memory limit of one request.
+    request_bytes: usize,
+    /// The file descriptors that its clients must leave to the node.
+    descriptors_kept: usize,
+    /// The sockets, until the first start.
+    bound: Option<Bound>,
+    running: Option<Running>,
+    next_start: Instant,
+    /// The startup line.
+    pub banner: String,
+}
+
+impl Gateway {
+    /// Listens at the addresses of `config`, and sizes the buffers by their share of the memory budget.
+    pub(crate) fn bind(mut config: Config, shares: &memory::Shares, descriptors_kept: usize) -> Result<Self> {
+        let request_bytes = shares.size_redis(&mut config);
+        let bound = redis::bind_with(config.clone())?;
+        let first = bound.local_addrs().first().copied();
+        // A restart must keep a port that the system has picked.
+        if let Some(at) = first.filter(|_| !bound.is_encrypted()) {
+            config.port = at.port();
+        }
+        let at = first.map(|at| at.to_string()).or_else(|| Some(bound.unix_socket()?.display().to_string()));
+        let tls = if bound.is_encrypted() { " with TLS" } else { "" };
+        let banner = format!("its Redis gateway{tls} is at {}", at.unwrap_or_default());
+        Ok(Self {
+            config,
+            request_bytes,
+            descriptors_kept,
+            bound: Some(bound),
+            running: None,
+            next_start: Instant::now(),
+            banner,
+        })
+    }
+
+    /// Starts the gateway if it is not running, and adds its counters to the node's statistics. Call it periodically.
+    pub(crate) fn step(&mut self, node: &Node) {
+        if let Some(ended) = self.running.take_if(|running| running.thread.is_finished()) {
+            match ended.finish() {
+                Ok(()) => {
+                    tracing::warn!(target: LOG_TARGET, "a client has shut the Redis gateway down; starting it again")
+                }
+                Err(error) => {
+                    tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed; starting it again")
+                }
+            }
+        }
+        match &mut self.running {
+            None if Instant::now() >= self.next_start => {
+                self.next_start = Instant::now() + RESTART_INTERVAL;
+                let started = self.start(node);
+                self.running = started
+                    .inspect_err(
+                        |error| tracing::error!(target: LOG_TARGET, %error, "cannot start the Redis gateway"),
+                    )
+                    .ok();
+            }
+            Some(running) if !running.has_metrics => {
+                if let Some(metrics) = running.backend.get().and_then(|backend| backend.upgrade()?.metrics())
+                {
+                    node.db().info().set_redis_metrics(metrics);
+                    running.has_metrics = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn start(&mut self, node: &Node) -> std::io::Result<Running> {
+        let mut bound = self.bound.take().map_or_else(|| Bound::bind(self.config.clone()), Ok)?;
+        bound.limit_requests(self.request_bytes);
+        bound.keep_descriptors(self.descriptors_kept);
+        let ((stop, stopped), backend) = (oneshot::channel(), Backend::default());
+        let (shared, address, store) = (backend.clone(), self_address(node.address()), node.local_store());
+        let thread = std::thread::Builder::new().name("nokv-redis".to_owned()).stack_size(STACK_BYTES);
+        let thread = thread.spawn(move || serve(bound, (&address, store), &shared, stopped))?;
+        Ok(Running { stop, thread, backend, has_metrics: false })
+    }
+
+    /// Whether the gateway answers clients. It does not before it has reached the cluster, or if it cannot start.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.running.as_ref().is_some_and(|running| running.backend.get().is_some())
+    }
+
+    /// Sends the last replies, closes the connections and waits for the thread.
+    pub(crate) fn stop(self) {
+        if let Some(Err(error)) = self.running.map(Running::finish) {
+            tracing::error!(target: LOG_TARGET, error, "the Redis gateway has failed");
+        }
+    }
+}
+
+impl Running {
+    fn finish(self) -> std::result::Result<(), String> {
+        drop(self.stop);
+        self.thread.join().unwrap_or_else(|_| Err("its thread panicked".to_owned()))
+    }
+}
+
+fn serve(
+    bound: Bound,
+    (address, store): (&str, Arc<dyn LocalStore>),
+    backend: &Backend,
+    mut stopped: oneshot::Receiver<()>,
+) -> std::result::Result<(), String> {
+    let wire = |runtime| Wire::new(runtime).with_local(store);
+    let client =
+        Client::with_wire(&[address], ClusterOptions::default(), wire).map_err(|error| error.to_string())?;
+    if !wait_for_cluster(&client, &mut stopped) {
+        return Ok(());
+    }
+    let gateway = Arc::new(nokv_redis_cluster::Gateway::new(client.clone()));
+    backend.get_or_init(|| Arc::downgrade(&gateway));
+    tracing::info!(target: LOG_TARGET, "the Redis gateway is serving");
+    let served = bound.run(gateway, stopped);
+    client.close();
+    served.map_err(|error| error.to_string())
+}
+
+/// Waits until the cluster issues timestamps. Returns false if the gateway is stopped first.
+fn wait_for_cluster(client: &Client, stopped: &mut oneshot::Receiver<()>) -> bool {
+    let mut logged = String::new();
+    loop {
+        let asked = client.wait(async {
+            match select(&mut *stopped, pin!(client.cluster().timestamps(1))).await {
+                Either::Left(_) => Ok(false),
+                Either::Right((timestamp, _)) => timestamp.map(|_| true),
+            }
+        });
+        match asked.map_err(|error| error.to_string()) {
+            Ok(is_available) => return is_available,
+            Err(error) if error != logged => {
+                tracing::warn!(target: LOG_TARGET, error, "the Redis gateway is waiting for the cluster");
+                logged = error;
+            }
+            Err(_) => {}
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+}

@@ -1,0 +1,279 @@
+//! `nokv serve` and `nokv pd`: run one node until shutdown.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use nokv_client::{Client, ClusterError, ClusterOptions};
+use nokv_db::{Error, Options};
+use nokv_node::{Node, NodeError, NodeOptions};
+use nokv_proto::v1::StoreInfo;
+use nokv_raftstore::memory::RaftMemory;
+use nokv_raftstore::server::NodeThreads;
+
+use super::advertise;
+use super::bootstrap::{self, Bootstrapper};
+#[cfg(feature = "redis")]
+use super::gateway::{self, Gateway};
+use super::launch::{self, Launch};
+use crate::args::Cli;
+use crate::commands::cluster::monitor::page;
+use crate::commands::cluster::run::{POLL_INTERVAL, split_list};
+use crate::commands::cluster::{GatewayArgs, NodeArgs, PdArgs, ServeArgs};
+use crate::process::memory::{Budget, Parts};
+use crate::session::Session;
+use crate::store::db::failure;
+use crate::store::{Backend, Failure, Result};
+
+const LOG_TARGET: &str = "nokv::cli::cluster::serve";
+
+/// How long a node waits for its predecessor to release the directory lock.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(25);
+/// Pause between attempts to start on a full disk.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(1);
+/// How long a new node waits for PD to respond.
+const PD_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn node_failure(dir: &Path, error: &NodeError) -> Failure {
+    let place = dir.display().to_string();
+    match error {
+        NodeError::Database(error) => failure(&place, error),
+        NodeError::Unprotected(_) => {
+            let next =
+                "use TLS (--cluster-ca) or a loopback address, or add --insecure if you trust the network";
+            Failure::new(error.to_string(), "--addr", next)
+        }
+        NodeError::Credentials(_) => Failure::new(
+            error.to_string(),
+            place,
+            "check --cluster-ca, --cluster-cert, --cluster-key and --tokens",
+        ),
+        NodeError::Join { .. } => {
+            let next = "check the addresses of --join: at least one must be a node of the running cluster";
+            Failure::new(error.to_string(), place, next)
+        }
+        NodeError::Taken { .. } => {
+            let next = "choose another --store-id, or omit it; nokv cluster stores lists those in use";
+            Failure::new(error.to_string(), place, next)
+        }
+        NodeError::Start(_) => Failure::new(error.to_string(), place, "choose another port with --addr"),
+        _ => Failure::new(error.to_string(), place, ""),
+    }
+}
+
+/// Returns a flag that is set when standard input is closed.
+fn end_of_input() -> Arc<AtomicBool> {
+    let ended = Arc::new(AtomicBool::new(false));
+    let flag = ended.clone();
+    std::thread::spawn(move || {
+        // A read error counts as end of input.
+        let _ = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
+        flag.store(true, Ordering::Release);
+    });
+    ended
+}
+
+/// Starts a node. With `may_follow_another`, waits for the directory lock: the node of a previous parent process may
+/// still be shutting down.
+///
+/// On a full disk, waits for free space, as a running node does. Returns `None` if `must_stop` becomes true meanwhile.
+fn start(
+    options: NodeOptions,
+    memory: RaftMemory,
+    threads: NodeThreads,
+    may_follow_another: bool,
+    mut must_stop: impl FnMut() -> bool,
+) -> std::result::Result<Option<Node>, NodeError> {
+    let mut is_logged = false;
+    let end = Instant::now() + LOCK_TIMEOUT;
+    loop {
+        match Node::start_within(options.clone(), memory, threads) {
+            Err(NodeError::Database(Error::Locked { .. })) if may_follow_another && Instant::now() < end => {
+                std::thread::sleep(POLL_INTERVAL);
+            }
+            Err(NodeError::Database(error)) if error.is_no_space() => {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::error!(target: LOG_TARGET, %error, "the disk is full: the node will start when space is available");
+                }
+                std::thread::sleep(FULL_DISK_PAUSE);
+                if must_stop() {
+                    return Ok(None);
+                }
+            }
+            started => return started.map(Some),
+        }
+    }
+}
+
+/// Creates a client for the requests made during startup.
+fn client(address: &str, launch: &Launch) -> std::result::Result<Client, ClusterError> {
+    let ms = launch.timeout.clamp(POLL_INTERVAL, LOCK_TIMEOUT).as_millis() as u64;
+    Client::new(&[address], ClusterOptions { deadline_ms: ms, try_ms: ms, ..ClusterOptions::default() })
+}
+
+/// Adds PD to the node's known peers. Only a new node contacts PD; a member uses the address just to find moved nodes.
+fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), ClusterError> {
+    if !launch.is_new {
+        launch.options.join.push(address.to_owned());
+        return Ok(());
+    }
+    let client = client(address, launch)?;
+    let end = Instant::now() + PD_TIMEOUT;
+    let status = loop {
+        match client.wait(client.cluster().status(address)) {
+            Ok(status) => break status,
+            Err(error) if Instant::now() >= end => return Err(error),
+            Err(_) => std::thread::sleep(POLL_INTERVAL),
+        }
+    };
+    let pd = StoreInfo { address: address.to_owned(), ..status.store.unwrap_or_default() };
+    if pd.id == launch.options.id {
+        return Err(ClusterError::Invalid(format!("PD also has store id {}", pd.id)));
+    }
+    if launch.seeds.is_empty() && status.cluster != 0 {
+        launch.options.join.push(pd.address.clone());
+    }
+    launch.options.others.retain(|other| other.id != pd.id);
+    launch.options.others.push(pd);
+    Ok(())
+}
+
+/// Copies the error that ends a node to its log file, because nobody may be reading standard error.
+fn logged(result: Result<()>, args: &NodeArgs) -> Result<()> {
+    if let (Err(failure), Some(_)) = (&result, &args.log_file) {
+        tracing::error!(target: LOG_TARGET, "{failure}");
+    }
+    result
+}
+
+impl<B: Backend> Session<'_, B> {
+    pub(crate) fn serve_node(
+        &mut self,
+        dir: Option<&Path>,
+        pd: Option<&str>,
+        args: &ServeArgs,
+    ) -> Result<()> {
+        let identity = launch::identity(dir, args)?;
+        args.node.service.start_log_of_node(
+            identity.0,
+            args.raft.raft_debug_log,
+            args.node.log_file.as_deref(),
+        )?;
+        let launch = Launch::of_store(identity, dir, pd, args);
+        logged(launch.and_then(|launch| self.run_node(launch, &args.node, &args.gateway)), &args.node)
+    }
+
+    pub(crate) fn serve_pd(&mut self, cli: &Cli, args: &PdArgs) -> Result<()> {
+        args.node.service.start_log_of_node(args.store_id, false, args.node.log_file.as_deref())?;
+        let launch = Launch::of_pd(cli, args);
+        logged(
+            launch.and_then(|launch| self.run_node(launch, &args.node, &GatewayArgs::default())),
+            &args.node,
+        )
+    }
+
+    fn run_node(&mut self, mut launch: Launch, args: &NodeArgs, redis: &GatewayArgs) -> Result<()> {
+        let dir = launch.options.database.work_dir.clone();
+        launch.options = NodeOptions {
+            address: args.advertise.clone().unwrap_or(launch.options.address),
+            database: Options { work_dir: dir.clone(), ..self.config.clone().unwrap_or_default() },
+            insecure: args.insecure,
+            tokens: args.access.tokens(),
+            require_client_cert: args.access.require_client_cert,
+            snapshot_rate: args.snapshot_rate,
+            max_clients: args.max_clients,
+            client_bytes: args.client_bytes,
+            trust_disks: args.trust_disks,
+            join: split_list(&args.join.join(",")),
+            zone: args.zone.clone(),
+            history: args.history,
+            reserve_bytes: args.reserve_bytes,
+            level: args.level,
+            ..launch.options
+        };
+        let options = &mut launch.options;
+        advertise::complete(options)?;
+        let parts = Parts::default().node(options, self.explicit_options());
+        #[cfg(feature = "redis")]
+        let redis =
+            gateway::config(redis, self.file.as_mut().and_then(|file| file.node.redis.take()), options)?;
+        #[cfg(feature = "redis")]
+        let parts = redis.iter().fold(parts, Parts::redis);
+        #[cfg(not(feature = "redis"))]
+        if redis.redis_addr.is_some() || redis.redis_tls || redis.redis_password_file.is_some() {
+            let next = "build nokv with the feature redis";
+            return Err(Failure::new("this build of nokv has no Redis gateway", "--redis-addr", next));
+        }
+        let shares = parts.divide(Budget::new(args.budget.memory))?;
+        let memory = shares.size_node(options);
+        #[cfg(feature = "redis")]
+        let kept = gateway::descriptors_of(options, memory);
+        #[cfg(feature = "redis")]
+        let mut gateway = redis.map(|config| Gateway::bind(config, &shares, kept)).transpose()?;
+        for pd in split_list(launch.pd.as_deref().unwrap_or_default()) {
+            let next = "start nokv pd first, or check --pd-addr";
+            contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;
+        }
+        let mut signals = crate::process::signals::catch()?;
+        let page = page::listener(&args.service)?;
+        let input = if args.end_with_stdin { end_of_input() } else { Arc::default() };
+        let mut must_stop = || signals.pending().next().is_some() || input.load(Ordering::Acquire);
+        let mut threads = NodeThreads::default();
+        threads.network_threads = args.network_threads.unwrap_or(threads.network_threads);
+        threads.raft_workers = args.raft_workers.unwrap_or(threads.raft_workers);
+        let started = start(launch.options.clone(), memory, threads, args.end_with_stdin, &mut must_stop);
+        let Some(node) = started.map_err(|error| node_failure(&dir, &error))? else { return Ok(()) };
+        let (id, at, others) = (node.id(), node.address(), &launch.options.others);
+        crate::process::log::set_node(id);
+        // Record the address in the lock file, so that commands that find the directory locked can suggest `--pd-addr`.
+        crate::store::db::announce(&dir.to_string_lossy(), &format!("nokv://{at}"));
+        let own = StoreInfo { id, address: at.to_string(), ..StoreInfo::default() };
+        let progress = Arc::<page::Progress>::default();
+        let page = page.map(|listener| page::serve_node(listener, &node, progress.clone())).transpose()?;
+        if let Some(server) = &page {
+            self.announce_metrics(server)?;
+        }
+        if at.ip().is_unspecified() && launch.options.address.is_empty() {
+            self.note(&format!(
+                "other machines cannot reach {at}: set this node's address with --advertise HOST:PORT"
+            ))?;
+        }
+        let not_formed = |error: ClusterError| {
+            Failure::new(
+                error.to_string(),
+                "bootstrapping the cluster",
+                "check the addresses and regions of the topology",
+            )
+        };
+        let mut bootstrapper = None;
+        if launch.is_new && bootstrap::bootstrap_store(&launch.seeds) == Some(id) {
+            let address =
+                Some(&launch.options.address).filter(|at| !at.is_empty()).unwrap_or(&own.address).clone();
+            let client = client(&address, &launch).map_err(not_formed)?;
+            let stores = [StoreInfo { address, ..own }].into_iter().chain(others.clone());
+            bootstrapper = Some(Bootstrapper::new(client, stores.collect(), launch.seeds, launch.leaders));
+        }
+        self.print(&(launch.banner)(at, id))?;
+        #[cfg(feature = "redis")]
+        self.print(gateway.as_ref().map(|gateway| gateway.banner.clone()).as_slice())?;
+        self.out.flush().map_err(|error| Failure::output(&error))?;
+        while !must_stop() && !node.has_ended() {
+            crate::process::log::set_node(node.id());
+            #[cfg(feature = "redis")]
+            gateway.iter_mut().for_each(|gateway| gateway.step(&node));
+            #[cfg(feature = "redis")]
+            progress.update(&node, gateway.as_ref().is_some_and(|gateway| !gateway.is_serving()));
+            #[cfg(not(feature = "redis"))]
+            progress.update(&node, false);
+            bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
+            // Poll slowly: each wakeup costs CPU time on an otherwise idle node.
+            std::thread::sleep(5 * POLL_INTERVAL);
+        }
+        // Stopping the gateway can take long, and meanwhile nobody must count on this node.
+        node.announce_stop();
+        #[cfg(feature = "redis")]
+        gateway.into_iter().for_each(Gateway::stop);
+        node.stop().map_err(|error| node_failure(&dir, &error))
+    }
+}

@@ -1,0 +1,308 @@
+//! `nokv cluster backup`, `backups` and `restore`.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use nokv_backup::internal::{Point, with_bases};
+use nokv_backup::{Backup, BackupError, Backups, Follower, Period};
+use nokv_client::{ClusterError, NextStep, Wire};
+use nokv_core::vfs::IoErrorKind;
+use nokv_db::Error;
+use serde_json::{Value as Json, json};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::flag::{register, register_conditional_shutdown};
+
+use super::data::{counted, failure, failure_at};
+use super::{Admin, POLL_INTERVAL};
+use crate::args::moment::{Moment, date};
+use crate::commands::cluster::client::past::Past;
+use crate::commands::cluster::subcommands::data::BackupArgs;
+use crate::output;
+use crate::output::meter::Meter;
+use crate::output::progress::Unit;
+use crate::output::units::whole_seconds;
+use crate::session::Session;
+use crate::store::location::Location;
+use crate::store::{Backend, Exit, Failure, Result};
+
+/// The backups at one address.
+pub(super) struct Place<'a> {
+    address: &'a str,
+    location: Location,
+    pub(super) backups: Backups<Location>,
+}
+
+impl<'a> Place<'a> {
+    pub(super) fn open(address: &'a str) -> Result<Self> {
+        let location = Location::of(address)?;
+        Ok(Self { address, backups: Backups::on(location.clone(), address), location })
+    }
+
+    pub(super) fn fail(&self, error: &BackupError) -> Failure {
+        let explained =
+            if let BackupError::Files(error) = error { self.location.explain(error) } else { None };
+        explained.unwrap_or_else(|| failure(error, self.address.as_ref()))
+    }
+
+    /// Finds the state that `restore --at` names.
+    fn point(&self, moment: Moment) -> Result<Point> {
+        let (backups, fail) = (&self.backups, |error| self.fail(&error));
+        let newest = backups.get(None).map_err(fail)?;
+        let wall_ms = match moment {
+            Moment::Ago(ms) => Some(now_unix_ms().saturating_sub(ms)),
+            Moment::UnixMs(ms) => Some(ms),
+            Moment::Latest | Moment::Timestamp(_) => None,
+        };
+        let at = match (moment, wall_ms) {
+            (Moment::Timestamp(at), _) => at,
+            (_, Some(ms)) => backups.timestamp_of(ms).map_err(fail)?,
+            (_, None) => backups.end_of_changes().map_err(fail)?.max(newest.timestamp),
+        };
+        match backups.point(at) {
+            Err(BackupError::NotCovered(_)) => {
+                let asked = wall_ms.map_or_else(|| format!("timestamp {at}"), date);
+                let (periods, _) = backups.sound_periods().map_err(fail)?;
+                let covered: Vec<String> = periods.iter().map(text_of_period).collect();
+                let next = match covered.is_empty() {
+                    true => "only nokv cluster backup --follow stores them; choose a backup with --number"
+                        .to_owned(),
+                    false => format!("choose a backup with --number, or a time {}", covered.join(", or ")),
+                };
+                Err(Failure::new(format!("the stored changes do not cover {asked}"), self.address, next))
+            }
+            point => point.map_err(fail),
+        }
+    }
+}
+
+fn now_unix_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+fn text_of(backup: &Backup) -> String {
+    let kind = match backup.since {
+        Some(_) => format!("incremental, {}", output::plural(backup.changes, "change")),
+        None => "full".to_owned(),
+    };
+    let (keys, bytes) = (output::plural(backup.keys, "key"), output::bytes(backup.bytes));
+    let Backup { number, timestamp, .. } = backup;
+    format!("backup {number} at timestamp {timestamp}: {keys}; {kind}, {bytes}; {}", date(backup.unix_ms()))
+}
+
+/// Timestamps are strings, because many JSON parsers round integers of this size.
+pub(super) fn json_of(backup: &Backup) -> Json {
+    json!({
+        "number": backup.number,
+        "timestamp": backup.timestamp.to_string(),
+        "unix_ms": backup.unix_ms(),
+        "date": date(backup.unix_ms()),
+        "full": backup.since.is_none(),
+        "keys": backup.keys,
+        "changes": backup.changes,
+        "bytes": backup.bytes,
+    })
+}
+
+/// The first and the last whole second of a period, if it has one. Its last millisecond may be incomplete.
+fn seconds_of(period: &Period) -> Option<(String, String)> {
+    let (first, last) = (period.from_unix_ms.div_ceil(1000), period.to_unix_ms.saturating_sub(1) / 1000);
+    (first <= last).then(|| (date(first * 1000), date(last * 1000)))
+}
+
+fn text_of_period(period: &Period) -> String {
+    match seconds_of(period) {
+        Some((first, last)) => format!("from {first} to {last}"),
+        None => format!("from timestamp {} to {}", period.from, period.to),
+    }
+}
+
+fn json_of_period(period: &Period) -> Json {
+    let (from, to) = seconds_of(period).unzip();
+    json!({
+        "from": from,
+        "to": to,
+        "from_timestamp": period.from.to_string(),
+        "to_timestamp": period.to.to_string(),
+        "from_unix_ms": period.from_unix_ms,
+        "to_unix_ms": period.to_unix_ms,
+    })
+}
+
+/// Returns whether a follower should outlast this error: an outage of the cluster or the storage, or a full disk.
+fn is_transient(error: &BackupError) -> bool {
+    match error {
+        BackupError::Cluster(error) => error.next_step() == NextStep::TryAgain,
+        BackupError::Files(Error::Io { source, .. }) => {
+            matches!(source.kind, IoErrorKind::NoSpace | IoErrorKind::TooManyFiles | IoErrorKind::Other)
+        }
+        _ => false,
+    }
+}
+
+/// Returns a flag that the first SIGINT or SIGTERM sets. The second one ends the process.
+fn stop_flag() -> Result<Arc<AtomicBool>> {
+    let stop = Arc::<AtomicBool>::default();
+    for signal in [SIGINT, SIGTERM] {
+        register_conditional_shutdown(signal, Exit::Interrupted.code().into(), stop.clone())
+            .and_then(|_| register(signal, stop.clone()))
+            .map_err(|error| Failure::new(error.to_string(), "signals", "try again"))?;
+    }
+    Ok(stop)
+}
+
+fn pause(time: Duration, stop: &AtomicBool) {
+    let end = Instant::now() + time;
+    while !stop.load(Ordering::Relaxed) && Instant::now() < end {
+        std::thread::sleep(POLL_INTERVAL.min(end.saturating_duration_since(Instant::now())));
+    }
+}
+
+impl<B: Backend> Session<'_, B> {
+    pub(super) fn backup(&mut self, admin: &Admin, args: &BackupArgs) -> Result<()> {
+        let (client, place) = (&admin.client, Place::open(&args.dir)?);
+        if args.follow {
+            return self.follow(admin, &place, args);
+        }
+        let past = args.at.map(|at| Past::pin(client, at, &admin.addresses.join(","))).transpose()?;
+        let taken = counted("keys", |progress| match &past {
+            Some(past) => place.backups.take_at(client, past.at, args.full, progress),
+            None if args.full => place.backups.take_full(client, progress),
+            None => place.backups.take(client, progress),
+        });
+        let backup = taken.map_err(|error| {
+            past.as_ref().and_then(|past| failure_at(past, &error)).unwrap_or_else(|| place.fail(&error))
+        })?;
+        self.done(text_of(&backup), json_of(&backup))
+    }
+
+    /// Reports the start of a follower, once it has stored its first changes.
+    fn announce_follower(&mut self, follower: &Follower<'_, Location, Wire>) -> Result<()> {
+        if let Some(since) = follower.gap_since_unix_ms() {
+            self.note(&format!(
+                "the changes between {} and this backup are beyond the GC lifetime, or their file is corrupt: that \
+                 period cannot be restored",
+                date(since)
+            ))?;
+        }
+        self.done(text_of(follower.backup()), json_of(follower.backup()))?;
+        self.note("storing all changes until Ctrl-C or SIGTERM")
+    }
+
+    fn follow(&mut self, admin: &Admin, place: &Place<'_>, args: &BackupArgs) -> Result<()> {
+        let start =
+            |is_full| counted("keys", |progress| place.backups.follow(&admin.client, is_full, progress));
+        // An error at the first start is not retried: it is most likely a mistake in the command.
+        let mut follower = Some(start(args.full).map_err(|error| place.fail(&error))?);
+        let stop = stop_flag()?;
+        let (mut is_announced, mut is_failing) = (false, false);
+        loop {
+            let is_last = stop.load(Ordering::Relaxed);
+            let started = follower.take().map_or_else(|| start(false), Ok);
+            match started.and_then(|started| follower.insert(started).catch_up()) {
+                Ok(at) => {
+                    if let Some(follower) = follower.as_ref().filter(|_| !is_announced) {
+                        self.announce_follower(follower)?;
+                        is_announced = true;
+                    }
+                    if std::mem::take(&mut is_failing) || is_last {
+                        let wall_ms = admin.client.cluster().clock_offset().to_wall(nokv_client::unix_ms(at));
+                        self.note(&format!(
+                            "all changes up to {} (timestamp {at}) are stored",
+                            date(wall_ms)
+                        ))?;
+                    }
+                    if is_last {
+                        return Ok(());
+                    }
+                }
+                Err(BackupError::Cluster(ClusterError::HistoryGone(_))) if !is_last => {
+                    (follower, is_announced) = (None, false);
+                }
+                Err(error) if is_transient(&error) && !is_last => {
+                    self.note(&format!("{}; trying again", place.fail(&error).what))?;
+                    is_failing = true;
+                }
+                Err(error) => return Err(place.fail(&error)),
+            }
+            pause(args.interval, &stop);
+        }
+    }
+
+    pub(super) fn backups(&mut self, dir: &str, verify: bool) -> Result<()> {
+        let place = Place::open(dir)?;
+        let (backups, fail) = (&place.backups, |error| place.fail(&error));
+        let list = backups.list().map_err(fail)?;
+        let (periods, mut damage) = backups.sound_periods().map_err(fail)?;
+        let usable = with_bases(&list);
+        for lost in list.iter().filter(|listed| usable.iter().all(|kept| kept.number != listed.number)) {
+            self.note(&format!(
+                "backup {} cannot be restored: an earlier backup that it needs is missing",
+                lost.number
+            ))?;
+        }
+        let mut verified = None;
+        if verify {
+            verified = Some(counted("keys", |progress| backups.verify(None, progress)).map_err(fail)?.number);
+            damage = counted("changes", |progress| backups.verify_changes(progress)).err().or(damage);
+        }
+        let age = |backup: &Backup| whole_seconds(now_unix_ms().saturating_sub(backup.unix_ms()) / 1000);
+        let mut lines: Vec<String> = list.iter().map(|b| format!("{}; {} ago", text_of(b), age(b))).collect();
+        lines
+            .extend(periods.iter().map(|period| format!("restore --at any time {}", text_of_period(period))));
+        lines.extend(verified.map(|number| format!("backup {number} is whole")));
+        lines.extend(list.is_empty().then(|| "no backups".to_owned()));
+        let list: Vec<Json> = list.iter().map(json_of).collect();
+        let periods: Vec<Json> = periods.iter().map(json_of_period).collect();
+        self.done(lines.join("\n"), json!({"backups": list, "periods": periods, "verified": verified}))?;
+        // Backups do not depend on the stored changes, so they are listed first.
+        damage.map_or(Ok(()), |error| Err(fail(error)))
+    }
+
+    pub(super) fn restore(
+        &mut self,
+        admin: &Admin,
+        dir: &str,
+        number: Option<u64>,
+        at: Option<Moment>,
+    ) -> Result<()> {
+        let place = Place::open(dir)?;
+        let (backups, fail) = (&place.backups, |error| place.fail(&error));
+        let point = match at {
+            Some(moment) => place.point(moment)?,
+            None => Point::of(backups.get(number).map_err(fail)?),
+        };
+        if at.is_none() && number.is_none() && backups.has_changes().map_err(fail)? {
+            self.note("restoring the newest backup; --at latest would add the changes stored since then")?;
+        }
+        // The second bar replaces the first, and its total is the first one's count.
+        let bar = RefCell::new((Meter::new("verified", Unit::Records), None));
+        let changes = backups.restore_point(
+            &admin.client,
+            &point,
+            &mut |rows| bar.borrow_mut().0.at(rows, None),
+            &mut |rows| {
+                let (meter, total) = &mut *bar.borrow_mut();
+                if total.is_none() {
+                    *total = Some(std::mem::replace(meter, Meter::new("restored", Unit::Records)).finish());
+                }
+                meter.at(rows, *total);
+            },
+        );
+        drop(bar);
+        let (changes, backup) = (changes.map_err(fail)?, &point.backup);
+        admin.client.close();
+        self.note("restart the Redis servers that already run on this cluster")?;
+        let mut text = format!("restored backup {}: {}", backup.number, output::plural(backup.keys, "key"));
+        let mut json = json_of(backup);
+        if at.is_some() {
+            let (timestamp, unix_ms) = (point.at.to_string(), point.unix_ms());
+            let (count, date) = (output::plural(changes, "later change"), date(unix_ms));
+            text += &format!(", and {count} up to {date} (timestamp {timestamp})");
+            json["at"] =
+                json!({"timestamp": timestamp, "unix_ms": unix_ms, "date": date, "changes": changes});
+        }
+        self.done(text, json)
+    }
+}

@@ -1,0 +1,297 @@
+//! The `nokv cluster` subcommands that administer a running cluster.
+//!
+//! The client retries a change until it completes or the deadline passes. A change that timed out may still take
+//! effect.
+
+use std::time::{Duration, Instant};
+
+use nokv_client::{Client, ClusterError, ClusterOptions, StatusAnswer, StoreState, space};
+use nokv_db::CfId;
+use serde_json::{Value as Json, json};
+
+use super::client::store::{REFUSED_TIMEOUT, next_step, wait_for_listener};
+use super::client::waiting::Waiting;
+use super::operate::overview::Overview;
+use super::subcommands::{ClusterCommand, DeadlineArgs, LeaveArgs, SplitArgs};
+use crate::args::bytes_of;
+use crate::output;
+use crate::output::progress::{Progress, Unit};
+use crate::output::units::whole_seconds;
+use crate::session::Session;
+use crate::store::{Backend, Failure, Result};
+
+mod backups;
+mod changes;
+mod data;
+pub(crate) mod overview;
+mod recover;
+mod settings;
+mod status;
+pub(crate) mod ttl_keys;
+
+/// How often a waiting command polls the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Time for a membership change to reach all peers of a region. Until then, some may still depend on the removed store.
+const SETTLED_AFTER: Duration = Duration::from_secs(2);
+/// Minimum interval between progress notes.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An admin client for a cluster, with the deadline of the command.
+struct Admin {
+    client: Client,
+    addresses: Vec<String>,
+    waiting: Waiting,
+    until: Instant,
+    timeout: Duration,
+}
+
+impl Admin {
+    fn new(addresses: &[String], deadline: DeadlineArgs) -> Result<Self> {
+        let timeout = deadline.timeout;
+        let deadline_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        let options = ClusterOptions { deadline_ms, ..ClusterOptions::default() };
+        let client = Client::new(addresses, options)
+            .map_err(|error| Failure::new(error.to_string(), "--pd-addr", "use HOST:PORT of a node"))?;
+        let waiting = Waiting::new(addresses.join(","));
+        let list: Vec<&str> = addresses.iter().map(String::as_str).collect();
+        wait_for_listener(&list, REFUSED_TIMEOUT.min(timeout), &waiting)?;
+        let until = Instant::now() + timeout;
+        Ok(Self { client, addresses: addresses.to_vec(), waiting, until, timeout })
+    }
+
+    /// Like [`Admin::new`], but fails at once if no node is bootstrapped, instead of retrying until the deadline.
+    fn of_cluster(addresses: &[String], deadline: DeadlineArgs) -> Result<Self> {
+        let admin = Self::new(addresses, deadline)?;
+        let status = |address: &String| admin.client.wait(admin.client.cluster().status(address)).ok();
+        if addresses.iter().map(status).all(|answer| answer.is_some_and(|status| status.cluster == 0)) {
+            return Err(admin.fail(&ClusterError::NoCluster(addresses.join(","))));
+        }
+        Ok(admin)
+    }
+
+    /// Polls the status of a store until `accept` returns true or the deadline passes.
+    fn status(&self, address: &str, accept: impl Fn(&StatusAnswer) -> bool) -> Result<StatusAnswer> {
+        loop {
+            let answer = self.client.wait(self.client.cluster().status(address));
+            match answer {
+                Ok(status) if accept(&status) => return Ok(status),
+                Err(error @ ClusterError::Denied { .. }) => return Err(self.fail(&error)),
+                Err(error) if Instant::now() >= self.until => return Err(self.fail(&error)),
+                Ok(_) if Instant::now() >= self.until => {
+                    return Err(self.timed_out(&format!("{address} is not part of the cluster yet")));
+                }
+                _ => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    fn wait<T>(&self, operation: impl Future<Output = nokv_client::Result<T>>) -> Result<T> {
+        let _slow = self.waiting.begin();
+        self.client.wait(operation).map_err(|error| self.fail(&error))
+    }
+
+    fn fail(&self, error: &ClusterError) -> Failure {
+        match error {
+            ClusterError::Busy(_) => self.timed_out("the operation has not completed"),
+            ClusterError::NoCluster(_) => {
+                let next = "bootstrap one from the new nodes: nokv cluster init --pd-addr HOST:PORT,...";
+                Failure::new(error.to_string(), self.addresses.join(","), next)
+            }
+            ClusterError::Invalid(_) => {
+                let next = "nokv cluster stores and nokv cluster regions list the valid ids";
+                Failure::new(error.to_string(), self.addresses.join(","), next)
+            }
+            error => Failure::new(error.to_string(), self.addresses.join(","), next_step(error)),
+        }
+    }
+
+    /// The error for a missed deadline.
+    fn timed_out(&self, what: &str) -> Failure {
+        let what = format!("{what} after {}", whole_seconds(self.timeout.as_secs()));
+        let next =
+            "the operation may still complete: check nokv cluster status. To wait longer, use --timeout";
+        Failure::new(what, self.addresses.join(","), next)
+    }
+
+    fn overview(&self) -> Result<Overview> {
+        self.wait(self.client.cluster().overview()).map(Overview)
+    }
+
+    /// Fetches the overview, and fails if it does not contain `store`.
+    fn overview_with(&self, store: u64) -> Result<Overview> {
+        let overview = self.overview()?;
+        if overview.store(store).is_some() {
+            return Ok(overview);
+        }
+        let what = format!("the cluster has no store {store}");
+        Err(Failure::new(what, self.addresses.join(","), "nokv cluster stores lists them"))
+    }
+
+    fn set_store(&self, store: u64, state: StoreState) -> Result<()> {
+        self.wait(self.client.cluster().set_store(store, state))
+    }
+}
+
+impl<B: Backend> Session<'_, B> {
+    /// Runs a command on the cluster that has nodes at these addresses.
+    pub(super) fn operate(&mut self, addresses: &[String], command: &ClusterCommand) -> Result<()> {
+        let open = |deadline: &DeadlineArgs| Admin::of_cluster(addresses, *deadline);
+        match command {
+            ClusterCommand::Certs(args) => self.certs(args),
+            ClusterCommand::Status(args) => {
+                self.cluster_status(&Admin::new(addresses, args.deadline)?, args.wait)
+            }
+            ClusterCommand::Stores(deadline) => self.list_stores(&Admin::new(addresses, *deadline)?),
+            ClusterCommand::Regions(deadline) => self.list_regions(&Admin::new(addresses, *deadline)?),
+            ClusterCommand::Init(args) => self.init(&Admin::new(addresses, args.deadline)?, args.replicas),
+            ClusterCommand::Merge(args) => self.merge(&open(&args.deadline)?, args.region),
+            ClusterCommand::Set(args) => self.set_setting(addresses, args),
+            ClusterCommand::Settings(deadline) => self.list_settings(&open(deadline)?),
+            ClusterCommand::Data(command) => self.copy_data(addresses, command),
+            ClusterCommand::Split(args) => self.split(&open(&args.deadline)?, args),
+            ClusterCommand::Move(args) => {
+                let &super::subcommands::MoveArgs { region, from, to, .. } = args;
+                let admin = open(&args.deadline)?;
+                admin.wait(admin.client.cluster().move_replica(region, from, to))?;
+                let text = format!("region {region} has its replica on store {to} now, not on store {from}");
+                self.done(text, json!({"region": region, "from": from, "to": to}))
+            }
+            ClusterCommand::Lead(args) => {
+                let (region, store) = (args.region, args.store);
+                let admin = open(&args.deadline)?;
+                admin.wait(admin.client.cluster().move_leader(region, store))?;
+                let text = format!("store {store} leads region {region}");
+                self.done(text, json!({"region": region, "leader": store}))
+            }
+            ClusterCommand::Drain(args) => {
+                let admin = open(&args.deadline)?;
+                let overview = admin.overview_with(args.store)?;
+                if let Some(region) = overview.stuck(args.store) {
+                    let what = format!("no other store can take the replicas of store {}", args.store);
+                    let next = settings::make_drainable(overview, args.store);
+                    return Err(Failure::new(what, format!("region {region}"), next));
+                }
+                self.leave(&admin, args, StoreState::Leaving)
+            }
+            ClusterCommand::Remove(args) => {
+                let admin = open(&args.deadline)?;
+                let overview = admin.overview_with(args.store)?;
+                if overview.stuck(args.store).is_some() {
+                    self.note(
+                        "no other store can take its replicas: regions are under-replicated until you add a node with \
+                         nokv serve --join",
+                    )?;
+                }
+                self.leave(&admin, args, StoreState::Gone)
+            }
+            ClusterCommand::Add(args) => {
+                let admin = open(&args.deadline)?;
+                admin.overview_with(args.store)?;
+                admin.set_store(args.store, StoreState::Good)?;
+                let text = format!("store {} takes replicas again", args.store);
+                self.done(text, json!({"store": args.store, "state": "good"}))
+            }
+        }
+    }
+
+    /// Prints the result of a command as text or JSON.
+    fn done(&mut self, text: String, json: Json) -> Result<()> {
+        if self.json {
+            return self.answer(&json);
+        }
+        writeln!(self.out, "{text}").map_err(|error| Failure::output(&error))
+    }
+
+    fn init(&mut self, admin: &Admin, replicas: Option<u32>) -> Result<()> {
+        let slow = admin.waiting.begin();
+        let formed = admin.client.wait(admin.client.cluster().form(&admin.addresses, replicas.unwrap_or(0)));
+        drop(slow);
+        let ids = formed.map_err(|error| match error {
+            ClusterError::OtherCluster { address, .. } => {
+                let next = "a cluster is bootstrapped only once; new nodes join it with nokv serve --join";
+                Failure::new("this node is part of a cluster already", address, next)
+            }
+            ClusterError::Unreachable { .. } => Failure::new(
+                error.to_string(),
+                admin.addresses.join(","),
+                "start that node, then run init again",
+            ),
+            error => admin.fail(&error),
+        })?;
+        // Wait until every given node knows the cluster, so that the next command can use any of them.
+        for address in &admin.addresses {
+            admin.status(address, |status| status.cluster != 0)?;
+        }
+        let text = format!("a cluster of {}", output::plural(ids.len() as u64, "store"));
+        self.done(text, json!({ "stores": ids }))
+    }
+
+    fn split(&mut self, admin: &Admin, args: &SplitArgs) -> Result<()> {
+        let key = bytes_of(&args.key, args.escaped)?;
+        let boundary = space::cluster_key(CfId::DEFAULT, &key).map_err(|error| admin.fail(&error))?;
+        admin.wait(admin.client.cluster().split_at(boundary.clone()))?;
+        let overview = admin.overview()?;
+        let starts = |r: &&nokv_proto::v1::Region| r.start == boundary;
+        let region = overview.0.regions.iter().filter_map(|r| r.region.as_ref()).find(starts).map(|r| r.id);
+        let name = region.map_or_else(|| "a region".to_owned(), |id| format!("region {id}"));
+        self.done(format!("{name} starts at this key"), json!({ "region": region }))
+    }
+
+    fn merge(&mut self, admin: &Admin, region: u64) -> Result<()> {
+        // The cluster cannot distinguish an unknown region from one that is already merged, so check here.
+        let overview = admin.overview()?;
+        if overview.covers_all_keys()
+            && overview.0.regions.iter().flat_map(|r| &r.region).all(|r| r.id != region)
+        {
+            return Err(admin.fail(&ClusterError::Invalid(format!("the cluster has no region {region}"))));
+        }
+        admin.wait(admin.client.cluster().merge(region))?;
+        self.done(format!("region {region} is part of its left neighbour now"), json!({ "region": region }))
+    }
+
+    /// Marks a store as draining or removed, and reports how many replicas it still has.
+    fn leave(&mut self, admin: &Admin, args: &LeaveArgs, state: StoreState) -> Result<()> {
+        let store = args.store;
+        admin.set_store(store, state)?;
+        let name = if state == StoreState::Gone { "gone" } else { "leaving" };
+        let mut left = admin.overview()?.regions_on(store);
+        if args.wait {
+            let total = left;
+            let progress = Progress::on_stderr("replicas", Unit::Steps);
+            let mut reported = (left, None::<Instant>);
+            let mut empty_since = None::<Instant>;
+            loop {
+                empty_since = (left == Some(0)).then(|| empty_since.unwrap_or_else(Instant::now));
+                if empty_since.is_some_and(|since| since.elapsed() >= SETTLED_AFTER) {
+                    break;
+                }
+                if Instant::now() >= admin.until {
+                    let left = left.map_or_else(|| "some".to_owned(), |left| left.to_string());
+                    return Err(admin.timed_out(&format!("store {store} still has {left} replicas")));
+                }
+                if let (Some(left), Some(total)) = (left, total) {
+                    progress.at(total.saturating_sub(left) as u64, Some(total as u64));
+                }
+                if left.is_some()
+                    && reported.0 != left
+                    && reported.1.is_none_or(|at: Instant| at.elapsed() >= REPORT_INTERVAL)
+                {
+                    reported = (left, Some(Instant::now()));
+                    let left = output::plural(left.unwrap_or(0) as u64, "replica");
+                    self.note(&format!("store {store} has {left} left"))?;
+                }
+                std::thread::sleep(POLL_INTERVAL);
+                left = admin.overview()?.regions_on(store);
+            }
+        }
+        let text = match left {
+            Some(0) => format!("store {store} has no replicas: its node can be decommissioned"),
+            Some(left) => {
+                let left = output::plural(left as u64, "replica");
+                format!("store {store} is {name} and has {left} left: nokv cluster stores shows the progress")
+            }
+            None => format!("store {store} is {name}: nokv cluster stores shows the progress"),
+        };
+        self.done(text, json!({"store": store, "state": name, "replicas": left}))
+    }
+}

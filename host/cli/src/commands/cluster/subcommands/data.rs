@@ -1,0 +1,188 @@
+//! Arguments of the `nokv cluster` subcommands that copy data.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use crate::args::moment::{self, Moment};
+use crate::commands::monitor::top::interval;
+
+/// Subcommands that copy data into or out of a cluster.
+#[derive(Debug, Subcommand)]
+pub enum DataCommand {
+    /// Back up a running cluster to a directory or to S3
+    ///
+    /// The backup is a consistent snapshot at one timestamp and does not block writes. The first backup in a directory
+    /// is full; later ones are incremental. If the command is interrupted, run it again: it keeps what it has stored.
+    #[command(after_help = "\
+Examples:
+  nokv cluster backup /backups/orders --cluster 10.0.0.1:20160
+  nokv cluster backup s3://bucket/orders --follow --cluster 10.0.0.1:20160")]
+    Backup(BackupArgs),
+
+    /// List the completed backups, and the periods that the stored changes cover
+    ///
+    /// Does not need a running cluster.
+    Backups {
+        /// Backup directory, or s3://BUCKET/PREFIX
+        dir: String,
+        /// Also verify every file needed to restore the newest backup, and all stored changes
+        #[arg(long)]
+        verify: bool,
+    },
+
+    /// Restore a backup into an empty running cluster
+    ///
+    /// The cluster may have any number of nodes. If the command is interrupted, run it again.
+    Restore {
+        /// Backup directory, or s3://BUCKET/PREFIX
+        dir: String,
+        /// Backup number, as listed by `nokv cluster backups` [default: the newest]
+        #[arg(long, value_name = "N")]
+        number: Option<u64>,
+        /// Restore the state at this time, from the changes that `backup --follow` stored
+        ///
+        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", a
+        /// timestamp that nokv printed, or "latest" for everything that is stored.
+        #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+        #[arg(conflicts_with = "number")]
+        at: Option<Moment>,
+    },
+
+    /// Turn the stopped nodes that survived a lost majority into a backup
+    ///
+    /// Use it when a majority of a region's disks is gone for good. Stop all remaining nodes and pass all their
+    /// directories, which stay unchanged. The report lists what the backup is known to lack. Then restore the backup
+    /// into a new cluster.
+    #[command(after_help = "\
+Example:
+  nokv cluster recover /var/lib/nokv --backup /backups/recovered")]
+    Recover {
+        /// Directories of the stopped nodes, or copies of them
+        #[arg(required = true, value_name = "DIR")]
+        dirs: Vec<PathBuf>,
+        /// Directory or s3://BUCKET/PREFIX for the backup; it must not hold another one
+        #[arg(long, value_name = "OUT")]
+        backup: String,
+    },
+
+    /// Print the committed changes of a key range, in commit order
+    ///
+    /// Each line starts with a position. To resume the change feed, pass the last position to --since.
+    #[command(after_help = "\
+Example:
+  nokv cluster changes --prefix user: --follow --json --cluster 10.0.0.1:20160")]
+    Changes(ChangesArgs),
+
+    /// Copy a cluster, a key range or a region into a new embedded database
+    ///
+    /// The copy is a consistent snapshot at one timestamp. Without a range, it includes all column families and all
+    /// Redis data.
+    Export {
+        /// Directory of the new database; must be empty or not exist
+        dir: PathBuf,
+        /// Only the keys of the region with this id
+        #[arg(long, value_name = "N", conflicts_with = "RangeArgs")]
+        region: Option<u64>,
+        /// Export the state at this time, within the GC lifetime
+        ///
+        /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
+        /// timestamp that nokv printed.
+        #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+        at: Option<Moment>,
+        /// The key range.
+        #[command(flatten)]
+        range: RangeArgs,
+    },
+
+    /// Convert the embedded database in --workdir into node 1 of a new cluster
+    ///
+    /// The database must be closed, and the disk needs free space for a second copy. The old database is kept in the
+    /// subdirectory nokv-embedded. If the command is interrupted, run it again.
+    #[command(after_help = "\
+Example:
+  nokv cluster promote --workdir data
+  nokv serve --workdir data --store-id 1 --addr 127.0.0.1:20161")]
+    Promote,
+
+    /// Convert the !redis:ttl! keys of NoKV 0.7's Redis gateway into expiry times
+    ///
+    /// Stop the old gateway first. Each key gets the expiry time stored in its TTL key, and the TTL key is deleted.
+    /// Keys that have already expired are deleted too. If the command is interrupted, run it again.
+    ConvertTtl,
+}
+
+/// `nokv cluster backup`.
+#[derive(Debug, Args)]
+pub struct BackupArgs {
+    /// Backup directory of this cluster, or s3://BUCKET/PREFIX
+    pub dir: String,
+
+    /// Take a full backup instead of an incremental one
+    #[arg(long)]
+    pub full: bool,
+
+    /// Back up the state at this time, within the GC lifetime
+    ///
+    /// TIME is a date such as 2026-03-01T14:05:00Z (UTC if it has no zone), a relative time such as "5m ago", or a
+    /// timestamp that nokv printed.
+    #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
+    pub at: Option<Moment>,
+
+    /// Keep storing all changes until Ctrl-C or SIGTERM, for `restore --at`
+    ///
+    /// The first run begins with a backup. A restart within the GC lifetime leaves no gap, and takes a backup only with
+    /// --full. Other backups can be taken into the directory meanwhile.
+    #[arg(long, conflicts_with = "at")]
+    pub follow: bool,
+
+    /// How often --follow stores the new changes
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval, requires = "follow")]
+    pub interval: Duration,
+}
+
+/// `nokv cluster changes`.
+#[derive(Debug, Args)]
+pub struct ChangesArgs {
+    /// Start after this position or timestamp [default: now]
+    #[arg(long, value_name = "POSITION")]
+    pub since: Option<String>,
+
+    /// Keep printing new changes until Ctrl-C
+    #[arg(long)]
+    pub follow: bool,
+
+    /// Polling interval of --follow
+    #[arg(long, value_name = "TIME", default_value = "200ms", value_parser = interval)]
+    pub interval: Duration,
+
+    /// The key range.
+    #[command(flatten)]
+    pub range: RangeArgs,
+}
+
+/// A key range within one column family.
+#[derive(Debug, Args)]
+pub struct RangeArgs {
+    /// Only keys with this prefix
+    #[arg(long, value_name = "KEY")]
+    pub prefix: Option<OsString>,
+
+    /// Start key of the range (inclusive)
+    #[arg(long, value_name = "KEY")]
+    pub start: Option<OsString>,
+
+    /// End key of the range (exclusive)
+    #[arg(long, value_name = "KEY")]
+    pub end: Option<OsString>,
+
+    /// Column family id [default: 0, the default column family]
+    #[arg(long, value_name = "N")]
+    pub family: Option<u32>,
+
+    /// Interpret escapes in the keys, as printed by scan: \t \n \r \\ \xNN
+    #[arg(long)]
+    pub escaped: bool,
+}

@@ -1,0 +1,268 @@
+//! Arguments of the `nokv cluster` subcommands that administer a running cluster.
+//!
+//! Also compiled without the feature `cluster`, because the argument parser needs them.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+
+use crate::commands::monitor::top::interval;
+
+pub mod data;
+
+/// `nokv cluster COMMAND`.
+#[derive(Debug, Subcommand)]
+pub enum ClusterCommand {
+    /// Show the health of a running cluster and list its problems
+    ///
+    /// Like the other subcommands, queries the cluster at --cluster or, without that flag, the local cluster that `nokv
+    /// cluster` runs in --workdir. Asks every node, and says how many more nodes may fail and which may be stopped
+    /// now. The exit code is 1 if the cluster is degraded, and 2 if the control region has no leader.
+    #[command(after_help = "\
+Examples:
+  nokv cluster status --cluster 10.0.0.1:20160
+  nokv cluster status --wait --timeout 5m")]
+    Status(StatusArgs),
+
+    /// List the stores of a running cluster with their replica counts and sizes
+    ///
+    /// A store is a node with its data directory. Every node is asked, so the list also works without a majority.
+    Stores(DeadlineArgs),
+
+    /// List the regions of a running cluster with their key ranges, leaders and stores
+    ///
+    /// A region covers the keys from START (inclusive) to END (exclusive). Keys are escaped as in `nokv scan`. STORES
+    /// lists the leader first. CMD/S is the region's load, and LAG the log entries that its slowest replica lacks.
+    Regions(DeadlineArgs),
+
+    /// Bootstrap a cluster from new nodes
+    ///
+    /// The cluster consists of the nodes at --cluster and the nodes that those name in `nokv serve --peer` or --join. A
+    /// majority must be running; the others join when they start. Running the command repeatedly or concurrently is
+    /// safe: nodes that name each other form exactly one cluster, one run succeeds, and the others report that the
+    /// cluster exists. A local cluster started by `nokv cluster` is bootstrapped automatically.
+    #[command(after_help = "\
+Example:
+  nokv cluster init --cluster 10.0.0.1:20160,10.0.0.2:20160,10.0.0.3:20160")]
+    Init(InitArgs),
+
+    /// Create a certificate authority and TLS certificates for nodes and clients
+    ///
+    /// Writes ca.pem, node.pem and client.pem to DIR, each with its private key in a .key file. The node certificate
+    /// works on every node of a cluster, and for a Redis server on one of the HOSTs. Does not need a running cluster.
+    ///
+    /// Running the command again is safe. It never replaces the certificate authority (CA) or a key. It reissues a
+    /// certificate only if that has expired, lacks a HOST or has lost its key, or with --renew.
+    #[command(after_help = "\
+Examples:
+  nokv cluster certs certs db1.example.com 10.0.0.1 10.0.0.2 10.0.0.3
+  nokv cluster certs certs --client shop --valid 90d
+  nokv cluster certs certs --renew")]
+    Certs(super::certs::CertsArgs),
+
+    /// Split a region so that a new region starts at a key
+    ///
+    /// Large regions are also split automatically.
+    Split(SplitArgs),
+
+    /// Merge a region into its left neighbour
+    ///
+    /// Small regions are also merged automatically.
+    Merge(MergeArgs),
+
+    /// Move a replica of a region from one store to another
+    ///
+    /// Returns when the new replica has caught up and is a voter, and the old replica has been removed.
+    Move(MoveArgs),
+
+    /// Transfer the leadership of a region to another store
+    ///
+    /// The store must have a replica of the region. The scheduler may transfer leadership again later to balance the
+    /// load.
+    Lead(LeadArgs),
+
+    /// Move all replicas off a store before you decommission it
+    ///
+    /// Each region needs at least as many other stores as it has replicas: to shrink a cluster below that, first lower
+    /// the count with `nokv cluster set replicas`. `nokv cluster add` undoes the drain.
+    #[command(after_help = "\
+Example:
+  nokv cluster drain 2 --wait --timeout 30m")]
+    Drain(LeaveArgs),
+
+    /// Declare a store permanently lost, and re-replicate its regions on other stores
+    ///
+    /// The scheduler does this automatically after one minute without a store heartbeat. For a store that still works,
+    /// use `nokv cluster drain`. If no other store can take the replicas, the regions continue with the next lower odd
+    /// number of voters.
+    Remove(LeaveArgs),
+
+    /// Return a drained or removed store to service
+    ///
+    /// New nodes do not need this command: see `nokv serve --join`.
+    Add(AddArgs),
+
+    /// Change a setting of a running cluster
+    ///
+    /// The value is stored in the cluster and overrides the flags of all nodes, including those that are down or join
+    /// later. The value `default` removes it again.
+    #[command(after_help = "\
+Settings:
+  replicas       Replicas per region: 1, 3 or 5
+  gc-lifetime    How long old versions stay readable: 1s to 365d (--history)
+  split-size     Split regions larger than this: at least 1MiB (--split-bytes)
+  split-load     Split regions with more requests per second than this; 0 for never (--split-load)
+  snapshot-rate  Snapshot traffic of each node per second: at least 1MiB (--snapshot-rate)
+
+Examples:
+  nokv cluster set replicas 3
+  nokv cluster set gc-lifetime 2h
+  nokv cluster set snapshot-rate default")]
+    Set(SetArgs),
+
+    /// List the settings of a running cluster, and where each value comes from
+    Settings(DeadlineArgs),
+
+    /// Backups, the change feed, export and promotion.
+    #[command(flatten)]
+    Data(data::DataCommand),
+}
+
+/// The time limit of a command.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct DeadlineArgs {
+    /// Give up after this time, such as 30s or 10m
+    ///
+    /// A change that has timed out may still take effect.
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = interval)]
+    pub timeout: Duration,
+}
+
+/// `nokv cluster status`.
+#[derive(Debug, Args)]
+pub struct StatusArgs {
+    /// Wait until the cluster is healthy: every node answers, and every voter has caught up
+    #[arg(long)]
+    pub wait: bool,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster init`.
+#[derive(Debug, Args)]
+pub struct InitArgs {
+    /// Replicas per region: 1, 3 or 5 [default: 3; 5 with five or more nodes]
+    ///
+    /// A cluster with fewer nodes adds the missing replicas as nodes join. The number of voters is always odd: a second
+    /// or fourth replica stays a learner until another node joins. `nokv cluster set replicas` changes the count later.
+    #[arg(long, value_name = "N", value_parser = replicas)]
+    pub replicas: Option<u32>,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+fn replicas(text: &str) -> Result<u32, &'static str> {
+    text.parse().ok().filter(|count| [1, 3, 5].contains(count)).ok_or("it must be 1, 3 or 5")
+}
+
+/// `nokv cluster set`.
+#[derive(Debug, Args)]
+pub struct SetArgs {
+    /// replicas, gc-lifetime, split-size, split-load or snapshot-rate
+    pub name: String,
+
+    /// The new value, such as 3, 2h or 512MiB, or `default`
+    pub value: String,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster merge`.
+#[derive(Debug, Args)]
+pub struct MergeArgs {
+    /// Id of the region to merge away
+    pub region: u64,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster split`.
+#[derive(Debug, Args)]
+pub struct SplitArgs {
+    /// Start key of the new region
+    pub key: OsString,
+
+    /// Interpret escapes in KEY, as printed by scan: \t \n \r \\ \xNN
+    #[arg(long)]
+    pub escaped: bool,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster move`.
+#[derive(Debug, Args)]
+pub struct MoveArgs {
+    /// Region id
+    pub region: u64,
+
+    /// Id of the source store
+    pub from: u64,
+
+    /// Id of the destination store
+    pub to: u64,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster lead`.
+#[derive(Debug, Args)]
+pub struct LeadArgs {
+    /// Region id
+    pub region: u64,
+
+    /// Id of the store that becomes the leader
+    pub store: u64,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster drain` and `nokv cluster remove`.
+#[derive(Debug, Args)]
+pub struct LeaveArgs {
+    /// Store id
+    pub store: u64,
+
+    /// Wait until the store has no replicas, and show progress
+    #[arg(long)]
+    pub wait: bool,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}
+
+/// `nokv cluster add`.
+#[derive(Debug, Args)]
+pub struct AddArgs {
+    /// Store id
+    pub store: u64,
+
+    /// The time limit.
+    #[command(flatten)]
+    pub deadline: DeadlineArgs,
+}

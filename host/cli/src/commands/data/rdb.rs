@@ -1,0 +1,299 @@
+//! `nokv import --format rdb`: loads a Redis RDB file in the layout that `nokv redis` uses. `nokv export --format rdb`
+//! writes one.
+//!
+//! The file is validated in a first pass, so nothing is stored from one that is corrupt or has an unsupported type. A pipe
+//! can be read only once, so it is copied to a temporary file first.
+
+use std::cell::Cell;
+use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom};
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::atomic::AtomicBool;
+use std::time::{Instant, SystemTime, UNIX_EPOCH};
+
+use nokv_redis::fail::Fail;
+use nokv_redis::rdb::file::{Record, Trouble, check_with};
+use nokv_redis::rdb::load::{Expired, Loaded, load};
+use nokv_redis::rdb::start::note_started;
+use nokv_redis::rdb::{Target, dump};
+use nokv_redis::store::keyspace::Keyspace;
+
+use super::args;
+use crate::output;
+use crate::output::progress::{Progress, Unit};
+use crate::records::source::Source;
+use crate::session::Session;
+use crate::store::{Access, Backend, Failure, Result, Store};
+
+/// A reader that updates a progress bar.
+struct Watched<'p> {
+    input: Box<dyn BufRead>,
+    read: Rc<Cell<u64>>,
+    seen: u64,
+    total: Option<u64>,
+    progress: &'p Progress,
+}
+
+impl<'p> Watched<'p> {
+    fn new(source: Source, progress: &'p Progress) -> Self {
+        let (read, total) = (source.bytes_read(), source.bytes_total);
+        Self { input: source.reader, read, seen: 0, total, progress }
+    }
+}
+
+impl Read for Watched<'_> {
+    fn read(&mut self, to: &mut [u8]) -> std::io::Result<usize> {
+        let read = self.read.get();
+        if read != self.seen {
+            self.seen = read;
+            self.progress.at(read, self.total);
+        }
+        self.input.read(to)
+    }
+}
+
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+/// Converts a load error into a failure. `stored` says how much of the input was stored.
+fn failed(trouble: &Trouble, name: &str, stored: &str) -> Failure {
+    match trouble {
+        Trouble::File { offset, what } => {
+            Failure::new(what.clone(), format!("{name} at byte {offset}"), stored.to_owned())
+        }
+        Trouble::Taker(fail) => {
+            let line = fail.line();
+            Failure::new(line.strip_prefix("ERR ").unwrap_or(&line), name, stored.to_owned())
+        }
+    }
+}
+
+impl<B: Backend> Session<'_, B> {
+    pub(crate) fn import_rdb(&mut self, dir: &Path, args: &args::Import, source: Source) -> Result<()> {
+        let started = Instant::now();
+        let name = source.name.clone();
+        let (source, copy) = self.check_rdb(args, source)?;
+        args.service.start_log()?;
+        let store = self.open_records(dir, Access::Create)?;
+        let server = self.serve(&store, &args.service)?;
+        let progress = Progress::on_stderr("import", Unit::Bytes);
+        let mut loaded = Loaded::default();
+        let reopen = || match &copy {
+            Some(copy) => Ok(copy.reader()),
+            None => Source::open(&args.file).map(|source| source.reader),
+        };
+        let result = store_keys(&store, (Watched::new(source, &progress), reopen), &mut loaded);
+        drop(progress);
+        drop(server);
+        if let Err(trouble) = result {
+            // The load error is more useful than a subsequent close error.
+            let _ = store.close();
+            let stored = format!("{} before that are stored", output::plural(loaded.keys, "key"));
+            return Err(failed(&trouble, &name, &stored));
+        }
+        store.close()?;
+        self.report_keys(&loaded, started.elapsed().as_secs_f64())
+    }
+
+    /// Writes all keys as of one moment to standard output.
+    pub(crate) fn export_rdb(&mut self, dir: &Path, args: &args::Export) -> Result<()> {
+        if args.time.at.is_some() {
+            let next = "restore a backup with nokv cluster restore --at, and export that cluster";
+            return Err(Failure::new("an RDB file cannot be of a past time", "--at", next));
+        }
+        if std::io::IsTerminal::is_terminal(&std::io::stdout()) {
+            return Err(Failure::new(
+                "an RDB file is binary",
+                "--format rdb",
+                "redirect the output to a file",
+            ));
+        }
+        let store = self.open_records(dir, Access::Read)?;
+        let mut keys = Keyspace::transient(store.redis()?, std::array::from_fn(|space| space as u8), 0..0);
+        let now = keys.txn().backend().snapshot_ms().unwrap_or_else(now_ms);
+        let chosen = args.rdb_target.as_deref();
+        let target = Target::NAMES.into_iter().find(|(name, _)| Some(*name) == chosen);
+        let written = dump::Source::new(&mut keys, now).and_then(|source| {
+            let mut source = source.ok_or(Fail::of("ERR this store has no snapshots"))?;
+            source.target = target.map_or_else(Target::default, |(_, target)| target);
+            dump::write(&source, &mut BufWriter::new(&mut *self.out), &AtomicBool::new(false))
+        });
+        drop(keys);
+        store.close()?;
+        let name = dir.display().to_string();
+        written.map_err(|fail| failed(&fail.into(), &name, "the output is incomplete: discard it"))?;
+        Ok(())
+    }
+
+    /// Reads the input to its end, and refuses or lists the keys of unsupported types. Returns the input from its start,
+    /// and its copy if it is a pipe.
+    fn check_rdb(&mut self, args: &args::Import, mut source: Source) -> Result<(Source, Option<Spool>)> {
+        let name = source.name.clone();
+        let not_copied = |error: std::io::Error| {
+            let what = format!("the input cannot be copied to a temporary file: {error}");
+            Failure::new(what, &name, "nothing was stored; import a file, or set TMPDIR")
+        };
+        let copy = source
+            .bytes_total
+            .is_none()
+            .then(|| Spool::of(&mut source.reader))
+            .transpose()
+            .map_err(not_copied)?;
+        let skips = args.skip_unsupported;
+        let mut accept = |record: &Record| {
+            let Record::Key(key) = record else { return Ok(()) };
+            match key.unsupported() {
+                None => Ok(()),
+                Some(what) if skips => {
+                    self.note(&format!("skipped: {what}")).map_err(|failure| Fail::text(failure.to_string()))
+                }
+                Some(what) => Err(Fail::text(format!("{what}; --skip-unsupported skips such keys"))),
+            }
+        };
+        let refused = |trouble| failed(&trouble, &name, "nothing of it was stored");
+        let Some(copy) = copy else {
+            let progress = Progress::on_stderr("check", Unit::Bytes);
+            check_with(Watched::new(source, &progress), &mut accept).map_err(refused)?;
+            return Ok((Source::open(&args.file)?, None));
+        };
+        check_with(copy.reader(), &mut accept).map_err(refused)?;
+        source.reader = copy.reader();
+        Ok((source, Some(copy)))
+    }
+
+    fn report_keys(&mut self, loaded: &Loaded, seconds: f64) -> Result<()> {
+        let Loaded { keys, expired, unknown, functions, modules, bytes, .. } = *loaded;
+        if self.json {
+            return self.answer(&serde_json::json!({
+                "keys": keys,
+                "expired": expired,
+                "unknown": unknown,
+                "functions": functions,
+                "modules": modules,
+                "bytes": bytes,
+                "seconds": seconds,
+            }));
+        }
+        let rate = if seconds > 0.0 { keys as f64 / seconds } else { 0.0 };
+        let (count, size) = (output::plural(keys, "key"), output::bytes(bytes));
+        writeln!(self.out, "{count}, {size}, in {seconds:.1} s ({rate:.0} keys/s)")
+            .map_err(|error| Failure::output(&error))?;
+        if functions > 0 {
+            self.note(&format!("function libraries: {functions}"))?;
+        }
+        let left_out = [
+            (expired, "keys that had expired"),
+            (unknown, "keys of unsupported types"),
+            (modules, "module auxiliary records"),
+        ];
+        for (count, what) in left_out.into_iter().filter(|(count, _)| *count > 0) {
+            self.note(&format!("{what} were left out: {count}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// A temporary file that has no name, and a position in it.
+struct Spool {
+    file: Rc<File>,
+    offset: u64,
+}
+
+impl Spool {
+    fn of(input: &mut dyn Read) -> std::io::Result<Self> {
+        let name = format!("nokv-import-{:016x}.rdb", RandomState::new().hash_one(0));
+        let path = std::env::temp_dir().join(name);
+        let mut options = File::options();
+        options.read(true).write(true).create_new(true);
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let mut file = options.open(&path)?;
+        std::fs::remove_file(&path)?;
+        std::io::copy(input, &mut file)?;
+        Ok(Self { file: Rc::new(file), offset: 0 })
+    }
+
+    /// Reads from the start, independently of other readers.
+    fn reader(&self) -> Box<dyn BufRead> {
+        Box::new(BufReader::new(Self { file: self.file.clone(), offset: 0 }))
+    }
+}
+
+impl Read for Spool {
+    fn read(&mut self, to: &mut [u8]) -> std::io::Result<usize> {
+        let mut file = &*self.file;
+        file.seek(SeekFrom::Start(self.offset))?;
+        let read = file.read(to)?;
+        self.offset += read as u64;
+        Ok(read)
+    }
+}
+
+/// Stores the keys and makes them durable. `reopen` gives another reader of the input.
+fn store_keys(
+    store: &impl Store,
+    (mut input, reopen): (impl Read, impl Fn() -> Result<Box<dyn BufRead>>),
+    loaded: &mut Loaded,
+) -> std::result::Result<(), Trouble> {
+    let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));
+    let backend = store.redis().map_err(refused)?;
+    let now = now_ms();
+    if let Some(connector) = nokv_redis::internal::connector(&backend) {
+        let reopen = || Ok(reopen().map_err(|failure| Fail::text(failure.to_string()))? as Box<dyn Read>);
+        return connector.import(&mut input, &reopen, now, loaded);
+    }
+    let mut keys = Keyspace::open(backend, now)?;
+    let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
+    // Mark the database as initialized, so that a server does not load its own RDB file. If this write fails, so did
+    // the load.
+    if note_started(&mut keys).is_ok() {
+        let _ = keys.commit();
+    }
+    // If the close fails, the next server recounts the keys.
+    let _ = keys.close(now);
+    store.sync().map_err(refused)?;
+    result
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::store::Exit;
+    use crate::store::db::Files;
+
+    /// Exit code, output and messages of `nokv ARGS`.
+    fn nokv(args: &[&str]) -> (Exit, String, String) {
+        let (mut out, mut err) = (Vec::new(), Vec::new());
+        let args = std::iter::once("nokv").chain(args.iter().copied()).map(Into::into);
+        let exit = crate::run(&Files, args, &mut out, &mut err, false);
+        (exit, String::from_utf8_lossy(&out).into_owned(), String::from_utf8_lossy(&err).into_owned())
+    }
+
+    #[test]
+    fn a_dump_is_imported_whole_or_not_at_all() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let at = |name: &str| dir.path().join(name).to_str().expect("text").to_owned();
+        let (file, cut, db) = (at("dump.rdb"), at("cut.rdb"), at("db"));
+        // A string, a set, and a string that has expired.
+        let bytes = b"REDIS0004\x00\x01k\x01v\x02\x01s\x01\x01m\xfd\x01\x00\x00\x00\x00\x01x\x01y\xff";
+        std::fs::write(&file, bytes).expect("a file");
+        std::fs::write(&cut, &bytes[..bytes.len() - 2]).expect("a file");
+        let import = |file: &str| nokv(&["import", "--json", "--workdir", &db, "--format", "rdb", file]);
+        let (exit, out, err) = import(&cut);
+        assert_eq!((exit, &*out), (Exit::Error, ""));
+        assert!(err.contains("the file ends early: it is cut") && err.contains("at byte 29"), "{err}");
+        assert!(!std::path::Path::new(&db).exists());
+        let (exit, out, err) = import(&file);
+        assert_eq!((exit, &*err), (Exit::Done, ""));
+        assert!(out.contains("\"keys\": 2") || out.contains("\"keys\":2"), "{out}");
+        assert!(out.contains("\"expired\": 1") || out.contains("\"expired\":1"), "{out}");
+        assert_eq!(nokv(&["get", "--workdir", &db, "k"]).1, "v\n");
+        // Its first bytes say what it is.
+        assert_eq!(nokv(&["import", "--workdir", &at("other"), &file]).0, Exit::Done);
+        let (exit, _, err) = nokv(&["import", "--workdir", &db, "--format", "rdb", "--key", "x", &file]);
+        assert_eq!(exit, Exit::Error);
+        assert!(err.contains("leave out --key"), "{err}");
+    }
+}

@@ -1,0 +1,129 @@
+//! Reads and writes image files, and copies a database out of one. Names and lengths in an image are untrusted.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::Path;
+
+use nokv_core::formats::current;
+use nokv_core::vfs::{DirEntry, IoError, OpenMode, Vfs, VfsFile, join};
+use nokv_db::Error;
+use nokv_flash::{FlashVfs, Image, MountError};
+use nokv_vfs_std::StdFs;
+
+use super::args::Source;
+use crate::store::{Failure, Result, db};
+
+/// The largest chip.
+const IMAGE_BYTES_MAX: u64 = 1 << 30;
+pub(super) const DAMAGED: &str = "the file system of the image is damaged";
+const READ_AGAIN: &str = "read the chip again, while the firmware is stopped";
+
+/// Mounts a copy of the image in memory.
+pub(super) fn read(path: &Path) -> Result<Image> {
+    let (mut bytes, place) = (Vec::new(), path.display().to_string());
+    if let Err(error) =
+        File::open(path).and_then(|file| file.take(IMAGE_BYTES_MAX + 1).read_to_end(&mut bytes))
+    {
+        return Err(Failure::new(format!("cannot read the image ({error})"), place, "check the name"));
+    }
+    let whole = "an image must hold exactly the chip or partition that the driver covers";
+    Image::from_bytes(bytes).map_err(|error| match error {
+        MountError::Damaged { offset } => Failure::new(DAMAGED, format!("{place} byte {offset}"), READ_AGAIN),
+        MountError::Foreign => Failure::new("this is no flash image of NoKV", place, whole),
+        MountError::GeometryChanged => {
+            Failure::new("the image is truncated or has extra bytes", place, whole)
+        }
+        error => Failure::new(error.to_string(), place, "use a later release of nokv"),
+    })
+}
+
+/// Never replaces a file: it may be the only copy of a device's flash.
+pub(super) fn write_new(path: &Path, bytes: &[u8]) -> Result<()> {
+    let failure = |error: io::Error| {
+        let next = "name a new file in a writable directory with enough space";
+        Failure::new(format!("cannot write the image ({error})"), path.display().to_string(), next)
+    };
+    let mut file = File::create_new(path).map_err(failure)?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(|error| {
+        // The error of the write is the one to report.
+        let _ = fs::remove_file(path);
+        failure(error)
+    })
+}
+
+pub(super) fn unreadable(image: &Path, name: &str, error: IoError) -> Failure {
+    let next = "nokv flash info lists the files, and --dir names the directory of the database";
+    Failure::new(format!("cannot read it ({error})"), format!("{}:{name}", image.display()), next)
+}
+
+/// Everything below `dir`, with paths from there. A directory precedes its entries.
+pub(super) fn list(vfs: &FlashVfs, dir: &str, image: &Path) -> Result<Vec<(String, DirEntry)>> {
+    let (mut found, mut prefixes) = (Vec::new(), vec![String::new()]);
+    while let Some(prefix) = prefixes.pop() {
+        for entry in vfs.list(&format!("{dir}/{prefix}")).map_err(|error| unreadable(image, dir, error))? {
+            let path = format!("{prefix}{}", entry.name);
+            // Anything else could leave the directory, here or on Windows.
+            if matches!(&entry.name[..], "" | "." | "..") || entry.name.contains(['\\', ':']) {
+                let what = format!("the image has a file with the unusable name {path:?}");
+                return Err(Failure::new(what, image.display().to_string(), ""));
+            }
+            if entry.is_dir {
+                let inner = format!("{path}/");
+                if !prefixes.contains(&inner) {
+                    prefixes.push(inner);
+                }
+            }
+            found.push((path, entry));
+        }
+    }
+    found.sort_by(|a, b| a.0.cmp(&b.0));
+    Ok(found)
+}
+
+/// Copies the database to `to`, durably. Returns the number of files and their bytes.
+pub(super) fn extract(source: &Source, to: &Path) -> Result<(usize, u64)> {
+    let (vfs, to) = (read(&source.image)?.vfs(), db::text_of(to)?);
+    let place = || format!("{}:{}", source.image.display(), source.dir);
+    if vfs.size(&format!("{}/{}", source.dir, current::NAME)).is_err() {
+        let next = "nokv flash info lists the files, and --dir names the directory of the database";
+        return Err(Failure::new("there is no database here", place(), next));
+    }
+    let mut entries = list(&vfs, &source.dir, &source.image)?;
+    let bytes: u64 = entries.iter().map(|(_, entry)| entry.size).sum();
+    if bytes > vfs.erase_counts().len() as u64 * vfs.allocation_bytes() {
+        return Err(Failure::new("the files are larger than the image", place(), READ_AGAIN));
+    }
+    if fs::read_dir(to).is_ok_and(|mut entries| entries.next().is_some()) {
+        return Err(Failure::new("the directory is not empty", to, "name a new directory"));
+    }
+    // ORDER: CURRENT comes last, so that an interrupted copy does not open.
+    entries.sort_by_key(|(path, _)| path == current::NAME);
+    let failure = |path: &str, error| db::failure(to, &Error::io("write", path, error));
+    StdFs::new().create_dir_all(to).map_err(|error| failure(to, error))?;
+    for (path, entry) in &entries {
+        let (from, target) = (format!("{}/{path}", source.dir), join(to, path));
+        let mut contents = vec![0; entry.size as usize];
+        if !entry.is_dir {
+            let read = vfs.open(&from, OpenMode::Read).and_then(|file| file.read_exact_at(&mut contents, 0));
+            read.map_err(|error| unreadable(&source.image, &from, error))?;
+        }
+        let parent = path.rsplit_once('/').map_or_else(|| to.to_owned(), |(parent, _)| join(to, parent));
+        create(&target, &parent, (!entry.is_dir).then_some(&contents))
+            .map_err(|error| failure(&target, error))?;
+    }
+    Ok((entries.iter().filter(|(_, entry)| !entry.is_dir).count(), bytes))
+}
+
+/// Creates a file, or without `contents` a directory, durably.
+fn create(path: &str, parent: &str, contents: Option<&[u8]>) -> std::result::Result<(), IoError> {
+    let fs = StdFs::new();
+    match contents {
+        Some(contents) => {
+            let file = fs.create(path)?;
+            file.write_at(contents, 0)?;
+            file.sync()?;
+        }
+        None => fs.create_dir_all(path)?,
+    }
+    fs.sync_dir(parent)
+}

@@ -1,0 +1,91 @@
+//! `nokv checkpoint s3://...` and `nokv restore`: an embedded database on an object store, and back.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use nokv_db::Error;
+use serde_json::json;
+
+use super::args::Restore;
+use crate::args::Cli;
+use crate::output::meter::Meter;
+use crate::output::progress::{Progress, Unit};
+use crate::session::Session;
+use crate::store::location::{Location, is_url};
+use crate::store::{Access, Backend, Failure, Result, Store};
+
+mod download;
+mod manifest;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+fn failure(location: &Location, address: &str, error: &Error) -> Failure {
+    location.explain(error).unwrap_or_else(|| match error {
+        Error::InvalidArgument(what) => Failure::new(what, address, ""),
+        error if error.is_corrupt() => Failure::new(error.to_string(), address, "use another checkpoint"),
+        error => Failure::new(error.to_string(), address, "fix the cause, then run the command again"),
+    })
+}
+
+impl<B: Backend> Session<'_, B> {
+    /// Creates a checkpoint beside the database, where hard links make it cheap, uploads it, and deletes it.
+    pub(crate) fn upload_checkpoint(&mut self, dir: &Path, to: &Path) -> Result<()> {
+        let address = crate::store::db::text_of(to)?;
+        let location = Location::of(address)?;
+        let fail = |error| failure(&location, address, &error);
+        upload::check_unused(&location, address).map_err(fail)?;
+        // The open database keeps other runs away from the temporary directory.
+        let store = self.open(dir, Access::Write)?;
+        let unusable = |path: &Path, error: std::io::Error| {
+            let next = "create a checkpoint in another directory, and upload that one";
+            Failure::new(
+                format!("cannot use a temporary directory ({error})"),
+                path.display().to_string(),
+                next,
+            )
+        };
+        let mut temporary = fs::canonicalize(dir).map_err(|error| unusable(dir, error))?.into_os_string();
+        temporary.push(".nokv-upload");
+        let temporary = PathBuf::from(temporary);
+        let remove = || fs::remove_dir_all(&temporary).map_err(|error| unusable(&temporary, error));
+        if temporary.exists() {
+            remove()?;
+        }
+        fs::create_dir(&temporary).map_err(|error| unusable(&temporary, error))?;
+        let made = store.checkpoint(&temporary, &Progress::on_stderr("checkpoint", Unit::Bytes));
+        let uploaded = made.and_then(|summary| {
+            let mut meter = Meter::new("uploaded", Unit::Bytes);
+            let progress = &mut |done, total| meter.at(done, Some(total));
+            let from = (&nokv_db::StdFs::new(), crate::store::db::text_of(&temporary)?);
+            let sent = upload::upload(from, (&location, address), progress).map_err(fail)?;
+            Ok(json!({"to": address, "seq": summary["seq"], "bytes": meter.finish(), "transferred_bytes": sent}))
+        });
+        let (removed, closed) = (remove(), store.close());
+        let summary = uploaded?;
+        removed.and(closed)?;
+        self.answer(&summary)
+    }
+
+    pub(crate) fn restore_checkpoint(&mut self, cli: &Cli, args: &Restore) -> Result<()> {
+        if cli.pd_addr.is_some() {
+            let what = "this command restores an embedded database";
+            return Err(Failure::new(what, "--cluster", "for a cluster, use nokv cluster restore"));
+        }
+        let config = cli.config.as_deref().map(crate::commands::monitor::options::load).transpose()?;
+        let dir = cli.workdir.clone().or(config.and_then(|config| config.work_dir));
+        let dir = dir.ok_or_else(crate::session::unnamed)?;
+        if is_url(&dir) {
+            return Err(Failure::new("a database needs a local directory", "--workdir", "name a directory"));
+        }
+        let (dir, address) = (crate::store::db::text_of(&dir)?, args.from.as_str());
+        let location = Location::of(address)?;
+        let mut meter = Meter::new("downloaded", Unit::Bytes);
+        let progress = &mut |done, total| meter.at(done, Some(total));
+        let received = download::download((&location, address), (&nokv_db::StdFs::new(), dir), progress)
+            .map_err(|error| failure(&location, address, &error))?;
+        self.answer(
+            &json!({"from": address, "to": dir, "bytes": meter.finish(), "transferred_bytes": received}),
+        )
+    }
+}

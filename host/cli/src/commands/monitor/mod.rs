@@ -1,0 +1,8 @@
+//! Commands that show the state of a database or of a running process, and change nothing.
+
+pub(crate) mod inspect;
+pub(crate) mod options;
+pub(crate) mod regions;
+pub(crate) mod remote;
+pub(crate) mod screen;
+pub(crate) mod top;

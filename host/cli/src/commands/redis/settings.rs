@@ -1,0 +1,148 @@
+//! Settings of the Redis server as arguments: `--NAME VALUE...`, as `redis-server` takes them.
+//!
+//! The flags of `nokv redis` take precedence over settings of the same name. Each setting is rewritten to a
+//! `redis.conf` line and passed through the hidden flag `--setting`.
+
+use std::ffi::{OsStr, OsString};
+
+use clap::Command;
+use nokv_redis::{conf_file, settings};
+
+use crate::args::help::long_names;
+
+/// The hidden flag.
+const FLAG: &str = "--setting";
+
+/// The long flags of a command, each with whether it takes a value.
+fn flags(command: &Command) -> Vec<(String, bool)> {
+    let of = |arg| long_names(arg).map(|name| (name.to_owned(), arg.get_action().takes_values()));
+    command.get_arguments().flat_map(of).collect()
+}
+
+/// Returns whether `name` is a setting or another `redis.conf` directive.
+fn is_setting(name: &str) -> bool {
+    settings::find(name).is_some() || ["include", "rename-command", "user"].contains(&name)
+}
+
+/// Rewrites each `--NAME VALUE...` setting to `--setting LINE`.
+pub(crate) fn take(command: &Command, args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut args = args.into_iter().peekable();
+    let mut own = flags(command);
+    // Copy the arguments up to the subcommand.
+    let mut out: Vec<OsString> = args.next().into_iter().collect();
+    while let Some(arg) = args.next() {
+        let takes_value = |(name, takes): &(String, bool)| *takes && arg == *format!("--{name}");
+        let has_value = own.iter().any(takes_value);
+        let is_flag = arg.as_encoded_bytes().starts_with(b"-");
+        let is_redis = arg == "redis";
+        out.push(arg);
+        if has_value {
+            out.extend(args.next());
+        } else if is_redis {
+            break;
+        } else if !is_flag {
+            out.extend(args);
+            return out;
+        }
+    }
+    own.extend(command.find_subcommand("redis").map(flags).unwrap_or_default());
+    // `--port` is declared as a flag only for the help. Treat it as a setting, which may be repeated.
+    own.retain(|(name, _)| name != "port");
+    own.extend([("help".to_owned(), false), ("version".to_owned(), false)]);
+    while let Some(arg) = args.next() {
+        let text = arg.to_str().unwrap_or_default();
+        let Some(name) = text.strip_prefix("--") else {
+            out.push(arg);
+            continue;
+        };
+        let own = own.iter().find(|(own, _)| own == name.split('=').next().unwrap_or_default());
+        if let Some((_, takes_value)) = own {
+            let has_value = *takes_value && !name.contains('=');
+            out.push(arg);
+            out.extend(if has_value { args.next() } else { None });
+            continue;
+        }
+        // `--port 7000`, `--port=7000`, and `"--port 7000"` as one argument.
+        let (name, first) = match name.split_once(['=', ' ']) {
+            Some((name, value)) => (name.to_owned(), Some(OsString::from(value))),
+            None => (name.to_owned(), None),
+        };
+        if !is_setting(&name) {
+            out.push(arg);
+            continue;
+        }
+        let is_joined = text.contains(' ');
+        let mut values: Vec<OsString> = first.into_iter().collect();
+        if values.is_empty() && !(name == "save" && args.peek().is_some_and(|next| is_named(next))) {
+            // The first argument is always a value, even if it starts with `--`.
+            values.extend(args.next());
+        }
+        while let Some(next) = args.next_if(|next| !next.as_encoded_bytes().starts_with(b"--")) {
+            values.push(next);
+        }
+        if values.is_empty() && name == "save" {
+            values.push(OsString::new());
+        }
+        // `--user "bob on +get"`, as a script may have it.
+        let is_joined = is_joined || (name == "user" && values.len() == 1);
+        let mut line = name;
+        for value in &values {
+            line.push(' ');
+            // A value that was passed as a single argument carries its own quoting.
+            match value.to_str().filter(|_| is_joined) {
+                Some(text) => line.push_str(text),
+                None => line.push_str(&conf_file::quoted(value.as_encoded_bytes())),
+            }
+        }
+        out.extend([OsString::from(FLAG), line.into()]);
+    }
+    out
+}
+
+fn is_named(arg: &OsStr) -> bool {
+    arg.to_str().and_then(|arg| arg.strip_prefix("--")).is_some_and(is_setting)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::args::help;
+
+    #[test]
+    fn settings_are_taken_and_flags_are_left() {
+        for (given, expected) in [
+            ("nokv redis --workdir db --port 7000", "nokv redis --workdir db --setting [port 7000]"),
+            (
+                "nokv --workdir redis redis --hz=5 --sync no",
+                "nokv --workdir redis redis --setting [hz 5] --sync no",
+            ),
+            (
+                "nokv redis --save 900 1 --save --json",
+                "nokv redis --setting [save 900 1] --setting [save --json]",
+            ),
+            ("nokv redis --save --port 1", "nokv redis --setting [save \"\"] --setting [port 1]"),
+            ("nokv redis --logfile --x --addr a:1", "nokv redis --setting [logfile --x] --addr a:1"),
+            (
+                "nokv redis --user bob on ~a\" --insecure",
+                "nokv redis --setting [user bob on \"~a\\\"\"] --insecure",
+            ),
+            ("nokv redis --nosuch 1 --help", "nokv redis --nosuch 1 --help"),
+            ("nokv scan --port 1", "nokv scan --port 1"),
+            ("nokv get redis --port 1", "nokv get redis --port 1"),
+        ] {
+            let args = take(&help::command(), given.split(' ').map(OsString::from));
+            let mut shown = Vec::new();
+            for arg in &args {
+                let arg = arg.to_str().expect("text");
+                let is_line = shown.last().is_some_and(|last| last == FLAG);
+                shown.push(if is_line { format!("[{arg}]") } else { arg.to_owned() });
+            }
+            assert_eq!(shown.join(" "), expected);
+        }
+        for (given, line) in [(&["--save '60 1'"][..], "save '60 1'"), (&["--user", "bob on"], "user bob on")]
+        {
+            let args = ["nokv", "redis"].iter().chain(given).map(OsString::from);
+            assert_eq!(take(&help::command(), args)[3], line);
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! `--memory`: divides one budget among the caches and buffers of a process.
+//!
+//! Each part has a minimum and a default size, and is counted at its worst case.
+//!
+//! 1. Every part gets its minimum. The engine and the buffers then grow towards their defaults with half of the rest
+//!    each, because caches always fill up and buffers rarely do.
+//! 2. What is left after all defaults goes to the engine's caches.
+//! 3. A part that the user has sized keeps that size, and the others share the rest.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use nokv_db::Options;
+
+use crate::args::quantity::show;
+use crate::store::{Failure, Result};
+
+mod limit;
+#[cfg(feature = "cluster")]
+pub(crate) mod node;
+#[cfg(all(test, feature = "cluster", feature = "redis"))]
+mod tests;
+
+const LOG_TARGET: &str = "nokv::cli::memory";
+
+const MIB: u64 = 1 << 20;
+/// The program itself, and its threads.
+const BASE_BYTES: u64 = 22 * MIB;
+/// The smallest memtable of an embedded database. It also limits a write batch.
+#[cfg(feature = "redis")]
+const MEMTABLE_BYTES_MIN: u64 = 8 * MIB;
+/// Marks `maxmemory-clients` as not configured.
+#[cfg(feature = "redis")]
+const UNSET: usize = usize::MAX - 1;
+
+/// The memory that a process may use, by its source.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Budget {
+    /// `--memory`. It is refused if it is too small.
+    Given(u64),
+    /// From the limit of the process's cgroup.
+    Cgroup(u64),
+    /// From the machine's memory. Other programs share that, so no part grows beyond its default.
+    Machine(u64),
+}
+
+impl Budget {
+    /// Returns the budget of this process: the value of `--memory`, or the default.
+    pub(crate) fn new(flag: Option<u64>) -> Self {
+        match flag {
+            Some(bytes) => Self::Given(bytes),
+            None if cfg!(unix) => Self::of_system(Path::new("/")),
+            None => Self::Machine(u64::MAX),
+        }
+    }
+
+    /// A quarter is left for the page cache, and for what no limit covers: table indexes, iterators and replicas.
+    fn of_system(root: &Path) -> Self {
+        let machine = limit::of_machine(root).unwrap_or(u64::MAX);
+        match limit::of_cgroup(root).filter(|limit| *limit < machine) {
+            Some(limit) => Self::Cgroup(limit / 4 * 3),
+            None => Self::Machine(machine / 4 * 3),
+        }
+    }
+
+    /// Returns the bytes to divide among parts that together need `min`, and have `default` without a budget.
+    fn bytes(self, min: u64, default: u64) -> Result<u64> {
+        match self {
+            Self::Given(bytes) if bytes < min => {
+                let next = format!("use at least {}", show(min));
+                Err(Failure::new("the memory budget is too small", format!("--memory {}", show(bytes)), next))
+            }
+            Self::Given(bytes) | Self::Cgroup(bytes) => Ok(bytes),
+            Self::Machine(bytes) => Ok(bytes.min(default)),
+        }
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Memtables,
+    BlockCache,
+    BloomCache,
+    #[cfg(feature = "redis")]
+    RedisClients,
+    #[cfg(feature = "cluster")]
+    NodeClients,
+    #[cfg(feature = "cluster")]
+    Connections,
+    #[cfg(feature = "cluster")]
+    Raft,
+}
+
+/// The range within which a budget sizes a part.
+#[derive(Debug, Clone, Copy)]
+struct Range {
+    min: u64,
+    default: u64,
+}
+
+/// The parts of one process.
+#[derive(Debug, Default)]
+pub(crate) struct Parts {
+    ranges: BTreeMap<Part, Range>,
+    /// The sum of the minimums that the parts would have if the user had sized none.
+    least: u64,
+    /// The names of the engine options that the user has set.
+    explicit: BTreeSet<String>,
+    memtable_bytes_min: u64,
+}
+
+/// The result of dividing a budget.
+#[derive(Debug)]
+pub(crate) struct Shares {
+    parts: Parts,
+    bytes: BTreeMap<Part, u64>,
+}
+
+fn sum(sizes: impl Iterator<Item = u64>) -> u64 {
+    sizes.fold(0, u64::saturating_add)
+}
+
+/// Returns `bytes * numerator / denominator`, rounded down to whole MiB unless the fraction is 1 or more.
+fn fraction(bytes: u64, numerator: u64, denominator: u64) -> u64 {
+    if numerator >= denominator {
+        return bytes;
+    }
+    (u128::from(bytes) * u128::from(numerator) / u128::from(denominator)) as u64 / MIB * MIB
+}
+
+/// Returns the default Redis settings, in which [`Parts::redis`] recognises whether `maxmemory-clients` gets set.
+#[cfg(feature = "redis")]
+pub(crate) fn redis_defaults() -> nokv_redis::Config {
+    nokv_redis::Config { clients_bytes_max: UNSET, ..Default::default() }
+}
+
+impl Parts {
+    fn with(mut self, part: Part, min: u64, default: u64, explicit: Option<u64>) -> Self {
+        self.least += min;
+        self.ranges
+            .insert(part, Range { min: explicit.unwrap_or(min), default: explicit.unwrap_or(default) });
+        self
+    }
+
+    /// Adds an embedded database. `explicit` names the options that the user has set.
+    #[cfg(feature = "redis")]
+    pub(crate) fn database(self, options: &Options, explicit: BTreeSet<String>) -> Self {
+        self.engine(options, explicit, MEMTABLE_BYTES_MIN)
+    }
+
+    fn engine(self, options: &Options, explicit: BTreeSet<String>, memtable_bytes_min: u64) -> Self {
+        let given = |name: &str, value: u64| explicit.contains(name).then_some(value);
+        let (size, count) = (options.mem_table_bytes as u64, options.sealed_mem_tables_max as u64 + 1);
+        let (block, bloom) = (options.block_cache_bytes as u64, options.bloom_cache_bytes as u64);
+        let mut parts = self
+            .with(Part::Memtables, 2 * memtable_bytes_min, 0, None)
+            .with(Part::BlockCache, 8 * MIB, block, given("block_cache_bytes", block))
+            .with(Part::BloomCache, 2 * MIB, bloom, given("bloom_cache_bytes", bloom));
+        let min = given("mem_table_bytes", size).unwrap_or(memtable_bytes_min)
+            * given("sealed_mem_tables_max", count).unwrap_or(2);
+        parts.ranges.insert(Part::Memtables, Range { min, default: size * count });
+        Self { explicit, memtable_bytes_min, ..parts }
+    }
+
+    /// Adds the client buffers of a Redis server whose settings started as [`redis_defaults`].
+    #[cfg(feature = "redis")]
+    pub(crate) fn redis(self, config: &nokv_redis::Config) -> Self {
+        let is_set = config.clients_bytes_max != UNSET || config.clients_percent.is_some();
+        let default = nokv_redis::Config::default().clients_bytes_max as u64;
+        self.with(Part::RedisClients, 16 * MIB, default, is_set.then(|| config.clients_limit() as u64))
+    }
+
+    fn min(&self) -> u64 {
+        sum(self.ranges.values().map(|range| range.min).chain([BASE_BYTES]))
+    }
+
+    fn default_bytes(&self) -> u64 {
+        sum(self.ranges.values().map(|range| range.default).chain([BASE_BYTES]))
+    }
+
+    /// Divides the budget. Fails if it was given and is below the minimum.
+    pub(crate) fn divide(self, budget: Budget) -> Result<Shares> {
+        let total = budget.bytes(BASE_BYTES + self.least, self.default_bytes())?;
+        if total < self.min() {
+            let (budget, needed) = (show(total / MIB * MIB), show(self.min()));
+            tracing::warn!(
+                target: LOG_TARGET,
+                budget,
+                needed,
+                "caches and buffers can exceed the memory budget under heavy load"
+            );
+        }
+        let is_engine = |part: &Part| *part <= Part::BloomCache;
+        let wanted = |of_engine: bool| {
+            let ranges = self.ranges.iter().filter(|(part, _)| is_engine(part) == of_engine);
+            sum(ranges.map(|(_, range)| range.default - range.min))
+        };
+        let (engine_wants, buffers_want) = (wanted(true), wanted(false));
+        let spare = total.saturating_sub(self.min());
+        let engine = engine_wants.min((spare / 2).max(spare.saturating_sub(buffers_want)));
+        let buffers = buffers_want.min(spare - engine);
+        let surplus = spare - engine - buffers;
+        let weight = |part: &Part, range: &Range| match part {
+            _ if range.min == range.default => 0,
+            Part::BlockCache => 7,
+            Part::BloomCache => 1,
+            _ => 0,
+        };
+        let weights = sum(self.ranges.iter().map(|(part, range)| weight(part, range))).max(1);
+        let share = |(part, range): (&Part, &Range)| {
+            let (got, wanted) =
+                if is_engine(part) { (engine, engine_wants) } else { (buffers, buffers_want) };
+            let extra = fraction(surplus, weight(part, range), weights);
+            (*part, range.min + fraction(range.default - range.min, got, wanted) + extra)
+        };
+        let bytes: BTreeMap<Part, u64> = self.ranges.iter().map(share).collect();
+        let parts: Vec<String> =
+            bytes.iter().map(|(part, bytes)| format!("{part:?}={}", show(*bytes))).collect();
+        tracing::debug!(
+            target: LOG_TARGET,
+            budget = show(total / MIB * MIB),
+            parts = parts.join(" "),
+            "divided the memory budget"
+        );
+        Ok(Shares { parts: self, bytes })
+    }
+}
+
+impl Shares {
+    fn of(&self, part: Part) -> usize {
+        usize::try_from(self.bytes.get(&part).copied().unwrap_or(0)).unwrap_or(usize::MAX)
+    }
+
+    /// Sizes the memtables and caches.
+    pub(crate) fn size_engine(&self, options: &mut Options) {
+        let is_free = |name: &str| !self.parts.explicit.contains(name);
+        let memtables = self.of(Part::Memtables);
+        if is_free("mem_table_bytes") {
+            let size = memtables / (options.sealed_mem_tables_max + 1) / MIB as usize * MIB as usize;
+            options.mem_table_bytes = size.max(self.parts.memtable_bytes_min as usize);
+        }
+        if is_free("sealed_mem_tables_max") {
+            options.sealed_mem_tables_max = (memtables / options.mem_table_bytes).max(2) - 1;
+        }
+        options.block_cache_bytes = self.of(Part::BlockCache);
+        options.bloom_cache_bytes = self.of(Part::BloomCache);
+    }
+
+    /// Sets `maxmemory-clients` unless the user has, and returns the limit for one request.
+    #[cfg(feature = "redis")]
+    pub(crate) fn size_redis(&self, config: &mut nokv_redis::Config) -> usize {
+        if config.clients_bytes_max != UNSET {
+            return usize::MAX;
+        }
+        if config.clients_percent.is_some() {
+            config.clients_bytes_max = nokv_redis::Config::default().clients_bytes_max;
+            return usize::MAX;
+        }
+        config.clients_bytes_max = self.of(Part::RedisClients);
+        // A reply is copied into the client's buffer, so a request briefly takes twice its size.
+        config.clients_bytes_max / 2
+    }
+}

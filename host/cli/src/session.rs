@@ -1,0 +1,153 @@
+//! What all commands share: the output streams, the loaded configuration, and opening the database.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use nokv_db::Options;
+
+use crate::args::{Cli, Command};
+use crate::commands::monitor::options;
+#[cfg(feature = "redis")]
+use crate::commands::redis;
+use crate::output;
+use crate::process::hangup;
+use crate::store::{Access, Backend, Failure, Result, Store, db};
+
+/// The error for a command that needs `--workdir` and did not get it.
+pub(crate) fn unnamed() -> Failure {
+    Failure::new("no database specified", "command line", "pass its directory with --workdir DIR")
+}
+
+/// The state of one command invocation.
+pub(crate) struct Session<'a, B> {
+    pub backend: &'a B,
+    pub out: &'a mut dyn Write,
+    pub err: &'a mut dyn Write,
+    pub json: bool,
+    pub draw: bool,
+    /// A flag used Go syntax (`-name`), which selects the NoKV 0.7 output format of `nokv regions`.
+    pub has_go_flags: bool,
+    /// The database options loaded from `--config`.
+    pub config: Option<Options>,
+    /// The TOML file that they came from.
+    pub file: Option<options::Loaded>,
+    /// The Redis server runs on a cluster.
+    #[cfg(feature = "redis")]
+    pub is_gateway: bool,
+    #[cfg(feature = "cluster")]
+    pub config_path: Option<PathBuf>,
+    /// The Redis settings loaded from `--config` and the arguments.
+    #[cfg(feature = "redis")]
+    pub redis_config: Option<nokv_redis::Config>,
+}
+
+impl<'a, B: Backend> Session<'a, B> {
+    pub(crate) fn new(
+        backend: &'a B,
+        (out, err): (&'a mut dyn Write, &'a mut dyn Write),
+        json: bool,
+        draw: bool,
+    ) -> Self {
+        Self {
+            backend,
+            out,
+            err,
+            json,
+            draw,
+            has_go_flags: false,
+            config: None,
+            file: None,
+            #[cfg(feature = "redis")]
+            is_gateway: false,
+            #[cfg(feature = "cluster")]
+            config_path: None,
+            #[cfg(feature = "redis")]
+            redis_config: None,
+        }
+    }
+
+    /// Loads the `--config` file and returns the database directory that it names, if any.
+    pub(crate) fn load_config(&mut self, cli: &Cli) -> Result<Option<PathBuf>> {
+        #[cfg(feature = "redis")]
+        if let Command::Redis(args) = &cli.command
+            && let Some(config) = redis::load(cli.config.as_deref(), &args.setting)?
+        {
+            let mut dir = redis::database_of(&config);
+            if let Some(path) = &config.options_file {
+                dir = dir.or(self.load_options(path, &cli.command)?);
+            }
+            self.redis_config = Some(config);
+            return Ok(dir);
+        }
+        let Some(path) = cli.config.as_deref() else { return Ok(None) };
+        #[cfg(feature = "cluster")]
+        {
+            self.config_path = Some(path.to_owned());
+        }
+        self.load_options(path, &cli.command)
+    }
+
+    /// Loads a TOML file, unless that has been done, and returns the database directory that it names.
+    fn load_options(&mut self, path: &Path, command: &Command) -> Result<Option<PathBuf>> {
+        let file = self.file.take().map_or_else(|| options::load(path), Ok)?;
+        if hangup::is_server(command) && !matches!(command, Command::Serve(_)) {
+            file.node.refuse()?;
+        }
+        self.config = Some(file.options.clone());
+        Ok(self.file.insert(file).work_dir.clone())
+    }
+
+    /// Returns the names of the database options that the user has set.
+    #[cfg(any(feature = "redis", feature = "cluster"))]
+    pub(crate) fn explicit_options(&self) -> std::collections::BTreeSet<String> {
+        self.file.as_ref().map(|file| file.keys.clone()).unwrap_or_default()
+    }
+
+    /// Returns the database directory, or an error if none was specified.
+    pub(crate) fn named<'p>(&self, workdir: Option<&'p Path>) -> Result<&'p Path> {
+        workdir.ok_or_else(unnamed)
+    }
+
+    /// Opens the database for writing and prints notes about any recovery.
+    pub(crate) fn open(&mut self, dir: &Path, access: Access) -> Result<B::Store> {
+        let store = match &self.config {
+            None => self.backend.open(dir, access)?,
+            Some(options) => self.backend.open_with(dir, access, options)?,
+        };
+        self.notes(&store.notes())?;
+        Ok(store)
+    }
+
+    /// Opens a database for record access. Rejects a cluster node's directory and a partly loaded RDB file.
+    pub(crate) fn open_records(&mut self, dir: &Path, access: Access) -> Result<B::Store> {
+        let store = match access {
+            Access::Read => self.backend.open(dir, access)?,
+            _ => self.open(dir, access)?,
+        };
+        if access != Access::Serve
+            && let Err(failure) = store.check_loaded()
+        {
+            return store.close().and(Err(failure));
+        }
+        match store.is_cluster_node() {
+            true => store.close().and(Err(db::node_failure(dir))),
+            false => Ok(store),
+        }
+    }
+
+    pub(crate) fn notes(&mut self, notes: &[String]) -> Result<()> {
+        notes.iter().try_for_each(|note| self.note(note))
+    }
+
+    /// Prints a note to standard error, after flushing standard output to preserve the order.
+    pub(crate) fn note(&mut self, note: &str) -> Result<()> {
+        self.out.flush().map_err(|e| Failure::output(&e))?;
+        // Failing to print a note is not an error.
+        let _ = writeln!(self.err, "nokv: note: {note}");
+        Ok(())
+    }
+
+    pub(crate) fn answer(&mut self, value: &serde_json::Value) -> Result<()> {
+        output::answer(self.out, value, self.json).map_err(|e| Failure::output(&e))
+    }
+}

@@ -1,0 +1,287 @@
+//! Implements [`Backend`] for databases in local directories.
+//!
+//! 1. Commands that only read open the database read-only, which writes nothing and takes no lock. Records are read
+//!    only if no process has the database open. [`Backend::look`] also works while one has: it retries if the files
+//!    change underneath it.
+//! 2. Every error becomes one line: what failed, where, and what to do next.
+
+mod failures;
+#[cfg(feature = "cluster")]
+mod replicas;
+#[cfg(feature = "cluster")]
+mod stopped;
+mod store;
+
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use nokv_core::formats::redis;
+use nokv_core::manifest::probe;
+use nokv_core::vfs::Vfs;
+use nokv_core::wal::{self, EndState};
+use nokv_db::{Db, Error, Options, repair};
+use nokv_vfs_std::StdFs;
+use serde_json::{Value as Json, json};
+
+use super::{Access, Backend, CheckReport, RepairReport, RepairStep, Result, Store, WalEnd, WalRecord};
+use crate::output::progress::Progress;
+#[cfg(feature = "cluster")]
+pub(crate) use failures::announce;
+use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of};
+pub(crate) use failures::{failure, is_database, node_failure, text_of};
+#[cfg(feature = "cluster")]
+pub(crate) use replicas::replicas;
+#[cfg(feature = "cluster")]
+pub(crate) use stopped::{key_text, open_survivors, range_text};
+pub use store::FileStore;
+
+/// How long [`Backend::look`] retries while another process keeps changing the files.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
+/// The pause between retries grows by this step, up to `BACKOFF_MAX`.
+const BACKOFF_STEP: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(100);
+
+/// The backend for databases in local directories.
+#[derive(Debug, Default)]
+pub struct Files;
+
+/// Returns the names, sizes and modification times of the top-level files, to detect changes by another process.
+fn stamp(dir: &str) -> Vec<(std::ffi::OsString, u64, Option<SystemTime>)> {
+    let Ok(entries) = std::fs::read_dir(dir) else { return Vec::new() };
+    let of = |entry: std::fs::DirEntry| {
+        let meta = entry.metadata().ok()?;
+        Some((entry.file_name(), meta.len(), meta.modified().ok()))
+    };
+    let mut stamp: Vec<_> = entries.flatten().filter_map(of).collect();
+    stamp.sort();
+    stamp
+}
+
+/// Chooses the database directory when `dir` may hold other files: `dir` itself, or its subdirectory `nokv`. An
+/// existing database in `dir` stays there.
+#[cfg(feature = "redis")]
+pub(crate) fn beside_others(dir: &Path, has_others: bool) -> std::path::PathBuf {
+    let Some(name) = dir.to_str() else { return dir.to_owned() };
+    let is_free = match probe(&StdFs::new(), name) {
+        Ok(is_database) => is_database || !has_others,
+        // Corruption, or a cluster's directory, is reported by the open.
+        Err(_) => dir.join("cluster.json").exists() || not_a_database(name).is_none(),
+    };
+    if is_free { dir.to_owned() } else { dir.join("nokv") }
+}
+
+/// Returns whether the database belongs to a Redis replica. Its master then controls expiry and may extend a TTL.
+fn follows_a_master(db: &Db) -> std::result::Result<bool, Error> {
+    let Some(system) = db.cf(redis::FAMILY_SYSTEM) else { return Ok(false) };
+    Ok(db.get_cf(system, redis::SYSTEM_MASTER)?.is_some())
+}
+
+pub(crate) fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
+    let mut options = Options::new(dir);
+    options.read_only = true;
+    options.create_if_missing = false;
+    Db::open(options)
+}
+
+impl Backend for Files {
+    type Store = FileStore;
+
+    fn open(&self, dir: &Path, access: Access) -> Result<FileStore> {
+        self.open_with(dir, access, &Options::default())
+    }
+
+    fn open_with(&self, dir: &Path, access: Access, options: &Options) -> Result<FileStore> {
+        let dir = text_of(dir)?;
+        let there =
+            probe(&StdFs::new(), dir).map_err(|e| not_a_database(dir).unwrap_or_else(|| failure(dir, &e)))?;
+        if !there && !access.creates() {
+            return Err(no_database(dir));
+        }
+        if access == Access::Read
+            && let Some(locked) = in_use(dir)
+        {
+            return Err(failure(dir, &locked));
+        }
+        let db = if matches!(access, Access::Read | Access::Look) {
+            open_read_only(dir)
+        } else {
+            let mut options = Options { work_dir: dir.into(), keep_expired: true, ..options.clone() };
+            options.create_if_missing = access.creates();
+            if access != Access::Serve {
+                // A one-off command is too short for background value-log GC; `compact` runs GC explicitly.
+                options.value_log_gc_interval = Duration::ZERO;
+            }
+            Db::open(options).and_then(|db| {
+                if !follows_a_master(&db)? {
+                    db.keep_expired_from(u64::MAX);
+                }
+                Ok(db)
+            })
+        };
+        Ok(FileStore { db: db.map_err(|e| failure(dir, &e))?, dir: dir.to_owned() })
+    }
+
+    fn look(&self, dir: &Path, ask: &dyn Fn(&FileStore) -> Result<Json>) -> Result<Json> {
+        let name = text_of(dir)?;
+        let started = Instant::now();
+        let mut pause = BACKOFF_STEP;
+        loop {
+            let before = stamp(name);
+            let answer = self.open(dir, Access::Look).and_then(|store| {
+                let value = ask(&store)?;
+                store.close()?;
+                Ok(value)
+            });
+            let is_changing = || in_use(name).is_some() || stamp(name) != before;
+            if answer.is_ok() || started.elapsed() >= RETRY_TIMEOUT || !is_changing() {
+                return answer;
+            }
+            // Back off: the other process may be in the middle of a burst of writes.
+            std::thread::sleep(pause);
+            pause = (pause + BACKOFF_STEP).min(BACKOFF_MAX);
+        }
+    }
+
+    fn check(&self, dir: &Path, progress: &Progress) -> Result<CheckReport> {
+        let dir = text_of(dir)?;
+        let mut summary = json!({});
+        let mut notes = Vec::new();
+        let mut log = json!({});
+        if let Some(locked) = in_use(dir) {
+            return Err(failure(dir, &locked));
+        }
+        let opened = match probe(&StdFs::new(), dir) {
+            Ok(false) => return Err(no_database(dir)),
+            Ok(true) => open_read_only(dir),
+            Err(error) => not_a_database(dir).map_or(Ok(Err(error)), Err)?,
+        };
+        let report = opened.and_then(|db| {
+            let total = db.stats().table_bytes();
+            let opened = db.engine().open_report();
+            notes = notes_of(dir, opened, true);
+            log = json!({
+                "log_segments": opened.replayed_segments,
+                "log_records": opened.replayed_records,
+                "log_bytes": opened.replayed_bytes,
+            });
+            let mut done = 0;
+            let report = db.engine().check(&mut |bytes| {
+                done += bytes;
+                progress.at(done, Some(total));
+            })?;
+            db.close()?;
+            Ok(report)
+        });
+        let problems = match report {
+            Ok(report) => {
+                summary["tables"] = report.tables.into();
+                summary["entries"] = report.entries.into();
+                summary["separate_values"] = report.values.into();
+                summary["checked_bytes"] = report.bytes.into();
+                // The open has already verified the checksums of all unflushed WAL records.
+                if let (Some(fields), Json::Object(log)) = (summary.as_object_mut(), log) {
+                    fields.extend(log);
+                }
+                report.problems
+            }
+            Err(error @ (Error::Corrupt { .. } | Error::Unsupported { .. })) => {
+                // The open failed, so nothing beyond this error was checked.
+                summary["opens"] = false.into();
+                vec![error]
+            }
+            Err(error) => return Err(failure(dir, &error)),
+        };
+        Ok(CheckReport { damage: problems.iter().map(|e| finding(dir, e)).collect(), summary, notes })
+    }
+
+    fn repair(&self, dir: &Path, apply: bool, _: &Progress) -> Result<RepairReport> {
+        let dir = text_of(dir)?;
+        let fs = StdFs::new();
+        match probe(&fs, dir) {
+            Ok(false) => return Err(no_database(dir)),
+            Err(_) => not_a_database(dir).map_or(Ok(()), Err)?,
+            Ok(true) => {}
+        }
+        let plan = repair::plan(&fs, dir).map_err(|e| failure(dir, &e))?;
+        let applied = apply && !plan.is_empty();
+        let notes = if plan.is_empty() {
+            // Recovery that a normal open performs is reported as a note, not as a repair step.
+            let opened = open_read_only(dir).map_err(|e| failure(dir, &e))?;
+            notes_of(dir, opened.engine().open_report(), true)
+        } else {
+            plan.cut.iter().map(|cut| cut_note(dir, cut, true)).collect()
+        };
+        if applied {
+            repair::apply(&fs, dir, &plan).map_err(|e| failure(dir, &e))?;
+        }
+        let step = |s: &repair::RepairStep| RepairStep {
+            file: s.file.clone(),
+            what: s.what.clone(),
+            lost: s.lost.clone(),
+        };
+        Ok(RepairReport { steps: plan.steps.iter().map(step).collect(), applied, notes })
+    }
+
+    fn wal_dump(
+        &self,
+        dir: &Path,
+        extension: &str,
+        visit: &mut dyn FnMut(&WalRecord<'_>) -> Result<()>,
+    ) -> Result<WalEnd> {
+        let dir = text_of(dir)?;
+        let fs = StdFs::new();
+        fs.list(dir).map_err(|e| failure(dir, &Error::io("list", dir, e)))?;
+        let mut dump = wal::dump(fs, dir, extension).map_err(|e| failure(dir, &e))?;
+        while let Some(record) = dump.next().map_err(|e| failure(dir, &e))? {
+            visit(&WalRecord {
+                segment: record.position.segment,
+                offset: record.position.offset,
+                log_index: record.log_index,
+                data: record.payload,
+            })?;
+        }
+        Ok(match dump.end_state() {
+            EndState::Clean if dump.segments().is_empty() => WalEnd::Empty,
+            EndState::Clean => WalEnd::Clean,
+            EndState::TornTail { segment, offset, what, .. } => {
+                WalEnd::Torn { segment: *segment, offset: *offset, what: (*what).to_owned() }
+            }
+            EndState::Damage { segment, offset, what, whole_records_behind } => WalEnd::Damage {
+                segment: *segment,
+                offset: *offset,
+                what: (*what).to_owned(),
+                whole_behind: *whole_records_behind,
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use nokv_db::{CfId, Expiry};
+
+    #[test]
+    fn a_merge_takes_what_expired_unless_a_master_decides() {
+        for is_replica in [true, false] {
+            let dir = tempfile::tempdir().expect("a directory");
+            let options = Options { keep_expired: true, ..Options::new(dir.path()) };
+            let db = Db::open(options).expect("a database");
+            if is_replica {
+                let system = db.create_cf(redis::FAMILY_SYSTEM).expect("a family");
+                db.set_cf(system, redis::SYSTEM_MASTER, b"history").expect("a write");
+            }
+            db.set_with_ttl(b"k", b"v", Expiry::At(1)).expect("a write");
+            db.close().expect("closed");
+            drop(db);
+            let store = Files.open_with(dir.path(), Access::Write, &Options::default()).expect("opens");
+            // With keys on both sides, so that there is something to merge.
+            for key in [b"a", b"z"] {
+                store.db.set(key, b"v").expect("a write");
+            }
+            store.db.compact_range(CfId::DEFAULT, None, None).expect("a merge");
+            let is_there = store.db.get_stored(CfId::DEFAULT, b"k").expect("a read").is_some();
+            assert_eq!(is_there, is_replica);
+        }
+    }
+}

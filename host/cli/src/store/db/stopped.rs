@@ -1,0 +1,254 @@
+//! Implements [`Backend`] and [`Store`] on the directory of a stopped cluster node, for `get`, `scan` and `export`.
+
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use nokv_backup::{BackupError, KeyRange, Survivors};
+use nokv_client::{Bytes, Value, space};
+use nokv_core::vfs::IoErrorKind;
+use nokv_db::{CfId, Error, IterOptions};
+use nokv_metrics::{MetricsOptions, MetricsServer};
+use serde_json::Value as Json;
+
+use super::failures::not_a_database;
+use super::{failure, is_database, node_failure, text_of};
+use crate::args::Command;
+use crate::output::meter;
+use crate::output::progress::Progress;
+use crate::session::Session;
+use crate::store::{
+    Access, Backend, CheckReport, Failure, RepairReport, Result, Store, Visit, WalEnd, WalRecord, Walk,
+};
+
+/// The number of missing ranges that the notes name.
+const RANGES_SHOWN_MAX: usize = 20;
+
+/// Opens the directories of stopped nodes and replays their logs.
+pub(crate) fn open_survivors(dirs: &[impl AsRef<Path>]) -> Result<Survivors> {
+    for dir in dirs.iter().map(AsRef::as_ref) {
+        let name = text_of(dir)?;
+        if !is_database(dir) {
+            let next = "pass the --workdir of nokv serve, or the subdirectories node-N of a local cluster";
+            let what =
+                not_a_database(name).map_or_else(|| "there is no node here".to_owned(), |other| other.what);
+            return Err(Failure::new(what, name, next));
+        }
+    }
+    meter::during("replaying logs", || Survivors::open(dirs)).map_err(|error| match error {
+        BackupError::Files(Error::Io { op, source, .. })
+            if source.kind == IoErrorKind::NoSpace || op.contains("scratch") =>
+        {
+            let next = "set TMPDIR to a writable directory with room for a copy of the nodes' logs";
+            let what = format!("cannot write a scratch file ({source})");
+            Failure::new(what, std::env::temp_dir().display().to_string(), next)
+        }
+        BackupError::Files(error @ Error::Locked { .. }) => {
+            Failure { next: "stop that node first".to_owned(), ..failure("", &error) }
+        }
+        BackupError::Files(error) => failure(&dirs[0].as_ref().to_string_lossy(), &error),
+        error => Failure::new(error.to_string(), "", "pass the directories of stopped nodes of one cluster"),
+    })
+}
+
+/// Formats a cluster key for one line of text.
+pub(crate) fn key_text(key: &[u8]) -> String {
+    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    format!("\"{}\"", space::describe(key).chars().map(escape).collect::<String>())
+}
+
+/// Formats a range of cluster keys for one line of text.
+pub(crate) fn range_text(range: &KeyRange) -> String {
+    let start =
+        if range.start == space::FIRST_KEY { "the first key".to_owned() } else { key_text(&range.start) };
+    let end = if range.end.is_empty() { "the end".to_owned() } else { key_text(&range.end) };
+    format!("from {start} to {end}")
+}
+
+impl<B: Backend> Session<'_, B> {
+    /// Runs a command that has refused `dir` as a node's directory again on the node's data, if it only reads.
+    pub(crate) fn retry_on_node(&mut self, dir: &Path, command: &Command, refusal: Failure) -> Result<()> {
+        if !matches!(command, Command::Get(_) | Command::Scan(_) | Command::Export(_))
+            || refusal != node_failure(dir)
+        {
+            return Err(refusal);
+        }
+        let survivors = open_survivors(&[dir])?;
+        self.note("this is the copy of one stopped node: it may be behind the cluster, and have parts of transactions")?;
+        let missing = survivors.missing();
+        for range in missing.iter().take(RANGES_SHOWN_MAX) {
+            self.note(&format!("the node has no copy of the keys {}", range_text(range)))?;
+        }
+        if let more @ 1.. = missing.len().saturating_sub(RANGES_SHOWN_MAX) {
+            self.note(&format!("it lacks {more} more ranges: nokv regions lists those that it has"))?;
+        }
+        let node = StoppedNode { survivors: &survivors, dir };
+        Session::new(&node, (&mut *self.out, &mut *self.err), self.json, self.draw).run_in(dir, command)
+    }
+}
+
+/// The user's keys in the directory of one stopped node.
+#[derive(Clone, Copy)]
+struct StoppedNode<'a> {
+    survivors: &'a Survivors,
+    dir: &'a Path,
+}
+
+impl StoppedNode<'_> {
+    fn refuse<T>(&self) -> Result<T> {
+        Err(node_failure(self.dir))
+    }
+
+    fn fail(&self, error: &Error) -> Failure {
+        failure(&self.dir.to_string_lossy(), error)
+    }
+
+    /// Returns a test for values that have not expired by this machine's clock.
+    fn is_live(&self) -> impl Fn(&Value) -> bool {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now_ms = self.survivors.clock_offset().to_cluster(now.as_millis() as u64);
+        move |value| value.expires_at == 0 || value.expires_at > now_ms
+    }
+
+    /// Returns the cluster keys of a range in the default column family.
+    fn range(&self, IterOptions { prefix, lower, upper, .. }: &IterOptions) -> Result<KeyRange> {
+        let [prefix, lower] = [prefix, lower].map(|key| key.as_deref().unwrap_or_default());
+        let span = space::family_span(CfId::DEFAULT, prefix, lower, upper.as_deref());
+        let span = span.map_err(|error| self.fail(&error.into()))?;
+        Ok(KeyRange { start: span.start, end: span.end })
+    }
+}
+
+impl Backend for StoppedNode<'_> {
+    type Store = Self;
+
+    fn open(&self, _: &Path, _: Access) -> Result<Self> {
+        Ok(*self)
+    }
+
+    fn check(&self, _: &Path, _: &Progress) -> Result<CheckReport> {
+        self.refuse()
+    }
+
+    fn repair(&self, _: &Path, _: bool, _: &Progress) -> Result<RepairReport> {
+        self.refuse()
+    }
+
+    fn wal_dump(&self, _: &Path, _: &str, _: &mut dyn FnMut(&WalRecord<'_>) -> Result<()>) -> Result<WalEnd> {
+        self.refuse()
+    }
+}
+
+impl Store for StoppedNode<'_> {
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        let place = || format!("key {} in {}", key.escape_ascii(), self.dir.display());
+        let key =
+            space::cluster_key(CfId::DEFAULT, key).map_err(|e| Failure::new(e.to_string(), place(), ""))?;
+        if self.survivors.missing().iter().any(|range| range.contains(&key)) {
+            let what = "this node has no copy of the key's region";
+            return Err(Failure::new(what, place(), "read the directory of another node"));
+        }
+        let found = self.survivors.get(&key).map_err(|error| self.fail(&error))?;
+        let Some(found) = found.filter(self.is_live()) else { return Ok(None) };
+        if let Some(name) = space::redis_collection(&key, &found) {
+            let next = "read it from the running cluster with redis-cli, or use nokv cluster recover";
+            return Err(Failure::new(format!("the key holds {name} of the Redis server"), place(), next));
+        }
+        Ok(Some(found.value.into()))
+    }
+
+    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()> {
+        self.scan_range(
+            IterOptions { prefix: Some(prefix.to_vec()), reverse, ..IterOptions::default() },
+            visit,
+        )
+    }
+
+    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        let mut pairs = self.survivors.pairs(&self.range(&range)?, range.reverse);
+        let is_live = self.is_live();
+        while let Some((key, value)) = pairs.next().map_err(|error| self.fail(&error))? {
+            if let Some(name) = space::default_key(&key)
+                && is_live(&value)
+                && (range.key_only || space::redis_collection(&key, &value).is_none())
+                && visit(name, &value.value)? == Walk::Stop
+            {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn export_note(&self) -> Result<Option<String>> {
+        // The fence key of co-located Redis rows is beyond the default column family too.
+        let beyond = KeyRange { start: self.range(&IterOptions::default())?.end, end: Bytes::new() };
+        let other = self.survivors.pairs(&beyond, false).next().map_err(|error| self.fail(&error))?;
+        let note = "only the plain values of the column family default are exported, not other families or Redis \
+                    collections and databases: use nokv cluster recover to copy everything";
+        Ok(other.map(|_| note.to_owned()))
+    }
+
+    fn close(self) -> Result<()> {
+        Ok(())
+    }
+
+    fn set(&self, _: &[u8], _: &[u8]) -> Result<()> {
+        self.refuse()
+    }
+
+    fn del(&self, _: &[u8]) -> Result<()> {
+        self.refuse()
+    }
+
+    fn remove(&self, _: &[u8]) -> Result<()> {
+        self.refuse()
+    }
+
+    fn write(&self, _: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
+        self.refuse()
+    }
+
+    fn mark(&self) -> Result<u64> {
+        self.refuse()
+    }
+
+    fn changed_since(&self, _: &[u8], _: u64) -> Result<bool> {
+        self.refuse()
+    }
+
+    fn sync(&self) -> Result<()> {
+        self.refuse()
+    }
+
+    fn stats(&self) -> Result<Json> {
+        self.refuse()
+    }
+
+    fn manifest(&self) -> Result<Json> {
+        self.refuse()
+    }
+
+    fn vlog(&self) -> Result<Json> {
+        self.refuse()
+    }
+
+    fn regions(&self) -> Result<Json> {
+        self.refuse()
+    }
+
+    fn serve(&self, _: &str, _: MetricsOptions) -> Result<MetricsServer> {
+        self.refuse()
+    }
+
+    #[cfg(feature = "redis")]
+    fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>> {
+        self.refuse()
+    }
+
+    fn compact(&self, _: &Progress) -> Result<Json> {
+        self.refuse()
+    }
+
+    fn checkpoint(&self, _: &Path, _: &Progress) -> Result<Json> {
+        self.refuse()
+    }
+}

@@ -1,0 +1,152 @@
+//! Where backups are kept: a local directory or an `s3://` address, as one [`Vfs`].
+
+use std::path::Path;
+
+use nokv_core::vfs::{Anchor, Capabilities, DirEntry, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
+use nokv_db::{Error, StdFs};
+
+use super::{Failure, Result};
+
+#[cfg(feature = "s3")]
+mod s3;
+
+const S3: &str = "s3://";
+
+/// The file system of an address. Paths on it start with that address.
+#[derive(Clone)]
+pub(crate) enum Location {
+    Local(StdFs),
+    #[cfg(feature = "s3")]
+    S3(s3::Bucket),
+}
+
+pub(crate) enum File {
+    Local(<StdFs as Vfs>::File),
+    #[cfg(feature = "s3")]
+    S3(Box<s3::Object>),
+}
+
+/// Returns whether `path` is a URL. As a path it would name a directory such as `s3:`, which nobody intends.
+pub(crate) fn is_url(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    text.split_once("://").is_some_and(|(scheme, _)| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric()))
+}
+
+/// Fails if `path` is a URL.
+#[cfg(feature = "cluster")]
+pub(crate) fn require_local(path: &Path) -> Result<()> {
+    let what = "this command writes only to a local directory";
+    if is_url(path) {
+        Err(Failure::new(what, path.display().to_string(), "name a directory"))
+    } else {
+        Ok(())
+    }
+}
+
+impl Location {
+    pub(crate) fn of(address: &str) -> Result<Self> {
+        if !is_url(address.as_ref()) {
+            return Ok(Self::Local(StdFs::new()));
+        }
+        if !address.starts_with(S3) {
+            return Err(Failure::new(
+                "unknown kind of address",
+                address,
+                "use a directory or s3://BUCKET/PREFIX",
+            ));
+        }
+        #[cfg(feature = "s3")]
+        return s3::Bucket::connect(address).map(Self::S3);
+        #[cfg(not(feature = "s3"))]
+        Err(Failure::new(
+            "this build of nokv does not support S3",
+            address,
+            "build nokv with the feature s3: cargo build --release --features s3",
+        ))
+    }
+
+    /// Returns the failure to report for an error of this file system, if more is known than the error holds.
+    #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "local errors are complete"))]
+    pub(crate) fn explain(&self, error: &Error) -> Option<Failure> {
+        match self {
+            Self::Local(_) => None,
+            #[cfg(feature = "s3")]
+            Self::S3(bucket) => bucket.explain(error),
+        }
+    }
+}
+
+/// Implements trait methods by calling them on the value in the enum.
+macro_rules! forward {
+    ($(fn $name:ident($($argument:ident: $kind:ty),*) -> $result:ty;)*) => {$(
+        fn $name(&self, $($argument: $kind),*) -> $result {
+            match self {
+                Self::Local(inner) => inner.$name($($argument),*),
+                #[cfg(feature = "s3")]
+                Self::S3(inner) => inner.$name($($argument),*),
+            }
+        }
+    )*};
+}
+
+impl Vfs for Location {
+    type File = File;
+    type Lock = Box<dyn Send + Sync>;
+
+    fn anchor(&self, dir: &str) -> IoResult<(Self, Anchor)> {
+        match self {
+            Self::Local(fs) => fs.anchor(dir).map(|(fs, anchor)| (Self::Local(fs), anchor)),
+            #[cfg(feature = "s3")]
+            Self::S3(_) => Ok((self.clone(), Anchor::default())),
+        }
+    }
+
+    forward! {
+        fn capabilities() -> Capabilities;
+        fn create_dir_all(path: &str) -> IoResult<()>;
+        fn rename(from: &str, to: &str) -> IoResult<()>;
+        fn rename_noreplace(from: &str, to: &str) -> IoResult<()>;
+        fn link(from: &str, to: &str) -> IoResult<()>;
+        fn unlink(path: &str) -> IoResult<()>;
+        fn list(dir: &str) -> IoResult<Vec<DirEntry>>;
+        fn size(path: &str) -> IoResult<u64>;
+        fn sync_dir(dir: &str) -> IoResult<()>;
+        fn free_space(dir: &str) -> IoResult<u64>;
+    }
+
+    fn create(&self, path: &str) -> IoResult<File> {
+        match self {
+            Self::Local(fs) => fs.create(path).map(File::Local),
+            #[cfg(feature = "s3")]
+            Self::S3(bucket) => bucket.create(path).map(|object| File::S3(object.into())),
+        }
+    }
+
+    fn open(&self, path: &str, mode: OpenMode) -> IoResult<File> {
+        match self {
+            Self::Local(fs) => fs.open(path, mode).map(File::Local),
+            #[cfg(feature = "s3")]
+            Self::S3(bucket) => bucket.open(path, mode).map(|object| File::S3(object.into())),
+        }
+    }
+
+    fn lock(&self, path: &str) -> IoResult<Self::Lock> {
+        Ok(match self {
+            Self::Local(fs) => Box::new(fs.lock(path)?),
+            #[cfg(feature = "s3")]
+            Self::S3(bucket) => Box::new(bucket.lock(path)?),
+        })
+    }
+}
+
+impl VfsFile for File {
+    forward! {
+        fn read_at(buf: &mut [u8], offset: u64) -> IoResult<usize>;
+        fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
+        fn set_len(len: u64) -> IoResult<()>;
+        fn allocate(offset: u64, len: u64) -> IoResult<()>;
+        fn sync() -> IoResult<()>;
+        fn size() -> IoResult<u64>;
+        fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;
+    }
+}

@@ -1,0 +1,506 @@
+//! The storage interface of the command line, and its error type.
+//!
+//! Most commands access a database only through these traits. `cli/db` implements them for directories, `cli/cluster`
+//! for clusters, and the tests for an in-memory map. All calls come from one thread. (`wal`, `serve` and `cluster` call
+//! the library directly.)
+
+use std::path::Path;
+use std::time::Duration;
+use std::{fmt, io};
+
+use nokv_db::{IterOptions, Options};
+use nokv_metrics::{MetricsOptions, MetricsServer};
+use serde_json::Value as Json;
+
+use crate::output::progress::Progress;
+
+pub(crate) mod db;
+pub(crate) mod location;
+#[cfg(test)]
+pub(crate) mod testing;
+
+/// Result of every step of a command.
+pub type Result<T> = std::result::Result<T, Failure>;
+
+/// The exit status of the process. Scripts rely on the codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exit {
+    /// Success.
+    Done,
+    /// The key does not exist, a check found corruption, or the cluster is degraded.
+    Negative,
+    /// Any other error.
+    Error,
+    /// Interrupted by SIGINT. The code is the one that shells report for that signal.
+    Interrupted,
+}
+
+impl Exit {
+    /// The exit code of the process.
+    pub const fn code(self) -> u8 {
+        match self {
+            Self::Done => 0,
+            Self::Negative => 1,
+            Self::Error => 2,
+            Self::Interrupted => 130,
+        }
+    }
+}
+
+/// A command error: what failed, where, and what to do next.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Failure {
+    /// The exit status.
+    pub exit: Exit,
+    /// What happened.
+    pub what: String,
+    /// Where: a file, a line, a directory. May be empty.
+    pub place: String,
+    /// What to do next. May be empty.
+    pub next: String,
+    /// Print no message, because the output pipe was closed or the problem is already reported.
+    pub quiet: bool,
+    /// The outcome of the failed write is unknown: it may have been stored.
+    pub is_unknown: bool,
+}
+
+impl Failure {
+    /// An error that ends the command with code 2.
+    pub fn new(what: impl Into<String>, place: impl Into<String>, next: impl Into<String>) -> Self {
+        Self {
+            exit: Exit::Error,
+            what: what.into(),
+            place: place.into(),
+            next: next.into(),
+            quiet: false,
+            is_unknown: false,
+        }
+    }
+
+    /// Replaces the exit status.
+    pub fn with_exit(mut self, exit: Exit) -> Self {
+        self.exit = exit;
+        self
+    }
+
+    /// Converts an error from writing the output. A broken pipe ends the command silently with success.
+    pub fn output(error: &io::Error) -> Self {
+        let quiet = error.kind() == io::ErrorKind::BrokenPipe;
+        let mut failure = Self::new(
+            format!("the output cannot be written ({error})"),
+            "standard output",
+            "free some space there or write it elsewhere, then run the command again",
+        );
+        if quiet {
+            failure.exit = Exit::Done;
+            failure.quiet = true;
+        }
+        failure
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("nokv")?;
+        for part in [&self.what, &self.place, &self.next].into_iter().filter(|part| !part.is_empty()) {
+            write!(f, ": {part}")?;
+        }
+        Ok(())
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// The mode in which a command opens the database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Like `Read`, but allowed while another process has the database open and may be changing it.
+    Look,
+    /// Reads only: nothing in the directory changes. A missing database is an error, and so is a process that has
+    /// it open.
+    Read,
+    /// Writes to an existing database.
+    Write,
+    /// Writes, and creates the database if the directory is missing or empty.
+    Create,
+    /// Like `Create`, for a long-running server: background value-log GC is enabled.
+    Serve,
+}
+
+impl Access {
+    /// Returns whether a missing database is created.
+    pub const fn creates(self) -> bool {
+        matches!(self, Self::Create | Self::Serve)
+    }
+}
+
+/// Whether a scan continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Walk {
+    /// Continue with the next entry.
+    On,
+    /// Stop the scan.
+    Stop,
+}
+
+/// The callback for each key and value of a scan.
+pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> Result<Walk> + 'a;
+
+/// Opens databases, and checks and repairs directories that may be corrupt.
+pub trait Backend {
+    /// An open database.
+    type Store: Store;
+
+    /// Opens the database in `dir`.
+    ///
+    /// # Errors
+    /// Fails if there is no database, it is corrupt, or another process has it open.
+    fn open(&self, dir: &Path, access: Access) -> Result<Self::Store>;
+
+    /// Like [`Backend::open`], with explicit options. A backend without options ignores them.
+    ///
+    /// # Errors
+    /// As [`Backend::open`].
+    fn open_with(&self, dir: &Path, access: Access, options: &Options) -> Result<Self::Store> {
+        let _ = options;
+        self.open(dir, access)
+    }
+
+    /// Runs `ask` on the database in `dir`, even if another process has it open. Implementations retry if that process
+    /// changes the files meanwhile.
+    ///
+    /// # Errors
+    /// As [`Backend::open`], or the error of `ask`.
+    fn look(&self, dir: &Path, ask: &dyn Fn(&Self::Store) -> Result<Json>) -> Result<Json> {
+        let store = self.open(dir, Access::Look)?;
+        let value = ask(&store)?;
+        store.close()?;
+        Ok(value)
+    }
+
+    /// Verifies every checksum and invariant and lists all damage. Writes nothing.
+    ///
+    /// # Errors
+    /// Fails only if the check cannot run. Corruption is returned in the report.
+    fn check(&self, dir: &Path, progress: &Progress) -> Result<CheckReport>;
+
+    /// Plans the steps needed to open a corrupt database again, and performs them if `apply` is set.
+    ///
+    /// # Errors
+    /// The directory cannot be read, or a step of the plan failed.
+    fn repair(&self, dir: &Path, apply: bool, progress: &Progress) -> Result<RepairReport>;
+
+    /// Visits the records of a log directory in order, up to the end or the first corruption. Writes nothing.
+    ///
+    /// # Errors
+    /// Fails if the directory cannot be read or `visit` fails. Corruption is returned as a [`WalEnd`].
+    fn wal_dump(
+        &self,
+        dir: &Path,
+        extension: &str,
+        visit: &mut dyn FnMut(&WalRecord<'_>) -> Result<()>,
+    ) -> Result<WalEnd>;
+}
+
+/// An open database as the commands see it. All keys are in the default column family.
+pub trait Store {
+    /// The live value of `key`.
+    ///
+    /// # Errors
+    /// Fails on corruption or an I/O error.
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>>;
+
+    /// Sets `key`; the write survives power loss when this returns.
+    ///
+    /// # Errors
+    /// Fails on an oversized key or value, corruption or an I/O error.
+    fn set(&self, key: &[u8], value: &[u8]) -> Result<()>;
+
+    /// Like [`Store::set`], for a key that expires after `ttl`.
+    ///
+    /// # Errors
+    /// As [`Store::set`]. The default implementation always fails.
+    #[doc(hidden)]
+    fn set_with_ttl(&self, _key: &[u8], _value: &[u8], _ttl: Duration) -> Result<()> {
+        Err(Failure::new("this database has no expiry times", "--ttl", "leave it out"))
+    }
+
+    /// Deletes `key`, synced as [`Store::set`].
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    fn del(&self, key: &[u8]) -> Result<()>;
+
+    /// Sets a key of `nokv workload`, unsynced as [`Store::write`], without looking at its old value.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    fn put(&self, key: &[u8], value: &[u8]) -> Result<()> {
+        self.write(&mut std::iter::once((key, value)))
+    }
+
+    /// Deletes `key`, unsynced as [`Store::write`].
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    fn remove(&self, key: &[u8]) -> Result<()>;
+
+    /// Deletes `keys`, neither synced nor atomically.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    #[doc(hidden)]
+    fn remove_many(&self, keys: &[Vec<u8>]) -> Result<()> {
+        keys.iter().try_for_each(|key| self.remove(key))
+    }
+
+    /// Writes all pairs atomically and without a sync. For duplicate keys, the last pair wins. A pair that exceeds the
+    /// batch size limit must be passed alone.
+    ///
+    /// # Errors
+    /// As [`Store::set`].
+    fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()>;
+
+    /// Returns the current sequence number or timestamp, for [`Store::changed_since`].
+    ///
+    /// # Errors
+    /// The database is closed.
+    fn mark(&self) -> Result<u64>;
+
+    /// Was `key` written after `mark` was taken?
+    ///
+    /// # Errors
+    /// Fails on corruption or an I/O error.
+    fn changed_since(&self, key: &[u8], mark: u64) -> Result<bool>;
+
+    /// How many of `keys` were written after `mark` was taken?
+    ///
+    /// # Errors
+    /// As [`Store::changed_since`].
+    fn count_changed(&self, keys: &[&[u8]], mark: u64) -> Result<u64> {
+        keys.iter().try_fold(0, |count, key| Ok(count + u64::from(self.changed_since(key, mark)?)))
+    }
+
+    /// Visits all live pairs whose keys start with `prefix`, in ascending or descending order, from one snapshot.
+    ///
+    /// # Errors
+    /// Fails on corruption, an I/O error or an error from `visit`.
+    fn scan(&self, prefix: &[u8], reverse: bool, visit: &mut Visit<'_>) -> Result<()>;
+
+    /// Like [`Store::scan`], within the bounds of `range`. With `key_only`, the values may be empty, and the keys of
+    /// Redis collections are included.
+    ///
+    /// # Errors
+    /// As [`Store::scan`].
+    #[doc(hidden)]
+    fn scan_range(&self, range: IterOptions, visit: &mut Visit<'_>) -> Result<()> {
+        self.scan(range.prefix.as_deref().unwrap_or_default(), range.reverse, &mut |key, value| {
+            let is_below = range.lower.as_deref().is_some_and(|lower| key < lower);
+            let is_above = range.upper.as_deref().is_some_and(|upper| key >= upper);
+            match if range.reverse { (is_above, is_below) } else { (is_below, is_above) } {
+                (_, true) => Ok(Walk::Stop),
+                (true, _) => Ok(Walk::On),
+                _ => visit(key, value),
+            }
+        })
+    }
+
+    /// Returns the names of the application-created column families, which a scan does not cover.
+    fn other_families(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Returns a note about the data that `nokv export` omits, if there is any.
+    ///
+    /// # Errors
+    /// Fails on corruption or an I/O error.
+    fn export_note(&self) -> Result<Option<String>> {
+        let others = self.other_families().join(", ");
+        Ok((!others.is_empty()).then(|| {
+            format!("only the column family default is exported, not {others}: use nokv checkpoint to copy everything")
+        }))
+    }
+
+    /// Estimates the number of pairs in a full scan, for the progress bar.
+    fn entries_about(&self) -> Option<u64> {
+        None
+    }
+
+    /// Makes everything written so far survive power loss.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    fn sync(&self) -> Result<()>;
+
+    /// The statistics, as `nokv stats` shows them.
+    ///
+    /// # Errors
+    /// The database is closed.
+    fn stats(&self) -> Result<Json>;
+
+    /// Returns the manifest: SSTables by level, the oldest needed WAL segment, and the active value-log segments.
+    ///
+    /// # Errors
+    /// The database is closed.
+    fn manifest(&self) -> Result<Json>;
+
+    /// The value-log segments with their live and dead bytes.
+    ///
+    /// # Errors
+    /// Fails on corruption or an I/O error.
+    fn vlog(&self) -> Result<Json>;
+
+    /// The regions that the store holds.
+    ///
+    /// # Errors
+    /// Fails on corruption or an I/O error.
+    fn regions(&self) -> Result<Json>;
+
+    /// The regions, or the replicas of a node, with the JSON names of NoKV 0.7 if the backend has those.
+    ///
+    /// # Errors
+    /// As [`Store::regions`].
+    fn original_regions(&self) -> Result<Json> {
+        self.regions()
+    }
+
+    /// Returns whether this is the database of a cluster node, whose records are in the cluster's internal encoding.
+    fn is_cluster_node(&self) -> bool {
+        false
+    }
+
+    /// Publishes the URL at which this process serves the database, for other processes that find it locked.
+    fn announce(&self, url: &str) {
+        let _ = url;
+    }
+
+    /// Returns notes about the recovery performed by the open, such as a truncated WAL tail.
+    fn notes(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Serves metrics until the guard is dropped.
+    ///
+    /// # Errors
+    /// The address cannot be used.
+    fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer>;
+
+    /// Returns a storage backend for a Redis server.
+    ///
+    /// # Errors
+    /// Returns the engine's error if the backend cannot be set up.
+    #[cfg(feature = "redis")]
+    fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>>;
+
+    /// Checks that the Redis server did not stop in the middle of loading a file.
+    ///
+    /// # Errors
+    /// Fails if a load was interrupted. The keys are incomplete, and the server's next start replaces them.
+    fn check_loaded(&self) -> Result<()> {
+        Ok(())
+    }
+
+    /// Flushes the memtables and runs a full compaction. Returns a summary.
+    ///
+    /// # Errors
+    /// Fails on corruption or an I/O error.
+    fn compact(&self, progress: &Progress) -> Result<Json>;
+
+    /// Creates a checkpoint, an independent database, in the directory `to`. Returns a summary.
+    ///
+    /// # Errors
+    /// Fails if `to` is not empty, or on an I/O error.
+    fn checkpoint(&self, to: &Path, progress: &Progress) -> Result<Json>;
+
+    /// Closes cleanly, so that the next open has nothing to replay.
+    ///
+    /// # Errors
+    /// Fails on an I/O error.
+    fn close(self) -> Result<()>;
+}
+
+/// One corruption found by a check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Finding {
+    /// The file.
+    pub file: String,
+    /// The byte offset in the file.
+    pub offset: u64,
+    /// What is wrong.
+    pub what: String,
+}
+
+/// The result of `check`.
+#[derive(Debug, Clone, PartialEq)]
+pub struct CheckReport {
+    /// All damage, empty for a healthy database.
+    pub damage: Vec<Finding>,
+    /// Counts of the files, entries and bytes checked.
+    pub summary: Json,
+    /// Observations that are not corruption, such as a torn WAL tail.
+    pub notes: Vec<String>,
+}
+
+/// One step of a repair.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RepairStep {
+    /// The file that the step changes.
+    pub file: String,
+    /// A description of the change.
+    pub what: String,
+    /// The data that the step loses, or empty if none.
+    pub lost: String,
+}
+
+/// A repair plan, and whether it was applied.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RepairReport {
+    /// The steps, in execution order.
+    pub steps: Vec<RepairStep>,
+    /// Whether the steps were performed.
+    pub applied: bool,
+    /// Observations that are not corruption, such as a torn WAL tail.
+    pub notes: Vec<String>,
+}
+
+/// One record of a log directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WalRecord<'a> {
+    /// Number of the segment.
+    pub segment: u32,
+    /// Byte offset of the record's header.
+    pub offset: u64,
+    /// The log index, or 0 if the log has no indexes.
+    pub log_index: u64,
+    /// The payload.
+    pub data: &'a [u8],
+}
+
+/// The state at the end of a log directory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum WalEnd {
+    /// There is no segment file at all.
+    Empty,
+    /// Only zeros follow the last record.
+    Clean,
+    /// The last write is torn, and no valid record follows it.
+    Torn {
+        /// Number of the segment.
+        segment: u32,
+        /// Where the torn record starts.
+        offset: u64,
+        /// What is wrong there.
+        what: String,
+    },
+    /// A corrupt record is followed by valid ones.
+    Damage {
+        /// Number of the segment.
+        segment: u32,
+        /// Where the bad record starts.
+        offset: u64,
+        /// What is wrong there.
+        what: String,
+        /// The number of valid records after the corruption, which were not visited.
+        whole_behind: u64,
+    },
+}
