@@ -9,7 +9,7 @@ mod backoff;
 #[cfg(feature = "wire")]
 mod blocking;
 mod cluster;
-mod deprecated;
+mod compat;
 mod error;
 mod net;
 mod options;
@@ -23,7 +23,7 @@ pub use blocking::{BlockingNet, Client};
 pub use cluster::Decision;
 pub use cluster::{ClockOffset, Cluster, Feed, Page, Position, SnapshotPin, Span, Txn};
 #[expect(deprecated, reason = "re-exports the alias")]
-pub use deprecated::Hold;
+pub use compat::Hold;
 pub use error::{ClusterError, NextStep, Result};
 pub use net::{Job, Net, Unreachable};
 #[cfg(feature = "wire")]

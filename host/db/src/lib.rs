@@ -19,7 +19,7 @@ mod admin;
 mod api;
 mod background;
 mod commit;
-mod deprecated;
+mod compat;
 mod events;
 mod group_sync;
 mod hot;

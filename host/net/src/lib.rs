@@ -3,6 +3,7 @@
 //! No error, log line or `Debug` output of this crate contains a private key or a token.
 #![forbid(unsafe_code)]
 
+mod compat;
 mod descriptors;
 #[cfg(feature = "grpc")]
 mod grpc;
@@ -12,6 +13,8 @@ pub mod pem;
 #[doc(hidden)]
 pub mod reloaded;
 
+#[cfg(feature = "grpc")]
+pub use compat::grpc::*;
 pub use descriptors::raise_descriptor_limit;
 #[cfg(feature = "grpc")]
 pub use grpc::*;

@@ -24,6 +24,8 @@ pub mod x509;
 use flaws::{ADVICE, Usage};
 use x509::Certificate;
 
+pub use crate::compat::pem::*;
+
 /// A PEM file: its label in error messages, and its path.
 #[derive(Debug, Clone, Copy)]
 pub struct PemFile<'a>(pub &'a str, pub &'a Path);
@@ -148,13 +150,4 @@ pub fn server(
         .map_err(io::Error::other)?
         .with_client_cert_verifier(clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth))
         .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity))))
-}
-
-/// Former name of [`ca_certificates`].
-///
-/// # Errors
-/// See [`ca_certificates`].
-#[deprecated(note = "renamed to `ca_certificates`")]
-pub fn authorities(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
-    ca_certificates(file)
 }

@@ -9,6 +9,7 @@ compile_error!(
     "the feature `cluster` needs Linux or another Unix; the default features build on this system"
 );
 
+mod compat;
 mod join;
 pub mod local;
 mod node;

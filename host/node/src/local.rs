@@ -23,6 +23,9 @@ use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
 
+#[expect(deprecated, reason = "re-exports the aliases")]
+pub use crate::compat::{Place, told};
+
 /// A node that exits within this time after its start is restarted only after a backoff.
 const UPTIME_MIN: Duration = Duration::from_secs(2);
 /// The initial restart backoff. It doubles while the node keeps failing.
@@ -360,22 +363,4 @@ fn describe(node: &Process) -> Json {
         entry["metrics"] = addr.as_str().into();
     }
     entry
-}
-
-/// Former name of [`NodeSpec`].
-#[deprecated(note = "renamed to `NodeSpec`")]
-pub type Place = NodeSpec;
-
-/// Former name of [`read_nodes`].
-#[deprecated(note = "renamed to `read_nodes`")]
-pub fn told(dir: &Path) -> Vec<Json> {
-    read_nodes(dir)
-}
-
-impl Local {
-    /// Former name of [`Self::nodes`].
-    #[deprecated(note = "renamed to `nodes`")]
-    pub fn places(&self) -> impl Iterator<Item = &NodeSpec> {
-        self.nodes()
-    }
 }

@@ -17,19 +17,15 @@
 #![forbid(unsafe_code)]
 
 mod check;
-mod deprecated;
+mod compat;
 mod read;
 mod two_phase;
 mod types;
 mod write;
 
 pub use check::{Status, check, check_lock};
-#[expect(deprecated, reason = "re-exports the aliases")]
-pub use deprecated::{commit_first, is_in_the_way};
+pub use compat::*;
 pub use read::{Reader, blocks_read};
 pub use two_phase::{commit, commit_primary, commit_primary_before, prewrite, rollback};
-#[doc(hidden)]
-#[deprecated(note = "renamed to `FinalStatus`")]
-pub use types::FinalStatus as Outcome;
 pub use types::{Change, FinalStatus, Lock, Mutation, MutationKind, Refusal, Rows, expiry_of_lock, unix_ms};
 pub use write::{Written, write, write_before};

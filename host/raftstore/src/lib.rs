@@ -4,8 +4,8 @@
 //! replies. The `server` module drives one with real I/O; the simulator drives many in one thread.
 #![forbid(unsafe_code)]
 
+mod compat;
 pub mod data;
-mod deprecated;
 mod garbage;
 pub mod group;
 pub mod limits;

@@ -9,7 +9,7 @@
 #![forbid(unsafe_code)]
 
 mod clients;
-mod deprecated;
+mod compat;
 mod faults;
 pub mod history;
 mod node;
@@ -19,7 +19,7 @@ pub mod simulation;
 mod world;
 
 pub use clients::{Clients, SimNet};
-pub use deprecated::*;
+pub use compat::*;
 pub use faults::{Disk, Faults};
 pub use nokv_testkit::Rng;
 pub use world::{Call, Counts, World, WorldOptions};

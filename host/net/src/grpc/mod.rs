@@ -21,7 +21,6 @@ mod authenticator;
 mod call;
 mod connection;
 mod credentials;
-mod deprecated;
 mod headers;
 mod inbound;
 mod listen;
@@ -33,8 +32,6 @@ mod tls;
 pub use authenticator::{Authenticator, TokenFile, TokenHash, Tokens, hash_token};
 pub use call::{Call, ResponseBuffer, Service, Serving};
 pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
-#[expect(deprecated, reason = "re-exports the aliases")]
-pub use deprecated::{Bounds, Gate, Held, Parcel};
 #[doc(hidden)]
 pub use listen::{Connections, LocalConnection};
 pub use listen::{serve, serve_within};

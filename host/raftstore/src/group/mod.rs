@@ -98,7 +98,7 @@ pub(crate) use self::cold_reads::ReadPool;
 #[doc(hidden)]
 pub use self::cold_reads::{ColdRead, ColdReadId};
 pub(crate) use self::gc::GC_PAGE_DELETES;
-pub use crate::deprecated::group::*;
+pub use crate::compat::group::*;
 
 /// A request id chosen by the driver. The reply carries the same id.
 pub type Ticket = u64;

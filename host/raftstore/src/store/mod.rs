@@ -126,7 +126,7 @@ pub use self::reclaim::Reclaim;
 pub use self::sync_counters::trust_disks;
 #[doc(hidden)]
 pub use self::workers::{Job, Workers};
-pub use crate::deprecated::store::*;
+pub use crate::compat::store::*;
 
 /// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive it.
 pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {

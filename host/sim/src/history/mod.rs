@@ -11,6 +11,4 @@ pub use nokv_testkit::serializable;
 
 pub use register::{Op, OpKind, is_linearizable};
 
-#[doc(hidden)]
-#[deprecated(note = "renamed to `OpKind`")]
-pub use register::OpKind as Did;
+pub use crate::compat::history::*;

@@ -19,8 +19,8 @@ use nokv_proto::Message;
 use nokv_proto::v1::{Region, SetStore, StoreInfo, StoreState};
 
 use super::{CONTROL_BYTE, number, put, settings};
+pub use crate::compat::map::*;
 use crate::data::Data;
-pub use crate::deprecated::map::*;
 use crate::group::evaluate::push_op;
 use crate::settings::Setting;
 

@@ -37,7 +37,7 @@ pub use start::{BadLog, RaftOptions, Start};
 pub(crate) use work::LogProgress;
 pub use work::{AfterPersist, Work};
 
-pub use crate::deprecated::group_raft::*;
+pub use crate::compat::group_raft::*;
 
 /// The Raft state that a member must persist.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

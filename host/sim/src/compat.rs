@@ -17,6 +17,12 @@ pub mod storm {
     };
 }
 
+pub(crate) mod history {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `OpKind`")]
+    pub use crate::history::OpKind as Did;
+}
+
 impl World {
     /// Former name of [`Self::rng`].
     #[deprecated(note = "renamed to `rng`")]

@@ -22,3 +22,7 @@ pub fn commit_first<R: Rows>(
 pub fn is_in_the_way(lock: &Lock, reader: &Reader<'_>) -> bool {
     blocks_read(lock, reader)
 }
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `FinalStatus`")]
+pub use crate::types::FinalStatus as Outcome;
