@@ -11,7 +11,6 @@ use super::ready::{merge, send_notes};
 use super::shared::Shared;
 use super::workers::{Inline, Stage, Workers, run_stage};
 use super::{Outbox, Store};
-use crate::group::confirm::ReadIndexBy;
 use crate::group::{Applying, Group, Neighbour, Now, Reply, Ticket, control};
 use crate::limits::apply_bytes;
 use crate::region::epoch;
@@ -94,17 +93,6 @@ fn try_write<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &WriteBatch) -> Result<O
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Completes an iteration after [`Store::persist`]: sends the remaining messages, applies committed entries and emits
-    /// replies.
-    ///
-    /// # Errors
-    /// Any error is fatal: the driver must drop the store.
-    pub fn finish(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        self.health.synced(now.mono_ms);
-        self.run_raft_stage(&mut Inline, ReadIndexBy::Region, now, out)?;
-        self.apply_on(&mut Inline, now, out)
-    }
-
     /// Completes an iteration after [`Store::work_on`]: applies the entries that are committed and durable, and emits
     /// replies. It does not depend on the log batch in flight.
     ///

@@ -239,7 +239,7 @@ impl LogQueue {
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Makes the queued records a batch, unless the previous batch is still in flight.
-    pub(super) fn seal_log_batch(&mut self, now: Now, out: &mut Outbox<V, I>) {
+    pub(crate) fn seal_log_batch(&mut self, now: Now, out: &mut Outbox<V, I>) {
         if !self.log.is_ready() {
             return;
         }
@@ -309,27 +309,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     #[doc(hidden)]
     pub fn log_written(&mut self, now: Now, batch: LogBatch) {
         self.on_log_written(batch);
+        self.on_synced(now);
+    }
+
+    /// The batch that [`Store::take_log_batch`] would return.
+    pub(crate) fn sealed_log_batch(&mut self) -> Option<&mut LogBatch> {
+        self.log.in_flight.as_mut()?.batch.as_mut()
+    }
+
+    pub(crate) fn on_synced(&mut self, now: Now) {
         self.health.synced(now.mono_ms);
     }
 
-    /// Writes this iteration's log records on the calling thread and makes them durable with one sync. Returns false if
-    /// the disk is full; the driver must then do nothing but retry until it returns true.
-    ///
-    /// # Errors
-    /// Any error is fatal, because it is unknown which records reached the disk.
-    pub fn persist(&mut self) -> Result<bool> {
-        if let Some(InFlight { batch: Some(batch), .. }) = &mut self.log.in_flight
-            && !batch.write(&self.db)?
-        {
-            return Ok(false);
-        }
-        if let Some(batch) = self.take_log_batch() {
-            self.on_log_written(batch);
-        }
-        Ok(true)
-    }
-
-    fn on_log_written(&mut self, batch: LogBatch) {
+    pub(crate) fn on_log_written(&mut self, batch: LogBatch) {
         self.log.written(batch);
         self.run_queue.schedule_all(std::mem::take(&mut self.log.waiting));
         self.snapshots.resume_logged(self.log.durable, |region| self.run_queue.schedule(region));

@@ -1,15 +1,18 @@
 //! A store: all replicas of one process, sharing one engine and one log. It is a state machine without threads, clocks
 //! or sockets.
 //!
-//! A driver calls it from one thread. The simplest loop does everything there:
+//! A driver calls it from one thread, in a loop that never waits for the disk. There are two drivers:
+//! `server/event_loop.rs` and the simulator.
 //!
 //! ```text
-//! step*     feed events: Raft batches, commands, ticks, task results
-//! work      run the groups; emit messages that may precede the sync
-//! persist   write one log batch for all groups, and sync once
-//! finish    apply committed entries; emit replies and messages that had to wait for the sync
+//! step*            feed events: Raft batches, commands, ticks, task results
+//! log_written      return the log batch, if the log writer has synced it
+//! work_on          run the groups on the workers; seal one log batch for all, unless one is in flight
+//! take_log_batch   pass that batch to the log writer
+//! apply_on         apply the entries that are committed and durable; emit replies
 //! ```
-//! The server and the simulator run the same stages without waiting for the disk:
+//! After `work_on` and after `apply_on`, the driver sends what the [`Outbox`] holds. A message that must wait for a sync
+//! appears there in the first `work_on` after its `log_written`.
 //!
 //! | stage | runs on | file |
 //! |---|---|---|
@@ -114,7 +117,7 @@ mod split_key;
 mod status;
 mod sync_counters;
 mod watchdog;
-mod workers;
+pub(crate) mod workers;
 
 pub use self::cluster_version::CLUSTER_VERSION;
 pub use self::event::Event;

@@ -18,13 +18,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.resources.enable_read_pool(pool);
     }
 
-    /// Takes the new jobs. Call it after [`Store::work`], and report each job with [`Store::cold_read_ended`].
+    /// Takes the new jobs. Call it after [`Store::work_on`], and report each job with [`Store::cold_read_ended`].
     #[doc(hidden)]
     pub fn take_cold_reads(&self) -> Vec<ColdRead> {
         self.resources.take_cold_reads()
     }
 
-    /// Reports that a job has ended. The next [`Store::work`] retries its request.
+    /// Reports that a job has ended. The next [`Store::work_on`] retries its request.
     #[doc(hidden)]
     pub fn cold_read_ended(&mut self, id: ColdReadId) {
         if let Some(group) = self.groups.get_mut(&id.region) {

@@ -9,7 +9,7 @@ use super::directory::Directory;
 use super::log::Record;
 use super::raft_batch::range_for;
 use super::shared::Shared;
-use super::workers::{Inline, Stage, Workers, run_stage};
+use super::workers::{Stage, Workers, run_stage};
 use super::{Outbox, Store};
 use crate::group::confirm::{Question, ReadIndexBy};
 use crate::group::raft::{LogProgress, Work};
@@ -156,18 +156,8 @@ pub(super) fn merge<T>(to: &mut Vec<T>, mut from: Vec<T>) {
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Runs every group with pending work on the calling thread: queues its log records, and emits the messages that need
-    /// not wait for the sync.
-    ///
-    /// # Errors
-    /// Any error is fatal: the driver must drop the store.
-    pub fn work(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
-        self.run_raft_stage(&mut Inline, ReadIndexBy::Region, now, out)?;
-        self.seal_log_batch(now, out);
-        Ok(())
-    }
-
-    /// Like [`Store::work`], on `workers`. Then [`Store::take_log_batch`] may have a batch. Send the messages with
+    /// Runs every group with pending work on `workers`: queues its log records, and emits the messages that need not wait
+    /// for the sync. Then [`Store::take_log_batch`] may have a batch. Send the messages with
     /// [`Store::take_raft_batches`], and call this again by [`Store::next_deadline_ms`].
     ///
     /// # Errors
@@ -179,7 +169,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    pub(super) fn run_raft_stage(
+    pub(crate) fn run_raft_stage(
         &mut self,
         workers: &mut dyn Workers,
         read_index_by: ReadIndexBy,

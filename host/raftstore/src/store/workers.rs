@@ -27,7 +27,7 @@ pub trait Workers {
 }
 
 /// The calling thread as the only worker.
-pub(super) struct Inline;
+pub(crate) struct Inline;
 
 impl Workers for Inline {
     fn jobs_for(&mut self, _: usize) -> usize {

@@ -1,4 +1,4 @@
-//! Deprecated aliases of renamed public items. Each submodule is re-exported by the module that had the old names.
+//! Deprecated names and entry points. Each public submodule is re-exported by the module that had the old names.
 
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::Bytes;
@@ -15,6 +15,8 @@ use crate::group::load::Load;
 use crate::group::raft::{LogPosition, Raft};
 use crate::group::{Group, Now, StoreContext, Ticket};
 use crate::store::{Outbox, Store};
+
+mod blocking_loop;
 
 pub mod group {
     /// Old name of [`crate::group::StoreContext`].
