@@ -7,8 +7,6 @@
 pub use nokv_backup as backup;
 pub use nokv_client::{Change, Client, ClusterError, ClusterOptions, Feed, Position, ReadFrom, Span, space};
 pub use nokv_net::{CredentialFiles, Credentials};
-#[doc(hidden)]
-pub use nokv_node::survey;
 #[doc(inline)]
 pub use nokv_node::{Node, NodeError, NodeOptions, local, tokens};
 pub use nokv_proto::v1::StoreInfo;

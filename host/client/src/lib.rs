@@ -11,6 +11,8 @@ mod blocking;
 mod cluster;
 mod compat;
 mod error;
+#[doc(hidden)]
+pub mod internal;
 mod net;
 mod options;
 pub mod space;
@@ -19,8 +21,6 @@ mod wire;
 
 #[cfg(feature = "wire")]
 pub use blocking::{BlockingNet, Client};
-#[doc(hidden)]
-pub use cluster::Decision;
 pub use cluster::{ClockOffset, Cluster, Feed, Page, Position, SnapshotPin, Span, Txn};
 #[expect(deprecated, reason = "re-exports the alias")]
 pub use compat::Hold;

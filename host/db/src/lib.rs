@@ -24,6 +24,8 @@ mod events;
 mod group_sync;
 mod hot;
 mod index;
+#[doc(hidden)]
+pub mod internal;
 mod iter;
 mod limit;
 mod mailbox;
@@ -78,8 +80,6 @@ pub use nokv_vfs_std::StdFs;
 pub use options::{OPTION_FIELDS, OptionField, OptionKind, Options, page as options_page};
 pub use stats::{Health, RegionMetrics, StatsCollector, StatsSnapshot};
 pub use table_writer::TableWriter;
-#[doc(hidden)]
-pub use transaction::{Attempts, ScannedRange, ScannedRow, TransactionState};
 pub use transaction::{Transaction, TransactionIter};
 pub use versions::{StoredVersion, Versions};
 pub use wal::Wal;

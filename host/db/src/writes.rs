@@ -5,7 +5,8 @@ use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::commit::CommitParams;
-use super::{Attempts, Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
+use super::transaction::Attempts;
+use super::{Db, Expiry, SCRATCH, Transaction, WriteOptions, WriteSnapshot};
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// Sets `key` to `value`.

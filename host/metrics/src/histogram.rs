@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::ops::RangeInclusive;
 
-use nokv_db::stats::LatencyHistogram;
+use nokv_db::internal::LatencyHistogram;
 
 use super::prometheus::sample;
 

@@ -7,6 +7,8 @@ mod compat;
 mod descriptors;
 #[cfg(feature = "grpc")]
 mod grpc;
+#[doc(hidden)]
+pub mod internal;
 #[cfg(feature = "tls")]
 pub mod pem;
 #[cfg(any(feature = "grpc", feature = "tls"))]

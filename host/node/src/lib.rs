@@ -15,8 +15,7 @@ pub mod local;
 mod node;
 mod own_store;
 mod resolver;
-#[doc(hidden)]
-pub mod survey;
+mod survey;
 mod tinykv;
 pub mod tokens;
 
@@ -28,4 +27,8 @@ pub mod internal {
     pub use crate::local::node_count;
     pub use crate::node::{MEM_TABLE_BYTES_MIN, database, self_address};
     pub use crate::tinykv::keys::meta as region_meta;
+
+    pub mod survey {
+        pub use crate::survey::*;
+    }
 }

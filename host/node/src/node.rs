@@ -5,12 +5,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nokv_client::{Cluster, ClusterOptions, LocalStore, Wire};
+use nokv_client::internal::LocalStore;
+use nokv_client::{Cluster, ClusterOptions, Wire};
 use nokv_db::{Db, Error, Options};
 use nokv_net::{Authenticator, CredentialFiles, Credentials, TokenFile};
 use nokv_proto::v1::StoreInfo;
+use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::limits::SNAPSHOT_RATE;
-use nokv_raftstore::memory::RaftMemory;
 use nokv_raftstore::rows;
 use nokv_raftstore::server::{NodeThreads, Server, ServerOptions, SnapshotCounters, StartError};
 
@@ -305,7 +306,7 @@ impl Node {
 
     /// The node's latency histograms and event counters.
     #[doc(hidden)]
-    pub fn diagnostics(&self) -> nokv_raftstore::server::Diagnostics {
+    pub fn diagnostics(&self) -> nokv_raftstore::internal::Diagnostics {
         self.server.diagnostics()
     }
 

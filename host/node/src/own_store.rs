@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use nokv_client::{LocalStore, Respond, Unreachable};
+use nokv_client::Unreachable;
+use nokv_client::internal::{LocalStore, Respond};
 use nokv_proto::v1::Request;
-use nokv_raftstore::server::LocalCalls;
+use nokv_raftstore::internal::LocalCalls;
 
 use super::node::self_address;
 

@@ -11,7 +11,7 @@ use crate::fork::ProcessLocal;
 use crate::wait;
 
 #[pyclass(module = "nokv._nokv")]
-pub struct Attempts(ProcessLocal<nokv_db::Attempts>);
+pub struct Attempts(ProcessLocal<nokv_db::internal::Attempts>);
 
 #[pymethods]
 impl Attempts {

@@ -8,9 +8,10 @@ mod compat;
 pub mod data;
 mod garbage;
 pub mod group;
-pub mod limits;
 #[doc(hidden)]
-pub mod links;
+pub mod internal;
+pub mod limits;
+mod links;
 mod log_retention;
 #[doc(hidden)]
 pub mod memory;
@@ -22,7 +23,6 @@ pub mod rows;
 mod scheduler;
 #[cfg(feature = "server")]
 pub mod server;
-#[doc(hidden)]
-pub mod settings;
+mod settings;
 pub mod snapshot;
 pub mod store;

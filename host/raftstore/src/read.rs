@@ -24,8 +24,7 @@ mod changes;
 mod origin;
 pub(crate) mod point;
 
-#[doc(hidden)]
-pub use self::point::try_run;
+pub(crate) use self::point::try_run;
 
 /// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is cheaper than
 /// stepping.

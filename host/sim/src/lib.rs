@@ -12,6 +12,8 @@ mod clients;
 mod compat;
 mod faults;
 pub mod history;
+#[doc(hidden)]
+pub mod internal;
 mod node;
 mod old_build;
 mod replicas;

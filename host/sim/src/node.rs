@@ -8,7 +8,8 @@ use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
-use nokv_raftstore::store::{CLUSTER_VERSION, Event, LogBatch, Store, StoreOptions};
+use nokv_raftstore::internal::LogBatch;
+use nokv_raftstore::store::{CLUSTER_VERSION, Event, Store, StoreOptions};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
 use crate::faults::Disk;

@@ -17,7 +17,7 @@ use nokv_client::Bytes;
 use nokv_db::{CfId, Result, Version};
 use nokv_percolator::{FinalStatus, MutationKind};
 use nokv_raftstore::data::{Data, decode_lock};
-use nokv_raftstore::links;
+use nokv_raftstore::internal::links;
 
 use super::read::cursor;
 use super::survivors::Replica;

@@ -6,7 +6,7 @@ use nokv_client::{Bytes, Value};
 use nokv_db::{BuiltinIndex, CfId, Db, Iter, IterOptions, Result};
 use nokv_percolator::{FinalStatus, Lock, MutationKind};
 use nokv_raftstore::data::{Data, decode_lock};
-use nokv_raftstore::read::value_of;
+use nokv_raftstore::internal::value_of;
 
 use super::overlay::Overlay;
 use super::{KeyRange, Survivors};

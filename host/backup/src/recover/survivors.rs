@@ -9,9 +9,10 @@ use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
 use nokv_db::{Db, Error, Options, StdFs};
 use nokv_proto::v1::TimeWindow;
 use nokv_raftstore::group::control;
+use nokv_raftstore::internal::links;
+use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Store, trust_disks};
-use nokv_raftstore::{links, rows};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 

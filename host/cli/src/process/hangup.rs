@@ -40,7 +40,7 @@ fn handle_signal() -> io::Result<()> {
         for signal in signals.forever() {
             let name = if signal == signal_hook::consts::SIGHUP { "SIGHUP" } else { "SIGUSR1" };
             #[cfg(any(feature = "cluster", feature = "tls"))]
-            nokv_net::reloaded::check_now();
+            nokv_net::internal::reloaded::check_now();
             match log::reopen() {
                 Ok(()) => tracing::info!(target: LOG_TARGET, "received {name}; the server keeps running"),
                 Err(error) => {

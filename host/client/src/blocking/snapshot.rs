@@ -1,6 +1,7 @@
 //! Blocking reads at one timestamp, for [`CoreApi`](nokv_db::CoreApi).
 
-use nokv_db::{BoxedIter, CfId, CoreSnapshot, Error, IterOptions, Result, ScannedRow, Seq, Value};
+use nokv_db::internal::ScannedRow;
+use nokv_db::{BoxedIter, CfId, CoreSnapshot, Error, IterOptions, Result, Seq, Value};
 use nokv_proto::v1;
 
 use super::Client;

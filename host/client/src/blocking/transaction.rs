@@ -1,10 +1,8 @@
 //! The transaction of [`CoreApi`](nokv_db::CoreApi) on a cluster: a serializable [`Txn`] with the embedded database's
 //! iterator. The commit therefore checks the keys that an iterator has passed, not the whole pages that it fetched.
 
-use nokv_db::{
-    BoxedIter, CfId, CoreTransaction, Error, ErrorKind, IterOptions, Result, ScannedRange, Seq,
-    TransactionState, Value,
-};
+use nokv_db::internal::{ScannedRange, TransactionState};
+use nokv_db::{BoxedIter, CfId, CoreTransaction, Error, ErrorKind, IterOptions, Result, Seq, Value};
 
 use super::Client;
 use super::snapshot::{ClusterSnapshot, plain, span_of};

@@ -23,8 +23,8 @@ mod connection;
 mod credentials;
 mod headers;
 mod inbound;
-mod listen;
-mod quota;
+pub(crate) mod listen;
+pub(crate) mod quota;
 mod rights;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
@@ -32,10 +32,8 @@ mod tls;
 pub use authenticator::{Authenticator, TokenFile, TokenHash, Tokens, hash_token};
 pub use call::{Call, ResponseBuffer, Service, Serving};
 pub use credentials::{ConnectError, Connection, CredentialFiles, Credentials};
-#[doc(hidden)]
-pub use listen::{Connections, LocalConnection};
-pub use listen::{serve, serve_within};
-pub use quota::{Account, ConnectionLimits, MemoryCharge, StoreLimits, UNAUTHENTICATED_MIN};
+pub use listen::serve;
+pub use quota::{Account, ConnectionLimits, MemoryCharge};
 pub use rights::{Caller, Grant, Level, Right};
 
 /// The DNS name that identifies a certificate as a store's. It has a single label, so no wildcard matches it.

@@ -15,7 +15,7 @@
 //! 2. A client that fetches its timestamp after the last prewrite commits at that timestamp, unless a reader has pushed
 //!    the transaction.
 
-use nokv_client::Decision;
+use nokv_client::internal::Decision;
 use nokv_client::space::default_key;
 use nokv_proto::Bytes;
 use nokv_proto::pb::KeyError;

@@ -5,8 +5,9 @@ use std::cell::RefCell;
 use nokv_net::{Call, MemoryCharge};
 use nokv_proto::Message;
 use nokv_proto::tonic::Status;
+use nokv_raftstore::internal::not_unary;
 use nokv_raftstore::limits::REQUEST_LISTS_BYTES_MAX;
-use nokv_raftstore::server::messages::{RawMessage, not_unary, send};
+use nokv_raftstore::server::messages::{RawMessage, send};
 
 use super::ANSWER_BYTES_MAX;
 

@@ -53,7 +53,7 @@ mod apply;
 pub(crate) mod background;
 mod busy_keys;
 mod call;
-mod cold_reads;
+pub(crate) mod cold_reads;
 pub(crate) mod confirm;
 mod contact;
 pub mod control;
@@ -95,8 +95,7 @@ mod wrong;
 
 pub use self::apply::{Applying, Neighbour};
 pub(crate) use self::cold_reads::ReadPool;
-#[doc(hidden)]
-pub use self::cold_reads::{ColdRead, ColdReadId};
+pub(crate) use self::cold_reads::{ColdRead, ColdReadId};
 pub(crate) use self::gc::GC_PAGE_DELETES;
 pub use crate::compat::group::*;
 

@@ -8,7 +8,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use nokv_db::{MemIndex, Vfs};
-use nokv_net::{Account, Caller, Connections, LocalConnection, MemoryCharge};
+use nokv_net::internal::{Connections, LocalConnection};
+use nokv_net::{Account, Caller, MemoryCharge};
 use nokv_proto::Message;
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::request::Command;

@@ -39,7 +39,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nokv_db::{Db, Error, MemIndex, Result, Vfs};
-use nokv_net::{Authenticator, ConnectionLimits, Connections, StoreLimits};
+use nokv_net::internal::{Connections, StoreLimits};
+use nokv_net::{Authenticator, ConnectionLimits};
 use nokv_proto::v1::{Lock, StoreInfo};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -52,13 +53,13 @@ use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
 mod authorize;
 mod calls;
-mod diagnostics;
+pub(crate) mod diagnostics;
 mod event_loop;
 mod health;
 mod idle_flush;
 mod input;
 mod links;
-mod local;
+pub(crate) mod local;
 mod log_writer;
 pub mod messages;
 mod read_pool;
@@ -73,12 +74,10 @@ mod validate;
 mod workers;
 
 use calls::Calls;
-#[doc(hidden)]
-pub use diagnostics::Diagnostics;
+pub(crate) use diagnostics::Diagnostics;
 use input::Inputs;
 use links::Links;
-#[doc(hidden)]
-pub use local::LocalCalls;
+pub(crate) use local::LocalCalls;
 use log_writer::LogWriter;
 use read_pool::ReadPool;
 use service::Service;

@@ -92,7 +92,7 @@ mod heartbeat;
 mod housekeeping;
 mod idle;
 mod init;
-mod log;
+pub(crate) mod log;
 mod merges;
 mod offline;
 mod open;
@@ -121,14 +121,12 @@ pub(crate) mod workers;
 
 pub use self::cluster_version::CLUSTER_VERSION;
 pub use self::event::Event;
-#[doc(hidden)]
-pub use self::log::LogBatch;
+pub(crate) use self::log::LogBatch;
 pub use self::options::StoreOptions;
 pub use self::outbox::Outbox;
 pub use self::reclaim::Reclaim;
 pub use self::sync_counters::trust_disks;
-#[doc(hidden)]
-pub use self::workers::{Job, Workers};
+pub(crate) use self::workers::{Job, Workers};
 pub use crate::compat::store::*;
 
 /// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive it.

@@ -8,9 +8,10 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Form, Init, RaftBatch, Region, Request, StoreInfo};
 use nokv_proto::{Bytes, Message};
 use nokv_raftstore::group::coprocessor::Evaluator;
-use nokv_raftstore::group::{ColdRead, ColdReadId, Permit, Ticket};
+use nokv_raftstore::group::{Permit, Ticket};
+use nokv_raftstore::internal::{ColdRead, ColdReadId, LogBatch};
 use nokv_raftstore::snapshot::Install;
-use nokv_raftstore::store::{Event, LogBatch, Store};
+use nokv_raftstore::store::{Event, Store};
 use nokv_vfs_mem::MemFs;
 
 use crate::Rng;

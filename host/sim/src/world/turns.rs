@@ -40,7 +40,11 @@ impl World {
             }
             Scheduled::Event(event) => node.inbox.push_back(event),
             Scheduled::Read(ticket, permit) => {
-                let quick = if self.rng.chance(500) { read::try_run(store.db(), &permit)? } else { None };
+                let quick = if self.rng.chance(500) {
+                    nokv_raftstore::internal::try_run(store.db(), &permit)?
+                } else {
+                    None
+                };
                 let answer = quick.map_or_else(|| read::run(store.db(), &permit), Ok)?;
                 self.counts.follower_reads += u64::from(
                     store.groups().any(|group| group.peer() == permit.peer && group.leader_term().is_none()),

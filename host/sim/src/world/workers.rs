@@ -1,6 +1,6 @@
 //! A store's worker threads, simulated by running the steps of their jobs in a random order.
 
-use nokv_raftstore::store::{Job, Workers};
+use nokv_raftstore::internal::{Job, Workers};
 
 use crate::Rng;
 

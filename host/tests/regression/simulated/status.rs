@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv::cluster::survey::{RegionView, Survey, Surveyor};
 use nokv_client::{ClusterOptions, Net, Sickness, StoreState, put};
+use nokv_node::internal::survey::{RegionView, Survey, Surveyor};
 use nokv_sim::{Clients, Disk, World, WorldOptions};
 
 /// Three data regions: the key `a` is in region 2.
@@ -126,7 +126,7 @@ fn a_store_that_is_shutting_down_does_not_count_although_it_answers() {
     // The survey must come after the other stores have taken its leaders over, and end before it exits.
     let survey_after = |(seed, ms)| {
         let mut clients = cluster(WorldOptions { seed, ..WorldOptions::default() });
-        let leads = |store: &&nokv::cluster::survey::StoreView| store.totals.leads;
+        let leads = |store: &&nokv_node::internal::survey::StoreView| store.totals.leads;
         let id = survey(&mut clients).stores.iter().min_by_key(leads).expect("a store").id();
         clients.world.terminate(id);
         clients.run(ms);

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use nokv_node::NodeOptions;
 use nokv_node::internal::MEM_TABLE_BYTES_MIN;
 use nokv_raftstore::group::raft::RaftOptions;
+use nokv_raftstore::internal::memory::{CONNECTION_BYTES, RaftMemory};
 use nokv_raftstore::limits::{CLIENT_BYTES, CLIENT_BYTES_MIN, CLIENTS};
-use nokv_raftstore::memory::{CONNECTION_BYTES, RaftMemory};
 
 use super::{Budget, MIB, Part, Parts, Shares, fraction};
 use crate::store::Result;

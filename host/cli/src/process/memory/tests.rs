@@ -1,5 +1,5 @@
 use nokv_node::NodeOptions;
-use nokv_raftstore::memory::{CONNECTION_BYTES, RaftMemory};
+use nokv_raftstore::internal::memory::{CONNECTION_BYTES, RaftMemory};
 
 use super::*;
 

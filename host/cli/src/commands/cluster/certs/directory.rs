@@ -9,7 +9,7 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use nokv_net::pem::x509::Certificate;
+use nokv_net::internal::x509::Certificate;
 use rcgen::KeyPair;
 use rustix::fs::{FlockOperation, flock};
 

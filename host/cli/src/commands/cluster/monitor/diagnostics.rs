@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use nokv_metrics::internal::render_histogram;
-use nokv_raftstore::server::Diagnostics;
+use nokv_raftstore::internal::Diagnostics;
 
 /// Appends the metrics of this process's node.
 pub(crate) fn render(diagnostics: &Diagnostics, text: &mut String) {

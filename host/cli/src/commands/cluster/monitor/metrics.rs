@@ -6,7 +6,7 @@ use std::cmp::Reverse;
 
 use nokv_client::{Sickness, StoreState};
 use nokv_metrics::internal::gauge;
-use nokv_node::survey::{StoreView, Survey};
+use nokv_node::internal::survey::{StoreView, Survey};
 
 use super::table::boundary;
 

@@ -12,8 +12,8 @@ use nokv_db::stats::RedisMetrics;
 use nokv_metrics::internal::{Condition, Handle, Listener, Need, Source, process, render_redis, total};
 use nokv_metrics::{CLUSTER_KEY, MetricsOptions, MetricsServer, REDIS_KEY};
 use nokv_node::Node;
+use nokv_node::internal::survey::Survey;
 use nokv_node::local::read_nodes;
-use nokv_node::survey::Survey;
 use nokv_raftstore::server::SnapshotCounters;
 use serde_json::{Value as Json, json};
 
@@ -106,7 +106,7 @@ type Later<'a> = Pin<Box<dyn Future<Output = ()> + Send + 'a>>;
 struct NodeSource {
     own: Handle<nokv_vfs_std::StdFs, BuiltinIndex>,
     traffic: nokv_raftstore::server::Traffic,
-    diagnostics: nokv_raftstore::server::Diagnostics,
+    diagnostics: nokv_raftstore::internal::Diagnostics,
     snapshots: Arc<SnapshotCounters>,
     view: View,
     progress: Arc<Progress>,

@@ -13,11 +13,12 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use futures_util::future::{Either, select};
-use nokv_client::{Client, ClusterOptions, LocalStore, Wire};
+use nokv_client::internal::LocalStore;
+use nokv_client::{Client, ClusterOptions, Wire};
 use nokv_node::internal::self_address;
 use nokv_node::{Node, NodeOptions};
+use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::limits;
-use nokv_raftstore::memory::RaftMemory;
 use nokv_redis::acl::Acl;
 use nokv_redis::{Bound, Config};
 use tokio::sync::oneshot;
@@ -95,9 +96,15 @@ pub(crate) fn config(args: &GatewayArgs, file: Option<Config>, node: &NodeOption
 /// Returns the number of file descriptors that a node needs for its files and connections.
 pub(crate) fn descriptors_of(node: &NodeOptions, memory: RaftMemory) -> usize {
     let (clients, stores) = (node.max_clients.unwrap_or(limits::CLIENTS), memory.store_connections());
-    [node.database.open_files_max, limits::OWN_FILES, nokv_net::UNAUTHENTICATED_MIN, clients, stores]
-        .into_iter()
-        .fold(0, usize::saturating_add)
+    [
+        node.database.open_files_max,
+        limits::OWN_FILES,
+        nokv_net::internal::UNAUTHENTICATED_MIN,
+        clients,
+        stores,
+    ]
+    .into_iter()
+    .fold(0, usize::saturating_add)
 }
 
 fn password(path: &Path) -> Result<String> {

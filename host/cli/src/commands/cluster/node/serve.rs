@@ -9,7 +9,7 @@ use nokv_client::{Client, ClusterError, ClusterOptions};
 use nokv_db::{Error, Options};
 use nokv_node::{Node, NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
-use nokv_raftstore::memory::RaftMemory;
+use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::server::NodeThreads;
 
 use super::advertise;

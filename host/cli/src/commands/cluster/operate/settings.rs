@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use futures_util::future::join_all;
 use nokv_client::StoreState;
 use nokv_proto::v1::Settings;
+use nokv_raftstore::internal::settings::Setting;
 use nokv_raftstore::limits;
-use nokv_raftstore::settings::Setting;
 use serde_json::{Value as Json, json};
 
 use super::Admin;

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
 use nokv_client::{ClusterError, Wire};
-use nokv_node::survey::{Survey, Surveyor};
+use nokv_node::internal::survey::{Survey, Surveyor};
 use serde_json::{Value as Json, json};
 
 use super::{Admin, POLL_INTERVAL};

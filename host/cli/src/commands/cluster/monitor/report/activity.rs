@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use nokv_node::survey::StoreView;
+use nokv_node::internal::survey::StoreView;
 use nokv_proto::v1::{Diagnostics, Timing};
 use serde_json::{Map, Value as Json, json};
 

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::io::{self, Write};
 
 use nokv_client::StoreState;
-use nokv_node::survey::{RegionView, ReplicaView, StoreView};
+use nokv_node::internal::survey::{RegionView, ReplicaView, StoreView};
 use serde_json::{Value as Json, json};
 
 use super::activity::recent_json;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::io::{self, Write};
 
 use nokv_client::{Sickness, StoreState};
-use nokv_node::survey::{RegionView, StoreView, Survey};
+use nokv_node::internal::survey::{RegionView, StoreView, Survey};
 use serde_json::{Value as Json, json};
 
 use crate::output::plural;

@@ -1,5 +1,5 @@
 use nokv_client::StoreInfo;
-use nokv_node::survey::{ReplicaView, Totals};
+use nokv_node::internal::survey::{ReplicaView, Totals};
 use nokv_proto::v1::Region;
 
 use super::*;

@@ -13,7 +13,7 @@ use nokv_client::{Client, ClusterError, ClusterOptions, Wire, space};
 use nokv_db::stats::HotKeyStat;
 use nokv_metrics::internal::Need;
 use nokv_metrics::{HEALTH_KEY, STATS_KEY};
-use nokv_node::survey::{RegionView, StoreView, Survey, Surveyor};
+use nokv_node::internal::survey::{RegionView, StoreView, Survey, Surveyor};
 use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 

@@ -1,0 +1,4 @@
+//! For the other packages of NoKV. Not part of the API: any release may change it.
+
+pub use crate::stats::LatencyHistogram;
+pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, TransactionState};

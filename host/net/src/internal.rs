@@ -1,0 +1,10 @@
+//! For the other packages of NoKV. Not part of the API: any release may change it.
+
+#[cfg(feature = "grpc")]
+pub use crate::grpc::listen::{Connections, LocalConnection, serve_within};
+#[cfg(feature = "grpc")]
+pub use crate::grpc::quota::{StoreLimits, UNAUTHENTICATED_MIN};
+#[cfg(feature = "tls")]
+pub use crate::pem::{explain_handshake, server_identity, x509};
+#[cfg(any(feature = "grpc", feature = "tls"))]
+pub use crate::reloaded;

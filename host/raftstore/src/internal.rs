@@ -1,0 +1,18 @@
+//! For the other packages of NoKV. Not part of the API: any release may change it.
+
+pub use crate::group::cold_reads::{ColdRead, ColdReadId};
+pub use crate::memory;
+pub use crate::read::point::try_run;
+pub use crate::read::value_of;
+#[cfg(feature = "server")]
+pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::not_unary};
+pub use crate::store::log::LogBatch;
+pub use crate::store::workers::{Job, Workers};
+
+pub mod links {
+    pub use crate::links::*;
+}
+
+pub mod settings {
+    pub use crate::settings::*;
+}
