@@ -25,6 +25,7 @@ const LOG_TARGET: &str = "nokv::cli::redis";
 
 /// `nokv redis`.
 #[derive(Debug, Args)]
+#[command(mut_arg("memory", |flag| flag.display_order(0)))]
 pub struct RedisArgs {
     /// Listen address [default: 127.0.0.1:6380]
     #[arg(long, value_name = "HOST:PORT")]
