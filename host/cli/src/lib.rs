@@ -28,8 +28,6 @@ mod process;
 mod records;
 mod session;
 mod store;
-#[cfg(test)]
-mod tests;
 
 use std::ffi::OsString;
 use std::io::{self, BufWriter, IsTerminal, Write};

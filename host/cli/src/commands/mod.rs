@@ -14,6 +14,8 @@ pub(crate) mod maintain;
 pub(crate) mod monitor;
 #[cfg(feature = "redis")]
 pub(crate) mod redis;
+#[cfg(test)]
+mod tests;
 pub(crate) mod tools;
 
 impl<B: Backend> Session<'_, B> {
