@@ -321,7 +321,7 @@ fn damage_gives_an_error_or_the_right_answer() {
 fn a_store_continues_after_plain_writes_of_the_engine_and_refuses_others() {
     for closes in [false, true] {
         let fs = MemFs::new();
-        let mut model = filled(&fs, &mut 7);
+        let mut model = filled(&fs, &mut Rng::new(7));
         let (engine, mut batch) = (engine_on(&fs), WriteBatch::new());
         batch.put(CfId::DEFAULT, b"from", b"engine").unwrap();
         engine_write(&engine, &batch);

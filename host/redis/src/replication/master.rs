@@ -219,9 +219,9 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
         return Ok(wanted.reply(count));
     }
     if call.state.replicas().next().is_some() && !call.in_exec {
-        let mut call = Vec::new();
-        push_command(&mut call, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
-        call.state.push_stream(&call);
+        let mut getack = Vec::new();
+        push_command(&mut getack, &[&b"REPLCONF"[..], b"GETACK", b"*"]);
+        call.state.push_stream(&getack);
     }
     let reply = call.wait_for(&[], seconds, wanted.reply(count));
     if call.client.borrow().blocked.is_some() {

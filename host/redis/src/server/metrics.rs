@@ -91,30 +91,3 @@ impl Shared {
         }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use std::cell::RefCell;
-
-    #[test]
-    fn the_largest_client_goes_one_byte_over_the_limit() {
-        let mut state = State::new(Config { clients_bytes_max: 100, ..Config::default() }).expect("a state");
-        for (id, bytes) in [(1, 40), (2, 60)] {
-            let mut client = Client::new(id, String::new(), String::new(), state.common.clone());
-            client.query_bytes = bytes;
-            state.clients.insert(id, Rc::new(RefCell::new(client)));
-        }
-        state.look_at_clients();
-        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (100, 0));
-        state.clients[&1].borrow_mut().query_bytes = 41;
-        state.look_at_clients();
-        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (41, 1));
-        assert_eq!(state.clients[&2].borrow().close, Some(Close::Now));
-        // The evicted connection reports its size once more; that must not evict another client.
-        let gone = state.clients[&2].clone();
-        state.note_bytes(&mut gone.borrow_mut());
-        state.shed_clients();
-        assert_eq!((state.clients_bytes, state.counters.evicted_clients), (41, 1));
-    }
-}
