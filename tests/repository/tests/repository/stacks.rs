@@ -1,8 +1,8 @@
 //! The test commands of the stacks, which are aliases in `.cargo/config.toml`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::workspace::{names, read, root, tree};
+use crate::workspace::{PACKAGES, names, read, root, tree};
 
 const STACKS: [&str; 4] = ["engine", "cluster", "redis", "program"];
 const FEATURES: &str = "nokv-test-features";
@@ -43,4 +43,27 @@ fn a_stack_does_not_build_those_above_it() {
             assert!(!built.contains(*package), "the tests of {stack} build {package}");
         }
     }
+}
+
+#[test]
+fn the_documented_package_graph_is_the_real_one() {
+    let page = read(&root().join("docs/internals.md"));
+    let block = page.split("<!-- package-graph -->\n```text\n").nth(1).unwrap().split("```").next().unwrap();
+    // Each package stands above those that it uses.
+    let mut reached = BTreeMap::<&str, BTreeSet<&str>>::new();
+    for line in block.lines().rev() {
+        let (left, uses) = line.split_once("->").unwrap_or((line, ""));
+        let name = left.split_whitespace().last().unwrap();
+        let below = uses.split_whitespace().flat_map(|used| reached[used].clone());
+        reached.insert(name, below.chain([name]).collect());
+    }
+    for (_, package, _) in PACKAGES.iter().filter(|(folder, ..)| !folder.starts_with("tests")) {
+        let real = names(&tree(&["-p", package, "--all-features", "--edges", "normal"]));
+        let ours = real
+            .iter()
+            .filter(|name| name.starts_with("nokv") && *name != "nokv-testkit")
+            .map(|name| name.trim_start_matches("nokv-"));
+        assert_eq!(reached.remove(package.trim_start_matches("nokv-")), Some(ours.collect()), "{package}");
+    }
+    assert!(reached.is_empty(), "no such packages: {:?}", reached.keys());
 }
