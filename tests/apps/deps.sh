@@ -10,7 +10,7 @@ if [ ! -x "$dir/venv/bin/celery" ] || [ ! -x "$dir/venv/bin/rq" ]; then
   python3 -m venv "$dir/venv"
   "$dir/venv/bin/pip" install --quiet --disable-pip-version-check redis 'celery[redis]' packaging rq
 fi >&2
-if [ ! -d "$dir/node_modules/bullmq" ]; then
+if [ ! -d "$dir/node_modules/bullmq" ] || [ ! -d "$dir/node_modules/socket.io" ]; then
   cp "$root/tests/clients/package.json" "$dir"
   npm install --prefix "$dir" --silent --no-audit --no-fund
 fi >&2

@@ -39,9 +39,12 @@ def single_server(world):
         same(attempt(lambda found=found: found.discover_master("other"), MasterNotFoundError), None)
 
 
-def failover(world, survivor, name, password, protocol):
-    doomed = world.gateway()
+def failover(world, doomed, name, password, protocol):
+    """Kills the master, which is the oldest gateway, and returns its successor."""
+    survivor = world.gateway()
     await_sentinels(survivor, name, 1, password)
+    await_sentinels(doomed, name, 1, password)
+    same(sentinel([survivor], password).discover_master(name), doomed.address)
     found = sentinel([doomed, survivor], password, protocol)
     same(found.discover_master(name), doomed.address)
     same(found.discover_slaves(name), [survivor.address])
@@ -59,12 +62,14 @@ def failover(world, survivor, name, password, protocol):
     message = until("+switch-master", lambda: events.get_message(timeout=1))
     same(message["data"], f"{name} 127.0.0.1 {doomed.port} 127.0.0.1 {survivor.port}")
     same(found.discover_slaves(name), [])
+    return survivor
 
 
-def ioredis(world, script, name, password):
-    doomed = world.gateway()
+def ioredis(world, doomed, script, name, password):
+    survivor = world.gateway()
     await_sentinels(doomed, name, 1, password)
     subprocess.run(["node", script, name, password, str(doomed.port), str(doomed.process.pid)], check=True)
+    return survivor
 
 
 def cut_off(world, gateway, name, password):
@@ -85,12 +90,12 @@ def main():
         single_server(world)
         world.start_cluster()
         survivor = world.gateway()
-        failover(world, survivor, "mymaster", None, 2)
+        survivor = failover(world, survivor, "mymaster", None, 2)
         survivor.client().config_set("nokv-sentinel-master", "jobs", "requirepass", "secret")
         same(attempt(lambda: sentinel([survivor]).discover_master("jobs"), MasterNotFoundError), None)
-        failover(world, survivor, "jobs", "secret", 3)
+        survivor = failover(world, survivor, "jobs", "secret", 3)
         if len(sys.argv) > 2:
-            ioredis(world, sys.argv[2], "jobs", "secret")
+            survivor = ioredis(world, survivor, sys.argv[2], "jobs", "secret")
         cut_off(world, survivor, "jobs", "secret")
     print(f"Sentinel: {gateways.checks} checks")
 

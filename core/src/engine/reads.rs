@@ -253,6 +253,27 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.value_within(key, &entry, scan.budget()).map(Some)
     }
 
+    /// Up to `len` bytes from the start of the current value of `scan`; empty if the scan is not valid. The rest of a
+    /// value in the value log is not read, so its checksum is not verified.
+    ///
+    /// # Errors
+    /// As [`Engine::scan_value`].
+    #[doc(hidden)]
+    pub fn scan_value_head(&self, scan: &Scan<V, I>, len: usize) -> Result<Vec<u8>> {
+        let (Some(key), Some(entry)) = (scan.key(), scan.entry()) else { return Ok(Vec::new()) };
+        if entry.kind != Kind::Pointer {
+            return Ok(entry.value[..len.min(entry.value.len())].to_vec());
+        }
+        if scan.budget().is_none()
+            && let Ok(ptr) = ValuePtr::decode(entry.value)
+            && let Some(head) = self.vlog.read_head(&ptr, key, len)
+        {
+            return Ok(head);
+        }
+        let value = self.value_within(key, &entry, scan.budget())?;
+        Ok(value[..len.min(value.len())].to_vec())
+    }
+
     #[inline]
     fn value_within(
         &self,

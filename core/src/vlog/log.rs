@@ -10,7 +10,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX, key_hash};
-use nokv_formats::vlog::{Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
+use nokv_formats::vlog::{
+    RECORD_HEADER_BYTES, Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len,
+};
 use nokv_formats::{CfId, KeyRef, ValuePtr, Version};
 
 use super::bucket::{Bucket, Segment};
@@ -405,6 +407,23 @@ impl<V: Vfs> ValueLog<V> {
             return Err(corrupt("the record belongs to another entry"));
         }
         Ok(buf.len() - record.value.len())
+    }
+
+    /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but not its
+    /// checksum, which covers the whole value. Returns `None` on any failure: a full read then names the cause.
+    pub(crate) fn read_head(&self, ptr: &ValuePtr, key: KeyRef<'_>, len: usize) -> Option<Vec<u8>> {
+        let reader = self.reader(ptr.bucket, ptr.segment, ReadTier::Disk).ok()?;
+        let (file, _, size) = reader.parts();
+        let whole = record_len(key.user_key.len(), ptr.value_len);
+        if ptr.offset.checked_add(whole)? > size {
+            return None;
+        }
+        let mut buf =
+            alloc::vec![0_u8; RECORD_HEADER_BYTES + key.user_key.len() + len.min(ptr.value_len as usize)];
+        file.read_exact_at(&mut buf, ptr.offset).ok()?;
+        let (header, rest) = buf.split_first_chunk::<RECORD_HEADER_BYTES>()?;
+        let head = rest.strip_prefix(key.user_key)?;
+        (Record::claimed_len(header).ok()? == whole).then(|| head.to_vec())
     }
 
     pub(super) fn reader(&self, bucket: u16, segment: u32, tier: ReadTier) -> Result<Source<V>> {

@@ -24,7 +24,7 @@ pub enum ClusterError {
     /// A region has no available leader. A majority of its replicas must be up.
     #[error("region {0} has no available leader: a majority of its replicas must be up")]
     NoLeader(u64),
-    /// The timestamp oracle (TSO) is unavailable because the control region has no quorum. Reads of the latest value
+    /// The timestamp oracle (TSO) did not answer in time, for the reason that this holds. Reads of the latest value
     /// still work.
     #[error("the timestamp oracle is unavailable: {0}")]
     NoTime(Box<ClusterError>),
@@ -49,7 +49,7 @@ pub enum ClusterError {
         /// The reason for the denial.
         why: String,
     },
-    /// A store is overloaded. Reduce the request rate.
+    /// A store is overloaded, or a region is in the middle of a change. Retry, or reduce the request rate.
     #[error("{0} is busy")]
     Busy(String),
     /// A majority of a region's stores are out of disk space. Delete data, free space or add stores.

@@ -200,6 +200,15 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         self.scan.entry().map_or(Ok(0), |entry| super::reads::value_len(entry.kind, entry.value))
     }
 
+    /// Up to `len` bytes from the start of the current value. See [`Engine::scan_value_head`].
+    ///
+    /// # Errors
+    /// As [`Iter::value`].
+    #[doc(hidden)]
+    pub fn value_head(&self, len: usize) -> Result<Vec<u8>> {
+        self.engine.scan_value_head(&self.scan, len)
+    }
+
     /// The current value with its metadata.
     ///
     /// # Errors

@@ -4,6 +4,7 @@
 //! replies. The `server` module drives one with real I/O; the simulator drives many in one thread.
 #![forbid(unsafe_code)]
 
+mod affinity;
 mod compat;
 pub mod data;
 mod garbage;

@@ -31,6 +31,12 @@ pub(crate) use self::point::try_run;
 const ATTACHED_STEPS: usize = 4;
 /// Copying a smaller value is cheaper than sharing its buffer.
 const SHARED_BYTES_MIN: usize = 512;
+/// The tag and the expiry time at the start of a stored version: all that a keys-only scan needs.
+const VERSION_HEAD_BYTES: usize = 9;
+/// In a keys-only scan, every `STEP_BYTES` of a value count as a step, up to the size of one read from the disk. So a
+/// page covers about 6 MiB of blocks, or 1,500 entries of the value log.
+const STEP_BYTES: u64 = 64;
+const DISK_READ_BYTES: u64 = 4 << 10;
 
 /// Executes a permitted read and returns the response.
 ///
@@ -198,16 +204,10 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         if scan.locks_of != 0 {
             return self.locked_keys(scan, options);
         }
-        let lock = self.first_lock(&reader, &options, scan.with_attached())?;
-        match &lock {
-            Some(lock) if scan.reverse => options.lower = Some([&lock.key[..], &[0]].concat()),
-            Some(lock) => options.upper = Some(lock.key.to_vec()),
-            None => {}
-        }
         let most = if scan.limit == 0 { limits::ANSWER_PAIRS_MAX } else { scan.limit as usize };
         let most = most.min(limits::ANSWER_PAIRS_MAX);
-        let mut iter = self.db.iter_at_version(Some(self.snapshot), options, bound(scan.at))?;
-        let (mut pairs, mut bytes, mut steps, mut hidden) = (Vec::new(), 0, 0, 0);
+        let mut iter = self.db.iter_at_version(Some(self.snapshot), options.clone(), bound(scan.at))?;
+        let (mut pairs, mut bytes, mut steps, mut hidden) = (Vec::<Pair>::new(), 0, 0, 0);
         iter.rewind()?;
         while iter.valid()
             && pairs.len() < most
@@ -225,14 +225,24 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 steps += 1;
                 continue;
             }
-            if hidden == 0
+            if hidden == 0 && scan.keys_only {
+                let head = iter.value_head(VERSION_HEAD_BYTES)?;
+                let (version, meta) =
+                    (iter.version().map_or(0, |version| version.0), iter.meta().unwrap_or(0));
+                let value = decode_value(&head, version, meta, |_| Bytes::new())?;
+                steps += (iter.value_len()?.min(DISK_READ_BYTES) / STEP_BYTES) as usize;
+                if !value.deleted {
+                    bytes += key.len();
+                    pairs.push(Pair { key: key.to_vec().into(), value: Some(value) });
+                }
+            } else if hidden == 0
                 && let Some(entry) = iter.entry()?
             {
                 let mut value = value_of(&entry.value, entry.version.0, entry.meta)?;
                 // Count a value towards the page size even if it is omitted below for being too old (version at most
                 // `values_above`), because reading it cost the same.
-                bytes += if scan.keys_only { 0 } else { value.value.len() };
-                if scan.keys_only || value.version <= scan.values_above {
+                bytes += value.value.len();
+                if value.version <= scan.values_above {
                     value.value = Default::default();
                 }
                 if !value.deleted {
@@ -244,10 +254,20 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             if scan.reverse { iter.prev_entry()? } else { iter.next_entry()? }
         }
         let stopped_at = iter.valid().then(|| iter.key().unwrap_or_default().to_vec());
+        // Look for locks only among the keys of this page, or every page would read all locks of the range.
+        match &stopped_at {
+            Some(key) if scan.reverse => options.lower = Some([&key[..], &[0]].concat()),
+            Some(key) => options.upper = Some(key.clone()),
+            None => {}
+        }
+        let lock = self.first_lock(&reader, &options, scan.with_attached())?;
+        if let Some(lock) = &lock {
+            pairs.retain(|pair| if scan.reverse { pair.key > lock.key } else { pair.key < lock.key });
+        }
         Ok(match (stopped_at, lock) {
-            (Some(key), _) => Answer::Pairs(go_on(pairs, &key, scan.reverse)),
-            (None, Some(lock)) if pairs.is_empty() => refused(Why::Locked(lock)),
-            (None, Some(lock)) => Answer::Pairs(go_on(pairs, &lock.key, scan.reverse)),
+            (_, Some(lock)) if pairs.is_empty() => refused(Why::Locked(lock)),
+            (_, Some(lock)) => Answer::Pairs(go_on(pairs, &lock.key, scan.reverse)),
+            (Some(key), None) => Answer::Pairs(go_on(pairs, &key, scan.reverse)),
             (None, None) => Answer::Pairs(end_of_region(pairs, scan, region)),
         })
     }

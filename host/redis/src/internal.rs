@@ -5,9 +5,10 @@ pub use crate::executor::leader::Runner;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, would_block};
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
-    CONTENDED, Deferral, Execution, Flight, Mode, Pending, Ran, Response, Scheduler, TRIES, Task,
-    commit_failure, declared_keys,
+    CONTENDED, Deferral, Execution, Flight, Job, Mode, Pending, Ran, Response, Scheduler, TRIES, Task,
+    Ticket, commit_failure, declared_keys,
 };
 pub use crate::server::remote::{
-    Change, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, connector,
+    Change, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers, Subscription,
+    Topic, connector, peer_query,
 };

@@ -40,6 +40,10 @@ bugs! {
     ReadsAreNotValidated,
     /// A commit does not check the ranges that were scanned.
     ScansAreNotValidated,
+    /// `EXEC` ignores that an earlier unit of its group has written a watched key.
+    GroupsIgnoreWatches,
+    /// The members of a group get their replies although its commit has met a conflict.
+    GroupsIgnoreConflicts,
 }
 
 #[cfg(feature = "planted")]

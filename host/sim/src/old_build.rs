@@ -59,6 +59,7 @@ pub(crate) fn strip_request(request: &mut Request) {
         Some(Command::Scan(scan)) => scan.locks_of = 0,
         Some(
             Command::Announce(_)
+            | Command::Crossing(_)
             | Command::LeaseRanges(_)
             | Command::DeferPushes(_)
             | Command::Configure(_)

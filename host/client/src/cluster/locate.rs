@@ -82,7 +82,11 @@ impl<N: Net> Cluster<N> {
             region_cache.learn_stores(&location.stores);
             // Reject a region descriptor that is older than the one in the region cache. The next store to be asked may
             // have a newer one.
-            if region_cache.learn(region, location.leader) { Ok(()) } else { Err(ClusterError::NoLeader(id)) }
+            if region_cache.learn(region, location.leader) {
+                Ok(())
+            } else {
+                Err(self.waiting_for(id, "changing its range or its replicas"))
+            }
         })
         .await
     }

@@ -19,6 +19,8 @@
 //! background         bounded background tasks
 //! locate, group      region lookup; grouping keys into requests
 //! send               sends one attempt and classifies its result
+//! crossings          reports boundaries that contended units cross
+//! outages            evidence of lost majorities, for errors
 //! replica_read       follower reads
 //! region_cache       cached regions, leaders and store addresses
 //! ```
@@ -38,6 +40,7 @@ use crate::options::ClusterOptions;
 mod admin;
 mod background;
 mod bootstrap;
+mod crossings;
 mod feed;
 mod finished;
 mod gateway;
@@ -45,6 +48,7 @@ mod group;
 mod leases;
 mod locate;
 mod lock_resolver;
+mod outages;
 mod position;
 mod primary;
 mod range_check;
@@ -88,6 +92,8 @@ struct Inner<N> {
     finished: FinishedTxns,
     pins: SnapshotPins,
     background: Background,
+    crossings: Mutex<crossings::Crossings>,
+    outages: Mutex<outages::Outages>,
 }
 
 /// An asynchronous cluster client. Clones share the region cache and the TSO client.
@@ -125,6 +131,8 @@ impl<N: Net> Cluster<N> {
             finished: FinishedTxns::default(),
             pins: SnapshotPins::default(),
             background: Background::default(),
+            crossings: Mutex::default(),
+            outages: Mutex::default(),
         };
         Self { inner: Arc::new(inner), until_ms: u64::MAX, under: None }
     }

@@ -168,10 +168,16 @@ impl<N: Net> Cluster<N> {
             Ok(answer) => {
                 if route.has_failed {
                     self.inner.region_cache.lock().record_success(route);
+                    self.inner.outages.lock().record_success(&route.region);
                 }
                 Ok(answer)
             }
             Err((cause, lost)) => {
+                // An attempt that the caller's deadline cut short says nothing about the store.
+                let net = &self.inner.net;
+                if matches!(cause, ClusterError::Unreachable { .. }) && (!lost || backoff.left_ms(net) > 0) {
+                    self.inner.outages.lock().record(&route.region, route.store, false, net.now_ms());
+                }
                 let mut cache = self.inner.region_cache.lock();
                 if lost {
                     cache.leave_store(route)
@@ -208,17 +214,19 @@ impl<N: Net> Cluster<N> {
     }
 
     fn refused(&self, route: &Route, refusal: Refusal) -> AttemptError {
+        let is_up = !matches!(refusal.why, Some(Why::Failed(_) | Why::OtherCluster(_)));
+        self.inner.outages.lock().record(&route.region, route.store, is_up, self.inner.net.now_ms());
         let mut region_cache = self.inner.region_cache.lock();
         let address = || route.address.to_string();
-        let no_leader = ClusterError::NoLeader(route.region.id);
+        let no_leader = || self.waiting_for(route.region.id, "changing its leader or its range");
         let busy = || Retry::soon(ClusterError::Busy(address()));
         let retry = match refusal.why {
             Some(Why::NotLeader(hint)) if region_cache.update_leader(route, &hint) => {
-                Retry::at_once(no_leader)
+                Retry::at_once(no_leader())
             }
             Some(Why::NotLeader(_)) => {
                 region_cache.switch_peer(route);
-                Retry::soon(no_leader)
+                Retry::soon(no_leader())
             }
             Some(Why::RegionChanged(changed)) => {
                 let learned = changed
@@ -229,21 +237,21 @@ impl<N: Net> Cluster<N> {
                 if learned == 0 {
                     // The store's region descriptors are older than the cached ones, so try another peer.
                     region_cache.switch_peer(route);
-                    Retry::soon(no_leader)
+                    Retry::soon(no_leader())
                 } else {
-                    Retry::at_once(no_leader)
+                    Retry::at_once(no_leader())
                 }
             }
             Some(Why::UnknownRegion(_)) => {
                 region_cache.switch_peer(route);
-                Retry::at_once(no_leader)
+                Retry::at_once(no_leader())
             }
             Some(Why::Busy(ms)) => Retry { after_ms: Some(u64::from(ms)), ..busy() },
             Some(Why::Denied(why)) => Retry::soon(ClusterError::Denied { address: address(), why }),
             Some(Why::Deadline(_)) => busy(),
             // The store has not yet learned that the TSO has issued this timestamp.
             Some(Why::TimeAhead(limit)) => Retry { time_limit: Some(limit), ..busy() },
-            Some(Why::UnknownOutcome(_)) => Retry { lost: true, ..Retry::soon(no_leader) },
+            Some(Why::UnknownOutcome(_)) => Retry { lost: true, ..Retry::soon(no_leader()) },
             Some(Why::OtherCluster(found)) => {
                 region_cache.switch_peer(route);
                 let expected = self.inner.id.load(Ordering::Relaxed);

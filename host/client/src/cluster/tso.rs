@@ -99,10 +99,7 @@ impl<N: Net> Cluster<N> {
                 // Without an error of its own, the TSO may only have had too little time.
                 Err(match last_error {
                     Some(error) => ClusterError::NoTime(Box::new(error)),
-                    None => {
-                        let silent = ClusterError::NoTime(Box::new(ClusterError::NoLeader(1)));
-                        backoff.final_error(&self.inner.net, silent)
-                    }
+                    None => backoff.final_error(&self.inner.net, self.timestamp_timeout()),
                 })
             }
         }

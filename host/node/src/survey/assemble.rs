@@ -237,6 +237,10 @@ fn region_view(
     let leader_raft = leader.and_then(|(_, claim)| claim.raft);
     view.committed = leader_raft.map(|raft| raft.committed);
     let reported = report.and_then(|report| report.report.as_ref());
+    view.kept_whole_up_to = reported.filter(|report| report.kept_whole).map(|report| report.bytes_max);
+    view.crossings_per_minute = report.map_or(0, |report| report.crossings_per_minute);
+    view.has_automatic_start =
+        reported.and_then(|report| report.borders).is_some_and(|borders| borders.automatic);
     let measured = claims.iter().filter_map(|claim| claim.raft).map(|raft| raft.bytes).max();
     view.bytes =
         leader_raft.map(|raft| raft.bytes).or(reported.map(|report| report.bytes)).or(measured).unwrap_or(0);

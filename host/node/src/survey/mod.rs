@@ -107,6 +107,12 @@ pub struct RegionView {
     pub bytes: u64,
     /// The leader's commit index, if it reports one.
     pub committed: Option<u64>,
+    /// If it exceeds the split size because its keys are used together: the size at which it is split anyway.
+    pub kept_whole_up_to: Option<u64>,
+    /// The rate of contended units that keep crossing its start key.
+    pub crossings_per_minute: u64,
+    /// Its start key comes from an automatic split, so the scheduler may merge it away.
+    pub has_automatic_start: bool,
 }
 
 /// One replica of a region.
@@ -120,7 +126,7 @@ pub struct ReplicaView {
     pub is_up: bool,
     /// It follows the leader and has stored the committed log, so it can acknowledge new entries.
     pub has_log: bool,
-    /// See the [module documentation](self).
+    /// See the module documentation.
     pub is_caught_up: bool,
     /// The committed entries that it has yet to apply; 0 if it has caught up, or if that is unknown.
     pub lag: u64,

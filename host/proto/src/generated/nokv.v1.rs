@@ -428,6 +428,12 @@ pub struct RegionReport {
     /// The earliest expiry time of the region's values, in milliseconds; 0 = none, 1 = a co-located expiry row is overdue.
     #[prost(uint64, tag = "10")]
     pub expires_at: u64,
+    /// The size up to which keys that are used together stay in one region; 0 if unknown.
+    #[prost(uint64, tag = "130")]
+    pub bytes_max: u64,
+    /// True if the region exceeds the split size, but its keys are used together.
+    #[prost(bool, tag = "131")]
+    pub kept_whole: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LostPeer {
@@ -453,6 +459,9 @@ pub struct Order {
     /// With `readable_from`: see `PeerState.outcomes_from`.
     #[prost(uint64, tag = "15")]
     pub outcomes_from: u64,
+    /// With `merge`: if not empty, the prefix of the keys that the merge reunites.
+    #[prost(bytes = "bytes", tag = "130")]
+    pub affinity: ::prost::bytes::Bytes,
     #[prost(oneof = "order::What", tags = "4, 5, 6, 7, 8, 9, 10, 11, 12, 13")]
     pub what: ::core::option::Option<order::What>,
 }
@@ -657,6 +666,9 @@ pub struct PeerState {
     pub outcomes_from: u64,
     #[prost(message, optional, tag = "8")]
     pub borders: ::core::option::Option<Borders>,
+    /// Prefixes of keys that are used together, each after its length in one byte. Only a hint for automatic splits.
+    #[prost(bytes = "bytes", tag = "130")]
+    pub affinities: ::prost::bytes::Bytes,
 }
 /// Row "a" + peer id: the apply state, written atomically with each applied batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -717,6 +729,9 @@ pub struct RegionStep {
     /// With `forget`: the size of the rows that garbage collection has deleted since the last such report.
     #[prost(uint64, tag = "50")]
     pub collected_bytes: u64,
+    /// With `forget`: if not empty, replaces `PeerState.affinities`.
+    #[prost(bytes = "bytes", tag = "130")]
+    pub affinities: ::prost::bytes::Bytes,
     #[prost(oneof = "region_step::Step", tags = "1, 2, 3, 4, 5")]
     pub step: ::core::option::Option<region_step::Step>,
 }
@@ -1103,7 +1118,7 @@ pub struct Request {
     pub with_details: bool,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1147,6 +1162,8 @@ pub mod request {
         Hold(super::Hold),
         #[prost(message, tag = "75")]
         Announce(super::Announce),
+        #[prost(message, tag = "130")]
+        Crossing(super::Crossing),
         /// A command for any replica of the control region.
         #[prost(message, tag = "23")]
         Locate(super::Locate),
@@ -1644,6 +1661,19 @@ pub struct Location {
     #[prost(uint64, tag = "3")]
     pub leader: u64,
 }
+/// Tells the scheduler that contended units have used keys of several regions.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Crossing {
+    /// The lowest key that they used.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub low: ::prost::bytes::Bytes,
+    /// The highest key that they used.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub high: ::prost::bytes::Bytes,
+    /// The number of units since the client's last report.
+    #[prost(uint32, tag = "3")]
+    pub units: u32,
+}
 /// Requests the scheduler's view of the cluster, which may be a few seconds out of date.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Overview {}
@@ -1697,6 +1727,9 @@ pub struct RegionOverview {
     /// The id of the leader's store; 0 if unknown.
     #[prost(uint64, tag = "3")]
     pub leader: u64,
+    /// The rate of contended units that cross the region's start key; 0 unless they keep doing so.
+    #[prost(uint64, tag = "130")]
+    pub crossings_per_minute: u64,
 }
 /// Splits a region at this key. Clients repeat this command and the next four until they are done, because the
 /// scheduler's leader may change in between.

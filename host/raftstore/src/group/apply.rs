@@ -100,6 +100,10 @@ impl Group {
                         return Ok(self.split_off(split).map(Box::new).map(Neighbour::Born));
                     }
                     Step::Merge(right) => return Ok(self.take_over(right).map(Neighbour::Merged)),
+                    Step::Forget(0) if !step.affinities.is_empty() => {
+                        let affinities = step.affinities;
+                        self.applied.stage(PeerState { affinities, ..self.applied.state().clone() });
+                    }
                     Step::Forget(from) => {
                         self.apply_safe_point(from, step.outcomes_from, step.collected_bytes)
                     }
@@ -119,7 +123,7 @@ impl Group {
         let next = self.applied.staged().and_then(|state| state.region.as_ref());
         if next.is_some_and(|next| next.end != self.region().end) {
             // The key range changed, so GC progress, load statistics and the cache no longer apply.
-            (self.gc, self.stats.load) = Default::default();
+            (self.gc, self.stats.load, self.stats.affinities) = Default::default();
             self.leader.overlay.cache.clear();
         }
         self.applied.advance(last);

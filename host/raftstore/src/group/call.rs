@@ -110,7 +110,9 @@ impl Group {
                 self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
             }
             Command::LeaseRanges(lease) => {
-                self.mailbox.answer(ticket, self.leader.leases.lease(&lease, ctx.now.mono_ms));
+                if let Some(answer) = self.leader.leases.request(ticket, lease, ctx.now.mono_ms) {
+                    self.mailbox.answer(ticket, answer);
+                }
             }
             Command::DeferPushes(defer) => {
                 self.mailbox.answer(ticket, self.leader.leases.defer_pushes(&defer, ctx.now.mono_ms));

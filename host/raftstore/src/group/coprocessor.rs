@@ -62,6 +62,13 @@ pub trait Evaluator: std::fmt::Debug + Send + Sync {
     /// Runs `program`. Returns `rows`, which now holds its writes, and the reply. Returns `None` if the program is not
     /// supported.
     fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)>;
+
+    /// Returns the prefix of `key`, if any, that marks all keys with it as used together. Automatic splits avoid
+    /// separating them.
+    #[doc(hidden)]
+    fn affinity<'a>(&self, _key: &'a [u8]) -> Option<&'a [u8]> {
+        None
+    }
 }
 
 /// Keys on which a transaction recently hit a write conflict. Each maps to the conflicting version and the monotonic
@@ -189,7 +196,12 @@ impl Group {
             return Err(Error::WouldBlock);
         }
         let Some((effects, reply)) = result else { return declined() };
-        self.stats.load.count_units(&effects.touched);
+        if run.writes {
+            self.stats.load.count_units(&effects.touched);
+            effects.touched.iter().for_each(|(lowest, highest)| self.stats.affinities.count(lowest, highest));
+        } else {
+            self.stats.load.count_reading_units(&effects.touched);
+        }
         effects.touched.iter().for_each(|(lowest, _)| self.stats.busy_keys.count(lowest));
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();

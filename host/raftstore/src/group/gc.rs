@@ -134,6 +134,7 @@ impl Group {
                 step: Some(Step::Forget(from)),
                 outcomes_from,
                 collected_bytes,
+                ..RegionStep::default()
             })
         {
             self.gc.deleted_bytes = self.gc.deleted_bytes.saturating_sub(collected_bytes);

@@ -14,9 +14,8 @@ pub(super) struct LeaderState {
 }
 
 impl LeaderState {
-    /// Drops what holds for only one term of leadership: range leases, proposed writes and the cache.
+    /// Drops what holds for only one term of leadership: proposed writes and the cache.
     pub fn reset(&mut self) {
-        self.leases = Leases::default();
         self.overlay.clear();
         self.overlay.cache.clear();
     }

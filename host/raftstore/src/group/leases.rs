@@ -7,6 +7,7 @@
 //! 2. A lease never delays an older lease or write, so leases alone form no cycle of waits. With locks they can: a
 //!    delayed two-phase write may hold a lock elsewhere that the lease's owner waits for. Rule 3 ends that wait.
 //! 3. Renewals cannot starve a write: one that started more than [`LEASE_MS_MAX`] ago passes.
+//! 4. A lease that overlaps an older one waits here, and is granted in order of age when that one ends.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
@@ -14,7 +15,8 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{DeferPushes, Done, KeyRange, LeaseRanges, Mutation, MutationKind};
 
-use super::Group;
+use super::mailbox::Mailbox;
+use super::{Group, Ticket};
 use crate::refusal::refused;
 
 /// Maximum duration of a lease or a push deferral, in milliseconds.
@@ -26,6 +28,8 @@ const RANGES_MAX: usize = 64;
 const RANGE_BYTES_MAX: usize = 16 << 10;
 /// The retry delay in milliseconds for a command that a lease delays.
 pub(super) const RETRY_MS: u32 = 2;
+/// How long a lease waits before its client has to ask again.
+const WAIT_MS_MAX: u64 = 250;
 
 #[derive(Debug)]
 struct Lease {
@@ -54,6 +58,15 @@ impl Deferral {
 pub(super) struct Leases {
     leases: Vec<Lease>,
     deferrals: Vec<Deferral>,
+    /// Oldest first.
+    waiters: Vec<Waiter>,
+}
+
+#[derive(Debug)]
+struct Waiter {
+    ticket: Ticket,
+    wanted: LeaseRanges,
+    until_ms: u64,
 }
 
 fn is_before_end(key: &[u8], range: &KeyRange) -> bool {
@@ -61,39 +74,62 @@ fn is_before_end(key: &[u8], range: &KeyRange) -> bool {
 }
 
 impl Leases {
-    /// Takes, renews or releases a lease.
-    pub(super) fn lease(&mut self, wanted: &LeaseRanges, now_ms: u64) -> Answer {
+    /// Takes, renews or releases a lease. Returns `None` if [`Leases::grant`] gives the answer.
+    pub(super) fn request(&mut self, ticket: Ticket, mut wanted: LeaseRanges, now_ms: u64) -> Option<Answer> {
         // Authorisation checks the ranges, so any token could send a command without them.
         if wanted.ranges.is_empty() {
-            return refused(Why::Invalid("the lease has no ranges".to_owned()));
+            return Some(refused(Why::Invalid("the lease has no ranges".to_owned())));
         }
         let bytes: usize = wanted.ranges.iter().map(|range| range.start.len() + range.end.len()).sum();
         if wanted.ranges.len() > RANGES_MAX || bytes > RANGE_BYTES_MAX {
-            return refused(Why::Invalid(
+            return Some(refused(Why::Invalid(
                 "the lease has too many ranges, or their keys are too long".to_owned(),
-            ));
+            )));
         }
         self.leases.retain(|lease| lease.until_ms > now_ms && lease.id != wanted.id);
+        // The client no longer waits for an earlier request.
+        self.waiters.iter_mut().filter(|old| old.wanted.id == wanted.id).for_each(|old| old.until_ms = 0);
         if wanted.ms == 0 {
-            return Answer::Done(Done {});
+            return Some(Answer::Done(Done {}));
         }
-        let overlaps = |held: &KeyRange| {
-            wanted
-                .ranges
-                .iter()
-                .any(|range| is_before_end(&range.start, held) && is_before_end(&held.start, range))
-        };
-        if self.leases.len() >= LEASES_MAX || self.older_ranges(wanted.id, now_ms).any(overlaps) {
-            return refused(Why::Busy(RETRY_MS));
+        if self.leases.len() + self.waiters.len() >= LEASES_MAX {
+            return Some(refused(Why::Busy(RETRY_MS)));
         }
         // Copy the keys, so that they do not keep the request's buffer alive.
-        let copy = |range: &KeyRange| KeyRange {
-            start: Bytes::copy_from_slice(&range.start),
-            end: Bytes::copy_from_slice(&range.end),
-        };
-        let ranges = wanted.ranges.iter().map(copy).collect();
-        self.leases.push(Lease { id: wanted.id, ranges, until_ms: now_ms + wanted.ms.min(LEASE_MS_MAX) });
-        Answer::Done(Done {})
+        for key in wanted.ranges.iter_mut().flat_map(|range| [&mut range.start, &mut range.end]) {
+            *key = Bytes::copy_from_slice(key);
+        }
+        let at = self.waiters.partition_point(|waiter| waiter.wanted.id <= wanted.id);
+        self.waiters.insert(at, Waiter { ticket, wanted, until_ms: now_ms + WAIT_MS_MAX });
+        None
+    }
+
+    /// Grants the waiting leases that no older one overlaps, and refuses those that have waited too long.
+    pub(super) fn grant(&mut self, now_ms: u64, mailbox: &mut Mailbox) {
+        for waiter in std::mem::take(&mut self.waiters) {
+            let overlaps = |held: &KeyRange| {
+                let mut ranges = waiter.wanted.ranges.iter();
+                ranges.any(|range| is_before_end(&range.start, held) && is_before_end(&held.start, range))
+            };
+            if waiter.until_ms <= now_ms {
+                mailbox.refuse(waiter.ticket, Why::Busy(RETRY_MS));
+            } else if self.older_ranges(waiter.wanted.id, now_ms).any(overlaps) {
+                self.waiters.push(waiter);
+            } else {
+                let LeaseRanges { id, ranges, ms } = waiter.wanted;
+                self.leases.push(Lease { id, ranges, until_ms: now_ms + ms.min(LEASE_MS_MAX) });
+                mailbox.answer(waiter.ticket, Answer::Done(Done {}));
+            }
+        }
+    }
+
+    pub(super) const fn waiting(&self) -> usize {
+        self.waiters.len()
+    }
+
+    /// Forgets everything at the end of a term. Returns the requests that were waiting.
+    pub(super) fn close(&mut self) -> impl Iterator<Item = Ticket> {
+        std::mem::take(self).waiters.into_iter().map(|waiter| waiter.ticket)
     }
 
     /// Starts or renews a push deferral.

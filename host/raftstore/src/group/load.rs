@@ -3,7 +3,7 @@
 //! The candidate split key is taken from a recent command. It must divide the commands in several consecutive windows.
 //! So a single hot key, a sequential load, and commands that span the candidate cause no split.
 //!
-//! A unit of a coprocessor request needs all its keys in one region, so a single unit that spans the candidate rules it
+//! A unit of a coprocessor request needs all its keys in one region, so one writing unit that spans the candidate rules it
 //! out. A unit with several keys is taken to use every key with their common prefix: a job queue's script uses
 //! `q:id`, `q:wait` and `q:17` now, and `q:100` later.
 
@@ -11,6 +11,8 @@ use nokv_proto::{Bytes, attached};
 
 /// Number of consecutive windows in which a candidate split key must divide the load.
 const WINDOWS: u32 = 10;
+/// A candidate that has divided the load for this many windows, and that nothing has spanned, overrides an affinity.
+const UNSPANNED_WINDOWS: u32 = 600;
 /// A region may be merged only if its request rate is below the threshold for load-based splitting divided by this
 /// number.
 const LOW_LOAD_DIVISOR: u64 = 8;
@@ -30,6 +32,7 @@ pub struct Load {
     cuts_unit: bool,
     split_key: Option<Bytes>,
     good_windows: u32,
+    unspanned_windows: u32,
     is_busy: bool,
     /// Commands and coprocessor units per second in the last complete window.
     commands_per_second: u64,
@@ -72,6 +75,26 @@ impl Load {
         }
     }
 
+    /// Counts a coprocessor request that only reads. Reads across regions do not conflict, so they count like commands.
+    pub(super) fn count_reading_units(&mut self, units: &[(Vec<u8>, Vec<u8>)]) {
+        let requests = self.requests + u64::from(!units.is_empty());
+        for (lowest, highest) in units {
+            self.count_keys([lowest.as_slice(), highest.as_slice()].into_iter());
+        }
+        self.requests = requests;
+    }
+
+    /// Replaces the candidate split key. The new one must prove itself again.
+    pub(crate) fn try_instead(&mut self, key: &[u8]) {
+        self.split_key = Some(Bytes::copy_from_slice(key));
+        (self.good_windows, self.unspanned_windows) = (0, 0);
+    }
+
+    /// Whether the keys on the two sides of the candidate have long been busy, and never used together.
+    pub(crate) const fn disproves_affinity(&self) -> bool {
+        self.unspanned_windows >= UNSPANNED_WINDOWS
+    }
+
     /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
     /// splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
@@ -83,6 +106,11 @@ impl Load {
             since_ms: now_ms,
             split_key: self.split_key.take().filter(|_| is_good),
             good_windows: if is_good { self.good_windows.saturating_add(1) } else { 0 },
+            unspanned_windows: if is_good && self.left + self.right == self.all {
+                self.unspanned_windows.saturating_add(1)
+            } else {
+                0
+            },
             is_busy: limit > 0 && rate * LOW_LOAD_DIVISOR >= limit,
             commands_per_second: self.all * 1000 / window_ms,
             ..Self::default()
@@ -128,6 +156,16 @@ mod tests {
         assert_eq!(split_key_of(100, |_| [7; 2]), None, "one hot key");
         assert_eq!(split_key_of(100, |n| [n; 2]), None, "keys in order");
         assert_eq!(split_key_of(100, |n| [n * 7 % 100, 1000]), None, "commands that span it");
+    }
+
+    #[test]
+    fn a_read_across_the_split_key_does_not_prevent_the_split() {
+        let mut load = Load::default();
+        for second in 1..=u64::from(WINDOWS) {
+            load.count_reading_units(&[(vec![7], vec![7]), (vec![3], vec![3]), (vec![2], vec![9])]);
+            load.end_window(second * 1000, 1);
+        }
+        assert_eq!(load.split_key(), vec![7_u8]);
     }
 
     /// The same for coprocessor requests. `units` gives the lowest and highest key of each unit of a request.

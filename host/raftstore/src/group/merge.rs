@@ -19,6 +19,7 @@ use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{Borders, Epoch, Order, PeerState, Region};
 
 use super::Group;
+use crate::affinity;
 use crate::region::{epoch, share_stores};
 
 impl Group {
@@ -41,7 +42,10 @@ impl Group {
             right.region.as_ref().is_some_and(|right| right.start == own.end && share_stores(own, right));
         let waits = right.borders.unwrap_or_default().frozen_for == Some(epoch(own));
         if is_next && waits && self.accepts_operator(operator) {
-            self.propose_step(Step::Merge(right), 0);
+            // The merged region must know why it was merged, or it would split again.
+            let reunited = std::iter::once(&operator.affinity[..]);
+            let affinities = affinity::encode(reunited.chain(affinity::decode(&right.affinities)));
+            self.propose_step(Step::Merge(PeerState { affinities, ..right }), 0);
         }
     }
 
@@ -58,8 +62,13 @@ impl Group {
     pub(super) fn take_over(&mut self, right: PeerState) -> Option<Epoch> {
         let (own, range) = (self.region().clone(), right.region?);
         let version = own.version.max(range.version) + 1;
+        // Both lists begin with their most important prefixes, and each gets half of the room.
+        let theirs = affinity::decode(&right.affinities).take(affinity::STORED_MAX / 2);
+        let ours = affinity::decode(&self.applied.state().affinities);
+        let affinities = affinity::encode(theirs.chain(ours).chain(affinity::decode(&right.affinities)));
         self.applied.stage(PeerState {
             region: Some(Region { end: range.end.clone(), version, ..own }),
+            affinities,
             borders: Some(Borders { right: right.borders.unwrap_or_default().right, ..self.borders() }),
             readable_from: self.applied.state().readable_from.max(right.readable_from),
             outcomes_from: self.applied.state().outcomes_from.max(right.outcomes_from),

@@ -338,6 +338,7 @@ impl Group {
             + self.proposals.waiting()
             + self.mailbox.inbox.tickets().count()
             + self.duties.waiting()
+            + self.leader.leases.waiting()
     }
 
     fn is_overloaded(&self) -> bool {
@@ -411,6 +412,7 @@ impl Group {
         open.extend(self.reads.queue.take_from(0));
         open.extend(self.duties.message_bus.close());
         open.extend(self.reads.cold.close());
+        open.extend(self.leader.leases.close());
         open.extend(self.duties.step_down());
         open
     }

@@ -11,16 +11,17 @@
 
 use nokv_db::core::formats::cluster::{begin_step, set_change_position};
 use nokv_db::{Error, Result};
-use nokv_proto::Message;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{
     Borders, NewMembers, Order, PeerState, RaftEntry, RaftMembers, Region, RegionReport, RegionSplit,
     RegionStep,
 };
+use nokv_proto::{Bytes, Message};
 
 use super::raft::Change;
 use super::{Group, StoreContext};
+use crate::affinity;
 
 impl Group {
     /// Executes an operator of the scheduler. Does nothing if this replica is not the leader or the operator's epoch is
@@ -70,7 +71,25 @@ impl Group {
 
     /// Proposes an admin entry. If the proposal is dropped, the scheduler sends the operator again.
     pub(super) fn propose_step(&mut self, step: Step, outcomes_from: u64) {
-        self.propose_region_step(&RegionStep { step: Some(step), outcomes_from, collected_bytes: 0 });
+        self.propose_region_step(&RegionStep { step: Some(step), outcomes_from, ..RegionStep::default() });
+    }
+
+    /// The region's affinities: the replicated ones, then those that this replica has found. They may repeat.
+    pub(crate) fn affinities(&self) -> impl Iterator<Item = &[u8]> {
+        let all = affinity::decode(&self.state().affinities).chain(self.stats.affinities.learned());
+        all.filter(move |prefix| affinity::reaches(self.region(), prefix))
+    }
+
+    /// Proposes new affinities. They travel with a safe point of 0, which changes nothing in an older release.
+    pub(crate) fn propose_affinities(&mut self, affinities: Bytes) {
+        self.check_leadership();
+        if self.serves() && !self.is_frozen() {
+            self.propose_region_step(&RegionStep {
+                step: Some(Step::Forget(0)),
+                affinities,
+                ..RegionStep::default()
+            });
+        }
     }
 
     /// Returns whether the entry was appended to the log.
@@ -127,10 +146,19 @@ impl Group {
         let region =
             Some(Region { end: right.start.clone(), version: right.version, ..self.region().clone() });
         let borders = Some(Borders { right: right.id, ..self.borders() });
-        self.applied.stage(PeerState { region, borders, ..self.applied.state().clone() });
+        // An affinity that is split anyway is dropped. Otherwise a short prefix would bind all later regions under it.
+        let stored = affinity::decode(&self.applied.state().affinities);
+        let affinities = affinity::encode(stored.filter(|prefix| !affinity::separates(&right.start, prefix)));
+        self.applied.stage(PeerState {
+            region,
+            borders,
+            affinities: affinities.clone(),
+            ..self.applied.state().clone()
+        });
         Some(PeerState {
             region: Some(right),
             members: split.members,
+            affinities,
             readable_from: self.applied.state().readable_from,
             outcomes_from: self.applied.state().outcomes_from,
             borders: Some(Borders { automatic: split.automatic, ..self.borders() }),

@@ -191,6 +191,7 @@ impl Group {
             }
         }
         self.check_transfer();
+        self.leader.leases.grant(now.mono_ms, &mut self.mailbox);
         self.duties.message_bus.answer(self.role.term(), now.mono_ms, &mut self.mailbox.replies);
         self.mailbox.take_replies()
     }

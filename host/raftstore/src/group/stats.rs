@@ -5,10 +5,12 @@ use nokv_proto::v1::request::Command;
 use super::busy_keys::BusyKeys;
 use super::load::Load;
 use super::validate::keys_of;
+use crate::affinity::Detector;
 
 #[derive(Default)]
 pub(crate) struct Statistics {
     pub load: Load,
+    pub affinities: Detector,
     pub busy_keys: BusyKeys,
 }
 

@@ -97,6 +97,7 @@ pub(super) const fn is_for_control(command: &Command) -> bool {
             | Command::Merge(_)
             | Command::Hold(_)
             | Command::Announce(_)
+            | Command::Crossing(_)
             | Command::Configure(_)
             | Command::NewStoreId(_)
     )

@@ -2,7 +2,7 @@
 //!
 //! Every decision follows from store heartbeats, so a later leader of the control region can finish or abort a merge.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Borders, Order, Region};
@@ -19,7 +19,7 @@ const FROZEN_MS_MAX: u64 = 2_000;
 const MERGES_MAX: usize = 16;
 
 impl RegionStatus {
-    fn borders(&self) -> Borders {
+    pub(super) fn borders(&self) -> Borders {
         self.report.borders.unwrap_or_default()
     }
 
@@ -48,12 +48,14 @@ impl Scheduler {
     pub(super) fn begin_merges(
         &mut self,
         stores: &BTreeMap<u64, StoreView>,
+        crossed: &BTreeSet<u64>,
         now_ms: u64,
     ) -> BTreeMap<u64, Region> {
         let (mut partners, mut begun) = (BTreeMap::new(), Vec::new());
         for pair in self.in_order().windows(2) {
             let (left, right) = (pair[0], pair[1]);
-            if !should_merge(left, right, now_ms) || partners.contains_key(&left.region.id) {
+            let is_wanted = crossed.contains(&right.region.id) || should_merge(left, right, now_ms);
+            if !is_wanted || partners.contains_key(&left.region.id) {
                 continue;
             }
             partners.extend([left, right].map(|half| (half.region.id, left.region.clone())));
@@ -111,7 +113,8 @@ impl Scheduler {
         let is_ready =
             |store: u64| self.stores.get(&store).is_some_and(|status| status.frozen.contains(&frozen));
         if right.region.peers.iter().all(|peer| is_ready(peer.store)) {
-            return Some(left.new_operator(What::Merge(frozen)));
+            let (store, operator) = left.new_operator(What::Merge(frozen));
+            return Some((store, Order { affinity: right.crossings.affinity(now_ms), ..operator }));
         }
         (right.version_ms + FROZEN_MS_MAX <= now_ms).then(|| left.new_operator(What::GiveUp(true)))
     }

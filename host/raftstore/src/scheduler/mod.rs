@@ -26,6 +26,7 @@ use crate::planted::{self, Bug};
 use crate::region::{covers, replaces};
 
 mod admin;
+mod crossings;
 mod gc;
 mod merges;
 mod plan;
@@ -81,6 +82,7 @@ struct RegionStatus {
     /// low. Both are monotonic milliseconds.
     version_ms: u64,
     low_load_ms: u64,
+    crossings: crossings::Crossings,
 }
 
 impl RegionStatus {
@@ -330,6 +332,7 @@ impl Scheduler {
         let region = |status: &RegionStatus| RegionOverview {
             region: Some(status.region.clone()),
             report: Some(status.report.clone()),
+            crossings_per_minute: status.crossings.per_minute(now_ms),
             leader: if status.is_fresh(&self.stores, now_ms) { status.leader } else { 0 },
         };
         let mut regions: Vec<RegionOverview> = self.regions.values().map(region).collect();
@@ -433,7 +436,9 @@ impl Scheduler {
                 .entry(*store)
                 .or_insert(StoreStatus { at_ms: last.mono_ms, ..StoreStatus::default() });
         }
-        let partners = if ctx.level >= 2 { self.begin_merges(&views, now_ms) } else { BTreeMap::new() };
+        let healing = self.healing(&views, now_ms);
+        let partners =
+            if ctx.level >= 2 { self.begin_merges(&views, &healing.merges, now_ms) } else { BTreeMap::new() };
         for status in self.regions.values_mut() {
             status
                 .transferee
@@ -456,14 +461,16 @@ impl Scheduler {
         for id in due {
             let Some(status) = self.regions.get(&id) else { continue };
             let Some(members) = &status.report.members else { continue };
+            let may_split = self.regions.len() < REGIONS_MAX && !healing.unsplit.contains(&id);
             let view = RegionView {
                 region: &status.region,
                 members,
                 ready: &status.report.ready,
                 bytes: status.report.bytes,
-                split_key: if self.regions.len() < REGIONS_MAX { &status.report.cut } else { &Bytes::new() },
+                split_key: if may_split { &status.report.cut } else { &Bytes::new() },
                 leader: status.leader,
                 partner: partners.get(&id),
+                wanted_leader: healing.leaders.get(&id).copied(),
                 primary,
             };
             let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };

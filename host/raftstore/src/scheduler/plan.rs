@@ -13,6 +13,7 @@
 //! | a replica is on a store that is gone, or there are too few | add one on the store with the least data |
 //! | one store has much more data than another, or two replicas needlessly share a zone | the same |
 //! | to be merged with a region on other stores | add a replica there |
+//! | units keep crossing to a neighbour that another store leads | transfer leadership there |
 //! | the leader's store leads more regions than another | transfer leadership |
 
 use std::collections::BTreeMap;
@@ -99,6 +100,8 @@ pub struct RegionView<'a> {
     pub partner: Option<&'a Region>,
     /// The preferred store for the voter of every region that has just one voter and a learner.
     pub primary: Option<u64>,
+    /// The store that should lead the region, because units use it together with its neighbours.
+    pub wanted_leader: Option<u64>,
 }
 
 /// A scheduling action for one region.
@@ -205,6 +208,9 @@ pub fn plan(view: &RegionView<'_>, stores: &Stores, replicas: usize, moves: bool
     // Do not balance the control region's leader: a leader change there stalls every write in the cluster.
     if region.id == control::REGION {
         return None;
+    }
+    if let Some(wanted) = voters.iter().find(|peer| Some(peer.store) == view.wanted_leader) {
+        return (wanted.id != leader.id && ready.contains(&wanted.id)).then_some(Action::Leader(wanted.id));
     }
     let led = |store: u64| stores.get(&store).map_or(0, |store| store.led);
     transferee(&voters, ready, leader, stores)

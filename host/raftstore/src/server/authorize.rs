@@ -48,6 +48,8 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Post(_) | Command::Listen(_) => caller.require_all(Write),
         // The shared-state version affects the commands of every gateway, whichever keys they use.
         Command::Announce(_) => caller.require_all(Write),
+        // A report moves regions that hold the keys of others too.
+        Command::Crossing(_) => caller.require_all(Write),
         Command::LeaseRanges(lease) => {
             lease.ranges.iter().try_for_each(|range| caller.require_range(Write, &range.start, &range.end))
         }

@@ -1,15 +1,16 @@
 //! Store heartbeats, sent about once a second, and the scheduling operators that the control region sends in return.
 
-use nokv_db::{CfId, MemIndex, Result, Vfs};
-use nokv_proto::Bytes;
+use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Beat, LostPeer, Order, Peer, RegionReport, StoreInfo};
 
-use super::{Outbox, Store};
+use super::reports::Size;
+use super::{Outbox, Store, split_key};
+use crate::affinity::SPLIT_SIZES_MAX;
 use crate::group::{Group, Now, control};
-use crate::limits::BOUNDARY_BYTES_MAX;
+use crate::limits::{BOUNDARY_BYTES_MAX, SPLIT_BYTES};
 use crate::planted::{self, Bug};
-use crate::region::{epoch, upper};
+use crate::region::epoch;
 
 /// Ticks between store heartbeats.
 pub(super) const HEARTBEAT_TICKS: u64 = 16;
@@ -21,36 +22,43 @@ pub(super) const SILENT_TICKS: u64 = 3 * HEARTBEAT_TICKS;
 pub(super) const LOST_TICKS: u64 = 100;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
-    /// Returns a region's approximate size in bytes, and its split key if it is too large.
-    fn size(&mut self, region: u64) -> Result<(u64, Bytes)> {
+    /// Returns a region's size. When it measures the region, it also replicates newly found affinities.
+    fn size(&mut self, region: u64) -> Result<Size> {
         if let Some(size) = self.reports.size(region) {
             return Ok(size.clone());
         }
-        let range = self.groups.get(&region).map(Group::region).filter(|_| region != control::REGION);
-        let Some(range) = range else { return Ok(Default::default()) };
-        let engine = self.db.engine();
-        let bytes = engine.approximate_size(CfId::DEFAULT, &range.start, upper(range));
-        let split_key = if bytes > self.options.split_bytes {
-            super::split_key::by_size(&self.db, range, self.options.split_bytes)?
-        } else {
-            None
-        };
-        Ok(self.reports.cache_size(region, (bytes, split_key.unwrap_or_default().into())).clone())
+        let group = self.groups.get(&region).filter(|_| region != control::REGION);
+        let Some(group) = group else { return Ok(Size::default()) };
+        let split_bytes = self.options.split_bytes;
+        let size = split_key::by_size(&self.db, group, self.options.evaluator.as_deref(), split_bytes)?;
+        // The entry pauses the region for one Raft round, which is not worth it while a split is far off.
+        if split_bytes.saturating_sub(size.bytes) <= SPLIT_BYTES
+            && let Some(affinities) = split_key::new_affinities(&self.db, group)
+            && self.wake_all(region)
+            && let Some(group) = self.groups.get_mut(&region)
+        {
+            group.propose_affinities(affinities);
+        }
+        Ok(self.reports.cache_size(region, size).clone())
     }
 
     /// Adds the report of a region that this store leads to the heartbeat.
     fn report(&mut self, region: u64, heartbeat: &mut Beat) -> Result<()> {
-        let (bytes, by_size) = self.size(region)?;
+        let Size { bytes, split_key: by_size, is_kept_whole: kept_whole } = self.size(region)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
         // The split thresholds are not known before the control region's leader has sent the cluster settings.
         let has_settings = self.reports.control_store().is_some();
         // Merge only up to half the split size, so that merges and splits do not undo each other.
         let merge_bytes =
             if has_settings && !group.load().is_busy() { self.options.split_bytes / 2 } else { 0 };
-        let mut report = RegionReport { bytes, merge_bytes, ..group.report() };
-        if !by_size.is_empty() {
-            report.cut = by_size;
-        }
+        let bytes_max =
+            if has_settings { self.options.split_bytes.saturating_mul(SPLIT_SIZES_MAX) } else { 0 };
+        let cut = if by_size.is_empty() {
+            split_key::by_load(group, self.options.evaluator.as_deref())
+        } else {
+            by_size
+        };
+        let mut report = RegionReport { bytes, cut, merge_bytes, bytes_max, kept_whole, ..group.report() };
         report.cut.truncate(if has_settings { BOUNDARY_BYTES_MAX } else { 0 });
         heartbeat.verdicts.extend(group.verdicts());
         let range = group.region().clone();

@@ -10,6 +10,16 @@ use nokv_proto::Bytes;
 /// Number of cached region sizes that are refreshed per heartbeat.
 const SIZES: usize = 16;
 
+/// A region's approximate size, and what follows from it.
+#[derive(Clone, Default)]
+pub(super) struct Size {
+    pub bytes: u64,
+    /// Empty unless the region is to be split.
+    pub split_key: Bytes,
+    /// The region exceeds the split size, but its keys are used together.
+    pub is_kept_whole: bool,
+}
+
 pub(super) struct Reports {
     /// The last known leader store of the control region.
     control_store: Option<u64>,
@@ -18,7 +28,7 @@ pub(super) struct Reports {
     /// True if a store heartbeat should be sent at the next tick, ahead of schedule.
     is_due: bool,
     /// The size in bytes and the split key of each region that this store leads.
-    sizes: BTreeMap<u64, (u64, Bytes)>,
+    sizes: BTreeMap<u64, Size>,
     /// The id of the region whose size was refreshed last.
     sized: u64,
 }
@@ -62,11 +72,11 @@ impl Reports {
         self.is_due |= std::mem::replace(&mut self.control_knows_all_regions, knows_all) && !knows_all;
     }
 
-    pub fn size(&self, region: u64) -> Option<&(u64, Bytes)> {
+    pub fn size(&self, region: u64) -> Option<&Size> {
         self.sizes.get(&region)
     }
 
-    pub fn cache_size(&mut self, region: u64, size: (u64, Bytes)) -> &(u64, Bytes) {
+    pub fn cache_size(&mut self, region: u64, size: Size) -> &Size {
         self.sizes.entry(region).or_insert(size)
     }
 

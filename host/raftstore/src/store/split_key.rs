@@ -1,14 +1,97 @@
-//! Chooses the split key of an oversized region.
+//! Chooses the split key of an oversized or busy region, so that keys that are used together stay together.
 
+use std::cmp::Reverse;
+
+use nokv_db::core::engine::prefix_end;
 use nokv_db::{CfId, Db, IterOptions, MemIndex, Result, Vfs};
-use nokv_proto::attached;
 use nokv_proto::v1::Region;
+use nokv_proto::{Bytes, attached};
 
+use super::reports::Size;
+use crate::affinity;
+use crate::group::Group;
+use crate::group::coprocessor::Evaluator;
 use crate::region::{covers, upper};
+
+/// The keys beside an affinity get a region of their own once they take the split size divided by this number.
+const REMAINDER_DIVISOR: u64 = 8;
+
+/// Measures a region, and chooses its split key if it exceeds `split_bytes`.
+pub(super) fn by_size<V: Vfs, I: MemIndex>(
+    db: &Db<V, I>,
+    group: &Group,
+    evaluator: Option<&dyn Evaluator>,
+    split_bytes: u64,
+) -> Result<Size> {
+    let region = group.region();
+    let bytes = db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region));
+    let size = Size { bytes, ..Size::default() };
+    let middle = if bytes > split_bytes { near_middle(db, region, split_bytes)? } else { None };
+    let Some(middle) = middle else { return Ok(size) };
+    let bytes_max = split_bytes.saturating_mul(affinity::SPLIT_SIZES_MAX);
+    // Prefixes of one key are nested, so the edges of the shortest are outside all the others.
+    let widest = group
+        .affinities()
+        .chain(evaluator.and_then(|evaluator| evaluator.affinity(&middle)))
+        .filter(|prefix| affinity::separates(&middle, prefix) && bytes_of(db, region, prefix) <= bytes_max)
+        .map(<[u8]>::len)
+        .min();
+    let Some(len) = widest else { return Ok(Size { split_key: middle.into(), ..size }) };
+    let edges = [Some(middle[..len].to_vec()), prefix_end(&middle[..len])].into_iter().flatten();
+    let with_smaller_part = |edge: Vec<u8>| {
+        let left = db.engine().approximate_size(CfId::DEFAULT, &region.start, Some(edge.as_slice()));
+        (left.min(bytes.saturating_sub(left)), edge)
+    };
+    let best =
+        edges.filter(|edge| edge[..] > region.start[..] && covers(region, edge)).map(with_smaller_part).max();
+    Ok(match best {
+        Some((part, edge)) if part >= split_bytes / REMAINDER_DIVISOR => {
+            Size { split_key: edge.into(), ..size }
+        }
+        _ => Size { is_kept_whole: true, ..size },
+    })
+}
+
+/// Returns the key that divides the region's load; empty if there is none, or if it is inside an affinity.
+pub(super) fn by_load(group: &mut Group, evaluator: Option<&dyn Evaluator>) -> Bytes {
+    let key = group.load().split_key();
+    if let Some(prefix) = evaluator.and_then(|evaluator| evaluator.affinity(&key))
+        && affinity::separates(&key, prefix)
+    {
+        group.load().try_instead(prefix);
+        return Bytes::new();
+    }
+    let is_inside = group.affinities().any(|prefix| affinity::separates(&key, prefix));
+    if is_inside && !group.load().disproves_affinity() { Bytes::new() } else { key }
+}
+
+/// Returns the encoded affinities to replicate, if the leader has found one that deserves a place. Larger ones come
+/// first, because a split is more likely to hit them.
+pub(super) fn new_affinities<V: Vfs, I: MemIndex>(db: &Db<V, I>, group: &Group) -> Option<Bytes> {
+    let is_stored = |prefix: &[u8]| affinity::decode(&group.state().affinities).any(|known| known == prefix);
+    if group.affinities().all(is_stored) {
+        return None;
+    }
+    let mut all: Vec<&[u8]> = group.affinities().collect();
+    // Stored prefixes count double and win ties, so that similar sizes do not cause an entry per heartbeat.
+    all.sort_by_cached_key(|prefix| {
+        Reverse(bytes_of(db, group.region(), prefix) << u32::from(is_stored(prefix)))
+    });
+    let encoded = affinity::encode(all.into_iter());
+    let is_known = affinity::decode(&encoded).all(is_stored);
+    (!is_known).then_some(encoded)
+}
+
+/// The approximate size of the region's keys with `prefix`.
+fn bytes_of<V: Vfs, I: MemIndex>(db: &Db<V, I>, region: &Region, prefix: &[u8]) -> u64 {
+    let end = prefix_end(prefix);
+    let end = end.as_deref().into_iter().chain(upper(region)).min();
+    db.engine().approximate_size(CfId::DEFAULT, prefix.max(&region.start[..]), end)
+}
 
 /// Returns a split key near the middle of the region. The split separates a Redis key from its co-located rows (such as
 /// collection elements) only if those rows exceed `split_bytes`.
-pub(super) fn by_size<V: Vfs, I: MemIndex>(
+fn near_middle<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     region: &Region,
     split_bytes: u64,

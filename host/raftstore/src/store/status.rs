@@ -42,7 +42,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let follows = raft.leader().is_some_and(|leader| leader != group.peer());
         let bytes = match self.reports.size(id) {
             _ if follows || installing || id == control::REGION || region.version == 0 => 0,
-            Some((bytes, _)) if raft.serves() => *bytes,
+            Some(size) if raft.serves() => size.bytes,
             _ => self.db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region)),
         };
         ReplicaStatus {

@@ -239,7 +239,7 @@ impl<N: Net> Batcher<N> {
     fn reap(&self) -> bool {
         let (now_ms, mut state) = (self.cluster.net().now_ms(), self.state.lock());
         for (region, waiter) in state.lanes.iter_mut().flat_map(|lane| lane.take_late(now_ms)) {
-            waiter.answer(Err(ClusterError::NoLeader(region).into()));
+            waiter.answer(Err(self.cluster.queue_timeout(region).into()));
         }
         // A future that nobody polls may hold the `Flush`. Later batches must not rely on it.
         state.will_flush = false;

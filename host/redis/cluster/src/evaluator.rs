@@ -5,14 +5,15 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use nokv_client::{Bytes, ClusterError};
-use nokv_proto::Message;
 use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
+use nokv_proto::{Message, attached};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
 use nokv_redis::internal::{Runner, Stop};
-use nokv_redis::store::backend::Backend;
+use nokv_redis::store::backend::{Backend, Table};
 
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
 use crate::field_expiry::MARKER;
+use crate::layout::key_of;
 use crate::region::Region;
 use crate::units;
 
@@ -26,6 +27,17 @@ thread_local! {
 pub struct Commands;
 
 impl Evaluator for Commands {
+    /// A Redis key up to the end of its hash tag, by the rules of Redis Cluster.
+    fn affinity<'a>(&self, key: &'a [u8]) -> Option<&'a [u8]> {
+        let key = attached::owner(key);
+        // The name follows the key space and, except in the first database, the database's byte.
+        let is_in = |table: Table| key_of(table, b"k").is_ok_and(|other| other.first() == key.first());
+        let name = if is_in(Table::Keys(0)) { 1 } else { is_in(Table::Keys(1)).then_some(2_usize)? };
+        let open = name + key.get(name..)?.iter().position(|byte| *byte == b'{')?;
+        let close = open + key[open..].iter().position(|byte| *byte == b'}')?;
+        (close > open + 1).then_some(&key[..=close])
+    }
+
     fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)> {
         if program.len() > PROGRAM_BYTES_MAX {
             return None;
@@ -89,4 +101,18 @@ fn run_batches(
     }
     RedisReports { reports: Vec::new(), hints }.encode_raw(&mut reports);
     Some((rows, reports.into()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_tag_in_the_name_of_a_key_is_an_affinity() {
+        let len = |key: &[u8]| Commands.affinity(key).map(<[u8]>::len);
+        assert_eq!(len(b"\x01q:{a}:{b}"), Some(6));
+        assert_eq!(len(b"\xc9\x02{a}:1"), Some(5));
+        assert_eq!([len(b""), len(b"\xc9"), len(b"\xc9{a}"), len(b"\x01{}{a}"), len(b"\x02{a}")], [None; 5]);
+        assert_eq!(len(&attached::key(b"\x01set", attached::ELEMENT, b"{a}")), None);
+    }
 }

@@ -6,6 +6,7 @@
 //! 1. All reads of a transaction use one snapshot. A commit advances that snapshot to its commit timestamp.
 //! 2. An acknowledged write is durable on a majority of replicas, so `sync` has nothing to do.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
@@ -35,8 +36,9 @@ use crate::view::DumpView;
 const FIRST_PAGE: u32 = 32;
 /// The factor by which each page of a scan is larger than the previous one.
 const PAGE_GROWTH: u32 = 8;
-/// Collection numbers that a transaction requests when it has used those that it began with.
-const NUMBERS: u32 = 1024;
+/// The rows that a scan of a collection takes from the cache at first, and that a loader reads ahead.
+const FIRST_CACHED_PAGE: u32 = 2;
+const LOADER_PAGE: u32 = 512;
 
 /// What all transactions of a gateway share.
 pub(crate) struct Shared<N: Net> {
@@ -49,6 +51,8 @@ pub(crate) struct Shared<N: Net> {
     pub(crate) event_bus: EventBus<N>,
     /// Collections are not relocated before this monotonic time, because disks were full.
     pub(crate) full_until_ms: AtomicU64,
+    /// Reserved collection numbers.
+    pub(crate) numbers: Mutex<Range<u64>>,
     /// The newest timestamp that was seen.
     pub(crate) newest: AtomicU64,
     /// Cluster time minus the monotonic time. The local wall clock is not used, because it may jump.
@@ -142,6 +146,8 @@ pub struct Gateway<N: Net = Wire> {
     pub(crate) layout: Arc<Layout>,
     pub(crate) reader: Arc<Reader<N>>,
     pub(crate) snapshot: Mutex<Snapshot<N>>,
+    /// The numbers of the collections that were created since the last write.
+    pub(crate) created: Mutex<BTreeSet<u64>>,
     /// See [`crate::loader`].
     pub(crate) is_loader: bool,
     pub(crate) fence: Option<Fence>,
@@ -161,6 +167,7 @@ impl<N: BlockingNet> Gateway<N> {
             expiry_index,
             full_until_ms: AtomicU64::new(0),
             newest: AtomicU64::new(0),
+            numbers: Mutex::default(),
             ahead_ms: AtomicI64::new(0),
             metrics: Mutex::default(),
         };
@@ -176,7 +183,16 @@ impl<N: BlockingNet> Gateway<N> {
         let layout = Arc::<Layout>::default();
         layout.set_colocates(shared.layout.colocates());
         let reader = Reader::new(shared.client.clone(), version, role == Role::Standalone);
-        Self { shared, role, layout, reader, snapshot: Mutex::new(snapshot), is_loader: false, fence: None }
+        Self {
+            shared,
+            role,
+            layout,
+            reader,
+            snapshot: Mutex::new(snapshot),
+            created: Mutex::default(),
+            is_loader: false,
+            fence: None,
+        }
     }
 
     /// Another blocking backend. It has no snapshot before [`Backend::begin`].
@@ -269,22 +285,18 @@ impl<N: BlockingNet> Gateway<N> {
         }
     }
 
-    fn cursor(
-        &self,
-        table: Table,
-        span: Span,
-        skip: usize,
-        mut whole: Option<Span>,
-    ) -> Result<Box<dyn Cursor>> {
+    fn cursor(&self, table: Table, span: Span, skip: usize, whole: Option<Span>) -> Result<Box<dyn Cursor>> {
         let (reader, expiry_index, at) = (self.reader.clone(), self.shared.expiry_index.clone(), self.at()?);
-        let (mut rest, mut limit) = (Some(span), FIRST_PAGE);
+        let (mut rest, mut limit) =
+            (Some(span), if whole.is_some() { FIRST_CACHED_PAGE } else { FIRST_PAGE });
+        let ahead = if self.is_loader { LOADER_PAGE } else { FIRST_PAGE } as usize;
         // A cursor may outlive the transaction of a standalone gateway.
         let pin = (self.role == Role::Standalone).then(|| self.shared.cluster().pin_snapshot(at));
         Ok(PageCursor::over(self.layout.clone(), table, skip, move || {
             let _pin = &pin;
             let Some(span) = &rest else { return Ok(None) };
-            let mut page = match whole.take() {
-                Some(whole) => reader.scan_within(at, span, &whole)?,
+            let mut page = match &whole {
+                Some(whole) => reader.scan_collection(at, (span, whole), limit, ahead)?,
                 None => reader.scan(at, span, limit)?,
             };
             match table {
@@ -331,7 +343,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn catch_up(&self) {
-        if self.reader.is_blocking() {
+        if self.reader.may_wait() {
             let (new, snapshot) = (self.begin_standalone(), &mut *self.snapshot.lock());
             match new {
                 Ok(new) => {
@@ -350,26 +362,20 @@ impl<N: BlockingNet> Backend for Gateway<N> {
 
     fn unused_numbers(&self) -> Result<Option<Range<u64>>> {
         let numbers = std::mem::take(&mut self.snapshot.lock().numbers);
-        if !numbers.is_empty() {
-            return Ok(Some(numbers));
-        }
-        // A loader has a thread of its own.
-        if !self.reader.is_blocking() && !self.is_loader {
-            return Err(Error::WouldBlock);
-        }
-        let first = self.shared.client.wait(self.shared.cluster().timestamps(NUMBERS))?;
-        Ok(Some(first..first + u64::from(NUMBERS)))
+        Ok(Some(if numbers.is_empty() { self.more_numbers()? } else { numbers }))
     }
 
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
-        let stored = keys.iter().filter(|key| !self.is_unborn(table, key));
+        let stored = keys.iter().filter(|key| !self.is_unwritten(table, key));
         let keys: Vec<Bytes> = stored.filter_map(|key| self.layout.key(table, key).ok()).collect();
         // The read that needs a row reports its error.
         let _ = self.at().and_then(|at| self.reader.stored(at, &keys));
     }
 
     fn place_collection(&self, number: u64, key: &[u8]) -> u64 {
-        self.layout.assign_number(number, key)
+        let number = self.layout.assign_number(number, key);
+        self.created.lock().insert(number);
+        number
     }
 
     fn is_away(&self, number: u64, key: &[u8]) -> bool {
@@ -441,7 +447,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        if self.is_unborn(table, key) {
+        if self.is_unwritten(table, key) {
             return Ok(None);
         }
         let stored = self.layout.get(table, key, &mut |keys| self.read(keys))?;
@@ -460,7 +466,10 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
-        self.is_unborn(table, key)
+        // Other transactions can write an element only together with the head, which this one has read.
+        let is_absent = |at| self.layout.key(table, key).is_ok_and(|key| self.reader.lacks(at, &key));
+        self.is_unwritten(table, key)
+            || (matches!(table, Table::Elements | Table::Scores) && self.at().is_ok_and(is_absent))
     }
 
     fn view(&self) -> Result<Option<Box<dyn View>>> {
@@ -484,10 +493,12 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     ) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.layout.span(table, lower, upper)?;
         let whole = self.whole_collection(table, lower, upper)?;
-        if whole.is_some() && self.is_unborn(table, lower) {
+        if whole.is_some() && self.is_unwritten(table, lower) {
             return Ok(PageCursor::over(self.layout.clone(), table, skip, || Ok(None)));
         }
-        self.cursor(table, Span { reverse, ..span }, skip, whole)
+        // A dump reads each row once, and keeps none.
+        let caches = self.reader.is_blocking() && self.role != Role::Standalone && span.start < span.end;
+        self.cursor(table, Span { reverse, ..span }, skip, whole.filter(|_| caches))
     }
 
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
@@ -496,9 +507,11 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
-        if !self.reader.is_blocking() {
+        if !self.reader.may_wait() {
             return Err(CommitError::Store(Error::WouldBlock));
         }
+        self.reader.stop_guessing();
+        self.created.lock().clear();
         self.commit_changes(changes, unchanged)
     }
 

@@ -8,11 +8,11 @@
 //! services       the frontend's view of a gateway
 //! gateway        the backend; each transaction is one more value of it
 //!   snapshots    begins transactions: many share one timestamp and one read per region
-//!   reader       the reads of one transaction: a cache, blocking or not
+//!   reader       the reads of one transaction: a cache, and speculation; `collections` saves some
 //!   commit       its commit, and flushes
 //!   router       implements `services`
 //!   batcher      queues units per region, and sends them to the leaders
-//!   loader       moves data in: fenced commits, and fewer reads
+//!   loader       moves data in: fenced commits
 //!   view         one snapshot for a dump
 //! evaluator      runs them there; `region` is its backend
 //! units          the wire format of units and their reports
@@ -24,6 +24,7 @@
 #![forbid(unsafe_code)]
 
 mod batcher;
+mod collections;
 mod commit;
 mod compat;
 mod cursor;

@@ -11,6 +11,9 @@ use crate::field_expiry::MARKER;
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
 pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];
 
+/// The tag of field 83 of `RedisCard`, a `fixed64` right before [`KNOWS_ROLE`]: [`Peer::number`], unless that is 0.
+const NUMBER: &[u8] = &[0x99, 0x05];
+
 /// The first byte of an event that is a signal of the Redis server. No protobuf message begins with it.
 const SIGNAL: u8 = 0;
 
@@ -41,7 +44,8 @@ pub(crate) fn space(number: u32) -> Option<u8> {
 }
 
 pub(crate) fn write_member_info(info: &Peer) -> Bytes {
-    let Peer { run_id, host, port, tls_port, events, blocks } = info.clone();
+    let Peer { run_id, host, port, tls_port, events, blocks, number } = info.clone();
+    let number = if number == 0 { Vec::new() } else { [NUMBER, &number.to_le_bytes()[..]].concat() };
     let info = RedisCard {
         run_id,
         host,
@@ -51,15 +55,21 @@ pub(crate) fn write_member_info(info: &Peer) -> Bytes {
         blocks,
         knows_attached: true,
     };
-    [MARKER, &info.encode_to_vec(), KNOWS_ROLE].concat().into()
+    [MARKER, &info.encode_to_vec(), &number, KNOWS_ROLE].concat().into()
 }
 
 /// Decodes a gateway's member info. The flag says whether that gateway can read co-located rows.
 pub(crate) fn read_member_info(bytes: Bytes) -> Option<(Peer, bool)> {
+    // The field before it, `knows_attached`, tells the tag from the bytes of a port.
+    let number = bytes
+        .strip_suffix(KNOWS_ROLE)
+        .and_then(|rest| rest.split_last_chunk::<8>())
+        .filter(|(rest, _)| rest.strip_suffix(NUMBER).is_some_and(|rest| rest.ends_with(&[0x80, 0x05, 0x01])))
+        .map_or(0, |(_, number)| u64::from_le_bytes(*number));
     let RedisCard { run_id, host, port, tls_port, events, blocks, knows_attached } =
         RedisCard::decode(bytes).ok()?;
     let (port, tls_port) = (port.try_into().ok()?, tls_port.try_into().ok()?);
-    Some((Peer { run_id, host, port, tls_port, events: Class(events), blocks }, knows_attached))
+    Some((Peer { run_id, host, port, tls_port, events: Class(events), blocks, number }, knows_attached))
 }
 
 pub(crate) fn write_event(event: BusEvent) -> Bytes {

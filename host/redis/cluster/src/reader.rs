@@ -1,9 +1,10 @@
 //! The reads of one transaction. Rows are cached, so that none is fetched twice.
 //!
 //! A blocking reader waits for the cluster. A non-blocking one fails with [`Error::WouldBlock`] and remembers what was
-//! missing, so that [`Reader::fetch_missing`] can fetch all of it in one round.
+//! missing, so that [`Reader::fetch_missing`] can fetch all of it in one round. A blocking one can do the same by
+//! [speculation].
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -12,15 +13,25 @@ use nokv_client::{BlockingNet, Bytes, Client, Cluster, ClusterError, Net, Page, 
 use nokv_db::{Error, Result};
 use parking_lot::Mutex;
 
-use crate::loader::part_of_page;
+use self::ranges::Ranges;
+use self::speculation::Trial;
+
+mod ranges;
+mod speculation;
 
 type ClusterResult<T> = std::result::Result<T, ClusterError>;
 
 /// A blocking reader forgets its rows when they take this much memory.
 const CACHE_BYTES_MAX: usize = 64 << 20;
 const ROW_BYTES: usize = 128;
-/// The rows of a page that later scans of its collection may share.
-const SHARED_PAGE_ROWS: u32 = 128;
+/// A page of a collection has this many times the rows that were scanned before it, up to the maximum.
+const PAGE_GROWTH: usize = 4;
+const PAGE_ROWS_MAX: usize = 4096;
+/// A read of this many rows, or after as many scanned ones, is not guessed.
+const LARGE_READ_ROWS: usize = 128;
+/// What one round fetches for guesses. Between rounds, the size of the cache is checked.
+const ROUND_ROWS: usize = 4096;
+const ROUND_PAGES: usize = 256;
 
 /// One page of a scan: timestamp, range and row limit.
 type PageId = (u64, Span, u32);
@@ -30,10 +41,46 @@ struct Cache {
     rows: HashMap<(u64, Bytes), ClusterResult<Value>>,
     bytes: usize,
     pages: Vec<(PageId, ClusterResult<Page>)>,
-    missing_rows: BTreeMap<u64, Vec<Bytes>>,
-    missing_pages: Vec<PageId>,
+    /// By read timestamp.
+    ranges: BTreeMap<u64, Ranges>,
+    missing: Missing,
+    trial: Trial,
     /// The ranges of Redis keys that were scanned, with the timestamp of each scan.
     scanned: Vec<(Span, u64)>,
+}
+
+impl Cache {
+    fn row(&self, at: u64, key: &Bytes) -> Option<ClusterResult<Value>> {
+        let scanned = || Some(Ok(self.ranges.get(&at)?.get(key)?.cloned().unwrap_or_default()));
+        self.rows.get(&(at, key.clone())).cloned().or_else(scanned)
+    }
+
+    fn add_range(&mut self, span: Span, page: Page) {
+        let bytes = page.pairs.iter().map(|pair| ROW_BYTES + nokv_proto::Message::encoded_len(pair));
+        self.bytes += ROW_BYTES + span.start.len() + span.end.len() + bytes.sum::<usize>();
+        self.ranges.entry(page.at).or_default().add(span, page);
+    }
+
+    fn forget_if_full(&mut self) {
+        if self.bytes > CACHE_BYTES_MAX {
+            (self.rows, self.pages, self.ranges, self.bytes, self.trial) = Default::default();
+        }
+    }
+}
+
+/// What reads have missed.
+#[derive(Default)]
+struct Missing {
+    rows: BTreeMap<u64, BTreeSet<Bytes>>,
+    pages: Vec<PageId>,
+    /// Pages of collections, by direction and first key.
+    ranges: BTreeMap<(bool, Bytes), PageId>,
+}
+
+impl Missing {
+    fn len(&self) -> usize {
+        self.rows.values().map(BTreeSet::len).sum::<usize>() + self.pages.len() + self.ranges.len()
+    }
 }
 
 /// See the module.
@@ -96,30 +143,41 @@ impl<N: BlockingNet> Reader<N> {
     /// The stored versions of `keys` at `at`, including tombstones and expired values.
     pub(crate) fn stored(&self, at: u64, keys: &[Bytes]) -> Result<Vec<Value>> {
         let cached: Vec<_> = {
-            let cache = self.cache.lock();
-            keys.iter().map(|key| cache.rows.get(&(at, key.clone())).cloned()).collect()
+            let mut cache = self.cache.lock();
+            keys.iter().map(|key| cache.row(at, key).inspect(|_| cache.trial.hit(key))).collect()
         };
         let missing: Vec<Bytes> =
             keys.iter().zip(&cached).filter(|(_, row)| row.is_none()).map(|(key, _)| key.clone()).collect();
-        let mut fetched = Vec::new();
-        if !missing.is_empty() {
-            if !self.is_blocking() {
-                self.cache.lock().missing_rows.entry(at).or_default().extend(missing);
-                return Err(Error::WouldBlock);
-            }
-            fetched = self.wait(self.cluster.stored(at, &missing))?;
-            let mut cache = self.cache.lock();
-            if cache.bytes > CACHE_BYTES_MAX {
-                (cache.rows, cache.pages, cache.bytes) = (HashMap::new(), Vec::new(), 0);
-            }
-            drop(cache);
-            self.remember(at, missing.into_iter().zip(fetched.iter().cloned().map(Ok)));
-        }
-        let mut fetched = fetched.into_iter().map(Ok);
+        let mut fetched = self.read_missing(at, missing)?.into_iter().map(Ok);
         cached
             .into_iter()
             .map(|row| Ok(row.or_else(|| fetched.next()).unwrap_or(Err(ClusterError::Closed))?))
             .collect()
+    }
+
+    fn read_missing(&self, at: u64, keys: Vec<Bytes>) -> Result<Vec<Value>> {
+        if keys.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (mut cache, count) = (self.cache.lock(), keys.len());
+        if !self.is_blocking() || cache.trial.guesses(&keys, count >= LARGE_READ_ROWS)? {
+            cache.missing.rows.entry(at).or_default().extend(keys);
+            return if self.is_blocking() {
+                Ok(vec![Value::default(); count])
+            } else {
+                Err(Error::WouldBlock)
+            };
+        }
+        cache.forget_if_full();
+        drop(cache);
+        let fetched = self.wait(self.cluster.stored(at, &keys))?;
+        self.remember(at, keys.into_iter().zip(fetched.iter().cloned().map(Ok)));
+        Ok(fetched)
+    }
+
+    /// Returns whether the cache knows that `key` has no live row.
+    pub(crate) fn lacks(&self, at: u64, key: &Bytes) -> bool {
+        matches!(self.cache.lock().row(at, key), Some(Ok(row)) if row.version == 0 || row.deleted)
     }
 
     /// As [`Reader::stored`], without tombstones.
@@ -146,36 +204,72 @@ impl<N: BlockingNet> Reader<N> {
             return Ok(page.clone()?);
         }
         if !self.is_blocking() {
-            if !cache.missing_pages.contains(&id) {
-                cache.missing_pages.push(id);
+            if !cache.missing.pages.contains(&id) {
+                cache.missing.pages.push(id);
             }
+            return Err(Error::WouldBlock);
+        }
+        if cache.trial.has_guessed() {
             return Err(Error::WouldBlock);
         }
         drop(cache);
         Ok(self.wait(self.cluster.scan(at, span, limit))?)
     }
 
-    /// The first page of `span`, cut from a cached page that may reach as far as the collection `whole`.
-    pub(crate) fn scan_within(&self, at: u64, span: &Span, whole: &Span) -> Result<Page> {
-        let cached = self.cache.lock().pages.iter().rev().find_map(|((page_at, scanned, _), page)| {
-            part_of_page(scanned, page.as_ref().ok().filter(|_| *page_at == at)?, span)
-        });
-        if let Some(page) = cached {
-            return Ok(page);
+    /// Up to `limit` rows of `span`, for a blocking reader. It reads at least `ahead` rows at a time, as far as the end of
+    /// the collection `whole`, so that successive pops of a queue share a round.
+    pub(crate) fn scan_collection(
+        &self,
+        at: u64,
+        (span, whole): (&Span, &Span),
+        limit: u32,
+        ahead: usize,
+    ) -> Result<Page> {
+        let first = if span.reverse { &span.end } else { &span.start };
+        loop {
+            let mut cache = self.cache.lock();
+            let ranges = cache.ranges.entry(at).or_default();
+            if let Some(page) = ranges.page(at, span, PAGE_ROWS_MAX.min(limit as usize)) {
+                cache.trial.hit(first);
+                return Ok(page);
+            }
+            let before = ranges.rows_before(span);
+            let rows = (PAGE_GROWTH * before).clamp(ahead, PAGE_ROWS_MAX) as u32;
+            let wide = match span.reverse {
+                true => Span { start: whole.start.clone(), ..span.clone() },
+                false => Span { end: whole.end.clone(), ..span.clone() },
+            };
+            if cache.trial.guesses(std::slice::from_ref(first), before >= LARGE_READ_ROWS)? {
+                cache.missing.ranges.insert((span.reverse, first.clone()), (at, wide, rows));
+                return Ok(Page { at, pairs: Vec::new(), rest: None });
+            }
+            cache.forget_if_full();
+            drop(cache);
+            let page = self.wait(self.cluster.scan(at, &wide, rows))?;
+            self.cache.lock().add_range(wide, page);
         }
-        let wide = match span.reverse {
-            true => Span { start: whole.start.clone(), ..span.clone() },
-            false => Span { end: whole.end.clone(), ..span.clone() },
-        };
-        let page = self.scan(at, &wide, SHARED_PAGE_ROWS)?;
-        let part = part_of_page(&wide, &page, span);
-        let mut cache = self.cache.lock();
-        if cache.bytes <= CACHE_BYTES_MAX {
-            cache.bytes += page.pairs.iter().map(nokv_proto::Message::encoded_len).sum::<usize>();
-            cache.pages.push(((at, wide, SHARED_PAGE_ROWS), Ok(page)));
+    }
+
+    /// Fetches what a trial has guessed, until the cache is full. Each round may take `wait_ms`.
+    async fn fetch_guessed(&self, missing: Missing, wait_ms: u64) -> ClusterResult<()> {
+        let rows = Vec::from_iter(missing.rows.into_iter().map(|(at, keys)| (at, Vec::from_iter(keys))));
+        let mut rows =
+            rows.iter().flat_map(|(at, keys)| keys.chunks(ROUND_ROWS).map(|keys| (*at, keys))).peekable();
+        let mut ranges = missing.ranges.into_values().peekable();
+        while (rows.peek().is_some() || ranges.peek().is_some()) && self.cache.lock().bytes <= CACHE_BYTES_MAX
+        {
+            let cluster = self.cluster.until(self.cluster.net().now_ms() + wait_ms);
+            let rows = rows.next().map(async |(at, keys)| {
+                let values = cluster.stored(at, keys).await;
+                values.map(|values| self.remember(at, keys.iter().cloned().zip(values.into_iter().map(Ok))))
+            });
+            let pages = ranges.by_ref().take(ROUND_PAGES).map(async |(at, span, limit)| {
+                cluster.scan(at, &span, limit).await.map(|page| self.cache.lock().add_range(span, page))
+            });
+            let (rows, pages) = join(join_all(rows), join_all(pages)).await;
+            rows.into_iter().chain(pages).collect::<ClusterResult<()>>()?;
         }
-        drop(cache);
-        part.map_or_else(|| self.scan(at, span, SHARED_PAGE_ROWS), Ok)
+        Ok(())
     }
 
     /// Records that a page has shown which keys exist in `span`, up to `rest`.
@@ -205,15 +299,11 @@ impl<N: BlockingNet> Reader<N> {
         self: &Arc<Self>,
         deadline_ms: u64,
     ) -> Option<impl Future<Output = ()> + use<N>> {
-        let (rows, pages) = {
-            let cache = &mut *self.cache.lock();
-            (std::mem::take(&mut cache.missing_rows), std::mem::take(&mut cache.missing_pages))
-        };
+        let Missing { rows, pages, .. } = std::mem::take(&mut self.cache.lock().missing);
         let (reader, cluster) = (self.clone(), self.cluster.until(deadline_ms));
         (!rows.is_empty() || !pages.is_empty()).then_some(async move {
-            let rows = rows.into_iter().map(async |(at, mut keys)| {
-                keys.sort_unstable();
-                keys.dedup();
+            let rows = rows.into_iter().map(async |(at, keys)| {
+                let keys = Vec::from_iter(keys);
                 match cluster.stored(at, &keys).await {
                     Ok(values) => reader.remember(at, keys.into_iter().zip(values.into_iter().map(Ok))),
                     Err(error) => reader.remember(at, keys.into_iter().map(|key| (key, Err(error.clone())))),

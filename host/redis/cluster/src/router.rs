@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use nokv_client::space::front::{self, NOTES};
 use nokv_client::space::user_key;
-use nokv_client::{BlockingNet, Mutation, Net, Span};
+use nokv_client::{BlockingNet, Mutation, Span};
 use nokv_db::Result;
 use nokv_redis::internal::{Later, UnitBatch, UnitReport};
 use nokv_redis::store::backend::{Backend, Table};
@@ -20,15 +20,17 @@ use crate::layout::key_of;
 use crate::rows::name_of;
 use crate::services::{Bus, Fence, KeyFeed, Lease, Loader, Location, Router, Target, Transaction};
 
-/// How long a transaction that has scanned keys, and met a conflict, keeps other writers out of those ranges.
+/// The duration of a lease, and the limits up to which it takes single keys. A region refuses somewhat larger leases.
 const LEASE_MS: u64 = 1000;
+const LEASE_SPANS_MAX: usize = 48;
+const LEASE_BYTES_MAX: usize = 15 << 10;
 /// How long a scan waits for its cursor to be stored. The notes may be in a region that the scan does not need.
 const NOTE_MS: u64 = 1000;
 
 impl<N: BlockingNet> Gateway<N> {
     pub(crate) fn put_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
         let put = Mutation { expires_at, ..nokv_client::put(NOTES.key(name)?, note.to_vec()) };
-        if !self.reader.is_blocking() {
+        if !self.reader.may_wait() {
             return Err(nokv_db::Error::WouldBlock);
         }
         Ok(self
@@ -146,6 +148,55 @@ impl<N: BlockingNet> Router for Gateway<N> {
         Some(Location { region: region.id, has_elements })
     }
 
+    fn lease(
+        &self,
+        previous: Option<Lease>,
+        keys: &[SpaceKey],
+        mut spans: Vec<Span>,
+        deadline_ms: u64,
+    ) -> Later<Option<Lease>> {
+        let old = previous.as_ref().map_or(&[][..], |lease| &lease.spans);
+        spans.retain(|span| !old.contains(span));
+        spans.extend_from_slice(old);
+        for start in keys.iter().filter_map(|(space, key)| key_of(Table::Keys(*space), key).ok()) {
+            let span = Span { end: [&start[..], &[0]].concat().into(), start, ..Span::default() };
+            let bytes: usize =
+                spans.iter().chain([&span]).map(|span| span.start.len() + span.end.len()).sum();
+            if spans.len() >= LEASE_SPANS_MAX {
+                break;
+            }
+            if bytes <= LEASE_BYTES_MAX && !spans.contains(&span) {
+                spans.push(span);
+            }
+        }
+        let cluster = self.shared.cluster().until(deadline_ms.min(self.now_ms() + 2 * LEASE_MS));
+        Box::pin(async move {
+            let mut lease = match previous {
+                Some(lease) => lease,
+                None if spans.is_empty() => return None,
+                None => {
+                    let (id, cluster) = (cluster.timestamps(1).await.ok()?, cluster.clone());
+                    Lease {
+                        id,
+                        spans: Vec::new(),
+                        release: Box::new(move |spans| cluster.release_ranges(spans, id)),
+                    }
+                }
+            };
+            lease.spans = spans;
+            let _ = cluster.lease_ranges(&lease.spans, lease.id, LEASE_MS).await;
+            Some(lease)
+        })
+    }
+
+    fn report_crossing(&self, low: (u8, &[u8]), high: (u8, &[u8]), units: usize) {
+        if let [Ok(low), Ok(high)] = [low, high].map(|(space, key)| key_of(Table::Keys(space), key))
+            && low < high
+        {
+            self.shared.cluster().report_crossing(low, high, units as u32);
+        }
+    }
+
     fn loader(&self, fence: Option<Fence>) -> Arc<dyn Loader> {
         Arc::new(self.standalone().into_loader(fence))
     }
@@ -185,18 +236,12 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
         Ok(self.read(&[key_of(Table::System, key)?])?.pop().flatten().map_or(0, |value| value.version))
     }
 
-    fn lease_ranges(&self, previous: Option<Lease>) -> Later<Option<Lease>> {
-        let spans: Vec<Span> = self.reader.scanned().into_iter().map(|(span, _)| span).collect();
-        let cluster = self.shared.cluster().until(self.now_ms() + 2 * LEASE_MS);
-        let id = previous.as_ref().map_or(self.seq(), |lease| lease.id);
-        Box::pin(async move {
-            if spans.is_empty() {
-                return previous;
-            }
-            // Without the lease the next attempt is only more likely to conflict.
-            let _ = cluster.lease_ranges(&spans, id, LEASE_MS).await;
-            previous.or_else(|| Some(Lease { id, guard: Box::new(Release { cluster, spans, id }) }))
-        })
+    fn speculate(&self, run: &mut dyn FnMut()) -> Result<()> {
+        self.reader.speculate(run)
+    }
+
+    fn scanned(&self) -> Vec<Span> {
+        self.reader.scanned().into_iter().map(|(span, _)| span).collect()
     }
 
     fn expiries_read(&self) -> HashMap<Vec<u8>, u64> {
@@ -230,18 +275,5 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
 
     fn use_lease(&self, lease: &Lease) {
         self.snapshot.lock().lease = lease.id;
-    }
-}
-
-/// Releases a lease when it is dropped.
-struct Release<N: Net> {
-    cluster: nokv_client::Cluster<N>,
-    spans: Vec<Span>,
-    id: u64,
-}
-
-impl<N: Net> Drop for Release<N> {
-    fn drop(&mut self) {
-        self.cluster.release_ranges(&self.spans, self.id);
     }
 }

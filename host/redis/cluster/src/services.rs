@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 
+use nokv_client::Span;
 use nokv_db::Result;
 use nokv_redis::internal::{Later, Peer, UnitBatch, UnitReport};
 use nokv_redis::store::backend::Backend;
@@ -55,7 +56,7 @@ pub trait Router: Send + Sync {
     /// The newest timestamp that [`Router::synchronize`] or a transaction has obtained.
     fn newest_timestamp(&self) -> u64;
 
-    /// Opens a feed of the keys that change after a timestamp. If it `measures`, it reports [`KeyChanges::growth`].
+    /// Opens a feed of the keys that change after a timestamp. If it `measures`, it reports their growth.
     fn changes(&self, after: u64, measures: bool) -> Later<Result<Box<dyn KeyFeed>>>;
 
     /// Scans all keys. Returns a timestamp, and the size of the data at it: see [`nokv_redis::store::sizes`].
@@ -63,6 +64,19 @@ pub trait Router: Send + Sync {
 
     /// The cached route of a key. `None` if commands on it are not forwarded at the moment.
     fn locate(&self, space: u8, key: &[u8]) -> Option<Location>;
+
+    /// Keeps other writers away from `spans` and the first of `keys` for a moment, after older leases have ended. It
+    /// extends `previous`, and keeps its age. A lease only avoids conflicts, so failures are ignored.
+    fn lease(
+        &self,
+        previous: Option<Lease>,
+        keys: &[SpaceKey],
+        spans: Vec<Span>,
+        deadline_ms: u64,
+    ) -> Later<Option<Lease>>;
+
+    /// Tells the scheduler that `units` have used the keys from `low` to `high` together.
+    fn report_crossing(&self, low: (u8, &[u8]), high: (u8, &[u8]), units: usize);
 
     /// A backend for moving data in.
     fn loader(&self, fence: Option<Fence>) -> Arc<dyn Loader>;
@@ -144,9 +158,15 @@ pub trait Transaction: Backend {
     /// As for any other read.
     fn version_of(&self, key: &[u8]) -> Result<u64>;
 
-    /// After a conflict: if this transaction has scanned keys, keeps other writers out of those ranges for a moment, so
-    /// that the next attempt does not starve. Pass the lease of the previous attempt, which keeps its age.
-    fn lease_ranges(&self, previous: Option<Lease>) -> Later<Option<Lease>>;
+    /// Calls `run` until it has read only real rows, and fetches what each call misses in one round. Only the last call
+    /// counts, so each must start from nothing. Reads must be allowed to block.
+    ///
+    /// # Errors
+    /// A fetch failed or was slow. The caller may still run without speculation.
+    fn speculate(&self, run: &mut dyn FnMut()) -> Result<()>;
+
+    /// The ranges of keys that it has scanned.
+    fn scanned(&self) -> Vec<Span>;
 
     /// The names of the keys with an expiry that it has read, each with that time.
     fn expiries_read(&self) -> HashMap<Vec<u8>, u64>;
@@ -162,8 +182,16 @@ pub trait Transaction: Backend {
 pub struct Lease {
     /// Its id in the cluster.
     pub id: u64,
-    /// Releases the ranges when it is dropped.
-    pub guard: Box<dyn Send>,
+    pub(crate) spans: Vec<Span>,
+    pub(crate) release: Release,
+}
+
+type Release = Box<dyn Fn(&[Span])>;
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        (self.release)(&self.spans);
+    }
 }
 
 /// Where a batch goes.

@@ -44,7 +44,7 @@ pub struct Usage {
 }
 
 /// Tracks the resource usage of one request against its limits.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Budget {
     memory_max: usize,
     output_max: Option<OutputBound>,

@@ -18,8 +18,7 @@
 pub mod budget;
 #[doc(hidden)]
 pub mod commands;
-#[doc(hidden)]
-pub mod compat;
+mod compat;
 #[doc(hidden)]
 pub mod cursors;
 pub mod encodings;
@@ -43,3 +42,6 @@ mod testing;
 pub mod types;
 #[doc(hidden)]
 pub mod unit;
+
+#[doc(hidden)]
+pub use compat::cluster;

@@ -160,18 +160,19 @@ impl Host for ServerHost<'_> {
         /// the error.
         const SHORT_CHANNEL_BYTES: usize = 256;
         let (state, bytes) = (self.state, channel.len() + message_bytes);
+        let at_peers = state.remote_status.subscribers.reached(to, channel);
         let most = state.request_bytes_max().max(bytes);
         let fits = |copies: usize| bytes.saturating_mul(copies) <= most;
         if (channel.len() <= SHORT_CHANNEL_BYTES && fits(state.clients.len()))
             || self.client.borrow().is_master
         {
-            return Ok(state.pubsub.count(to, channel));
+            return Ok(state.pubsub.count(to, channel) + at_peers);
         }
         let count = state.pubsub.checked_count(to, channel)?;
         // A client with many matching patterns is bounded by its own output limit.
         let copies = count.min(state.clients.len());
         if fits(copies) {
-            return Ok(count);
+            return Ok(count + at_peers);
         }
         Err(Fail::text(format!(
             "ERR {copies} copies of the message would exceed the memory limit of one request ({} bytes); it was not sent",

@@ -8,7 +8,7 @@ use super::tracking;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::resp::reply::Protocol;
 use crate::server::client::{Blocked, Client, Close, ReplyMode};
-use crate::server::state::Pause;
+use crate::server::state::{Pause, State};
 use crate::server::tracking::Mode;
 
 const USUAL: Flags = Flags::NO_SCRIPT.and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
@@ -221,6 +221,7 @@ pub fn line(client: &Client) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let mut flags = String::new();
     flags.extend(client.is_monitor.then_some('O'));
+    flags.extend(client.feed.is_some().then_some('S'));
     flags.extend((client.blocked.is_some() || client.is_postponed).then_some('b'));
     flags.extend(client.queue.is_some().then_some('x'));
     flags.extend((client.subscriptions() > 0).then_some('P'));
@@ -270,38 +271,48 @@ pub fn line(client: &Client) -> String {
     )
 }
 
-/// The `TYPE` filter. `Absent` stands for `master` and `replica`, and matches no client.
-#[derive(Clone, Copy)]
+/// The `TYPE` filter.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Normal,
     PubSub,
-    Absent,
+    Master,
+    Replica,
 }
 
 fn kind(arg: &[u8]) -> Answer<Kind> {
     match arg.to_ascii_lowercase().as_slice() {
         b"normal" => Ok(Kind::Normal),
         b"pubsub" => Ok(Kind::PubSub),
-        b"master" | b"replica" | b"slave" => Ok(Kind::Absent),
+        b"master" => Ok(Kind::Master),
+        b"replica" | b"slave" => Ok(Kind::Replica),
         _ => Err(Fail::text(format!("ERR Unknown client type '{}'", String::from_utf8_lossy(arg)))),
     }
 }
 
 fn is_kind(client: &Client, kind: Kind) -> bool {
-    match kind {
-        Kind::Normal => client.subscriptions() == 0,
-        Kind::PubSub => client.subscriptions() > 0,
-        Kind::Absent => false,
+    kind == match () {
+        () if client.is_master => Kind::Master,
+        () if client.feed.is_some() => Kind::Replica,
+        () if client.subscriptions() > 0 => Kind::PubSub,
+        () => Kind::Normal,
     }
 }
 
 fn list(call: &mut Call<'_>) -> Answer<Reply> {
+    let mut text = list_own(call.state, &call.args[2..])?;
+    text.extend(call.peer_answers(&call.args[1..]));
+    Ok(Reply::Verbatim("txt", text))
+}
+
+/// `CLIENT LIST args`, for the clients of this server.
+pub(crate) fn list_own(state: &State, args: &[&[u8]]) -> Answer<String> {
     let mut of_kind = None;
     let mut ids: Option<Vec<u64>> = None;
-    match call.args {
-        [_, _] => {}
-        [_, _, word, name] if is(word, "type") => of_kind = Some(kind(name)?),
-        [_, _, word, given @ ..] if is(word, "id") && !given.is_empty() => {
+    match args {
+        [] => {}
+        [word, name] if is(word, "type") => of_kind = Some(kind(name)?),
+        [word, given @ ..] if is(word, "id") && !given.is_empty() => {
             let id = |arg: &&[u8]| parse_integer(arg).and_then(|id| u64::try_from(id).ok());
             let all: Option<Vec<u64>> = given.iter().map(id).collect();
             ids = Some(all.ok_or(Fail::of("ERR Invalid client ID"))?);
@@ -309,7 +320,7 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
         _ => return Err(Fail::SYNTAX),
     }
     let mut text = String::new();
-    for client in call.state.clients.values() {
+    for client in state.clients.values() {
         let client = client.borrow();
         let is_meant = of_kind.is_none_or(|kind| is_kind(&client, kind))
             && ids.as_ref().is_none_or(|ids| ids.contains(&client.id));
@@ -318,24 +329,37 @@ fn list(call: &mut Call<'_>) -> Answer<Reply> {
             text.push('\n');
         }
     }
-    Ok(Reply::Verbatim("txt", text))
+    Ok(text)
 }
 
 fn kill(call: &mut Call<'_>) -> Answer<Reply> {
     let me = call.client.borrow().id;
-    if let [_, _, addr] = call.args {
-        let found = call.state.clients.values().find(|client| client.borrow().peer.as_bytes() == *addr);
-        let Some(found) = found else { return Err(Fail::of("ERR No such client")) };
-        let mut client = found.borrow_mut();
-        let close = if client.id == me { Close::AfterReplies } else { Close::Now };
-        client.end(close);
-        return Ok(Reply::Ok);
+    let own = kill_own(call.state, &call.args[2..], Some(me), true)?;
+    if call.args.len() > 3 {
+        return Ok(Reply::count(own.saturating_add(call.order_peers())));
+    }
+    if own > 0 || call.order_peers() > 0 { Ok(Reply::Ok) } else { Err(Fail::of("ERR No such client")) }
+}
+
+/// Counts the clients of this server that `CLIENT KILL args` matches, and closes them if `acts`. `me` is the caller.
+pub(crate) fn kill_own(state: &State, args: &[&[u8]], me: Option<u64>, acts: bool) -> Answer<usize> {
+    let end = |client: &mut Client| {
+        if acts {
+            let close = if Some(client.id) == me { Close::AfterReplies } else { Close::Now };
+            client.end(close);
+        }
+    };
+    if let [addr] = args {
+        let found = state.clients.values().find(|client| client.borrow().peer.as_bytes() == *addr);
+        let Some(found) = found else { return Ok(0) };
+        end(&mut found.borrow_mut());
+        return Ok(1);
     }
     let (mut id, mut of_kind, mut user, mut addr, mut local, mut spares_me) =
         (None, None, None, None, None, true);
     let mut age_min = 0;
-    let (pairs, rest) = call.args[2..].as_chunks::<2>();
-    if !rest.is_empty() {
+    let (pairs, rest) = args.as_chunks::<2>();
+    if pairs.is_empty() || !rest.is_empty() {
         return Err(Fail::SYNTAX);
     }
     for [word, value] in pairs {
@@ -353,7 +377,7 @@ fn kill(call: &mut Call<'_>) -> Answer<Reply> {
             b"type" => of_kind = Some(kind(value)?),
             b"user" => {
                 let name = String::from_utf8_lossy(value).into_owned();
-                if call.state.acl.get(&name).is_none() {
+                if state.acl.get(&name).is_none() {
                     return Err(Fail::text(format!("ERR No such user '{name}'")));
                 }
                 user = Some(name);
@@ -366,7 +390,7 @@ fn kill(call: &mut Call<'_>) -> Answer<Reply> {
         }
     }
     let mut killed = 0;
-    for client in call.state.clients.values() {
+    for client in state.clients.values() {
         let mut client = client.borrow_mut();
         let is_meant = id.is_none_or(|id| id == client.id)
             && of_kind.is_none_or(|kind| is_kind(&client, kind))
@@ -374,14 +398,13 @@ fn kill(call: &mut Call<'_>) -> Answer<Reply> {
             && addr.is_none_or(|addr| addr == client.peer.as_bytes())
             && local.is_none_or(|local| local == client.local.as_bytes())
             && client.created.elapsed().as_secs() >= age_min
-            && !(spares_me && client.id == me);
+            && !(spares_me && Some(client.id) == me);
         if is_meant {
             killed += 1;
-            let close = if client.id == me { Close::AfterReplies } else { Close::Now };
-            client.end(close);
+            end(&mut client);
         }
     }
-    Ok(Reply::Int(killed))
+    Ok(killed)
 }
 
 fn pause(call: &mut Call<'_>) -> Answer<Reply> {
@@ -439,15 +462,37 @@ fn set_info(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn unblock(call: &mut Call<'_>) -> Answer<Reply> {
-    let id = integer(call.args[2])?;
-    let instead = match call.args {
-        [_, _, _] => None,
-        [_, _, _, word] if is(word, "timeout") => None,
-        [_, _, _, word] if is(word, "error") => {
+    Ok(Reply::flag(unblock_own(call.state, &call.args[2..], true)? || call.order_peers() > 0))
+}
+
+/// Returns whether `CLIENT UNBLOCK args` names a blocked client of this server, and unblocks it if `acts`.
+pub(crate) fn unblock_own(state: &mut State, args: &[&[u8]], acts: bool) -> Answer<bool> {
+    let [id, reason @ ..] = args else { return Err(Fail::SYNTAX) };
+    let id = integer(id)?;
+    let instead = match reason {
+        [] => None,
+        [word] if is(word, "timeout") => None,
+        [word] if is(word, "error") => {
             Some(Reply::Error("UNBLOCKED client unblocked via CLIENT UNBLOCK".into()))
         }
         _ => return Err(Fail::of("ERR CLIENT UNBLOCK reason should be TIMEOUT or ERROR")),
     };
-    let client = u64::try_from(id).ok().and_then(|id| call.state.clients.get(&id).cloned());
-    Ok(Reply::flag(client.is_some_and(|client| call.state.stop_waiting(&client, instead))))
+    let client = u64::try_from(id).ok().and_then(|id| state.clients.get(&id).cloned());
+    let blocked = client.filter(|client| client.borrow().blocked.is_some());
+    Ok(blocked.is_some_and(|client| !acts || state.stop_waiting(&client, instead)))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::testing::Bench;
+
+    #[test]
+    fn a_replica_is_no_normal_client() {
+        let mut bench = Bench::new();
+        let replica = bench.connect();
+        replica.borrow_mut().feed = Some(Box::default());
+        assert!(bench.run("client list type replica").contains("flags=S"));
+        assert_eq!(bench.run("client kill type normal"), ":0");
+        assert_eq!(bench.run("client kill type slave"), ":1");
+    }
 }

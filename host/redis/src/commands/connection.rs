@@ -182,7 +182,7 @@ fn reset(call: &mut Call<'_>) -> Answer<Reply> {
     if std::mem::take(&mut client.is_monitor) {
         call.state.monitors = call.state.monitors.saturating_sub(1);
     }
-    call.state.pubsub.forget(&client);
+    call.state.forget_subscriptions(&client);
     call.state.tracking.stop(&mut client);
     client.channels.clear();
     client.patterns.clear();

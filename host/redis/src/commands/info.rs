@@ -9,6 +9,8 @@ use nokv_redis_data::commands::databases::counted;
 
 use super::{Answer, Call, Command, Flags, Reply, expiring, figures};
 use crate::replication::LinkState;
+use crate::server::remote::{Topic, queries};
+use crate::server::state::State;
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[Command {
@@ -69,25 +71,43 @@ pub(super) fn line(out: &mut String, text: std::fmt::Arguments<'_>) {
     let _ = write!(out, "{text}\r\n");
 }
 
-fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
-    let state = &call.state;
-    let (mut blocked, mut timed, mut input, mut output, mut subscribed, mut watching) = (0, 0, 0, 0, 0, 0);
+/// This server's clients: all, blocked, tracking, blocked with a timeout, subscribed, watching. Peers rely on the order.
+pub(crate) fn client_counts(state: &State) -> [usize; 6] {
+    let (mut blocked, mut timed, mut subscribed, mut watching) = (0, 0, 0, 0);
     for client in state.clients.values() {
         let client = client.borrow();
         blocked += usize::from(client.blocked.is_some() || client.is_postponed);
         timed += usize::from(client.blocked.as_ref().is_some_and(|blocked| blocked.until.is_some()));
         subscribed += usize::from(client.subscriptions() > 0);
         watching += usize::from(!client.watched.is_empty());
+    }
+    [state.clients.len(), blocked, state.tracking.clients, timed, subscribed, watching]
+}
+
+fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
+    let state = &*call.state;
+    let (mut counts, mut input, mut output) = (client_counts(state), 0, 0);
+    for answer in call.peer_answers(queries::COUNTS) {
+        for (sum, count) in counts.iter_mut().zip(answer.split(' ')) {
+            *sum = sum.saturating_add(count.parse().unwrap_or(0));
+        }
+    }
+    let [connected, blocked, tracking, timed, subscribed, watching] = counts;
+    for client in state.clients.values() {
+        let client = client.borrow();
         input = client.query_bytes.max(input);
         output = client.waiting_bytes().max(output);
     }
-    line(out, format_args!("connected_clients:{}", state.clients.len()));
+    line(out, format_args!("connected_clients:{connected}"));
+    if state.remote.is_some() {
+        line(out, format_args!("nokv_gateway_clients:{}", state.clients.len()));
+    }
     line(out, format_args!("cluster_connections:0"));
     line(out, format_args!("maxclients:{}", state.config.clients_max));
     line(out, format_args!("client_recent_max_input_buffer:{input}"));
     line(out, format_args!("client_recent_max_output_buffer:{output}"));
     line(out, format_args!("blocked_clients:{blocked}"));
-    line(out, format_args!("tracking_clients:{}", state.tracking.clients));
+    line(out, format_args!("tracking_clients:{tracking}"));
     line(out, format_args!("clients_in_timeout_table:{timed}"));
     line(out, format_args!("pubsub_clients:{subscribed}"));
     line(out, format_args!("watching_clients:{watching}"));
@@ -143,9 +163,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("evicted_clients:{}", counters.evicted_clients));
     line(out, format_args!("keyspace_hits:{}", counters.hits));
     line(out, format_args!("keyspace_misses:{}", counters.misses));
-    line(out, format_args!("pubsub_channels:{}", state.pubsub.channels.len()));
-    line(out, format_args!("pubsub_patterns:{}", state.pubsub.patterns.len()));
-    line(out, format_args!("pubsubshard_channels:{}", state.pubsub.shard_channels.len()));
+    line(out, format_args!("pubsub_channels:{}", state.subscribed_count(Topic::Channel)));
+    line(out, format_args!("pubsub_patterns:{}", state.subscribed_count(Topic::Pattern)));
+    line(out, format_args!("pubsubshard_channels:{}", state.subscribed_count(Topic::Shard)));
     line(out, format_args!("latest_fork_usec:0"));
     line(out, format_args!("total_forks:0"));
     line(out, format_args!("migrate_cached_sockets:{}", state.migrations.count()));
@@ -288,7 +308,7 @@ pub fn shows_memory(args: &[&[u8]]) -> bool {
     shows("memory", args)
 }
 
-fn shows(section: &str, args: &[&[u8]]) -> bool {
+pub(crate) fn shows(section: &str, args: &[&[u8]]) -> bool {
     let names = [section, "default", "all", "everything"];
     args.len() == 1 || args[1..].iter().any(|arg| names.iter().any(|name| super::args::is(arg, name)))
 }

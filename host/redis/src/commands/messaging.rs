@@ -10,6 +10,7 @@ use crate::glob::Matcher;
 use crate::server::client::Client;
 use crate::server::held::Names;
 use crate::server::pubsub::{self, PubSub};
+use crate::server::remote::Topic;
 
 const LISTEN: Flags =
     Flags::PUBSUB.and(Flags::NO_SCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
@@ -83,7 +84,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "channels",
                 arity: -2,
                 flags: ASK,
-                handler: |call| channels(call, |pubsub| &pubsub.channels),
+                handler: |call| channels(call, Topic::Channel),
                 since: "2.8.0",
                 summary: "Returns the active channels.",
                 usage: "[pattern]",
@@ -93,7 +94,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "numpat",
                 arity: 2,
                 flags: ASK,
-                handler: |call| Ok(Reply::count(call.state.pubsub.patterns.len())),
+                handler: |call| Ok(Reply::count(call.state.subscribed_count(Topic::Pattern))),
                 since: "2.8.0",
                 summary: "Returns a count of unique pattern subscriptions.",
                 ..PUBSUB
@@ -102,7 +103,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "numsub",
                 arity: -2,
                 flags: ASK,
-                handler: |call| Ok(listeners(call, |pubsub| &pubsub.channels)),
+                handler: |call| Ok(listeners(call, Topic::Channel)),
                 since: "2.8.0",
                 summary: "Returns a count of subscribers to channels.",
                 usage: "[channel [channel ...]]",
@@ -112,7 +113,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "shardchannels",
                 arity: -2,
                 flags: ASK,
-                handler: |call| channels(call, |pubsub| &pubsub.shard_channels),
+                handler: |call| channels(call, Topic::Shard),
                 since: "7.0.0",
                 summary: "Returns the active shard channels.",
                 usage: "[pattern]",
@@ -122,7 +123,7 @@ pub const COMMANDS: &[Command] = &[
                 name: "shardnumsub",
                 arity: -2,
                 flags: ASK,
-                handler: |call| Ok(listeners(call, |pubsub| &pubsub.shard_channels)),
+                handler: |call| Ok(listeners(call, Topic::Shard)),
                 since: "7.0.0",
                 summary: "Returns the count of subscribers of shard channels.",
                 usage: "[shardchannel [shardchannel ...]]",
@@ -138,6 +139,7 @@ type ByName = BTreeMap<Vec<u8>, BTreeSet<u64>>;
 
 /// A kind of subscription.
 struct Side {
+    topic: Topic,
     subscribe: &'static str,
     unsubscribe: &'static str,
     own: fn(&mut Client) -> &mut Names,
@@ -146,6 +148,7 @@ struct Side {
 }
 
 const CHANNELS: Side = Side {
+    topic: Topic::Channel,
     subscribe: "subscribe",
     unsubscribe: "unsubscribe",
     own: |client| &mut client.channels,
@@ -153,6 +156,7 @@ const CHANNELS: Side = Side {
     count: |client| client.channels.len() + client.patterns.len(),
 };
 const PATTERNS: Side = Side {
+    topic: Topic::Pattern,
     subscribe: "psubscribe",
     unsubscribe: "punsubscribe",
     own: |client| &mut client.patterns,
@@ -160,6 +164,7 @@ const PATTERNS: Side = Side {
     count: |client| client.channels.len() + client.patterns.len(),
 };
 const SHARD_CHANNELS: Side = Side {
+    topic: Topic::Shard,
     subscribe: "ssubscribe",
     unsubscribe: "sunsubscribe",
     own: |client| &mut client.shard_channels,
@@ -178,6 +183,7 @@ fn subscribe(call: &mut Call<'_>, side: &Side) -> Answer<Reply> {
         if (side.own)(&mut client).insert(name) {
             let id = client.id;
             (side.all)(&mut call.state.pubsub).entry(name.to_vec()).or_default().insert(id);
+            call.state.note_subscription(side.topic, name);
         }
         replies.push(push(side.subscribe, Reply::bulk(name), (side.count)(&client)));
     }
@@ -198,19 +204,20 @@ fn unsubscribe(call: &mut Call<'_>, side: &Side) -> Answer<Reply> {
     for name in names {
         if (side.own)(&mut client).remove(&name) {
             pubsub::remove((side.all)(&mut call.state.pubsub), &name, client.id);
+            call.state.note_subscription(side.topic, &name);
         }
         replies.push(push(side.unsubscribe, Reply::Bulk(name), (side.count)(&client)));
     }
     Ok(Reply::Many(replies))
 }
 
-fn channels(call: &mut Call<'_>, of: fn(&PubSub) -> &ByName) -> Answer<Reply> {
+fn channels(call: &mut Call<'_>, topic: Topic) -> Answer<Reply> {
     if call.args.len() > 3 {
         return super::unknown_subcommand(call);
     }
     let pattern = call.args.get(2).copied().unwrap_or(b"*");
     let (mut matcher, mut names) = (Matcher::new(), Vec::new());
-    for name in of(&call.state.pubsub).keys() {
+    for name in call.state.subscribed_names(topic) {
         if matcher.matches(pattern, name, false)? {
             names.push(call.keys.budget().reply(Reply::bulk(name))?);
         }
@@ -218,10 +225,9 @@ fn channels(call: &mut Call<'_>, of: fn(&PubSub) -> &ByName) -> Answer<Reply> {
     Ok(Reply::Array(names))
 }
 
-fn listeners(call: &Call<'_>, of: fn(&PubSub) -> &ByName) -> Reply {
-    let all = of(&call.state.pubsub);
+fn listeners(call: &Call<'_>, topic: Topic) -> Reply {
     let each = call.args[2..].iter();
     let counts =
-        each.flat_map(|name| [Reply::bulk(name), Reply::count(all.get(*name).map_or(0, BTreeSet::len))]);
+        each.flat_map(|name| [Reply::bulk(name), Reply::count(call.state.subscribers_of(topic, name))]);
     Reply::Array(counts.collect())
 }

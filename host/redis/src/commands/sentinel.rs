@@ -1,15 +1,16 @@
 //! `SENTINEL`: every server is its own Sentinel, for clients that are configured to ask one.
 //!
-//! 1. A gateway names itself as the master, and the other gateways as replicas and Sentinels. All of them
-//!    serve all keys, so they need not agree. A server that follows a master names that master.
-//! 2. A gateway that is cut off from its cluster names no master, so clients ask the next Sentinel. If it has
-//!    named itself before, it disconnects its clients after a while, because they ask again only then.
-//! 3. When a gateway leaves, the others publish `+switch-master` to their own subscribers.
+//! 1. All gateways name the one that has run longest as the master, and the others as replicas. All of them serve all
+//!    keys, so a brief disagreement is harmless. A server that follows a master names that master.
+//! 2. A gateway that is cut off from its cluster names no master, so clients ask the next Sentinel. If it was named
+//!    before, it disconnects its clients after a while, because they ask again only then.
+//! 3. Gateways publish `+switch-master` to their own subscribers when the master changes. They also do when any other
+//!    gateway leaves, because clients may still use a former master.
 
 use super::topology::{self, Address};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::server::client::Close;
-use crate::server::remote::Peer;
+use crate::server::remote::{Event, Peer};
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
@@ -105,8 +106,10 @@ pub(super) const COMMANDS: &[Command] = &[Command {
 /// What a server remembers as a Sentinel.
 #[derive(Default)]
 pub(crate) struct Sentinel {
-    /// The address under which it last named itself, until it disconnects its clients.
-    named: Option<(String, u16)>,
+    /// Some Sentinel has named this server, and it has not disconnected its clients since.
+    pub(crate) is_named: bool,
+    /// The master that this server last named, and whether that was to a TLS client.
+    named: Option<(Address, bool)>,
     /// The other gateways, as last heard.
     gateways: Vec<Peer>,
 }
@@ -117,7 +120,29 @@ fn is_our_name(call: &Call<'_>) -> bool {
 
 /// This server and the other gateways.
 fn servers(call: &Call<'_>) -> (Address, Vec<Address>) {
-    topology::servers(call, &call.state.sentinel.gateways)
+    let (own, mut others) = topology::servers(call, &call.state.sentinel.gateways);
+    // All Sentinels must give one address for this gateway.
+    let announced = topology::address_for(&call.client.borrow(), &call.state.remote_status.own);
+    let own = announced.filter(|_| !others.is_empty()).unwrap_or(own);
+    others.retain(|other| !other.is_at(&own));
+    (own, others)
+}
+
+/// The address of the oldest gateway that has one. Gateways of earlier releases do not tell their age.
+fn oldest<T>(own: &Peer, others: &[Peer], address: impl Fn(&Peer) -> Option<T>) -> Option<T> {
+    let all = others.iter().filter(|peer| peer.number != 0).chain([own]);
+    all.filter_map(|peer| Some((peer.number, address(peer)?)))
+        .min_by_key(|(number, _)| *number)
+        .map(|(_, at)| at)
+}
+
+/// The gateway that is the master for this client.
+fn elected(call: &Call<'_>) -> Address {
+    let (state, client) = (&*call.state, call.client.borrow());
+    let found = oldest(&state.remote_status.own, &state.sentinel.gateways, |peer| {
+        topology::address_for(&client, peer)
+    });
+    found.filter(|master| master.run_id != state.run_id).unwrap_or_else(|| servers(call).0)
 }
 
 /// The server that clients are to use, if there is one.
@@ -128,9 +153,14 @@ fn master(call: &mut Call<'_>) -> Option<Address> {
     if let Some((host, port)) = call.state.config.replicated.master.clone() {
         return Some(Address { run_id: String::new(), host, port });
     }
-    let (own, _) = servers(call);
-    call.state.sentinel.named = Some((own.host.clone(), own.port));
-    Some(own)
+    let master = elected(call);
+    call.state.sentinel.named = Some((master.clone(), call.client.borrow().is_tls));
+    if master.run_id == call.state.run_id {
+        call.state.sentinel.is_named = true;
+    } else {
+        call.state.notify_remote(Event::Order(&[&b"named"[..], master.run_id.as_bytes()]));
+    }
+    Some(master)
 }
 
 /// The fields that all kinds of instances have, and `more`. Sentinel sends every value as a string.
@@ -189,12 +219,13 @@ fn replicas(call: &mut Call<'_>) -> Answer<Reply> {
         return Err(UNKNOWN_MASTER);
     }
     let (own, others) = servers(call);
-    let port = own.port.to_string();
+    let master = elected(call);
+    let port = master.port.to_string();
     let more = [
         ("role-reported", "slave"),
         ("master-link-down-time", "0"),
         ("master-link-status", "ok"),
-        ("master-host", &own.host),
+        ("master-host", &master.host),
         ("master-port", &port),
         ("slave-priority", "100"),
         ("slave-repl-offset", "0"),
@@ -202,7 +233,7 @@ fn replicas(call: &mut Call<'_>) -> Answer<Reply> {
     ];
     let replica =
         |other: &Address| instance(&format!("{}:{}", other.host, other.port), other, "slave", &more);
-    Ok(Reply::Array(others.iter().map(replica).collect()))
+    Ok(Reply::Array(others.iter().chain([&own]).filter(|other| !other.is_at(&master)).map(replica).collect()))
 }
 
 fn sentinels(call: &mut Call<'_>) -> Answer<Reply> {
@@ -213,9 +244,9 @@ fn sentinels(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(others.iter().map(|other| instance(&other.run_id, other, "sentinel", &[])).collect()))
 }
 
-/// The address in a gateway's member info: the one without TLS if it has both.
-fn address_of(peer: &Peer) -> Option<(String, u16)> {
-    let port = if peer.port == 0 { peer.tls_port } else { peer.port };
+/// The address in a gateway's member info: `is_tls` chooses if it has both ports.
+fn address_of(peer: &Peer, is_tls: bool) -> Option<(String, u16)> {
+    let port = if peer.port == 0 || (is_tls && peer.tls_port != 0) { peer.tls_port } else { peer.port };
     (port != 0 && !peer.host.is_empty()).then(|| (peer.host.clone(), port))
 }
 
@@ -224,7 +255,7 @@ impl State {
         self.remote_statistics().map_or(0, |statistics| statistics.silence_ms)
     }
 
-    /// Takes the list of the other gateways, and announces those that have left. `own` is this gateway.
+    /// Takes the list of the other gateways, and announces a new master and departures. `own` is this gateway.
     pub(crate) fn announce_departures(&mut self, own: &Peer, gateways: &[Peer]) {
         if self.sentinel.gateways == gateways {
             return;
@@ -232,19 +263,26 @@ impl State {
         let old = std::mem::replace(&mut self.sentinel.gateways, gateways.to_vec());
         // Otherwise a subscriber to all channels would get messages that nobody has asked for.
         let is_used = self.sentinel.named.is_some() || self.pubsub.channels.contains_key(SWITCH_CHANNEL);
-        let new = self.sentinel.named.clone().or_else(|| address_of(own));
-        let Some((new_host, new_port)) = new.filter(|_| is_used) else { return };
-        let present: Vec<_> = gateways.iter().chain([own]).filter_map(address_of).collect();
-        for (host, port) in old.iter().filter_map(address_of).filter(|old| !present.contains(old)) {
+        let named = self.sentinel.named.as_ref();
+        let is_tls = named.is_some_and(|(_, is_tls)| *is_tls);
+        let address = |peer: &Peer| address_of(peer, is_tls);
+        let named_own =
+            named.filter(|(at, _)| at.run_id == own.run_id).map(|(at, _)| (at.host.clone(), at.port));
+        let Some(new) = oldest(own, gateways, address).or(named_own).filter(|_| is_used) else { return };
+        let present: Vec<_> = gateways.iter().chain([own]).filter_map(address).collect();
+        let deposed = oldest(own, &old, address).filter(|master| *master != new && present.contains(master));
+        let (new_host, new_port) = new;
+        for (host, port) in old.iter().filter_map(address).filter(|old| !present.contains(old)).chain(deposed)
+        {
             let message =
                 format!("{} {host} {port} {new_host} {new_port}", self.config.sentinel_master_name());
             self.deliver(Listeners::Channels, SWITCH_CHANNEL, message.as_bytes());
         }
     }
 
-    /// Disconnects the clients of a gateway that has named itself and is cut off.
+    /// Disconnects the clients of a gateway that was named as the master and is cut off.
     pub(crate) fn leave_if_cut_off(&mut self) {
-        if self.silence_ms() >= DISCONNECT_MS && self.sentinel.named.take().is_some() {
+        if self.silence_ms() >= DISCONNECT_MS && std::mem::take(&mut self.sentinel.is_named) {
             tracing::warn!(
                 "cut off from the cluster: disconnecting all clients, so that they ask another Sentinel"
             );
@@ -255,7 +293,33 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use crate::testing::Bench;
+    use crate::server::remote::Peer;
+    use crate::testing::{Bench, replies};
+
+    #[test]
+    fn the_oldest_gateway_is_the_master() {
+        let peer = |number: u64| Peer {
+            run_id: number.to_string(),
+            host: format!("g{number}"),
+            port: 1,
+            number,
+            ..Peer::default()
+        };
+        let mut bench = Bench::new();
+        bench.server.state.remote_status.own = peer(3);
+        bench.server.state.set_peers(Some(vec![peer(0), peer(2), peer(1)]));
+        assert_eq!(bench.run("SENTINEL get-master-addr-by-name mymaster"), "[g1 1]");
+        let replicas = bench.run("SENTINEL replicas mymaster");
+        assert!(replicas.contains("g3:1") && !replicas.contains("g1:1"), "{replicas}");
+        let listener = bench.connect();
+        bench.run_as(&listener, "SUBSCRIBE +switch-master");
+        bench.server.state.set_peers(Some(vec![peer(0), peer(2)]));
+        assert!(replies(&listener).contains("mymaster g1 1 g2 1"));
+        bench.server.state.set_peers(Some(vec![peer(0), peer(2), peer(4)]));
+        assert_eq!(replies(&listener), "");
+        bench.server.state.set_peers(Some(vec![peer(0), peer(2), peer(4), peer(1)]));
+        assert!(replies(&listener).contains("mymaster g2 1 g1 1"));
+    }
 
     #[test]
     fn a_single_server_names_itself_or_its_master() {

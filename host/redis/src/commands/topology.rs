@@ -16,6 +16,7 @@ use crate::commands::args::parse_integer;
 use crate::config::Config;
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
+use crate::server::client::Client;
 use crate::server::remote::Peer;
 
 const SLOTS: u16 = 16_384;
@@ -59,27 +60,46 @@ fn id_of(name: &str, slot: u16) -> String {
 }
 
 /// Where a client reaches a server.
+#[derive(Clone)]
 pub(crate) struct Address {
     pub(crate) run_id: String,
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
+impl Address {
+    pub(crate) fn is_at(&self, other: &Self) -> bool {
+        self.host == other.host && self.port == other.port
+    }
+}
+
+/// The address that a server has announced, if this client can reach it.
+pub(crate) fn address_for(client: &Client, peer: &Peer) -> Option<Address> {
+    let port = if client.is_tls { peer.tls_port } else { peer.port };
+    let is_loopback = peer.host == "localhost" || peer.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    (port != 0 && !peer.host.is_empty() && (client.is_local() || !is_loopback)).then(|| Address {
+        run_id: peer.run_id.clone(),
+        host: peer.host.clone(),
+        port,
+    })
+}
+
 /// This server, and the other ones that this client can reach.
 pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>) {
     let (client, state) = (call.client.borrow(), &call.state);
     let came_to = client.local.parse().unwrap_or(SocketAddr::from(([127, 0, 0, 1], state.tcp_port)));
-    let host = announced_host(&state.config).unwrap_or_else(|| came_to.ip().to_canonical().to_string());
+    // A client checks the certificate against the host that it is given.
+    let name = address_for(&client, &state.remote_status.own)
+        .map(|own| own.host)
+        .filter(|host| client.is_tls && host.parse::<IpAddr>().is_err());
+    let host =
+        announced_host(&state.config).or(name).unwrap_or_else(|| came_to.ip().to_canonical().to_string());
     let port = announced_port(&state.config, client.is_tls).unwrap_or(came_to.port());
     let (own, mut others) = (Address { run_id: state.run_id.clone(), host, port }, Vec::<Address>::new());
-    for peer in peers {
-        let port = if client.is_tls { peer.tls_port } else { peer.port };
-        let is_hidden = !client.is_local() && peer.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    for peer in peers.iter().filter_map(|peer| address_for(&client, peer)) {
         // After a restart, the old member info for the same address lingers briefly.
-        let is_listed =
-            others.iter().chain([&own]).any(|known| (&known.host, known.port) == (&peer.host, port));
-        if port != 0 && !peer.host.is_empty() && !is_hidden && !is_listed {
-            others.push(Address { run_id: peer.run_id.clone(), host: peer.host.clone(), port });
+        if !others.iter().chain([&own]).any(|known| known.is_at(&peer)) {
+            others.push(peer);
         }
     }
     (own, others)

@@ -159,12 +159,12 @@ impl Remote for BlockingCluster {
 
 impl From<Card> for Peer {
     fn from(Card { run_id, host, port, tls_port, events, blocks }: Card) -> Self {
-        Self { run_id, host, port, tls_port, events, blocks }
+        Self { run_id, host, port, tls_port, events, blocks, number: 0 }
     }
 }
 
 impl From<Peer> for Card {
-    fn from(Peer { run_id, host, port, tls_port, events, blocks }: Peer) -> Self {
+    fn from(Peer { run_id, host, port, tls_port, events, blocks, .. }: Peer) -> Self {
         Self { run_id, host, port, tls_port, events, blocks }
     }
 }

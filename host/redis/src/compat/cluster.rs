@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use nokv_core::formats::redis::SPACES;
+pub use nokv_redis_data::cluster::*;
 use nokv_redis_data::commands::Settings;
-pub use nokv_redis_data::compat::cluster::*;
 use nokv_redis_data::unit::{Audience, Caller, Unit};
 
 use crate::commands::args::STRING_BYTES_MAX;

@@ -7,6 +7,7 @@
 //! 2. Each unit commits to the backend by itself. One that cannot finish here leaves nothing, and ends its batch.
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -203,8 +204,9 @@ impl Runner {
 /// The effects of the open transaction, as a report without replies.
 fn effects_of(keys: &mut Keyspace, journal: Journal) -> UnitReport {
     let mut written = std::mem::take(&mut keys.effects().touched);
-    written.sort_unstable();
-    written.dedup();
+    // Blocked clients are served in the order of the first writes.
+    let mut seen = BTreeSet::new();
+    written.retain(|key| seen.insert(key.clone()));
     written.retain(|(db, key)| {
         let write = keys.txn_ref().changes().get(backend::Table::Keys(keys.space(*db)), key);
         write.flatten().is_none_or(|put| {

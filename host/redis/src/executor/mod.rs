@@ -147,11 +147,7 @@ impl Executor<'_> {
         if self.session.is_master {
             return apply::strictly(result, args, in_exec);
         }
-        if command.flags.has(Flags::READ)
-            && !command.flags.has(Flags::SCRIPT)
-            && !self.session.in_script
-            && self.site.tracks_reads()
-        {
+        if command.flags.has(Flags::READ) && !command.flags.has(Flags::SCRIPT) && self.site.tracks_reads() {
             tracking::note_cached(self.keys.effects(), command, args);
         }
         result

@@ -36,7 +36,9 @@ impl Executor<'_> {
         // After SWAPDB the name is that of another key. A key that has expired may not have been deleted yet.
         let is_unchanged = !is_dirty
             && condition.table == Table::Keys(self.keys.space(*db))
-            && self.keys.txn().backend().is_unchanged(condition)?
+            // Earlier units may share the transaction.
+&& (self.keys.txn().changes().get(condition.table, &condition.key).is_none() || planted::is(Bug::GroupsIgnoreWatches))
+&& self.keys.txn().backend().is_unchanged(condition)?
             && (!existed || self.keys.holds(*db, &condition.key)?);
         if is_unchanged {
             self.keys.txn().require(condition.clone());

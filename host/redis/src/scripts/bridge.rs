@@ -7,7 +7,7 @@ use nokv_lua::{Args, Error, Heap, Host, Value};
 
 use super::api::{self, Function};
 use super::convert::to_value;
-use crate::commands::{Command, Entry, Flags};
+use crate::commands::{Entry, Flags};
 use crate::executor::{Executor, Origin, Site};
 use crate::fail::{Answer, Fail};
 use crate::replication::times::absolute;
@@ -15,7 +15,6 @@ use crate::resp::reply::{Protocol, Reply, double, push_integer};
 use crate::server::access::is_propagated_read;
 use crate::server::exec::now_ms;
 use crate::server::room::NO_ROOM;
-use crate::server::tracking;
 
 /// The state and restrictions of a running script.
 #[derive(Debug)]
@@ -39,8 +38,6 @@ pub struct Context {
 /// Connects a running script to the executor.
 pub struct Bridge<'b, 'c> {
     pub(super) executor: &'b mut Executor<'c>,
-    /// The command that runs the script, with its arguments.
-    pub(super) caller: (&'static Command, &'b [&'b [u8]]),
     /// The script's state.
     pub context: &'b mut Context,
 }
@@ -201,13 +198,7 @@ impl Bridge<'_, '_> {
         let result = executor.nested(entry, args, Origin::Script);
         context.db = executor.db;
         ((executor.db, executor.session.protocol), executor.session.in_script) = (caller, false);
-        // The caller may cache the keys that it has named, whichever of them the script reads.
-        if flags.has(Flags::READ)
-            && executor.site.tracks_reads()
-            && !std::mem::replace(&mut context.has_read, true)
-        {
-            tracking::note_cached(executor.keys.effects(), self.caller.0, self.caller.1);
-        }
+        context.has_read |= flags.has(Flags::READ);
         result
     }
 

@@ -190,7 +190,7 @@ impl Executor<'_> {
             if run.is_killed || run.context.failure.is_some() {
                 break Err(None);
             }
-            match run.lua.run(&mut Bridge { executor: self, caller, context: &mut run.context }, STEPS) {
+            match run.lua.run(&mut Bridge { executor: self, context: &mut run.context }, STEPS) {
                 Ok(Step::Done(values)) => break Ok(values.first().copied().unwrap_or_default()),
                 Err(failure) => break Err(Some(failure)),
                 Ok(Step::Paused) => {}

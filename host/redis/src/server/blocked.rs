@@ -1,14 +1,15 @@
 //! Serves blocked clients: their commands run again when one of their keys is written, or when the keys are counted.
 //!
 //! A blocked command that has to leave the connection thread keeps its place in the queues. One task per key tries its
-//! clients one after another, and other writers of that key wait meanwhile. On a cluster readers do too.
+//! clients one after another, and other writers of that key wait meanwhile. On a cluster readers do too. Keys that
+//! have clients in common take turns, in the order of their writes.
 
 use std::rc::Rc;
 
 use nokv_redis_data::commands as data;
 
 use super::client::ClientRef;
-use super::dispatch::{Deferral, Flight, Mode, Pending, Task};
+use super::dispatch::{Deferral, Flight, Mode, Pending, Scheduler, Task, Ticket};
 use super::exec::Server;
 use super::waiting::{Class, Key, Progress};
 use crate::commands::args::is;
@@ -16,6 +17,9 @@ use crate::commands::{Call, Command, Flags};
 use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
+
+/// How many clients of a key, and keys of each, are searched for keys that must take turns with it.
+const LINKS_MAX: usize = 16;
 
 /// The class of a blocked command.
 pub(crate) fn class_of(command: &Command, args: &[&[u8]]) -> Class {
@@ -64,19 +68,40 @@ impl Server {
                 continue;
             }
             let mode = Mode { is_tentative: true, yields: true, ticket: None };
-            if !scheduler.is_remote && self.serve_inline(&key, mode) {
+            let turn = (!scheduler.wake_order.is_empty()).then(|| self.wake_turn(&scheduler, &key));
+            if !scheduler.is_remote
+                && turn.as_ref().is_none_or(Ticket::is_granted)
+                && self.serve_inline(&key, mode)
+            {
                 continue;
             }
+            let turn = turn.unwrap_or_else(|| self.wake_turn(&scheduler, &key));
             scheduler.waking.borrow_mut().insert(key.clone(), true);
             // Before the task starts, so that no later unit overtakes it.
             let ticket = scheduler.served.enqueue(&[(self.keys.space(key.0), key.1.clone())]);
             scheduler.spawn(|task| async move {
-                task.serve(&key).await;
+                task.serve(&key, turn).await;
                 task.scheduler.waking.borrow_mut().remove(&key);
                 drop(ticket);
                 task.server().serve_waiting();
             });
         }
+    }
+
+    /// Queues a key behind the keys that its first clients also wait for.
+    fn wake_turn(&self, scheduler: &Scheduler, key: &Key) -> Ticket {
+        let (space, mut progress) = (self.keys.space(key.0), Progress::default());
+        let mut keys = vec![(space, key.1.clone())];
+        let ids = std::iter::from_fn(|| self.state.common.waiting.next(key, &mut progress));
+        for client in ids.take(LINKS_MAX).filter_map(|id| self.state.clients.get(&id)) {
+            let client = client.borrow();
+            for name in client.blocked.iter().flat_map(|blocked| &blocked.keys).take(LINKS_MAX) {
+                if keys.iter().all(|(_, known)| known != name) {
+                    keys.push((space, name.clone()));
+                }
+            }
+        }
+        scheduler.wake_order.enqueue(&keys)
     }
 
     /// Tries the clients of a key on this thread. Returns false if one of them cannot run here.
@@ -152,11 +177,19 @@ impl Server {
 
 impl Task {
     /// Tries the clients of a key until it has not been written since they were last tried.
-    async fn serve(&self, key: &Key) {
+    async fn serve(&self, key: &Key, first_turn: Ticket) {
+        let mut first_turn = Some(first_turn);
         while self.scheduler.waking.borrow_mut().get_mut(key).is_some_and(std::mem::take) {
+            let turn = first_turn.take().unwrap_or_else(|| self.server().wake_turn(&self.scheduler, key));
+            turn.granted().await;
+            let may_yield = !self.server().state.take_overdue(key);
             let mut progress = Progress::default();
             loop {
                 let Some(client) = self.server().next_blocked(key, &mut progress) else { break };
+                if may_yield && self.server().state.yields_to_peer(&client, key) {
+                    progress.found_nothing();
+                    continue;
+                }
                 let Some(unit) = self.server().defer_retry(&client, key) else { continue };
                 client.borrow_mut().deadline_ms = None;
                 // Readers consume nothing, so they run concurrently and share round trips.
@@ -176,7 +209,7 @@ impl Task {
 }
 
 impl Call<'_> {
-    /// Returns the keys that a blocking command should try: all, or only the one that woke it.
+    /// Returns all of `keys`, or only the one that woke the command.
     pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
         data::candidates(self.ready, keys)
     }

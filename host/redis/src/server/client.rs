@@ -1,6 +1,7 @@
 //! Per-client state, shared by the connection and the tasks that reply to it. Keep borrows short.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -234,6 +235,9 @@ pub struct Client {
     /// On a cluster: how many more of its units run without sharing a transaction.
     #[doc(hidden)]
     pub unshared: usize,
+    /// On a cluster: the other gateways' answers to the queries of its unit in flight.
+    #[doc(hidden)]
+    pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
 }
 
 impl Client {
@@ -293,6 +297,7 @@ impl Client {
             unblocked: None,
             deadline_ms: None,
             unshared: 0,
+            peer_answers: BTreeMap::new(),
         }
     }
 

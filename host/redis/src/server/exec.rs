@@ -54,6 +54,7 @@ impl Server {
         self.abandon(client);
         client.borrow_mut().stop_waiting();
         self.state.forget(&mut client.borrow_mut());
+        self.state.notify_remote(super::remote::Event::RequestEnded);
     }
 }
 
@@ -67,7 +68,7 @@ impl State {
         if client.is_monitor {
             self.monitors = self.monitors.saturating_sub(1);
         }
-        self.pubsub.forget(client);
+        self.forget_subscriptions(client);
     }
 }
 

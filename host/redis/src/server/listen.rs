@@ -63,6 +63,7 @@ pub struct Bound {
     request_bytes: usize,
     /// File descriptors that the rest of the process needs.
     descriptors_kept: usize,
+    host: Option<String>,
 }
 
 /// An error that stops the server or prevents its start.
@@ -114,6 +115,13 @@ impl Bound {
         Self::checked(config).map(drop)
     }
 
+    /// Sets the host under which other gateways list this one, unless `cluster-announce-ip` is set. The default is the
+    /// address that it listens on.
+    #[doc(hidden)]
+    pub fn set_host(&mut self, host: Option<String>) {
+        self.host = host;
+    }
+
     /// Resolves host names once, so that the addresses checked are the addresses bound.
     fn checked(config: &Config) -> io::Result<Checked> {
         let wrong = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
@@ -159,6 +167,7 @@ impl Bound {
             config,
             request_bytes: crate::budget::REQUEST_BYTES,
             descriptors_kept: 0,
+            host: None,
         })
     }
 
@@ -232,6 +241,7 @@ impl Bound {
             state.recall_master(&mut keys)?;
         }
         state.scripts.libraries.restore(backend.as_ref())?;
+        state.remote_status.host.clone_from(&self.host);
         let clock = Clock::of(&*backend);
         let server = Server { keys, state, clock };
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));

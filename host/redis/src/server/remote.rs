@@ -3,6 +3,7 @@
 //! All calls come from the connection thread and return at once, except [`Remote::close`] and [`Connector::import`].
 //! What the server needs for every request is plain data in [`RemoteStatus`], which the implementation keeps current.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::net::IpAddr;
 use std::path::Path;
@@ -17,6 +18,7 @@ use super::connection::Shared;
 use super::dispatch::{Pending, Scheduler, Work};
 use super::exec::Server;
 use super::state::State;
+use super::waiting::Key;
 use crate::acl::User;
 use crate::commands::{Call, Entry};
 use crate::config::Config;
@@ -27,8 +29,15 @@ use crate::settings::Setting;
 use crate::store::backend::Backend;
 use crate::store::effects::{Class, Effects, Listeners};
 
+pub use self::queries::peer_query;
+pub use self::subscribers::{Subscribers, Subscription, Topic};
+
+pub(crate) mod queries;
+mod subscribers;
+mod waiters;
+
 /// A boxed future of the connection thread.
-pub type Later<T> = Scoped<'static, T>;
+pub type Later<T> = Pin<Box<dyn Future<Output = T>>>;
 /// As [`Later`], for a future that borrows.
 pub type Scoped<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
 
@@ -88,6 +97,11 @@ pub trait Remote {
     /// Forwards a published message to the peers.
     fn publish(&self, to: Listeners, channel: &[u8], message: &[u8]);
 
+    /// Returns whether a peer has a client in this wait queue that arrived before `since_ms`.
+    fn has_older_waiter(&self, _queue: &Subscription, _since_ms: u32) -> bool {
+        false
+    }
+
     /// Handles an event of the server.
     fn notify(&self, state: &mut State, event: Event<'_>);
 
@@ -126,6 +140,8 @@ pub enum Event<'e> {
     Committed(&'e Effects, u64),
     /// Clients of peers may be blocked on these keys, which were written.
     Written(&'e [(u8, Vec<u8>)]),
+    /// The peers are to pass this query to [`State::answer_peer`], and act on it.
+    Order(&'e [&'e [u8]]),
 }
 
 /// See [`Remote::change`].
@@ -167,6 +183,8 @@ pub struct Peer {
     pub events: Class,
     /// Its clients have used blocking commands.
     pub blocks: bool,
+    /// A unique number; a server that joins later has a higher one. 0 if it answers no queries of its peers.
+    pub number: u64,
 }
 
 /// What a server knows of its remote store. Without one, all is empty.
@@ -176,6 +194,14 @@ pub struct RemoteStatus {
     pub own: Peer,
     /// The other servers; `None` while they cannot be reached.
     pub peers: Option<Vec<Peer>>,
+    /// The subscriptions of the other servers.
+    pub subscribers: Subscribers,
+    /// This server's subscriptions whose counts the peers do not have yet; `None` without peers.
+    pub unreported: Option<BTreeSet<Subscription>>,
+    /// The written keys that were left to the peers' blocked clients, each with the number of ticks since.
+    yielded: BTreeMap<Key, u8>,
+    /// See [`Bound::set_host`](super::listen::Bound::set_host).
+    pub(crate) host: Option<String>,
     /// The version of the shared state under which units are admitted.
     pub version: u64,
     /// The stored value of `notify-keyspace-events`.
@@ -281,10 +307,11 @@ impl State {
         }
     }
 
-    /// Updates [`RemoteStatus::own`], and returns whether it has changed. `host` applies unless one is announced.
+    /// Updates `remote_status.own`, and returns whether it has changed. `host` applies unless one is announced.
     #[doc(hidden)]
     pub fn update_own_peer(&mut self, host: &str, events: Class) -> bool {
         let (announced, own) = (&self.config.announced, &mut self.remote_status.own);
+        let host = self.remote_status.host.as_deref().unwrap_or(host);
         let host = if announced.host.is_empty() { host } else { &announced.host };
         let port = if announced.port == 0 { self.tcp_port } else { announced.port };
         let tls_port = if announced.tls_port == 0 { self.config.tls.port } else { announced.tls_port };
@@ -293,8 +320,15 @@ impl State {
             || (&*own.host, own.port, own.tls_port, own.events, own.blocks)
                 != (host, port, tls_port, events, blocks);
         if has_changed {
-            *own =
-                Peer { run_id: self.run_id.clone(), host: host.to_owned(), port, tls_port, events, blocks };
+            *own = Peer {
+                run_id: self.run_id.clone(),
+                host: host.to_owned(),
+                port,
+                tls_port,
+                events,
+                blocks,
+                number: own.number,
+            };
         }
         has_changed
     }
@@ -318,6 +352,7 @@ impl Server {
             self.state.leave_if_cut_off();
             self.state.invalidate_expired(self.clock.unix_ms());
             remote.tick(self);
+            self.serve_overdue();
         }
     }
 }

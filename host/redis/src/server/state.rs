@@ -7,8 +7,6 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use nokv_db::stats::RedisMetrics;
-
 use super::busy::Busy;
 use super::client::{Client, ClientRef, Close, Common};
 pub use super::counters::{CommandCounters, Counters, Rate};
@@ -286,6 +284,12 @@ impl State {
     /// Counts an error reply.
     pub fn note_error(&mut self, line: &str) {
         self.counters.count_errors(line.split(' ').next().unwrap_or_default(), 1);
+    }
+
+    /// Makes the ids of new clients start after `base`.
+    #[doc(hidden)]
+    pub const fn number_clients_from(&mut self, base: u64) {
+        self.next_client = base;
     }
 
     /// Allocates a client id.

@@ -217,8 +217,7 @@ pub fn note_read(effects: &mut Effects, client: &Client, command: &Command, args
     }
 }
 
-/// Records all keys of a call, as [`note_read`] does. For a script that reads, call it once with the script's
-/// own arguments.
+/// Records all keys of a call, as [`note_read`] does.
 pub fn note_keys(effects: &mut Effects, client: &Client, command: &Command, args: &[&[u8]]) {
     if client.tracks_reads() {
         note_cached(effects, command, args);

@@ -31,8 +31,12 @@ type Queue = BTreeMap<u64, u64>;
 #[derive(Debug, Default)]
 pub struct Waiting {
     by_key: RefCell<BTreeMap<Key, BTreeMap<Class, Queue>>>,
-    /// The class and the order of arrival of each client.
-    clients: RefCell<HashMap<u64, (Class, u64)>>,
+    /// The class, the order of arrival and the time of arrival of each client.
+    clients: RefCell<HashMap<u64, (Class, u64, u32)>>,
+    /// The time for the next arrival: the low bits of the store's milliseconds.
+    pub(crate) now_ms: Cell<u32>,
+    /// The queues whose first client has changed; `None` if no other server needs to know.
+    pub(crate) new_heads: RefCell<Option<BTreeSet<(Key, Class)>>>,
     arrivals: Cell<u64>,
     /// Keys that were written since their clients were last tried.
     ready: RefCell<VecDeque<Key>>,
@@ -84,25 +88,29 @@ impl Waiting {
     pub(crate) fn add_in(&self, client: u64, blocked: &Blocked, class: Class) {
         let (mut by_key, mut clients) = (self.by_key.borrow_mut(), self.clients.borrow_mut());
         self.arrivals.set(self.arrivals.get() + 1);
-        let (class, arrival) = clients.entry(client).or_insert((class, self.arrivals.get()));
+        let (class, arrival, _) =
+            clients.entry(client).or_insert((class, self.arrivals.get(), self.now_ms.get().max(1)));
         for key in &blocked.keys {
-            by_key
-                .entry((blocked.db, key.clone()))
-                .or_default()
-                .entry(class.clone())
-                .or_default()
-                .insert(*arrival, client);
+            let queue =
+                by_key.entry((blocked.db, key.clone())).or_default().entry(class.clone()).or_default();
+            if queue.is_empty() {
+                self.note_new_head(blocked.db, key, class);
+            }
+            queue.insert(*arrival, client);
         }
     }
 
     /// Removes a client from all wait queues.
     pub fn remove(&self, client: u64, blocked: &Blocked) {
         self.for_count.borrow_mut().remove(&client);
-        let Some((class, arrival)) = self.clients.borrow_mut().remove(&client) else { return };
+        let Some((class, arrival, _)) = self.clients.borrow_mut().remove(&client) else { return };
         let mut by_key = self.by_key.borrow_mut();
         for key in &blocked.keys {
             let key = (blocked.db, key.clone());
             let Some(classes) = by_key.get_mut(&key) else { continue };
+            if classes.get(&class).and_then(|queue| queue.keys().next()) == Some(&arrival) {
+                self.note_new_head(key.0, &key.1, &class);
+            }
             if classes
                 .get_mut(&class)
                 .is_some_and(|queue| queue.remove(&arrival).is_some() && queue.is_empty())
@@ -113,6 +121,32 @@ impl Waiting {
                 by_key.remove(&key);
             }
         }
+    }
+
+    fn note_new_head(&self, db: u8, key: &[u8], class: &Class) {
+        if let Some(new_heads) = &mut *self.new_heads.borrow_mut() {
+            new_heads.insert(((db, key.to_vec()), class.clone()));
+        }
+    }
+
+    /// All wait queues.
+    pub(crate) fn queues(&self) -> BTreeSet<(Key, Class)> {
+        let by_key = self.by_key.borrow();
+        by_key
+            .iter()
+            .flat_map(|(key, classes)| classes.keys().map(move |class| (key.clone(), class.clone())))
+            .collect()
+    }
+
+    /// The class of a blocked client and its time of arrival, which is never 0.
+    pub(crate) fn arrival_of(&self, client: u64) -> Option<(Class, u32)> {
+        self.clients.borrow().get(&client).map(|(class, _, since_ms)| (class.clone(), *since_ms))
+    }
+
+    /// When the first client of a queue arrived.
+    pub(crate) fn head_since_ms(&self, key: &Key, class: &Class) -> Option<u32> {
+        let client = *self.by_key.borrow().get(key)?.get(class)?.values().next()?;
+        Some(self.arrival_of(client)?.1)
     }
 
     /// Registers a client that waits for the key counts.

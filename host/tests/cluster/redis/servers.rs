@@ -17,7 +17,9 @@ fn messages_arrive_once_and_in_order_while_the_control_region_changes_its_leader
             leader(&world.client, &world.addresses, CONTROL);
         });
         while !faults.is_finished() {
-            assert_eq!(publisher.ask(&format!("PUBLISH c {sent}")), ":0");
+            // A gateway that is slow to find the new leader is not counted meanwhile.
+            let count = publisher.ask(&format!("PUBLISH c {sent}"));
+            assert!(count == ":1" || (sent > 0 && count == ":0"), "{count}");
             sent += 1;
         }
     });

@@ -25,13 +25,14 @@ pub enum Kind {
     Counts,
     Queues,
     Swaps,
+    Crowds,
 }
 
-pub const KINDS: [Kind; 12] = {
+pub const KINDS: [Kind; 13] = {
     use Kind::*;
     [
         Strings, Lists, Increments, Watches, Transfers, Expiries, Msets, Pipelines, ListScans, Counts,
-        Queues, Swaps,
+        Queues, Swaps, Crowds,
     ]
 };
 
@@ -48,6 +49,7 @@ impl WorkloadState {
                 Kind::Pipelines => self.use_lists(&mut redis, 2 + self.below(6)).await,
                 Kind::ListScans if self.below(2) == 0 => self.scan_lists(&mut redis).await,
                 Kind::ListScans => self.use_lists(&mut redis, 1).await,
+                Kind::Crowds => self.crowd_lists().await,
                 Kind::Msets => self.use_copies(&mut redis, self.below(2) == 0).await,
                 Kind::Counts => self.count_and_create(&mut redis).await,
                 Kind::Queues => self.produce(&mut redis).await,

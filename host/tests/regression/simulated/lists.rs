@@ -64,6 +64,20 @@ impl WorkloadState {
         all(answers)
     }
 
+    /// Several connections at once send units that append to one list and use a second one, mostly in another region.
+    pub async fn crowd_lists(&self) -> Answer<()> {
+        let hot = self.first_list() + GROUPS - 1;
+        let one = async |_| {
+            let redis = &mut self.connect()?;
+            let steps = vec![self.append(hot), self.list_step(), read(hot)];
+            let (unit, begun) = (self.unit(redis, self.commands(&steps)).await?, self.context.tick());
+            let answer = self.send(redis, &[unit]).await.remove(0);
+            self.note_txn(steps, begun, &answer);
+            answer.map(drop)
+        };
+        all(futures_util::future::join_all((0..3).map(one)).await)
+    }
+
     /// `WATCH` makes an earlier read a part of the transaction.
     pub async fn append_watched(&self, redis: &mut Connection) -> Answer<()> {
         let (key, begun) = (self.any_list(), self.context.tick());

@@ -8,11 +8,13 @@ mod forwarding;
 mod found;
 mod functions;
 mod gateway;
+mod groups;
 mod history;
 mod lab;
 mod lists;
 mod mass_expiry;
 mod outage;
+mod peers;
 #[cfg(feature = "planted")]
 mod planted;
 mod process;

@@ -19,6 +19,8 @@ fn test(bug: Bug, seed: u64) -> Verdict {
         Bug::SnapshotsIgnoreSharedVersion => return scenarios::late_news_of_a_swap("EXISTS a d"),
         Bug::ReportsAreMisdelivered => return scenarios::shared_request(),
         Bug::SnapshotsAreStale => return scenarios::read_after_write(),
+        Bug::GroupsIgnoreWatches => return super::groups::watches(),
+        Bug::GroupsIgnoreConflicts => Kind::Crowds,
         Bug::WatchIsIgnored => Kind::Watches,
         Bug::ReadsAreNotValidated => Kind::Lists,
         Bug::ScansAreNotValidated => Kind::Counts,

@@ -9,12 +9,14 @@ use nokv_client::{
 use nokv_db::CfId;
 use nokv_sim::{Clients, Rng, SimNet, World, WorldOptions};
 
+mod affinity;
 mod contention;
 mod disks;
 mod failover;
 mod forming;
 mod history;
 mod idle;
+mod keys_only;
 mod logs;
 mod range_index;
 mod settings;

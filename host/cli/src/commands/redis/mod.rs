@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 
+pub(crate) mod host;
 mod process;
 pub(crate) mod settings;
 
@@ -317,8 +318,12 @@ impl<B: Backend> Session<'_, B> {
         let pid_file = config.pid_file.clone();
         let has_log_file = config.log_file.is_some();
         // Bind first, so that a server that cannot start does not create a database.
-        let mut bound = bind_with(config)?;
+        let mut bound = bind_with(config.clone())?;
         bound.limit_requests(request_bytes);
+        if let Some(at) = bound.local_addrs().first().copied().filter(|_| self.is_gateway) {
+            // A gateway's `dir` is the list of the cluster's addresses.
+            bound.set_host(host::choose(&config, at.ip(), None, &dir.to_string_lossy()));
+        }
         let store = self.open_records(dir, Access::Serve)?;
         let metrics = self.serve(&store, &args.service)?;
         let backend = store.redis()?;

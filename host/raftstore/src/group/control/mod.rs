@@ -314,6 +314,10 @@ impl Control {
                     ops,
                 ))));
             }
+            Command::Crossing(crossing) => {
+                self.scheduler.on_crossing(crossing, now_ms);
+                AdminStatus::Done
+            }
             Command::Merge(merge) => self.scheduler.merge(merge.region, now_ms),
             Command::SplitAt(split) => self.scheduler.split_at(&split.key, now_ms),
             Command::MoveReplica(wanted) => self.scheduler.move_replica(*wanted, now_ms),

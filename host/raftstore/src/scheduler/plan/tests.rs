@@ -53,7 +53,17 @@ impl Case {
         let Self { region, members, ready, split_key } = self;
         let leader = region.peers[0].store;
         plan(
-            &RegionView { region, members, ready, bytes: 0, split_key, leader, partner: None, primary },
+            &RegionView {
+                region,
+                members,
+                ready,
+                bytes: 0,
+                split_key,
+                leader,
+                partner: None,
+                wanted_leader: None,
+                primary,
+            },
             stores,
             replicas,
             true,

@@ -13,7 +13,7 @@ use nokv_redis::store::backend::Table;
 
 use super::Task;
 use super::refresh::Refresh;
-use crate::services::{Router, Transaction};
+use crate::services::Transaction;
 
 /// With more keys than this, the next count is at least [`EVERY_MS`] later, and [`TIMES`] its duration.
 const SMALL: u64 = 2000;

@@ -20,7 +20,7 @@ use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::unit::{Audience, Caller, Unit};
 
 use super::{Frontend, Task};
-use crate::services::{Router, Target};
+use crate::services::Target;
 
 /// The index entries of one scan, and the keys that are deleted between two pauses.
 const SCAN_KEYS: usize = 2048;

@@ -15,7 +15,7 @@ use nokv_redis_data::unit::{Args, Unit};
 
 use super::route::Next;
 use super::{Frontend, Task};
-use crate::services::{Router, Target};
+use crate::services::Target;
 
 impl Task {
     /// Sends the first `count` units, and removes those that have replies.

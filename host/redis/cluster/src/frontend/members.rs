@@ -7,6 +7,7 @@
 //! 3. A gateway without requests or blocked clients reads the store once per [`EXPIRY_POLL_MS`].
 
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use nokv_core::formats::redis::SPACES;
@@ -68,6 +69,7 @@ impl Task {
             () = timeout => {}
         }
         self.clone().load_shared_state().await?;
+        self.meet_peers().await;
         self.spawn(|task| async move {
             loop {
                 let update = task.router.bus().receive().await;
@@ -101,7 +103,7 @@ impl Frontend {
         self.members.contact_ms.set(self.router.now_ms());
     }
 
-    fn receive(&self, server: &mut Server, BusUpdate { peers, events }: BusUpdate) {
+    pub(super) fn receive(&self, server: &mut Server, BusUpdate { peers, events }: BusUpdate) {
         if peers.is_some() {
             self.note_contact();
             if server.state.remote_status.peers.is_none() {
@@ -113,6 +115,7 @@ impl Frontend {
             self.members.expiries_polled.set(None);
             self.shared.borrow_mut().invalidate();
         }
+        self.update_peers(&mut server.state);
         let mut written = Vec::new();
         for event in events {
             match event {
@@ -126,9 +129,11 @@ impl Frontend {
                 }
             }
         }
-        if !written.is_empty() && !server.state.common.waiting.is_empty() {
-            written.sort();
-            written.dedup();
+        // A signal may have made keys ready too.
+        if !server.state.common.waiting.is_empty() {
+            // Blocked clients are served in the order of the first writes.
+            let mut seen = BTreeSet::new();
+            written.retain(|key| seen.insert(key.clone()));
             server.state.common.waiting.note_ready(written);
             server.refresh_clock();
             server.serve_waiting();

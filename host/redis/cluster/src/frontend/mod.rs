@@ -4,8 +4,10 @@
 //! route        chooses the route of each unit
 //!   forward      sends units to the leader of their keys, and answers from its report
 //!   transaction  runs units in the gateway, at a snapshot
+//!   group        lets units that want the same keys share a commit; `contention` knows those keys
 //! shared       the state that all gateways share
 //! members      messages, events and wake-ups between gateways
+//! peers        the subscribers and clients of the other gateways
 //! inbound      REPLICAOF and import into a cluster
 //! signals      messages between gateways for the next two
 //! memory       `maxmemory`
@@ -29,6 +31,7 @@ use nokv_redis::config::Config;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::{
     self, Change, Connector, Event, Later, Pending, Remote, Scheduler, Scoped, Shared, Statistics,
+    Subscription,
 };
 use nokv_redis::rdb::file::Outcome;
 use nokv_redis::rdb::load::Loaded;
@@ -43,11 +46,14 @@ use crate::messages::BusEvent;
 use crate::services::Router;
 
 mod census;
+mod contention;
 mod expiry;
 mod forward;
+mod group;
 mod inbound;
 mod members;
 mod memory;
+mod peers;
 mod refresh;
 mod route;
 mod shared;
@@ -65,8 +71,11 @@ struct Frontend {
     router: Arc<dyn Router>,
     scheduler: Rc<Scheduler>,
     members: members::Members,
+    peers: RefCell<peers::Peers>,
     shared: RefCell<shared::SharedState>,
     detours: RefCell<route::Detours>,
+    waiters: RefCell<group::Waiters>,
+    contention: RefCell<contention::Contention>,
     census: RefCell<census::Census>,
     memory: RefCell<memory::Memory>,
     /// Set while clients track keys.
@@ -149,7 +158,10 @@ impl Connector for Unattached {
                 members: members::Members::new(bound, self.0.now_ms()),
                 shared: shared::SharedState::new(state).into(),
                 detours: RefCell::default(),
+                waiters: RefCell::default(),
+                contention: RefCell::default(),
                 census: RefCell::default(),
+                peers: RefCell::default(),
                 memory: RefCell::default(),
                 change_log: RefCell::default(),
                 follower: RefCell::default(),
@@ -178,7 +190,11 @@ impl Remote for Frontend {
 
     fn run(&self, client: ClientRef, units: Vec<Pending>) -> Later<Option<()>> {
         let task = self.task();
-        Box::pin(async move { task?.run_units(&client, units).await })
+        Box::pin(async move {
+            let outcome = task?.run_units(&client, units).await;
+            client.borrow_mut().peer_answers.clear();
+            outcome
+        })
     }
 
     fn change(&self, call: &mut Call<'_>, change: Change<'_>) -> Answer<()> {
@@ -206,11 +222,20 @@ impl Remote for Frontend {
         self.router.bus().publish(BusEvent::Message(to, channel.to_vec(), message.to_vec()));
     }
 
+    fn has_older_waiter(&self, queue: &Subscription, since_ms: u32) -> bool {
+        self.peer_waits_longer(queue, since_ms)
+    }
+
     fn notify(&self, state: &mut State, event: Event<'_>) {
         match event {
             Event::Connected(client) => self.synchronize_for(client, true),
             Event::Refused(client) => self.synchronize_for(client, false),
-            Event::RequestEnded => self.register(state),
+            Event::RequestEnded => {
+                self.register(state);
+                self.report_subscriptions(state);
+                self.report_waiters(state);
+            }
+            Event::Order(query) => self.order_peers(query),
             Event::Abandoned => self.shared.borrow_mut().unstage(state),
             Event::TrackingStarted => self.start_feed(),
             Event::Committed(effects, commit) => {
@@ -229,6 +254,8 @@ impl Remote for Frontend {
     fn tick(&self, server: &mut Server) {
         self.poll_shared_state(&server.state);
         self.maintain_evictor(server);
+        self.report_waiters(&server.state);
+        self.repair_peers(&server.state);
         if !server.is_busy() {
             self.poll_store(server);
         }

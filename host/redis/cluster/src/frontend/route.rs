@@ -23,9 +23,10 @@ use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 
+use super::group::may_join;
+use super::peers::{PEER_WAIT_MS, concerns_peers};
 use super::{Frontend, Task};
 use crate::frontend::shared::renew;
-use crate::services::Router;
 
 /// The limits of a batch for a leader.
 const BATCH_MAX: usize = 128;
@@ -111,6 +112,9 @@ impl Task {
         let mut grace = (0, 0);
         let mut is_full = false;
         while !units.is_empty() && client.borrow().close.is_none() {
+            if units[0].needs_server && self.has_peers() {
+                Box::pin(self.query_peers(client, &units[0])).await;
+            }
             if needs_no_transaction(&units[0]) {
                 Box::pin(self.run_when_fresh(client, units.remove(0))).await;
                 continue;
@@ -222,20 +226,32 @@ impl Task {
             if shows_keyspace(&args) {
                 self.update_census(FRESH_WAIT_MS).await;
             }
-        } else {
+        } else if !concerns_peers(unit.entry, &borrowed(&unit.unit.args)) {
             self.update_shared_state(FRESH_WAIT_MS).await;
         }
         let fetched = self.fetch_scripts(&unit, self.deadline()).await;
         self.host.until_resumed(false).await;
-        let (server, args) = (&mut *self.server(), borrowed(&unit.unit.args));
-        if let Err(fail) = fetched.and_then(|_| server.state.check_access(client, unit.entry, &args, false)) {
-            return server.fail(client, &unit, fail);
+        let args = borrowed(&unit.unit.args);
+        let (answer, sent) = {
+            let server = &mut *self.server();
+            if let Err(fail) =
+                fetched.and_then(|_| server.state.check_access(client, unit.entry, &args, false))
+            {
+                return server.fail(client, &unit, fail);
+            }
+            client.borrow_mut().is_asking = true;
+            let before = self.last_request();
+            let Ok(answer) = server.run_inline(client, unit.request(&args), Mode::default(), false) else {
+                return server.fail(client, &unit, nokv_redis::internal::WOULD_BLOCK);
+            };
+            self.report_subscriptions(&mut server.state);
+            (answer, Some(self.last_request()).filter(|last| *last != before))
+        };
+        // What it has changed holds at all gateways before the reply. `is_asking` holds back messages meanwhile.
+        if let Some(request) = sent.filter(|_| concerns_peers(unit.entry, &args)) {
+            self.await_peers(request, PEER_WAIT_MS).await;
         }
-        client.borrow_mut().is_asking = true;
-        match server.run_inline(client, unit.request(&args), Mode::default(), false) {
-            Ok(answer) => server.write_response(client, &unit, Response::Answer(answer)),
-            Err(_) => server.fail(client, &unit, nokv_redis::internal::WOULD_BLOCK),
-        }
+        self.server().write_response(client, &unit, Response::Answer(answer));
     }
 }
 
@@ -246,9 +262,11 @@ impl Frontend {
         if flags.has(Flags::SCRIPT) {
             return args[2] == b"0" && self.is_self_contained(entry, args);
         }
+        let asks_peers = || self.has_peers() && concerns_peers(entry, args);
         flags.has(Flags::KEYLESS)
             && !reads_cluster_state(state, entry, args)
             && !changes_shared_state(entry, args)
+            && !asks_peers()
     }
 
     /// Returns whether a unit is a script without declared keys that was not tried on the connection thread yet.
@@ -269,6 +287,16 @@ impl Frontend {
         let first = self.region_of(server, &units[0]).filter(|_| next == Next::Any);
         let first = first.filter(|region| !self.detours.borrow_mut().skips(&units[0], *region));
         let run = first.map_or(0, |region| self.run_length(server, units, region));
+        let keys = || declared_keys(&units[..1], &server.keys);
+        let joins = || {
+            units[0].writes()
+                && (units[0].is_compound() || units.len() == 1)
+                && self.contention.borrow_mut().has_groups(keys, || self.router.now_ms())
+                && may_join(client, &units[0])
+        };
+        if (first.is_none() && units[0].is_compound()) || joins() {
+            return Route::Transaction { count: related(server, client, units) };
+        }
         let shared =
             if client.borrow().unshared == 0 && run < RUN_MIN { shareable(server, units) } else { 0 };
         // Two runs take four rounds, and a transaction that writes takes five.
@@ -370,6 +398,27 @@ fn try_inline(server: &mut Server, client: &ClientRef, unit: &Pending) -> bool {
     };
     server.write_response(client, unit, Response::Answer(answer));
     true
+}
+
+/// How many scripts and transactions of a pipeline share a key with the first one, and may share its commit.
+fn related(server: &Server, client: &ClientRef, units: &[Pending]) -> usize {
+    /// Keys beyond these are not compared.
+    const KEYS_MAX: usize = 32;
+    let is_plain =
+        |unit: &Pending| unit.is_compound() && unit.writes() && !unit.ends_batch() && may_join(client, unit);
+    // MONITOR shows the commands of a transaction after its first unit.
+    if !is_plain(&units[0]) || client.borrow().unshared > 0 || server.state.monitors > 0 {
+        return 1;
+    }
+    let mut bytes = units[0].bytes;
+    let follows = units.windows(2).take(SHARED_MAX - 1).take_while(|pair| {
+        bytes += pair[1].bytes;
+        is_plain(&pair[1])
+            && bytes <= BATCH_BYTES_MAX
+            && !wakes_clients(server, &pair[0])
+            && units[0].keys.iter().take(KEYS_MAX).any(|key| pair[1].keys.contains(key))
+    });
+    1 + follows.count()
 }
 
 /// How many units may share one transaction.

@@ -7,6 +7,7 @@
 //!         | 03                                                     a request for the current size
 //!         | 04 poll:u64 (space:u8 length:u64 key)*                 how cold are these keys?
 //!         | 05 poll:u64 coldness:u64*                              the answer of one gateway
+//!         | 10 ...                                                 see `peers::message`
 //! ```
 //! Numbers are big-endian. A gateway ignores a signal that it cannot decode.
 
@@ -16,7 +17,7 @@ use nokv_redis_data::unit::SpaceKey;
 use super::Frontend;
 use super::memory::{Size, coldness};
 use crate::messages::BusEvent;
-use crate::services::{Bus, Router};
+use crate::services::Bus;
 
 /// A message between gateways.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,11 +29,11 @@ pub(super) enum Signal {
     Coldness(u64, Vec<u64>),
 }
 
-fn numbers(tag: u8, numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
+pub(super) fn numbers(tag: u8, numbers: impl IntoIterator<Item = u64>) -> Vec<u8> {
     std::iter::once(tag).chain(numbers.into_iter().flat_map(u64::to_be_bytes)).collect()
 }
 
-fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
     let (number, rest) = bytes.split_first_chunk()?;
     *bytes = rest;
     Some(u64::from_be_bytes(*number))
@@ -103,7 +104,9 @@ impl Frontend {
     }
 
     pub(super) fn handle_signal(&self, server: &mut Server, bytes: &[u8]) {
-        let Some(signal) = Signal::decode(bytes) else { return };
+        let Some(signal) = Signal::decode(bytes) else {
+            return self.receive_from_peer(&mut server.state, bytes);
+        };
         match signal {
             Signal::Flushed(commit) => self.flush_caches(&mut server.state, commit),
             Signal::Size(size) => self.receive_size(&mut server.state, size),

@@ -24,7 +24,7 @@ use nokv_redis::store::effects::Effects;
 use super::route::OWNER_WAIT_MS;
 use super::signals::Signal;
 use super::{Frontend, Task};
-use crate::services::{KeyChanges, KeyFeed, Router};
+use crate::services::{KeyChanges, KeyFeed};
 
 /// The pause between two polls of the feed: twice the duration of the last one, within these bounds.
 const PAUSE_MS_MIN: u64 = 20;
@@ -48,6 +48,8 @@ pub(super) struct ChangeLog {
     flushed: u64,
     /// The commits and keys that this gateway has invalidated, and that the feed has not delivered yet.
     own: BTreeSet<(u64, u64)>,
+    /// The tracked reads of this gateway's last transaction. A script need not declare them.
+    read: Vec<Vec<u8>>,
     /// The feed does not work.
     is_blind: bool,
 }
@@ -105,7 +107,11 @@ impl Frontend {
         if effects.is_flushed {
             self.signal(&Signal::Flushed(commit));
         }
-        let Some(mut log) = self.log().filter(|log| !log.is_blind) else { return };
+        let Some(mut log) = self.log() else { return };
+        log.read = effects.read.iter().map(|(_, key)| key.clone()).collect();
+        if log.is_blind {
+            return;
+        }
         if effects.is_flushed {
             log.flushed = log.flushed.max(commit);
         }
@@ -127,7 +133,10 @@ impl Frontend {
     ) {
         let id = client.borrow().id;
         let reads = units.iter().filter(|unit| unit.flags.has(Flags::READ) || unit.flags.has(Flags::SCRIPT));
-        for (_, key) in reads.flat_map(|unit| &unit.keys) {
+        let read = self.log().map(|log| log.read.clone()).unwrap_or_default();
+        let keys: BTreeSet<&Vec<u8>> =
+            reads.flat_map(|unit| &unit.keys).map(|(_, key)| key).chain(&read).collect();
+        for key in keys {
             if self.log().is_none_or(|log| log.is_outdated(key, snapshot)) {
                 state.invalidate_for(id, key);
             } else if let Some(expires_at) = expiries.get(key) {

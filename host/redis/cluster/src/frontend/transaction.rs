@@ -7,7 +7,7 @@
 //! 1. Small commands run on the connection thread, against the rows fetched so far. If rows are missing, all
 //!    of them are fetched in one round and the commands run again. So a pipeline shares its dependent reads
 //!    too.
-//! 2. Scripts, transactions and large commands run on a worker, whose reads block.
+//! 2. Scripts, transactions and large commands run on a worker, which finds their reads by speculation.
 //! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
 
 use std::sync::Arc;
@@ -16,6 +16,7 @@ use std::time::Instant;
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
 use nokv_redis::fail::{Answer, Fail};
+use nokv_redis::internal::Job;
 use nokv_redis::internal::{
     CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, would_block,
 };
@@ -27,10 +28,11 @@ use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_data::unit::SpaceKey;
 
+use super::group::{Member, may_join};
 use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED};
 use super::shared::restore_login;
 use super::{Frontend, Task};
-use crate::services::{Lease, Router, Transaction};
+use crate::services::{Lease, Transaction};
 
 /// Small commands move to a worker after this many rounds of fetching.
 const FETCHES_MAX: usize = 4;
@@ -39,9 +41,11 @@ const FETCHES_MAX: usize = 4;
 const SCRIPT_FETCHES_MAX: usize = 64;
 /// How long commands that share a transaction wait for its reads. Then each runs alone, so that an unavailable
 /// region fails only its own commands.
-const SHARED_WAIT_MS: u64 = 1000;
+pub(super) const SHARED_WAIT_MS: u64 = 1000;
 /// With this many units queued for one of its keys, a pipeline stops sharing transactions.
 const HOT_QUEUE: usize = 4;
+/// The slices of steps that scripts get in a speculative run or in a group, about ten milliseconds.
+pub(super) const TRIAL_SLICES: u32 = 64;
 
 /// An attempt whose commit has ended.
 struct Ended {
@@ -60,15 +64,42 @@ impl Task {
     ) -> Option<Next> {
         let (started, keys) = (Instant::now(), declared_keys(&all[..count], &self.server().keys));
         let ticket = all[..count].iter().any(Pending::writes).then(|| self.scheduler.owners.enqueue(&keys));
-        if let Some(ticket) = ticket.as_ref().filter(|ticket| !ticket.is_granted()) {
-            if count > 1 && ticket.longest_queue() >= HOT_QUEUE {
-                client.borrow_mut().unshared = UNSHARED;
-                return Some(Next::Any);
-            }
-            self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
+        // The commands of a plain pipeline have nothing in common. Under contention their leaders are faster.
+        let is_pipeline = count > 1 && !all[..count].iter().any(Pending::is_compound);
+        if is_pipeline && ticket.as_ref().is_some_and(|ticket| ticket.longest_queue() >= HOT_QUEUE) {
+            client.borrow_mut().unshared = UNSHARED;
+            return Some(Next::Any);
         }
-        let mut units: Vec<Pending> = all.drain(..count).collect();
-        let mut lease: Option<Lease> = None;
+        let mut member = Member {
+            client: client.clone(),
+            units: all.drain(..count).collect(),
+            keys,
+            deadline_ms,
+            started,
+        };
+        let mut lease = None;
+        match &ticket {
+            Some(ticket) if !is_pipeline && member.units.iter().all(|unit| may_join(client, unit)) => {
+                member = self.share(member, ticket, &mut lease).await?
+            }
+            Some(ticket) => drop(self.router.within(OWNER_WAIT_MS, ticket.granted()).await),
+            None => {}
+        }
+        if !member.units.is_empty() {
+            all.splice(..0, self.run_alone(member, is_pipeline, lease).await?);
+        }
+        Some(Next::Any)
+    }
+
+    /// Runs the units of one client. Returns them if they have to be routed again.
+    async fn run_alone(
+        &self,
+        member: Member,
+        is_pipeline: bool,
+        mut lease: Option<Lease>,
+    ) -> Option<Vec<Pending>> {
+        let Member { ref client, mut units, keys, deadline_ms, started } = member;
+        let count = units.len();
         for attempt in 1.. {
             let is_late = attempt > 1 && self.router.now_ms() >= deadline_ms;
             if self.router.shared_version() > units[0].version && !is_late {
@@ -91,7 +122,7 @@ impl Task {
                 Err(error) => {
                     let fail = if is_late { CONTENDED } else { error.into() };
                     units.iter().for_each(|unit| self.server().fail(client, unit, fail.clone()));
-                    return Some(Next::Any);
+                    return Some(Vec::new());
                 }
             };
             lease.iter().for_each(|lease| transaction.use_lease(lease));
@@ -101,19 +132,25 @@ impl Task {
                 restore_login(&self.server().state, client, user.as_ref());
             }
             self.announce_changes(&mut ended.ran.keys, &mut ended.committed).await;
+            let (Ran { keys: fork, units: ran, .. }, mut contended) = (&ended.ran, Vec::new());
+            match ended.committed {
+                _ if is_pipeline || ended.ran.responses.is_err() || fork.txn_ref().changes().is_empty() => {}
+                Ok(_) => self.note_commit(fork, &keys, &Vec::from_iter(ran), false),
+                Err(CommitError::Conflict) => contended = self.note_conflict(&keys, fork),
+                Err(CommitError::Store(_)) => {}
+            }
             match self.finish_transaction(&mut self.server(), client, &*transaction, ended, started) {
                 Some(again) => units = again,
-                None => return Some(Next::Any),
+                None => return Some(Vec::new()),
             }
-            if count > 1 && (attempt > 1 || client.borrow().unshared > 0) {
+            if count > 1 && ((attempt > 1 && contended.is_empty()) || client.borrow().unshared > 0) {
                 let unshared = &mut client.borrow_mut().unshared;
                 *unshared = if *unshared > 0 { *unshared } else { UNSHARED };
                 break;
             }
-            lease = transaction.lease_ranges(lease).await;
+            lease = self.router.lease(lease, &contended, transaction.scanned(), deadline_ms).await;
         }
-        all.splice(..0, units);
-        Some(Next::Any)
+        Some(units)
     }
 
     /// Begins a transaction for background work.
@@ -152,16 +189,19 @@ impl Task {
         let control = self.scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
         transaction.allow_blocking();
         let mut fork = fork;
-        fork.begin(0);
-        let job = self.server().job(client, fork, units, control.control.clone());
+        let job = self.server().job(client, &mut fork, units, control.control.clone());
+        let transaction = transaction.clone();
         let work = move || {
-            let mut ran = job.run();
+            let mut ran = run_on_worker(&*transaction, job, fork);
             let committed = commit(&mut ran);
             Ended { ran, committed, rewatched: Rewatched::new() }
         };
         let mut ended = worker.run(work).await?;
         if would_block(&ended.ran.responses) {
-            ended.ran.units[0].escalate();
+            match &mut ended.ran.units[..] {
+                [unit] => unit.escalate(),
+                units => client.borrow_mut().unshared = units.len(),
+            }
             ended.committed = Err(CommitError::Conflict);
         }
         Some(ended)
@@ -271,6 +311,19 @@ impl Task {
     }
 }
 
+fn run_on_worker(transaction: &dyn Transaction, mut job: Job, mut keys: Keyspace) -> Ran {
+    let mut responses = Ok(Vec::new());
+    let speculated = transaction.speculate(&mut || {
+        keys.begin(0);
+        responses = job.execute(&mut keys, Some(TRIAL_SLICES));
+    });
+    if speculated.is_ok() && !would_block(&responses) {
+        return Ran { keys, units: job.units, execution: job.execution, responses };
+    }
+    keys.begin(0);
+    job.run(keys)
+}
+
 /// Commits unless the units have failed.
 fn commit(ran: &mut Ran) -> Result<u64, CommitError> {
     let is_stale =
@@ -283,7 +336,7 @@ fn commit(ran: &mut Ran) -> Result<u64, CommitError> {
     }
 }
 
-const fn is_unavailable(response: &Response) -> bool {
+pub(super) const fn is_unavailable(response: &Response) -> bool {
     matches!(response, Response::Answer(Err(Fail::Store(_))))
 }
 

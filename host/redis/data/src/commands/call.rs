@@ -99,7 +99,7 @@ impl Call<'_> {
         }
     }
 
-    /// The keys that a blocking command should try: all of them, or only the one that woke it.
+    /// All of `keys`, or only the one that woke the command.
     pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
         candidates(self.ready, keys)
     }

@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[
 fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
     let (channel, message) = (call.args[1], call.args[2]);
     let count = call.host.subscribers(to, channel, message.len())?;
-    // The count excludes subscribers on other servers, and those who get an error because their pattern is too
+    // The count may miss subscribers on other servers, and those who get an error because their pattern is too
     // expensive. So a message without known receivers is dropped only in a transaction or script, which can
     // publish without bound.
     if count > 0 || !call.in_exec || call.keys.txn_ref().backend().is_shared() {

@@ -168,7 +168,7 @@ fn pop_first<'k>(
     end: End,
     count: u64,
 ) -> Answer<Option<(&'k [u8], Vec<Scored>)>> {
-    for key in call.candidates(keys) {
+    for key in keys {
         if let Some(mut of) = to_change(call, key)? {
             return Ok(Some((key, pop(call, &mut of, end, count)?)));
         }

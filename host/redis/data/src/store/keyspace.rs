@@ -513,7 +513,10 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn save(&mut self, collection: &Collection<'_>) -> Answer<()> {
         self.save_unseen(collection)?;
-        self.effects.touch(collection.db, collection.key);
+        // An empty result that replaces nothing is no write.
+        if collection.exists || collection.head.count > 0 || collection.kind == Kind::Stream {
+            self.effects.touch(collection.db, collection.key);
+        }
         Ok(())
     }
 

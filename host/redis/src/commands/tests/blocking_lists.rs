@@ -151,3 +151,20 @@ fn timeouts_are_numbers_of_seconds() {
         ",
     );
 }
+
+#[test]
+fn a_woken_client_prefers_its_first_key() {
+    for (first, second, fill, served) in [
+        ("blpop high low 0", "blpop low 0", "rpush KEY x", ["[high x]", "[low x]"]),
+        ("blpop high 0", "brpop high low 0", "rpush KEY x", ["", "[high x]"]),
+        ("blmpop 0 2 high low left", "blpop low 0", "rpush KEY x", ["[high [x]]", "[low x]"]),
+        ("bzpopmin high low 0", "bzpopmax low 0", "zadd KEY 1 x", ["[high x 1]", "[low x 1]"]),
+    ] {
+        let mut bench = Bench::new();
+        let clients = [first, second].map(|command| waiting(&mut bench, command));
+        for command in ["multi", &fill.replace("KEY", "low"), &fill.replace("KEY", "high"), "exec"] {
+            bench.run(command);
+        }
+        assert_eq!(clients.each_ref().map(replies), served, "{first}");
+    }
+}

@@ -3,10 +3,12 @@
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
+use nokv_redis_data::commands::Session;
 use nokv_redis_data::cursors::Cursors;
 use nokv_redis_data::unit::Caller;
 
 use super::{Execution, Pending, Response};
+use crate::budget::Budget;
 use crate::commands::Table;
 use crate::executor::{Detached, Executor, Runtime, ScriptControl, Site, WOULD_BLOCK, borrowed, would_block};
 use crate::fail::Answer;
@@ -22,9 +24,9 @@ thread_local! {
 
 /// Units with all that a worker needs for them.
 pub struct Job {
-    keys: Keyspace,
-    units: Vec<Pending>,
-    execution: Execution,
+    pub units: Vec<Pending>,
+    pub execution: Execution,
+    budget: Budget,
     caller: Caller,
     table: &'static Table,
     cursors: Cursors,
@@ -50,25 +52,25 @@ impl Server {
     pub fn job(
         &mut self,
         client: &ClientRef,
-        mut keys: Keyspace,
+        keys: &mut Keyspace,
         units: Vec<Pending>,
         control: Arc<ScriptControl>,
     ) -> Job {
-        self.state.prepare(&mut keys);
+        self.state.prepare(keys);
         // Clients may block, track or watch before the job commits.
         keys.effects().is_watched = true;
         keys.txn().leave_traces(true);
-        keys.set_budget(self.state.budget(client, false));
+
         let own = client.borrow();
         Job {
-            execution: self.state.execution(&keys, client, true),
+            execution: self.state.execution(keys, client, true),
             caller: self.caller(client, &units),
             table: self.state.table,
             cursors: self.state.cursors.clone(),
             is_no_touch: own.no_touch,
             tracks_reads: own.tracks_reads(),
             denies_writes: !self.state.takes_all() && self.state.denies_writes().is_some(),
-            keys,
+            budget: self.state.budget(client, false),
             units,
             control,
         }
@@ -76,17 +78,30 @@ impl Server {
 }
 
 impl Job {
-    pub fn run(mut self) -> Ran {
-        let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None));
-        let answers = self.execute(&mut runtime);
-        RUNTIME.set(Some(runtime));
-        let protocol = self.caller.protocol;
-        let responses =
-            answers.map(|all| all.into_iter().map(|answer| Response::encode(answer, protocol)).collect());
-        Ran { keys: self.keys, units: self.units, execution: self.execution, responses }
+    pub fn run(mut self, mut keys: Keyspace) -> Ran {
+        let responses = self.execute(&mut keys, None);
+        Ran { keys, units: self.units, execution: self.execution, responses }
     }
 
-    fn execute(&mut self, runtime: &mut Runtime) -> Answer<Vec<Answer<Reply>>> {
+    /// Runs the units in the open transaction, and forgets any earlier run. Scripts are abandoned after `slices_max`.
+    pub fn execute(&mut self, keys: &mut Keyspace, slices_max: Option<u32>) -> Answer<Vec<Response>> {
+        let Session { settings, protocol, is_master, is_subscribed, may_stream, .. } = self.execution.session;
+        self.execution.session =
+            Session { is_master, is_subscribed, may_stream, ..Session::new(settings, protocol) };
+        self.execution.journal.clear();
+        keys.set_budget(self.budget.clone());
+        let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None));
+        let answers = self.answer(&mut runtime, keys, slices_max);
+        RUNTIME.set(Some(runtime));
+        answers.map(|all| all.into_iter().map(|answer| Response::encode(answer, protocol)).collect())
+    }
+
+    fn answer(
+        &mut self,
+        runtime: &mut Runtime,
+        keys: &mut Keyspace,
+        slices_left: Option<u32>,
+    ) -> Answer<Vec<Answer<Reply>>> {
         let user = runtime.prepare(&self.caller).map_err(|()| WOULD_BLOCK)?;
         runtime.scripts.lacks_room = self.units.iter().any(|unit| unit.lacks_room);
         runtime.scripts.denies_writes = self.denies_writes;
@@ -103,8 +118,7 @@ impl Job {
             needs_server: &needs_server,
         });
         let Execution { session, journal } = &mut self.execution;
-        let (keys, db) = (&mut self.keys, self.caller.db);
-        Executor { keys, session, journal, site, db, slices_left: None }.execute_all(&self.units)
+        Executor { keys, session, journal, site, db: self.caller.db, slices_left }.execute_all(&self.units)
     }
 }
 

@@ -182,10 +182,10 @@ impl Task {
         let mut turn = if attempts.is_exclusive { scheduler.turn().await } else { None };
         self.until_resumed(false).await;
         let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
-        let (job, at) = {
+        let (job, fork, at) = {
             let mut server = self.server();
             let snapshot = server.readmit(client, &unit).and_then(|()| server.fork(attempts.keys.clone()));
-            let fork = match snapshot {
+            let mut fork = match snapshot {
                 Ok(fork) => fork,
                 Err(fail) => {
                     server.fail(client, &unit, fail);
@@ -196,9 +196,9 @@ impl Task {
                 was_replica: server.state.is_replica(),
                 was_committing: scheduler.is_committing.get(),
             };
-            (server.job(client, fork, vec![unit], control.control.clone()), at)
+            (server.job(client, &mut fork, vec![unit], control.control.clone()), fork, at)
         };
-        let mut ran = worker.run(move || with_small_commit(job.run())).await?;
+        let mut ran = worker.run(move || with_small_commit(job.run(fork))).await?;
         drop(control);
         let has_changes = ran.responses.is_ok() && !ran.keys.txn().changes().is_empty();
         // Messages are part of the replication stream too.

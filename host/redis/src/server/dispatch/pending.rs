@@ -9,6 +9,7 @@ use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
+use crate::server::remote::Topic;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 use crate::store::keyspace::Keyspace;
@@ -103,7 +104,7 @@ impl Pending {
     /// Makes it the next attempt of a blocked command, whose `key` was written.
     pub(crate) fn wake(&mut self, key: &(u8, Vec<u8>)) {
         (self.is_retry, self.unit.ready) = (true, Some(key.1.clone()));
-        // A pop looks only at that key, so the regions of its other keys do not matter.
+        // A pop reads its other keys only if this one has an element. A leader that lacks them then declines it.
         if self.entry.command.group != "stream"
             && !matches!(self.entry.command.keys, Keys::Range { last: 2, .. })
         {
@@ -218,7 +219,8 @@ impl Server {
         let bytes_max = if needs_all { usize::MAX } else { AUDIENCE_BYTES_MAX };
         let mut audience = if has_script { state.whole_audience(bytes_max) } else { Audience::default() };
         for (to, channel) in units.iter().flat_map(|unit| &unit.channels) {
-            let count = state.pubsub.checked_count(*to, channel).ok();
+            let at_peers = state.remote_status.subscribers.reached(*to, channel);
+            let count = state.pubsub.checked_count(*to, channel).ok().map(|own| own + at_peers);
             audience.channels.extend(count.map(|count| (*to, channel.clone(), count)));
         }
         // Scripts and SORT check rights while they run.
@@ -283,8 +285,7 @@ impl State {
 
     /// All subscriptions, if their names take at most `bytes_max`.
     fn whole_audience(&self, bytes_max: usize) -> Audience {
-        let pubsub = &self.pubsub;
-        let names = pubsub.channels.keys().chain(pubsub.shard_channels.keys()).chain(pubsub.patterns.keys());
+        let names = Topic::ALL.into_iter().flat_map(|topic| self.subscribed_names(topic));
         let mut sizes = names.scan(0, |bytes, name| {
             *bytes += ARG_BYTES + name.len();
             Some(*bytes)
@@ -292,11 +293,19 @@ impl State {
         if sizes.any(|bytes| bytes > bytes_max) {
             return Audience::default();
         }
-        let channels = [(Listeners::Channels, &pubsub.channels), (Listeners::Shards, &pubsub.shard_channels)];
-        let channels = channels
-            .into_iter()
-            .flat_map(|(to, names)| names.keys().map(move |name| (to, name.clone(), pubsub.count(to, name))));
-        let patterns = pubsub.patterns.iter().map(|(pattern, clients)| (pattern.clone(), clients.len()));
+        let channels = [(Listeners::Channels, Topic::Channel), (Listeners::Shards, Topic::Shard)];
+        let channels = channels.into_iter().flat_map(|(to, topic)| {
+            self.subscribed_names(topic).map(move |name| {
+                (
+                    to,
+                    name.clone(),
+                    self.pubsub.count(to, name) + self.remote_status.subscribers.reached(to, name),
+                )
+            })
+        });
+        let patterns = self
+            .subscribed_names(Topic::Pattern)
+            .map(|pattern| (pattern.clone(), self.subscribers_of(Topic::Pattern, pattern)));
         Audience { channels: channels.collect(), patterns: patterns.collect(), is_complete: true }
     }
 }

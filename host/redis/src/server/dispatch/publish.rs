@@ -76,6 +76,7 @@ impl Server {
         let stays_blocked = wait.is_some() || !is_retry;
         if let Some(wait) = wait.filter(|_| !is_retry) {
             if client.borrow().close.is_none() {
+                state.common.waiting.now_ms.set(self.clock.unix_ms() as u32);
                 state.block(client, db, wait);
             } else {
                 client.borrow_mut().reply(&wait.otherwise);

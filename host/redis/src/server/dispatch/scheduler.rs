@@ -40,6 +40,8 @@ pub struct Scheduler {
     pub owners: Rc<Owners>,
     /// Keys whose blocked clients are being served. On a cluster, readers wait for these too.
     pub served: Rc<Owners>,
+    /// Orders the serving of keys that have blocked clients in common.
+    pub(crate) wake_order: Rc<Owners>,
     /// Embedded: the commit lock ("turn"). An inline commit needs it only while another unit holds it.
     turn: Semaphore,
     /// A unit is using the turn. One that was only granted it excludes nobody yet, or a queue would never drain.
@@ -75,6 +77,7 @@ impl Scheduler {
             script_workers: Semaphore::new(WORKERS / 2),
             owners: Rc::default(),
             served: Rc::default(),
+            wake_order: Rc::default(),
             turn: Semaphore::new(1),
             is_turn_used: Cell::new(false),
             is_committing: Cell::new(false),

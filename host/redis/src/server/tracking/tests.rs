@@ -170,20 +170,18 @@ fn the_table_is_bounded_and_tells_what_it_forgets() {
     assert!(!bench.server.state.tracking.is_on());
 }
 
-/// Who calls a script that reads may cache the keys that were named, whichever of them it read.
 #[test]
-fn a_script_that_reads_counts_as_a_read_of_its_keys() {
+fn a_script_tracks_the_keys_that_it_reads_and_not_those_it_declares() {
     let mut bench = Bench::new();
     let reader = tracks(&mut bench, "");
-    for (script, is_read) in [
-        ("EVAL \"return redis.call('set', 'other', 1)\" 2 a b", false),
-        ("EVAL_RO \"return redis.call('ping')\" 2 a b", false),
-        ("EVAL \"return redis.call('get', 'other')\" 2 a b", true),
-        ("EVAL_RO \"return redis.call('get', KEYS[1])\" 2 a b", true),
+    for (script, tracked) in [
+        ("EVAL \"return redis.call('set', 'other', 1)\" 2 a b", [false, false]),
+        ("EVAL \"return redis.call('get', 'b')\" 1 a", [false, true]),
+        ("EVAL_RO \"return redis.call('get', KEYS[1])\" 2 a b", [true, false]),
     ] {
         bench.run_as(&reader, script);
         let heard = told(&mut bench, &reader, "MSET b 1 a 1");
-        assert_eq!((heard.contains("[b]"), heard.contains("[a]")), (is_read, is_read), "{script}: {heard}");
+        assert_eq!([heard.contains("[a]"), heard.contains("[b]")], tracked, "{script}: {heard}");
     }
 }
 

@@ -84,11 +84,14 @@ pub(crate) fn wait_for_listener(addresses: &[&str], timeout: Duration, waiting: 
 }
 
 /// Returns the hint to print with a cluster error.
-pub(crate) const fn next_step(error: &ClusterError) -> &'static str {
+pub(crate) fn next_step(error: &ClusterError) -> &'static str {
     match error {
         ClusterError::NoCluster(_) => "bootstrap the cluster first with nokv cluster init",
         ClusterError::Unreachable { .. } | ClusterError::Failed { .. } => {
             "check that the node runs and that --pd-addr is its address"
+        }
+        ClusterError::NoTime(why) if matches!(**why, ClusterError::Busy(_)) => {
+            "try again, or see nokv cluster status"
         }
         ClusterError::NoLeader(_) | ClusterError::NoTime(_) => {
             "a cluster needs a majority of its nodes: start those that are down; if their disks are lost, see nokv \

@@ -149,6 +149,8 @@ struct Running {
 /// A node's gateway. [`Gateway::step`] starts it and keeps it running.
 pub(crate) struct Gateway {
     config: Config,
+    /// The host under which other gateways list it.
+    host: Option<String>,
     /// The memory limit of one request.
     request_bytes: usize,
     /// The file descriptors that its clients must leave to the node.
@@ -163,7 +165,12 @@ pub(crate) struct Gateway {
 
 impl Gateway {
     /// Listens at the addresses of `config`, and sizes the buffers by their share of the memory budget.
-    pub(crate) fn bind(mut config: Config, shares: &memory::Shares, descriptors_kept: usize) -> Result<Self> {
+    pub(crate) fn bind(
+        mut config: Config,
+        node: &NodeOptions,
+        shares: &memory::Shares,
+        descriptors_kept: usize,
+    ) -> Result<Self> {
         let request_bytes = shares.size_redis(&mut config);
         let bound = redis::bind_with(config.clone())?;
         let first = bound.local_addrs().first().copied();
@@ -174,8 +181,12 @@ impl Gateway {
         let at = first.map(|at| at.to_string()).or_else(|| Some(bound.unix_socket()?.display().to_string()));
         let tls = if bound.is_encrypted() { " with TLS" } else { "" };
         let banner = format!("its Redis gateway{tls} is at {}", at.unwrap_or_default());
+        let address = if node.address.is_empty() { node.listen.to_string() } else { node.address.clone() };
+        let host =
+            first.and_then(|at| redis::host::choose(&config, at.ip(), Some(&address), &node.join.join(",")));
         Ok(Self {
             config,
+            host,
             request_bytes,
             descriptors_kept,
             bound: Some(bound),
@@ -221,6 +232,7 @@ impl Gateway {
     fn start(&mut self, node: &Node) -> std::io::Result<Running> {
         let mut bound = self.bound.take().map_or_else(|| Bound::bind(self.config.clone()), Ok)?;
         bound.limit_requests(self.request_bytes);
+        bound.set_host(self.host.clone());
         bound.keep_descriptors(self.descriptors_kept);
         let ((stop, stopped), backend) = (oneshot::channel(), Backend::default());
         let (shared, address, store) = (backend.clone(), self_address(node.address()), node.local_store());

@@ -210,7 +210,7 @@ impl<B: Backend> Session<'_, B> {
         #[cfg(feature = "redis")]
         let kept = gateway::descriptors_of(options, memory);
         #[cfg(feature = "redis")]
-        let mut gateway = redis.map(|config| Gateway::bind(config, &shares, kept)).transpose()?;
+        let mut gateway = redis.map(|config| Gateway::bind(config, options, &shares, kept)).transpose()?;
         for pd in split_list(launch.pd.as_deref().unwrap_or_default()) {
             let next = "start nokv pd first, or check --pd-addr";
             contact_pd(&mut launch, &pd).map_err(|error| Failure::new(error.to_string(), pd, next))?;

@@ -22,7 +22,7 @@ use super::snapshot;
 use super::stream::{self, BATCH_BYTES, Context, Decoder, Unit};
 use crate::frontend::Task;
 use crate::frontend::inbound::role::new_lease;
-use crate::services::{Loader, Releases, Router};
+use crate::services::{Loader, Releases};
 
 /// See the module.
 pub(in crate::frontend) struct Follower {

@@ -15,7 +15,7 @@ use nokv_redis::store::backend::Table;
 use super::follower::Follower;
 use super::rows::{self, Lease, ROLE, Role, Rows};
 use crate::frontend::Task;
-use crate::services::{Releases, Router};
+use crate::services::Releases;
 
 /// How long `REPLICAOF` or an import waits to learn the members' releases. A stopped gateway also stays
 /// listed for a few seconds.

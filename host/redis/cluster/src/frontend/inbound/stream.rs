@@ -2,7 +2,7 @@
 //!
 //! 1. A batch ends only between the master's transactions, and commits with its position.
 //! 2. Commands run at time 0, when nothing has expired: only the master expires keys.
-//! 3. A batch first runs without blocking, and all rows that it missed are fetched together. So its round
+//! 3. A batch runs speculatively, and all rows that it missed are fetched together. So its round
 //!    trips grow with the depth of its reads, not with the number of its commands.
 //! 4. Any error stops the stream before that command or transaction.
 
@@ -38,8 +38,6 @@ use crate::services::Loader;
 /// A batch is closed once it has this many commands or bytes.
 const BATCH_COMMANDS: usize = 2048;
 pub(super) const BATCH_BYTES: usize = 1 << 20;
-/// After this many rounds of fetching, a batch reads what it still misses one by one.
-const FETCHES_MAX: usize = 6;
 
 /// A command or a transaction of the master, and its bytes in the stream.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -154,15 +152,10 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context) -> Answe
         return Err(Error::Unavailable("the cluster's position in the stream has changed".to_owned()).into());
     }
     let mut runner = Runner::new(context)?;
-    let mut db = runner.run(&mut keys, units, true);
-    for _ in 0..FETCHES_MAX {
-        if db.is_ok() || !fetch() {
-            break;
-        }
-        db = runner.run(&mut keys, units, true);
-    }
     transaction.allow_blocking();
-    let db = db.or_else(|_| runner.run(&mut keys, units, false))?;
+    let mut db = Ok(0);
+    let speculated = transaction.speculate(&mut || db = runner.run(&mut keys, units, true));
+    let db = speculated.map_err(Fail::from).and(db).or_else(|_| runner.run(&mut keys, units, false))?;
 
     let offset = context.from.offset + units.iter().map(|unit| unit.bytes).sum::<u64>();
     let (position, is_flush) = (Followed { offset, db, history: context.history }, keys.effects().is_flushed);

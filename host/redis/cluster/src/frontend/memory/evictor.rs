@@ -18,7 +18,7 @@ use super::Size;
 use super::victims::{Poll, Victims};
 use crate::frontend::Task;
 use crate::frontend::signals::Signal;
-use crate::services::{KeyFeed, Router};
+use crate::services::KeyFeed;
 
 /// A new evictor waits this long for an objection of the other gateways.
 const ELECTION_MS: u64 = 200;

@@ -31,7 +31,6 @@ use tokio::sync::Notify;
 use self::evictor::Evictor;
 use super::signals::Signal;
 use super::{Frontend, Task};
-use crate::services::Router;
 
 mod evictor;
 mod victims;

@@ -22,7 +22,7 @@ use tokio::sync::Notify;
 use super::evictor::{Evictor, WORKER_FAILED};
 use crate::frontend::signals::Signal;
 use crate::frontend::{Frontend, Task};
-use crate::services::{Router, Transaction};
+use crate::services::Transaction;
 
 /// The limits of a sample and of the pool. Both together fit one message of the bus.
 const SAMPLE_MIN: usize = 64;

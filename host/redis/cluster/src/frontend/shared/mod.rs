@@ -42,7 +42,7 @@ use super::refresh::Refresh;
 use super::{Frontend, Task};
 use crate::frontend::inbound::role::apply_role;
 use crate::messages::BusEvent;
-use crate::services::{Router, Transaction};
+use crate::services::Transaction;
 
 mod changes;
 mod clients;

@@ -26,7 +26,7 @@ use super::rows::SCRIPT_EPOCH;
 use super::{SharedState, read_all};
 use crate::frontend::refresh::Refresh;
 use crate::frontend::{Frontend, Task};
-use crate::services::{Router, Transaction};
+use crate::services::Transaction;
 
 const PREFIX: &[u8] = b"script/";
 /// The first key after all that start with [`PREFIX`].

@@ -56,6 +56,24 @@ fn named(store: &StoreView) -> String {
     format!("store {} at {}", store.id(), store.info.address)
 }
 
+/// Describes how keys that are used together affect a region.
+fn affinity_notes(view: &RegionView) -> Vec<String> {
+    let (id, rate, mut notes) = (view.region.id, view.crossings_per_minute, Vec::new());
+    if let Some(limit) = view.kept_whole_up_to {
+        let (bytes, limit) = (size(view.bytes), size(limit));
+        notes.push(format!("region {id} ({bytes}) is not split below {limit}: its keys are used together"));
+    }
+    if rate > 0 {
+        let remedy = if view.has_automatic_start {
+            "the regions are merged if their size allows".to_owned()
+        } else {
+            format!("this manual split stays until `nokv cluster merge {id}`")
+        };
+        notes.push(format!("{rate} contended commands a minute cross the start of region {id}: {remedy}"));
+    }
+    notes
+}
+
 impl Report {
     /// The stores that have not left the cluster.
     fn members(&self) -> impl Iterator<Item = &StoreView> {
@@ -186,6 +204,7 @@ impl Report {
             let regions = plural(store.totals.learners_behind, "region");
             caveats.push(format!("{} is copying {regions} as a learner", named(store)));
         }
+        caveats.extend(self.0.regions.iter().flat_map(affinity_notes));
         let old = self.ids(|store| store.is_old);
         if !old.is_empty() {
             caveats

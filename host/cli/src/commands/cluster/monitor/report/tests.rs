@@ -29,7 +29,7 @@ fn region(id: u64, (start, end): (&[u8], &[u8]), stores: &[u64]) -> RegionView {
         leader: stores.first().copied(),
         replicas: stores.iter().map(replica).collect(),
         bytes: 1536,
-        committed: None,
+        ..RegionView::default()
     }
 }
 

@@ -29,7 +29,12 @@ fn region(id: u64, (start, end): (&[u8], &[u8]), stores: &[u64]) -> RegionOvervi
     };
     let members = Some(RaftMembers { voters, ..Default::default() });
     let report = Some(RegionReport { members, bytes: 1536, ..Default::default() });
-    RegionOverview { region: Some(region), report, leader: stores.last().copied().unwrap_or(0) }
+    RegionOverview {
+        region: Some(region),
+        report,
+        leader: stores.last().copied().unwrap_or(0),
+        ..Default::default()
+    }
 }
 
 /// Three stores with everything, and a fourth one without.

@@ -1,0 +1,123 @@
+//! What a gateway remembers of the keys of its recent transactions. It only chooses routes and leases.
+
+use std::collections::BTreeMap;
+
+use nokv_redis::internal::Pending;
+use nokv_redis::store::keyspace::Keyspace;
+use nokv_redis_data::unit::SpaceKey;
+
+use super::Frontend;
+
+/// How long each kind of record lasts.
+const USED_MS: u64 = 2000;
+const LEASED_MS: u64 = 1000;
+const GROUPED_MS: u64 = 100;
+/// The keys that are recorded for one transaction, and in all. Longer keys are not recorded.
+const TRANSACTION_KEYS_MAX: usize = 64;
+const KEYS_MAX: usize = 4096;
+const KEY_BYTES_MAX: usize = 1024;
+
+/// The times until which a key counts as:
+#[derive(Default, Clone, Copy)]
+struct Until {
+    /// used across regions;
+    used_ms: u64,
+    /// wanted by other writers, so that a transaction leases it from its first attempt;
+    leased_ms: u64,
+    /// written by one group after another, so that a write at its leader would only make them conflict.
+    grouped_ms: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Contention {
+    keys: BTreeMap<SpaceKey, Until>,
+    latest: Until,
+}
+
+impl Contention {
+    fn update(&mut self, keys: &[SpaceKey], now_ms: u64, mut update: impl FnMut(&mut Until)) {
+        if self.keys.len() >= KEYS_MAX {
+            self.keys.retain(|_, until| until.leased_ms.max(until.grouped_ms) > now_ms);
+            if self.keys.len() >= KEYS_MAX / 2 {
+                self.keys.clear();
+            }
+        }
+        update(&mut self.latest);
+        for key in keys.iter().take(TRANSACTION_KEYS_MAX).filter(|(_, key)| key.len() <= KEY_BYTES_MAX) {
+            update(self.keys.entry(key.clone()).or_default());
+        }
+    }
+
+    fn any(&self, keys: &[SpaceKey], holds: impl Fn(&Until) -> bool) -> bool {
+        holds(&self.latest) && keys.iter().any(|key| self.keys.get(key).is_some_and(&holds))
+    }
+
+    pub(super) fn note_conflict(&mut self, keys: &[SpaceKey], now_ms: u64) {
+        self.update(keys, now_ms, |until| until.leased_ms = now_ms + LEASED_MS);
+    }
+
+    pub(super) fn note_group(&mut self, keys: &[SpaceKey], now_ms: u64) {
+        self.update(keys, now_ms, |until| until.grouped_ms = now_ms + GROUPED_MS);
+    }
+
+    /// Records a transaction across regions. Returns whether a recent one has used one of its keys too.
+    pub(super) fn note_crossing(&mut self, keys: &[SpaceKey], now_ms: u64) -> bool {
+        let repeats = self.any(keys, |until| until.used_ms > now_ms);
+        self.update(keys, now_ms, |until| until.used_ms = now_ms + USED_MS);
+        repeats
+    }
+
+    pub(super) fn needs_lease(&self, keys: &[SpaceKey], now_ms: u64) -> bool {
+        self.any(keys, |until| until.leased_ms > now_ms)
+    }
+
+    /// Returns whether a write should join the groups on its keys.
+    pub(super) fn has_groups(
+        &mut self,
+        keys: impl FnOnce() -> Vec<SpaceKey>,
+        now_ms: impl FnOnce() -> u64,
+    ) -> bool {
+        if self.latest.grouped_ms == 0 {
+            return false;
+        }
+        let now_ms = now_ms();
+        if self.latest.grouped_ms <= now_ms {
+            self.latest.grouped_ms = 0;
+        }
+        self.any(&keys(), |until| until.grouped_ms > now_ms)
+    }
+}
+
+impl Frontend {
+    /// Records a conflict. Returns the keys to lease: the declared ones, then others that the transaction has read.
+    pub(super) fn note_conflict(&self, declared: &[SpaceKey], fork: &Keyspace) -> Vec<SpaceKey> {
+        self.contention.borrow_mut().note_conflict(declared, self.router.now_ms());
+        let read = fork.read_keys().take(KEYS_MAX).map(|(space, key)| (space, key.to_vec()));
+        declared.iter().take(KEYS_MAX).cloned().chain(read).collect()
+    }
+
+    /// Records a commit of `units`. If such units keep crossing regions, the scheduler is told.
+    pub(super) fn note_commit(
+        &self,
+        fork: &Keyspace,
+        declared: &[SpaceKey],
+        units: &[&Pending],
+        is_group: bool,
+    ) {
+        let used = || fork.read_keys().chain(fork.written_keys());
+        let (Some(low), Some(high)) = (used().min(), used().max()) else { return };
+        let region = |(space, key)| self.router.locate(space, key).map(|location| location.region);
+        // Single-key commands that have joined the groups must not keep them going.
+        let crossing = units.iter().filter(|unit| unit.is_compound() || unit.keys.len() > 1).count();
+        if region(low) == region(high) || 4 * crossing < units.len() {
+            return;
+        }
+        let (contention, now_ms) = (&mut *self.contention.borrow_mut(), self.router.now_ms());
+        if contention.note_crossing(declared, now_ms) {
+            self.router.report_crossing(low, high, crossing);
+        }
+        if is_group {
+            contention.note_group(declared, now_ms);
+        }
+    }
+}

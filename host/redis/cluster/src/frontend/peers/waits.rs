@@ -1,0 +1,96 @@
+//! The steps that wait for the answers of other gateways.
+
+use nokv_redis::internal::{Pending, borrowed, peer_query};
+use nokv_redis::server::client::ClientRef;
+use nokv_redis_data::unit::Args;
+
+use super::PEER_WAIT_MS;
+use crate::frontend::Task;
+use crate::frontend::route::FRESH_WAIT_MS;
+
+/// A client id is its gateway's number modulo this prime, then 32 bits of a counter. So it is exact as a double.
+const ID_RANGES: u64 = 2_097_143;
+const _: () = assert!(ID_RANGES << 32 < 1 << 53);
+/// The number of different queries of one transaction that go to the peers.
+const QUERIES_MAX: usize = 16;
+
+impl Task {
+    /// Takes a timestamp as this gateway's number, and exchanges subscriber counts with the others. Call it before
+    /// serving clients, and before another task receives from the bus.
+    pub(in crate::frontend) async fn meet_peers(&self) {
+        {
+            let state = &mut self.server().state;
+            let mut own = self.router.newest_timestamp().max(1);
+            while state.remote_status.peers().iter().any(|peer| peer.number % ID_RANGES == own % ID_RANGES) {
+                own += 1;
+            }
+            self.peers.borrow_mut().own = own;
+            state.remote_status.own.number = own;
+            state.number_clients_from((own % ID_RANGES) << 32);
+            self.router.bus().register(&state.remote_status.own);
+            self.update_peers(state);
+        }
+        // A peer sends its counts before its first answer.
+        let request = self.last_request();
+        let exchange = async {
+            while self.is_awaited(request) {
+                let update = self.router.bus().receive().await;
+                self.receive(&mut self.server(), update);
+            }
+        };
+        if self.has_peers() {
+            self.router.within(PEER_WAIT_MS, exchange).await;
+        }
+    }
+
+    fn is_awaited(&self, request: u64) -> bool {
+        self.peers.borrow().links.values().any(|link| (link.overdue..request).contains(&link.answered))
+    }
+
+    /// Waits until the peers have answered a request, for at most `wait_ms`.
+    pub(in crate::frontend) async fn await_peers(&self, request: u64, wait_ms: u64) {
+        let progress = self.peers.borrow().progress.clone();
+        let answers = async {
+            while self.is_awaited(request) {
+                progress.notified().await;
+            }
+        };
+        if self.router.within(wait_ms, answers).await.is_none() && wait_ms >= PEER_WAIT_MS {
+            let peers = &mut *self.peers.borrow_mut();
+            for link in peers.links.values_mut().filter(|link| link.answered < request) {
+                link.overdue = peers.last_request;
+            }
+            progress.notify_waiters();
+        }
+    }
+
+    /// Gathers what the commands of a unit need to know of the peers' clients.
+    pub(in crate::frontend) async fn query_peers(&self, client: &ClientRef, unit: &Pending) {
+        let table = self.server().state.table;
+        for args in unit.unit.commands() {
+            let args = borrowed(args);
+            let Ok(entry) = table.resolve(&args) else { continue };
+            let Some(query) = peer_query(entry, &args) else { continue };
+            let words: Args = query.iter().map(|word| word.to_vec()).collect();
+            let is_new = {
+                let known = &client.borrow().peer_answers;
+                known.len() < QUERIES_MAX && !known.contains_key(&words)
+            };
+            if !is_new || !self.send_query(query, false) {
+                continue;
+            }
+            let request = self.last_request();
+            self.peers.borrow_mut().answers.insert(request, Vec::new());
+            // Health checks use `INFO`.
+            self.await_peers(
+                request,
+                if entry.command.name == "info" { FRESH_WAIT_MS } else { PEER_WAIT_MS },
+            )
+            .await;
+            let peers = &mut *self.peers.borrow_mut();
+            let answers = peers.answers.remove(&request).unwrap_or_default();
+            peers.answer_bytes -= answers.iter().map(String::len).sum::<usize>();
+            client.borrow_mut().peer_answers.insert(words, answers);
+        }
+    }
+}
