@@ -1,6 +1,6 @@
 //! Active and lazy expiry of keys.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use nokv_redis_data::unit::SpaceKey;
 
@@ -9,6 +9,26 @@ use crate::executor::{WOULD_BLOCK, would_block};
 use crate::fail::Answer;
 use crate::store::backend::CommitError;
 use crate::store::keyspace::Keyspace;
+
+/// The minimum interval between warnings about failed cleanups.
+const WARN_EVERY: Duration = Duration::from_secs(60);
+
+/// Rate-limits the warning that expired keys cannot be deleted, so that an outage does not flood the log.
+#[derive(Default)]
+pub(super) struct CleanupLog {
+    last_warning: Option<Instant>,
+}
+
+impl CleanupLog {
+    /// Returns whether a warning may be logged now, and if so starts the next interval.
+    pub(super) fn admit_warning(&mut self) -> bool {
+        let is_due = self.last_warning.is_none_or(|last| last.elapsed() >= WARN_EVERY);
+        if is_due {
+            self.last_warning = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 impl Server {
     /// Returns whether keys written locally on a replica may be expired now.

@@ -1,21 +1,56 @@
-//! Which limits apply to the request of a client, and `maxmemory-clients` for messages that go to many clients.
+//! Client memory limits: the budget of a request, and `maxmemory-clients` for messages that go to many clients.
+
+use std::cell::Cell;
 
 use super::client::{Client, ClientRef, Close, ReplyMode};
 use super::state::State;
-use crate::budget::{Budget, OutputBound};
+use crate::budget::{Budget, OutputBound, REQUEST_BYTES};
 use crate::resp::reply::Reply;
 use crate::store::effects::Listeners;
 
-/// One request may take this fraction of `maxmemory-clients`, if that is more than it has anyway.
+/// One request may take this fraction of `maxmemory-clients`, if that exceeds its minimum limit.
 const CLIENTS_SHARE: usize = 8;
 /// Bytes that are pushed to clients, at most, before their buffers are added up again.
 const PUSHED_BYTES_MAX: usize = 16 << 20;
+
+/// The state of the client memory limits.
+///
+/// Adding up the buffers of all clients is too slow to do for each pushed message. Each check therefore grants an
+/// allowance, and the next check runs when pushes have used it up. Pushes hold only `&State`, hence the cells.
+pub(crate) struct ClientMemory {
+    /// The memory limit of a request where `maxmemory-clients` does not raise it.
+    pub(crate) request_bytes_min: usize,
+    /// Bytes that may be pushed to clients before `maxmemory-clients` is checked again.
+    push_allowance: Cell<usize>,
+    /// Clients that those checks have disconnected and `evicted_clients` does not count yet.
+    evicted: Cell<u64>,
+}
+
+impl ClientMemory {
+    pub(super) const fn new() -> Self {
+        Self { request_bytes_min: REQUEST_BYTES, push_allowance: Cell::new(0), evicted: Cell::new(0) }
+    }
+
+    /// Returns the number of clients that pushes have evicted since the last call.
+    pub(super) fn take_evicted(&self) -> u64 {
+        self.evicted.take()
+    }
+
+    /// Charges pushed bytes. If they exceed the allowance, `check` enforces the limit and returns a new allowance.
+    fn charge_push(&self, bytes: usize, check: impl FnOnce() -> usize) {
+        self.push_allowance.set(self.push_allowance.get().checked_sub(bytes).unwrap_or_else(check));
+    }
+
+    fn count_eviction(&self) {
+        self.evicted.set(self.evicted.get() + 1);
+    }
+}
 
 impl State {
     /// The memory limit of one request.
     pub(crate) fn request_bytes_max(&self) -> usize {
         let share = self.config.clients_limit() / CLIENTS_SHARE;
-        self.request_bytes_min.max(share.min(usize::MAX / CLIENTS_SHARE))
+        self.client_memory.request_bytes_min.max(share.min(usize::MAX / CLIENTS_SHARE))
     }
 
     /// The budget for the next request of a client.
@@ -48,13 +83,12 @@ impl State {
             how(&mut client, message);
             client.waiting_bytes().saturating_sub(before)
         };
-        let room = self.push_room.get().checked_sub(grown);
-        self.push_room.set(room.unwrap_or_else(|| self.shed_now()));
+        self.client_memory.charge_push(grown, || self.shed_now());
     }
 
-    /// `maxmemory-clients` may have changed.
+    /// Makes the next push check `maxmemory-clients`, which may have changed.
     pub(crate) fn recheck_clients_limit(&self) {
-        self.push_room.set(0);
+        self.client_memory.push_allowance.set(0);
     }
 
     /// Disconnects the largest clients while all together are above `maxmemory-clients`. Returns what may be
@@ -83,7 +117,7 @@ impl State {
             );
             total -= client.bytes();
             client.drop_now();
-            self.shed_by_push.set(self.shed_by_push.get() + 1);
+            self.client_memory.count_eviction();
         }
         (max - total).min(PUSHED_BYTES_MAX)
     }

@@ -227,7 +227,7 @@ impl Bound {
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
-        state.request_bytes_min = self.request_bytes;
+        state.client_memory.request_bytes_min = self.request_bytes;
         state.loading = to_load.is_some().then(Arc::default);
         state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);

@@ -1,6 +1,6 @@
 //! Copies of the counters for other threads. The connection thread refreshes them on its ticks.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
 use parking_lot::Mutex;
@@ -13,7 +13,24 @@ use crate::config::Config;
 /// Command statistics: the number of top commands, the number of slow commands, and the refresh interval.
 const TOP_COMMANDS: usize = 8;
 const SLOW_SHOWN_MAX: usize = 16;
-pub(super) const COMMANDS_EVERY: Duration = Duration::from_millis(500);
+const COMMANDS_EVERY: Duration = Duration::from_millis(500);
+
+/// Paces the copying of command statistics, which costs more than that of the totals.
+#[derive(Default)]
+pub(super) struct CommandsRefresh {
+    last: Option<Instant>,
+}
+
+impl CommandsRefresh {
+    /// Returns whether a refresh is due, and if so starts the next interval. The first call returns true.
+    pub(super) fn start_if_due(&mut self) -> bool {
+        let is_due = self.last.is_none_or(|last| last.elapsed() >= COMMANDS_EVERY);
+        if is_due {
+            self.last = Some(Instant::now());
+        }
+        is_due
+    }
+}
 
 /// Counters as other threads read them.
 #[derive(Debug, Default)]

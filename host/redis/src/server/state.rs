@@ -1,6 +1,5 @@
 //! Server-wide state other than the keyspace.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -15,9 +14,11 @@ use super::diagnosis::{Latency, Slow, SlowLog, cut, without_values};
 use super::directory::Directory;
 use super::dispatch::Scheduler;
 use super::exec::now_ms;
+use super::expiring::CleanupLog;
 use super::jobs::Jobs;
+use super::limits::ClientMemory;
 use super::listeners::Listeners;
-use super::metrics::COMMANDS_EVERY;
+use super::metrics::CommandsRefresh;
 pub use super::metrics::Shared;
 use super::pubsub::PubSub;
 use super::remote::{Remote, RemoteStatus};
@@ -48,6 +49,9 @@ const PROTECTED: &[u8] = b"-DENIED Redis is running in protected mode: the defau
     no.\r\n";
 
 /// Server-wide state, owned by the connection thread.
+///
+/// The 36 documented public fields are released API, so they cannot be grouped or renamed. New state belongs in a
+/// private part with its own contract, in the module that uses it.
 pub struct State {
     /// The commands.
     pub table: &'static Table,
@@ -68,8 +72,7 @@ pub struct State {
     #[doc(hidden)]
     pub scheduler: Option<Rc<Scheduler>>,
     pub(crate) sentinel: Sentinel,
-    /// When the log last said that expired keys cannot be deleted.
-    pub(super) cleanup_warned: Option<Instant>,
+    pub(super) cleanup_log: CleanupLog,
     /// The `CLIENT TRACKING` table.
     pub tracking: Tracking,
     /// Effects of the open transaction on watched keys, other than its writes.
@@ -132,16 +135,10 @@ pub struct State {
     pub expiring: Expiring,
     /// Metrics published to other threads.
     pub shared: Arc<Shared>,
-    /// When the command statistics were last published.
-    published: Option<Instant>,
+    commands_refresh: CommandsRefresh,
     next_client: u64,
     directory: Directory,
-    /// The memory limit of a request where `maxmemory-clients` does not raise it.
-    pub(crate) request_bytes_min: usize,
-    /// Bytes that may be pushed to clients before `maxmemory-clients` is checked again.
-    pub(super) push_room: Cell<usize>,
-    /// Clients that this check has disconnected and `counters` does not show yet.
-    pub(super) shed_by_push: Cell<u64>,
+    pub(crate) client_memory: ClientMemory,
 }
 
 /// An active `CLIENT PAUSE`.
@@ -181,7 +178,7 @@ impl State {
             remote_status: RemoteStatus::default(),
             scheduler: None,
             sentinel: Sentinel::default(),
-            cleanup_warned: None,
+            cleanup_log: CleanupLog::default(),
             tracking: Tracking::default(),
             rewatched: Rewatched::new(),
             has_watches: false,
@@ -210,11 +207,9 @@ impl State {
             memory_ticks: 0,
             expiring: Expiring::default(),
             shared: Arc::default(),
-            published: None,
+            commands_refresh: CommandsRefresh::default(),
             next_client: 0,
-            request_bytes_min: crate::budget::REQUEST_BYTES,
-            push_room: Cell::new(0),
-            shed_by_push: Cell::new(0),
+            client_memory: ClientMemory::new(),
         })
     }
 
@@ -353,7 +348,7 @@ impl State {
 
     /// Disconnects the largest clients until the total is within `maxmemory-clients`.
     pub fn shed_clients(&mut self) {
-        self.counters.evicted_clients += self.shed_by_push.take();
+        self.counters.evicted_clients += self.client_memory.take_evicted();
         let max = self.config.clients_limit();
         while max != 0 && self.clients_bytes > max {
             let may_go = |client: &&ClientRef| {
@@ -434,8 +429,7 @@ impl State {
         self.counters.rate.look(self.counters.commands);
         self.counters.rate_in.look(self.counters.bytes_in);
         self.counters.rate_out.look(self.counters.bytes_out);
-        if self.published.is_none_or(|last| last.elapsed() >= COMMANDS_EVERY) {
-            self.published = Some(Instant::now());
+        if self.commands_refresh.start_if_due() {
             self.shared.publish_commands(self.table, &self.counters, &self.slow, &self.config);
         }
         self.shared.publish_totals(self.table, &self.counters, self.clients.len());

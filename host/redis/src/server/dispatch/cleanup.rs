@@ -2,7 +2,6 @@
 //! needs the disk. One cleanup runs at a time.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use nokv_redis_data::unit::SpaceKey;
 
@@ -16,8 +15,6 @@ use crate::store::keyspace::Keyspace;
 const KEYS_MAX: usize = 256;
 /// Expired keys that reads have found wait in a list of at most this length. Others are deleted in their turn.
 const MET_MAX: usize = 1024;
-/// The least time between two warnings.
-const WARN_EVERY: Duration = Duration::from_secs(60);
 
 impl Server {
     /// Starts a cleanup unless one is running. `met` are expired keys that reads have found.
@@ -52,8 +49,7 @@ impl Server {
     /// Logs a failure to delete expired keys, but not again and again during an outage.
     #[doc(hidden)]
     pub fn warn_of_cleanup(&mut self, fail: &Fail) {
-        if self.state.cleanup_warned.is_none_or(|last| last.elapsed() >= WARN_EVERY) {
-            self.state.cleanup_warned = Some(std::time::Instant::now());
+        if self.state.cleanup_log.admit_warning() {
             tracing::warn!(error = %fail.line(), "cannot delete expired keys; they stay hidden");
         }
     }
