@@ -2,10 +2,13 @@
 
 pub(crate) use self::blocking_cluster::attach;
 use crate::acl::User;
+#[deprecated(note = "moved to `acl::selector::Which`")]
+pub use crate::acl::selector::Which;
 
 mod blocking_cluster;
 #[doc(hidden)]
 pub mod cluster;
+pub mod rdb;
 
 /// A user's rules are now in selectors. These methods read the root selector, as `ACL GETUSER` does for its
 /// `commands`, `keys` and `channels` fields.

@@ -3,8 +3,8 @@
 use sha2::{Digest, Sha256};
 
 use super::selector::Selector;
-#[deprecated(note = "moved to `acl::selector::Which`")]
-pub use super::selector::Which;
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::compat::Which;
 
 /// The hash of a password.
 pub type Hash = [u8; 32];

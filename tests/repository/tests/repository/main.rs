@@ -1,6 +1,7 @@
 //! Repository checks: its layout, and documents that must agree with the code.
 #![allow(missing_docs)]
 
+mod compat;
 mod parity;
 mod stacks;
 mod unsafe_page;

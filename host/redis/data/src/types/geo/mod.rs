@@ -11,6 +11,9 @@ pub use cell::{Cell, hash_text};
 pub(crate) use polygon::Polygon;
 pub use search::{Area, Shape};
 
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::compat::geo::Place;
+
 /// The mean radius of the earth, in meters.
 const EARTH_RADIUS: f64 = 6_372_797.560_856;
 const LONGITUDE_MAX: f64 = 180.0;
@@ -24,10 +27,6 @@ pub struct GeoPoint {
     /// North of the equator.
     pub latitude: f64,
 }
-
-/// Former name of [`GeoPoint`].
-#[deprecated(note = "renamed to `GeoPoint`")]
-pub type Place = GeoPoint;
 
 impl GeoPoint {
     /// Returns whether the coordinates are within the supported range.

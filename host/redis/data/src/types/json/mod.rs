@@ -23,6 +23,8 @@ pub(crate) use self::print::Printer;
 pub(crate) use self::select::Selection;
 pub(crate) use self::work::{Work, parsed_bytes};
 use crate::budget::Budget;
+#[allow(deprecated, reason = "keeps the former path")]
+pub use crate::compat::json::Place;
 use crate::fail::{Answer, Fail};
 
 /// Maximum nesting depth of a document.
@@ -39,10 +41,6 @@ pub enum Step {
 
 /// The location of a value in its document.
 pub type NormalizedPath = Vec<Step>;
-
-/// Former name of [`NormalizedPath`].
-#[deprecated(note = "renamed to `NormalizedPath`")]
-pub type Place = NormalizedPath;
 
 /// A part of a path.
 #[derive(Debug, Clone, PartialEq)]
