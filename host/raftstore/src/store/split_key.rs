@@ -27,12 +27,13 @@ pub(super) fn by_size<V: Vfs, I: MemIndex>(
     let bytes = db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region));
     let size = Size { bytes, ..Size::default() };
     let middle = if bytes > split_bytes { near_middle(db, region, split_bytes)? } else { None };
-    let Some(middle) = middle else { return Ok(size) };
+    let Some((middle, is_in_collection)) = middle else { return Ok(size) };
     let bytes_max = split_bytes.saturating_mul(affinity::SPLIT_SIZES_MAX);
     // Prefixes of one key are nested, so the edges of the shortest are outside all the others.
     let widest = group
         .affinities()
         .chain(evaluator.and_then(|evaluator| evaluator.affinity(&middle)))
+        .chain(is_in_collection.then_some(&region.start[..]))
         .filter(|prefix| affinity::separates(&middle, prefix) && bytes_of(db, region, prefix) <= bytes_max)
         .map(<[u8]>::len)
         .min();
@@ -89,13 +90,13 @@ fn bytes_of<V: Vfs, I: MemIndex>(db: &Db<V, I>, region: &Region, prefix: &[u8]) 
     db.engine().approximate_size(CfId::DEFAULT, prefix.max(&region.start[..]), end)
 }
 
-/// Returns a split key near the middle of the region. The split separates a Redis key from its co-located rows (such as
-/// collection elements) only if those rows exceed `split_bytes`.
+/// Returns a split key near the middle of the region, and whether it separates the region's first key from its co-located
+/// rows (such as the elements of a list). It does so only if those rows exceed `split_bytes`.
 fn near_middle<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     region: &Region,
     split_bytes: u64,
-) -> Result<Option<Vec<u8>>> {
+) -> Result<Option<(Vec<u8>, bool)>> {
     let Some(middle) = db.engine().middle_key(CfId::DEFAULT, &region.start, upper(region))? else {
         return Ok(None);
     };
@@ -105,12 +106,13 @@ fn near_middle<V: Vfs, I: MemIndex>(
     let mut rows = db.iter(IterOptions { lower, upper, ..Default::default() })?;
     rows.rewind()?;
     let parted = attached::split(&middle).or_else(|| attached::split(rows.key()?));
-    let Some((owner, _)) = parted else { return Ok(Some(middle)) };
+    let Some((owner, _)) = parted else { return Ok(Some((middle, false))) };
     if *owner > *region.start {
-        return Ok(Some(owner.to_vec()));
+        return Ok(Some((owner.to_vec(), false)));
     }
+    let has_owner = *owner == *region.start;
     let behind = attached::behind(owner);
     let fits = covers(region, &behind)
         && db.engine().approximate_size(CfId::DEFAULT, &region.start, Some(&behind)) <= split_bytes;
-    Ok(Some(if fits { behind } else { middle }))
+    Ok(Some(if fits { (behind, false) } else { (middle, has_owner) }))
 }

@@ -29,9 +29,11 @@ const PAGE_GROWTH: usize = 4;
 const PAGE_ROWS_MAX: usize = 4096;
 /// A read of this many rows, or after as many scanned ones, is not guessed.
 const LARGE_READ_ROWS: usize = 128;
-/// What one round fetches for guesses. Between rounds, the size of the cache is checked.
-const ROUND_ROWS: usize = 4096;
-const ROUND_PAGES: usize = 256;
+/// The first round of a fetch for guesses has this many rows and pages, because their sizes are unknown. Later rounds
+/// are larger by the factor that the cache has room for, up to the maximum.
+const ROUND_ROWS: usize = 256;
+const ROUND_PAGES: usize = 128;
+const ROUND_FACTOR_MAX: usize = 16;
 
 /// One page of a scan: timestamp, range and row limit.
 type PageId = (u64, Span, u32);
@@ -252,22 +254,28 @@ impl<N: BlockingNet> Reader<N> {
 
     /// Fetches what a trial has guessed, until the cache is full. Each round may take `wait_ms`.
     async fn fetch_guessed(&self, missing: Missing, wait_ms: u64) -> ClusterResult<()> {
-        let rows = Vec::from_iter(missing.rows.into_iter().map(|(at, keys)| (at, Vec::from_iter(keys))));
-        let mut rows =
-            rows.iter().flat_map(|(at, keys)| keys.chunks(ROUND_ROWS).map(|keys| (*at, keys))).peekable();
-        let mut ranges = missing.ranges.into_values().peekable();
-        while (rows.peek().is_some() || ranges.peek().is_some()) && self.cache.lock().bytes <= CACHE_BYTES_MAX
-        {
-            let cluster = self.cluster.until(self.cluster.net().now_ms() + wait_ms);
-            let rows = rows.next().map(async |(at, keys)| {
-                let values = cluster.stored(at, keys).await;
-                values.map(|values| self.remember(at, keys.iter().cloned().zip(values.into_iter().map(Ok))))
+        let (mut rows, mut ranges) = (missing.rows, missing.ranges.into_values());
+        let (mut factor, mut cached_bytes) = (1, self.cache.lock().bytes);
+        while (!rows.is_empty() || ranges.len() > 0) && cached_bytes <= CACHE_BYTES_MAX {
+            let keys = rows.first_entry().map(|mut entry| {
+                let keys = std::iter::from_fn(|| entry.get_mut().pop_first()).take(factor * ROUND_ROWS);
+                let keys = Vec::from_iter(keys);
+                (*entry.key(), keys)
             });
-            let pages = ranges.by_ref().take(ROUND_PAGES).map(async |(at, span, limit)| {
+            rows.retain(|_, keys| !keys.is_empty());
+            let cluster = self.cluster.until(self.cluster.net().now_ms() + wait_ms);
+            let rows = keys.map(async |(at, keys)| {
+                let values = cluster.stored(at, &keys).await;
+                values.map(|values| self.remember(at, keys.into_iter().zip(values.into_iter().map(Ok))))
+            });
+            let pages = ranges.by_ref().take(factor * ROUND_PAGES).map(async |(at, span, limit)| {
                 cluster.scan(at, &span, limit).await.map(|page| self.cache.lock().add_range(span, page))
             });
             let (rows, pages) = join(join_all(rows), join_all(pages)).await;
             rows.into_iter().chain(pages).collect::<ClusterResult<()>>()?;
+            let before = std::mem::replace(&mut cached_bytes, self.cache.lock().bytes);
+            let round_bytes = (cached_bytes.saturating_sub(before) / factor).max(1);
+            factor = (CACHE_BYTES_MAX.saturating_sub(cached_bytes) / round_bytes).clamp(1, ROUND_FACTOR_MAX);
         }
         Ok(())
     }

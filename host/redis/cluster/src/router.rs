@@ -240,6 +240,10 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
         self.reader.speculate(run)
     }
 
+    fn stop_guessing(&self) {
+        self.reader.stop_guessing();
+    }
+
     fn scanned(&self) -> Vec<Span> {
         self.reader.scanned().into_iter().map(|(span, _)| span).collect()
     }

@@ -165,6 +165,9 @@ pub trait Transaction: Backend {
     /// A fetch failed or was slow. The caller may still run without speculation.
     fn speculate(&self, run: &mut dyn FnMut()) -> Result<()>;
 
+    /// Makes the current call of `run` in [`Transaction::speculate`] the last one: its reads wait for real rows.
+    fn stop_guessing(&self);
+
     /// The ranges of keys that it has scanned.
     fn scanned(&self) -> Vec<Span>;
 

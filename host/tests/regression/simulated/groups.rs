@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 
-use super::gateway::{Answer, Reply};
+use super::gateway::{Answer, Failed, Reply};
 use super::lab::{Lab, Shared};
 use super::process::Process;
 use super::{Verdict, ensure};
@@ -103,12 +103,11 @@ fn a_member_that_fails_or_runs_long_does_not_affect_the_others() {
         format!("EVAL \"redis.call('INCR', KEYS[1]) {rest} return redis.call('INCR', KEYS[2])\" 2 a d")
     };
     let [plain, failing, long] =
-        ["", "if 1 then return redis.pcall('LPOP', KEYS[1]).err end", "for i = 1, 3e6 do end"].map(script);
+        ["", "error({err = 'TRYAGAIN of the script'})", "for i = 1, 3e6 do end"].map(script);
     let clients = connect(&mut lab, 5);
     let answers = together(&mut lab, &clients, &[&[&plain], &[&failing], &[&long], &[&plain], &[&plain]]);
-    let answers = Vec::from_iter(answers.into_iter().map(|answer| answer.expect("a reply")));
-    assert!(answers[1].word().starts_with("WRONGTYPE"));
-    assert_eq!([0, 3, 4, 2].map(|at| answers[at].number()), [2, 3, 4, 5]);
+    assert_eq!(answers[1], Err(Failed::Refused));
+    assert_eq!([0, 3, 4, 2].map(|at| answers[at].as_ref().expect("a reply").number()), [2, 3, 4, 5]);
     assert_eq!(lab.number(&redis, "GET a"), 6);
 }
 
@@ -158,4 +157,32 @@ fn rounds_follow_the_depth_of_reads_and_not_their_number() {
             answers[3].as_ref().err()
         );
     }
+    let counts = ["HLEN c:hash", "SCARD d:both", "ZCARD c:zset", "LLEN a:wait", "EXISTS b:0 b:99"];
+    assert_eq!(counts.map(|command| lab.number(&redis, command)), [400, 110, 400, 0, 0]);
+}
+
+#[test]
+fn a_function_never_keeps_a_guessed_row() {
+    let (mut lab, _, redis) = start();
+    let library = "FUNCTION LOAD \"#!lua name=rates\\nlocal rate redis.register_function('charge', function(keys) \
+        rate = rate or redis.call('GET', 'c') or 0 redis.call('INCR', keys[1]) \
+        return redis.call('INCRBY', keys[2], rate) end)\"";
+    lab.ask(&redis, library).expect("it loads");
+    assert_eq!(lab.number(&redis, "FCALL charge 2 a d"), 2);
+}
+
+#[test]
+fn a_new_blocking_command_does_not_overtake_a_blocked_client() {
+    let (mut lab, ..) = start();
+    let clients = connect(&mut lab, 4);
+    let take = "BLMOVE a:wait d:active LEFT LEFT 0";
+    let blocked = lab.start(&clients[0], &[take]);
+    lab.clients.run(1_000);
+    let push = "EVAL \"redis.call('INCR', KEYS[2]) return redis.call('RPUSH', KEYS[1], 7)\" 2 a:wait d";
+    let pushed = [lab.start(&clients[1], &["MSET a 1 d 1"]), lab.start(&clients[2], &[push])];
+    lab.clients.run(1);
+    let mut newcomer = lab.start(&clients[3], &[take]);
+    lab.wait(join_all(pushed));
+    assert_eq!(lab.wait(blocked).expect("answers").0, [Ok(Reply::Word("7".to_owned()))]);
+    assert!(newcomer.try_recv().is_err());
 }

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 
 use super::Task;
 use super::route::OWNER_WAIT_MS;
-use super::transaction::{SHARED_WAIT_MS, TRIAL_SLICES, is_unavailable};
+use super::transaction::{SHARED_WAIT_MS, TRIAL_SLICES, calls_function, is_unavailable};
 use crate::services::{Lease, Transaction};
 
 /// A group takes no further member once it has this many units, or bytes of arguments.
@@ -102,6 +102,9 @@ fn execute(transaction: &dyn Transaction, keys: &mut Keyspace, jobs: &mut [Job])
     loop {
         let mut unfit = Vec::new();
         transaction.speculate(&mut || {
+            if jobs.iter().any(calls_function) {
+                transaction.stop_guessing();
+            }
             keys.begin(0);
             unfit.clear();
             for (at, (job, responses)) in jobs.iter_mut().zip(&mut all).enumerate() {
@@ -147,18 +150,27 @@ impl Task {
             waiters.queue.insert(waiters.arrivals, (member, sender));
             waiters.arrivals
         };
-        tokio::select! {
+        let released = tokio::select! {
             biased;
-            member = &mut receiver => return member.ok(),
-            _ = self.router.within(OWNER_WAIT_MS, ticket.granted()) => {}
-        }
+            member = &mut receiver => Some(member.ok()?),
+            _ = self.router.within(OWNER_WAIT_MS, ticket.granted()) => None,
+        };
         let own = self.waiters.borrow_mut().queue.remove(&id);
         if let Some(own) = own {
             let mut group = vec![own];
             self.lead(&mut group, lease).await?;
             group.into_iter().for_each(release);
+            return receiver.await.ok();
         }
-        receiver.await.ok()
+        let member = match released {
+            Some(member) => member,
+            None => receiver.await.ok()?,
+        };
+        // The members of a group that has broken up take turns, or they would all conflict.
+        if !member.units.is_empty() {
+            self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
+        }
+        Some(member)
     }
 
     /// Commits a group. The members that it leaves in `group` have no replies.

@@ -438,7 +438,7 @@ fn shareable(server: &Server, units: &[Pending]) -> usize {
 }
 
 /// Blocked clients are served right after the write that wakes them, before the writer's next command.
-fn wakes_clients(server: &Server, unit: &Pending) -> bool {
+pub(super) fn wakes_clients(server: &Server, unit: &Pending) -> bool {
     let waiting = &server.state.common.waiting;
     unit.writes() && unit.keys.iter().any(|(db, key)| waiting.is_for(*db, key))
 }

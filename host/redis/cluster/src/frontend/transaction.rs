@@ -29,7 +29,7 @@ use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::group::{Member, may_join};
-use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED};
+use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED, wakes_clients};
 use super::shared::restore_login;
 use super::{Frontend, Task};
 use crate::services::{Lease, Transaction};
@@ -69,6 +69,18 @@ impl Task {
         if is_pipeline && ticket.as_ref().is_some_and(|ticket| ticket.longest_queue() >= HOT_QUEUE) {
             client.borrow_mut().unshared = UNSHARED;
             return Some(Next::Any);
+        }
+        // A blocking command must not take what an earlier unit in the queue pushes for clients that are already blocked.
+        let is_newcomer =
+            all[0].flags.has(Flags::BLOCKING) && !all[0].is_retry && wakes_clients(&self.server(), &all[0]);
+        if let Some(ticket) = ticket.as_ref().filter(|ticket| is_newcomer && !ticket.is_granted()) {
+            self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
+            let names = keys.iter().map(|(space, key)| (*space, &key[..]));
+            if !self.scheduler.served.owned_by_others(names, None).is_empty()
+                && self.router.now_ms() + SHARED_WAIT_MS < deadline_ms
+            {
+                return Some(Next::Any);
+            }
         }
         let mut member = Member {
             client: client.clone(),
@@ -311,9 +323,17 @@ impl Task {
     }
 }
 
+/// A function can keep what it reads in variables of its library, which outlive the call. So it must never see a guess.
+pub(super) fn calls_function(job: &Job) -> bool {
+    job.units.iter().flat_map(Pending::code).any(|code| code.sha1.is_none())
+}
+
 fn run_on_worker(transaction: &dyn Transaction, mut job: Job, mut keys: Keyspace) -> Ran {
     let mut responses = Ok(Vec::new());
     let speculated = transaction.speculate(&mut || {
+        if calls_function(&job) {
+            transaction.stop_guessing();
+        }
         keys.begin(0);
         responses = job.execute(&mut keys, Some(TRIAL_SLICES));
     });

@@ -67,7 +67,7 @@ impl<N: BlockingNet> Reader<N> {
         self.is_blocking() && !self.cache.lock().trial.has_guessed()
     }
 
-    /// Makes the current trial the last one, because it writes ahead.
+    /// Makes the current trial the last one, because it has effects that cannot be discarded.
     pub(crate) fn stop_guessing(&self) {
         self.cache.lock().trial.is_on = false;
     }
