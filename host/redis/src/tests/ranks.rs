@@ -1,14 +1,6 @@
+use nokv_testkit::Rng;
+
 use crate::testing::Bench;
-
-/// A sequence of numbers that is the same in each run.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
 
 /// With the real sizes and commands: a server that runs them in transactions answers as one that runs them alone and walks.
 #[test]
@@ -20,14 +12,14 @@ fn commands_in_a_transaction_see_the_ranks_that_a_walk_finds() {
     for fill in [format!("zadd z {scored}"), format!("rpush l {elements}")] {
         assert_eq!(indexed.run(&fill), walks.run(&fill));
     }
-    let mut dice = Dice(3);
+    let mut rng = Rng::new(3);
     for _ in 0..40 {
         let mut wanted = Vec::new();
         indexed.run("multi");
         for _ in 0..20 {
-            let (n, rank) = (dice.below(2_200), dice.below(1_800));
-            let command = match dice.below(13) {
-                0 => format!("zincrby z {} m{n}", dice.below(300)),
+            let (n, rank) = (rng.below(2_200), rng.below(1_800));
+            let command = match rng.below(13) {
+                0 => format!("zincrby z {} m{n}", rng.below(300)),
                 1 => format!("zrem z m{n}"),
                 2 => format!("zremrangebyrank z {rank} {}", rank + 1),
                 3 => "zpopmin z".to_owned(),

@@ -2,22 +2,13 @@ use super::*;
 use crate::store::embedded::Embedded;
 use crate::testing::database;
 use nokv_core::formats::redis::Kind;
+use nokv_testkit::Rng;
 use nokv_vfs_mem::MemFs;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 const SMALL: Sizes =
     Sizes { run: 4, runs: 16, block: 3, entries_min: 8, changed_one_in: 2, walk_max: 2, bytes_max: 1 << 20 };
-
-/// A sequence of numbers that is the same in each run.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
 
 fn part(n: u64) -> Vec<u8> {
     format!("{n:x}").into_bytes()
@@ -55,18 +46,18 @@ fn toggle(keys: &mut Keyspace, model: &mut BTreeSet<Vec<u8>>, part: Vec<u8>, wit
     keys.save(&set).expect("a head");
 }
 
-fn check(keys: &mut Keyspace, model: &BTreeSet<Vec<u8>>, dice: &mut Dice) {
+fn check(keys: &mut Keyspace, model: &BTreeSet<Vec<u8>>, rng: &mut Rng) {
     let set = set_of(keys);
     assert_eq!(set.head.count, model.len() as u64);
     let sorted: Vec<&Vec<u8>> = model.iter().collect();
     for _ in 0..3 {
-        let probe = part(dice.below(400));
+        let probe = part(rng.below(400));
         let rank = keys.rank_of(&set, Table::Elements, &probe).expect("a rank");
         assert_eq!(rank, sorted.partition_point(|part| **part < probe) as u64, "{probe:?}");
         if sorted.is_empty() {
             continue;
         }
-        let rank = dice.below(sorted.len() as u64);
+        let rank = rng.below(sorted.len() as u64);
         for reverse in [false, true] {
             let mut cursor = keys.seek_rank(&set, Table::Elements, rank, reverse).expect("a cursor");
             let mut at = Some(rank as usize);
@@ -86,30 +77,30 @@ fn check(keys: &mut Keyspace, model: &BTreeSet<Vec<u8>>, dice: &mut Dice) {
 fn any_history_gives_the_ranks_of_a_model() {
     for seed in 0..12 {
         let (mut keys, _) = open(SMALL);
-        let mut dice = Dice(seed);
+        let mut rng = Rng::new(seed);
         let mut model = BTreeSet::new();
         let mut used = 0;
         for step in 0..500 {
             keys.begin(1_000);
             let mut wanted = model.clone();
-            let (changes, with_note) = (dice.below(6), dice.below(20) > 0);
+            let (changes, with_note) = (rng.below(6), rng.below(20) > 0);
             for _ in 0..changes {
                 // It grows at first and shrinks at the end.
-                let part = part(dice.below(400));
-                if wanted.contains(&part) == (step > 300) || dice.below(4) == 0 {
+                let part = part(rng.below(400));
+                if wanted.contains(&part) == (step > 300) || rng.below(4) == 0 {
                     toggle(&mut keys, &mut wanted, part, with_note);
                 }
-                if dice.below(4) == 0 {
-                    check(&mut keys, &wanted, &mut dice);
+                if rng.below(4) == 0 {
+                    check(&mut keys, &wanted, &mut rng);
                 }
             }
-            match dice.below(12) {
+            match rng.below(12) {
                 0 => continue,
                 1 => {
                     let slot = keys.slot(0, b"k").expect("a slot");
                     keys.set_expiry(slot, 1 << 45).expect("an expiry");
                 }
-                2 if dice.below(8) == 0 => {
+                2 if rng.below(8) == 0 => {
                     let slot = keys.slot(0, b"k").expect("a slot");
                     keys.remove(&slot).expect("a removal");
                     wanted.clear();
@@ -119,7 +110,7 @@ fn any_history_gives_the_ranks_of_a_model() {
             keys.commit().expect("a commit");
             model = wanted;
             keys.begin(1_000);
-            check(&mut keys, &model, &mut dice);
+            check(&mut keys, &model, &mut rng);
             let ranks = keys.ranks_and_txn().0;
             used += u32::from(!ranks.by_key.is_empty());
             let bytes: usize = ranks.by_key.values().map(|index| index.fences.bytes).sum();
@@ -134,19 +125,19 @@ fn any_history_gives_the_ranks_of_a_model() {
 fn a_transaction_finds_its_own_changes_through_the_index() {
     for seed in 0..24 {
         let (mut keys, _) = open(SMALL);
-        let (mut dice, mut model) = (Dice(seed), BTreeSet::new());
+        let (mut rng, mut model) = (Rng::new(seed), BTreeSet::new());
         keys.begin(1_000);
         (0..400).step_by(2).for_each(|n| toggle(&mut keys, &mut model, part(n), true));
         keys.commit().expect("a commit");
         for _ in 0..6 {
             keys.begin(1_000);
             // At the lower end, at the upper one, or anywhere.
-            let (from, among) = [(0x100, 30), (0xe0, 30), (0, 400)][dice.below(3) as usize];
+            let (from, among) = [(0x100, 30), (0xe0, 30), (0, 400)][rng.below(3) as usize];
             let mut wanted = model.clone();
             for _ in 0..40 {
-                toggle(&mut keys, &mut wanted, part(from + dice.below(among)), dice.below(3) > 0);
-                if dice.below(3) == 0 {
-                    check(&mut keys, &wanted, &mut dice);
+                toggle(&mut keys, &mut wanted, part(from + rng.below(among)), rng.below(3) > 0);
+                if rng.below(3) == 0 {
+                    check(&mut keys, &wanted, &mut rng);
                     let (set, uses) = (set_of(&mut keys), keys.ranks_and_txn().0.uses);
                     assert_eq!(keys.rank_of(&set, Table::Elements, b"z").expect("a rank"), set.head.count);
                     let (ranks, txn) = keys.ranks_and_txn();
@@ -159,12 +150,12 @@ fn a_transaction_finds_its_own_changes_through_the_index() {
                     }
                 }
             }
-            if dice.below(3) > 0 {
+            if rng.below(3) > 0 {
                 keys.commit().expect("a commit");
                 model = wanted;
             }
             keys.begin(1_000);
-            check(&mut keys, &model, &mut dice);
+            check(&mut keys, &model, &mut rng);
         }
     }
 }
@@ -189,22 +180,22 @@ fn what_another_writer_did_is_seen() {
     let (mut keys, backend) = open(SMALL);
     let mut other = Keyspace::open(backend, 1_000).expect("the keys");
     let mut model = BTreeSet::new();
-    let mut dice = Dice(7);
+    let mut rng = Rng::new(7);
     for step in 0..200 {
-        let writer = if dice.below(3) == 0 { &mut other } else { &mut keys };
+        let writer = if rng.below(3) == 0 { &mut other } else { &mut keys };
         writer.begin(1_000);
         let before = model.clone();
-        toggle(writer, &mut model, part(dice.below(400)), true);
+        toggle(writer, &mut model, part(rng.below(400)), true);
         if writer.commit().is_err() {
             // The index did not know of the other's write: only the first try fails.
             model = before;
             writer.begin(1_000);
-            toggle(writer, &mut model, part(dice.below(400)), true);
+            toggle(writer, &mut model, part(rng.below(400)), true);
             writer.commit().expect("a commit");
         }
         if step % 3 > 0 {
             keys.begin(1_000);
-            check(&mut keys, &model, &mut dice);
+            check(&mut keys, &model, &mut rng);
         }
     }
 }

@@ -4,21 +4,12 @@ use std::collections::BTreeMap;
 
 use nokv_core::formats::redis::Kind;
 use nokv_core::formats::redis::stream::{Consumer as ConsumerRow, Group as GroupRow, Pending as PendingRow};
+use nokv_testkit::Rng;
 use nokv_vfs_mem::MemFs;
 
 use super::groups::{self, Group};
 use super::*;
 use crate::testing::keyspace;
-
-/// Numbers that look like chance.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, n: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % n
-    }
-}
 
 #[derive(Default)]
 struct Model {
@@ -198,46 +189,46 @@ impl Pair {
 #[test]
 fn a_stream_does_what_its_model_does() {
     for seed in 0..4 {
-        let (mut pair, mut dice) = (Pair::new(), Dice(seed));
+        let (mut pair, mut rng) = (Pair::new(), Rng::new(seed));
         let (mut next, mut given) = (1, 0);
         for step in 0..500 {
-            let near = |dice: &mut Dice| id(next - dice.below(next.min(60)));
-            match dice.below(10) {
+            let near = |rng: &mut Rng| id(next - rng.below(next.min(60)));
+            match rng.below(10) {
                 0..=3 => {
-                    for _ in 0..=dice.below(20) {
-                        next += 1 + dice.below(2);
+                    for _ in 0..=rng.below(20) {
+                        next += 1 + rng.below(2);
                         pair.add(id(next));
                     }
                 }
                 4 => {
-                    let ids: Vec<_> = (0..=dice.below(4)).map(|_| near(&mut dice)).collect();
+                    let ids: Vec<_> = (0..=rng.below(4)).map(|_| near(&mut rng)).collect();
                     pair.delete(&ids);
                 }
                 5 => {
-                    let leave = match dice.below(3) {
-                        0 => Leave::From(near(&mut dice)),
-                        _ => Leave::Last(30 + dice.below(60)),
+                    let leave = match rng.below(3) {
+                        0 => Leave::From(near(&mut rng)),
+                        _ => Leave::Last(30 + rng.below(60)),
                     };
-                    let nodes = (dice.below(2) == 0).then(|| 1 + dice.below(12));
-                    let limit = if nodes.is_some() { dice.below(3) * 10 } else { 0 };
+                    let nodes = (rng.below(2) == 0).then(|| 1 + rng.below(12));
+                    let limit = if nodes.is_some() { rng.below(3) * 10 } else { 0 };
                     pair.trim(Trim { leave, nodes, limit });
                 }
                 6 | 7 => {
-                    let to = NAMES[dice.below(3) as usize];
-                    let from = if dice.below(4) == 0 { near(&mut dice) } else { pair.model.given };
+                    let to = NAMES[rng.below(3) as usize];
+                    let from = if rng.below(4) == 0 { near(&mut rng) } else { pair.model.given };
                     let behind = pair.model.entries.range(from..).skip_while(|(id, _)| **id == from);
-                    let ids: Vec<_> = behind.map(|(id, _)| *id).take(1 + dice.below(40) as usize).collect();
+                    let ids: Vec<_> = behind.map(|(id, _)| *id).take(1 + rng.below(40) as usize).collect();
                     pair.model.given = ids.last().copied().unwrap_or(from);
                     pair.give(to, &ids);
                     given += ids.len();
                 }
                 8 => {
-                    let skip = if dice.below(2) == 0 { 0 } else { dice.below(10) as usize };
-                    let ids = pair.model.pending.keys().skip(skip).take(dice.below(50) as usize);
+                    let skip = if rng.below(2) == 0 { 0 } else { rng.below(10) as usize };
+                    let ids = pair.model.pending.keys().skip(skip).take(rng.below(50) as usize);
                     let ids: Vec<_> = ids.copied().collect();
                     pair.acknowledge(&ids);
                 }
-                _ if dice.below(5) == 0 => pair.delete_consumer(NAMES[dice.below(3) as usize]),
+                _ if rng.below(5) == 0 => pair.delete_consumer(NAMES[rng.below(3) as usize]),
                 _ => {}
             }
             if step % 10 == 0 {
