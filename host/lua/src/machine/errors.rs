@@ -16,7 +16,7 @@ impl Lua {
         if !self.heap.has_room(message.len()) {
             return no_memory();
         }
-        let place = self.thread.place(level).map(|(source, line)| format!("{source}:{line}: "));
+        let place = self.thread.source_line(level).map(|(source, line)| format!("{source}:{line}: "));
         self.heap.spend(level.min(self.thread.frames.len()) / STEP_SLOTS);
         Error::Value(self.heap.text(&[place.unwrap_or_default().as_bytes(), message].concat()))
     }

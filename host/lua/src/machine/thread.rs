@@ -129,7 +129,7 @@ impl Thread {
 
     /// The line of the call `level` levels above the innermost frame. Native functions, the prelude and calls that a tail call has
     /// replaced have none.
-    pub(crate) fn place(&self, mut level: usize) -> Option<(&str, u32)> {
+    pub(crate) fn source_line(&self, mut level: usize) -> Option<(&str, u32)> {
         let mut was_library = false;
         for frame in self.frames.iter().rev() {
             let (call, is_library) = match frame {
@@ -141,7 +141,7 @@ impl Thread {
                 continue;
             }
             if level == 0 {
-                return call.map(Call::place);
+                return call.map(Call::source_line);
             }
             level = level.checked_sub(1 + call.map_or(0, |call| call.tails as usize))?;
         }
@@ -161,14 +161,14 @@ impl Thread {
     /// The line of the program that runs.
     pub(crate) fn line(&self) -> Option<(&str, u32)> {
         self.frames.iter().rev().find_map(|frame| match frame {
-            Frame::Lua(call) if !call.proto.is_library() => Some(call.place()),
+            Frame::Lua(call) if !call.proto.is_library() => Some(call.source_line()),
             _ => None,
         })
     }
 }
 
 impl Call {
-    fn place(&self) -> (&str, u32) {
+    fn source_line(&self) -> (&str, u32) {
         (&self.proto.source, self.proto.lines.get(self.at.saturating_sub(1)).copied().unwrap_or(0))
     }
 }

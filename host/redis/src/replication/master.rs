@@ -31,7 +31,7 @@ use crate::server::state::State;
 /// The write buffer size of a dump.
 const BUFFER_BYTES: usize = 256 << 10;
 /// The keepalive interval for a replica that waits for its dump.
-const PATIENCE: Duration = Duration::from_secs(1);
+const DUMP_KEEPALIVE: Duration = Duration::from_secs(1);
 
 const NO_REPLICAS: Fail = Fail::of("ERR this server has no replicas: its data is in a cluster");
 
@@ -264,7 +264,7 @@ impl Server {
                 replica.heard = Instant::now();
             }
             let is_waiting = matches!(replica.stage, Stage::Dumping { .. });
-            if is_waiting && replica.heard.elapsed() >= PATIENCE {
+            if is_waiting && replica.heard.elapsed() >= DUMP_KEEPALIVE {
                 let mut client = client.borrow_mut();
                 client.out.push(b'\n');
                 client.wake.notify_one();

@@ -34,13 +34,13 @@ pub const NO_ROOM_FOR_ALL: Fail = Fail::of(
 
 /// The result of an eviction run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Room {
+enum Evicted {
     /// The data fits, or the limit cannot be enforced now.
     Enough,
     /// The time limit was reached; eviction continues later.
-    Later,
+    OutOfTime,
     /// No key can be evicted.
-    None,
+    NoCandidate,
 }
 
 impl Server {
@@ -64,7 +64,9 @@ impl Server {
         } else {
             (self.state.flags_of(command, args).has(Flags::GROWS), command.runs_script())
         };
-        if !grows && !runs_script || self.make_room(self.state.config.eviction.patience()) != Room::None {
+        if !grows && !runs_script
+            || self.evict_to_limit(self.state.config.eviction.patience()) != Evicted::NoCandidate
+        {
             return Ok(());
         }
         if !grows {
@@ -105,7 +107,7 @@ impl Server {
             || self.state.is_routed()
             || self.state.pause.is_some()
             || self.state.is_replica();
-        is_quiet || self.make_room(Some(Duration::ZERO)) != Room::Later
+        is_quiet || self.evict_to_limit(Some(Duration::ZERO)) != Evicted::OutOfTime
     }
 
     /// Persists the data size for the next start.
@@ -120,10 +122,10 @@ impl Server {
         }
     }
 
-    fn make_room(&mut self, patience: Option<Duration>) -> Room {
+    fn evict_to_limit(&mut self, time_limit: Option<Duration>) -> Evicted {
         // Do not evict during a paused script, during a load, or on a replica.
         if self.is_busy() || self.state.loading.is_some() || self.state.is_replica() {
-            return Room::Enough;
+            return Evicted::Enough;
         }
         let eviction = self.state.config.eviction;
         let most = eviction.bytes_max;
@@ -132,29 +134,29 @@ impl Server {
             self.begin();
             // Writes are admitted while the size is still being measured.
             if self.keys.size().is_none_or(|size| fits(size, most)) {
-                return Room::Enough;
+                return Evicted::Enough;
             }
             if eviction.policy == Policy::NoEviction {
-                return Room::None;
+                return Evicted::NoCandidate;
             }
             // A unit holds the commit lock. Eviction resumes at the next tick.
             if self.state.excludes_writers() {
-                return Room::Enough;
+                return Evicted::Enough;
             }
             // Free some slack, so that not every command has to evict.
             let wanted = most - (most / SLACK_PARTS).min(SLACK_BYTES_MAX);
             let gone = self.keys.evict(eviction.policy, eviction.samples, wanted, AT_ONCE);
             match gone.and_then(|gone| self.keys.commit().map(|seq| (gone, seq)).map_err(failure)) {
-                Ok((0, _)) => return Room::None,
+                Ok((0, _)) => return Evicted::NoCandidate,
                 Ok((_, seq)) => self.publish_own_commit(seq),
                 Err(fail) => {
                     // The command will hit the same error and report it.
                     tracing::debug!(error = %fail.line(), "no keys were evicted");
-                    return Room::Enough;
+                    return Evicted::Enough;
                 }
             }
-            if patience.is_some_and(|patience| started.elapsed() >= patience) {
-                return Room::Later;
+            if time_limit.is_some_and(|time_limit| started.elapsed() >= time_limit) {
+                return Evicted::OutOfTime;
             }
         }
     }

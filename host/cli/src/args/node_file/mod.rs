@@ -82,12 +82,12 @@ impl<'a> Source<'a> {
         entries
     }
 
-    fn place(&self, entry: &Entry<'_>) -> String {
+    fn location_of(&self, entry: &Entry<'_>) -> String {
         format!("{} line {}", self.name, entry.line)
     }
 
     fn wrong(&self, entry: &Entry<'_>, what: impl std::fmt::Display) -> Failure {
-        Failure::new(format!("{} {what}", entry.key.escape_debug()), self.place(entry), NEXT)
+        Failure::new(format!("{} {what}", entry.key.escape_debug()), self.location_of(entry), NEXT)
     }
 }
 
@@ -200,7 +200,7 @@ pub(crate) fn split(text: &str, name: &str) -> Result<(NodeKeys, String)> {
         if entry.key == "workdir" && table.get_ref().contains_key("work_dir") {
             return Err(source.wrong(&entry, "and work_dir are the same key: keep one"));
         }
-        node.first.get_or_insert_with(|| (entry.key.to_owned(), source.place(&entry)));
+        node.first.get_or_insert_with(|| (entry.key.to_owned(), source.location_of(&entry)));
     }
     Ok((node, rest))
 }

@@ -47,7 +47,11 @@ pub(super) fn read<'a>(
     let mut config = crate::process::memory::redis_defaults();
     for entry in source.entries(table) {
         let wrong = |what: String| {
-            Failure::new(what, source.place(&entry), "docs/redis-compatibility.md lists the Redis settings")
+            Failure::new(
+                what,
+                source.location_of(&entry),
+                "docs/redis-compatibility.md lists the Redis settings",
+            )
         };
         let (key, name) = (entry.key.escape_debug(), name_of(entry.key));
         if !is_setting(&name) {

@@ -188,7 +188,7 @@ fn persist(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 /// Replies -2 for a missing key, -1 for a key without an expiry, and otherwise `of(expiry, now)`.
-fn tell(call: &mut Call<'_>, of: fn(u64, u64) -> u64) -> Answer<Reply> {
+fn expiry_reply(call: &mut Call<'_>, of: fn(u64, u64) -> u64) -> Answer<Reply> {
     Ok(match call.read(call.args[1])? {
         None => Reply::Int(-2),
         Some(found) if found.expires_at == 0 => Reply::Int(-1),
@@ -199,17 +199,17 @@ fn tell(call: &mut Call<'_>, of: fn(u64, u64) -> u64) -> Answer<Reply> {
 }
 
 fn ttl(call: &mut Call<'_>) -> Answer<Reply> {
-    tell(call, |at, now| (at.saturating_sub(now).saturating_add(500)) / 1000)
+    expiry_reply(call, |at, now| (at.saturating_sub(now).saturating_add(500)) / 1000)
 }
 
 fn pttl(call: &mut Call<'_>) -> Answer<Reply> {
-    tell(call, u64::saturating_sub)
+    expiry_reply(call, u64::saturating_sub)
 }
 
 fn expiretime(call: &mut Call<'_>) -> Answer<Reply> {
-    tell(call, |at, _| at.saturating_add(500) / 1000)
+    expiry_reply(call, |at, _| at.saturating_add(500) / 1000)
 }
 
 fn pexpiretime(call: &mut Call<'_>) -> Answer<Reply> {
-    tell(call, |at, _| at)
+    expiry_reply(call, |at, _| at)
 }

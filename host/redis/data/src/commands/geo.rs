@@ -66,7 +66,7 @@ pub(super) fn unit(arg: &[u8]) -> Answer<f64> {
 ///
 /// # Errors
 /// A coordinate is not a number or is out of range.
-pub(super) fn place(longitude: &[u8], latitude: &[u8]) -> Answer<GeoPoint> {
+pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Answer<GeoPoint> {
     let coordinate = |arg| number(arg).ok_or(Fail::NOT_A_FLOAT);
     let place = GeoPoint { longitude: coordinate(longitude)?, latitude: coordinate(latitude)? };
     if place.is_on_grid() {
@@ -117,7 +117,7 @@ fn geoadd(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let mut members = Vec::with_capacity(rest.len() / 3);
     for place_and_name in rest.chunks_exact(3) {
-        members.push((place(place_and_name[0], place_and_name[1])?.to_score(), place_and_name[2]));
+        members.push((parse_point(place_and_name[0], place_and_name[1])?.to_score(), place_and_name[2]));
     }
     put_scored(call, options, members)
 }
@@ -134,11 +134,11 @@ fn geodist(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(from.zip(to).map_or(Reply::Nil, |(from, to)| distance(from.distance(to) / meters)))
 }
 
-/// Builds an array reply by applying `tell` to the position of each requested member.
-fn each(call: &mut Call<'_>, tell: impl Fn(Option<GeoPoint>) -> Reply) -> Answer<Reply> {
+/// Builds an array reply by applying `to_reply` to the position of each requested member.
+fn each(call: &mut Call<'_>, to_reply: impl Fn(Option<GeoPoint>) -> Reply) -> Answer<Reply> {
     let of = read(call, call.args[1], Kind::SortedSet)?;
     let members = call.args[2..].iter();
-    let replies = members.map(|member| place_of(call, of.as_ref(), member).map(&tell));
+    let replies = members.map(|member| place_of(call, of.as_ref(), member).map(&to_reply));
     replies.collect::<Answer<_>>().map(Reply::Array)
 }
 

@@ -2,7 +2,7 @@
 
 use super::args::{check_name, integer, is};
 use super::collections::read;
-use super::geo::{GEO, coordinates, distance, place, place_of, unit};
+use super::geo::{GEO, coordinates, distance, parse_point, place_of, unit};
 use super::zsets::number;
 use super::zsets_ranges::store;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
@@ -173,7 +173,7 @@ impl<'c> Query<'c> {
         let count = count.ok_or(Fail::of("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices"))?;
         let (vertices, rest) = args.split_at(2 * count);
         let vertices =
-            vertices.as_chunks::<2>().0.iter().map(|[longitude, latitude]| place(longitude, latitude));
+            vertices.as_chunks::<2>().0.iter().map(|[longitude, latitude]| parse_point(longitude, latitude));
         self.polygon = Some(Polygon(vertices.collect::<Answer<_>>()?));
         Ok(rest)
     }
@@ -236,7 +236,7 @@ impl<'c> Query<'c> {
                     if searches && !from_member && is(word, "fromlonlat") =>
                 {
                     from_place = true;
-                    self.middle = Some(place(longitude, latitude)?);
+                    self.middle = Some(parse_point(longitude, latitude)?);
                     after
                 }
                 [word, radius, of, after @ ..]
@@ -310,7 +310,7 @@ fn georadius(call: &mut Call<'_>) -> Answer<Reply> {
     let args = call.args;
     let of = read(call, args[1], Kind::SortedSet)?;
     let mut query = Query::new();
-    query.middle = Some(place(args[2], args[3])?);
+    query.middle = Some(parse_point(args[2], args[3])?);
     query.circle(args[4], args[5])?;
     radius(call, of, query, &args[6..])
 }

@@ -99,7 +99,7 @@ fn spend_on_shift(items: &[Value], from: usize, work: &mut Work<'_>) -> Answer<(
 }
 
 /// Resolves an index, counted from the end if negative, and clamps it to `0..=len`.
-fn place(index: i64, len: usize) -> usize {
+fn clamp_index(index: i64, len: usize) -> usize {
     let far = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
     if index < 0 { len.saturating_sub(far) } else { far.min(len) }
 }
@@ -121,7 +121,7 @@ fn arrinsert(call: &mut Call<'_>) -> Answer<Reply> {
         if index.unsigned_abs() > items.len() as u64 {
             return Err(Fail::of("ERR index out of bounds"));
         }
-        let at = place(index, items.len());
+        let at = clamp_index(index, items.len());
         spend_on_shift(items, at, work)?;
         items.splice(at..at, more.copy(work)?);
         Ok(Some((Reply::count(items.len()), true)))
@@ -138,9 +138,9 @@ fn arrindex(call: &mut Call<'_>) -> Answer<Reply> {
     };
     look(call, (call.args[1], &path), (ARRAY, Absent { key: [None, None], path: None }), |value, work| {
         let Some(items) = value.as_array() else { return Ok(None) };
-        let start = place(start, items.len()).min(items.len().saturating_sub(1));
+        let start = clamp_index(start, items.len()).min(items.len().saturating_sub(1));
         // A `stop` of 0 means the end of the array.
-        let stop = if stop == 0 { items.len() } else { place(stop, items.len()) };
+        let stop = if stop == 0 { items.len() } else { clamp_index(stop, items.len()) };
         for (at, item) in items.iter().enumerate().take(stop).skip(start) {
             work.spend_on(item)?;
             if *item == wanted {
@@ -168,7 +168,7 @@ fn arrpop(call: &mut Call<'_>) -> Answer<Reply> {
     each(call, &path, (ARRAY, "json.arrpop"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let Some(last) = items.len().checked_sub(1) else { return Ok(Some((Reply::Nil, false))) };
-        let (at, mut text) = (place(index, items.len()).min(last), Vec::new());
+        let (at, mut text) = (clamp_index(index, items.len()).min(last), Vec::new());
         spend_on_shift(items, at, work)?;
         json::print(&items.remove(at), &json::Style::default(), &mut text);
         Ok(Some((Reply::Bulk(text), true)))
@@ -180,8 +180,8 @@ fn arrtrim(call: &mut Call<'_>) -> Answer<Reply> {
     each(call, &path, (ARRAY, "json.arrtrim"), |value, work| {
         let Value::Array(items) = value else { return Ok(None) };
         let len = items.len();
-        items.truncate(place(stop, len) + 1);
-        let dropped = place(start, len).min(items.len());
+        items.truncate(clamp_index(stop, len) + 1);
+        let dropped = clamp_index(start, len).min(items.len());
         if dropped > 0 {
             spend_on_shift(items, dropped, work)?;
         }

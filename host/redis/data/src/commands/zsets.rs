@@ -154,7 +154,7 @@ pub(super) fn to_change<'k>(call: &mut Call<'_>, key: &'k [u8]) -> Answer<Option
 }
 
 /// Emits the removal event `name`, and `del` if the set is now empty.
-pub(super) fn tell_removed(call: &mut Call<'_>, name: &'static str, of: &Collection<'_>) {
+pub(super) fn notify_removed(call: &mut Call<'_>, name: &'static str, of: &Collection<'_>) {
     call.event(Class::SORTED_SET, name, of.key);
     if of.head.count == 0 {
         call.event(Class::GENERIC, "del", of.key);
@@ -310,7 +310,7 @@ fn zrem(call: &mut Call<'_>) -> Answer<Reply> {
     }
     if removed > 0 {
         call.keys.save(&of)?;
-        tell_removed(call, "zrem", &of);
+        notify_removed(call, "zrem", &of);
     }
     Ok(Reply::Int(removed))
 }

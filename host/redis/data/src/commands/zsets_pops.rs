@@ -2,7 +2,7 @@
 
 use super::args::is;
 use super::collections::{Picks, at_least, opposable, picks, positive, read, timeout};
-use super::zsets::{ZSET, tell_removed, to_change};
+use super::zsets::{ZSET, notify_removed, to_change};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::keyspace::Collection;
 use crate::types::zset::{self, Members, Scored, Which};
@@ -131,7 +131,7 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
     } else {
         zset::remove_which(call.keys, of, which)?;
     }
-    tell_removed(call, if reverse { "zpopmax" } else { "zpopmin" }, of);
+    notify_removed(call, if reverse { "zpopmax" } else { "zpopmin" }, of);
     Ok(popped)
 }
 

@@ -2,7 +2,7 @@
 
 use super::args::{integer, is};
 use super::collections::{read, takes_pairs};
-use super::zsets::{ZSET, number, tell_removed, to_change};
+use super::zsets::{ZSET, notify_removed, number, to_change};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::resp::reply::{Protocol, Shape, bulk};
 use crate::store::build::Build;
@@ -348,7 +348,7 @@ fn remove(call: &mut Call<'_>, by: By, event: &'static str) -> Answer<Reply> {
     let Some(mut of) = to_change(call, args[1])? else { return Ok(Reply::Int(0)) };
     let removed = zset::remove_which(call.keys, &mut of, which)?;
     if removed > 0 {
-        tell_removed(call, event, &of);
+        notify_removed(call, event, &of);
     }
     Ok(Reply::count(removed))
 }

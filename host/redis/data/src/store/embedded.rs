@@ -93,7 +93,7 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
         }
     }
 
-    const fn place(&self, table: Table) -> TableLocation {
+    const fn location_of(&self, table: Table) -> TableLocation {
         self.places.of(table)
     }
 }
@@ -119,9 +119,9 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        let place = self.place(table);
+        let location = self.location_of(table);
         let entry =
-            self.read(|mode| self.db.get_stored_in(mode, place.cf, place.key(key, &mut Vec::new())))?;
+            self.read(|mode| self.db.get_stored_in(mode, location.cf, location.key(key, &mut Vec::new())))?;
         Ok(entry.map(|entry| Stored {
             value: entry.value,
             kind: entry.meta,
@@ -130,7 +130,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
-        let TableLocation { cf, prefix } = self.place(table);
+        let TableLocation { cf, prefix } = self.location_of(table);
         match prefix {
             None => self.db.engine().prefetch(keys.iter().map(|key| KeyRef::new(cf, key))),
             Some(byte) => {
@@ -142,8 +142,8 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
-        let place = self.place(table);
-        self.read(|mode| self.db.expiry_of_in(mode, place.cf, place.key(key, &mut Vec::new())))
+        let location = self.location_of(table);
+        self.read(|mode| self.db.expiry_of_in(mode, location.cf, location.key(key, &mut Vec::new())))
     }
 
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
@@ -154,8 +154,9 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn measure(&self, table: Table, key: &[u8]) -> Result<Option<Measure>> {
-        let place = self.place(table);
-        let found = self.read(|mode| self.db.measure_in(mode, place.cf, place.key(key, &mut Vec::new())))?;
+        let location = self.location_of(table);
+        let found =
+            self.read(|mode| self.db.measure_in(mode, location.cf, location.key(key, &mut Vec::new())))?;
         Ok(found.map(|(expires_at, kind, len)| Measure { kind, expires_at, len }))
     }
 
@@ -166,10 +167,10 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         upper: Option<&[u8]>,
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
-        let place = self.place(table);
-        let options = IterOptions { reverse, ..place.range(lower, upper) };
+        let location = self.location_of(table);
+        let options = IterOptions { reverse, ..location.range(lower, upper) };
         let iter = self.read(|mode| self.db.iter_stored_in(mode, options))?;
-        Ok(Walk::boxed(iter, place, reverse))
+        Ok(Walk::boxed(iter, location, reverse))
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
@@ -177,8 +178,8 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.places.fill(&mut batch, changes).map_err(CommitError::Store)?;
         let mut scratch = Vec::new();
         for (table, key, since) in unchanged.iter() {
-            let place = self.place(table);
-            batch.require_unchanged(place.cf, place.key(key, &mut scratch), Seq(since));
+            let location = self.location_of(table);
+            batch.require_unchanged(location.cf, location.key(key, &mut scratch), Seq(since));
         }
         let options = WriteOptions { sync: Some(false), ..WriteOptions::default() };
         match self.db.write_for_more(batch, &options) {
@@ -195,10 +196,10 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
-        let place = self.place(condition.table);
+        let location = self.location_of(condition.table);
         let mut scratch = Vec::new();
-        let key = place.key(&condition.key, &mut scratch);
-        self.read(|mode| self.db.changed_since_in(mode, place.cf, key, Seq(condition.since)))
+        let key = location.key(&condition.key, &mut scratch);
+        self.read(|mode| self.db.changed_since_in(mode, location.cf, key, Seq(condition.since)))
             .map(|changed| !changed)
     }
 
@@ -266,10 +267,10 @@ struct Frozen<V: Vfs, I: MemIndex> {
 
 impl<V: Vfs, I: MemIndex> View for Frozen<V, I> {
     fn scan(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
-        let place = self.places.of(table);
+        let location = self.places.of(table);
         // A one-time full scan should not pollute the block cache.
-        let options = IterOptions { no_cache: true, ..place.range(lower, upper) };
+        let options = IterOptions { no_cache: true, ..location.range(lower, upper) };
         let iter = self.db.iter_at(&self.at, options)?.with_expired();
-        Ok(Walk::boxed(iter, place, false))
+        Ok(Walk::boxed(iter, location, false))
     }
 }

@@ -19,7 +19,7 @@ pub struct InPlace {
 }
 
 impl InPlace {
-    fn place(&self, space: u8, key: &[u8]) -> usize {
+    fn slot_index(&self, space: u8, key: &[u8]) -> usize {
         self.hasher.hash_one((space, key)) as usize % SLOTS
     }
 
@@ -32,14 +32,14 @@ impl InPlace {
     pub fn note(&mut self, space: u8, key: &[u8], tag: Option<u64>) {
         if let Some(tag) = tag {
             self.slots.resize(SLOTS, 0);
-            let at = self.place(space, key);
+            let at = self.slot_index(space, key);
             self.slots[at] = tag;
         }
     }
 
     /// Copies the slot of `key` from a clone of this table.
     pub fn copy_from(&mut self, clone: &Self, space: u8, key: &[u8]) {
-        match clone.slots.get(clone.place(space, key)) {
+        match clone.slots.get(clone.slot_index(space, key)) {
             Some(tag @ 1..) => self.note(space, key, Some(*tag)),
             _ => self.forget(space, key),
         }
@@ -48,14 +48,14 @@ impl InPlace {
     /// Clears the slot of a key that is overwritten.
     pub fn forget(&mut self, space: u8, key: &[u8]) {
         if !self.slots.is_empty() {
-            let at = self.place(space, key);
+            let at = self.slot_index(space, key);
             self.slots[at] = 0;
         }
     }
 
     /// Returns whether this value resulted from an in-place modification.
     pub fn has(&self, space: u8, key: &[u8], value: &[u8]) -> bool {
-        let noted = self.slots.get(self.place(space, key)).copied();
+        let noted = self.slots.get(self.slot_index(space, key)).copied();
         noted.is_some() && noted == self.tag(space, key, value)
     }
 }

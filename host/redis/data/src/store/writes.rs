@@ -48,7 +48,7 @@ impl Writes {
         self.memory
     }
 
-    fn place(&self, key: &[u8]) -> Result<usize, usize> {
+    fn search(&self, key: &[u8]) -> Result<usize, usize> {
         self.few.binary_search_by(|(other, _)| other.as_slice().cmp(key))
     }
 
@@ -64,7 +64,7 @@ impl Writes {
         if !self.many.is_empty() {
             return self.many.edit().insert(key.to_vec(), put);
         }
-        match self.place(key) {
+        match self.search(key) {
             Ok(at) => return Some(std::mem::replace(&mut self.few[at].1, put)),
             Err(at) if self.few.len() < FEW => self.few.insert(at, (key.to_vec(), put)),
             Err(_) => {
@@ -78,7 +78,7 @@ impl Writes {
     /// The write of a key.
     pub fn get(&self, key: &[u8]) -> Option<&Option<Put>> {
         if self.many.is_empty() {
-            return self.place(key).ok().map(|at| &self.few[at].1);
+            return self.search(key).ok().map(|at| &self.few[at].1);
         }
         self.many.get(key)
     }
@@ -86,7 +86,7 @@ impl Writes {
     /// Discards the buffered point write of `key`.
     pub fn remove(&mut self, key: &[u8]) {
         let old = if self.many.is_empty() {
-            self.place(key).ok().map(|at| self.few.remove(at).1)
+            self.search(key).ok().map(|at| self.few.remove(at).1)
         } else {
             self.many.edit().remove(key)
         };

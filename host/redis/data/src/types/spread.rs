@@ -38,7 +38,7 @@ pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answ
         let is_all = left.bound.is_none() && right.bound.is_none();
         // One more: the new element.
         let slots = (left.elements.len() + right.elements.len() + 1) as u64;
-        if let Some((below, distance)) = place(&left, &right, slots)
+        if let Some((below, distance)) = spacing(&left, &right, slots)
             && (is_all || distance >= room)
         {
             return spread(keys, of, &left, &right, (below, distance));
@@ -52,7 +52,7 @@ pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answ
 }
 
 /// The window's exclusive lower bound and slot spacing: even between two bounds, or one stride at an end of the list.
-fn place(left: &Half, right: &Half, slots: u64) -> Option<(u64, u64)> {
+fn spacing(left: &Half, right: &Half, slots: u64) -> Option<(u64, u64)> {
     let wanted = (slots + 1).checked_mul(STRIDE)?;
     let (below, behind) = match (left.bound, right.bound) {
         (Some(below), Some(behind)) => (below, behind),

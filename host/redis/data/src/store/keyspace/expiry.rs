@@ -99,7 +99,7 @@ impl Due {
     }
 
     /// The index key at which the scan of a space resumes.
-    pub(super) fn place(&self, space: u8) -> Vec<u8> {
+    pub(super) fn resume_key(&self, space: u8) -> Vec<u8> {
         let (time, key) = &self.next[usize::from(space) % SPACES];
         redis::expiry_key(space, *time, key)
     }
@@ -145,7 +145,7 @@ impl Keyspace {
     #[doc(hidden)]
     pub fn due_positions(&self, now: u64) -> Vec<(u8, Vec<u8>)> {
         let due = self.due.times().filter(|(_, time)| *time <= now);
-        due.map(|(space, _)| (space, self.due.place(space))).collect()
+        due.map(|(space, _)| (space, self.due.resume_key(space))).collect()
     }
 
     /// Rewinds the expiry scan, because another writer may have added a row at or after `time`.
@@ -173,7 +173,7 @@ impl Keyspace {
         let mut due = Vec::new();
         let mut next = (u64::MAX, Vec::new());
         // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
-        let from = self.due.place(space);
+        let from = self.due.resume_key(space);
         let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
         while cursor.advance()? {
             let (time, key) = redis::split_expiry_key(cursor.key())?;

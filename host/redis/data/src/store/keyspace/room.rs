@@ -221,7 +221,7 @@ impl Keyspace {
         let is_volatile = policy.is_volatile();
         let mut cursor = if is_volatile {
             // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
-            let first = if from.is_empty() { self.due.place(space) } else { from.clone() };
+            let first = if from.is_empty() { self.due.resume_key(space) } else { from.clone() };
             self.txn.scan(Table::Expiries, &first, Some(until.unwrap_or(&[space + 1])), false)?
         } else {
             self.txn.scan(Table::Keys(space), &from, until, false)?
@@ -266,7 +266,7 @@ impl Keyspace {
         let mut seen = Vec::new();
         for space in 0..SPACES as u8 {
             // Resume at the saved position, to avoid scanning the tombstones of earlier rows.
-            let from = self.due.place(space);
+            let from = self.due.resume_key(space);
             let mut cursor = self.txn.scan(Table::Expiries, &from, Some(&[space + 1]), false)?;
             let (mut first, wanted) = (None, seen.len() + FOUND_MAX);
             while seen.len() < wanted && cursor.advance()? {

@@ -26,7 +26,7 @@ pub fn murmur(bytes: &[u8], seed: u64) -> u64 {
 }
 
 /// An element's register index, and the 1-based position of the lowest set bit in the rest of its hash (at most 51).
-pub fn place(element: &[u8]) -> (usize, u8) {
+pub fn register_and_rank(element: &[u8]) -> (usize, u8) {
     let hash = murmur(element, SEED);
     let rest = (hash >> REGISTERS.ilog2()) | 1 << (64 - REGISTERS.ilog2());
     (hash as usize % REGISTERS, rest.trailing_zeros() as u8 + 1)

@@ -88,7 +88,7 @@ impl Hll {
     /// # Errors
     /// [`DAMAGED`].
     pub fn add(&mut self, element: &[u8], sparse_max: usize) -> Answer<bool> {
-        let (register, value) = hash::place(element);
+        let (register, value) = hash::register_and_rank(element);
         self.raise(register, value, sparse_max)
     }
 

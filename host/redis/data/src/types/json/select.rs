@@ -133,10 +133,10 @@ impl<'v> Selection<'v> {
 
     /// The locations of the matches, for updating them.
     pub(crate) fn places(&self, work: &mut Work<'_>) -> Answer<Vec<NormalizedPath>> {
-        self.matches.iter().map(|node| self.place(*node, work)).collect()
+        self.matches.iter().map(|node| self.path_of(*node, work)).collect()
     }
 
-    fn place(&self, node: usize, work: &mut Work<'_>) -> Answer<NormalizedPath> {
+    fn path_of(&self, node: usize, work: &mut Work<'_>) -> Answer<NormalizedPath> {
         let edges = std::iter::successors(self.nodes[node].from, |(parent, _)| self.nodes[*parent].from);
         let mut place = Vec::with_capacity(edges.clone().count());
         for (_, edge) in edges {
