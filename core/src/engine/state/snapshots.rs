@@ -120,7 +120,7 @@ impl Snapshots {
     }
 }
 
-/// The snapshots and expiry cutoff that a merge must respect. ReadPoint until its outputs are installed.
+/// The snapshots and expiry cutoff that a merge must respect. Held until its outputs are installed.
 pub(crate) struct Horizon<'e> {
     snapshots: &'e Snapshots,
     id: u64,

@@ -2,7 +2,7 @@
 //!
 //! A position is the name at which a scan resumes, and its cursor is a hash of that name and the scope. This
 //! module caches the positions of cursors. On a miss, as after a restart, the position is recovered by searching
-//! for the name with that hash (`cluster/cursors.rs`), so a scan stores nothing on disk.
+//! for the name with that hash (`commands/resume.rs`), so a scan stores nothing on disk.
 //!
 //! 1. A cursor means the same position in every process and release. It is below 2^53, so a double holds it exactly.
 //! 2. A position is a point in key order, so it stays valid after any write, even if its key is deleted.

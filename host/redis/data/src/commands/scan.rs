@@ -1,7 +1,7 @@
 //! `SCAN`, `KEYS` and `RANDOMKEY`.
 //!
 //! `SCAN` iterates in key order, so a key that exists throughout is returned exactly once despite concurrent
-//! writes. Only a scan whose position is lost starts over (`cluster/cursors.rs`).
+//! writes. Only a scan whose position is lost starts over (`commands/resume.rs`).
 
 use super::args::{integer, is};
 use super::databases;
