@@ -17,7 +17,7 @@ use crate::node::{Node, NodeRef};
 /// A cursor over a [`Skiplist`].
 pub struct SkiplistCursor {
     list: Arc<Skiplist>,
-    /// A node of `list`.
+    /// The current node, which lives in the arena of `list`. `None` if the cursor is not positioned on a key.
     at: Option<NonNull<Node>>,
     /// An entry of that node.
     entry: EntryPosition,

@@ -55,7 +55,7 @@ pub(super) fn replay<F: VfsFile>(file: &str, frames: &mut Frames<F>, db_id: u64)
     Ok(Replayed { state, next_group: end.next_group, whole_bytes: end.whole_bytes, torn: end.torn })
 }
 
-/// Where the whole groups of a manifest end. The fields are those of [`Replayed`].
+/// The end of the valid groups of edits in a manifest file. The fields mean the same as in [`Replayed`].
 pub(crate) struct End {
     pub next_group: u64,
     pub whole_bytes: u64,

@@ -105,7 +105,8 @@ pub struct Frame<'a> {
 pub enum Found<'a> {
     /// A whole record.
     Record(Frame<'a>),
-    /// A zero head, or no room for one more frame: the records end here.
+    /// The end of the records: the frame header is all zeros, or the remaining bytes are zeros and too few for a
+    /// header.
     End,
     /// A corrupt or torn frame; the error's `offset` is that of the frame.
     Damage(Malformed),

@@ -53,7 +53,7 @@ pub enum LogLevel {
     Notice,
     /// Warnings and errors.
     Warning,
-    /// Nothing.
+    /// Logging is off.
     Nothing,
 }
 

@@ -22,7 +22,7 @@ pub struct Setting {
     pub name: &'static str,
     /// CONFIG SET may change it.
     pub is_mutable: bool,
-    /// It takes several words.
+    /// The value is a list of words.
     pub is_list: bool,
     /// CONFIG SET needs `enable-protected-configs`.
     pub is_protected: bool,
@@ -30,7 +30,8 @@ pub struct Setting {
     pub alias: &'static str,
     /// Help text: the purpose, and any difference from Redis.
     pub help: &'static str,
-    /// It changes answers, so on a cluster `CONFIG SET` stores it for all gateways.
+    /// The setting affects the replies of commands, so all gateways of a cluster must agree on it. `CONFIG SET`
+    /// stores it in the cluster.
     pub is_shared: bool,
     how: How,
 }
@@ -38,9 +39,9 @@ pub struct Setting {
 /// How a setting is stored.
 #[derive(Clone, Copy)]
 enum How {
-    /// It is a field of [`Config`].
+    /// The setting is a field of [`Config`].
     Field { get: fn(&Config) -> String, set: fn(&mut Config, &str) -> Result<(), String> },
-    /// It has no effect; its value is kept as text.
+    /// The setting is accepted for compatibility and has no effect; its value is kept as text.
     Noted { default: &'static str, takes: Takes },
 }
 

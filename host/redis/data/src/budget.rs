@@ -36,7 +36,7 @@ pub struct OutputBound {
     pub bytes: usize,
 }
 
-/// What the commands of a request have charged.
+/// The memory and reply bytes that the commands of a request have charged to its budget.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Usage {
     memory: usize,
@@ -108,7 +108,7 @@ impl Budget {
         if effort > left { Err(self.refuse("the command takes too long")) } else { Ok(()) }
     }
 
-    /// What [`Budget::spend`] still allows, if it has a limit.
+    /// The effort that [`Budget::spend`] still allows; `None` if there is no limit.
     pub(crate) const fn effort_left(&self) -> Option<usize> {
         self.effort_left
     }
@@ -247,7 +247,7 @@ impl Budget {
         self.reply_item(bytes)
     }
 
-    /// What has been charged so far, for [`Budget::release`].
+    /// The current charges. Pass them to [`Budget::release`] to undo later ones.
     pub const fn usage(&self) -> Usage {
         self.used
     }

@@ -28,7 +28,7 @@ const BYTES_MAX: usize = 64 << 20;
 /// Memory overhead of a cached position.
 const POSITION_BYTES: usize = 128;
 
-/// What a cursor iterates over. A cursor is valid only in its own scope.
+/// The keyspace or collection that a cursor iterates over. A cursor is valid only in its own scope.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Scope {
     /// The keys of a space.

@@ -31,7 +31,7 @@ pub struct Watched {
     pub is_dirty: bool,
 }
 
-/// What `EXEC` runs.
+/// A `MULTI` transaction, as `EXEC` runs it.
 #[derive(Debug, Clone, Default)]
 pub struct Multi {
     /// The queued commands.

@@ -114,7 +114,7 @@ impl Acl {
         }
         let rules: Vec<&[u8]> = rules.iter().map(Vec::as_slice).collect();
         if name == DEFAULT {
-            // It exists already, and a line describes a user completely.
+            // The default user always exists. Reset it, because a line of the file describes a user completely.
             let fresh = self.fresh(DEFAULT);
             self.users.insert(DEFAULT.to_owned(), Rc::new(fresh));
         }

@@ -11,7 +11,7 @@ use crate::commands::Table;
 pub enum Which {
     /// All.
     All,
-    /// Those of a category.
+    /// The commands of a category.
     Category(String, Categories),
     /// A command with its subcommands, or one subcommand: `config`, `config|get`.
     Command(String),
@@ -24,9 +24,9 @@ pub enum Which {
 pub struct Keys {
     /// The pattern.
     pub pattern: Vec<u8>,
-    /// They may be read.
+    /// Matching keys may be read.
     pub reads: bool,
-    /// They may be written.
+    /// Matching keys may be written.
     pub writes: bool,
 }
 

@@ -436,7 +436,7 @@ fn reply(call: &mut Call<'_>) -> Answer<Reply> {
         _ => return Err(Fail::SYNTAX),
     };
     let mut client = call.client.borrow_mut();
-    // It is off already: SKIP does not turn it on again.
+    // If replies are already off, `SKIP` must not turn them on again after the next command.
     if !(mode == ReplyMode::SkipNext && client.reply_mode == ReplyMode::Off) {
         client.reply_mode = mode;
     }

@@ -155,7 +155,7 @@ fn object(call: &mut Call<'_>) -> Answer<Reply> {
     ))
 }
 
-/// What OBJECT ENCODING says.
+/// The encoding that `OBJECT ENCODING` reports for a key.
 fn encoding(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<String>> {
     let args: [&[u8]; 3] = [b"object", b"encoding", key];
     let Ok(entry) = call.state.table.resolve(&args) else { return Ok(None) };

@@ -204,7 +204,8 @@ fn reply(from: &mut impl BufRead) -> Answer<()> {
             Err(Fail::text(format!("ERR Target instance replied with error: {error}{hint}")))
         }
         [b'+', ..] => Ok(()),
-        // Whatever answered has not stored the key.
+        // The reply is neither a status nor an error, so the target is not a Redis server and has not stored the
+        // key.
         _ => Err(Fail::of("IOERR the target instance did not reply as a Redis server")),
     }
 }

@@ -103,7 +103,7 @@ pub(super) const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
-/// What a server remembers as a Sentinel.
+/// The state of the server's emulation of Redis Sentinel.
 #[derive(Default)]
 pub(crate) struct Sentinel {
     /// Some Sentinel has named this server, and it has not disconnected its clients since.
@@ -128,7 +128,7 @@ fn servers(call: &Call<'_>) -> (Address, Vec<Address>) {
     (own, others)
 }
 
-/// The address of the oldest gateway that has one. Gateways of earlier releases do not tell their age.
+/// The address of the oldest gateway that has one. Gateways of earlier releases do not report their age.
 fn oldest<T>(own: &Peer, others: &[Peer], address: impl Fn(&Peer) -> Option<T>) -> Option<T> {
     let all = others.iter().filter(|peer| peer.number != 0).chain([own]);
     all.filter_map(|peer| Some((peer.number, address(peer)?)))

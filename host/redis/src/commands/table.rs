@@ -47,9 +47,9 @@ pub struct Entry {
     pub index: usize,
     /// The index under which calls are counted. As in Redis, all `DEBUG` subcommands share one.
     pub counted: usize,
-    /// It may share a commit; see [`crate::server::pipeline`].
+    /// The command may share one commit with other pipelined commands; see [`crate::server::pipeline`].
     pub is_plain: bool,
-    /// What it needs to run at the leader of a region, if it can.
+    /// The data that a region must hold for its leader to run the command; `None` if a leader never runs it.
     pub at_leader: Option<Needs>,
 }
 

@@ -6,7 +6,7 @@ use crate::server::held::Names;
 use crate::server::remote::Event;
 use crate::server::tracking::{Mode, Tracks};
 
-/// What `CLIENT TRACKING ON` was given.
+/// The options of `CLIENT TRACKING ON`.
 #[derive(Default)]
 struct Options<'a> {
     redirect: Option<u64>,

@@ -20,11 +20,11 @@ pub struct Argument {
     pub token: Option<String>,
     /// Its parts, if it is a block or a choice.
     pub parts: Vec<Argument>,
-    /// One of the parts, not all.
+    /// Exactly one of `parts` is given, rather than all of them.
     pub is_choice: bool,
-    /// It may be left out.
+    /// The argument is optional.
     pub is_optional: bool,
-    /// It may come several times.
+    /// The argument may be repeated.
     pub is_multiple: bool,
 }
 
@@ -183,7 +183,8 @@ impl Argument {
         }
     }
 
-    /// As COMMAND DOCS gives it. `key_at` counts the keys.
+    /// Describes the argument for `COMMAND DOCS`. `key_at` is the next key spec index; each key argument advances
+    /// it.
     pub fn to_reply(&self, key_at: &mut i64) -> Reply {
         let kind = self.kind();
         let mut pairs = vec![

@@ -41,11 +41,11 @@ pub enum Stop {
     /// has a reply.
     #[default]
     Resend,
-    /// It needs a row of another region, or more than a leader's budget.
+    /// The unit needs a row of another region, or exceeds the budget of a region leader.
     NeedsTransaction,
-    /// It needs the state of the caller's server.
+    /// The unit needs the state of the server that sent it.
     NeedsServer,
-    /// It is a blocking command that found nothing.
+    /// The unit is a blocking command that found no data and must wait.
     Blocks(Wait),
 }
 

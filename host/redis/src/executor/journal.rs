@@ -14,7 +14,7 @@ const ITEM_BYTES: usize = 64;
 const ERROR_CODES_MAX: usize = 16;
 const CODE_BYTES_MAX: usize = 256;
 
-/// Who ran a nested command.
+/// The caller of a nested command: `EXEC` or a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Origin {
     Multi,

@@ -62,7 +62,7 @@ pub(crate) fn needs(command: &Command) -> Option<Needs> {
 /// Runs the batches of coprocessor requests. No result depends on what it has run before.
 pub struct Runner {
     runtime: Runtime,
-    /// What the current request has used.
+    /// The time slices that the current request has used.
     slices: u32,
     report_bytes: usize,
 }

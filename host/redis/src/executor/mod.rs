@@ -42,7 +42,8 @@ mod multi;
 mod runtime;
 mod site;
 
-/// What a nested command and each of its arguments cost at least. See [`crate::budget::Budget::spend`].
+/// The minimum effort charged for a nested command and for each of its arguments. See
+/// [`crate::budget::Budget::spend`].
 const COMMAND_EFFORT: usize = 512;
 const ARG_EFFORT: usize = 128;
 
@@ -250,8 +251,8 @@ pub fn is_use(command: &Command, is_no_touch: bool) -> bool {
     !command.flags.has(Flags::NO_TOUCH) && (!is_no_touch || command.name == "touch")
 }
 
-/// Returns whether a blocked command has to run again when its key holds `kind`. A consumer of a group is also told
-/// when its stream is gone.
+/// Returns whether a blocked command has to run again when its key holds `kind`. A consumer of a group is also
+/// woken when its stream is gone.
 fn waits_for(command: &Command, kind: Option<Kind>) -> bool {
     let wanted = match command.group {
         "sorted-set" => Kind::SortedSet,

@@ -15,7 +15,7 @@ impl Executor<'_> {
         if multi.is_broken {
             return Err(Fail::of("EXECABORT Transaction discarded because of previous errors."));
         }
-        // A transaction whose script has paused goes on after the commands that have replies.
+        // If a script of this transaction was paused, resume after the commands that already have replies.
         let replies = self.site.scripts().replies.take();
         if replies.is_none() {
             self.keys

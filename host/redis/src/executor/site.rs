@@ -29,7 +29,7 @@ pub enum Site<'s> {
     Detached(Detached<'s>),
 }
 
-/// What a worker or leader has in place of the server's state.
+/// The substitute for the server's state on a worker or region leader.
 pub struct Detached<'d> {
     pub(crate) table: &'static Table,
     pub(crate) caller: &'d Caller,
@@ -167,7 +167,7 @@ impl Detached<'_> {
 
 impl Host for Detached<'_> {
     fn cursors(&self) -> Answer<&Cursors> {
-        // A leader has none, and the unit goes to a worker.
+        // A region leader has no cursor cache. The error makes the gateway run the unit on a worker.
         self.cursors.ok_or(WOULD_BLOCK)
     }
 

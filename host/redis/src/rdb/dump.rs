@@ -67,7 +67,7 @@ impl Source {
     }
 }
 
-/// What was written.
+/// Statistics of a written RDB file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Written {
     /// Keys.
@@ -179,7 +179,8 @@ fn written_type(stored: &Stored, target: Target) -> Answer<Option<u8>> {
     Ok(type_of(kind_of(stored)?))
 }
 
-/// The oldest version that can hold the data. It stands in the header, so finding it takes a pass over the keys.
+/// The oldest RDB version that can hold the data. The file header needs it before any key is written, so this makes
+/// an extra pass over the keys.
 fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
     let mut libraries = source.view.scan(Table::System, SYSTEM_FUNCTION, None)?;
     let has_libraries = libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION);
@@ -190,7 +191,8 @@ fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
             if stop.load(Ordering::Relaxed) {
                 return Err(STOPPED);
             }
-            // The type of any other value does not depend on its contents, which may be large.
+            // Only hashes and streams can need a newer RDB version, depending on their contents. Other values may
+            // be large, so they are not loaded.
             if matches!(Kind::from_byte(cursor.measure()?.kind), Some(Kind::Hash | Kind::Stream)) {
                 let of = written_type(&cursor.entry()?, source.target)?;
                 version = version.max(of.map_or(VERSION, dialect::version_of));

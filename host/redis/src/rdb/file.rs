@@ -64,7 +64,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// Capacity for the lengths that follow a string, so that they do not double a large buffer.
 const SPARE_BYTES: usize = 128;
 
-/// Bytes of one element, or of one consumer group, as they stand in the file: the longest string, and a name beside it.
+/// The maximum encoded size of one element or one consumer group: the longest string, plus a name.
 const ELEMENT_BYTES_MAX: usize = STRING_BYTES_MAX + (32 << 20);
 
 /// The maximum declared length of a string, compressed or not, and the error message for exceeding it.
@@ -88,7 +88,7 @@ pub enum Trouble {
     File {
         /// Where, in bytes from its start.
         offset: u64,
-        /// What is wrong there.
+        /// A description of the problem.
         what: Cow<'static, str>,
     },
     /// The data was rejected by its consumer or cannot be stored.

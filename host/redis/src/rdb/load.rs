@@ -24,7 +24,7 @@ use crate::store::keyspace::Keyspace;
 const BATCH_BYTES: usize = 512 << 10;
 const BATCH_KEYS: u64 = 2048;
 
-/// What was stored.
+/// Statistics of a loaded RDB file.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Loaded {
     /// Keys that were stored.

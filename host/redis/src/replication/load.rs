@@ -187,7 +187,8 @@ impl Server {
         room::follow(&mut self.keys, &self.state.config.eviction)?;
         let backend = self.keys.txn().backend().clone();
         self.state.scripts.libraries.restore(&*backend)?;
-        // As after SWAPDB of every database: client-side caches are invalid, and blocked clients look again.
+        // As after SWAPDB of every database: client-side caches are invalid, and blocked clients retry their
+        // commands.
         self.begin();
         self.keys.effects().swapped.extend((0..SPACES as u8).map(|db| (db, db)));
         self.commit_deletions()?;

@@ -18,7 +18,7 @@ use crate::store::effects::Said;
 /// Bytes of a dump that are sent at once.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// What a replica's connection has to send before the stream.
+/// The data that a replica must receive before the live replication stream.
 #[derive(Debug, Default)]
 pub struct Feed {
     /// The dump, and how many bytes of it are left.
@@ -53,7 +53,7 @@ pub struct Replica {
     pub(super) address: Option<String>,
     /// The replica supports `psync2`: the replication id may change on a partial resync.
     pub(super) knows_names: bool,
-    /// It wants a dump and no stream, as `redis-cli --rdb` does.
+    /// The client wants only the RDB file and no replication stream, as `redis-cli --rdb` does.
     pub(super) is_rdb_only: bool,
     /// The dialect that its handshake shows, if any.
     pub(super) target: Option<Target>,
@@ -101,7 +101,7 @@ pub struct Shown {
     pub port: u16,
     /// The acknowledged offset.
     pub offset: u64,
-    /// It gets the stream.
+    /// The replica is receiving the live replication stream.
     pub is_online: bool,
     /// Seconds since the last acknowledgement.
     pub silent_seconds: u64,

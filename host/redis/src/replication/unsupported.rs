@@ -29,7 +29,8 @@ pub fn refusal(args: &[&[u8]]) -> Option<Fail> {
     type_of(args).map(|of| crate::rdb::file::refusal(&format!("the type {of} is not supported")))
 }
 
-/// What runs after the master has renamed a key that was skipped: its destination must not keep an old value.
+/// The command to run when the master has renamed a key that this replica skipped: the destination must not keep
+/// its old value.
 pub fn after_failure<'a>(args: &[&'a [u8]], fail: &Fail) -> Option<[&'a [u8]; 2]> {
     let [name, _, destination] = args else { return None };
     let is_skipped = (is(name, "rename") || is(name, "renamenx")) && fail.line() == Fail::NO_SUCH_KEY.line();

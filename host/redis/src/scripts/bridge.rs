@@ -23,7 +23,7 @@ pub struct Context {
     pub(super) db: u8,
     /// The protocol in which it gets replies: `redis.setresp`.
     pub(super) protocol: Protocol,
-    /// It must not write.
+    /// The script must not write.
     pub is_read_only: bool,
     /// `maxmemory` is exceeded: the script's first write must not add data.
     pub lacks_room: bool,

@@ -47,7 +47,7 @@ const GARBAGE_BYTES_MAX: usize = 16 << 20;
 /// memory. It stays well below the interpreter's heap limit, near which garbage collection would run
 /// constantly.
 const CACHE_BYTES_MAX: usize = SCRIPT_BYTES_MAX / 3 * 2;
-/// The same for a worker or leader, of which a process has many.
+/// The limit of the script cache on a worker or region leader. It is lower because a process has many of them.
 const DETACHED_CACHE_BYTES_MAX: usize = 8 << 20;
 /// Approximate memory overhead per cached script.
 const SCRIPT_OVERHEAD: usize = 512;
@@ -78,9 +78,9 @@ pub struct Scripts {
     cache: BTreeMap<sha1::Name, Script>,
     /// On a cluster: scripts that are compiled, but whose `SCRIPT LOAD` may not have committed.
     hidden: BTreeMap<sha1::Name, Script>,
-    /// What the running attempt of a cluster transaction has loaded, and what it has flushed.
+    /// The scripts that the running attempt of a cluster transaction has loaded, and those that it has flushed.
     staged: (Vec<sha1::Name>, Option<Flushed>),
-    /// What counts towards [`CACHE_BYTES_MAX`].
+    /// The bytes counted against [`CACHE_BYTES_MAX`].
     cache_bytes: usize,
     /// Functions.
     pub libraries: Libraries,
@@ -94,7 +94,7 @@ pub struct Scripts {
     pub lacks_room: bool,
     /// This server takes no writes now, so only its connection thread can answer a script that tries.
     pub(crate) denies_writes: bool,
-    /// It belongs to a worker or leader, where it is only a cache of the server's scripts.
+    /// This instance belongs to a worker or region leader, where it is only a cache of the server's scripts.
     is_detached: bool,
     /// The pseudo-client that runs server commands for scripts.
     client: Option<ClientRef>,
@@ -109,11 +109,11 @@ pub struct Request<'r> {
     pub function: Value,
     /// The declared flags.
     pub flags: ScriptFlags,
-    /// Its SHA-1, or its name.
+    /// The SHA-1 of the script, or the name of the function.
     pub name: String,
     /// It was called by FCALL.
     pub is_function: bool,
-    /// It was called by a command that only reads.
+    /// The script was called by a read-only command, such as `EVAL_RO`.
     pub is_read_only: bool,
     /// `KEYS` and `ARGV`.
     pub lists: [&'r [&'r [u8]]; 2],

@@ -25,7 +25,7 @@ const TURN: Duration = Duration::from_millis(5);
 /// The command that runs a script, with its arguments.
 type Caller<'c> = (&'static Command, &'c [&'c [u8]]);
 
-/// What the first argument of a command that runs a script is.
+/// How a command identifies its script: by source (`EVAL`), SHA-1 (`EVALSHA`) or function name (`FCALL`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     Text,

@@ -118,7 +118,8 @@ impl Server {
         true
     }
 
-    /// The next client to try for a key. A client whose command is in flight looks at the key when it comes back.
+    /// The next blocked client to try for a key. A client whose command is in flight is skipped; it rechecks the
+    /// key when that command returns.
     fn next_blocked(&self, key: &Key, progress: &mut Progress) -> Option<ClientRef> {
         let waiting = &self.state.common.waiting;
         let mut clients =
@@ -156,7 +157,8 @@ impl Server {
         client.answer(&reply);
         if client.blocked.is_none() {
             client.wake.notify_one();
-            // One write can answer many clients before any of their connections runs.
+            // Enforce `maxmemory-clients` here: one write can answer many clients before any of their connection
+            // tasks runs.
             self.state.note_bytes(&mut client);
             drop(client);
             self.state.shed_clients();

@@ -97,7 +97,8 @@ impl Server {
         self.state.busy.as_ref().is_some_and(|busy| busy.is_of(client))
     }
 
-    /// Refuses a command because of a slow script, or runs it beside a paused one. `None`: admission goes on.
+    /// While a slow script is running, refuses the command with `BUSY`, or runs it beside the paused script. `None`
+    /// means that normal admission continues.
     pub(super) fn while_busy(
         &mut self,
         client: &ClientRef,
@@ -110,7 +111,7 @@ impl Server {
         };
         let (command, line) = (entry.command, busy_line(is_function));
         let loses_nothing = command.name != "shutdown" || args[1..].iter().any(|word| is(word, "nosave"));
-        // WATCH would look into a paused script's transaction.
+        // `WATCH` is refused because it would read the paused script's open transaction.
         if !command.flags.has(Flags::ALLOW_BUSY) || !loses_nothing || command.name == "watch" {
             return Err(match take_multi(client, command) {
                 Some(_) => Fail::text(format!("EXECABORT Transaction discarded because of: {line}")),

@@ -206,9 +206,9 @@ pub struct Client {
     pub is_tls: bool,
     /// The connection uses a Unix socket.
     pub is_unix: bool,
-    /// It waits because of CLIENT PAUSE.
+    /// The client's next command is held back by `CLIENT PAUSE`.
     pub is_postponed: bool,
-    /// It is the master of this server.
+    /// The client is the replication master of this server.
     pub is_master: bool,
     /// For a replica: the data to send before the live replication stream.
     pub feed: Option<Box<Feed>>,
@@ -220,14 +220,15 @@ pub struct Client {
     deferred_pushes: Vec<u8>,
     /// The unwritten remainder of a streamed reply.
     pub rest: Option<Box<Rest>>,
-    /// Its connection, unless it is encrypted.
+    /// The client's socket; `None` for a TLS connection.
     pub socket: Option<Socket>,
     /// A task of the scheduler is running its units, or writing a step of its reply.
     #[doc(hidden)]
     pub in_flight: bool,
     /// The `WAIT` or `WAITAOF` in which it is blocked.
     pub(crate) awaited_acks: Option<crate::replication::replicas::Waiting>,
-    /// It was unblocked while its command was in flight: with this reply, or with that of a timeout.
+    /// Set if the client was unblocked while its command was in flight. Holds the reply to send, or `None` for the
+    /// command's timeout reply.
     pub(crate) unblocked: Option<Option<Reply>>,
     /// On a cluster: the deadline of the requests that have arrived. Each success starts a new one.
     #[doc(hidden)]

@@ -56,7 +56,7 @@ pub(super) async fn close_requested(client: &ClientRef) {
     }
 }
 
-/// What connections share.
+/// The state that all connection tasks share.
 pub struct Shared {
     pub server: RefCell<Server>,
     sync: SyncHandle,

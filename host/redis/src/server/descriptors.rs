@@ -2,7 +2,7 @@
 
 use crate::store::backend::Backend;
 
-/// What the server itself uses: listeners, the log, the runtime, and some to spare.
+/// File descriptors reserved for the server itself: listeners, the log, the runtime, and some to spare.
 const OWN: usize = 32;
 
 /// How many the store and the server need beside those of clients.

@@ -367,7 +367,7 @@ async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
             let is_known = tls.is_some() && state.config.tls.clients == TlsClients::Yes;
             if let Some(refusal) = state.refusal(peer.ip(), is_known) {
                 state.counters.refused += 1;
-                // As above.
+                // Best effort, and skipped for a TLS client, which could not read plaintext.
                 let _ = tls.is_none().then(|| stream.try_write(refusal));
                 continue;
             }

@@ -61,7 +61,7 @@ impl Pipeline {
 /// A command that did not join, or failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Apart {
-    /// It has to run alone, when those before it have committed.
+    /// The command must run alone, after the commands before it have committed.
     Alone,
     /// The command failed. Call [`Server::undo`], then rerun all commands individually.
     Failed,

@@ -26,7 +26,7 @@ const SLACK_BYTES_MAX: u64 = 1 << 20;
 /// The error when `maxmemory` is exceeded and nothing can be evicted.
 #[doc(hidden)]
 pub const NO_ROOM: Fail = Fail::of("OOM command not allowed when used memory > 'maxmemory'.");
-/// The same for a transaction that would add data.
+/// The `maxmemory` error for an `EXEC` whose transaction would add data.
 #[doc(hidden)]
 pub const NO_ROOM_FOR_ALL: Fail = Fail::of(
     "EXECABORT Transaction discarded because of: OOM command not allowed when used memory > 'maxmemory'.",

@@ -60,7 +60,7 @@ impl SyncHandle {
 
     /// Changes the sync policy.
     pub fn follow(&self, policy: SyncPolicy) {
-        // As above.
+        // The send fails only at shutdown, when the thread has exited and the policy no longer matters.
         let _ = self.requests.send(Request::Policy(policy));
     }
 

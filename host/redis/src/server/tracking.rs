@@ -77,7 +77,8 @@ impl Tracks {
 #[derive(Debug, Default)]
 struct Readers {
     ids: Vec<u64>,
-    /// On a cluster: the oldest snapshot at which one of them read the key, and when they are told that it has expired.
+    /// On a cluster: the oldest snapshot at which one of these clients read the key, and (`expires_at`) when to
+    /// send them the invalidation for its expiry.
     snapshot: u64,
     expires_at: Option<u64>,
 }
@@ -197,7 +198,7 @@ impl Tracking {
     }
 }
 
-/// What a commit did to keys.
+/// The keys that a commit wrote and read, for invalidation.
 pub struct Changed<'c> {
     /// The id of the client that committed.
     pub by: Option<u64>,
@@ -259,7 +260,8 @@ impl State {
             let read_at = timestamp.and_then(|_| self.tracking.keys.get(key)).map(|readers| readers.snapshot);
             let (readers, writer) = (self.tracking.take(key), by.filter(|_| is_own(at)));
             self.invalidate_readers(&readers, key, writer);
-            // A writer that was not told must still hear of an earlier write that this gateway has not seen yet.
+            // A `NOLOOP` writer gets no invalidation for its own write. Keep tracking the key for it, since an
+            // earlier write through another gateway may not have been seen here yet.
             if let (Some(read_at), Some(id)) = (read_at, writer)
                 && readers.contains(&id)
                 && self.has_tracks(id, |tracks| tracks.no_loop)
@@ -314,7 +316,8 @@ impl State {
     /// Schedules the invalidation of a key that a client has read at `snapshot`, if that may cache it.
     #[doc(hidden)]
     pub fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
-        /// Clients in broadcast mode are told of the deletion anyway, which normally comes within this time.
+        /// Clients in broadcast mode get an invalidation when the key is deleted, which normally happens within
+        /// this time after its expiry.
         const DELETION_MS: u64 = 1000;
         if self.has_prefix_of(id, key) {
             self.tracking.note(id, key.to_vec(), snapshot);

@@ -13,7 +13,7 @@ use crate::planted::{self, Bug};
 
 pub(crate) type Key = (u8, Vec<u8>);
 
-/// What a blocked client waits for.
+/// The kind of data that a blocked client waits for. Clients of one class compete for the same elements.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
     List,
@@ -53,7 +53,7 @@ pub struct Waiting {
 pub(crate) struct Progress {
     /// For each class, the order of arrival from which its clients are untried. `None` before the first client.
     untried: Option<BTreeSet<(u64, Class)>>,
-    /// The same for the class of the last client.
+    /// The class of the client tried last, and the order of arrival from which its clients are untried.
     last: Option<(u64, Class)>,
 }
 

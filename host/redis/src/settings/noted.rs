@@ -16,7 +16,7 @@ pub enum Takes {
     Number(i64, i64),
     /// A size with an optional unit, in this inclusive range.
     Memory(u64, u64),
-    /// One of these.
+    /// One of these words.
     OneOf(&'static [&'static str]),
     /// One or more of these words.
     Some(&'static [&'static str]),

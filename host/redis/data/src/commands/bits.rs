@@ -226,7 +226,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let (last, others) = from.split_at(usize::from(is_first_apart));
     check_name(to)?;
-    // One source at a time: a command may name a large one many times.
+    // Sources are loaded one at a time to bound memory: a command may name the same large key many times.
     let mut result = Vec::new();
     // From this offset on, the result of AND is already zero.
     let mut live = 0;

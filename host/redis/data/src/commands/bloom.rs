@@ -171,7 +171,7 @@ fn reserve(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// 0 stands for `NONSCALING`.
+/// Parses the expansion rate of a filter. 0 means `NONSCALING`.
 fn expansion(arg: &[u8], otherwise: &'static str) -> Answer<u32> {
     integer(arg).ok().and_then(|number| u32::try_from(number).ok()).ok_or(Fail::of(otherwise))
 }
@@ -196,7 +196,8 @@ fn add_all(call: &mut Call<'_>, items: &[&[u8]], wanted: Option<Wanted>) -> Answ
             Err(fail) => return Err(fail),
         }
     }
-    // A command that only failed writes nothing, so it is not sent to replicas.
+    // If the filter was full at the first item, nothing was added. Skipping the save keeps the command from being
+    // replicated.
     if !replies.first().is_some_and(Reply::is_error) {
         bloom.save(call.keys)?;
     }

@@ -15,7 +15,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "dump",
         arity: 2,
-        // Its result depends on `nokv-rdb-target`, which a leader does not know.
+        // The payload depends on the gateway's `nokv-rdb-target`, which a region leader does not know.
         flags: Flags::READ.and(Flags::LOCAL),
         keys: Keys::ONE,
         handler: dump,

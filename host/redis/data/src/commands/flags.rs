@@ -28,7 +28,7 @@ flags! {
     ADMIN = 3, "admin";
     /// A Pub/Sub command.
     PUBSUB = 4, "pubsub";
-    /// Not in scripts.
+    /// The command is not allowed in scripts.
     NO_SCRIPT = 5, "noscript";
     /// May wait for keys.
     BLOCKING = 6, "blocking";
@@ -40,7 +40,7 @@ flags! {
     FAST = 9, "fast";
     /// Allowed before authentication.
     NO_AUTH = 10, "no_auth";
-    /// Not in a transaction.
+    /// The command is not allowed inside `MULTI`.
     NO_MULTI = 11, "no_multi";
     /// Its key positions depend on the arguments.
     MOVABLE_KEYS = 12, "movablekeys";

@@ -103,7 +103,7 @@ enum Form {
 struct Query<'c> {
     middle: Option<GeoPoint>,
     shape: Option<Shape>,
-    /// Takes the place of `middle` and `shape`.
+    /// If set, the search area is this polygon instead of `middle` and `shape`.
     polygon: Option<Polygon>,
     /// Meters per distance unit.
     unit: f64,

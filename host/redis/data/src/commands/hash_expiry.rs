@@ -172,7 +172,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Has replicas run `name` on the command's key, in place of the command.
+/// Replicates this command as the command `name` on the same key.
 pub(super) fn replicate(call: &mut Call<'_>, name: &[u8], parts: &[Words<'_>]) {
     if call.keys.effects().stream.is_on && !call.session.is_master {
         let args = [name, call.args[1]].into_iter().chain(parts.iter().flat_map(|part| part.iter().copied()));

@@ -402,7 +402,7 @@ fn print_selected(root: &Value, path: &Path, printer: &mut Printer<'_>, work: &m
     Ok(true)
 }
 
-/// What a path selects, as text.
+/// Serializes the values that `path` selects.
 fn text(
     (root, len): &(Value, usize),
     path: &Path,

@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// A message is an effect of its transaction: it is sent after the commit, in its place among the events.
+/// A message is an effect of its transaction: it is sent after the commit, in order with the keyspace events.
 fn publish(call: &mut Call<'_>, to: Listeners) -> Answer<Reply> {
     let (channel, message) = (call.args[1], call.args[2]);
     let count = call.host.subscribers(to, channel, message.len())?;

@@ -98,18 +98,18 @@ impl Session {
     }
 }
 
-/// What a blocked command waits for.
+/// The condition on which a blocked command runs again, and its timeout.
 #[derive(Debug)]
 pub struct Wait {
     /// The arguments with which it runs again.
     pub args: Vec<Vec<u8>>,
-    /// It runs again when one of these keys is written.
+    /// The command runs again when one of these keys is written.
     pub keys: Vec<Vec<u8>>,
     /// The timeout; 0 for none.
     pub seconds: f64,
     /// The reply after the timeout.
     pub otherwise: Reply,
-    /// It waits until the keys are counted, not for a write.
+    /// The command waits for the key count to become known, not for a write.
     pub is_for_count: bool,
 }
 

@@ -166,7 +166,7 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
     let mut given = Vec::new();
     for element in elements.drain(part) {
         if options.get.is_empty() {
-            // Its memory has been charged.
+            // The element's memory is already charged to the budget; only its reply bytes are new.
             if options.store.is_none() {
                 call.keys.budget().reply_bytes(0, element.len())?;
             }

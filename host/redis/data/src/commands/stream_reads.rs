@@ -372,7 +372,7 @@ fn news(
         None => ids::entry(id, fields),
     };
     let mut found = Vec::new();
-    // What becomes pending, with its delivery count.
+    // Entries to add to the group's pending list, with their delivery counts.
     let mut given = Vec::new();
     if let Some(idle) = request.claim {
         for id in idle_entries(call, (of, group), (idle, count), claimable_in)? {

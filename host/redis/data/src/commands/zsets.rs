@@ -180,7 +180,7 @@ enum Added {
     New(f64),
     /// The member's score changed to this value.
     Changed(f64),
-    /// It had the same score.
+    /// The member already had this score.
     Same(f64),
 }
 

@@ -14,7 +14,7 @@ use super::{TYPE_HASH_VALKEY, TYPE_STREAM_2, TYPE_STREAM_3, VERSION, VERSION_MAX
 /// Marks the types that only Valkey has. No type byte of a file or payload has this bit.
 pub(super) const VALKEY_ONLY: u8 = 0x80;
 
-/// Whose numbering a file or payload uses.
+/// The numbering of RDB versions and value types that a file or payload uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// Redis, and Valkey before version 9.

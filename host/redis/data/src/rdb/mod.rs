@@ -89,7 +89,7 @@ pub const TYPE_OF_STREAMS: u8 = TYPE_STREAM_2;
 /// A payload without its version and CRC.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Body<'p> {
-    /// What its type byte means.
+    /// The dialect in which the type byte is interpreted.
     pub dialect: Dialect,
     /// Type and value.
     pub bytes: &'p [u8],

@@ -28,7 +28,7 @@ pub enum Element<'e> {
     Scored(&'e [u8], f64),
     /// A field of a hash, and its value.
     Pair(&'e [u8], &'e [u8]),
-    /// The same with the field's expiry, in Unix milliseconds.
+    /// A hash field, its value, and its expiry in Unix milliseconds.
     Expiring(&'e [u8], &'e [u8], u64),
     /// A part of a stream as it is stored, and its value.
     Part(&'e [u8], &'e [u8]),

@@ -163,19 +163,21 @@ pub trait Backend: Send + Sync {
         None
     }
 
-    /// What attaches a Redis server to this backend, if it is remote. The type belongs to the server's package.
+    /// For a remote backend, the object that attaches a Redis server to it. It is `Any` because the server's
+    /// package, which is above this one, defines its type.
     #[doc(hidden)]
     fn connector(self: Arc<Self>) -> Option<Box<dyn std::any::Any>> {
         self.cluster()?.as_connector()
     }
 
-    /// Stores a non-transactional note that all servers of a shared backend can read until `expires_at`.
+    /// Stores a small named record (a note) outside any transaction, such as the position of a `SCAN` cursor. All
+    /// servers of a shared backend can read it until `expires_at`. An embedded backend stores nothing.
     #[doc(hidden)]
     fn store_note(self: Arc<Self>, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
         self.cluster().map_or(Ok(()), |cluster| cluster.keep_note(name, note, expires_at))
     }
 
-    /// Reads a note of [`Backend::store_note`].
+    /// Reads a record that [`Backend::store_note`] has stored.
     #[doc(hidden)]
     fn read_note(self: Arc<Self>, name: &[u8]) -> Result<Option<Vec<u8>>> {
         self.cluster().map_or(Ok(None), |cluster| cluster.note(name))

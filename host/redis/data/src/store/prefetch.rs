@@ -12,7 +12,8 @@ impl Keyspace {
         self.txn_ref().backend().prefetch(Table::Keys(self.space(db)), keys);
     }
 
-    /// The same for members of the set, hash or sorted set at `key`, if there is one.
+    /// Hints that commands are about to look up these members of the set, hash or sorted set at `key`, if it
+    /// exists.
     #[doc(hidden)]
     pub fn prefetch_members(&self, db: u8, key: &[u8], members: &[&[u8]]) {
         let (backend, space) = (self.txn_ref().backend(), self.space(db));

@@ -58,7 +58,7 @@ struct Index {
     fences: Fences,
 }
 
-/// The rank index cache, and the current transaction's notes for updating it.
+/// The rank index cache, and the changes of the current transaction that its commit applies to the cache.
 #[derive(Debug)]
 pub struct Ranks {
     by_key: HashMap<Name, Index>,

@@ -75,7 +75,7 @@ impl Sizes {
             return Ok(unknown);
         };
         let (sizes, counts) = (redis::Counts::decode(&sizes.value)?, redis::Counts::decode(&counts.value)?);
-        // They are valid only if the sizes and the counts were the last two writes.
+        // The stored sizes are current only if they and the counts were the last two writes to the database.
         if sizes.seq + 1 != counts.seq || counts.seq + 1 != txn.backend().seq() {
             return Ok(unknown);
         }

@@ -33,7 +33,7 @@ pub const COLDEST: u64 = 1 << 32;
 /// Which access statistic is tracked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Noted {
-    /// Nothing.
+    /// No statistic is tracked.
     #[default]
     Nothing,
     /// Last access time (LRU).

@@ -121,7 +121,7 @@ impl Writes {
 
     /// Iterates over all writes in key order.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&Vec<u8>, &Option<Put>)> {
-        // One of the two is empty.
+        // Either `few` or `many` is empty, so chaining them preserves key order.
         self.few.iter().map(|(key, put)| (key, put)).chain(self.many.iter())
     }
 

@@ -126,7 +126,8 @@ impl<'k> Bloom<'k> {
         match self.blocks.entry(at) {
             Entry::Occupied(block) => Ok(block.into_mut()),
             Entry::Vacant(place) => {
-                // It is held here, and again as a pending write. An item touches up to a thousand blocks.
+                // Charge the block twice: for this cache and for its pending write. One item touches up to a
+                // thousand blocks.
                 keys.budget().work(2 * BLOCK_BYTES as usize)?;
                 let stored = keys.txn().get(Table::Elements, &self.of.element(&name(at)))?;
                 let is_stored = stored.is_some();

@@ -36,7 +36,7 @@ pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answ
         let left = half(keys, of, (0, low), Side::Right, size)?;
         let right = half(keys, of, (low + 1, u64::MAX), Side::Left, size)?;
         let is_all = left.bound.is_none() && right.bound.is_none();
-        // One more: the new element.
+        // The extra slot is for the new element.
         let slots = (left.elements.len() + right.elements.len() + 1) as u64;
         if let Some((below, distance)) = spacing(&left, &right, slots)
             && (is_all || distance >= room)

@@ -10,7 +10,7 @@ use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::types::stream;
 
-/// The commands that replicas run in place of either.
+/// The commands that replicas run in place of `XCLAIM` or `XAUTOCLAIM`.
 pub(super) fn replication_form(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     if call.name == "xclaim" {
         return claimed(call, reply);

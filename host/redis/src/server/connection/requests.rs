@@ -209,7 +209,7 @@ impl Link<'_> {
         self.batch_bytes += unit.bytes;
         let is_last =
             unit.ends_batch() || self.batch.len() + 1 >= BATCH_MAX || self.batch_bytes >= BATCH_BYTES_MAX;
-        // Most batches have one unit, and room for four would be a large allocation.
+        // Most batches have one unit. `Vec` would allocate four at the first push, and units are large.
         self.batch.reserve_exact(usize::from(self.batch.is_empty()));
         self.batch.push(unit);
         if is_last { Step::End { is_more: false } } else { Step::Ran }

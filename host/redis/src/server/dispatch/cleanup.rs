@@ -73,13 +73,13 @@ impl Task {
             match result {
                 Some(Ok(true)) => {}
                 Some(Err(fail)) => return self.server().warn_of_cleanup(&fail),
-                // Nothing else is urgent: the next tick goes on, with a larger batch.
+                // Nothing else is urgent. The next tick continues, when more keys have accumulated for one batch.
                 _ => return,
             }
         }
     }
 
-    /// One transaction. Returns whether more work is waiting.
+    /// Runs one cleanup transaction. Returns whether more work is waiting.
     pub async fn clean_once(&self, snapshot: Arc<dyn Backend>) -> Option<Answer<bool>> {
         let is_remote = self.scheduler.is_remote;
 

@@ -40,9 +40,9 @@ pub struct Mode<'m> {
 
 /// Why a unit did not finish inline.
 pub enum Deferral {
-    /// It would wait for the disk or the network, or it takes long.
+    /// The unit would wait for the disk or the network, or would run too long.
     Slow,
-    /// It has to wait for other units: for the owners of these keys, and for its turn among all writers.
+    /// The unit must wait for other units: for those that hold these keys, and for its turn among all writers.
     Queued(Vec<SpaceKey>),
 }
 

@@ -41,7 +41,7 @@ struct Attempts {
     started: Instant,
 }
 
-/// What the server was like when a worker's snapshot was taken.
+/// The server's state at the time when a worker's snapshot was taken.
 #[derive(Clone, Copy)]
 struct AtSnapshot {
     was_replica: bool,
@@ -159,7 +159,8 @@ impl Task {
                 return Ok(());
             }
         }
-        // Its script has paused. Its transaction stays open, so it keeps its keys and its turn.
+        // The unit's script has paused. Its transaction stays open, so the unit still holds its keys and its turn
+        // among the writers.
         while self.server().is_busy_for(client) {
             tokio::task::yield_now().await;
             self.server().go_on_with_script(client);
@@ -167,7 +168,7 @@ impl Task {
         Ok(())
     }
 
-    /// One attempt. Returns the unit if it needs another one.
+    /// Runs the unit once on a worker. Returns the unit if it must be retried.
     async fn on_worker(
         &self,
         client: &ClientRef,

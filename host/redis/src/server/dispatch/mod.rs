@@ -53,7 +53,7 @@ const ARG_OVERHEAD: usize = 32;
 pub const TRIES: usize = 100;
 pub const CONTENDED: Fail = Fail::of("TRYAGAIN the keys were changed by other writers on every attempt");
 
-/// What admission decided.
+/// The result of admission: run the command, or send this reply instead.
 pub(super) enum Admitted {
     Run(&'static Entry),
     Answered(Reply),

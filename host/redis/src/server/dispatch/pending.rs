@@ -16,7 +16,8 @@ use crate::store::keyspace::Keyspace;
 
 /// Approximate memory overhead per argument.
 const ARG_BYTES: usize = 16;
-/// Every script takes the list of all subscriptions along while it is this small, in case it publishes.
+/// A script that runs on a worker or region leader needs subscriber counts if it calls `PUBLISH`. Up to this size,
+/// the list of all subscriptions is sent with every script, in case it does.
 const AUDIENCE_BYTES_MAX: usize = 2048;
 
 /// A deferred unit with its routing requirements.
@@ -33,15 +34,15 @@ pub struct Pending {
     pub version: u64,
     /// The size of its arguments.
     pub bytes: usize,
-    /// It can only run on the connection thread.
+    /// The unit can only run on the connection thread.
     pub needs_server: bool,
     /// No leader can run it.
     pub needs_transaction: bool,
     /// A leader can only run it if its region holds the elements of its keys.
     pub needs_elements: bool,
-    /// Its scripts get all subscriptions, however many there are.
+    /// The unit's scripts receive the list of all subscriptions, even beyond [`AUDIENCE_BYTES_MAX`].
     needs_audience: bool,
-    /// It may select another database.
+    /// The unit may select another database.
     pub selects: bool,
     /// The client is blocked in it.
     pub is_retry: bool,
@@ -204,7 +205,7 @@ impl Server {
         })
     }
 
-    /// What a worker or leader has to know to run `units`.
+    /// Collects the client and server state that a worker or region leader needs to run `units`.
     #[doc(hidden)]
     pub fn caller(&self, client: &ClientRef, units: &[Pending]) -> Caller {
         let (state, client) = (&self.state, client.borrow());
@@ -266,7 +267,8 @@ impl State {
             return;
         }
         pending.needs_server |= self.table.data(entry).is_none();
-        // Only the first unit of a batch is admitted again, so a write that a new role refuses must stand alone.
+        // Only the first unit of a batch passes admission again. A write that this server refuses now that it is a
+        // replica must therefore not be batched.
         pending.needs_server |= self.is_replica() && self.is_routed() && command.flags.has(Flags::WRITE);
         pending.needs_transaction |= entry.at_leader.is_none();
         pending.needs_elements |= entry.at_leader == Some(Needs::Elements);
@@ -277,7 +279,7 @@ impl State {
             }
             "publish" => pending.channels.push((Listeners::Channels, args[1].to_vec())),
             "spublish" => pending.channels.push((Listeners::Shards, args[1].to_vec())),
-            // It stores the cardinality that it has computed.
+            // `PFCOUNT` caches the cardinality in the value, so it may write.
             "pfcount" => pending.flags = pending.flags.and(Flags::WRITE),
             _ => {}
         }

@@ -138,7 +138,8 @@ impl Server {
         if client.close.is_none() {
             client.out.extend_from_slice(&pending.later_replies);
         }
-        // One write can answer many clients before any of their connections runs.
+        // Enforce `maxmemory-clients` here: one write can answer many clients before any of their connection tasks
+        // runs.
         self.state.note_bytes(&mut client);
         drop(client);
         self.state.shed_clients();

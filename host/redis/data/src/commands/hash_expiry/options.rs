@@ -62,7 +62,8 @@ fn split_fields(words: Words<'_>, count: usize, width: usize) -> Answer<(Words<'
 /// `key FIELDS numfields field [field ...]`.
 pub(super) fn only_fields<'c>(call: &Call<'c>) -> Answer<Words<'c>> {
     let args = call.args;
-    // Valkey does not look at the keyword, and replicates what it was given.
+    // Valkey does not check the `FIELDS` keyword and replicates the command as given, so any word is accepted from
+    // a master.
     if !is(args[2], "fields") && !call.session.is_master {
         return Err(Fail::of("ERR Mandatory argument FIELDS is missing or not at the right position"));
     }

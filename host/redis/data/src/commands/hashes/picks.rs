@@ -10,7 +10,8 @@ use crate::fail::Answer;
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 use crate::types::{elements, hash, random};
 
-/// What the first round draws beyond the wanted count, and by how much each round grows.
+/// Sampling a hash with expired fields takes rounds. The first draws twice the wanted count plus `SPARE`,
+/// and each later one `GROWTH` times as many as the one before.
 const SPARE: u64 = 8;
 const GROWTH: u64 = 4;
 

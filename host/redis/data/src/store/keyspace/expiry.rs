@@ -288,7 +288,7 @@ impl Keyspace {
                 .as_mut()
                 .and_then(|own| own.first().is_some_and(|own| own.0 <= self.now).then(|| own.pop_first()));
             let Some(Some((time, space, key))) = first else { return Ok(done) };
-            // Its master may have written it since.
+            // The master may have overwritten the key since, so check that its expiry is unchanged.
             if self.txn.expiry_of(Table::Keys(space), &key)? == Some(time) {
                 self.take_expired(space, &key, time)?;
             } else if !self.has_room_for_fields() || self.expire_own_fields(space, time, &key)? {

@@ -12,7 +12,8 @@ use crate::store::txn::Txn;
 
 /// Collections with fewer entries are scanned instead.
 const ENTRIES_MIN: u64 = 64;
-/// A transaction that has changed more entries of a collection walks, because each lookup goes through its changes.
+/// A transaction that has changed more entries of a collection than this finds ranks by iterating, because each
+/// index lookup must go through all its changes.
 const CHANGES_MAX: usize = 256;
 
 /// A backend's index of the committed entries of its collections. `prefix` is the key prefix of one collection.

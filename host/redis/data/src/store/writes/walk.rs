@@ -53,7 +53,7 @@ impl SharedTree {
     }
 }
 
-/// What a walk has not fetched yet: `copied`, and then `bounds` of `tree`.
+/// The writes that an iterator has not fetched yet: first `copied`, then the part of `tree` within `bounds`.
 #[derive(Debug)]
 struct Rest {
     copied: VecDeque<Write>,

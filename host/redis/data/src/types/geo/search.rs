@@ -70,7 +70,8 @@ impl Area {
         let angle = match self.shape {
             Shape::Circle(_) if latitude + arc >= FRAC_PI_2 => PI,
             Shape::Circle(_) => (arc.sin() / latitude.cos()).min(1.0).asin(),
-            // Its width is measured on great circles, which cut across a parallel, eventually over the pole.
+            // The width of a box is measured along great circles, which leave the parallel and, for a wide box,
+            // cross the pole.
             Shape::Box { .. } => {
                 let narrow = (latitude + up / EARTH_RADIUS).min(LATITUDE_MAX.to_radians());
                 2.0 * ((arc.min(PI) / 2.0).sin() / narrow.cos()).min(1.0).asin()

@@ -102,9 +102,9 @@ const fn values(value: u8, len: usize) -> u8 {
 /// The outcome of a register update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Raised {
-    /// It has this value or a higher one.
+    /// The register already has this value or a higher one.
     Same,
-    /// It was raised.
+    /// The register was raised to this value.
     Changed,
     /// The update needs the dense encoding. Nothing was changed.
     NoRoom,

@@ -64,7 +64,7 @@ pub enum Segment {
 pub struct Path {
     /// The source text.
     pub text: String,
-    /// Whether it uses the legacy syntax.
+    /// Whether the path uses the legacy syntax of RedisJSON.
     pub is_old: bool,
     segments: Vec<Segment>,
 }

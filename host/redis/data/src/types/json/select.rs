@@ -40,7 +40,7 @@ fn bound_in(bound: i64, len: usize) -> usize {
 }
 
 impl<'v> Selection<'v> {
-    /// What `segments` select from `start`, a value of the document `root`.
+    /// Evaluates `segments` from `start`, which is a value in the document `root`.
     pub(super) fn new(
         root: &'v Value,
         start: &'v Value,

@@ -9,12 +9,12 @@ use crate::store::keyspace::{Collection, Keyspace};
 /// How deletion treats an entry that a group has not acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Policy {
-    /// It is deleted and stays pending.
+    /// `KEEPREF`: the entry is deleted, but its id stays in the pending lists.
     #[default]
     KeepReferences,
-    /// It is deleted and is no longer pending.
+    /// `DELREF`: the entry is deleted and removed from the pending lists.
     DeleteReferences,
-    /// It stays.
+    /// `ACKED`: the entry is not deleted.
     OnlyAcknowledged,
 }
 
