@@ -22,6 +22,8 @@ use nokv_redis_data::unit::{Audience, Caller, Unit};
 use super::{Frontend, Task};
 use crate::services::Target;
 
+const LOG_TARGET: &str = "nokv_redis::server::dispatch::mass_expiry";
+
 /// The index entries of one scan, and the keys that are deleted between two pauses.
 const SCAN_KEYS: usize = 2048;
 const STEP_KEYS: usize = 256;
@@ -158,7 +160,7 @@ impl Task {
                 let report = match request.await {
                     Ok(report) => report,
                     Err(error) => {
-                        tracing::debug!(region, %error, "a leader did not delete expired keys");
+                        tracing::debug!(target: LOG_TARGET, region, %error, "a leader did not delete expired keys");
                         continue;
                     }
                 };

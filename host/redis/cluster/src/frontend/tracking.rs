@@ -26,6 +26,8 @@ use super::signals::Signal;
 use super::{Frontend, Task};
 use crate::services::{KeyChanges, KeyFeed};
 
+const LOG_TARGET: &str = "nokv_redis::cluster::tracking";
+
 /// The pause between two polls of the feed: twice the duration of the last one, within these bounds.
 const PAUSE_MS_MIN: u64 = 20;
 const PAUSE_MS_MAX: u64 = 250;
@@ -166,8 +168,12 @@ impl Frontend {
         log.is_blind = resumed.is_none();
         log.own.clear();
         match resumed {
-            Some(_) => tracing::info!("the change feed works again: clients may cache keys"),
-            None => tracing::warn!("the change feed is unavailable or slow: flushing the caches of clients"),
+            Some(_) => {
+                tracing::info!(target: LOG_TARGET, "the change feed works again: clients may cache keys")
+            }
+            None => {
+                tracing::warn!(target: LOG_TARGET, "the change feed is unavailable or slow: flushing the caches of clients")
+            }
         }
         drop(log);
         self.flush_caches(state, resumed.unwrap_or_default());
@@ -187,7 +193,7 @@ impl Task {
                     .await;
                 continue;
             }
-            tracing::debug!(result = ?polled, "a poll of the change feed failed");
+            tracing::debug!(target: LOG_TARGET, result = ?polled, "a poll of the change feed failed");
             feed = None;
             self.set_feed_state(&mut self.server().state, None);
             self.router.sleep(RETRY_MS).await;

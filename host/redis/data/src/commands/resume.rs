@@ -16,6 +16,8 @@ use crate::fail::Answer;
 use crate::store::backend::Cursor;
 use crate::store::keyspace::{Keyspace, part_of};
 
+const LOG_TARGET: &str = "nokv_redis_data::cluster::cursors";
+
 /// How long a note is kept.
 const KEPT_MS: u64 = 3_600_000;
 /// Maximum names that one call searches.
@@ -41,7 +43,7 @@ impl Call<'_> {
         let cursor = cursors.hold(scope.clone(), from, position.clone());
         // A cluster that rejects writes can still be scanned.
         if let Err(error) = backend.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS) {
-            tracing::debug!(%error, "other servers will have to search for a cursor");
+            tracing::debug!(target: LOG_TARGET, %error, "other servers will have to search for a cursor");
         }
         Ok(cursor)
     }

@@ -24,6 +24,8 @@ use crate::frontend::Task;
 use crate::frontend::inbound::role::new_lease;
 use crate::services::{Loader, Releases};
 
+const LOG_TARGET: &str = "nokv_redis::cluster::inbound::follower";
+
 /// See the module.
 pub(in crate::frontend) struct Follower {
     pub(in crate::frontend) task: Task,
@@ -146,7 +148,7 @@ impl Follower {
                 Ended::Link(error) => (pause.after(link.state, copied), error),
             };
             if link.failure.as_ref() != Some(&error) {
-                tracing::warn!(error, "this gateway has stopped following the cluster's master");
+                tracing::warn!(target: LOG_TARGET, error, "this gateway has stopped following the cluster's master");
             }
             (link.state, link.failure) = (LinkState::Down, Some(error.clone()));
             (wait, error)
@@ -154,7 +156,7 @@ impl Follower {
         let release =
             self.blocking(None, move |loader| rows::release(loader, &lease, Some(&error), needs_full_sync));
         if let Err(fail) = release.await {
-            tracing::warn!(error = %fail.line(), "cannot give up the lease of the follower; it will expire");
+            tracing::warn!(target: LOG_TARGET, error = %fail.line(), "cannot give up the lease of the follower; it will expire");
         }
         wait
     }
@@ -176,7 +178,7 @@ impl Follower {
             }
             // An outage fails the follower's own commits, too.
             if let Err(fail) = renewed.and(self.task.load_newer_state().await) {
-                tracing::debug!(error = %fail.line(), "cannot renew the lease of the follower");
+                tracing::debug!(target: LOG_TARGET, error = %fail.line(), "cannot renew the lease of the follower");
             }
         }
     }
@@ -246,7 +248,7 @@ impl Follower {
             (link.state, link.heard, link.down_since, link.failure) =
                 (LinkState::Up, Some(Instant::now()), None, None);
         }
-        tracing::info!(offset = position.offset, "this gateway follows the cluster's master");
+        tracing::info!(target: LOG_TARGET, offset = position.offset, "this gateway follows the cluster's master");
         let (up_since, mut heard) = (Instant::now(), Instant::now());
         let (mut decoder, mut units) = (Decoder::default(), Vec::new());
         loop {

@@ -20,6 +20,8 @@ use crate::frontend::shared::GUARD;
 use crate::frontend::signals;
 use crate::services::{Loader, Releases, Router};
 
+const LOG_TARGET: &str = "nokv_redis::cluster::inbound::import";
+
 /// Stores the keys of `input` that have not expired at `now`. `reopen` gives another reader of the same bytes.
 ///
 /// # Errors
@@ -128,7 +130,7 @@ fn renew(cluster: &Arc<dyn Router>, loader: &Arc<dyn Loader>, lease: &Lease, is_
         if step.is_multiple_of(POLL_MS / RELEASES_POLL_MS)
             && let Err(fail) = rows::renew(loader.clone(), lease, &Status::default())
         {
-            tracing::debug!(error = %fail.line(), "cannot renew the lease of the import");
+            tracing::debug!(target: LOG_TARGET, error = %fail.line(), "cannot renew the lease of the import");
         }
     }
 }

@@ -21,6 +21,8 @@ use nokv_redis::store::keyspace::Keyspace;
 use super::rows::{announce_position, committed};
 use crate::services::Loader;
 
+const LOG_TARGET: &str = "nokv_redis::cluster::inbound::snapshot";
+
 const BUFFER_BYTES: usize = 256 << 10;
 /// How far names are read ahead: one batch of the load.
 const AHEAD_KEYS: usize = 2048;
@@ -180,6 +182,6 @@ pub(super) fn replace_all(
     store(loader, (open(), Some(open())), (0, Expired::Kept), &mut loaded, &mut look).map_err(failed)?;
     let position = Followed { db: loaded.stream_db, ..position };
     announce_position(loader, Some(&position))?;
-    tracing::info!(keys = loaded.keys, "the master's snapshot is stored in the cluster");
+    tracing::info!(target: LOG_TARGET, keys = loaded.keys, "the master's snapshot is stored in the cluster");
     Ok(position)
 }

@@ -26,6 +26,8 @@ use nokv_redis::server::state::State;
 use nokv_redis::settings::{self, Setting};
 use nokv_redis::store::backend::Cursor;
 
+const LOG_TARGET: &str = "nokv_redis::cluster::shared::rows";
+
 pub(super) const PREFIX: &[u8] = b"shared/";
 /// The first key after all that start with [`PREFIX`].
 pub(super) const END: &[u8] = b"shared0";
@@ -138,7 +140,7 @@ impl Own {
         for name in user_names(stored).chain(user_names(&self.rows)) {
             let Some(row) = self.effective(stored, &user_key(name)) else { continue };
             let user = decode_user(name, row).unwrap_or_else(|error| {
-                tracing::warn!(user = name, %error, "a stored user cannot be read, and is disabled at this gateway");
+                tracing::warn!(target: LOG_TARGET, user = name, %error, "a stored user cannot be read, and is disabled at this gateway");
                 User::nothing(name)
             });
             users.insert(name, user);
@@ -166,7 +168,7 @@ impl Own {
             let value = row
                 .map_or_else(|| setting.get(&self.config), |row| String::from_utf8_lossy(row).into_owned());
             if let Err(error) = setting.set(config, &value) {
-                tracing::warn!(setting = setting.name, %error, "a stored setting is not valid at this gateway");
+                tracing::warn!(target: LOG_TARGET, setting = setting.name, %error, "a stored setting is not valid at this gateway");
             }
         }
     }
