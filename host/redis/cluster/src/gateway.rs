@@ -23,6 +23,7 @@ use nokv_redis::store::field_expiry::time_in;
 use parking_lot::Mutex;
 
 use crate::batcher::Batcher;
+use crate::counts::Counts;
 use crate::cursor::PageCursor;
 use crate::events::EventBus;
 use crate::expiry_index::ExpiryIndex;
@@ -148,6 +149,7 @@ pub struct Gateway<N: Net = Wire> {
     pub(crate) snapshot: Mutex<Snapshot<N>>,
     /// The numbers of the collections that were created since the last write.
     pub(crate) created: Mutex<BTreeSet<u64>>,
+    pub(crate) counts: Mutex<Counts>,
     /// See [`crate::loader`].
     pub(crate) is_loader: bool,
     pub(crate) fence: Option<Fence>,
@@ -190,6 +192,7 @@ impl<N: BlockingNet> Gateway<N> {
             reader,
             snapshot: Mutex::new(snapshot),
             created: Mutex::default(),
+            counts: Mutex::default(),
             is_loader: false,
             fence: None,
         }
@@ -230,8 +233,9 @@ impl<N: BlockingNet> Gateway<N> {
     }
 
     /// When non-blocking reads give up.
-    pub(crate) const fn fetch_deadline_ms(&self) -> u64 {
-        if let Role::Transaction { deadline_ms } = self.role { deadline_ms } else { 0 }
+    pub(crate) fn fetch_deadline_ms(&self) -> u64 {
+        let Role::Transaction { deadline_ms } = self.role else { return 0 };
+        deadline_ms.saturating_add(self.counts.lock().spent_ms)
     }
 
     /// Keeps the snapshot readable for as long as the transaction takes.
@@ -504,6 +508,15 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
         let (span, skip) = self.layout.span(table, lower, upper)?;
         self.cursor(table, Span { keys_only: true, ..span }, skip, None)
+    }
+
+    fn scan_keys_backward(&self, table: Table) -> Result<Box<dyn Cursor>> {
+        let (span, skip) = self.layout.span(table, &[], None)?;
+        self.cursor(table, Span { keys_only: true, reverse: true, ..span }, skip, None)
+    }
+
+    fn count_keys(&self, table: Table, now: u64) -> Result<Option<u64>> {
+        self.fetched_count(table, now)
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {

@@ -27,6 +27,7 @@ mod batcher;
 mod collections;
 mod commit;
 mod compat;
+mod counts;
 mod cursor;
 mod evaluator;
 mod events;

@@ -229,7 +229,16 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
     }
 
     fn fetch_missing(self: Arc<Self>) -> Option<Later<()>> {
-        self.reader.fetch_missing(self.fetch_deadline_ms()).map(|fetch| Box::pin(fetch) as _)
+        let rows = self.reader.fetch_missing(self.fetch_deadline_ms());
+        if rows.is_none() && self.counts.lock().missing.is_empty() {
+            return None;
+        }
+        Some(Box::pin(async move {
+            if let Some(rows) = rows {
+                rows.await;
+            }
+            self.fetch_counts().await;
+        }))
     }
 
     fn version_of(&self, key: &[u8]) -> Result<u64> {

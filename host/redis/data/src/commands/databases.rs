@@ -36,11 +36,12 @@ pub(super) fn size(keys: &mut Keyspace, db: u8, enough: u64) -> Answer<Option<u6
         return counted(keys, db);
     }
     let (table, now, txn) = (Table::Keys(keys.space(db)), keys.now(), keys.txn_ref());
-    let mut cursor = if txn.changes().concern(table) {
-        txn.scan(table, &[], None, false)?
-    } else {
-        txn.backend().scan_keys(table, &[], None)?
-    };
+    if enough == u64::MAX
+        && let Some(count) = txn.count_keys(table, now)?
+    {
+        return Ok(Some(count));
+    }
+    let mut cursor = txn.scan_keys(table, &[], None)?;
     let mut count = 0;
     while count < enough && cursor.advance()? {
         count += u64::from(!(1..=now).contains(&cursor.expires_at()?));

@@ -103,11 +103,12 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     // Scan only the keys that start with the pattern's literal prefix.
     let prefix = wanted.pattern.map_or(&b""[..], literal);
     let db = call.db;
-    let Some(from) = call.resume_cursor(&scope, number, |keys, from| keys.all_keys_with(db, prefix, from))?
+    let Some(from) =
+        call.resume_cursor(&scope, number, |keys, from| keys.all_keys_with(db, prefix, from, false))?
     else {
         return Ok(Reply::Array(vec![Reply::bulk(number.to_string()), Reply::Array(Vec::new())]));
     };
-    let mut cursor = call.keys.all_keys_with(call.db, prefix, &from)?;
+    let mut cursor = call.keys.all_keys_with(call.db, prefix, &from, wanted.kind.is_some())?;
     let (mut given, mut bytes, mut looked_at) = (Vec::new(), 0, 0);
     let mut matcher = Matcher::within(call.keys.budget());
     let next = loop {

@@ -284,6 +284,24 @@ pub trait Backend: Send + Sync {
         self.scan(table, lower, upper, false)
     }
 
+    /// As [`Backend::scan_keys`], over a whole table from its last key.
+    ///
+    /// # Errors
+    /// Returns an error if a storage operation fails.
+    #[doc(hidden)]
+    fn scan_keys_backward(&self, table: Table) -> Result<Box<dyn Cursor>> {
+        self.scan(table, &[], None, true)
+    }
+
+    /// The number of entries that have not expired at `now`. `None` if the caller has to scan them.
+    ///
+    /// # Errors
+    /// Returns an error if a storage operation fails.
+    #[doc(hidden)]
+    fn count_keys(&self, _table: Table, _now: u64) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
     /// Returns true only if `key` has no entry, not even an expired one. A backend that would need a remote read
     /// returns false.
     fn lacks(&self, _table: Table, _key: &[u8]) -> bool {

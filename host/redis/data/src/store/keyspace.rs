@@ -816,15 +816,27 @@ impl Keyspace {
 
     /// As [`Keyspace::all_keys`], but only the keys that start with `prefix`. On a cluster it neither reads the regions
     /// after them, nor conflicts with writes there.
-    pub(crate) fn all_keys_with(&self, db: u8, prefix: &[u8], from: &[u8]) -> Result<Box<dyn Cursor>> {
+    /// Unless `needs_values`, the backend may omit the values.
+    pub(crate) fn all_keys_with(
+        &self,
+        db: u8,
+        prefix: &[u8],
+        from: &[u8],
+        needs_values: bool,
+    ) -> Result<Box<dyn Cursor>> {
         let end = nokv_core::engine::prefix_end(prefix);
         let from = prefix.max(end.as_deref().map_or(from, |end| from.min(end)));
-        self.txn.scan(Table::Keys(self.space(db)), from, end.as_deref(), false)
+        let table = Table::Keys(self.space(db));
+        if needs_values {
+            self.txn.scan(table, from, end.as_deref(), false)
+        } else {
+            self.txn.scan_keys(table, from, end.as_deref())
+        }
     }
 
-    /// As [`Keyspace::all_keys_with`], without the expired keys.
+    /// As [`Keyspace::all_keys_with`], without values and expired keys.
     pub(crate) fn keys_with(&self, db: u8, prefix: &[u8]) -> Result<Box<dyn Cursor>> {
-        Ok(Box::new(Live { all: self.all_keys_with(db, prefix, prefix)?, now: self.now }))
+        Ok(Box::new(Live { all: self.all_keys_with(db, prefix, prefix, false)?, now: self.now }))
     }
 
     /// Records a keyspace event if its class is enabled.

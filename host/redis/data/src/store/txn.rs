@@ -176,11 +176,62 @@ impl Txn {
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
         let stored = self.backend.scan(table, lower, upper, reverse)?;
+        Ok(self.with_own_writes(stored, (table, lower, upper), reverse))
+    }
+
+    /// As a forward [`Txn::scan`], but the backend may omit values.
+    pub(crate) fn scan_keys(
+        &self,
+        table: Table,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+    ) -> Result<Box<dyn Cursor>> {
+        let stored = self.backend.scan_keys(table, lower, upper)?;
+        Ok(self.with_own_writes(stored, (table, lower, upper), false))
+    }
+
+    /// As [`Txn::scan_keys`], over a whole table from its last key.
+    pub(crate) fn scan_keys_backward(&self, table: Table) -> Result<Box<dyn Cursor>> {
+        let stored = self.backend.scan_keys_backward(table)?;
+        Ok(self.with_own_writes(stored, (table, &[], None), true))
+    }
+
+    /// As [`Backend::count_keys`], with the transaction's own writes so far.
+    pub(crate) fn count_keys(&self, table: Table, now: u64) -> Result<Option<u64>> {
+        let is_flushed = match self.changes.ranges().iter().find(|range| range.table == table) {
+            Some(range) if range.lower.is_empty() && range.upper.is_none() => true,
+            Some(_) => return Ok(None),
+            None => false,
+        };
+        let stored = if is_flushed { Some(0) } else { self.backend.count_keys(table, now)? };
+        let Some(mut count) = stored else { return Ok(None) };
+        let mut written: Vec<&[u8]> = Vec::new();
+        for (_, writes) in self.changes.tables().filter(|(of, _)| *of == table) {
+            written.extend(writes.iter().map(|(key, _)| &key[..]));
+        }
+        if !is_flushed && !written.is_empty() {
+            self.backend.read_expiries_ahead(table, &mut written.iter().copied())?;
+        }
+        let live = |expiry: Option<u64>| u64::from(expiry.is_some_and(|at| at == 0 || at > now));
+        for key in written {
+            let before = if is_flushed { None } else { self.backend.expiry_of(table, key)? };
+            let after = self.changes.get(table, key).flatten().map(|put| put.expires_at);
+            count = (count + live(after)).saturating_sub(live(before));
+        }
+        Ok(Some(count))
+    }
+
+    fn with_own_writes(
+        &self,
+        stored: Box<dyn Cursor>,
+        (table, lower, upper): (Table, &[u8], Option<&[u8]>),
+        reverse: bool,
+    ) -> Box<dyn Cursor> {
         if !self.changes.concern(table) {
-            return Ok(stored);
+            return stored;
         }
         let own = self.changes.walk(table, lower, upper, reverse);
-        Ok(self.merged(stored, own, (table, lower, upper), reverse))
+        self.merged(stored, own, (table, lower, upper), reverse)
     }
 
     /// Deletes `lower..upper` and returns a cursor over its previous contents, including uncommitted writes.

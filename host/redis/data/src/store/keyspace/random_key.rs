@@ -114,10 +114,11 @@ impl Keyspace {
 
     /// The live key `steps` positions after `from`, or the first live key if that is past the end.
     pub(crate) fn key_after(&mut self, db: u8, from: &[u8], steps: u64) -> Result<Option<Vec<u8>>> {
-        let mut cursor = self.all_keys(db, from)?;
+        let table = Table::Keys(self.space(db));
+        let mut cursor = self.txn.scan_keys(table, from, None)?;
         for _ in 0..=steps {
             if !self.next_live(db, &mut *cursor)? {
-                cursor = self.all_keys(db, b"")?;
+                cursor = self.txn.scan_keys(table, b"", None)?;
                 return Ok(self.next_live(db, &mut *cursor)?.then(|| cursor.key().to_vec()));
             }
         }
@@ -131,15 +132,6 @@ impl Keyspace {
         own as u64 + if self.is_remote { self.now } else { self.txn.since() }
     }
 
-    /// The keys of `lower..upper`, without their values where that saves anything.
-    fn names(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {
-        if self.txn.changes().concern(table) {
-            self.txn.scan(table, lower, upper, false)
-        } else {
-            self.txn.backend().scan_keys(table, lower, upper)
-        }
-    }
-
     fn advance_survey(&self, table: Table, survey: &mut Survey, space: &Space) -> Result<()> {
         let clock = self.write_clock();
         let writes = survey.clock.replace(clock).map_or(u64::MAX, |last| last.abs_diff(clock));
@@ -148,7 +140,7 @@ impl Keyspace {
         let mut left = survey.debt.clamp(least, SURVEYED_MAX);
         loop {
             let is_from_start = survey.fences.walked == 0;
-            let mut cursor = self.names(table, &survey.next, None)?;
+            let mut cursor = self.txn.scan_keys(table, &survey.next, None)?;
             while cursor.advance()? {
                 // The state is complete after each key, since a non-blocking read may stop at any.
                 cursor.key().clone_into(&mut survey.next);
@@ -174,7 +166,8 @@ impl Keyspace {
     /// The key at a random offset after a random fence, if there is a live one.
     fn draw(&self, table: Table, fences: &Fences) -> Result<Option<Vec<u8>>> {
         let run = below(fences.keys.len() as u64) as usize;
-        let mut cursor = self.names(table, &fences.keys[run], fences.keys.get(run + 1).map(|end| &**end))?;
+        let mut cursor =
+            self.txn.scan_keys(table, &fences.keys[run], fences.keys.get(run + 1).map(|end| &**end))?;
         for _ in 0..=below(2 * fences.stride) {
             if !cursor.advance()? {
                 return Ok(None);
@@ -187,11 +180,11 @@ impl Keyspace {
     fn random_name(&self, table: Table) -> Result<Vec<u8>> {
         // Keys are mostly digits and letters.
         const ALPHABET: &[u8] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
-        let end = |reverse| -> Result<Vec<u8>> {
-            let mut cursor = self.txn.scan(table, b"", None, reverse)?;
+        let end = |mut cursor: Box<dyn Cursor>| -> Result<Vec<u8>> {
             Ok(if cursor.advance()? { cursor.key().to_vec() } else { Vec::new() })
         };
-        let (first, last) = (end(false)?, end(true)?);
+        let first = end(self.txn.scan_keys(table, b"", None)?)?;
+        let last = end(self.txn.scan_keys_backward(table)?)?;
         let same = first.iter().zip(&last).take_while(|(a, b)| a == b).count();
         let low = first.get(same).copied().unwrap_or(0);
         let high = last.get(same).copied().unwrap_or(u8::MAX).max(low);
