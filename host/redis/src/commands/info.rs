@@ -194,6 +194,9 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         line(out, format_args!("master_sync_in_progress:{}", u8::from(of.link.state == LinkState::Syncing)));
         line(out, format_args!("slave_read_repl_offset:{}", of.link.read_offset.max(of.offset)));
         line(out, format_args!("slave_repl_offset:{}", of.offset));
+        if state.remote_statistics().is_some_and(|remote| remote.is_standby) {
+            line(out, format_args!("nokv_repl_offsets_estimated:1"));
+        }
         if !is_up {
             line(out, format_args!("master_link_down_since_seconds:{}", ago(of.link.down_since)));
         }
@@ -294,6 +297,11 @@ fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
         if keys > 0 {
             line(out, format_args!("db{db}:keys={keys},expires={},avg_ttl={ttl}", expires.min(keys)));
         }
+    }
+    if let Some(remote) = call.state.remote_statistics().filter(|remote| remote.are_keys_estimated) {
+        let age = remote.keys_age_ms.map_or(-1, |ms| (ms / 1000) as i64);
+        line(out, format_args!("nokv_keyspace_estimated:1"));
+        line(out, format_args!("nokv_keyspace_age_seconds:{age}"));
     }
     Ok(())
 }

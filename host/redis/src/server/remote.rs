@@ -223,6 +223,12 @@ impl RemoteStatus {
 pub struct Statistics {
     /// By key space.
     pub keys: [KeyCount; SPACES],
+    /// `keys` were not counted for the current command.
+    pub are_keys_estimated: bool,
+    /// The time since the last complete count began.
+    pub keys_age_ms: Option<u64>,
+    /// This server does not hold the connection to the store's master, so its offsets are lower bounds.
+    pub is_standby: bool,
     /// The size of the data, which is measured while `maxmemory` is set.
     pub data_bytes: Option<u64>,
     /// The address of the server that follows the store's master.

@@ -1,6 +1,6 @@
 //! Key counts for `INFO keyspace` on a cluster. There are many writers, so no gateway can maintain the
 //! counts; a worker scans a snapshot instead. `INFO` waits briefly for it, and otherwise shows the last
-//! result.
+//! result or the count so far, marked as an estimate.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use nokv_core::formats::redis::SPACES;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::KeyCount;
 use nokv_redis::store::backend::Table;
+use parking_lot::Mutex;
 
 use super::Task;
 use super::refresh::Refresh;
@@ -19,66 +20,121 @@ use crate::services::Transaction;
 const SMALL: u64 = 2000;
 const EVERY_MS: u64 = 10_000;
 const TIMES: u64 = 20;
+/// A running count reports its progress after this many keys.
+const REPORT_KEYS: u64 = 32;
+
+type Counts = [KeyCount; SPACES];
 
 /// The last counts.
 #[derive(Default)]
 pub(crate) struct Census {
-    pub(crate) counts: [KeyCount; SPACES],
+    counts: Counts,
+    /// What the running count has found so far.
+    partial: Arc<Mutex<Counts>>,
+    /// The number of counts that have begun.
+    begun: u64,
+    /// The number and the start time of the last complete count.
+    last: Option<(u64, u64)>,
     /// The counts are good enough until this time.
     until_ms: u64,
+    /// They were invalidated since the latest count began.
+    is_outdated: bool,
+    /// Set while an `INFO` runs that has got a count of its own.
+    pub(super) is_exact: bool,
     refresh: Rc<Refresh>,
 }
 
 impl Census {
-    /// Keys were flushed, so the next count may be cheap.
+    /// Keys were flushed or replaced, so the next `INFO` counts again.
     pub(crate) const fn invalidate(&mut self) {
-        self.until_ms = 0;
+        (self.until_ms, self.is_outdated) = (0, true);
+    }
+
+    /// The best known counts.
+    pub(super) fn counts(&self) -> Counts {
+        let partial = *self.partial.lock();
+        std::array::from_fn(|space| {
+            let (last, partial) = (self.counts[space], partial[space]);
+            if !self.is_exact && partial.keys > last.keys { partial } else { last }
+        })
+    }
+
+    /// The time since the last complete count began.
+    pub(super) fn age_ms(&self, now_ms: u64) -> Option<u64> {
+        self.last.map(|(_, started_ms)| now_ms.saturating_sub(started_ms))
     }
 }
 
-fn count(transaction: &Arc<dyn Transaction>) -> Result<[KeyCount; SPACES]> {
-    let (mut counts, now) = ([KeyCount::default(); SPACES], transaction.snapshot_ms().unwrap_or_default());
-    for space in transaction.nonempty_spaces()? {
-        let (count, mut left_ms) = (&mut counts[usize::from(space) % SPACES], 0);
+fn count(transaction: &Arc<dyn Transaction>, partial: &Mutex<Counts>) -> Result<Counts> {
+    let (mut counts, now) = (Counts::default(), transaction.snapshot_ms().unwrap_or_default());
+    let spaces = transaction.nonempty_spaces()?;
+    // A database that waits for its turn must not look empty.
+    for space in &spaces {
+        partial.lock()[usize::from(*space) % SPACES].keys = 1;
+    }
+    for space in spaces {
+        let (index, mut count, mut left_ms) = (usize::from(space) % SPACES, KeyCount::default(), 0_u128);
+        let with_mean = |count: KeyCount, left_ms: u128| KeyCount {
+            mean_ttl_ms: u64::try_from(left_ms / u128::from(count.expiring.max(1))).unwrap_or(u64::MAX),
+            ..count
+        };
         let mut cursor = transaction.scan_keys(Table::Keys(space), &[], None)?;
         while cursor.advance()? {
             let expires_at = cursor.expires_at()?;
             count.keys += u64::from(expires_at == 0 || expires_at > now);
             count.expiring += u64::from(expires_at > now);
             left_ms += u128::from(expires_at.saturating_sub(now));
+            if count.keys > 0 && count.keys.is_multiple_of(REPORT_KEYS) {
+                partial.lock()[index] = with_mean(count, left_ms);
+            }
         }
-        count.mean_ttl_ms = u64::try_from(left_ms / u128::from(count.expiring.max(1))).unwrap_or(u64::MAX);
+        counts[index] = with_mean(count, left_ms);
+        partial.lock()[index] = counts[index];
     }
     Ok(counts)
 }
 
 impl Task {
-    /// Counts the keys if that is due, and waits at most `wait_ms` for the result.
-    pub(super) async fn update_census(&self, wait_ms: u64) {
+    /// Counts the keys if that is due, and waits at most `wait_ms` for the result. Returns whether a count has both
+    /// begun and ended meanwhile.
+    pub(super) async fn update_census(&self, wait_ms: u64) -> bool {
+        let begun = self.census.borrow().begun;
         let refresh = Some(self.census.borrow())
             .filter(|census| census.until_ms <= self.router.now_ms())
             .map(|census| census.refresh.clone());
         if let Some(refresh) = refresh {
             refresh.run_briefly(self, wait_ms, Self::take_census).await;
         }
+        self.census.borrow().last.is_some_and(|(number, _)| number > begun)
     }
 
     async fn take_census(self) -> Answer<()> {
         let started_ms = self.router.now_ms();
-        if self.census.borrow().until_ms > started_ms {
-            return Ok(());
-        }
+        let (number, partial) = {
+            let census = &mut *self.census.borrow_mut();
+            if census.until_ms > started_ms {
+                return Ok(());
+            }
+            (census.begun, census.is_outdated) = (census.begun + 1, false);
+            census.partial = Arc::default();
+            (census.begun, census.partial.clone())
+        };
         let deadline_ms = self.deadline();
         let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
         self.catch_up(deadline_ms).await?;
         transaction.allow_blocking();
-        let counted = async { self.scheduler.worker(false).await?.run(move || count(&transaction)).await };
+        let counted =
+            async { self.scheduler.worker(false).await?.run(move || count(&transaction, &partial)).await };
         let counts = counted.await.ok_or(Fail::of("ERR the count of keys ended early"))??;
         let (now_ms, is_small) =
             (self.router.now_ms(), counts.iter().map(|count| count.keys).sum::<u64>() <= SMALL);
         let census = &mut *self.census.borrow_mut();
-        census.counts = counts;
-        census.until_ms = if is_small { 0 } else { now_ms + EVERY_MS.max((now_ms - started_ms) * TIMES) };
+        (census.counts, census.last) = (counts, Some((number, started_ms)));
+        census.until_ms = if is_small || census.is_outdated {
+            0
+        } else {
+            now_ms + EVERY_MS.max((now_ms - started_ms) * TIMES)
+        };
         Ok(())
     }
 }

@@ -18,7 +18,7 @@
 //! Each part has a cell of its own. None may be borrowed across an `await`, or across a call of the server that
 //! publishes effects or runs commands, because those call the frontend again.
 
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::io::Read;
 use std::net::IpAddr;
 use std::ops::Deref;
@@ -82,6 +82,8 @@ struct Frontend {
     change_log: RefCell<Option<tracking::ChangeLog>>,
     /// The address of the gateway that follows the cluster's master.
     follower: RefCell<Option<String>>,
+    /// This gateway is the one.
+    is_following: Cell<bool>,
 }
 
 /// The context of a task: the frontend and its server.
@@ -161,6 +163,7 @@ impl Connector for Unattached {
                 waiters: RefCell::default(),
                 contention: RefCell::default(),
                 census: RefCell::default(),
+                is_following: Cell::new(false),
                 peers: RefCell::default(),
                 memory: RefCell::default(),
                 change_log: RefCell::default(),
@@ -286,8 +289,12 @@ impl Remote for Frontend {
     }
 
     fn statistics(&self) -> Statistics {
+        let census = self.census.borrow();
         Statistics {
-            keys: self.census.borrow().counts,
+            keys: census.counts(),
+            are_keys_estimated: !census.is_exact,
+            keys_age_ms: census.age_ms(self.router.now_ms()),
+            is_standby: !self.is_following.get(),
             data_bytes: self.cluster_size(),
             follower: self.follower.borrow().clone(),
             silence_ms: self.silence_ms(),

@@ -218,13 +218,14 @@ impl Task {
 
     /// Runs a keyless command that shows the cluster's state. If the cluster is slow, it shows what is known.
     async fn run_when_fresh(&self, client: &ClientRef, unit: Pending) {
+        let mut is_counted = false;
         if unit.entry.command.name == "info" {
             let args = borrowed(&unit.unit.args);
             if shows_memory(&args) {
                 self.update_size(FRESH_WAIT_MS).await;
             }
             if shows_keyspace(&args) {
-                self.update_census(FRESH_WAIT_MS).await;
+                is_counted = self.update_census(FRESH_WAIT_MS).await;
             }
         } else if !concerns_peers(unit.entry, &borrowed(&unit.unit.args)) {
             self.update_shared_state(FRESH_WAIT_MS).await;
@@ -241,7 +242,10 @@ impl Task {
             }
             client.borrow_mut().is_asking = true;
             let before = self.last_request();
-            let Ok(answer) = server.run_inline(client, unit.request(&args), Mode::default(), false) else {
+            self.census.borrow_mut().is_exact = is_counted;
+            let ran = server.run_inline(client, unit.request(&args), Mode::default(), false);
+            self.census.borrow_mut().is_exact = false;
+            let Ok(answer) = ran else {
                 return server.fail(client, &unit, nokv_redis::internal::WOULD_BLOCK);
             };
             self.report_subscriptions(&mut server.state);

@@ -111,6 +111,7 @@ impl Follower {
     fn show(&self, rows: &Rows, lease: Option<&Lease>) {
         let state = &mut self.task.server().state;
         self.task.follower.replace(lease.map(|lease| lease.address().to_owned()));
+        self.task.is_following.set(lease.is_some_and(|lease| lease.is_of(&state.run_id)));
         let of = &mut state.replication;
         of.link.state = if lease.is_some() { rows.status.link } else { LinkState::Down };
         of.link.failure.clone_from(&rows.status.failure);
@@ -140,6 +141,7 @@ impl Follower {
             }
             (error, is_tainted) = self.renew(&lease) => (Ended::Link(error), is_tainted),
         };
+        self.task.is_following.set(false);
         let (wait, error) = {
             let link = &mut self.task.server().state.replication.link;
             let copied = link.copied.take().map(|at| at.elapsed());
@@ -230,6 +232,9 @@ impl Follower {
     /// Shows a commit to this gateway's clients, and passes its events on.
     async fn publish(&self, position: &Followed, mut effects: Effects, commit: u64) -> Result<(), String> {
         self.task.load_newer_state().await.map_err(|fail| text(&fail))?;
+        if !effects.swapped.is_empty() {
+            self.task.census.borrow_mut().invalidate();
+        }
         let server = &mut *self.task.server();
         server.state.replication.offset = position.offset;
         server.state.publish_effects(&mut effects, commit, None);
@@ -269,6 +274,8 @@ impl Follower {
                         .next_batch(&mut wire.input)
                         .map_err(|error| rejected(error, position.offset))?;
                 }
+                self.task.server().state.replication.link.read_offset =
+                    position.offset + decoder.bytes_with(&units) + wire.input.len() as u64;
                 if !units.is_empty() {
                     break;
                 }

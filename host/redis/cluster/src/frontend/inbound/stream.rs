@@ -58,6 +58,11 @@ pub(super) struct Decoder {
 }
 
 impl Decoder {
+    /// The bytes that were removed from the input for `units` and for the unit that is still incomplete.
+    pub(super) fn bytes_with(&self, units: &[Unit]) -> u64 {
+        self.open.bytes + units.iter().map(|unit| unit.bytes).sum::<u64>()
+    }
+
     /// Removes the next batch from `input`. It is empty if no unit has arrived completely.
     pub(super) fn next_batch(&mut self, input: &mut Vec<u8>) -> Result<Vec<Unit>, String> {
         let (mut units, mut at, mut commands) = (Vec::new(), 0, 0);

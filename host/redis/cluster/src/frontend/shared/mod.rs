@@ -284,7 +284,11 @@ impl Frontend {
         (server.state.remote_status.version, self.shared.borrow_mut().guard) = (version, Some(guard));
         if let Some((libraries, rows)) = changed {
             server.state.scripts.libraries.replace_all(&libraries);
+            let was_loading = server.state.loading.is_some();
             apply_role(server, &rows);
+            if was_loading != server.state.loading.is_some() {
+                self.census.borrow_mut().invalidate();
+            }
             self.apply_rows(&mut server.state, rows);
         }
         self.note_contact();
