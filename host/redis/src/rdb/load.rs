@@ -7,6 +7,7 @@
 
 use std::io::Read;
 
+use nokv_core::Error;
 use nokv_core::formats::redis::{Kind, SPACES};
 
 use super::dump::ABOUT_STREAM_DB;
@@ -65,11 +66,34 @@ pub fn load(
     loaded: &mut Loaded,
     look: &mut dyn FnMut(&Loaded) -> Answer<()>,
 ) -> Outcome<()> {
+    load_from(input, 0, keys, (now, expired), loaded, look)
+}
+
+/// As [`load`], but skips the records before the offset `from`. To resume a load, pass the last progress that `look`
+/// received as `loaded`, and its `bytes` as `from`.
+///
+/// # Errors
+/// As [`load`].
+#[doc(hidden)]
+pub fn load_from(
+    input: impl Read,
+    from: u64,
+    keys: &mut Keyspace,
+    (now, expired): (u64, Expired),
+    loaded: &mut Loaded,
+    look: &mut dyn FnMut(&Loaded) -> Answer<()>,
+) -> Outcome<()> {
     // To keep expired keys, load at time 0, when nothing has expired.
     let at = if expired == Expired::Kept { 0 } else { now };
     let mut loader = Loader { keys, now: at, expired, pending: 0, has_libraries: false, loaded };
-    let result = loader.all(input, look);
-    let committed = loader.commit();
+    let result = loader.all(input, from, look);
+    let committed = match &result {
+        // The batch may end in the middle of a key, or be stored already.
+        Err(Trouble::Taker(Fail::Store(
+            Error::Unavailable(_) | Error::OutcomeUnknown(_) | Error::Conflict,
+        ))) => Ok(()),
+        _ => loader.commit(),
+    };
     // Discard the elements of a partially loaded key.
     loader.keys.begin(now);
     result.and(committed)
@@ -92,8 +116,20 @@ struct Loader<'l> {
 }
 
 impl Loader<'_> {
-    fn all(&mut self, input: impl Read, look: &mut dyn FnMut(&Loaded) -> Answer<()>) -> Outcome<()> {
+    fn all(
+        &mut self,
+        input: impl Read,
+        from: u64,
+        look: &mut dyn FnMut(&Loaded) -> Answer<()>,
+    ) -> Outcome<()> {
         let mut reader = FileReader::new(input)?;
+        while reader.offset() < from {
+            match reader.next_record()? {
+                Some(Record::Key(key)) => reader.value(&key, &mut |_| Ok(()))?,
+                Some(_) => {}
+                None => return Ok(()),
+            }
+        }
         self.keys.begin(self.now);
         look(self.loaded)?;
         while let Some(record) = reader.next_record()? {

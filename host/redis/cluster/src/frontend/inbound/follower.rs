@@ -4,18 +4,17 @@
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use nokv_core::formats::redis::{Followed, SPACES};
 use nokv_redis::fail::{Answer, Fail};
-use nokv_redis::rdb::start::Progress;
 use nokv_redis::replication::LinkState;
 use nokv_redis::replication::follow::{ACK_EVERY, Ended, READ_BYTES, Wire, handshake, receive};
 use nokv_redis::replication::pause::Pause;
 use nokv_redis::store::effects::Effects;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 
+use super::retry::{Retry, is_transient};
 use super::role::{OLDER_GATEWAY, check_releases};
 use super::rows::{self, Lease, POLL_MS, Rows, Status, Watch};
 use super::snapshot;
@@ -31,12 +30,12 @@ pub(in crate::frontend) struct Follower {
     pub(in crate::frontend) task: Task,
 }
 
-/// Stops a load when its task is dropped.
-struct StopOnDrop(Arc<Progress>);
+/// Stops the work on other threads when its task is dropped.
+struct StopOnDrop(Arc<Retry>);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
-        self.0.stop.store(true, Ordering::Relaxed);
+        self.0.cancel();
     }
 }
 
@@ -134,13 +133,15 @@ impl Follower {
     async fn hold(&self, lease: Lease, mut rows: Rows, pause: &mut Pause) -> Duration {
         rows.status.link = LinkState::Connecting;
         self.show(&rows, Some(&lease));
+        let stop = StopOnDrop(Arc::new(Retry::while_held(self.task.router.clone(), lease.clone(), u64::MAX)));
         let (ended, needs_full_sync) = tokio::select! {
-            Err(ended) = self.follow(&lease, rows) => {
+            Err(ended) = self.follow(&lease, &stop.0, rows) => {
                 let is_rejected = matches!(ended, Ended::Rejected(..));
                 (ended, is_rejected)
             }
-            (error, is_tainted) = self.renew(&lease) => (Ended::Link(error), is_tainted),
+            (error, is_tainted) = self.renew(&lease, &stop.0) => (Ended::Link(error), is_tainted),
         };
+        drop(stop);
         self.task.is_following.set(false);
         let (wait, error) = {
             let link = &mut self.task.server().state.replication.link;
@@ -164,40 +165,44 @@ impl Follower {
     }
 
     /// Renews the lease until it is lost. Returns why, and whether others may have changed keys.
-    async fn renew(&self, lease: &Lease) -> (String, bool) {
+    async fn renew(&self, lease: &Lease, retry: &Retry) -> (String, bool) {
         loop {
             self.task.router.sleep(POLL_MS).await;
             if self.task.router.bus().releases() == Releases::OlderGateway {
                 return (text(&OLDER_GATEWAY), true);
             }
             let (lease, status) = {
-                let link = &self.task.server().state.replication.link;
+                let link = &mut self.task.server().state.replication.link;
+                if let Some(cause) = retry.cause() {
+                    link.failure = Some(cause);
+                }
                 (lease.clone(), Status { link: link.state, failure: link.failure.clone() })
             };
             let renewed = self.blocking(None, move |loader| rows::renew(loader, &lease, &status)).await;
             if matches!(renewed, Ok(false)) {
                 return ("another gateway has taken over".to_owned(), false);
             }
-            // An outage fails the follower's own commits, too.
+            // An outage does not end the lease: only another gateway's claim does.
             if let Err(fail) = renewed.and(self.task.load_newer_state().await) {
                 tracing::debug!(target: LOG_TARGET, error = %fail.line(), "cannot renew the lease of the follower");
             }
         }
     }
 
-    async fn follow(&self, lease: &Lease, rows: Rows) -> Result<Infallible, Ended> {
+    async fn follow(&self, lease: &Lease, retry: &Arc<Retry>, rows: Rows) -> Result<Infallible, Ended> {
         let (host, port) = rows.role.ok_or("the cluster has no master".to_owned())?.master;
         let (mut wire, full_sync) = handshake(&self.task.host.shared, &host, port).await?;
         let position = match full_sync {
-            Some((id, offset)) => self.full_sync(lease, &mut wire, &id, offset).await?,
+            Some((id, offset)) => self.full_sync(lease, retry, &mut wire, &id, offset).await?,
             None => rows.position.ok_or("the master continues a stream that has no position".to_owned())?,
         };
-        self.take_stream(lease, &mut wire, position).await
+        self.take_stream(lease, retry, &mut wire, position).await
     }
 
     async fn full_sync(
         &self,
         lease: &Lease,
+        retry: &Arc<Retry>,
         wire: &mut Wire,
         id: &str,
         offset: u64,
@@ -211,10 +216,9 @@ impl Follower {
         };
         let file = receive(&self.task.host.shared, wire, &dir, snapshot::unnamed_file).await?;
         let skips = self.task.server().state.config.skips_unsupported();
-        let stop = StopOnDrop(Arc::default());
-        let (progress, position) = (stop.0.clone(), Followed { offset, db: 0, history });
+        let (retry, position) = (retry.clone(), Followed { offset, db: 0, history });
         let load = self.blocking(Some(lease), move |loader| {
-            snapshot::replace_all(&loader, &file, position, &progress, skips)
+            snapshot::replace_all(&loader, &file, position, &retry, skips)
         });
         let mut load = std::pin::pin!(load);
         // Without the master the snapshot is still worth storing: the stream may continue from it.
@@ -225,13 +229,19 @@ impl Follower {
         let position = loaded.map_err(|fail| text(&fail))?;
         id.clone_into(&mut self.task.server().state.replication.id);
         let swapped = (0..SPACES as u8).map(|db| (db, db)).collect();
-        self.publish(&position, Effects { swapped, is_flushed: true, ..Effects::default() }, 0).await?;
+        let effects = Effects { swapped, is_flushed: true, ..Effects::default() };
+        keep_alive(wire, self.publish(&position, effects, 0)).await?;
         link.map(|()| position)
     }
 
     /// Shows a commit to this gateway's clients, and passes its events on.
     async fn publish(&self, position: &Followed, mut effects: Effects, commit: u64) -> Result<(), String> {
-        self.task.load_newer_state().await.map_err(|fail| text(&fail))?;
+        while let Err(fail) = self.task.load_newer_state().await {
+            if !is_transient(&fail) {
+                return Err(text(&fail));
+            }
+            self.task.router.sleep(POLL_MS).await;
+        }
         if !effects.swapped.is_empty() {
             self.task.census.borrow_mut().invalidate();
         }
@@ -245,6 +255,7 @@ impl Follower {
     async fn take_stream(
         &self,
         lease: &Lease,
+        retry: &Arc<Retry>,
         wire: &mut Wire,
         mut position: Followed,
     ) -> Result<Infallible, Ended> {
@@ -293,7 +304,7 @@ impl Follower {
             if units.is_empty() {
                 continue;
             }
-            let (applied, rest) = match self.apply(lease, wire, units, &position).await {
+            let (applied, rest) = match self.apply(lease, retry, wire, units, &position).await {
                 Ok(applied) => applied,
                 Err(fail) if stream::is_permanent(&fail) => {
                     return Err(rejected(text(&fail), position.offset));
@@ -301,8 +312,11 @@ impl Follower {
                 Err(fail) => return Err(text(&fail).into()),
             };
             (position, units, heard) = (applied.position, rest, Instant::now());
-            self.task.server().state.replication.link.heard = Some(heard);
-            self.publish(&position, applied.effects, applied.commit).await?;
+            {
+                let link = &mut self.task.server().state.replication.link;
+                (link.heard, link.failure) = (Some(heard), None);
+            }
+            keep_alive(wire, self.publish(&position, applied.effects, applied.commit)).await?;
         }
     }
 
@@ -310,6 +324,7 @@ impl Follower {
     async fn apply(
         &self,
         lease: &Lease,
+        retry: &Arc<Retry>,
         wire: &mut Wire,
         mut units: Vec<Unit>,
         from: &Followed,
@@ -325,18 +340,26 @@ impl Follower {
                 skips: state.config.skips_unsupported(),
             }
         };
-        let mut work = std::pin::pin!(self.blocking(Some(lease), move |loader| {
-            let applied = stream::apply(&loader, &units, &context)?;
+        let retry = retry.clone();
+        let work = self.blocking(Some(lease), move |loader| {
+            let applied = stream::apply(&loader, &units, &context, &retry)?;
             units.drain(..applied.units);
             Ok((applied, units))
-        }));
-        loop {
-            if let Ok(done) = tokio::time::timeout(ACK_EVERY, &mut work).await {
-                return done;
-            }
-            // As for an acknowledgement, the next read reports an error.
-            let _ = wire.stream.write_all(b"\n").await;
-        }
+        });
+        keep_alive(wire, work).await
+    }
+}
+
+/// Completes `work`. If that takes long, buffers the stream and sends keepalives meanwhile.
+async fn keep_alive<T>(wire: &mut Wire, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    if let Ok(done) = tokio::time::timeout(ACK_EVERY, &mut work).await {
+        return done;
+    }
+    match wire.meanwhile(&mut work).await {
+        Ok(done) => done,
+        // The next read reports the broken connection.
+        Err(_) => work.await,
     }
 }
 

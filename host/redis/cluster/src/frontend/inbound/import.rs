@@ -13,6 +13,7 @@ use nokv_redis::rdb::load::{Expired, Loaded};
 use nokv_redis::replication::new_id;
 use nokv_redis::store::backend::Table;
 
+use super::retry::{Retry, is_transient};
 use super::role::{RELEASES_POLL_MS, RELEASES_WAIT_MS, check_releases};
 use super::rows::{self, Lease, POLL_MS, Status, Watch};
 use super::snapshot;
@@ -21,6 +22,9 @@ use crate::frontend::signals;
 use crate::services::{Loader, Releases, Router};
 
 const LOG_TARGET: &str = "nokv_redis::cluster::inbound::import";
+
+/// An import fails if the cluster stores nothing for this long.
+const OUTAGE_MS: u64 = 300_000;
 
 /// Stores the keys of `input` that have not expired at `now`. `reopen` gives another reader of the same bytes.
 ///
@@ -35,7 +39,6 @@ pub(crate) fn import<R: Read>(
 ) -> Outcome<()> {
     let (run_id, plain) = (new_id(), cluster.loader(None));
     snapshot::check_sizes(reopen()?, &*plain)?;
-    let ahead = Some(reopen()?);
     // As a member of the message bus it learns of older gateways, and whether it may co-locate rows.
     cluster.bus().register(&Peer { run_id: run_id.clone(), ..Peer::default() });
     let _member = LeaveOnDrop(&**cluster);
@@ -50,14 +53,21 @@ pub(crate) fn import<R: Read>(
     let fenced = cluster.loader(Some(lease.fence()));
     claim(cluster, &plain, &lease)?;
 
+    let retry = Retry::while_held(cluster.clone(), lease.clone(), OUTAGE_MS);
     let is_done = AtomicBool::new(false);
     let stored = std::thread::scope(|scope| {
         scope.spawn(|| renew(cluster, &plain, &lease, &is_done));
         let _done = SetOnDrop(&is_done);
-        snapshot::store(&fenced, (input, ahead), (now, Expired::LeftOut), loaded, &mut |_| Ok(()))
+        snapshot::store(&fenced, (input, reopen), (now, Expired::LeftOut), loaded, &retry)
     });
-    let announced = if loaded.functions > 0 { announce_functions(&plain) } else { Ok(()) };
-    let released = rows::release(plain, &lease, None, false);
+    // A failed import does not wait for the cluster again.
+    let retry = if stored.is_ok() { retry } else { Retry::new(|_| false) };
+    let announced = if loaded.functions > 0 { retry.run(|| announce_functions(&plain)) } else { Ok(()) };
+    let released = match retry.run(|| rows::release(plain.clone(), &lease, None, false)) {
+        // The keys are stored, and a lease that is left behind expires.
+        Err(fail) if stored.is_ok() && is_transient(&fail) => Ok(true),
+        released => released,
+    };
     if stored.is_err() && matches!(released, Ok(false)) {
         return Err(Fail::of("ERR REPLICAOF or another import has taken over the cluster").into());
     }

@@ -4,6 +4,7 @@
 //! rows       what the cluster records: the role, the writer's lease, the position in the master's stream
 //! role       the command and the setting; what the role means for every gateway
 //! follower   the task that takes the lease and follows the master
+//! retry      repeats a step while the cluster is unavailable
 //! snapshot   stores a dump
 //! stream     decodes the master's commands, and applies many in one transaction
 //! import     `nokv import --format rdb`
@@ -23,10 +24,14 @@
 //! | h. a batch with a flush, which takes many commits, does d in its first commit and f after its last | As d |
 //! | i. `REPLICAOF NO ONE` deletes role, lease and position | The cluster takes writes; the writer is fenced |
 //!
+//! While the cluster is unavailable, the writer repeats its current step. Steps d to f are idempotent, and e resumes at its
+//! last acknowledged batch. After an unknown outcome of g or h, the stored position tells whether the batch was applied.
+//!
 //! An import takes the lease as in b, and deletes nothing. It replaces each key of its dump atomically.
 
 pub(crate) mod follower;
 pub(super) mod import;
+mod retry;
 pub(crate) mod role;
 mod rows;
 mod snapshot;

@@ -264,6 +264,15 @@ pub(super) fn announce_position(loader: &Arc<dyn Loader>, position: Option<&Foll
     Ok(loader.announce(version)?)
 }
 
+/// Writes the position again, so that no earlier commit that depends on it can still take effect. Returns the position
+/// and the commit timestamp.
+pub(super) fn settle_position(backend: Arc<dyn Backend>) -> Answer<(Option<Followed>, u64)> {
+    transact(backend, |txn, rows| {
+        rows.set_position(txn, rows.position.as_ref());
+        Ok(rows.position)
+    })
+}
+
 /// Fails if a snapshot holds only a part of a master's keys.
 pub(crate) fn check_complete(view: &dyn View) -> Answer<()> {
     let mut cursor = view.scan(Table::System, ROLE, Some(&[ROLE, b"\0"].concat()))?;

@@ -5,19 +5,18 @@ use std::fs::File;
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use nokv_core::formats::redis::{self, Followed, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES};
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::rdb::Element;
 use nokv_redis::rdb::file::{FileReader, Outcome, Record};
-use nokv_redis::rdb::load::{Expired, Loaded, load};
-use nokv_redis::rdb::start::Progress;
+use nokv_redis::rdb::load::{Expired, Loaded, load_from};
 use nokv_redis::replication::load::check_snapshot;
 use nokv_redis::replication::new_id;
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis::store::keyspace::Keyspace;
 
+use super::retry::Retry;
 use super::rows::{announce_position, committed};
 use crate::services::Loader;
 
@@ -115,7 +114,9 @@ impl<R: Read> ReadAhead<R> {
             match reader.next_record()? {
                 Some(Record::Key(key)) => {
                     reader.value(&key, &mut |_| Ok(()))?;
-                    self.names.push_back((reader.offset(), key.db, key.name));
+                    if reader.offset() > offset {
+                        self.names.push_back((reader.offset(), key.db, key.name));
+                    }
                 }
                 Some(_) => {}
                 None => self.reader = None,
@@ -129,38 +130,41 @@ impl<R: Read> ReadAhead<R> {
     }
 }
 
-/// Stores the keys of a dump, as [`load`] does. `ahead` is a second reader of the same bytes.
-pub(super) fn store(
+/// Stores the keys of a dump, as [`load_from`] does. `reopen` gives another reader of the same bytes.
+pub(super) fn store<R: Read>(
     loader: &Arc<dyn Loader>,
-    (input, ahead): (impl Read, Option<impl Read>),
+    (input, mut reopen): (impl Read, impl FnMut() -> Answer<R>),
     (now, expired): (u64, Expired),
     loaded: &mut Loaded,
-    look: &mut dyn FnMut(&Loaded) -> Answer<()>,
+    retry: &Retry,
 ) -> Outcome<()> {
-    let mut keys = keyspace(loader.clone())?;
-    let mut ahead = ReadAhead { reader: ahead.map(FileReader::new).transpose()?, names: VecDeque::new() };
-    let spaces = keys.spaces();
-    load(input, &mut keys, now, expired, loaded, &mut |loaded| {
-        look(loaded)?;
-        ahead.fetch(&**loader, spaces, loaded.bytes).map_err(|trouble| Fail::text(format!("ERR {trouble}")))
+    // All attempts share the keyspace, which knows the unfinished collections of the failed ones.
+    let mut keys = retry.run(|| keyspace(loader.clone()))?;
+    let (spaces, mut input, mut stored) = (keys.spaces(), Some(input), Loaded::default());
+    retry.run_on_dump(|| {
+        let input: Box<dyn Read + '_> = match input.take() {
+            Some(input) => Box::new(input),
+            None => Box::new(reopen()?),
+        };
+        let mut ahead = ReadAhead { reader: Some(FileReader::new(reopen()?)?), names: VecDeque::new() };
+        loaded.clone_from(&stored);
+        let from = stored.bytes;
+        load_from(input, from, &mut keys, (now, expired), loaded, &mut |progress| {
+            if progress.bytes > from {
+                stored.clone_from(progress);
+                retry.note_progress();
+            }
+            retry.check()?;
+            ahead
+                .fetch(&**loader, spaces, progress.bytes)
+                .map_err(|trouble| Fail::text(format!("ERR {trouble}")))
+        })
     })?;
-    Ok(sweep(&mut keys)?)
+    Ok(retry.run(|| sweep(&mut keys))?)
 }
 
-/// Replaces all keys and functions by those of a master's dump, which is at `position`. Returns the stored position.
-pub(super) fn replace_all(
-    loader: &Arc<dyn Loader>,
-    file: &File,
-    position: Followed,
-    progress: &Progress,
-    skips: bool,
-) -> Answer<Followed> {
-    let open = || BufReader::with_capacity(BUFFER_BYTES, FileCursor { file, offset: 0 });
-    let failed = |trouble| Fail::text(format!("cannot load the master's snapshot: {trouble}"));
-    check_snapshot(open(), skips).map_err(Fail::text)?;
-    check_sizes(open(), &**loader).map_err(failed)?;
-    // ORDER: no gateway serves the keys once they are partial.
-    announce_position(loader, None)?;
+/// Deletes all keys and functions.
+fn flush(loader: &Arc<dyn Loader>) -> Answer<()> {
     let mut keys = keyspace(loader.clone())?;
     keys.flush_all();
     let mut libraries = loader.scan(Table::System, SYSTEM_FUNCTION, None, false)?;
@@ -168,20 +172,28 @@ pub(super) fn replace_all(
         keys.txn().delete(Table::System, libraries.key());
     }
     drop(libraries);
-    committed(keys.commit())?;
+    committed(keys.commit()).map(drop)
+}
+
+/// Replaces all keys and functions by those of a master's dump, which is at `position`. Returns the stored position.
+pub(super) fn replace_all(
+    loader: &Arc<dyn Loader>,
+    file: &File,
+    position: Followed,
+    retry: &Retry,
+    skips: bool,
+) -> Answer<Followed> {
+    let open = || BufReader::with_capacity(BUFFER_BYTES, FileCursor { file, offset: 0 });
+    let failed = |trouble| Fail::text(format!("cannot load the master's snapshot: {trouble}"));
+    check_snapshot(open(), skips).map_err(Fail::text)?;
+    retry.run_on_dump(|| check_sizes(open(), &**loader)).map_err(failed)?;
+    // ORDER: no gateway serves the keys once they are partial.
+    retry.run(|| announce_position(loader, None))?;
+    retry.run(|| flush(loader))?;
     let mut loaded = Loaded::default();
-    let mut look = |loaded: &Loaded| {
-        progress.bytes.store(loaded.bytes, Ordering::Relaxed);
-        progress.keys.store(loaded.keys, Ordering::Relaxed);
-        if progress.stop.load(Ordering::Relaxed) {
-            Err(Fail::of("ERR the full sync was cancelled"))
-        } else {
-            Ok(())
-        }
-    };
-    store(loader, (open(), Some(open())), (0, Expired::Kept), &mut loaded, &mut look).map_err(failed)?;
+    store(loader, (open(), || Ok(open())), (0, Expired::Kept), &mut loaded, retry).map_err(failed)?;
     let position = Followed { db: loaded.stream_db, ..position };
-    announce_position(loader, Some(&position))?;
+    retry.run(|| announce_position(loader, Some(&position)))?;
     tracing::info!(target: LOG_TARGET, keys = loaded.keys, "the master's snapshot is stored in the cluster");
     Ok(position)
 }

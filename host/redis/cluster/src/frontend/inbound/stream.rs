@@ -23,14 +23,15 @@ use nokv_redis::resp::request::{Limits, Parser};
 use nokv_redis::server::client::{Client, ClientRef};
 use nokv_redis::server::exec::now_ms;
 use nokv_redis::server::state::State;
-use nokv_redis::store::backend::Table;
+use nokv_redis::store::backend::{Conditions, Table};
 use nokv_redis::store::effects::{Class, Effects};
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis::store::txn::Txn;
 use nokv_redis_data::commands::Settings;
 use nokv_redis_data::unit::Args;
 
-use super::rows::{Rows, announce_position, committed};
+use super::retry::Retry;
+use super::rows::{Rows, announce_position, committed, settle_position};
 use super::snapshot::{keyspace, sweep};
 use crate::frontend::shared::{GUARD, mark_changes};
 use crate::services::Loader;
@@ -130,19 +131,26 @@ pub(super) const fn is_permanent(fail: &Fail) -> bool {
 }
 
 /// Applies the first unit, and as many others as it can. It blocks.
-pub(super) fn apply(loader: &Arc<dyn Loader>, mut units: &[Unit], context: &Context) -> Answer<Applied> {
+pub(super) fn apply(
+    loader: &Arc<dyn Loader>,
+    mut units: &[Unit],
+    context: &Context,
+    retry: &Retry,
+) -> Answer<Applied> {
     let mut conflicts = 0;
-    loop {
-        match attempt(loader, units, context) {
-            // Clients write too: `PFCOUNT` stores its result.
-            Err(Fail::Store(Error::Conflict)) if conflicts < TRIES => conflicts += 1,
-            Err(fail) if units.len() > 1 && is_permanent(&fail) => units = &units[..units.len() / 2],
-            result => return result,
+    retry.run(|| {
+        loop {
+            match attempt(loader, units, context, retry) {
+                // Clients write too: `PFCOUNT` stores its result.
+                Err(Fail::Store(Error::Conflict)) if conflicts < TRIES => conflicts += 1,
+                Err(fail) if units.len() > 1 && is_permanent(&fail) => units = &units[..units.len() / 2],
+                result => return result,
+            }
         }
-    }
+    })
 }
 
-fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context) -> Answer<Applied> {
+fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &Retry) -> Answer<Applied> {
     let transaction = loader.transaction()?;
     let fetch = || transaction.clone().fetch_missing().map(|fetch| loader.wait(fetch)).is_some();
     let (mut keys, rows) = loop {
@@ -154,7 +162,9 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context) -> Answe
         }
     };
     if rows.position.as_ref() != Some(&context.from) {
-        return Err(Error::Unavailable("the cluster's position in the stream has changed".to_owned()).into());
+        // Neither waiting nor a full sync is called for: the next connection starts at the stored position.
+        let why = "the cluster's position in the stream has changed";
+        return Err(Error::InvalidArgument(why.to_owned()).into());
     }
     let mut runner = Runner::new(context)?;
     transaction.allow_blocking();
@@ -167,15 +177,40 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context) -> Answe
     // ORDER: a flush goes on after its first commit, and has no position until it ends.
     rows.set_position(keys.txn(), Some(&position).filter(|_| !is_flush));
     mark_changes(&mut keys);
-    let commit = committed(keys.commit())?;
-    if is_flush {
-        announce_position(loader, Some(&position))?;
-    } else if keys.txn().changes().has_written(Table::System, GUARD) {
-        loader.announce(commit)?;
-    }
+    let changes_state = keys.txn().changes().has_written(Table::System, GUARD);
+    let result = committed(keys.commit());
     let effects = std::mem::take(keys.effects());
-    sweep(&mut keys)?;
-    Ok(Applied { units: units.len(), position, effects, commit })
+    let commit = match result {
+        Ok(commit) => {
+            if is_flush {
+                retry.run(|| announce_position(loader, Some(&position)))?;
+            } else if changes_state {
+                retry.run(|| Ok(loader.announce(commit)?))?;
+            }
+            Ok(commit)
+        }
+        Err(fail @ Fail::Store(Error::OutcomeUnknown(_))) => {
+            let (stored, settled) = retry.run(|| settle_position(loader.clone()))?;
+            let is_applied = stored.as_ref() != Some(&context.from);
+            if is_applied && is_flush {
+                // The flush may be unfinished. Its changes can be repeated, unlike the commands that made them.
+                retry.run(|| {
+                    transaction.catch_up();
+                    committed(transaction.commit(keys.txn_ref().changes(), &Conditions::NONE))
+                })?;
+            }
+            if is_applied && (is_flush || changes_state) {
+                retry.run(|| announce_position(loader, Some(&position)))?;
+            }
+            // The sweep finds out which of the transaction's collections are orphans.
+            transaction.catch_up();
+            keys.begin(0);
+            if is_applied { Ok(settled) } else { Err(fail) }
+        }
+        Err(fail) => return Err(fail),
+    };
+    retry.run(|| sweep(&mut keys))?;
+    Ok(Applied { units: units.len(), position, effects, commit: commit? })
 }
 
 /// A server of its own for one batch, because a master also sends server commands, such as `SWAPDB` and `FUNCTION`.
