@@ -22,7 +22,7 @@ pub enum SyncPolicy {
     /// Once a second, in the background.
     #[default]
     EverySecond,
-    /// When the OS flushes them, or at shutdown.
+    /// When the OS flushes the writes, or at shutdown.
     No,
 }
 

@@ -301,7 +301,8 @@ impl Budget {
 
     /// Charges bytes that the command reads for the second time or more.
     pub fn read_again(&mut self, bytes: usize) -> Answer<()> {
-        // Twice the memory limit: a command that keeps what it reads hits that limit first.
+        // The limit is twice the memory limit, so a command that keeps the data it reads hits the memory limit
+        // first.
         let most = 2 * self.memory_max;
         self.reread = self.reread.saturating_add(bytes);
         if self.reread > most {

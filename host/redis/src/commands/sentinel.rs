@@ -121,7 +121,8 @@ fn is_our_name(call: &Call<'_>) -> bool {
 /// This server and the other gateways.
 fn servers(call: &Call<'_>) -> (Address, Vec<Address>) {
     let (own, mut others) = topology::servers(call, &call.state.sentinel.gateways);
-    // All Sentinels must give one address for this gateway.
+    // Every gateway acts as a Sentinel, and all must report the same address for this one, so prefer its announced
+    // address.
     let announced = topology::address_for(&call.client.borrow(), &call.state.remote_status.own);
     let own = announced.filter(|_| !others.is_empty()).unwrap_or(own);
     others.retain(|other| !other.is_at(&own));

@@ -80,7 +80,7 @@ impl Hasher for NameHasher {
     }
 
     fn finish(&self) -> u64 {
-        // The map takes its tag from the upper bits.
+        // `HashMap` takes its control byte from the upper bits of the hash, so mix the lower bits into them.
         self.0 ^ (self.0 << 32)
     }
 }

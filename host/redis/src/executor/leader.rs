@@ -166,7 +166,8 @@ impl Runner {
             return Err(Stop::NeedsTransaction);
         }
         if let Some(wait) = session.wait {
-            // `XREADGROUP` records its consumer before it blocks, and a blocked unit stores nothing here.
+            // `XREADGROUP` records its consumer before it blocks. A leader commits nothing for a blocked unit, so
+            // such a write needs a transaction.
             let is_read_only = keys.txn().changes().is_empty();
             return Err(if is_read_only { Stop::Blocks(wait) } else { Stop::NeedsTransaction });
         }

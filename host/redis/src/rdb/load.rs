@@ -135,7 +135,7 @@ impl Loader<'_> {
         while let Some(record) = reader.next_record()? {
             match record {
                 Record::About(name, value) if name == ABOUT_STREAM_DB => {
-                    // Only a replica uses it, and has checked it.
+                    // Only a replica uses this field, and it has validated the value before the load.
                     self.loaded.stream_db = stream_db(&value).unwrap_or(0);
                 }
                 Record::About(..) => {}

@@ -246,7 +246,8 @@ pub async fn handshake(
     // Old masters reject these options, which is harmless.
     let said = wire.call(&[b"REPLCONF", b"listening-port", own_port.to_string().as_bytes()]).await?;
     if said.starts_with('+') {
-        // Other errors stay until the replica follows: this connection may end with the same one.
+        // The login succeeded, so clear a login error. Other errors stay until the replica is in sync: this
+        // connection may fail in the same way.
         let link = &mut shared.server.borrow_mut().state.replication.link;
         let is_over = |failure: &mut String| LOGIN_ERRORS.iter().any(|error| failure.starts_with(error));
         link.failure.take_if(is_over);

@@ -103,12 +103,12 @@ fn start(bytes_max: usize) -> Lua {
     let mut lua = Lua::new(bytes_max);
     let (globals, pcall) = (lua.globals(), lua.unwrapping_pcall());
     lua.heap.set_field(globals, "pcall", pcall);
-    // With these, one script could change the functions that the next one finds.
+    // These functions would let one script change the environment that the next script sees.
     for name in ["getfenv", "setfenv", "newproxy"] {
         lua.heap.set_field(globals, name, Value::Nil);
     }
     let mut seed = [0; 4];
-    // Without it the numbers of `math.random` are the same after each start.
+    // If the system RNG fails, the seed stays zero and `math.random` gives the same numbers after each start.
     let _ = getrandom::fill(&mut seed);
     lua.heap.seed(i32::from_le_bytes(seed));
     lua

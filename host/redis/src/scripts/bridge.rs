@@ -19,9 +19,9 @@ use crate::server::room::NO_ROOM;
 /// The state and restrictions of a running script.
 #[derive(Debug)]
 pub struct Context {
-    /// The database that it has selected.
+    /// The database that the script has selected.
     pub(super) db: u8,
-    /// The protocol in which it gets replies: `redis.setresp`.
+    /// The protocol in which the script receives replies, set by `redis.setresp`.
     pub(super) protocol: Protocol,
     /// The script must not write.
     pub is_read_only: bool,

@@ -140,7 +140,7 @@ impl Executor<'_> {
         let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
         scripts.bytes_before = lua.heap.bytes_used();
         let lacks_room = flags.are_unsaid() && scripts.lacks_room;
-        // EXEC has done this for all its commands.
+        // Raise the budget by the size of the arguments. `EXEC` has already done so for all its commands.
         if !in_exec {
             self.keys.budget().allow(caller.1.iter().map(|arg| arg.len() + ITEM_BYTES).sum());
         }

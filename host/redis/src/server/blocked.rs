@@ -77,7 +77,7 @@ impl Server {
             }
             let turn = turn.unwrap_or_else(|| self.wake_turn(&scheduler, &key));
             scheduler.waking.borrow_mut().insert(key.clone(), true);
-            // Before the task starts, so that no later unit overtakes it.
+            // Queue for the key before the task starts, so that no later unit overtakes the blocked clients.
             let ticket = scheduler.served.enqueue(&[(self.keys.space(key.0), key.1.clone())]);
             scheduler.spawn(|task| async move {
                 task.serve(&key, turn).await;

@@ -31,7 +31,7 @@ pub struct Busy {
     entry: &'static Entry,
     multi: Option<Multi>,
     db: u8,
-    /// `None` if a task of the scheduler keeps it, and resumes the script.
+    /// The state of the paused unit; `None` if a scheduler task owns that state and resumes the script itself.
     execution: Option<Execution>,
     started: Instant,
 }

@@ -5,7 +5,7 @@ use crate::store::backend::Backend;
 /// File descriptors reserved for the server itself: listeners, the log, the runtime, and some to spare.
 const OWN: usize = 32;
 
-/// How many the store and the server need beside those of clients.
+/// The number of file descriptors that the store and the server need, in addition to those of clients.
 pub fn needed_by(backend: &dyn Backend) -> usize {
     backend.files_max() + OWN
 }

@@ -23,7 +23,7 @@ pub struct Slow {
     pub id: u64,
     /// When, in seconds since the Unix epoch.
     pub at_unix: u64,
-    /// How long it took.
+    /// The duration of the command, in microseconds.
     pub micros: u64,
     /// The arguments, truncated.
     pub args: Vec<Vec<u8>>,

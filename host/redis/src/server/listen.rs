@@ -461,7 +461,7 @@ impl Server {
             return;
         }
         self.look_at_replicas();
-        // Their completion needs its own transaction, so it waits for a paused script.
+        // Completing a save or a job needs its own transaction, so wait until no script is paused.
         if !self.is_busy() {
             self.look_at_saver();
             self.look_at_jobs();

@@ -79,7 +79,7 @@ fn listen_at(addresses: &[SocketAddr], port: u16, backlog: i32) -> io::Result<st
         let at = SocketAddr::new(address.ip(), port);
         let open = || {
             let socket = Socket::new(Domain::for_address(at), Type::STREAM, Some(Protocol::TCP))?;
-            // On Windows it would let another program take the port.
+            // Not on Windows, where `SO_REUSEADDR` would let another program take the port.
             #[cfg(not(windows))]
             socket.set_reuse_address(true)?;
             if at.is_ipv6() {

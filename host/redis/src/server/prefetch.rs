@@ -87,7 +87,7 @@ impl Ahead {
             }
             match self.note(server, bytes, at) {
                 Some(len) => at += len,
-                // Where the next one begins is not known.
+                // The start of the next request is unknown, so stop scanning.
                 None => at = bytes.len(),
             }
             self.parser.clear();

@@ -54,7 +54,7 @@ impl Server {
             return Ok(());
         }
         self.state.scripts.lacks_room = false;
-        // A gateway admits data on its way to the cluster, where it can wait.
+        // A gateway checks `maxmemory` later, when it sends the command to the cluster, because it can wait there.
         if self.state.config.eviction.bytes_max == 0 || self.state.is_routed() {
             return Ok(());
         }

@@ -44,7 +44,7 @@ pub struct SyncHandle {
 }
 
 impl SyncHandle {
-    /// For a store whose commits are all durable. It has no thread.
+    /// A handle without a sync thread, for a store whose commits are all durable.
     pub(super) fn needless() -> Self {
         Self {
             requests: channel().0,

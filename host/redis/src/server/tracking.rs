@@ -29,7 +29,7 @@ pub const EVICTED_AT_ONCE: usize = 1000;
 /// The keys for which a client receives invalidations.
 #[derive(Debug)]
 pub enum Mode {
-    /// All keys that it reads.
+    /// All keys that the client reads.
     Read,
     /// Keys read right after `CLIENT CACHING YES`.
     OptIn,
@@ -305,7 +305,7 @@ impl State {
         self.broadcast(&written.into_iter().map(|(_, key)| key).collect::<Vec<_>>(), None, |_| false);
     }
 
-    /// Invalidates a key for one client, if that may cache it.
+    /// Sends one client an invalidation for a key, if the client may have cached the key.
     #[doc(hidden)]
     pub fn invalidate_for(&self, id: u64, key: &[u8]) {
         if self.has_prefix_of(id, key) || (self.is_reader(id, key) && self.has_tracks(id, |_| true)) {

@@ -218,7 +218,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     if op == "not" && from.len() != 1 {
         return Err(Fail::of("ERR BITOP NOT must be called with a single source key."));
     }
-    // These combine the first source with the OR of the others, so it comes last.
+    // These operations combine the first source with the OR of the others, so the first source is processed last.
     let is_first_apart = matches!(op, "diff" | "diff1" | "andor");
     if is_first_apart && from.len() < 2 {
         let op = op.to_ascii_uppercase();

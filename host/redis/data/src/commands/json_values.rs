@@ -248,7 +248,7 @@ fn strappend(call: &mut Call<'_>) -> Answer<Reply> {
         [path, more] => (json::parse(path)?, more),
         _ => return Err(Fail::arity(call.command.name)),
     };
-    // Stored, each copy is as long as the argument with its escapes.
+    // Each match gets a copy of the string. Its stored size is that of the argument, escapes included.
     let copy_bytes = more.len();
     let Value::String(more) = value(call, more)?.value else { return Err(Fail::of("ERR expected a string")) };
     each(call, &path, ("a string", "json.strappend"), |value, work| {

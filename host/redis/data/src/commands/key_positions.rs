@@ -29,7 +29,7 @@ pub enum Keys {
     },
     /// The first argument, and the one after the last `STORE`.
     FirstAndStore,
-    /// The third argument, or those after `KEYS` if it is empty.
+    /// `MIGRATE`: the third argument or, if that is empty, the arguments after `KEYS`.
     Migrated,
     /// The first argument, and those after `STORE` and `STOREDIST` among the options, which begin here.
     FirstAndStores(usize),

@@ -79,7 +79,7 @@ pub const COMMANDS: &[Command] = &[Command {
 const EMBEDDED_BYTES_MAX: usize = 44;
 /// Approximate overhead of a listpack element.
 const LIST_ELEMENT_BYTES: u64 = 3;
-/// Integers below it are shared by all keys.
+/// Redis shares one object among all keys for each integer below this bound.
 const SHARED_INTEGERS: i64 = 10_000;
 
 /// The encoding that Redis would have chosen for a value, by its settings.

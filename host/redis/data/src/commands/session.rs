@@ -29,7 +29,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The settings at a leader. It runs no command that depends on the others.
+    /// The settings for a region leader. It runs no command that depends on any other setting.
     pub fn for_leader(bulk_bytes_max: usize, hll_sparse_bytes_max: usize, stream_node_entries: u64) -> Self {
         let (request_bytes_max, small, eviction) =
             (crate::budget::REQUEST_BYTES, Encodings::default(), Eviction::default());
@@ -101,7 +101,7 @@ impl Session {
 /// The condition on which a blocked command runs again, and its timeout.
 #[derive(Debug)]
 pub struct Wait {
-    /// The arguments with which it runs again.
+    /// The arguments with which the command runs again.
     pub args: Vec<Vec<u8>>,
     /// The command runs again when one of these keys is written.
     pub keys: Vec<Vec<u8>>,

@@ -251,7 +251,8 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(reply(call, found));
     }
     let Some(mut seconds) = request.wait else { return Ok(Reply::NilArray) };
-    // Only a write wakes a client, so the wait ends when the next call would claim something.
+    // Only a write wakes a client, and an entry becomes claimable without one. So shorten the timeout to the moment
+    // when the next call could claim an entry.
     if let Some(sooner) =
         claimable_in.map(|ms| ms as f64 / 1000.0).filter(|sooner| seconds == 0.0 || *sooner < seconds)
     {
@@ -279,7 +280,7 @@ pub(super) fn consumer_of(
     groups::create_consumer(group, name, now)
 }
 
-/// Stores what a command changed of a group and one of its consumers.
+/// Stores a command's changes to a group and to one of its consumers.
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.

@@ -226,7 +226,8 @@ fn xadd(call: &mut Call<'_>) -> Answer<Reply> {
     let mut request = None;
     if let Some(idempotency) = options.idempotency {
         let (mut producers, names) = (Producers::load(call.keys, &of)?, idempotency.names(fields));
-        // A master sends the ID of a new entry, and `*` for a duplicate. What a replica remembers may differ.
+        // A master sends the ID of a new entry, and `*` for a duplicate. Follow its decision: the idempotency
+        // records of this replica may differ.
         let original = match call.session.is_master {
             true => (asked == NewId::Auto).then_some(of.stream.last),
             false => producers.find(call.keys, &of, names)?,
@@ -366,7 +367,7 @@ fn xsetid(call: &mut Call<'_>) -> Answer<Reply> {
         };
     }
     let mut of = call.keys.collection(call.db, key, Kind::Stream)?.ok_or(Fail::NO_SUCH_KEY)?;
-    // A master before Redis 7.2 allows it.
+    // Redis before 7.2 allows an ID below the highest deleted one, so accept that from a master.
     if id < of.stream.highest_deleted && !call.session.is_master {
         return Err(Fail::of("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id"));
     }

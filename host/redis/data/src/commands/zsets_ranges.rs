@@ -255,7 +255,7 @@ fn range(call: &mut Call<'_>, form: Option<(By, bool)>) -> Answer<Reply> {
                     return Ok(None);
                 }
                 let (member, score) = walk.member()?;
-                // A pair is one item.
+                // In RESP3, a member and its score form one item of the reply: an array of two.
                 let is_pair = with_scores && protocol == Protocol::V3;
                 if is_pair {
                     Shape::Array.write(2, protocol, out);

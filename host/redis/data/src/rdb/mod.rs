@@ -83,7 +83,7 @@ pub const TYPE_STREAM_5: u8 = 27;
 /// Valkey's type 22: a hash with field expiry. See [`Dialect::value_type`].
 pub const TYPE_HASH_VALKEY: u8 = dialect::VALKEY_ONLY | 22;
 
-/// The type of what [`write_stream`] writes.
+/// The RDB value type that [`write_stream`] writes.
 pub const TYPE_OF_STREAMS: u8 = TYPE_STREAM_2;
 
 /// A payload without its version and CRC.

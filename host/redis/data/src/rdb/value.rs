@@ -40,7 +40,7 @@ pub enum Element<'e> {
 const NODE_PLAIN: u64 = 1;
 const NODE_PACKED: u64 = 2;
 
-/// Elements that a payload may have, however small it is.
+/// The number of elements that is allowed in any payload, regardless of its size.
 const ELEMENTS_FREE: u64 = 1 << 20;
 /// Additional elements allowed per payload byte.
 const ELEMENTS_PER_BYTE: u64 = 8;

@@ -64,7 +64,7 @@ pub struct Unchanged {
     pub table: Table,
     /// The key.
     pub key: Vec<u8>,
-    /// The seq at which it was read.
+    /// The sequence number at which the key was read.
     pub since: u64,
 }
 

@@ -44,7 +44,7 @@ pub struct Embedded<V: Vfs, I: MemIndex> {
     reads: Reads<V, I>,
 }
 
-/// How a backend reads. Writes are the same for all.
+/// The read mode of a backend. It does not affect writes.
 enum Reads<V: Vfs, I: MemIndex> {
     /// The live database, waiting for the disk.
     Blocking,

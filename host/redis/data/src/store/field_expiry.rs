@@ -23,7 +23,8 @@ pub const INDEX_VALUE: &[u8] = b"f";
 
 /// The value of a by-time row. It distinguishes the row from a sorted set's, whose value is empty.
 pub(crate) const BY_TIME_VALUE: &[u8] = &[1];
-/// The resume row. All rows by time sort before it.
+/// The key suffix of the row that names the field at which a scan for expired fields resumes (rule 2 above). All
+/// by-time rows sort before it.
 pub(crate) const RESUME: &[u8] = &[0xfe];
 const BY_FIELD: u8 = 0xff;
 

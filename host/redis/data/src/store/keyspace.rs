@@ -328,7 +328,8 @@ impl Keyspace {
                     origin.committed.push(counts);
                 }
                 self.builds.committed();
-                // A fork knows only its own expiries.
+                // A fork knows only its own expiries, so only the main keyspace may tell the engine which expired
+                // entries to retain.
                 if let Some(unix_ms) = self.due.committed().filter(|_| self.origin.is_none()) {
                     self.txn.backend().keep_expired_from(unix_ms);
                 }

@@ -295,7 +295,8 @@ fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
     if !txn.changes().has_written(heads, of.key) {
         return Ok(true);
     }
-    // The transaction may have renamed it, or built it.
+    // The transaction wrote this key, so it may have renamed or created the collection. Check that the committed
+    // head names the same one.
     let stored = txn.backend().get(heads, of.key)?.filter(|stored| stored.kind == of.kind as u8);
     let head = stored.and_then(|stored| Head::decode(&stored.value).ok());
     Ok(head.is_some_and(|head| head.collection == of.head.collection))

@@ -44,7 +44,7 @@ pub fn of_entry(key: &[u8], stored: &Stored) -> u64 {
 enum State {
     /// The totals have not been requested.
     Unknown,
-    /// A background thread is measuring them.
+    /// A background thread is measuring the sizes.
     Measuring(Receiver<Answer<[i64; SPACES]>>),
     Known,
     Failed,

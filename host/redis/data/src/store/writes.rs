@@ -28,7 +28,7 @@ pub struct Writes {
     few: Vec<Write>,
     /// Holds all writes once the vector has overflowed.
     many: SharedTree,
-    /// The sum of [`memory_of`] over all of them.
+    /// The sum of [`memory_of`] over all writes.
     memory: usize,
 }
 

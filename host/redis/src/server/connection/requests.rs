@@ -115,7 +115,8 @@ impl Link<'_> {
                     protocol_error(self.client, &error.0);
                     return Step::End { is_more: false };
                 }
-                // The replies before it come first.
+                // Finish the pipelined commands first, so that their replies precede the protocol error. Then parse
+                // again.
                 self.parser.clear();
                 self.settle(server);
                 return Step::Again;

@@ -304,8 +304,9 @@ impl Server {
         let has_changes = ran.responses.is_ok() && !keys.txn().changes().is_empty();
         let is_stream_complete = keys.effects().stream.is_on || !state.feeds_replicas();
         if !has_changes {
-            // A cached reply or a wait has to be registered while the keys are as they were read. And after a
-            // write-ahead the unit has read two snapshots.
+            // The keys must be unchanged since they were read if the client tracks them or blocks on them: a write
+            // in between would be missed. The same holds if the unit has committed a part of its writes early,
+            // because it has then read two snapshots.
             let is_registered = client.borrow().tracks_reads() || ran.execution.session.wait.is_some();
             let must_be_current = is_registered || keys.txn().backend().seq() != keys.txn().since();
             return !must_be_current

@@ -34,7 +34,7 @@ pub struct Owners {
     tickets: Cell<usize>,
 }
 
-/// A unit's position in the queues of its keys. Dropping it leaves them.
+/// A unit's position in the queues of its keys. Dropping the ticket removes the unit from those queues.
 pub struct Ticket {
     owners: Rc<Owners>,
     keys: Vec<SpaceKey>,

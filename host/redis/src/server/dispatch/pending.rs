@@ -28,7 +28,7 @@ pub struct Pending {
     pub flags: Flags,
     /// Database and name of its declared and watched keys.
     pub keys: Vec<(u8, Vec<u8>)>,
-    /// The database in which it begins.
+    /// The database in which the unit starts.
     pub db: u8,
     /// The version of a cluster's shared state under which it was admitted.
     pub version: u64,
@@ -36,15 +36,15 @@ pub struct Pending {
     pub bytes: usize,
     /// The unit can only run on the connection thread.
     pub needs_server: bool,
-    /// No leader can run it.
+    /// No region leader can run the unit, so it needs a transaction.
     pub needs_transaction: bool,
-    /// A leader can only run it if its region holds the elements of its keys.
+    /// A region leader can run the unit only if its region also holds the elements of the unit's keys.
     pub needs_elements: bool,
     /// The unit's scripts receive the list of all subscriptions, even beyond [`AUDIENCE_BYTES_MAX`].
     needs_audience: bool,
     /// The unit may select another database.
     pub selects: bool,
-    /// The client is blocked in it.
+    /// The unit is another attempt of the command in which the client is blocked.
     pub is_retry: bool,
     /// The replies of requests that came after it and needed no execution, such as `QUEUED`.
     pub(crate) later_replies: Vec<u8>,
@@ -102,10 +102,11 @@ impl Pending {
         (self.needs_audience, self.needs_transaction) = (true, true);
     }
 
-    /// Makes it the next attempt of a blocked command, whose `key` was written.
+    /// Turns the unit into the next attempt of a blocked command, after `key` was written.
     pub(crate) fn wake(&mut self, key: &(u8, Vec<u8>)) {
         (self.is_retry, self.unit.ready) = (true, Some(key.1.clone()));
-        // A pop reads its other keys only if this one has an element. A leader that lacks them then declines it.
+        // Route a pop by this key alone: it reads its other keys only if this one has an element. A region leader
+        // that lacks those keys then declines the unit.
         if self.entry.command.group != "stream"
             && !matches!(self.entry.command.keys, Keys::Range { last: 2, .. })
         {
@@ -134,7 +135,7 @@ pub fn declared_keys(units: &[Pending], keys: &Keyspace) -> Vec<SpaceKey> {
 }
 
 impl Server {
-    /// Copies a unit, and finds out what it needs.
+    /// Copies a unit for later execution, and determines its routing requirements.
     #[doc(hidden)]
     pub fn defer(
         &mut self,

@@ -85,7 +85,7 @@ impl Keyspace {
             of.head.ends = (fields > 1).then(|| (first, fields - 1));
             of.elements.is_first_stale |= old == first;
         }
-        // The resume row holds only while no row is added before it.
+        // The stored resume position of the expiry scan is invalid once a by-time row may sort before it.
         if of.head.ends.is_none_or(|(first, _)| new != 0 && new <= first) {
             self.set_resume(of, None);
         }
@@ -329,7 +329,7 @@ impl Keyspace {
     /// Deletes the index row of an expired key, and returns whether its collection may have rows of field expiries.
     pub(super) fn leave_expired_hash(&mut self, space: u8, key: &[u8], time: u64) -> Answer<bool> {
         let stored = self.txn.get(Table::Keys(space), key)?.filter(|stored| stored.expires_at == time);
-        // The store has dropped the head, so nothing is known.
+        // The engine has already dropped the expired head, so assume that rows of field expiries may exist.
         let Some(stored) = stored else { return Ok(true) };
         let first = field_expiry::first_of(stored.kind, &stored.value);
         self.move_field_row(space, key, field_expiry::index_time(first, time), None);

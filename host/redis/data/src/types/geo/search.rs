@@ -63,7 +63,7 @@ impl Area {
         }
     }
 
-    /// How many degrees of longitude it reaches to each side.
+    /// The degrees of longitude that the area extends to each side of its center.
     fn half_width(&self) -> f64 {
         let (side, up, _) = self.reach();
         let (latitude, arc) = (self.middle.latitude.abs().to_radians(), side / EARTH_RADIUS);

@@ -60,7 +60,7 @@ impl Work<'_> {
                     return Ok(Some(Compiled { regex, steps_per_byte: size / SIZES[0] }));
                 }
                 Err(why) if why.contains("size limit") => {}
-                // RedisJSON accepts these, so "no match" could be a wrong answer.
+                // RedisJSON accepts these patterns, so treating them as matching nothing could give a wrong answer.
                 Err(why)
                     if why.contains("nesting") || why.contains("class") && why.contains("not supported") =>
                 {

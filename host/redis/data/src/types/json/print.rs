@@ -40,7 +40,7 @@ impl<'c> Printer<'c> {
         self.charge(budget).map(|()| self.out)
     }
 
-    /// Charges what was written since the last time.
+    /// Charges the text written since the last call.
     fn charge(&mut self, budget: &mut Budget) -> Answer<()> {
         let new = self.out.len() - std::mem::replace(&mut self.charged, self.out.len());
         budget.reply_bytes(new, new)

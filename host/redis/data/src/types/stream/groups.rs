@@ -435,7 +435,8 @@ fn has_gaps_from(of: &Collection<'_>, id: Id) -> bool {
 
 /// Entries that a group has yet to read, if that is known.
 pub fn lag(of: &Collection<'_>, group: &GroupRow) -> Option<i64> {
-    // Everything up to the group's position is gone, and nothing after it.
+    // The stream is empty, or the group's position and all deletions precede its first entry. The group has yet to
+    // read every entry.
     if of.head.count == 0 || group.last.max(of.stream.highest_deleted) < of.stream.first {
         return i64::try_from(of.head.count).ok();
     }
