@@ -1,8 +1,8 @@
 //! The storage interface of the command line, and its error type.
 //!
 //! Most commands access a database only through these traits. `store/db` implements them for directories,
-//! `commands/cluster/client/store.rs` for clusters, and `store/testing.rs` for an in-memory map. All calls come from one
-//! thread. (`wal`, `serve` and `cluster` call the library directly.)
+//! `commands/cluster/client/store.rs` for clusters, and `store/testing.rs` for an in-memory map. All calls come from
+//! one thread. (`wal`, `serve` and `cluster` call the library directly.)
 
 use std::path::Path;
 use std::time::Duration;
