@@ -197,3 +197,131 @@ pub(super) fn replace_all(
     tracing::info!(target: LOG_TARGET, keys = loaded.keys, "the master's snapshot is stored in the cluster");
     Ok(position)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use nokv_core::{Error, Result};
+    use nokv_redis::internal::Later;
+    use nokv_redis::store::backend::{CommitError, Conditions, Cursor, Stored, Unchanged};
+    use nokv_redis::store::changes::Changes;
+
+    use super::*;
+    use crate::frontend::inbound::rows::look;
+    use crate::services::Transaction;
+
+    const KEYS: usize = 5000;
+
+    /// Of every three commits, the first is refused, and the second takes effect with an unknown outcome.
+    struct Flaky {
+        inner: Arc<dyn Backend>,
+        commits: AtomicUsize,
+        keys_sent: AtomicUsize,
+    }
+
+    impl Backend for Flaky {
+        fn seq(&self) -> u64 {
+            self.inner.seq()
+        }
+
+        fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+            self.inner.get(table, key)
+        }
+
+        fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
+            self.inner.expiry_of(table, key)
+        }
+
+        fn scan(
+            &self,
+            table: Table,
+            lower: &[u8],
+            upper: Option<&[u8]>,
+            reverse: bool,
+        ) -> Result<Box<dyn Cursor>> {
+            self.inner.scan(table, lower, upper, reverse)
+        }
+
+        fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
+            for (_, writes) in changes.tables().filter(|(table, _)| *table == Table::Keys(0)) {
+                self.keys_sent.fetch_add(writes.iter().count(), Ordering::Relaxed);
+            }
+            match self.commits.fetch_add(1, Ordering::Relaxed) % 3 {
+                0 => Err(CommitError::Store(Error::Unavailable("paused".to_owned()))),
+                1 => {
+                    self.inner.commit(changes, unchanged)?;
+                    Err(CommitError::Store(Error::OutcomeUnknown("paused".to_owned())))
+                }
+                _ => self.inner.commit(changes, unchanged),
+            }
+        }
+
+        fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
+            self.inner.is_unchanged(condition)
+        }
+
+        fn sync(&self) -> Result<u64> {
+            self.inner.sync()
+        }
+
+        fn keep_expired_from(&self, _: u64) {}
+
+        fn failure(&self) -> Option<String> {
+            None
+        }
+    }
+
+    impl Loader for Flaky {
+        fn transaction(&self) -> Result<Arc<dyn Transaction>> {
+            Err(Error::Closed)
+        }
+
+        fn announce(&self, _: u64) -> Result<()> {
+            Ok(())
+        }
+
+        fn wait(&self, _: Later<()>) {}
+    }
+
+    /// Loads a dump of [`KEYS`] strings, and waits at most `waits` times.
+    fn full_sync(waits: usize) -> (Arc<Flaky>, Answer<Followed>) {
+        let db = nokv_testkit::open_db(nokv_vfs_mem::MemFs::new(), nokv_db::Options::new("db"))
+            .expect("a database");
+        let inner = Arc::new(nokv_redis::store::embedded::Embedded::new(db).expect("the families"));
+        let flaky = Arc::new(Flaky { inner, commits: AtomicUsize::new(0), keys_sent: AtomicUsize::new(0) });
+        let mut dump = b"REDIS0009\xfe\x00".to_vec();
+        for key in 0..KEYS {
+            dump.extend_from_slice(format!("\x00\x04{key:04}\x01v").as_bytes());
+        }
+        dump.push(0xff);
+        dump.extend_from_slice(&[0; 8]);
+        let mut file = unnamed_file(Path::new("")).expect("a file");
+        file.write_all(&dump).expect("a write");
+        let waited = AtomicUsize::new(0);
+        let retry = Retry::new(move |_| waited.fetch_add(1, Ordering::Relaxed) < waits);
+        let loader: Arc<dyn Loader> = flaky.clone();
+        let position = Followed { offset: 7, db: 0, history: [b'0'; 40] };
+        (flaky, replace_all(&loader, &file, position, &retry, false))
+    }
+
+    #[test]
+    fn a_full_sync_repeats_only_the_step_that_failed() {
+        let (flaky, position) = full_sync(100);
+        assert_eq!(look(flaky.inner.clone()).expect("rows").position, Some(position.expect("a full sync")));
+        assert_eq!(flaky.keys_sent.load(Ordering::Relaxed), 3 * KEYS);
+        let mut cursor = flaky.scan_keys(Table::Keys(0), &[], None).expect("a cursor");
+        for key in 0..KEYS {
+            assert!(cursor.advance().expect("a read"));
+            assert_eq!(cursor.key(), format!("{key:04}").as_bytes());
+        }
+    }
+
+    #[test]
+    fn a_full_sync_that_may_wait_no_longer_stores_no_position() {
+        let (flaky, position) = full_sync(6);
+        assert!(position.is_err());
+        assert_eq!(look(flaky.inner.clone()).expect("rows").position, None);
+    }
+}

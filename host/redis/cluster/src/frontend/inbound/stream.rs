@@ -178,9 +178,9 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
     rows.set_position(keys.txn(), Some(&position).filter(|_| !is_flush));
     mark_changes(&mut keys);
     let changes_state = keys.txn().changes().has_written(Table::System, GUARD);
-    let result = committed(keys.commit());
+    // A commit with an unknown outcome would discard them.
     let effects = std::mem::take(keys.effects());
-    let commit = match result {
+    let commit = match committed(keys.commit()) {
         Ok(commit) => {
             if is_flush {
                 retry.run(|| announce_position(loader, Some(&position)))?;
@@ -202,9 +202,6 @@ fn attempt(loader: &Arc<dyn Loader>, units: &[Unit], context: &Context, retry: &
             if is_applied && (is_flush || changes_state) {
                 retry.run(|| announce_position(loader, Some(&position)))?;
             }
-            // The sweep finds out which of the transaction's collections are orphans.
-            transaction.catch_up();
-            keys.begin(0);
             if is_applied { Ok(settled) } else { Err(fail) }
         }
         Err(fail) => return Err(fail),
