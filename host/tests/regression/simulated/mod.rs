@@ -3,6 +3,7 @@
 
 mod backups;
 mod commands;
+mod counts;
 mod databases;
 mod forwarding;
 mod found;

@@ -228,6 +228,16 @@ impl Task {
         units: Vec<Pending>,
     ) -> Option<(Ran, Rewatched)> {
         let needs_server = units[0].needs_server;
+        // A scan starts over after each page that is fetched for it. After this many rounds its reads block.
+        const SCAN_FETCHES_MAX: usize = 16;
+        let shows_counts = needs_server
+            && units[0].unit.commands().iter().any(|args| {
+                args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"))
+                    && nokv_redis::commands::info::shows_keyspace(&borrowed(args))
+            });
+        if shows_counts {
+            self.update_census(super::route::FRESH_WAIT_MS).await;
+        }
         let (mut fetches, mut blocks) = (0, false);
         let user = client.borrow().user.clone().filter(|_| needs_server);
         loop {
@@ -285,7 +295,8 @@ impl Task {
             };
             if would_block(&answers) && (needs_server || fetches < FETCHES_MAX) {
                 fetches += 1;
-                let may_fetch = fetches <= SCRIPT_FETCHES_MAX || !units[0].flags.has(Flags::SCRIPT);
+                let may_fetch = (fetches <= SCRIPT_FETCHES_MAX || !units[0].flags.has(Flags::SCRIPT))
+                    && (fetches <= SCAN_FETCHES_MAX || !units[0].flags.has(Flags::SCANS_KEYS));
                 if let Some(fetch) = transaction.clone().fetch_missing().filter(|_| may_fetch) {
                     fetch.await;
                     continue;
