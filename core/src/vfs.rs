@@ -250,6 +250,15 @@ pub trait VfsFile: Send + Sync + 'static {
     /// stores there cannot run out of space. Bytes that are added read as zeros.
     fn allocate(&self, offset: u64, len: u64) -> IoResult<()>;
 
+    /// Waits for the previous write-back of this file, and starts one for the bytes written since. It makes nothing
+    /// durable, but keeps a later [`VfsFile::sync`] short, and with it the syncs of other files that queue behind it. An
+    /// error is that of a failed write, which the sync may not report again.
+    ///
+    /// The default does nothing. A wrapper should forward the call.
+    fn write_back(&self) -> IoResult<()> {
+        Ok(())
+    }
+
     /// Makes bytes and length durable.
     fn sync(&self) -> IoResult<()>;
 

@@ -156,6 +156,11 @@ impl VfsFile for StdFile {
         result
     }
 
+    #[cfg(target_os = "linux")]
+    fn write_back(&self) -> IoResult<()> {
+        crate::write_back::write_back(&self.file)
+    }
+
     /// `fdatasync` on Linux, `fcntl(F_FULLFSYNC)` on macOS, `FlushFileBuffers` on Windows.
     fn sync(&self) -> IoResult<()> {
         if self.writable {

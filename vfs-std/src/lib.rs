@@ -16,6 +16,8 @@ mod root;
 mod sys;
 #[cfg(test)]
 mod tests;
+#[cfg(target_os = "linux")]
+mod write_back;
 
 pub use file::StdFile;
 pub use fs::StdFs;

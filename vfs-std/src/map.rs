@@ -1,7 +1,5 @@
 //! [`StdMap`]: a shared, writable map of a file, behind bounds-checked copies.
 //!
-//! The only file of this crate with `unsafe`.
-//!
 //! Invariants:
 //! 1. No reference into the map is ever made: bytes go in and out by copies through raw pointers, so that
 //!    concurrent stores to disjoint ranges and changes made through the file itself are no aliasing errors.

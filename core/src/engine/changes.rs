@@ -52,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // Block WAL appends and segment deletion during the read.
         let install = self.install.lock();
-        let commit = self.commit.lock();
+        let appending = self.appending.lock();
         let floor_segment = batch_log.segments().first().map_or(0, |s| s.number);
         let config = BatchLogConfig {
             segment_bytes: self.options.wal_segment_bytes / 8 * 8,
@@ -89,7 +89,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Ok(())
         };
         replay_read_only(self.fs(), &self.directory.path(WAL_DIR), config, from, &mut visit)?;
-        drop(commit);
+        drop(appending);
         drop(install);
         // The requested records or their values may already have been deleted.
         match oldest {

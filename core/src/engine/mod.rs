@@ -4,14 +4,16 @@
 //! [`Engine::next_work`] hands out. Nothing here waits: a step that cannot go on says [`Error::Busy`].
 //!
 //! The types in `state` and `gc::Collector` own the state, each with its contract in its header. [`Engine`] runs the
-//! operations that span several of them, and holds the two locks that order those operations.
+//! operations that span several of them, and holds the three locks that order those operations.
 //!
 //! Lock order, outer first. `install` is held while the manifest is synced; only background steps and family changes take
-//! it. `commit` is held across a sync only when an append has to make a log segment that was not made ahead.
+//! it. Only the writer of a logged batch holds `commit` across a file system call. Reads take none of the first three, and
+//! writes that bypass the WAL take only `commit`, so neither waits for the append of a typed record.
 //! 1. `install`: the manifest, the busy set
-//! 2. `commit`: seqs, tickets, the log's append order
-//! 3. `view`: replacing the view
-//! 4. the locks inside `snapshots`, `retired`, `in_flight`, `health`, `gc`, `catalog`: leaves, never two at once
+//! 2. `appending`: the order of the WAL's records
+//! 3. `commit`: seqs, tickets
+//! 4. `view`: replacing the view
+//! 5. the locks inside `snapshots`, `retired`, `in_flight`, `health`, `gc`, `catalog`: leaves, never two at once
 
 use nokv_formats::Seq;
 
@@ -109,6 +111,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     wal: Wal<V>,
     vlog: ValueLog<V>,
     install: Mutex<Install<V>>,
+    appending: Mutex<Appending>,
     commit: Mutex<Commit<I>>,
     view: CurrentView<V, I>,
     publisher: Publisher,
@@ -137,6 +140,9 @@ pub(crate) struct Install<V: Vfs> {
     pub(crate) busy: BusySet,
     pub(crate) flushing: bool,
 }
+
+/// The right to append to the WAL.
+pub(crate) struct Appending;
 
 /// What the commit leader owns.
 pub(crate) struct Commit<I> {

@@ -131,13 +131,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
         let Some(state) = state else { return Ok(()) };
-        let commit = self.commit.lock();
+        let appending = self.appending.lock();
         // A hard state appended in the meantime is newer and already follows `at`.
         if batch_log.newest_state(group) == Some(from) {
             let section = Section { kind: SECTION_RAFT_STATE, group, parts: &[state] };
-            self.append_sections(&commit, &[section])?;
+            self.append_sections(&appending, &[section])?;
         }
-        drop(commit);
+        drop(appending);
         // ORDER: the vote's copy is durable before the pointer releases the original.
         self.sync_log()
     }
@@ -235,7 +235,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let mut live = Live::default();
             let mut take = |_, kind: RecordKind, _, bytes: &[u8]| live.take(kind, bytes);
             snapshot.visit(kept.from, &mut |record| kept.visit(record, &mut take))?;
-            let commit = self.commit.lock();
+            let appending = self.appending.lock();
             self.health.check_writable()?;
             if batch_log.group_span(group) != span {
                 continue;
@@ -248,7 +248,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             sections.push(Section { kind: SECTION_COPIES, group, parts: &[] });
             let kinds = live.records.iter().map(|(kind, _)| kind.tag());
             sections.extend(kinds.zip(&pieces).map(|(kind, parts)| Section { kind, group, parts }));
-            let appended = self.append_sections(&commit, &sections)?;
+            let appended = self.append_sections(&appending, &sections)?;
             return Ok((positions, appended.start, live.records.len() as u64));
         }
         Err(Error::Busy("the Raft group has concurrent writes"))
@@ -290,7 +290,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The first WAL segment with an unflushed batch, treating the memtable `flushed` as already flushed.
     pub(crate) fn flush_floor(&self, flushed: Option<&Arc<Memtable<I>>>) -> u32 {
-        // Block WAL appends.
+        // Block the appends of batches.
         let commit = self.commit.lock();
         if planted::is(Bug::FloorTooHigh) {
             return self.wal.log().map_or(0, |log| log.end().segment);

@@ -2,7 +2,8 @@
 //!
 //! Callable from any thread. A typed record is a section of a WAL record, with a kind, a group and an opaque
 //! payload. Invariants:
-//! 1. It is ordered with commits but consumes no seq. A record without operations carries the next seq.
+//! 1. It is ordered with logged commits but consumes no seq. A record without operations carries a seq that is above those
+//!    of earlier records, and not above those of later ones.
 //! 2. A batch reaches a table only after the typed records that were logged with it or before it are durable.
 //! 3. Retention follows the rules in `raft.rs`.
 
@@ -18,7 +19,7 @@ use nokv_formats::manifest::RaftPointer;
 
 use crate::engine::state::is_transient;
 use crate::engine::writes::check_seqs;
-use crate::engine::{Commit, Engine, Member, Ticket, WAL_DIR};
+use crate::engine::{Appending, Commit, Engine, Member, Ticket, WAL_DIR};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::manifest::ManifestState;
@@ -114,15 +115,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let pieces: Vec<_> = sections.iter().map(|s| [s.bytes]).collect();
         self.health.check_writable()?;
         self.prepare_segment_for(sections)?;
-        let mut commit = self.commit.lock();
+        let appending = self.appending.lock();
         self.health.check_writable()?;
-        let appended = self.append_sections(&commit, &to_sections(sections, &pieces))?;
-        self.bound_log(&mut commit, appended.end.segment)?;
+        let appended = self.append_sections(&appending, &to_sections(sections, &pieces))?;
+        drop(appending);
+        self.bound_log(&mut self.commit.lock(), appended.end.segment)?;
         Ok(appended)
     }
 
-    /// Creates the next segment of the log if `sections` may need it. That takes syncs, for which writes that bypass the
-    /// log would wait if it happened under the commit lock.
+    /// Creates the next segment of the log if `sections` may need it. That takes syncs, for which other
+    /// writers to the log would wait if it happened during the append.
     fn prepare_segment_for(&self, sections: &[TypedSection<'_>]) -> Result<()> {
         /// More than the framing of a record, or of one of its sections.
         const FRAMING_BYTES: u64 = 64;
@@ -169,7 +171,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let pieces: Vec<_> = sections.iter().map(|s| [s.bytes]).collect();
         let mut member = Member { batch, disable_wal: false, outcome: None };
         let logged = {
-            let mut commit = self.commit.lock();
+            let (_appending, mut commit) = (self.appending.lock(), self.commit.lock());
             let group = core::slice::from_mut(&mut member);
             self.log_locked(&mut commit, group, &to_sections(sections, &pieces))?
         };
@@ -200,11 +202,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Appends a record without operations. The commit lock makes its first seq that of the next operation.
-    pub(super) fn append_sections(&self, commit: &Commit<I>, sections: &[Section<'_>]) -> Result<Appended> {
+    /// Appends a record without operations. Writes that bypass the WAL go on meanwhile.
+    pub(super) fn append_sections(&self, _: &Appending, sections: &[Section<'_>]) -> Result<Appended> {
         let batch_log = self.wal.log().ok_or(Error::Closed)?;
-        check_seqs(commit.next_seq)?;
-        let appended = batch_log.append(commit.next_seq, sections);
+        let next_seq = self.commit.lock().next_seq;
+        check_seqs(next_seq)?;
+        let appended = batch_log.append(next_seq, sections);
         appended.inspect(|appended| self.note_appended(batch_log, *appended)).map_err(|error| {
             if is_transient(&error) {
                 return error;

@@ -166,6 +166,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// and retry. [`Error::UnknownFamily`] means that the family never existed; writes to a dropped family are
     /// ignored.
     pub fn log(&self, group: &mut [Member<'_, I>]) {
+        let _appending = group.iter().any(|member| !member.disable_wal).then(|| self.appending.lock());
         let mut commit = self.commit.lock();
         if let Err(error) = self.log_locked(&mut commit, group, &[]) {
             for member in group {
@@ -176,7 +177,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// [`Engine::log`], with `extra` sections in the log record of the first batch; returns the last record.
+    /// [`Engine::log`], with `extra` sections in the log record of the first batch; returns the last record. The caller
+    /// holds `appending` too, unless all batches bypass the WAL.
     pub(crate) fn log_locked(
         &self,
         commit: &mut Commit<I>,
@@ -193,7 +195,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.rotate_locked(commit)?;
             self.signals.work_ready();
         }
-        let refusal = self.wal_reserve_error();
+        let refusal =
+            group.iter().any(|member| !member.disable_wal).then(|| self.wal_reserve_error()).flatten();
         let first = commit.next_seq;
         let mut next = first;
         let mut number = commit.next_ticket;

@@ -19,6 +19,9 @@ use crate::error::{Error, IoContext, Result};
 use crate::planted::{self, Bug};
 use crate::vfs::VfsFile;
 
+/// A table goes to the disk in steps of this size, so that a sync of the WAL never queues behind all of it.
+const WRITE_BACK_BYTES: u64 = 1 << 20;
+
 /// How to build a table.
 #[derive(Debug, Clone)]
 pub struct TableOptions {
@@ -275,7 +278,10 @@ impl<F: VfsFile> TableBuilder<F> {
     }
 
     fn write_out(&mut self) -> Result<()> {
-        let written = self.file.write_at(&self.out, self.written).at("write", &self.path);
+        let mut written = self.file.write_at(&self.out, self.written).at("write", &self.path);
+        if (self.written + self.out.len() as u64) / WRITE_BACK_BYTES > self.written / WRITE_BACK_BYTES {
+            written = written.and_then(|()| self.file.write_back().at("write", &self.path));
+        }
         if let Err(e) = written {
             self.failed = Some(e.clone());
             return Err(e);

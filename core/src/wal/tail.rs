@@ -310,30 +310,32 @@ impl<V: Vfs> Tail<V> {
     pub fn release_below(&self, segment: u32) -> Result<u64> {
         // Another thread may be sealing one of them.
         let _one_at_a_time = self.flush.lock();
+        let sealed = self.release_sealed_below(segment)?;
+        let oldest = |state: &State<V>| state.rotated.front().map(Rotated::info);
+        Ok(sealed + self.release_oldest(segment, oldest, |state| drop(state.rotated.pop_front()))?)
+    }
+
+    /// Removes the sealed segments before `segment`, without blocking syncs. The caller excludes other removals and
+    /// truncation.
+    pub fn release_sealed_below(&self, segment: u32) -> Result<u64> {
+        let oldest = |state: &State<V>| state.settled.front().cloned();
+        self.release_oldest(segment, oldest, |state| _ = state.settled.pop_front())
+    }
+
+    fn release_oldest(
+        &self,
+        below: u32,
+        oldest: fn(&State<V>) -> Option<SegmentInfo>,
+        forget: fn(&mut State<V>),
+    ) -> Result<u64> {
         let mut removed = 0;
         loop {
-            let (number, bytes, is_settled) = {
-                let state = self.state.lock();
-                let oldest = state.settled.front().cloned().map(|i| (i, true));
-                let Some((info, is_settled)) =
-                    oldest.or_else(|| state.rotated.front().map(|r| (r.info(), false)))
-                else {
-                    return Ok(removed);
-                };
-                if info.number >= segment {
-                    return Ok(removed);
-                }
-                (info.number, info.file_bytes, is_settled)
-            };
+            let info = oldest(&self.state.lock());
+            let Some(info) = info.filter(|info| info.number < below) else { return Ok(removed) };
             // ORDER: oldest first and each removal durable, so that no crash leaves a gap in the numbers.
-            remove_segment(&self.fs, &self.config.dir, &self.config.ext, number)?;
-            let mut state = self.state.lock();
-            if is_settled {
-                state.settled.pop_front();
-            } else {
-                state.rotated.pop_front();
-            }
-            removed += bytes;
+            remove_segment(&self.fs, &self.config.dir, &self.config.ext, info.number)?;
+            forget(&mut self.state.lock());
+            removed += info.file_bytes;
         }
     }
 }

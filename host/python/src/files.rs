@@ -153,6 +153,7 @@ impl VfsFile for File {
         fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
+        fn write_back() -> IoResult<()>;
         fn sync() -> IoResult<()>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;
     }

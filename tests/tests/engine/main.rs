@@ -31,6 +31,7 @@ mod reference_api;
 mod repair;
 mod serializable;
 mod short_runs;
+mod slow_calls;
 mod smoke;
 mod stats_causes;
 mod stats_names;

@@ -31,7 +31,7 @@ use super::segment::make_dir;
 use super::survey::SegmentInfo;
 use super::tail::{Config, State, Tail};
 use crate::error::{Error, Result};
-use crate::sync::{AtomicU64, Ordering};
+use crate::sync::{AtomicU64, Mutex, Ordering};
 use crate::vfs::Vfs;
 
 /// File extension of WAL segments.
@@ -149,10 +149,19 @@ impl<'a> BatchLogRecord<'a> {
 pub struct BatchLog<V: Vfs> {
     tail: Tail<V>,
     db_id: u64,
+    /// A copy of the tail's end, which can be read while an append waits for the disk.
+    end: Mutex<Position>,
+    /// Held while segments are deleted.
+    releasing: Mutex<()>,
     segments_removed: AtomicU64,
 }
 
 impl<V: Vfs> BatchLog<V> {
+    fn new(tail: Tail<V>, db_id: u64) -> Self {
+        let end = Mutex::new(tail.state().end());
+        Self { tail, db_id, end, releasing: Mutex::new(()), segments_removed: AtomicU64::new(0) }
+    }
+
     /// Starts an empty batch log in `dir` with segment number `first_segment`.
     ///
     /// # Errors
@@ -164,7 +173,7 @@ impl<V: Vfs> BatchLog<V> {
         let tail_config = Config { first_segment: number, ..config.tail_config(dir) };
         let segment = tail_config.create_segment(fs, number, 1)?;
         let tail = Tail::new(fs.clone(), tail_config, fresh(segment), Default::default());
-        Ok(Self { tail, db_id: config.db_id, segments_removed: AtomicU64::new(0) })
+        Ok(Self::new(tail, config.db_id))
     }
 
     /// Appends a batch whose first operation has `first_seq`. It survives a process crash when this
@@ -173,9 +182,20 @@ impl<V: Vfs> BatchLog<V> {
     /// # Errors
     /// On a full disk nothing is appended and the log stays usable. Other write errors poison it.
     pub fn append(&self, first_seq: Seq, sections: &[Section<'_>]) -> Result<Appended> {
+        let mut state = self.tail.state();
+        let appended = self.append_locked(&mut state, first_seq, sections);
+        // A failed append may have rotated too.
+        *self.end.lock() = state.end();
+        appended
+    }
+
+    fn append_locked(
+        &self,
+        state: &mut State<V>,
+        first_seq: Seq,
+        sections: &[Section<'_>],
+    ) -> Result<Appended> {
         let body_len = body_len(sections);
-        let mut guard = self.tail.state();
-        let state = &mut *guard;
         state.alive()?;
         let durable = self.tail.durable();
         let whole = frame_of(body_len);
@@ -334,9 +354,9 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.durable()
     }
 
-    /// Where the next batch goes.
+    /// Where the next batch goes. Does not wait for an append in progress.
     pub fn end(&self) -> Position {
-        self.tail.state().end()
+        *self.end.lock()
     }
 
     /// Background step: seals segments that were rotated away, so that the next sync need not.
@@ -385,13 +405,18 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.prepare_next_if_wanted()
     }
 
-    /// Deletes the segments before `segment`, except the active one. Returns the bytes freed.
+    /// Deletes the segments before `segment`, except the active one. Returns the bytes freed. Syncs go on meanwhile,
+    /// unless a segment was never synced.
     ///
     /// # Errors
     /// I/O errors. Another call can delete the remaining segments.
     pub fn release_below(&self, segment: u32) -> Result<u64> {
+        let _one_at_a_time = self.releasing.lock();
         let first = self.tail.state().first_number();
-        let removed = self.tail.release_below(segment);
+        let removed = self.tail.release_sealed_below(segment).and_then(|sealed| {
+            let is_done = self.tail.state().first_number() >= segment.min(self.end().segment);
+            Ok(sealed + if is_done { 0 } else { self.tail.release_below(segment)? })
+        });
         // Some segments may have been deleted even on error. Their numbers are consecutive.
         let mut state = self.tail.state();
         let now_first = state.first_number();

@@ -34,7 +34,7 @@ use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, Tally};
 use crate::error::{Error, IoContext, Result};
 use crate::frames::{Frames, ParsedFrame, WINDOW_BYTES};
 use crate::planted::{self, Bug};
-use crate::sync::{Arc, AtomicU64};
+use crate::sync::Arc;
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
 use crate::wal::open::{fresh, remove_after};
 use crate::wal::segment::{Segment, copy_before_write};
@@ -561,8 +561,7 @@ impl<V: Vfs> BatchLog<V> {
             state.record_no = record_no;
             state.tally = walk.report.tally.clone();
         }
-        let log = Self { tail, db_id: config.db_id, segments_removed: AtomicU64::new(0) };
-        Ok((log, walk.report))
+        Ok((Self::new(tail, config.db_id), walk.report))
     }
 }
 

@@ -14,6 +14,8 @@ const HEALTH_TICKS: u64 = 4;
 const LOG_TICKS: u64 = 64;
 /// After a delete, the memtable is flushed within this many ticks, because disk space is reclaimed only after a flush.
 const FLUSH_TICKS: u64 = 300;
+/// Flushes of smaller memtables are too short to be worth staggering.
+const STAGGERED_BYTES_MIN: usize = 32 << 20;
 /// A received snapshot file is kept for at least this many ticks while its Raft message has not arrived.
 const FILE_TICKS: u64 = 400;
 /// Soft memory limit for all in-memory Raft logs together, as a multiple of the limit for one region.
@@ -58,13 +60,21 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.ticks.is_multiple_of(FILE_TICKS) && !planted::is(Bug::SnapshotFilesStay) {
             self.snapshots.remove_unused_files(&self.db, &self.groups);
         }
-        if self.space.take_due_flush(self.ticks) {
+        if self.space.take_due_flush(self.ticks) || self.flushes_early() {
             match self.db.engine().rotate_memtable() {
                 Err(error) if error.is_no_space() || matches!(error, Error::Busy(_)) => self.flush_soon(),
                 rotated => rotated?,
             }
         }
         Ok(())
+    }
+
+    /// Replicas apply the same bytes, so they would all flush at once, and no quorum could avoid the busy disks. So each
+    /// store flushes at its own fraction of a large memtable: 12, 11, 10 or 9 twelfths.
+    fn flushes_early(&self) -> bool {
+        let (limit, view) = (self.db.options().mem_table_bytes, self.db.engine().view());
+        let early = limit / 12 * self.identity.as_ref().map_or(0, |identity| identity.store % 4) as usize;
+        limit >= STAGGERED_BYTES_MIN && view.sealed.is_empty() && view.active.memory_bytes() + early > limit
     }
 
     /// Schedules a memtable flush, so that the space of deleted data is reclaimed.

@@ -109,6 +109,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "tests/tests/hostile/meter.rs",
     "vfs-std/src/map.rs",
     "vfs-std/src/sys/windows/api.rs",
+    "vfs-std/src/write_back.rs",
 ];
 
 pub(crate) fn root() -> PathBuf {
