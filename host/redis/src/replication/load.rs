@@ -184,6 +184,7 @@ impl Server {
     /// Serves `keys`, which replaced all data.
     fn finish_loading(&mut self, keys: Keyspace) -> Answer<()> {
         self.keys = keys;
+        self.keys.uses().ignore_reads(self.state.config.evicts_by_modification());
         room::follow(&mut self.keys, &self.state.config.eviction)?;
         let backend = self.keys.txn().backend().clone();
         self.state.scripts.libraries.restore(&*backend)?;
@@ -223,4 +224,25 @@ async fn fill_server(
         );
     }
     Ok(loaded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Keyspace, now_ms};
+    use crate::testing::Bench;
+
+    #[test]
+    fn an_lrm_policy_still_ignores_reads_after_a_load() {
+        let mut bench = Bench::new();
+        assert_eq!(bench.run("CONFIG SET maxmemory 1gb maxmemory-policy allkeys-lrm"), "+OK");
+        let keys = Keyspace::open(bench.server.keys.txn().backend().clone(), now_ms()).expect("the keys");
+        bench.server.finish_loading(keys).expect("a load");
+        bench.wait_for_size();
+        bench.pass_to_system_time();
+        assert_eq!(bench.run("SET k v"), "+OK");
+        bench.pass(100_000);
+        assert_eq!(bench.run("GET k"), "v");
+        let idle = bench.run("OBJECT IDLETIME k");
+        assert!(idle[1..].parse::<u64>().is_ok_and(|seconds| seconds >= 90), "{idle}");
+    }
 }
