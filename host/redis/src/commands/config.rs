@@ -145,6 +145,7 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let old = std::mem::replace(&mut call.state.config, config);
     if let Err((name, what)) = ask_system(call.state, &old) {
         call.state.config = old;
+        room::configure(call.keys, &call.state.config)?;
         return Err(Fail::text(format!(
             "ERR CONFIG SET failed (possibly related to argument '{name}') - {what}"
         )));
@@ -326,7 +327,10 @@ mod tests {
         );
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
         let port = taken.local_addr().expect("an address").port();
-        let refused = bench.run(&format!("CONFIG SET hz 40 port {port}"));
+        let noted = bench.server.keys.uses().noted();
+        let refused =
+            bench.run(&format!("CONFIG SET hz 40 maxmemory 1gb maxmemory-policy allkeys-lfu port {port}"));
+        assert_eq!(bench.server.keys.uses().noted(), noted);
         assert!(refused.contains("'port') - Unable to listen on this port"), "{refused}");
         assert_eq!(bench.run("CONFIG GET hz port"), "[port 6380 hz 20]");
     }
