@@ -206,16 +206,23 @@ fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     };
     let codes = rdb::functions::read(call.args[2])?;
     refresh(call)?;
-    if how == "flush" {
-        remove_all(call);
+    // ORDER: load all libraries before storing any. `EXEC` commits the writes of a command that failed.
+    let libraries = &mut call.state.scripts.libraries;
+    let (before, was_changed) = (libraries.texts(), libraries.is_changed);
+    let removed = if how == "flush" { libraries.flush() } else { Vec::new() };
+    let names: Answer<Vec<String>> =
+        codes.iter().map(|code| libraries.load(code, how == "replace")).collect();
+    let names = names.map_err(|fail| {
+        libraries.replace_all(&before);
+        libraries.is_changed = was_changed;
+        let line = fail.line();
+        // Redis omits the quotes in this message.
+        if line.ends_with("already exists") { Fail::text(line.replace('\'', "")) } else { fail }
+    })?;
+    for name in removed {
+        store(call, &name, None);
     }
-    // If a library fails to load, the failed transaction restores the old ones.
-    for code in codes {
-        let name = call.state.scripts.libraries.load(&code, how == "replace").map_err(|fail| {
-            let line = fail.line();
-            // Redis omits the quotes in this message.
-            if line.ends_with("already exists") { Fail::text(line.replace('\'', "")) } else { fail }
-        })?;
+    for (name, code) in names.into_iter().zip(codes) {
         store(call, &name, Some(code));
     }
     Ok(Reply::Ok)
@@ -288,4 +295,32 @@ fn stats(call: &mut Call<'_>) -> Answer<Reply> {
         (Reply::Text("running_script"), running),
         (Reply::Text("engines"), Reply::Map(vec![(Reply::Text("LUA"), engine)])),
     ]))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::rdb;
+    use crate::scripts::libraries::stored_texts;
+    use crate::testing::{Bench, replies};
+
+    #[test]
+    fn a_failed_restore_in_a_transaction_changes_no_library() {
+        let [old, new] = ["old", "new"].map(|name| {
+            format!("#!lua name={name}\nredis.register_function('{name}', function() return 1 end)")
+        });
+        let payload = rdb::functions::write([new.as_bytes(), b"#!lua name=empty\n"].into_iter());
+        for how in ["FLUSH", "APPEND", "REPLACE"] {
+            let mut bench = Bench::new();
+            let client = bench.client.clone();
+            assert_eq!(bench.run("MULTI"), "+OK");
+            bench.server.request(&client, &[b"FUNCTION", b"LOAD", old.as_bytes()]);
+            bench.server.request(&client, &[b"FUNCTION", b"RESTORE", &payload, how.as_bytes()]);
+            assert_eq!(replies(&client), "+QUEUED +QUEUED");
+            assert_eq!(bench.run("EXEC"), "[old -ERR No functions registered]", "{how}");
+            assert_eq!(bench.run("FCALL old 0"), ":1", "{how}");
+            assert_eq!(bench.run("FCALL new 0"), "-ERR Function not found", "{how}");
+            let stored = stored_texts(bench.server.keys.txn().backend().as_ref()).expect("the libraries");
+            assert!(stored.iter().map(|text| &text[..]).eq([old.as_bytes()]), "{how}");
+        }
+    }
 }
