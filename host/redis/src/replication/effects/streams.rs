@@ -68,7 +68,11 @@ fn claimed(call: &mut Ran<'_>, reply: &Reply) -> Answer<Vec<Args>> {
     let ack = Some(ack).filter(|ack| ack.len() > 3);
     let ids: Vec<Vec<u8>> = items(reply).iter().map(id_of).collect();
     if ids.is_empty() {
-        return Ok(std::iter::once(consumer(key, group, args[3])).chain(ack).collect());
+        // No entry has the id 0-0, so this claim only advances the group's last delivered id.
+        let last = args[5..].windows(2).rfind(|pair| is(pair[0], "lastid"));
+        let last =
+            last.map(|pair| words(&[b"XCLAIM", key, group, args[3], b"0", b"0-0", b"LASTID", pair[1]]));
+        return Ok(std::iter::once(consumer(key, group, args[3])).chain(last).chain(ack).collect());
     }
     let mut out = claim(key, group, args[3], ids.into_iter());
     let is_option = |word: &&[u8]| {

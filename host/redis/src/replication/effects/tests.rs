@@ -173,6 +173,10 @@ fn streams_say_which_ids_and_owners() {
             ("XDEL s 7-1", "[XDEL s 7-1]"),
             // What is gone from the stream is pending no more.
             ("XCLAIM s g d 0 7-1", "[MULTI] [XGROUP CREATECONSUMER s g d] [XACK s g 7-1] [EXEC]"),
+            (
+                "XCLAIM s g d 0 6-1 LASTID 9-0",
+                "[MULTI] [XGROUP CREATECONSUMER s g d] [XCLAIM s g d 0 0-0 LASTID 9-0] [EXEC]",
+            ),
         ],
     );
 }
