@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex};
 use nokv_core::Error;
 use nokv_core::formats::Seq;
 use nokv_core::formats::envelope::SECTION_BATCH;
-use nokv_core::vfs::Vfs;
+use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_core::wal::{
     BatchLog, BatchLogConfig, Position, RecoverFrom, RecoveryReport, Section, replay_read_only,
 };
-use nokv_vfs_mem::{CrashImage, CrashMode, MemFs, SyncFailure, SyncFault};
+use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule, SyncFailure, SyncFault};
 
 const CONFIG: BatchLogConfig = BatchLogConfig { segment_bytes: 8192, db_id: 77 };
 const FROM: RecoverFrom = RecoverFrom { floor_segment: 1, clean_end: None, end_before: None };
@@ -342,6 +342,28 @@ fn a_full_disk_is_clean_also_in_the_middle_of_a_large_batch() {
     batch_log.sync().unwrap();
     let (_, _, seen) = recover(&fs.crash_clone(1, CrashMode::Posix, CrashImage::None), FROM).unwrap();
     assert_eq!(seen, [1, 2, 3, 4, 5, 6, 7]);
+}
+
+/// On a copy-on-write file system, a write into a preallocated segment can find the disk full.
+#[test]
+fn a_full_disk_is_reported_only_if_the_log_stays_usable() {
+    let mut poisoned = 0;
+    for writes in 0.. {
+        let fs = FaultFs::new(memory(false));
+        let batch_log = BatchLog::create(&fs, "wal", CONFIG, 1).unwrap();
+        fs.add_rule(Rule::new(Op::Write, IoErrorKind::NoSpace).skip(writes));
+        match append(&batch_log, 7) {
+            Ok(_) if fs.failures() == 0 => break,
+            Ok(_) => {}
+            Err(e) if e.is_no_space() => assert!(append(&batch_log, 7).is_ok(), "write {writes}"),
+            Err(e) => {
+                assert!(matches!(e, Error::OutcomeUnknown(_)), "write {writes}: {e}");
+                assert!(append(&batch_log, 7).is_err_and(|e| !e.is_no_space()), "write {writes}");
+                poisoned += 1;
+            }
+        }
+    }
+    assert!(poisoned > 0);
 }
 
 #[test]

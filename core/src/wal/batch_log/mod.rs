@@ -145,6 +145,13 @@ impl<'a> BatchLogRecord<'a> {
     }
 }
 
+/// Poisons the log and returns the error to report. That is never a full disk, after which callers retry.
+fn poison<V: Vfs>(state: &mut State<V>, error: Error) -> Error {
+    let error = if error.is_no_space() { Error::OutcomeUnknown(error.to_string()) } else { error };
+    state.kill(&error);
+    error
+}
+
 /// The engine's write-ahead log.
 pub struct BatchLog<V: Vfs> {
     tail: Tail<V>,
@@ -180,7 +187,8 @@ impl<V: Vfs> BatchLog<V> {
     /// returns, and a power failure once [`BatchLog::durable`] reached its end.
     ///
     /// # Errors
-    /// On a full disk nothing is appended and the log stays usable. Other write errors poison it.
+    /// After [`Error::is_no_space`] nothing is appended and the log stays usable. Other write errors poison it, and so
+    /// does a disk that fills up between the parts of a batch, which is reported as [`Error::OutcomeUnknown`].
     pub fn append(&self, first_seq: Seq, sections: &[Section<'_>]) -> Result<Appended> {
         let mut state = self.tail.state();
         let appended = self.append_locked(&mut state, first_seq, sections);
@@ -280,11 +288,7 @@ impl<V: Vfs> BatchLog<V> {
                 state.store_frame()
             });
             // Nothing may follow a partial batch, so poison the log. A full disk on the first part wrote nothing.
-            let at = stored.inspect_err(|e| {
-                if part > 0 || !e.is_no_space() {
-                    state.kill(e);
-                }
-            })?;
+            let at = stored.map_err(|e| if part == 0 && e.is_no_space() { e } else { poison(state, e) })?;
             start.get_or_insert(at);
             state.record_no += 1;
             part += 1;
@@ -294,7 +298,7 @@ impl<V: Vfs> BatchLog<V> {
                 return Ok(Appended { start, end: state.end(), segment: start.segment });
             }
             let record_no = state.record_no;
-            self.tail.rotate(state, record_no).inspect_err(|e| state.kill(e))?;
+            self.tail.rotate(state, record_no).map_err(|e| poison(state, e))?;
         }
     }
 
