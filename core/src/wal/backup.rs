@@ -19,7 +19,9 @@ use super::segment::make_dir;
 use super::survey::{SegmentFile, SegmentInfo, read_segment, survey_segment};
 use super::tail::{index_of, write_whole};
 use crate::error::{Error, IoContext, Result};
-use crate::vfs::{Vfs, join};
+use crate::vfs::{IoErrorKind, Vfs, join};
+
+const PROBE_FILE_NAME: &str = "backup-probe.tmp";
 
 struct Pin<'r> {
     readers: &'r Readers,
@@ -87,11 +89,11 @@ impl<V: Vfs> Log<V> {
     }
 
     fn backup(&self, choose: impl FnOnce(&mut Vec<SegmentInfo>), dir: &str) -> Result<BTreeMap<u32, String>> {
-        if dir.trim_end_matches('/') == self.dir.trim_end_matches('/') {
-            return Err(Error::InvalidArgument(format!("{dir} is the directory of the log itself")));
-        }
         make_dir(&self.fs, dir)?;
         let (fs, _anchor) = &self.fs.anchor(dir).at("open", dir)?;
+        if self.is_own_directory(fs, dir)? {
+            return Err(Error::InvalidArgument(format!("{dir} is the directory of the log itself")));
+        }
         let mut copies = BTreeMap::new();
         let (segments, pins) = self.pinned(choose)?;
         if segments.is_empty() {
@@ -109,6 +111,25 @@ impl<V: Vfs> Log<V> {
         drop(pins);
         fs.sync_dir(dir).at("sync_dir", dir)?;
         copied.map(|()| copies)
+    }
+
+    /// Returns whether `dir` is the log's directory under any name. A [`Vfs`] cannot compare directories, so this
+    /// creates and removes a file in `dir`, and checks whether the log's directory shows both changes.
+    fn is_own_directory(&self, fs: &V, dir: &str) -> Result<bool> {
+        if dir.trim_end_matches('/') == self.dir.trim_end_matches('/') {
+            return Ok(true);
+        }
+        let (probe, own) = (join(dir, PROBE_FILE_NAME), join(&self.dir, PROBE_FILE_NAME));
+        // A crash or a concurrent backup may have created or removed the file.
+        match fs.create(&probe) {
+            Err(e) if e.kind != IoErrorKind::AlreadyExists => return Err(Error::io("create", &probe, e)),
+            _ => {}
+        }
+        let appeared = self.fs.size(&own).is_ok();
+        match fs.unlink(&probe) {
+            Err(e) if e.kind != IoErrorKind::NotFound => Err(Error::io("unlink", &probe, e)),
+            _ => Ok(appeared && self.fs.size(&own).is_err()),
+        }
     }
 
     fn backup_one(&self, fs: &V, info: &SegmentInfo, dir: &str, bytes: &mut Vec<u8>) -> Result<String> {

@@ -274,7 +274,9 @@ fn a_damaged_segment_is_not_copied_and_the_logs_own_directory_is_refused() {
     assert!(log.backup_segments_after(0, "backup").is_err_and(|e| e.is_corrupt()));
     let names: Vec<_> = fs.list("backup").unwrap().into_iter().map(|e| e.name).collect();
     assert!(names.iter().all(|n| n.starts_with("000000001.wal")), "{names:?}");
-    assert!(matches!(log.backup_segments_after(0, "log/"), Err(Error::InvalidArgument(_))));
+    for own in ["log/", "./log", "log/."] {
+        assert!(matches!(log.backup_segments_after(0, own), Err(Error::InvalidArgument(_))), "{own}");
+    }
 }
 
 #[test]
