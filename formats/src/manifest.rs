@@ -100,7 +100,7 @@ pub enum Edit {
         /// The last assigned sequence number.
         seq: Seq,
     },
-    /// Entries that expired up to this time may be gone: the engine's time never goes below it.
+    /// Entries that expired up to this time may be gone. It does not bound the engine's clock, which may go back.
     ExpiryCut {
         /// Milliseconds since the Unix epoch.
         unix_ms: u64,
