@@ -364,6 +364,17 @@ fn an_answer_that_is_not_ours_is_a_clear_error() {
 
 #[test]
 fn looks_beside_a_process_that_changes_its_files_all_the_time_never_fail() {
+    // Several flushes for each look. Then the writer waits, so that a look on a slow machine ends too.
+    look_beside_a_writer(2_000);
+}
+
+#[test]
+#[ignore = "slow: .ci/full slow"]
+fn looks_beside_a_writer_that_never_waits_never_fail() {
+    look_beside_a_writer(u64::MAX);
+}
+
+fn look_beside_a_writer(writes_per_look: u64) {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let path = dir.path().to_str().expect("text");
     // Small enough that log segments, tables and value-log segments come and go.
@@ -372,10 +383,15 @@ fn looks_beside_a_process_that_changes_its_files_all_the_time_never_fail() {
     let db = Db::open(options).expect("a database");
     db.set(b"first", b"value").expect("a write");
     let (done, written) = (AtomicBool::new(false), AtomicU64::new(0));
+    let allowed = AtomicU64::new(writes_per_look);
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             let mut i = 0u64;
             while !done.load(Ordering::Relaxed) {
+                if i >= allowed.load(Ordering::Relaxed) {
+                    std::thread::sleep(std::time::Duration::from_millis(1));
+                    continue;
+                }
                 i += 1;
                 written.store(i, Ordering::Relaxed);
                 let key = (i.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 5_000).to_be_bytes();
@@ -395,6 +411,10 @@ fn looks_beside_a_process_that_changes_its_files_all_the_time_never_fail() {
                 break;
             }
             for tool in ["stats", "manifest", "vlog", "regions"] {
+                allowed.store(
+                    written.load(Ordering::Relaxed).saturating_add(writes_per_look),
+                    Ordering::Relaxed,
+                );
                 let ended = nokv(&[tool, "--workdir", path, "--json"]);
                 if ended.code != 0 || serde_json::from_str::<Json>(&ended.out).is_err() {
                     failed.push((tool, ended.err));
