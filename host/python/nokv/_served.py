@@ -138,7 +138,7 @@ class Served:
         return launch
 
     def remove_launch(self) -> None:
-        """Remove the settings, and the files that the watchdog derives from them."""
+        """Remove the settings, and the files that the watchdog and the server derive from them."""
         for file in self.state.glob("launch*"):
             file.unlink(missing_ok=True)
 

@@ -26,6 +26,8 @@ _BACKOFF_SECONDS_MAX = 3
 # A server that ran this long resets the backoff.
 _STABLE_SECONDS = 10
 _FAILED_STARTS_MAX = 8
+# The server records each `CONFIG SET` in this file.
+_CHANGES = "launch-changes.conf"
 
 
 class _Watchdog:
@@ -80,9 +82,13 @@ class _Watchdog:
             if launch is None or self._unused.is_set():
                 return None
             cwd = launch["cwd"] if os.access(launch["cwd"], os.X_OK) else None
+            # The server gets its own descriptor of `.serve`, because it may outlive this process.
+            state = self._served.state
+            env = {**os.environ, "NOKV_CONFIG_CHANGES_FILE": str(state / _CHANGES)}
             with self._served.alive.open() as alive:
                 fcntl.flock(alive, fcntl.LOCK_EX)
-                self._server = subprocess.Popen(self._command(launch["settings"]), pass_fds=[alive.fileno()], cwd=cwd)
+                command, descriptors = self._command(launch["settings"]), [alive.fileno(), int(state.name)]
+                self._server = subprocess.Popen(command, pass_fds=descriptors, cwd=cwd, env=env)
             return self._server
 
     def _command(self, settings: dict[str, str]) -> list[str]:
@@ -100,6 +106,8 @@ class _Watchdog:
         if secrets:
             served.write("launch-secrets.conf", secrets)
             command += ["--include", served.shared_path("launch-secrets.conf")]
+        if (served.state / _CHANGES).exists():
+            command += ["--include", served.shared_path(_CHANGES)]
         return command
 
     def _file_or_copy(self, name: str, path: str) -> str:

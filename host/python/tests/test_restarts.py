@@ -39,6 +39,21 @@ def test_a_killed_server_comes_back_with_its_settings(path, eventually, monkeypa
     assert not list(path.glob(".serve/launch*"))
 
 
+def test_changes_by_config_set_outlast_a_crash_but_not_the_last_handle(path, eventually):
+    with nokv.serve(path, requirepass="old", maxclients=77, save="900 1") as server:
+        with redis.Redis.from_url(server.url, password="old") as client:
+            client.config_set("save", "60 2")
+            client.config_set("requirepass", PASSWORD)
+        assert {file.stat().st_mode & 0o777 for file in path.glob(".serve/launch*")} == {0o600}
+        os.kill(server.pid, signal.SIGKILL)
+        eventually(lambda: pid_of(server, PASSWORD) not in (None, server.pid))
+        assert pid_of(server, "old") is None
+        with redis.Redis.from_url(server.url, password=PASSWORD) as client:
+            assert client.config_get("maxclients", "save") == {"maxclients": "77", "save": "60 2"}
+    with nokv.serve(path) as fresh:
+        assert ask(fresh, "PING")
+
+
 def test_settings_outlast_the_watchdog_but_not_the_last_handle(path, eventually):
     with nokv.serve(path, requirepass=PASSWORD) as first:
         for pid in [parent_of(first.pid), first.pid]:

@@ -23,6 +23,7 @@ use nokv_db::text;
 mod include;
 mod rewrite;
 
+pub(crate) use rewrite::record;
 pub use rewrite::{quoted, replace, rewritten};
 
 /// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110 KiB.

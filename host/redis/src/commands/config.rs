@@ -1,5 +1,7 @@
 //! `CONFIG GET`, `SET`, `RESETSTAT` and `REWRITE`.
 
+use std::path::Path;
+
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::acl::{DEFAULT, User};
 use crate::conf_file;
@@ -10,6 +12,9 @@ use crate::server::state::{CommandCounters, State};
 use crate::server::{descriptors, oom, room};
 use crate::settings::noted::HIDDEN;
 use crate::settings::{self, Setting};
+
+/// Names a file in which `CONFIG SET` records its changes. Python's `serve` includes it when it restarts the server.
+const CHANGES_FILE_VARIABLE: &str = "NOKV_CONFIG_CHANGES_FILE";
 
 const ADMIN: Flags =
     Flags::ADMIN.and(Flags::NO_SCRIPT).and(Flags::LOADING).and(Flags::STALE).and(Flags::KEYLESS);
@@ -167,6 +172,11 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         }
         None => {}
     }
+    if let Some(file) = std::env::var_os(CHANGES_FILE_VARIABLE)
+        && let Err(error) = conf_file::record(Path::new(&file), &call.state.config, &done)
+    {
+        tracing::warn!(%error, "the changed settings cannot be saved, and will be lost at a restart");
+    }
     Ok(Reply::Ok)
 }
 
@@ -269,6 +279,25 @@ pub fn sets_shared_setting(args: &[&[u8]]) -> bool {
 mod tests {
     use crate::config::Config;
     use crate::testing::Bench;
+
+    #[test]
+    fn recorded_changes_override_the_settings_of_the_start() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = dir.path().join("changes.conf");
+        let mut bench = Bench::new();
+        for (name, value) in
+            [("hz", "20"), ("save", "'60 2'"), ("hz", "30"), ("requirepass", r#""a b\x0a#""#)]
+        {
+            assert_eq!(bench.run(&format!("CONFIG SET {name} {value}")), "+OK");
+            crate::conf_file::record(&file, &bench.server.state.config, &[name]).expect("a file");
+        }
+        let mut again = Config::default();
+        crate::conf_file::read("hz 5\nsave 900 1\nrequirepass old\ntimeout 7", &mut again).expect("settings");
+        crate::conf_file::load(&file, &mut again).expect("a file that reads");
+        for (name, value) in [("hz", "30"), ("save", "60 2"), ("requirepass", "a b\n#"), ("timeout", "7")] {
+            assert_eq!(crate::settings::find(name).expect("a setting").get(&again), value);
+        }
+    }
 
     /// The file that a rewrite leaves is one that a server starts with, with the same users.
     #[test]

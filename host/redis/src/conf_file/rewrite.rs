@@ -14,15 +14,7 @@ use nokv_db::text;
 /// Returns `text` updated with `config` and `users`. Each user is the argument list of a `user` line.
 pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8> {
     let default = Config::default();
-    let line_of = |setting: &settings::Setting| {
-        let value = setting.get(config);
-        let value = if setting.is_list && !value.is_empty() {
-            value.split_whitespace().map(|word| quoted(word.as_bytes())).collect::<Vec<_>>().join(" ")
-        } else {
-            quoted(value.as_bytes())
-        };
-        format!("{} {value}", setting.name)
-    };
+    let line_of = |setting: &settings::Setting| setting_line(setting, config);
     // Decode as the parser does: strip the BOM and convert UTF-16 to UTF-8.
     let text = text::settings(text).unwrap_or(text.into());
     let mut out = Vec::new();
@@ -51,6 +43,36 @@ pub fn rewritten(text: &[u8], config: &Config, users: &[Vec<Vec<u8>>]) -> Vec<u8
     });
     more.chain(users).for_each(|line| add(line.as_bytes()));
     out
+}
+
+fn setting_line(setting: &settings::Setting, config: &Config) -> String {
+    let value = setting.get(config);
+    let value = if setting.is_list && !value.is_empty() {
+        value.split_whitespace().map(|word| quoted(word.as_bytes())).collect::<Vec<_>>().join(" ")
+    } else {
+        quoted(value.as_bytes())
+    };
+    format!("{} {value}", setting.name)
+}
+
+/// Records the current values of the settings `names` in `file`, and keeps its other lines. A server that includes the
+/// file after its own settings starts with these values.
+pub(crate) fn record(file: &Path, config: &Config, names: &[&str]) -> io::Result<()> {
+    let old = match fs::read_to_string(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+        read => read?,
+    };
+    let is_kept = |line: &&str| !names.iter().any(|name| line.split(' ').next() == Some(*name));
+    let mut lines: Vec<String> = old.lines().filter(is_kept).map(str::to_owned).collect();
+    // At a start, `dir` would choose the database.
+    for setting in names.iter().filter(|name| **name != "dir").filter_map(|name| settings::find(name)) {
+        if setting.name == "save" {
+            // Otherwise the line would add to the earlier save points.
+            lines.push("save \"\"".to_owned());
+        }
+        lines.push(setting_line(setting, config));
+    }
+    replace(file, (lines.join("\n") + "\n").as_bytes())
 }
 
 /// Quotes and escapes a word, if needed, so that it parses back unchanged.
