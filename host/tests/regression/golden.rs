@@ -115,6 +115,11 @@ fn a_resumed_backup_is_restored() {
 }
 
 #[test]
+fn a_resumed_backup_of_cluster_version_2_is_restored() {
+    restore("127.0.0.99", "adea1254/backup-format-11", "--number 1", "expected.txt");
+}
+
+#[test]
 fn a_continuous_backup_from_s3_is_restored_to_three_points_in_time() {
     let (archive, dir) = ("adea1254/s3-backups", tempfile::tempdir().expect("a directory"));
     unpack(archive, dir.path());

@@ -1,5 +1,8 @@
 #!/usr/bin/env python3
-"""make.py NOKV WEED: writes the archives of this directory with those programs. README.md says what they hold."""
+"""make.py NOKV WEED: writes the archives of this directory with those programs. README.md says what they hold.
+
+make.py NOKV backup-format-11: writes only that archive, which needs no S3 server.
+"""
 
 import contextlib
 import importlib
@@ -154,6 +157,19 @@ class Data:
                 print(line, self.redis(line), sep="\t", file=out)
 
 
+class EarlierData(Data):
+    """Only the Redis data of the earlier release."""
+
+    def __init__(self):
+        super().__init__(field_expiry=False)
+
+    def fill(self):
+        base.fill(self.redis)
+
+    def record(self, path):
+        base.record(self.redis, path)
+
+
 def cluster(version):
     name = f"cluster-{version}"
     at = base.start_cluster(name, "--level", version)
@@ -192,10 +208,13 @@ def s3_backups():
     download(prefix)
 
 
-def resumed_backup():
+def resumed_backup(number):
     """A backup can be resumed only after a table of 64 MiB. Padding fills that table, and is then deleted."""
-    at, backups = base.start_cluster("resumed-nodes"), Path("backup-format-12/backups")
-    data, padding = Data(), [f"padding:{n}" for n in range(200)]
+    # Format 11 is that of a cluster at version 2, which stores only the Redis data of the earlier release.
+    name, is_old = f"backup-format-{number}", number == 11
+    at = base.start_cluster(f"{name}-nodes", *(["--level", 2] if is_old else []))
+    backups = Path(name, "backups")
+    data, padding = EarlierData() if is_old else Data(), [f"padding:{n}" for n in range(200)]
     data.fill()
     for key in padding:
         subprocess.run([base.NOKV, "set", key, at], input=b"x" * (512 << 10), check=True)
@@ -206,10 +225,10 @@ def resumed_backup():
     interrupted.wait()
     data.send(*(f"DEL {key}" for key in padding))
     data.change()
-    data.record("backup-format-12/expected.txt")
+    data.record(f"{name}/expected.txt")
     nokv("cluster", "backup", backups, at)
     base.kill_all()
-    assert json.loads((backups / "backup-000001.manifest").read_text().splitlines()[0])["format"] == 12
+    assert json.loads((backups / "backup-000001.manifest").read_text().splitlines()[0])["format"] == number
 
 
 def redis_and_checkpoint():
@@ -246,7 +265,7 @@ def main():
             cluster(4)
             cluster(5)
             s3_backups()
-            resumed_backup()
+            resumed_backup(12)
             typed()
         finally:
             base.kill_all()
@@ -254,5 +273,17 @@ def main():
             base.pack(name, HERE)
 
 
+def backup_format_11():
+    with tempfile.TemporaryDirectory() as work, contextlib.chdir(work):
+        try:
+            resumed_backup(11)
+        finally:
+            base.kill_all()
+        base.pack("backup-format-11", HERE)
+
+
 if __name__ == "__main__":
-    main()
+    if sys.argv[2] == "backup-format-11":
+        backup_format_11()
+    else:
+        main()
