@@ -81,6 +81,7 @@ impl VfsFile for AnyFile {
         fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
+        fn write_back() -> IoResult<()>;
         fn sync() -> IoResult<()>;
         fn size() -> IoResult<u64>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;

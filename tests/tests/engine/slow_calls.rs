@@ -7,8 +7,8 @@ use std::thread;
 use std::time::Duration;
 
 use nokv_core::engine::Member;
+use nokv_core::formats::KeyRef;
 use nokv_db::{CfId, Error, MemTableEngine, RecordKind, TypedSection, Version, WriteBatch};
-use nokv_formats::KeyRef;
 use nokv_harness::crash::drive::{environment, tiny};
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
@@ -30,8 +30,8 @@ fn put(engine: &TestEngine, key: u32, bytes: usize, disable_wal: bool) {
     }
 }
 
-fn read(engine: &TestEngine) {
-    let _snapshot = engine.snapshot().unwrap();
+fn read(engine: &Arc<TestEngine>) {
+    let _snapshot = engine.snapshot();
     for key in 0..KEYS {
         let key = key.to_be_bytes();
         assert!(engine.get(KeyRef::new(CfId::DEFAULT, &key), Version::MAX).unwrap().is_some());
@@ -54,7 +54,11 @@ fn background_work(engine: &TestEngine) {
 }
 
 /// Runs `other` to its end inside each call of `slow` that `holds` selects. Returns the kinds of those calls.
-fn hold_each(slow: fn(&TestEngine, u32), holds: fn(Op, &str) -> bool, other: fn(&TestEngine)) -> HashSet<Op> {
+fn hold_each(
+    slow: fn(&TestEngine, u32),
+    holds: fn(Op, &str) -> bool,
+    other: fn(&Arc<TestEngine>),
+) -> HashSet<Op> {
     let fs = FaultFs::new(MemFs::with_capabilities(nokv_core::vfs::Capabilities {
         maps: false,
         ..nokv_db::Vfs::capabilities(&MemFs::new())
@@ -104,7 +108,7 @@ fn the_event_loop_of_a_node_waits_for_no_call_of_the_log_writer_or_of_background
         (0..3).for_each(|_| append(engine));
         background_work(engine);
     };
-    let event_loop = |engine: &TestEngine| {
+    let event_loop = |engine: &Arc<TestEngine>| {
         read(engine);
         put(engine, 1, 10, true);
         engine.approximate_size(CfId::DEFAULT, b"", None);
@@ -120,6 +124,7 @@ fn the_log_is_appended_to_and_synced_while_old_segments_are_deleted() {
         append(engine);
         background_work(engine);
     };
-    let held = hold_each(slow, |op, path| op == Op::Unlink && path.ends_with(".wal"), append);
+    let held =
+        hold_each(slow, |op, path| op == Op::Unlink && path.ends_with(".wal"), |engine| append(engine));
     assert!(held.contains(&Op::Unlink));
 }
