@@ -50,6 +50,8 @@ pub(super) struct AddressBook {
     changed: u64,
     /// The total number of probes sent, which rotates the start of each round.
     sent: usize,
+    /// Whether this store started at another address than the one that it had persisted.
+    has_moved: bool,
 }
 
 impl AddressBook {
@@ -62,12 +64,22 @@ impl AddressBook {
         let current =
             all.filter(|(id, address)| ![0, options.id].contains(id) && !address.is_empty()).collect();
         let hints = hints.iter().cloned().map(pair).collect();
-        Ok(Self { current, stored, hints, ..Self::default() })
+        let has_moved = stored.get(&options.id).is_some_and(|own| *own != options.address);
+        Ok(Self { current, stored, hints, has_moved, ..Self::default() })
     }
 
     /// The address to which each store's messages are sent.
     pub const fn current(&self) -> &BTreeMap<u64, String> {
         &self.current
+    }
+
+    /// Returns whether `address` is the one to which the messages for `store` are sent.
+    pub fn is_at(&self, store: u64, address: &str) -> bool {
+        self.current.get(&store).is_some_and(|known| known == address)
+    }
+
+    pub const fn has_moved(&self) -> bool {
+        self.has_moved
     }
 
     pub fn set(&mut self, store: u64, address: String) {
@@ -158,6 +170,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     /// Returns the address probes that are due, each with its destination. Call it after each [`super::Event::Tick`].
     pub fn probes(&mut self, now: Now) -> Vec<(String, RaftBatch)> {
+        let mut probes = self.probes_for_members(now);
+        probes.extend(self.probes_for_copies(now));
+        probes
+    }
+
+    fn probes_for_members(&mut self, now: Now) -> Vec<(String, RaftBatch)> {
         let period = self.directory.addresses.probe_period(self.ticks);
         if self.identity.is_none() || !self.ticks.is_multiple_of(period) {
             return Vec::new();
@@ -185,8 +203,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             targets.extend(self.directory.members().map(|member| (*member, address)));
         }
         targets.retain(|(store, address)| {
-            let is_in_use =
-                self.directory.addresses.current().get(store).is_some_and(|known| known == address);
+            let is_in_use = self.directory.addresses.is_at(*store, address);
             let is_taken = heard.contains(address) || *address == self.options.address;
             *store != 0 && self.is_silent(*store) && !is_in_use && !is_taken
         });

@@ -6,12 +6,14 @@ use std::sync::{Mutex, PoisonError};
 use nokv_proto::v1::LeaderCheck;
 
 use super::confirm::Questions;
+use super::copies::Copies;
 use super::failover::Suspects;
 
 #[derive(Default)]
 pub(super) struct Contacts {
     pub questions: Questions,
     pub suspects: Suspects,
+    pub copies: Copies,
     pub outgoing: Outgoing,
     /// The id of the last ReadIndex request sent by a follower on this store.
     read_index_id: u64,

@@ -30,7 +30,7 @@
 //! | run queue | which groups tick, hibernate or have work | `run_queue.rs` |
 //! | log | queued records, retention, sync counts | `log.rs` |
 //! | snapshots | exports, reserved ranges, paused replicas | `snapshot_table.rs` |
-//! | other stores | addresses and disk ids; open exchanges | `directory.rs`, `contacts.rs` |
+//! | other stores | addresses and disk ids; open exchanges; evidence of copies | `directory.rs`, `contacts.rs`, `copies.rs` |
 //! | reports | what the next heartbeat needs | `reports.rs` |
 //! | time | the estimate of cluster time | `clock.rs` |
 //! | disk | health; space to free | `health.rs`, `reclaim.rs` |
@@ -81,6 +81,7 @@ mod clock;
 mod cluster_version;
 mod confirm;
 mod contacts;
+mod copies;
 mod counts;
 mod directory;
 mod enlist;

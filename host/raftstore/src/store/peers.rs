@@ -8,15 +8,16 @@
 //!    and inform it. The loss goes undetected only if no store it contacts knew the old disk.
 //! 4. After a restart, a replica votes only once a majority of its group has had the chance to report that the disk is
 //!    stale: see [`super::sync_counters`].
+//! 5. Batches from copies of stores are dropped before they have any effect: see [`super::copies`].
 
 use nokv_db::{Error, MemIndex, Result, Vfs, WriteBatch};
 use nokv_proto::v1::group_message::Note;
 use nokv_proto::v1::{
     FounderVote, GroupMessage, KnownStore, Peer, PeerState, RaftBatch, RaftMembers, RaftVote, Region,
-    StoreIdentity, StoreInfo, StoredMarks,
+    StoreIdentity, StoreInfo,
 };
 
-use super::{Outbox, Store, sync_counters};
+use super::{Outbox, Store};
 use crate::group::raft::{HardState, LogPosition, Raft, Start};
 use crate::group::{Group, Now};
 use crate::planted::{self, Bug};
@@ -36,22 +37,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let is_ours = self.options.id != 0
             && batch.to_store == self.options.id
             && [0, batch.cluster].contains(&self.cluster());
-        let is_known = [0, self.disk()].contains(&batch.to_disk) || planted::is(Bug::EmptyDisksMayVote);
-        if is_ours && !is_known {
-            return Err(Error::InvalidArgument(format!(
-                "store {} of cluster {} had another disk: its data and Raft votes are lost. Restore its old \
-                 directory, or start a new store with a new id",
-                self.options.id, batch.cluster
-            )));
-        }
-        if is_ours && let lost @ 1.. = self.log.sync_counters.lost(&batch) {
-            // ORDER: before stopping, durably record that this store's disk has lost synced writes. After a restart,
-            // the store might reach only stores that cannot detect the loss.
-            sync_counters::write(
-                &self.db,
-                &StoredMarks { lost, ..self.log.sync_counters.next(self.db.engine().flushed_seq()) },
-            )?;
-            return Err(sync_counters::refusal(self.options.id, lost));
+        if is_ours && !self.believes(&batch)? {
+            return Ok(());
         }
         if !is_ours || !self.joins(&batch)? {
             tracing::warn!(
@@ -81,12 +68,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Ok(());
             }
             let life = self.life_of(sender);
-            if !self.log.sync_counters.on_peer_mark(from.id, batch.from_mark) {
-                if batch.beat.is_some() {
-                    tracing::warn!(store = from.id, "ignoring a store whose disk has lost synced writes");
-                }
-                return Ok(());
-            }
+            self.log.sync_counters.on_peer_mark(from.id, batch.from_mark);
             self.directory.on_batch(from.id, Now { mono_ms: now.mono_ms, unix_ms: batch.unix_ms });
             if let Some(reading) = batch.clock {
                 self.clock.on_reading(now.mono_ms, reading);

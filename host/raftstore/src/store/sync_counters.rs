@@ -9,7 +9,7 @@
 //! | before another store's counter is synced | an earlier value: a loss may go undetected, but a healthy disk is never rejected |
 //!
 //! 1. If a store restarts with a lower counter than others have seen, they ignore it, and it stops permanently once it
-//!    is told.
+//!    is told. [`super::copies`] decides whose word counts.
 //! 2. After a restart the counter grows only once another store has confirmed it, so an isolated stale store cannot
 //!    catch up unnoticed.
 //! 3. A loss stays undetected until the store meets one that had seen a lost sync.
@@ -68,18 +68,24 @@ impl SyncCounters {
         batch.to_mark.map_or(0, |known| lost(&self.own, &known))
     }
 
-    /// Records the count of log syncs that another store reports. Call it only if that store did not find this store's
-    /// disk stale. Returns false if the count shows that the other store's disk has lost synced writes.
-    pub fn on_peer_mark(&mut self, store: u64, mark: Option<Mark>) -> bool {
+    /// Returns whether `mark` shows that the disk of `store` has lost synced writes.
+    pub fn is_stale(&self, store: u64, mark: Option<Mark>) -> bool {
+        mark.zip(self.of(store)).is_some_and(|(mark, known)| lost(&mark, &known) > 0)
+    }
+
+    /// Returns whether another store has accepted this store's disk since startup.
+    pub const fn is_confirmed(&self) -> bool {
+        self.is_confirmed
+    }
+
+    /// Records the count of log syncs that another store reports. Call it only if neither store finds the other's disk
+    /// stale.
+    pub fn on_peer_mark(&mut self, store: u64, mark: Option<Mark>) {
         // Older releases send no count of log syncs.
-        let Some(mark) = mark else { return true };
+        let Some(mark) = mark else { return };
         let known = self.others.entry(store).or_default();
-        if lost(&mark, known) > 0 {
-            return false;
-        }
         *known = Mark { store, life: mark.life, opened: 0, syncs: known.syncs.max(mark.syncs) };
         self.is_confirmed = true;
-        true
     }
 
     /// Returns the record to write with the next log sync: this store's count of log syncs, the counts seen from other
