@@ -40,6 +40,12 @@ pub trait Net: Send + Sync + 'static {
         within(self, ms, self.call(address, request))
     }
 
+    /// Returns true if no address can belong to a second cluster, so that the first answer decides the cluster id.
+    #[doc(hidden)]
+    fn has_one_cluster(&self) -> bool {
+        false
+    }
+
     /// Returns monotonic time in milliseconds, from an arbitrary origin.
     fn now_ms(&self) -> u64;
 

@@ -6,6 +6,7 @@
 //! | the seeds that answer | action |
 //! |---|---|
 //! | include a member | get a store id from its cluster if the node has none, and contact the cluster's stores |
+//! | belong to different clusters | join the one that has most of the seeds; fail if none has |
 //! | are all new | contact them, and wait with them for `nokv cluster init` |
 //! | none | wait |
 //!
@@ -183,7 +184,17 @@ impl Joiner<'_> {
         if own.cluster != 0 {
             return Ok(Attempt::Joined);
         }
-        let cluster = answers.iter().flatten().map(|(cluster, _)| *cluster).find(|cluster| *cluster != 0);
+        let clusters: Vec<u64> = answers.iter().flatten().map(|(of, _)| *of).filter(|of| *of != 0).collect();
+        let is_chosen = |cluster: &u64| {
+            let votes = clusters.iter().filter(|of| *of == cluster).count();
+            votes == clusters.len() || votes * 2 > answers.len()
+        };
+        let cluster = clusters.iter().copied().find(is_chosen);
+        if cluster.is_none() && !clusters.is_empty() {
+            return Err(self
+                .seeds
+                .refused("they belong to different clusters, so list the nodes of only one"));
+        }
         let nodes = answers.iter().flatten().filter(|(of, _)| *of == cluster.unwrap_or(0));
         let nodes: Vec<StoreInfo> = nodes.map(|(_, store)| store.clone()).collect();
         if cluster.is_some() {

@@ -87,6 +87,10 @@ impl Net for SimNet {
             .unwrap_or_else(|_| Err(Unreachable { sent: true, why: "the simulation has ended".to_owned() }))
     }
 
+    fn has_one_cluster(&self) -> bool {
+        true
+    }
+
     fn now_ms(&self) -> u64 {
         self.shared().now
     }

@@ -1,6 +1,6 @@
-//! Discovers the cluster id, and looks up a key's region on a region cache miss.
+//! Looks up a key's region on a region cache miss.
 //!
-//! Any store can answer `Status`, and any replica of the control region can answer `Locate`. These requests are hedged:
+//! Any replica of the control region can answer `Locate`. These requests are hedged:
 //! stores are asked in quick succession and the first valid response wins, so a store that is down adds little latency.
 
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Locate, Request, Status};
+use nokv_proto::v1::{Locate, Request};
 
 use super::region_cache::{Route, covers};
 use super::send::protocol;
@@ -27,7 +27,7 @@ pub(super) const CONTROL: Bytes = Bytes::from_static(&[0]);
 
 impl<N: Net> Inner<N> {
     /// Returns the addresses to ask for routing information: the control region's stores first, then all others.
-    fn routing_stores(&self) -> Vec<Arc<str>> {
+    pub(super) fn routing_stores(&self) -> Vec<Arc<str>> {
         let mut addresses = self.region_cache.lock().addresses(&CONTROL);
         for address in &self.addresses {
             if !addresses.contains(address) {
@@ -91,25 +91,8 @@ impl<N: Net> Cluster<N> {
         .await
     }
 
-    async fn ask_for_cluster(&self, backoff: &Backoff) -> Result<()> {
-        let request = Request { command: Some(Command::Status(Status {})), ..Request::default() };
-        let id = self
-            .ask_any(request, backoff, |address, answer| match answer {
-                Answer::StatusAnswer(status) if status.cluster != 0 => {
-                    self.inner.region_cache.lock().learn_stores(status.store.as_slice());
-                    Ok(status.cluster)
-                }
-                Answer::StatusAnswer(_) => Err(ClusterError::NoCluster(address.to_string())),
-                _ => Err(protocol(address, "expected a store status")),
-            })
-            .await?;
-        // Concurrent callers may reach stores of different clusters. The first id wins.
-        let _ = self.inner.id.compare_exchange(0, id, Ordering::Relaxed, Ordering::Relaxed);
-        Ok(())
-    }
-
     /// Sends a hedged request to one store after another, until `accept` approves a response.
-    async fn ask_any<T>(
+    pub(super) async fn ask_any<T>(
         &self,
         request: Request,
         backoff: &Backoff,
@@ -153,7 +136,7 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Converts a store's rejection of a routing request to an error, and caches the leader address in it, if any.
-    fn refusal_error(&self, address: &str, why: Option<Why>) -> ClusterError {
+    pub(super) fn refusal_error(&self, address: &str, why: Option<Why>) -> ClusterError {
         match why {
             Some(Why::NotLeader(hint)) => {
                 self.inner.region_cache.lock().learn_stores(hint.store.as_slice());

@@ -17,6 +17,7 @@
 //! tso                batches timestamp requests
 //! snapshot_pins      holds back garbage collection for open snapshots
 //! background         bounded background tasks
+//! identify           learns the cluster id from the seed addresses
 //! locate, group      region lookup; grouping keys into requests
 //! send               sends one attempt and classifies its result
 //! crossings          reports boundaries that contended units cross
@@ -45,6 +46,7 @@ mod feed;
 mod finished;
 mod gateway;
 mod group;
+mod identify;
 mod leases;
 mod locate;
 mod lock_resolver;

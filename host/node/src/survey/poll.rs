@@ -61,7 +61,12 @@ impl<N: Net> Surveyor<N> {
         let mut seeds = [self.client.store_addresses(), hints, known].concat();
         let mut pauses = PAUSES_MS.into_iter();
         loop {
-            self.ask_nodes(&mut facts, seeds).await;
+            let is_undecided = facts.cluster == 0;
+            self.ask_nodes(&mut facts, seeds.clone()).await;
+            if is_undecided && let Some(cluster) = other_majority(&facts, &seeds) {
+                facts = Facts { cluster, ..Facts::default() };
+                self.ask_nodes(&mut facts, seeds).await;
+            }
             let mut survey = Survey::of(&facts);
             for view in &survey.regions {
                 if let Some(committed) = view.committed {
@@ -258,6 +263,19 @@ impl<N: Net> Surveyor<N> {
         }
         facts.located.len() > before
     }
+}
+
+/// Returns the cluster that most of the `seeds` belong to, if the first answer came from a different one.
+fn other_majority(facts: &Facts, seeds: &[String]) -> Option<u64> {
+    let seeds: BTreeSet<&String> = seeds.iter().collect();
+    let others: Vec<u64> = seeds
+        .iter()
+        .filter_map(|seed| match facts.errors.get(*seed) {
+            Some(ClusterError::OtherCluster { found, .. }) if *found != 0 => Some(*found),
+            _ => None,
+        })
+        .collect();
+    others.iter().copied().find(|one| others.iter().filter(|other| *other == one).count() * 2 > seeds.len())
 }
 
 fn timed_out(address: &str, ms: u64) -> ClusterError {

@@ -227,6 +227,10 @@ impl Net for Process {
         response
     }
 
+    fn has_one_cluster(&self) -> bool {
+        true
+    }
+
     fn now_ms(&self) -> u64 {
         self.0.net.now_ms()
     }

@@ -25,6 +25,10 @@ impl Net for Distant {
         response
     }
 
+    fn has_one_cluster(&self) -> bool {
+        true
+    }
+
     fn now_ms(&self) -> u64 {
         self.0.now_ms()
     }

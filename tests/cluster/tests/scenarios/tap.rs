@@ -76,6 +76,10 @@ impl Net for Tap {
         self.net.call(address, request).await
     }
 
+    fn has_one_cluster(&self) -> bool {
+        true
+    }
+
     fn now_ms(&self) -> u64 {
         self.net.now_ms()
     }
