@@ -1,5 +1,5 @@
-//! `simulate FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
-//! the statistics of the runs that passed.
+//! `simulate [--copies] FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
+//! the statistics of the runs that passed. `--copies` also starts copies of the nodes beside the real ones.
 //!
 //! Unlike the test campaign (`product_campaigns cluster`), this program continues after a failure, changes no file and builds much
 //! faster.
@@ -19,17 +19,18 @@ pub(crate) fn main() -> ExitCode {
     let numbers: Vec<u64> = std::env::args().skip(1).filter_map(|arg| arg.parse().ok()).collect();
     let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
         eprintln!(
-            "usage: simulate FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
+            "usage: simulate [--copies] FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
         );
         return ExitCode::from(2);
     };
+    let run = if std::env::args().any(|arg| arg == "--copies") { Plan::run_with_copies } else { Plan::run };
     let (next, failed) = (AtomicU64::new(first), AtomicU64::new(0));
     let (tally, since) = (Mutex::new(Stats::default()), Instant::now());
     let work = || {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed <= last
         {
-            match Plan::from_seed(seed, OPERATIONS).run() {
+            match run(&Plan::from_seed(seed, OPERATIONS)) {
                 Ok(report) => {
                     tally.lock().expect("no thread panics while it holds the statistics").merge(&report.tally)
                 }

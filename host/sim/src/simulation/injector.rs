@@ -14,9 +14,9 @@ use crate::world::World;
 const YEAR_MS: i64 = 365 * 24 * 3600 * 1000;
 /// Milliseconds to run after copying the disks, so that the copies are detectably stale: every store has then synced
 /// again, and the other stores have recorded its progress on their disks.
-const SYNC_RECORDED_MS: u64 = 7_500;
+pub(super) const SYNC_RECORDED_MS: u64 = 7_500;
 /// Milliseconds to run before injecting faults, so that all stores of a new cluster have exchanged messages.
-const DISCOVERY_MS: u64 = 2_000;
+pub(super) const DISCOVERY_MS: u64 = 2_000;
 
 /// The component that a fault affects. A store has at most one active fault of each kind.
 #[derive(PartialEq, Eq)]

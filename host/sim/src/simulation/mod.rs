@@ -29,6 +29,7 @@ use crate::world::{World, WorldOptions};
 mod checker;
 mod client;
 mod cold_start;
+mod copies;
 mod failure;
 mod injector;
 mod plan;
@@ -74,6 +75,10 @@ impl Plan {
     }
 
     fn execute(&self, workload: Option<&dyn Workload>) -> Result<Report, Failure> {
+        self.execute_with(workload, false)
+    }
+
+    fn execute_with(&self, workload: Option<&dyn Workload>, has_copies: bool) -> Result<Report, Failure> {
         let mut rng = Rng::new(self.seed);
         let mut world = self.world(&mut rng);
         world.evaluator = workload.map(Workload::evaluator).or(world.evaluator);
@@ -85,7 +90,7 @@ impl Plan {
             recorder: Recorder::default(),
             rng,
         };
-        let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload)));
+        let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload, has_copies)));
         let text =
             |panic: Box<dyn std::any::Any + Send>| panic.downcast().map(|text| *text).unwrap_or_default();
         result.unwrap_or_else(|panic| Err(("a panic", text(panic)))).map_err(|(symptom, observed)| {
@@ -139,18 +144,22 @@ struct Simulation {
 }
 
 impl Simulation {
-    fn run(&mut self, workload: Option<&dyn Workload>) -> Result<Report, Violation> {
+    fn run(&mut self, workload: Option<&dyn Workload>, has_copies: bool) -> Result<Report, Violation> {
         let opened = self.within_deadline(Client::open_accounts)?;
         let plan = self.plan.clone();
         let mut injector =
             FaultInjector::new(&plan, self.recorder.clone(), Rng::new(self.rng.next()), self.stores);
         injector.copy_disks(&mut self.clients);
+        let copies = has_copies.then(|| {
+            copies::Copies::new(&mut self.clients, Rng::new(self.rng.next()), self.stores, &self.recorder)
+        });
         match workload {
             Some(workload) => self.start_workload(workload),
             None => self.start_clients(opened),
         }
         self.clients.world.set_faults(self.plan.faults(&mut self.rng));
-        self.inject_faults(injector)?;
+        self.inject_faults(injector, copies)?;
+        self.clients.world.remove_copies();
         self.recorder.observed().is_over = true;
         self.clients.world.set_faults(Faults::NONE);
         self.check_final_state(workload.is_some())?;
@@ -216,7 +225,11 @@ impl Simulation {
     }
 
     /// Injects and repairs faults until the planned number of operations has succeeded.
-    fn inject_faults(&mut self, mut injector: FaultInjector<'_>) -> Result<(), Violation> {
+    fn inject_faults(
+        &mut self,
+        mut injector: FaultInjector<'_>,
+        mut copies: Option<copies::Copies>,
+    ) -> Result<(), Violation> {
         let mut progress_ms = self.clients.world.time();
         while let before = self.answered()
             && before < self.plan.operations
@@ -228,6 +241,9 @@ impl Simulation {
             }
             let (has_progress, world) = (self.answered() > before, &mut self.clients.world);
             progress_ms = if has_progress { world.time() } else { progress_ms };
+            if let Some(copies) = &mut copies {
+                copies.step(world, &self.recorder);
+            }
             match world.time() - progress_ms {
                 ..REPAIR_AFTER_MS => injector.step(world, phase),
                 REPAIR_AFTER_MS..STALL_MS_MAX => injector.repair_all(world),

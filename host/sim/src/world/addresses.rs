@@ -4,8 +4,9 @@
 //! that it ever had.
 
 use nokv_proto::v1::{RaftBatch, StoreInfo};
+use nokv_raftstore::store::Event;
 
-use super::World;
+use super::{Scheduled, World};
 use crate::node::Node;
 
 impl World {
@@ -36,7 +37,7 @@ impl World {
         self.nodes.get(&id).is_some_and(|node| node.set_aside.is_some())
     }
 
-    fn is_at(&self, id: u64, address: &str) -> bool {
+    pub(super) fn is_at(&self, id: u64, address: &str) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.address() == address)
     }
 
@@ -50,9 +51,24 @@ impl World {
     /// probe meant for another store.
     pub(super) fn send_probes(&mut self, from: u64, probes: Vec<(String, RaftBatch)>) {
         for (address, batch) in probes {
-            if self.is_at(batch.to_store, &address) && !self.nodes.get(&from).is_some_and(Node::has_crashed) {
-                self.send_batch(from, batch.to_store, batch);
+            if self.nodes.get(&from).is_some_and(Node::has_crashed) {
+                return;
             }
+            if self.is_at(batch.to_store, &address) {
+                self.send_batch(from, batch.to_store, batch);
+            } else {
+                self.bridge.send(address, batch);
+            }
+        }
+    }
+
+    /// Sends a batch whose store is not at the address that store `from` knows. A copy may be there.
+    pub(super) fn send_astray(&mut self, from: u64, batch: RaftBatch) {
+        let to = batch.to_store;
+        let known = self.store(from).and_then(|store| store.others().find(|(id, _)| *id == to));
+        let address = known.map(|(_, address)| address.to_owned());
+        if !address.is_some_and(|address| self.bridge.send(address, batch)) {
+            self.push(1, from, Scheduled::event(Event::Unreachable(to)));
         }
     }
 }

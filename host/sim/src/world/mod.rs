@@ -20,6 +20,7 @@ use crate::node::Node;
 
 mod addresses;
 mod clocks;
+mod copies;
 mod injection;
 mod network;
 mod turns;
@@ -217,6 +218,7 @@ pub struct World {
     control: clocks::ControlWatch,
     /// See [`World::delay_messages`].
     message_delay_ms: u64,
+    bridge: copies::Bridge,
 }
 
 impl World {
@@ -268,6 +270,7 @@ impl World {
             phase: None,
             control: Default::default(),
             message_delay_ms: 0,
+            bridge: copies::Bridge::default(),
             options,
         };
         for id in 1..=world.options.stores {
@@ -416,6 +419,7 @@ impl World {
     /// Processes the next event. If none is due by the time `end`, advances to `end` and returns false.
     pub fn step(&mut self, end: u64) -> bool {
         self.watch_full_stop();
+        self.run_copies();
         let Some(mut entry) = self.due.first_entry().filter(|entry| *entry.key() <= end) else {
             self.time = end;
             return false;

@@ -83,7 +83,7 @@ impl World {
         for batch in letters {
             match self.has_address(from, batch.to_store) {
                 true => self.send_batch(from, batch.to_store, batch),
-                false => self.push(1, from, Scheduled::event(Event::Unreachable(batch.to_store))),
+                false => self.send_astray(from, batch),
             }
         }
         Ok(())

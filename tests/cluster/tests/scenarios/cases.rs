@@ -13,6 +13,8 @@ use nokv_raftstore::store::Store;
 use nokv_sim::{Clients, Disk, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
+#[path = "copies.rs"]
+mod copies;
 #[path = "leaders.rs"]
 mod leaders;
 #[path = "log_writer.rs"]
@@ -40,6 +42,7 @@ mod time;
 #[path = "untimed_reads.rs"]
 mod untimed_reads;
 
+pub use self::copies::*;
 pub use self::leaders::*;
 pub use self::log_writer::*;
 pub use self::lookups::*;

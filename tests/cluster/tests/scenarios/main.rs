@@ -39,6 +39,10 @@ scenarios! {
     an_older_disk_votes_only_before_witnesses
     a_manifest_that_lost_its_end_makes_no_majority
     a_damaged_disk_gives_no_wrong_answer
+    copies_neither_stop_nor_capture_the_real_stores
+    copies_that_ran_on_cannot_accuse_the_real_stores
+    a_copy_of_a_running_store_exits
+    an_old_copy_at_a_new_address_exits
     timestamps_do_not_jump_with_a_clock
     a_timestamp_waits_until_cluster_time_reaches_it
     timestamps_do_not_jump_with_a_new_leader
@@ -135,6 +139,12 @@ fn simulations_refuse_older_disks() {
     let plan = Plan { seed: 1, operations: 400, parts: vec![Part::OlderDisk] };
     let report = plan.run().unwrap_or_else(|what| panic!("{what}"));
     assert!(report.tally.get("cluster: older disks refused") > 0);
+}
+
+#[test]
+fn simulations_are_not_hurt_by_copies() {
+    let run = |seed| Plan::from_seed(seed, 400).run_with_copies().unwrap_or_else(|what| panic!("{what}"));
+    assert!((1..=4).map(|seed| run(seed).tally.get("fault: Copy")).sum::<u64>() > 0);
 }
 
 #[test]
