@@ -7,9 +7,9 @@
 //!    sender is told so at its own address.
 //! 2. A new process at a new address replaces a member only once that member is silent, and never if both have run at
 //!    the same time.
-//! 3. One accuser stops this store only if it speaks from its recorded address, has lost nothing itself, and either saw
-//!    the lost writes at this store's address or finds this store away from the address in its directory. Otherwise it
-//!    takes a majority of the members.
+//! 3. One accuser stops this store only if it has lost nothing itself, and either saw the lost writes at this store's
+//!    address or finds this store away from the address in its directory. It must speak from its recorded address,
+//!    unless its member has not been heard since startup. Otherwise it takes a majority of the members.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,11 +92,16 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(from) = &batch.from else { return false };
         let (addresses, counters) = (&self.directory.addresses, &self.log.sync_counters);
         let was_seen_here = !is_probe(batch);
-        if addresses.is_at(from.id, &from.address) {
-            if (was_seen_here || addresses.has_moved()) && !counters.is_stale(from.id, batch.from_mark) {
-                return true;
-            }
-        } else if !was_seen_here || counters.is_confirmed() {
+        let is_in_place = addresses.is_at(from.id, &from.address);
+        // A stale disk may predate the accuser's move. Then no other process has answered for that member.
+        let may_have_moved = self.ticks >= SILENT_TICKS && !self.directory.heard().contains_key(&from.id);
+        if (is_in_place || may_have_moved)
+            && (was_seen_here || addresses.has_moved())
+            && !counters.is_stale(from.id, batch.from_mark)
+        {
+            return true;
+        }
+        if !is_in_place && (!was_seen_here || counters.is_confirmed()) {
             // An unknown address counts only for a store that no member has accepted: its records may all be outdated.
             return false;
         }
