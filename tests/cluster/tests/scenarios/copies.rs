@@ -38,8 +38,9 @@ impl Lab {
                 return Err(format!("{:?}", world.ended()));
             }
             let real = world.stores();
-            let mut known = world.running().flat_map(|store| store.others());
-            if let Some((id, at)) = known.find(|(_, at)| real.iter().all(|store| store.address != *at)) {
+            let is_copy = |at: &str| real.iter().all(|store| store.address != at);
+            let copy = world.running().flat_map(|store| store.others()).find(|(_, at)| is_copy(at));
+            if let Some((id, at)) = copy {
                 return Err(format!("the copy at {at} is taken for store {id}"));
             }
             self.write("real");
