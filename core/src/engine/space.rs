@@ -4,6 +4,7 @@
 //! write before they delete. If the file system reports its free space, some is reserved for them:
 //! 1. Large values and WAL preallocation are refused if less than [`Engine::reserve_bytes`] would remain.
 //! 2. If no segment can be preallocated, the last quarter of the active one is reserved for batches that delete.
+//!    Batches marked with [`WriteBatch::use_reserve`] share its first half.
 //! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment is
 //!    deleted. None is preallocated while a flush waits for space.
 
@@ -90,6 +91,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let log = self.wal.log().filter(|log| log.is_running_out())?;
         self.refresh_free_space(log.next_bytes()).err()
+    }
+
+    /// Whether batches marked with [`WriteBatch::use_reserve`] may still use the WAL's reserve.
+    pub(super) fn is_wal_reserve_shared(&self) -> bool {
+        self.wal.log().is_some_and(|log| !log.is_in_last_eighth())
     }
 
     /// Deletes the preallocated WAL segment after a background step ran out of space.

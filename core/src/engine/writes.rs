@@ -197,6 +197,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let refusal =
             group.iter().any(|member| !member.disable_wal).then(|| self.wal_reserve_error()).flatten();
+        let is_shared = refusal.is_some() && self.is_wal_reserve_shared();
+        let is_exempt = |batch: &WriteBatch| is_shared && batch.uses_reserve || frees_space(batch);
         let first = commit.next_seq;
         let mut next = first;
         let mut number = commit.next_ticket;
@@ -204,8 +206,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for i in 0..group.len() {
             let (before, rest) = group.split_at_mut(i);
             let member = &mut rest[0];
-            if let Some(full) = refusal.as_ref().filter(|_| !member.disable_wal && !frees_space(member.batch))
-            {
+            if let Some(full) = refusal.as_ref().filter(|_| !member.disable_wal && !is_exempt(member.batch)) {
                 member.outcome = Some(Err(full.clone()));
                 continue;
             }

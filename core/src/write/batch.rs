@@ -52,6 +52,8 @@ pub struct WriteBatch {
     condition_keys: Vec<u8>,
     /// Boxed, so that other batches pay one word and one comparison.
     pub(crate) scans: Option<Box<ScanConditions>>,
+    /// See [`WriteBatch::use_reserve`].
+    pub(crate) uses_reserve: bool,
 }
 
 impl WriteBatch {
@@ -65,12 +67,19 @@ impl WriteBatch {
             conditions: Vec::new(),
             condition_keys: Vec::new(),
             scans: None,
+            uses_reserve: false,
         }
     }
 
     /// An empty batch with room for `bytes` of operations.
     pub fn with_capacity(bytes: usize) -> Self {
         Self { ops: Vec::with_capacity(bytes), ..Self::new() }
+    }
+
+    /// Lets a batch that adds no lasting data use part of the WAL space that a full disk reserves for deletes.
+    #[doc(hidden)]
+    pub const fn use_reserve(&mut self, uses_reserve: bool) {
+        self.uses_reserve = uses_reserve;
     }
 
     /// Adds any operation.
@@ -250,6 +259,7 @@ impl WriteBatch {
         self.conditions.clear();
         self.condition_keys.clear();
         self.scans = None;
+        self.uses_reserve = false;
         self.count = 0;
         self.value_bytes_max = 0;
         self.family_max = CfId::DEFAULT;
@@ -265,6 +275,7 @@ impl WriteBatch {
             conditions: self.conditions.clone(),
             condition_keys: self.condition_keys.clone(),
             scans: self.scans.clone(),
+            uses_reserve: self.uses_reserve,
         }
     }
 }

@@ -54,7 +54,7 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
 /// Clears the fields and commands of a client request that builds below cluster version 5 do not know.
 pub(crate) fn strip_request(request: &mut Request) {
     (request.shared_version, request.under_version, request.lease) = (None, None, 0);
-    request.with_details = false;
+    (request.with_details, request.uses_reserve) = (false, false);
     match &mut request.command {
         Some(Command::Scan(scan)) => scan.locks_of = 0,
         Some(

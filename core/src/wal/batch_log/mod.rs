@@ -391,6 +391,11 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.is_running_out()
     }
 
+    /// Whether the active segment is in its last eighth.
+    pub(crate) fn is_in_last_eighth(&self) -> bool {
+        self.tail.is_in_last_eighth()
+    }
+
     /// Deletes the preallocated segment, if any.
     pub(crate) fn drop_next(&self) {
         self.tail.drop_next();

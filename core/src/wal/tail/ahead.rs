@@ -35,6 +35,12 @@ impl<V: Vfs> Tail<V> {
         is_last_quarter && self.next.try_lock().is_some_and(|next| next.is_empty())
     }
 
+    /// Whether the active segment is in its last eighth.
+    pub fn is_in_last_eighth(&self) -> bool {
+        let state = self.state.lock();
+        state.free_bytes() < state.active.segment.capacity / 8
+    }
+
     /// Deletes preallocated segments, newest first. One that cannot be deleted is empty, and a later preallocation
     /// or open finds it.
     pub fn drop_next(&self) {

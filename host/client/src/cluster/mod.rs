@@ -105,6 +105,8 @@ pub struct Cluster<N: Net> {
     until_ms: u64,
     /// The shared-state version that operations depend on. See [`Cluster::under`].
     under: Option<u64>,
+    /// See [`Cluster::on_reserve`].
+    uses_reserve: bool,
 }
 
 impl<N: Net> Clone for Cluster<N> {
@@ -136,7 +138,7 @@ impl<N: Net> Cluster<N> {
             crossings: Mutex::default(),
             outages: Mutex::default(),
         };
-        Self { inner: Arc::new(inner), until_ms: u64::MAX, under: None }
+        Self { inner: Arc::new(inner), until_ms: u64::MAX, under: None, uses_reserve: false }
     }
 
     /// Returns a clone whose operations give up at the time `deadline_ms` of [`Net::now_ms`], if that is before their
@@ -147,6 +149,14 @@ impl<N: Net> Cluster<N> {
         Self { until_ms: self.until_ms.min(deadline_ms), ..self.clone() }
     }
 
+    /// Returns a clone whose writes are accepted on full disks if `uses_reserve` is set. For writes that add no lasting
+    /// data. Stores of earlier releases ignore it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn on_reserve(&self, uses_reserve: bool) -> Self {
+        Self { uses_reserve, ..self.clone() }
+    }
+
     /// Returns the usual deadline of an operation: [`ClusterOptions::deadline_ms`].
     #[doc(hidden)]
     pub fn deadline_ms(&self) -> u64 {
@@ -155,7 +165,7 @@ impl<N: Net> Cluster<N> {
 
     /// Returns a clone without the limits of [`Cluster::until`] and [`Cluster::under`], for background work.
     fn detached(&self) -> Self {
-        Self { inner: self.inner.clone(), until_ms: u64::MAX, under: None }
+        Self { inner: self.inner.clone(), until_ms: u64::MAX, under: None, uses_reserve: false }
     }
 
     /// Returns the [`Net`] that this client runs on.

@@ -61,6 +61,8 @@ pub(super) struct PendingWrite {
     blind: bool,
     /// True if a response was lost, so the write may have committed or may still commit.
     lost: bool,
+    /// See [`Cluster::on_reserve`].
+    uses_reserve: bool,
 }
 
 /// The result of one write attempt.
@@ -91,7 +93,8 @@ impl PendingWrite {
         if bytes > WRITE_BYTES_MAX {
             return Err(ClusterError::TooLarge(WRITE_BYTES_MAX as u64));
         }
-        Ok(Self { start, begun_ms, mutations, bytes, conditions: Conditions::default(), blind, lost: false })
+        let conditions = Conditions::default();
+        Ok(Self { start, begun_ms, mutations, bytes, conditions, blind, lost: false, uses_reserve: false })
     }
 
     /// Returns the primary key, which is the smallest key.
@@ -102,7 +105,8 @@ impl PendingWrite {
     /// Wraps a prewrite or a committing command in a request that carries the write's conditions.
     pub(super) fn request(&self, command: Command, under_version: Option<u64>) -> Request {
         let Conditions { deadline_ms: commit_before_ms, lease, .. } = self.conditions;
-        Request { command: Some(command), commit_before_ms, lease, under_version, ..Request::default() }
+        let (command, uses_reserve) = (Some(command), self.uses_reserve);
+        Request { command, commit_before_ms, lease, under_version, uses_reserve, ..Request::default() }
     }
 
     fn fits_one_phase(&self, route: &Route) -> bool {
@@ -161,6 +165,7 @@ impl<N: Net> Cluster<N> {
 
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
+        pending.uses_reserve = self.uses_reserve;
         match self.retry_write(&mut pending, backoff).await {
             // After a lost response, only a conflict, a rollback or a stale version proves that the write did not
             // commit. Report any other error as an unknown outcome.

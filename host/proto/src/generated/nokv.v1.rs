@@ -1116,6 +1116,9 @@ pub struct Request {
     /// For Status: also return `replicas`, `members` and `replication_factor`. Older stores ignore this field.
     #[prost(bool, tag = "90")]
     pub with_details: bool,
+    /// For Write and Prewrite: the write may use the disk reserve, because its commands add no lasting data.
+    #[prost(bool, tag = "150")]
+    pub uses_reserve: bool,
     #[prost(
         oneof = "request::Command",
         tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"

@@ -46,6 +46,7 @@ impl Group {
         }
         if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
             command
+            && !request.uses_reserve
             && self.is_full(ctx)
             && adds_data(mutations)
         {

@@ -9,7 +9,7 @@
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 
-use nokv_client::{BlockingNet, Bytes, ClusterError, Mutation, Span, Txn};
+use nokv_client::{BlockingNet, Bytes, Cluster, ClusterError, Mutation, Span, Txn};
 use nokv_db::core::formats::redis::{SYSTEM_BUILDING, collection_prefix, split_building};
 use nokv_db::{Error, Result};
 use nokv_proto::attached;
@@ -61,10 +61,11 @@ impl<N: BlockingNet> Gateway<N> {
         // Rows that are written ahead belong to no key yet, so they do not depend on what was scanned.
         let changes_keys = changes.ranges().iter().any(|range| matches!(range.table, Table::Keys(_)));
         let depends_on_scan = changes_keys && !self.reader.scanned().is_empty();
+        let cluster = self.reader.cluster.on_reserve(changes.uses_reserve());
         let commit = if depends_on_scan || unchanged.iter().next().is_some() {
-            self.commit_after(mutations, unchanged)?
+            self.commit_after(&cluster, mutations, unchanged)?
         } else {
-            self.reader.wait(self.reader.cluster.write(mutations)).map_err(failed)?
+            self.reader.wait(cluster.write(mutations)).map_err(failed)?
         };
         entries.iter().for_each(|(key, exists)| expiry_index.want(key, *exists));
         if !left.is_empty() {
@@ -154,7 +155,7 @@ impl<N: BlockingNet> Gateway<N> {
         let Some(fence) = self.fenced(&Conditions::NONE)? else {
             return Ok(self.reader.wait(self.shared.cluster().write(deletes)).map(drop)?);
         };
-        self.commit_after(deletes, &fence).map(drop).map_err(|error| match error {
+        self.commit_after(&self.reader.cluster, deletes, &fence).map(drop).map_err(|error| match error {
             CommitError::Conflict => Error::Conflict,
             CommitError::Store(error) => error,
         })
@@ -184,11 +185,12 @@ impl<N: BlockingNet> Gateway<N> {
 
     fn commit_after(
         &self,
+        cluster: &Cluster<N>,
         mutations: Vec<Mutation>,
         unchanged: &Conditions,
     ) -> std::result::Result<u64, CommitError> {
         let newest = unchanged.iter().map(|(.., since)| since).max().unwrap_or_default();
-        let (cluster, begun) = (&self.reader.cluster, self.snapshot.lock().unused.take());
+        let begun = self.snapshot.lock().unused.take();
         let mut txn = match begun.filter(|(start, _)| *start >= newest) {
             Some((start, begun_ms)) => cluster.txn_at(start, begun_ms),
             None => self.reader.wait(cluster.begin()).map_err(failed)?,

@@ -137,7 +137,8 @@ impl<N: Net> ExpiryIndex<N> {
     async fn write(self) {
         loop {
             let Some(entries) = self.queue.lock().next_write() else { return };
-            match self.cluster.write(entries.clone()).await {
+            // Without its entry, a key would keep its space after it has expired.
+            match self.cluster.on_reserve(true).write(entries.clone()).await {
                 Ok(_) => self.queue.lock().note_written(&entries),
                 // The gateway has been dropped, so stop retrying.
                 Err(_) if Arc::strong_count(&self.queue) == 1 => return,

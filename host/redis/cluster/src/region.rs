@@ -302,7 +302,9 @@ impl Backend for Region {
             let mut mutations = self.mutations(changes, rows)?;
             let is_elsewhere = |m: &mut Mutation| attached::is_hint(&m.key) && !rows.covers(&m.key);
             let hints: Vec<_> = mutations.extract_if(.., is_elsewhere).collect();
-            rows.write(mutations).map(|()| Some(hints))
+            let written =
+                if changes.uses_reserve() { rows.write_on_reserve(mutations) } else { rows.write(mutations) };
+            written.map(|()| Some(hints))
         });
         let hints = written.map_err(CommitError::Store)?.ok_or(CommitError::Conflict)?.into_iter();
         self.state

@@ -89,7 +89,8 @@ impl<N: BlockingNet> Router for Gateway<N> {
     }
 
     fn keep_notes(&self, notes: Vec<(Vec<u8>, Vec<u8>)>, ttl_ms: u64, deadline_ms: u64) -> Later<Result<()>> {
-        let cluster = self.shared.cluster().until(deadline_ms);
+        // Notes expire, and Redis allows `SCRIPT LOAD` above `maxmemory`.
+        let cluster = self.shared.cluster().until(deadline_ms).on_reserve(true);
         let expires_at = self.unix_ms().unwrap_or_default() + ttl_ms;
         Box::pin(async move {
             let mut puts = Vec::with_capacity(notes.len());

@@ -137,6 +137,7 @@ impl Executor<'_> {
     ) -> Answer<Reply> {
         let command = entry.command;
         self.keys.starts(command.flags.has(Flags::WRITE));
+        self.keys.txn().note_command(command.flags.has(Flags::GROWS));
         if !is_use(command, self.site.is_no_touch()) {
             self.keys.spare_uses();
         }

@@ -210,6 +210,27 @@ fn full_disks_fail_only_commands_that_add_data() {
 }
 
 #[test]
+fn full_disks_allow_commands_without_denyoom() {
+    let world = World::with(1, |options| NodeOptions { reserve_bytes: Some(1 << 60), ..options });
+    await_programs(&world.client);
+    let (cluster, long) = (world.client.cluster(), "x".repeat(1000));
+    let rows = || vec![put(key("a"), long.clone()), put(key("b"), long.clone())];
+    until("full disks", || {
+        matches!(world.client.wait(cluster.write(rows())), Err(ClusterError::DisksFull(_))).then_some(())
+    });
+    world.client.wait(cluster.on_reserve(true).write(rows())).expect("a write");
+    let server = world.server();
+    let mut redis = server.connect();
+    assert_eq!(redis.pipeline("EXPIRE a 1000\nPERSIST a\nRENAME a c"), [":1", ":1", "+OK"]);
+    assert_eq!(redis.pipeline("MULTI\nEXPIRE b 1000\nEXPIRE c 1000\nEXEC")[3], "[:1 :1]");
+    assert_eq!(redis.ask("EVAL return(redis.call('persist',KEYS[1])) 1 b"), ":1");
+    let replies = redis.pipeline("APPEND b 1\nPERSIST c");
+    assert!(replies[0].contains("are full") && replies[1] == ":1", "{replies:?}");
+    let replies = redis.pipeline("MULTI\nEXPIRE b 1000\nAPPEND b 1\nEXEC");
+    assert!(replies[3].contains("are full"), "{replies:?}");
+}
+
+#[test]
 fn an_idle_server_holds_no_snapshot() {
     let history = Some(std::time::Duration::from_secs(2));
     let world = World::with(1, |options| NodeOptions { history, ..options });

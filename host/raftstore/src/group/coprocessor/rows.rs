@@ -334,6 +334,15 @@ impl CoprocessorRows {
             self.obstacle = Some(Obstacle::DisksFull(region));
             return Err(NeedsTransaction);
         }
+        self.write_on_reserve(writes)
+    }
+
+    /// Like [`CoprocessorRows::write`], but also on full disks. For commands that add no lasting data.
+    ///
+    /// # Errors
+    /// Returns [`NeedsTransaction`] if a key is outside the region or locked, or the budget is spent.
+    #[doc(hidden)]
+    pub fn write_on_reserve(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
         for write in &writes {
             self.admit(&write.key)?;
             self.spend(write.key.len() + write.value.len())?;

@@ -282,6 +282,7 @@ impl Build<'_> {
             // Register first: a write that reports an error may still have been applied.
             keys.builds().open.push((space, collection));
         }
+        self.pending.note_command(!keys.txn().changes().uses_reserve());
         // ORDER: the record is in the first piece.
         let seq = keys.txn().write_ahead(&self.pending)?;
         self.ahead.get_or_insert(seq);

@@ -176,6 +176,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
         let mut batch = std::mem::take(&mut *self.batch.lock());
         self.places.fill(&mut batch, changes).map_err(CommitError::Store)?;
+        batch.use_reserve(changes.uses_reserve());
         let mut scratch = Vec::new();
         for (table, key, since) in unchanged.iter() {
             let location = self.location_of(table);

@@ -91,6 +91,8 @@ impl Numbers {
             };
             let end = first.saturating_add(BLOCK);
             let mut changes = Changes::default();
+            // One small row, which a command such as `MOVE` needs on a full disk too.
+            changes.note_command(false);
             let value = end.to_le_bytes().to_vec();
             changes.put(Table::System, SYSTEM_NEXT, Put { value, kind: 0, expires_at: 0 });
             match backend.commit(&changes, &unchanged) {

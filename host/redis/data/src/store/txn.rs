@@ -64,6 +64,12 @@ impl Txn {
         self.since = self.backend.begin();
     }
 
+    /// Records that a command runs in the transaction. See [`Changes::uses_reserve`].
+    #[doc(hidden)]
+    pub fn note_command(&mut self, is_denyoom: bool) {
+        self.changes.note_command(is_denyoom);
+    }
+
     /// Sets whether a key created and deleted within one transaction still writes a tombstone. `WATCH` needs it
     /// to detect the change.
     pub const fn leave_traces(&mut self, leaves: bool) {
