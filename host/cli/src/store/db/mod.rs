@@ -7,6 +7,8 @@
 
 mod failures;
 #[cfg(feature = "cluster")]
+mod key_names;
+#[cfg(feature = "cluster")]
 mod replicas;
 #[cfg(feature = "cluster")]
 mod stopped;
@@ -30,9 +32,11 @@ pub(crate) use failures::announce;
 use failures::{cut_note, finding, in_use, no_database, not_a_database, notes_of};
 pub(crate) use failures::{failure, is_database, node_failure, text_of};
 #[cfg(feature = "cluster")]
+pub(crate) use key_names::{is_internal_value, key_text};
+#[cfg(feature = "cluster")]
 pub(crate) use replicas::replicas;
 #[cfg(feature = "cluster")]
-pub(crate) use stopped::{key_text, open_survivors, range_text};
+pub(crate) use stopped::{open_survivors, range_text};
 pub use store::FileStore;
 
 /// How long [`Backend::look`] retries while another process keeps changing the files.

@@ -11,6 +11,7 @@ use nokv_metrics::{MetricsOptions, MetricsServer};
 use serde_json::Value as Json;
 
 use super::failures::not_a_database;
+use super::key_names::key_text;
 use super::{failure, is_database, node_failure, text_of};
 use crate::args::Command;
 use crate::output::meter;
@@ -48,12 +49,6 @@ pub(crate) fn open_survivors(dirs: &[impl AsRef<Path>]) -> Result<Survivors> {
         BackupError::Files(error) => failure(&dirs[0].as_ref().to_string_lossy(), &error),
         error => Failure::new(error.to_string(), "", "pass the directories of stopped nodes of one cluster"),
     })
-}
-
-/// Formats a cluster key for one line of text.
-pub(crate) fn key_text(key: &[u8]) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
-    format!("\"{}\"", space::describe(key).chars().map(escape).collect::<String>())
 }
 
 /// Formats a range of cluster keys for one line of text.

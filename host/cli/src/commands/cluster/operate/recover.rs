@@ -12,7 +12,7 @@ use crate::args::moment::date;
 use crate::output::plural;
 use crate::records::push_hex;
 use crate::session::Session;
-use crate::store::db::{key_text, open_survivors, range_text};
+use crate::store::db::{is_internal_value, key_text, open_survivors, range_text};
 use crate::store::location::is_url;
 use crate::store::{Backend, Failure, Result};
 
@@ -85,6 +85,7 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) ->
 
 fn lock_text(UndecidedLock { key, value, start, is_committed, .. }: &UndecidedLock) -> String {
     let write = match value {
+        Some(value) if is_internal_value(key, value) => format!("changed {}", key_text(key)),
         Some(value) => format!("set {} to \"{}\"", key_text(key), value.escape_ascii()),
         None => format!("deleted {}", key_text(key)),
     };
@@ -111,7 +112,17 @@ fn json_report(Recovery { backup, stores, losses, .. }: &Recovery) -> Json {
         ranges.iter().map(range).collect()
     };
     let keys = |keys: &[Bytes]| -> Json { keys.iter().map(|key| space::describe(key)).collect() };
-    let partial = |PartialTransaction { start, commit, present, missing, .. }: &PartialTransaction| json!({"start": start.to_string(), "commit": commit.to_string(), "present": keys(present), "missing": keys(missing)});
+    let names = |keys: &[Bytes]| -> Json { keys.iter().map(|key| key_text(key)).collect() };
+    let partial = |PartialTransaction { start, commit, present, missing, .. }: &PartialTransaction| {
+        json!({
+            "start": start.to_string(),
+            "commit": commit.to_string(),
+            "present": keys(present),
+            "missing": keys(missing),
+            "present_names": names(present),
+            "missing_names": names(missing),
+        })
+    };
     let mut report = json_of(backup);
     report["stores"] = json!(stores);
     report["missing_ranges"] = ranges(&losses.missing);
@@ -120,7 +131,7 @@ fn json_report(Recovery { backup, stores, losses, .. }: &Recovery) -> Json {
     report["partial"] = losses.partial.iter().map(partial).collect();
     report["partial_omitted"] = losses.partial_omitted.into();
     report["unchecked_ranges"] = ranges(&losses.unchecked);
-    let unchecked = |txn: &UncheckedTransaction| json!({"start": txn.start.to_string(), "primary": space::describe(&txn.primary)});
+    let unchecked = |txn: &UncheckedTransaction| json!({"start": txn.start.to_string(), "primary": space::describe(&txn.primary), "name": key_text(&txn.primary)});
     report["unchecked_transactions"] = losses.unchecked_transactions.iter().map(unchecked).collect();
     report["was_restoring"] = losses.was_restoring.into();
     report["later_writes_may_be_missing"] = true.into();
@@ -130,6 +141,7 @@ fn json_report(Recovery { backup, stores, losses, .. }: &Recovery) -> Json {
 fn lock_json(UndecidedLock { key, value, primary, start, is_committed, .. }: &UndecidedLock) -> Json {
     let mut lock =
         json!({"start": start.to_string(), "primary": space::describe(primary), "key": space::describe(key)});
+    lock["name"] = key_text(key).into();
     lock["committed"] = (*is_committed).into();
     match value.as_deref().map(|value| std::str::from_utf8(value).map_err(|_| value)).transpose() {
         Ok(text) => lock["value"] = text.into(),
