@@ -37,7 +37,7 @@ pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
         text,
         "nokv_healthy",
         Kind::Gauge,
-        "0 if a failure prevents writes, otherwise 1; a read-only database or a full disk still counts as healthy. See /health.",
+        "0 if a failure prevents writes, otherwise 1; a database that is read-only or has a full disk still counts as healthy. See /health.",
     );
     sample(text, "nokv_healthy", "", &[], if is_healthy { "1" } else { "0" });
 }

@@ -18,6 +18,9 @@ pub const REDIS_KEY: &str = "NoKV.Redis";
 /// The key of a cluster's nodes and regions in `/debug/vars`. Absent outside a cluster.
 pub const CLUSTER_KEY: &str = "NoKV.Cluster";
 
+/// Below this much free disk space, `/health` has a warning.
+const LOW_SPACE_BYTES: u64 = 1 << 30;
+
 /// The health as the server shows it.
 pub struct Condition {
     /// False if `/health` should return 503. A database that was opened read-only is healthy.
@@ -93,6 +96,12 @@ impl<V: Vfs, I: MemIndex> Handle<V, I> {
     pub fn new(db: Db<V, I>) -> Self {
         Self { db, since: Instant::now() }
     }
+
+    /// The free space of the database's file system, if that is known.
+    fn free_bytes(&self) -> Option<u64> {
+        let engine = self.db.engine();
+        engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX)
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
@@ -109,6 +118,9 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
         let mut shown = serde_json::to_value(health).unwrap_or_else(|_| json!({}));
         shown["closed"] = self.db.is_closed().into();
         shown["read_only"] = self.db.options().read_only.into();
+        let low = self.free_bytes().filter(|free| *free < LOW_SPACE_BYTES);
+        shown["warnings"] =
+            low.iter().map(|free| format!("only {} MiB of disk space are free", free >> 20)).collect();
         Condition { is_healthy, health: shown }
     }
 
@@ -117,6 +129,10 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
     }
 
     fn add_metrics(&self, text: &mut String) {
+        if let Some(free) = self.free_bytes() {
+            let help = "Free space on the file system of the database.";
+            super::prometheus::gauge(text, "nokv_disk_free_bytes", help, "", &[(0, free as f64)]);
+        }
         super::histogram::render_redis(text, &self.db.info().redis_histograms());
     }
 

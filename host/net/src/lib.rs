@@ -5,6 +5,9 @@
 
 mod compat;
 mod descriptors;
+#[cfg(any(feature = "grpc", feature = "tls"))]
+#[doc(hidden)]
+pub mod expiry;
 #[cfg(feature = "grpc")]
 mod grpc;
 #[doc(hidden)]

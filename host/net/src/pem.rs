@@ -15,6 +15,7 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{Error, RootCertStore, ServerConfig};
 
+mod dates;
 mod decode;
 pub(crate) mod flaws;
 pub(crate) mod verify;
@@ -25,6 +26,8 @@ use flaws::{ADVICE, Usage};
 use x509::Certificate;
 
 pub use crate::compat::pem::*;
+#[doc(hidden)]
+pub use dates::record_expiry;
 
 /// A PEM file: its label in error messages, and its path.
 #[derive(Debug, Clone, Copy)]
@@ -56,6 +59,12 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
 /// # Errors
 /// Fails if the file cannot be read, or contains no valid certificate with a supported key.
 pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
+    trusted(file).map(|(roots, _)| roots)
+}
+
+/// Like [`ca_certificates`], and also returns the certificates themselves.
+#[doc(hidden)]
+pub fn trusted(file: PemFile<'_>) -> io::Result<(Arc<RootCertStore>, Vec<CertificateDer<'static>>)> {
     let certificates = file.certificates()?;
     // A bundle may include CAs with unsupported keys beside the one that is used.
     let flaw = |der: &CertificateDer<'_>| flaws::of_key(der, flaws::VERIFYING_BITS_MAX);
@@ -63,10 +72,10 @@ pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
         return Err(file.refuse(format_args!("it {first}")));
     }
     let mut roots = RootCertStore::empty();
-    for root in certificates {
-        roots.add(root).map_err(|_| file.refuse("a certificate in it is malformed"))?;
+    for root in &certificates {
+        roots.add(root.clone()).map_err(|_| file.refuse("a certificate in it is malformed"))?;
     }
-    Ok(Arc::new(roots))
+    Ok((Arc::new(roots), certificates))
 }
 
 /// Reads a certificate chain, in any order, and its private key. Both may be in one file.

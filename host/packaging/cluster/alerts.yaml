@@ -15,7 +15,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is rejecting writes"
+          summary: "{{ $labels.instance }} is rejecting writes or connections"
           description: The /health endpoint of the node shows the cause.
 
       - alert: NokvNoControlLeader
@@ -27,7 +27,7 @@ groups:
           description: Nothing can be written. Start the nodes that are down; if their disks are lost, see nokv cluster recover.
 
       - alert: NokvKeysUnavailable
-        expr: max by (job) (nokv_cluster_available) == 0
+        expr: max by (job) (nokv_cluster_available) == 0 unless max by (job) (nokv_cluster_full_regions) > 0 and max by (job) (nokv_cluster_leaderless_regions) == 0
         for: 30s
         labels: {severity: critical}
         annotations:
@@ -81,6 +81,54 @@ groups:
         annotations:
           summary: "The disk of store {{ $labels.store }} will be full within four hours"
           description: Add a node, or delete data.
+
+      - alert: NokvStoreLowOnSpace
+        expr: max by (job, store) (nokv_cluster_store_low_space) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of store {{ $labels.store }} is nearly full"
+          description: Add a node, or delete data.
+
+      - alert: NokvDiskLow
+        expr: nokv_disk_free_bytes < 2^30 or predict_linear(nokv_disk_free_bytes[1h], 4 * 3600) < 0 unless on (job) nokv_cluster_control_up
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full, or fills quickly"
+          description: Free space, or enlarge the disk.
+
+      - alert: NokvDisksFull
+        expr: max by (job) (nokv_cluster_full_regions) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} regions refuse new data because disks are full"
+          description: Delete data, add a node, or enlarge the disks.
+
+      - alert: NokvCertificateExpiresSoon
+        expr: nokv_certificate_expires_in_seconds < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} needs renewal"
+          description: Replace the files. The process reloads them without a restart.
+
+      - alert: NokvCertificateExpires
+        expr: nokv_certificate_expires_in_seconds < 86400
+        for: 0m
+        labels: {severity: critical}
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within a day, or has expired"
+          description: Replace the files now. New connections fail with an expired certificate.
+
+      - alert: NokvBackupStopped
+        expr: max by (job) (nokv_cluster_stopped_backups) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A backup --follow has stopped storing changes"
+          description: Start it again. Changes older than the GC lifetime cannot be stored afterwards.
 
       - alert: NokvWritesThrottled
         expr: nokv_write_throttle_active == 1

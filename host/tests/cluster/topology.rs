@@ -213,6 +213,8 @@ fn dashboard_and_alerts_name_what_is_served(node: &Running, gateway: &Running) {
         served.lines().filter_map(|line| line.split([' ', '{']).next()).collect();
     // No key is busy here. The test in `diagnostics` checks this metric.
     served.insert("nokv_cluster_key_accesses_per_second");
+    // Only a process with TLS serves this one.
+    served.insert("nokv_certificate_expires_in_seconds");
     for file in ["alerts.yaml", "dashboard.json"] {
         let text = fs::read_to_string(format!("{FILES}/{file}")).expect("a file");
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');

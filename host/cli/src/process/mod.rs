@@ -1,5 +1,7 @@
 //! What a long-running process needs: logging, metrics, signals and a memory budget.
 
+#[cfg(any(feature = "tls", feature = "cluster"))]
+pub(crate) mod certificates;
 pub(crate) mod hangup;
 pub(crate) mod interrupt;
 pub(crate) mod log;

@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 
 use super::Cluster;
 use super::locate::CONTROL;
+use super::send::TxnRefusal;
+use crate::error::Result;
 use crate::net::Net;
 
 /// Interval in milliseconds at which the background task checks whether the oldest snapshot pin must be reported.
@@ -62,6 +64,17 @@ impl<N: Net> Cluster<N> {
         SnapshotPin { cluster: self.clone(), at }
     }
 
+    /// Reports that the backup follower with the id `follower`, which is not 0, has stored all changes up to timestamp
+    /// `at`. The cluster warns once `at` is older than `lag_ms_max`.
+    ///
+    /// # Errors
+    /// Fails if the token may not read all keys, or the control region is unavailable until the deadline.
+    #[doc(hidden)]
+    pub async fn report_follower(&self, follower: u64, at: u64, lag_ms_max: u64) -> Result<()> {
+        let report = Command::Hold(v1::Hold { at, follower, lag_ms_max });
+        self.send(&CONTROL, &report, &mut self.backoff()).await?.map(drop).map_err(TxnRefusal::into_error)
+    }
+
     async fn report_pins(&self) {
         let net = &self.inner.net;
         let (mut reported, mut due_ms, mut lowest) = (u64::MAX, 0, 0);
@@ -77,7 +90,8 @@ impl<N: Net> Cluster<N> {
             if at >= reported && net.now_ms() < due_ms {
                 continue;
             }
-            let answer = self.send(&CONTROL, &Command::Hold(v1::Hold { at }), &mut self.backoff()).await;
+            let hold = Command::Hold(v1::Hold { at, ..v1::Hold::default() });
+            let answer = self.send(&CONTROL, &hold, &mut self.backoff()).await;
             if let Ok(Ok(Answer::Held(held))) = answer {
                 // If the control region rejected the reported snapshot pin as too old, report the next oldest pin at
                 // once.

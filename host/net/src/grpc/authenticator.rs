@@ -144,6 +144,7 @@ impl Authenticator {
         let Some(tls) = &self.credentials.tls else { return };
         let (mut last_tls, mut last_tokens) = (tls.get(), self.tokens.as_ref().map(|tokens| tokens.get()));
         loop {
+            crate::expiry::log_warnings();
             reloaded::next_check().await;
             let mut is_changed = has_changed(tls, &mut last_tls).await;
             if let Some((tokens, last)) = self.tokens.as_ref().zip(last_tokens.as_mut()) {

@@ -138,6 +138,14 @@ impl Credentials {
         Ok(self)
     }
 
+    /// Reloads the certificates if their files have changed. Otherwise only a new connection does so.
+    #[doc(hidden)]
+    pub async fn reload(&self) {
+        if let Some(tls) = &self.tls {
+            tls.fresh().await;
+        }
+    }
+
     /// Returns the process-wide default credentials, which clients and nodes use unless they are given others.
     pub fn of_process() -> Self {
         OF_PROCESS.lock().clone().unwrap_or_default()

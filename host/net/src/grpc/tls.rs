@@ -64,7 +64,8 @@ impl Tls {
     /// Loads the CA certificates, and optionally a certificate and its key. A store's certificate must pass the store's
     /// own verification.
     pub fn load(ca: &Path, own: Option<(&Path, &Path)>, is_store: bool) -> io::Result<Self> {
-        let verifier = Verifier::new(pem::ca_certificates(PemFile("CA certificate", ca))?, true)?;
+        let (roots, trusted) = pem::trusted(PemFile("CA certificate", ca))?;
+        let verifier = Verifier::new(roots, true)?;
         let builder = ClientConfig::builder_with_provider(pem::provider())
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?
@@ -92,6 +93,7 @@ impl Tls {
             }
         };
         client.alpn_protocols = vec![HTTP_2.to_vec()];
+        pem::record_expiry((if is_store { "node" } else { "client" }, "CA"), loaded.as_deref(), &trusted);
         Ok(Self { connector: Arc::new(client).into(), acceptor, verifier, identity: loaded })
     }
 

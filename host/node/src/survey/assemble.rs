@@ -53,6 +53,11 @@ impl Survey {
             stores: stores.into_values().collect(),
             regions,
             replicas: facts.overview.as_ref().map_or(stored, |overview| overview.replicas),
+            stopped_followers_ms: facts
+                .overview
+                .as_ref()
+                .map(|overview| overview.stopped_followers_ms.clone())
+                .unwrap_or_default(),
             error: error.filter(|_| facts.nodes.is_empty()).cloned(),
         }
     }
@@ -118,6 +123,7 @@ fn store(facts: &Facts, map: Option<&Answered>, info: &StoreInfo) -> StoreView {
             .collect(),
         sick,
         free_bytes: (free != 0).then_some(free),
+        reserve_bytes: node.member(id).map_or(0, |own| own.reserve_bytes),
         clock_skew_ms: row.map_or(0, |row| row.clock_skew_ms),
         shortened_history_ms: row.map_or(0, |row| row.shortened_history_ms),
         ..known

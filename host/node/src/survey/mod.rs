@@ -38,6 +38,8 @@ pub struct Survey {
     pub regions: Vec<RegionView>,
     /// The replication factor; 0 if it is unknown.
     pub replicas: u64,
+    /// For each `backup --follow` that has stopped: the age of its last stored change, in milliseconds.
+    pub stopped_followers_ms: Vec<u64>,
     /// If no node has answered: the most telling error.
     pub error: Option<ClusterError>,
 }
@@ -65,6 +67,8 @@ pub struct StoreView {
     pub sick: Sickness,
     /// Its free disk space, if it is up and has measured it.
     pub free_bytes: Option<u64>,
+    /// The free disk space below which it counts as full; 0 if that is unknown.
+    pub reserve_bytes: u64,
     /// Its wall clock minus that of the majority; 0 if less than a second.
     pub clock_skew_ms: i64,
     /// If not 0, it is short of disk space, and has shortened the GC lifetime to this many milliseconds.

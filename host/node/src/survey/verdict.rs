@@ -6,6 +6,9 @@ use nokv_raftstore::group::control;
 
 use super::{RegionView, ReplicaView, StoreView, Survey};
 
+/// A disk is low on space below this multiple of its reserve, where the cluster also shortens its history.
+const LOW_SPACE_RESERVES: u64 = 4;
+
 impl ReplicaView {
     /// Whether the replica votes, in either half of a joint configuration.
     pub const fn is_voter(&self) -> bool {
@@ -29,6 +32,11 @@ impl StoreView {
         let is_stopped = !self.is_up() || self.is_stopping;
         let has_left = self.state == StoreState::Gone || self.state == StoreState::Leaving && is_stopped;
         has_left && self.totals.replicas == 0
+    }
+
+    /// Whether the store's disk is full, or close to that.
+    pub fn is_low_on_space(&self) -> bool {
+        self.free_bytes.is_some_and(|free| free < self.reserve_bytes.saturating_mul(LOW_SPACE_RESERVES))
     }
 
     /// Whether the store could stand in for one that fails: it is not about to stop, and its disk takes writes.
@@ -140,6 +148,23 @@ impl Survey {
     /// Whether every key can be written now.
     pub fn is_available(&self) -> bool {
         self.gaps().is_empty() && self.regions.iter().all(RegionView::is_available)
+    }
+
+    /// Counts the regions that refuse new data, by the rule of their leaders: at least half of the voters have full
+    /// disks.
+    pub fn full_regions(&self) -> usize {
+        let has_full_disk = |id| self.store(id).is_some_and(|store| store.sick >= Sickness::Full);
+        let is_full = |view: &&RegionView| {
+            let voters = || view.replicas.iter().filter(|replica| replica.is_voter());
+            let full = voters().filter(|replica| has_full_disk(replica.store)).count();
+            view.region.id != control::REGION && full > 0 && full * 2 >= voters().count()
+        };
+        self.regions.iter().filter(is_full).count()
+    }
+
+    /// Whether every key can be written now, and no full disk refuses new data.
+    pub fn accepts_data(&self) -> bool {
+        self.is_available() && self.full_regions() == 0
     }
 
     /// Whether a replica counts toward fault tolerance: it has caught up, and its store is dependable.

@@ -856,6 +856,17 @@ pub struct Diagnostics {
     /// The most requested keys, in descending order. Empty unless the caller may read all keys.
     #[prost(message, repeated, tag = "4")]
     pub busy_keys: ::prost::alloc::vec::Vec<BusyKey>,
+    /// The certificates of the store's process.
+    #[prost(message, repeated, tag = "150")]
+    pub certificates: ::prost::alloc::vec::Vec<CertificateExpiry>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificateExpiry {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    /// Negative once the certificate has expired.
+    #[prost(sint64, tag = "2")]
+    pub seconds_left: i64,
 }
 /// Percentiles are at most 25% too high.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1637,6 +1648,12 @@ pub struct IdRange {
 pub struct Hold {
     #[prost(uint64, tag = "1")]
     pub at: u64,
+    /// If not 0, this pins nothing: the `backup --follow` with this id reports that it has stored all changes up to `at`.
+    #[prost(uint64, tag = "150")]
+    pub follower: u64,
+    /// With `follower`: it counts as stopped once `at` is older than this.
+    #[prost(uint64, tag = "151")]
+    pub lag_ms_max: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Held {
@@ -1692,6 +1709,9 @@ pub struct OverviewAnswer {
     /// The cluster settings that an administrator has set.
     #[prost(message, optional, tag = "120")]
     pub settings: ::core::option::Option<Settings>,
+    /// For each `backup --follow` that has stopped: the age of its last stored change.
+    #[prost(uint64, repeated, tag = "150")]
+    pub stopped_followers_ms: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreOverview {
@@ -1896,6 +1916,9 @@ pub struct MemberStatus {
     /// Only for the answering store itself: true if it has been asked to stop.
     #[prost(bool, tag = "8")]
     pub stopping: bool,
+    /// Only for the answering store itself: the free disk space below which it counts as full.
+    #[prost(uint64, tag = "150")]
+    pub reserve_bytes: u64,
 }
 /// Asks a store that belongs to no cluster to vote for a founder, the only store that may accept Init. The vote is
 /// durable.

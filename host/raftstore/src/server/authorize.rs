@@ -28,6 +28,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         | Command::Overview(_)
         | Command::Time(_)
         | Command::Ids(_) => Ok(()),
+        Command::Hold(report) if report.follower != 0 => caller.require_all(Read),
         // Any authenticated client may pin a snapshot.
         Command::Hold(_) => Ok(()),
         Command::Get(get) => require_keys(caller, Read, &get.keys),

@@ -117,6 +117,7 @@ struct State {
     totals: Totals,
     /// The previous and the current period: the totals at its start, and its most requested keys.
     periods: [(Totals, Vec<BusyKey>); 2],
+    certificates: Vec<v1::CertificateExpiry>,
 }
 
 /// A store's latency histograms and event counters. Clones share them.
@@ -141,7 +142,7 @@ impl Diagnostics {
     pub(super) fn new(now: Instant) -> Self {
         let totals = Totals { at: now, timed: [([0; BUCKETS], 0); TIMED.len()], events: [0; EVENTS.len()] };
         let periods = std::array::from_fn(|_| (totals.clone(), Vec::new()));
-        Self(Arc::new(Mutex::new(State { totals, periods })))
+        Self(Arc::new(Mutex::new(State { totals, periods, certificates: Vec::new() })))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -172,7 +173,7 @@ impl Diagnostics {
 
     /// Adds the key counts since the last call, and starts a new period if one is due.
     pub(super) fn update(&self, now: Instant, keys: Vec<BusyKey>) {
-        let State { totals, periods: [previous, current] } = &mut *self.state();
+        let State { totals, periods: [previous, current], .. } = &mut *self.state();
         current.1 = busiest(std::mem::take(&mut current.1).into_iter().chain(keys));
         if now >= current.0.at + PERIOD {
             totals.at = now;
@@ -182,7 +183,7 @@ impl Diagnostics {
 
     /// Returns the figures since the start of the previous period.
     pub(super) fn recent(&self, now: Instant, with_keys: bool) -> v1::Diagnostics {
-        let State { totals, periods: [(start, previous_keys), (_, keys)] } = &*self.state();
+        let State { totals, periods: [(start, previous_keys), (_, keys)], certificates } = &*self.state();
         let timings =
             TIMED.iter().zip(totals.timed.iter().zip(&start.timed)).filter_map(|(name, (now, then))| {
                 let counts: Vec<u64> = now.0.iter().zip(&then.0).map(|(now, then)| now - then).collect();
@@ -203,7 +204,17 @@ impl Diagnostics {
             timings: timings.collect(),
             events: events.filter(|event| event.count > 0).collect(),
             busy_keys: busiest(previous_keys.iter().chain(keys).filter(|_| with_keys).cloned()),
+            certificates: certificates.clone(),
         }
+    }
+
+    /// Sets the certificates that status responses list: the role of each, and the seconds until it expires.
+    pub fn set_certificates(&self, certificates: &[(&str, i64)]) {
+        let expiry = |&(role, seconds_left): &(&str, i64)| v1::CertificateExpiry {
+            role: role.to_owned(),
+            seconds_left,
+        };
+        self.state().certificates = certificates.iter().map(expiry).collect();
     }
 
     /// Returns the histograms since the start: those of the requests, and those of the stages of a write.

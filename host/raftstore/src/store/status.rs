@@ -88,6 +88,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         (own.store, own.heard) = (Some(self.info()), true);
         (own.sick, own.free_bytes, own.stopping) =
             (health.sick, health.free_bytes, self.lifecycle.is_announced());
+        own.reserve_bytes = health.reserve_bytes;
         Ok(members.into_values().collect())
     }
 }

@@ -46,6 +46,7 @@ impl Tls {
     pub(super) async fn watch(self) {
         loop {
             self.acceptor.fresh().await;
+            nokv_net::expiry::log_warnings();
             reloaded::next_check().await;
         }
     }
@@ -53,18 +54,19 @@ impl Tls {
     fn read(config: &TlsConfig) -> io::Result<TlsAcceptor> {
         let (cert, key) = (named("tls-cert-file", &config.cert)?, named("tls-key-file", &config.key)?);
         let identity = pem::server_identity(cert, key)?;
-        let clients = if config.clients == TlsClients::No {
-            None
+        let (clients, trusted) = if config.clients == TlsClients::No {
+            (None, Vec::new())
         } else {
             let Some(ca) = &config.ca_cert else {
                 let what = "tls-auth-clients needs tls-ca-cert-file: who signs the clients' certificates; tls-auth-clients \
                             no asks for none";
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
             };
-            let roots = pem::ca_certificates(PemFile("tls-ca-cert-file", ca))?;
-            Some(pem::verifier(roots, config.clients == TlsClients::Optional)?)
+            let (roots, trusted) = pem::trusted(PemFile("tls-ca-cert-file", ca))?;
+            (Some(pem::verifier(roots, config.clients == TlsClients::Optional)?), trusted)
         };
-        let config = pem::server(identity, clients)?;
+        let config = pem::server(identity.clone(), clients)?;
+        pem::record_expiry(("Redis", "Redis CA"), Some(&*identity), &trusted);
         Ok(TlsAcceptor::from(Arc::new(config)))
     }
 

@@ -11,6 +11,7 @@ use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, Head, Kind};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
 use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
+use nokv_metrics::internal::{Handle, Listener};
 use nokv_metrics::{MetricsOptions, MetricsServer};
 use nokv_vfs_std::StdFs;
 use serde_json::{Value as Json, json};
@@ -227,7 +228,12 @@ impl Store for FileStore {
     }
 
     fn serve(&self, addr: &str, options: MetricsOptions) -> Result<MetricsServer> {
-        nokv_metrics::serve_with(&self.db, addr, options).map_err(|error| not_served(&error))
+        let source = Handle::new(self.db.clone());
+        #[cfg(any(feature = "tls", feature = "cluster"))]
+        let source = crate::process::certificates::WithCertificates(source);
+        Listener::bind(addr, options)
+            .and_then(|listener| MetricsServer::start(listener, Box::new(source)))
+            .map_err(|error| not_served(&error))
     }
 
     #[cfg(feature = "redis")]

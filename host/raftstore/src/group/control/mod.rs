@@ -8,7 +8,8 @@
 //! 00 "i"               -> u64         the lowest id that has not been allocated
 //! 00 "g"               -> u64         the shared-state version: that of the state which gateways cache
 //! ```
-//! The other rows belong to [`map`], the timestamp oracle, the snapshot pins, the settings and the store ids.
+//! The other rows belong to [`map`], the timestamp oracle, the snapshot pins, the settings, the store ids and the
+//! backup followers.
 
 use std::collections::BTreeMap;
 
@@ -19,6 +20,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Order, StoreInfo, TimeRange};
 
+use self::followers::Followers;
 pub(crate) use self::snapshot_pins::GRACE_MS as PIN_GRACE_MS;
 use self::snapshot_pins::ReportPace;
 use self::store_ids::StoreIds;
@@ -29,6 +31,7 @@ use crate::data::Data;
 use crate::refusal::refused;
 use crate::scheduler::{AdminStatus, Scheduler};
 
+mod followers;
 pub mod map;
 pub(crate) mod settings;
 mod snapshot_pins;
@@ -60,6 +63,7 @@ pub struct Control {
     next_id: u64,
     store_ids: StoreIds,
     report_pace: ReportPace,
+    followers: Followers,
     /// The applied shared-state version, and the highest one that has been proposed.
     shared_version: u64,
     proposed_shared_version: u64,
@@ -118,6 +122,7 @@ impl Control {
             next_id: number(data, IDS)?.max(FIRST_ID),
             store_ids: StoreIds::new(data)?,
             report_pace: ReportPace::load(data)?,
+            followers: Followers::load(data)?,
             shared_version: number(data, SHARED_VERSION)?,
             proposed_shared_version: 0,
             scheduler: Scheduler::default(),
@@ -290,7 +295,11 @@ impl Control {
                 let (stores, replicas) = (map::stores(ctx.data)?, map::replicas(ctx.data)?);
                 let states = map::states(ctx.data)?;
                 let overview = self.scheduler.overview(stores, &states, now_ms);
-                let overview = v1::OverviewAnswer { settings: Some(settings::load(ctx.data)?), ..overview };
+                let overview = v1::OverviewAnswer {
+                    settings: Some(settings::load(ctx.data)?),
+                    stopped_followers_ms: self.followers.stopped(self.oracle.time(ctx.now)),
+                    ..overview
+                };
                 return Ok(Some(Answer::OverviewAnswer(v1::OverviewAnswer { replicas, ..overview })));
             }
             Command::Configure(_) | Command::NewStoreId(_) if ctx.level < SETTINGS_CLUSTER_VERSION => {
@@ -305,6 +314,10 @@ impl Control {
             Command::SetStore(set) => {
                 map::set_state(set, ops);
                 AdminStatus::Done
+            }
+            Command::Hold(report) if report.follower != 0 => {
+                self.followers.report(report, self.oracle.time(ctx.now), ops);
+                return Ok(Some(Answer::Done(v1::Done {})));
             }
             Command::Hold(hold) => {
                 return Ok(Some(Answer::Held(snapshot_pins::pin(

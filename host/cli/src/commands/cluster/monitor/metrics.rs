@@ -18,10 +18,20 @@ type StoreMetric = (&'static str, &'static str, fn(&StoreView) -> f64);
 /// The number of regions whose load is exported. All regions would make too many time series.
 const BUSIEST_REGIONS: usize = 10;
 
-const CLUSTER_METRICS: [ClusterMetric; 6] = [
-    ("nokv_cluster_available", "1 if every key belongs to a region that can commit writes.", |survey| {
-        usize::from(survey.is_available())
+const CLUSTER_METRICS: [ClusterMetric; 8] = [
+    ("nokv_cluster_available", "1 if every key belongs to a region that accepts new data.", |survey| {
+        usize::from(survey.accepts_data())
     }),
+    (
+        "nokv_cluster_full_regions",
+        "Regions that refuse new data because disks are full.",
+        Survey::full_regions,
+    ),
+    (
+        "nokv_cluster_stopped_backups",
+        "Runs of backup --follow that have stopped in the last week.",
+        |survey| survey.stopped_followers_ms.len(),
+    ),
     (
         "nokv_cluster_tolerated_failures",
         "How many more nodes may fail without an outage. Only voters that have caught up count.",
@@ -41,7 +51,7 @@ const CLUSTER_METRICS: [ClusterMetric; 6] = [
     ),
 ];
 
-const STORE_METRICS: [StoreMetric; 11] = [
+const STORE_METRICS: [StoreMetric; 12] = [
     (
         "nokv_cluster_store_clock_skew_seconds",
         "Offset of the store's wall clock from that of the majority; 0 if less than one second.",
@@ -52,6 +62,9 @@ const STORE_METRICS: [StoreMetric; 11] = [
     }),
     ("nokv_cluster_store_free_bytes", "Free disk space of the store; NaN if unknown.", |store| {
         store.free_bytes.map_or(f64::NAN, |bytes| bytes as f64)
+    }),
+    ("nokv_cluster_store_low_space", "1 if less than four times the store's reserve is free.", |store| {
+        flag(store.is_low_on_space())
     }),
     ("nokv_cluster_store_good", "1 if the store is in service, 0 if it is draining or removed.", |store| {
         flag(store.state == StoreState::Good)

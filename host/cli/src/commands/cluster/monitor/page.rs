@@ -19,6 +19,7 @@ use serde_json::{Value as Json, json};
 
 use super::diagnostics;
 use super::view::{View, hot};
+use crate::process::certificates::WithCertificates;
 use crate::process::service::{ServiceArgs, not_served};
 use crate::store::{Failure, Result};
 
@@ -33,7 +34,7 @@ pub(crate) fn listener(service: &ServiceArgs) -> Result<Option<Listener>> {
 }
 
 fn start(listener: Listener, source: impl Source + 'static) -> Result<MetricsServer> {
-    MetricsServer::start(listener, Box::new(source)).map_err(|error| not_served(&error))
+    MetricsServer::start(listener, Box::new(WithCertificates(source))).map_err(|error| not_served(&error))
 }
 
 fn no_client(error: ClusterError) -> Failure {
@@ -238,10 +239,12 @@ impl Source for ClusterSource {
 
     fn condition(&self) -> Condition {
         let (cause, hindrance) = self.view.problem();
+        let warnings = self.view.report().warnings();
         let health = json!({
             "writable": cause.is_none(),
             "cause": cause,
             "hindrance": hindrance,
+            "warnings": warnings,
             "closed": false,
             "read_only": false,
         });

@@ -260,6 +260,7 @@ impl<B: Backend> Session<'_, B> {
         self.out.flush().map_err(|error| Failure::output(&error))?;
         while !must_stop() && !node.has_ended() {
             crate::process::log::set_node(node.id());
+            node.diagnostics().set_certificates(&nokv_net::expiry::seconds_left());
             #[cfg(feature = "redis")]
             gateway.iter_mut().for_each(|gateway| gateway.step(&node));
             #[cfg(feature = "redis")]

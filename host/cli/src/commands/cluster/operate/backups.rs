@@ -15,6 +15,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::flag::{register, register_conditional_shutdown};
 
 use super::data::{counted, failure, failure_at};
+use super::follower_reports::Reports;
 use super::{Admin, POLL_INTERVAL};
 use crate::args::moment::{Moment, date};
 use crate::commands::cluster::client::past::Past;
@@ -196,12 +197,14 @@ impl<B: Backend> Session<'_, B> {
         // An error at the first start is not retried: it is most likely a mistake in the command.
         let mut follower = Some(start(args.full).map_err(|error| place.fail(&error))?);
         let stop = stop_flag()?;
+        let mut reports = Reports::new(place.address, args.interval);
         let (mut is_announced, mut is_failing) = (false, false);
         loop {
             let is_last = stop.load(Ordering::Relaxed);
             let started = follower.take().map_or_else(|| start(false), Ok);
             match started.and_then(|started| follower.insert(started).catch_up()) {
                 Ok(at) => {
+                    reports.stored(&admin.client, at, is_last);
                     if let Some(follower) = follower.as_ref().filter(|_| !is_announced) {
                         self.announce_follower(follower)?;
                         is_announced = true;

@@ -23,6 +23,7 @@ use crate::store::{Backend, Failure, Result};
 mod backups;
 mod changes;
 mod data;
+mod follower_reports;
 pub(crate) mod overview;
 mod recover;
 mod settings;

@@ -13,6 +13,7 @@ use crate::output::units::{Unit, amount, whole_seconds};
 
 pub(crate) mod activity;
 mod lists;
+mod warnings;
 
 /// A survey, and the ways to show it.
 #[derive(Debug, Default)]
@@ -98,6 +99,11 @@ impl Report {
         }
     }
 
+    fn full_text(&self) -> Option<String> {
+        let count = self.0.full_regions() as u64;
+        (count > 0).then(|| format!("full disks refuse new data in {}", plural(count, "region")))
+    }
+
     /// Returns why some or all keys cannot be written.
     pub(crate) fn why_unavailable(&self) -> Option<String> {
         if !self.0.stores.iter().any(StoreView::is_up) {
@@ -111,7 +117,9 @@ impl Report {
             return Some(format!("the control region has no majority{down}"));
         }
         let Some(view) = self.0.regions.iter().find(|view| !view.is_available()) else {
-            return (!self.0.gaps().is_empty()).then(|| format!("some regions were not heard of yet{down}"));
+            let unheard =
+                (!self.0.gaps().is_empty()).then(|| format!("some regions were not heard of yet{down}"));
+            return unheard.or_else(|| self.full_text());
         };
         Some(match view.leader {
             None if view.is_reachable() => format!("{} has no leader", view.name()),
@@ -132,6 +140,9 @@ impl Report {
         }
         let mut problems: Vec<String> =
             disk_problem(store).map(|(_, what)| what.to_owned()).into_iter().collect();
+        problems.extend(
+            warnings::certificates(store, true).iter().map(|what| format!("refuses connections: {what}")),
+        );
         if store.is_stopping {
             problems.push("is shutting down".to_owned());
         }
@@ -169,6 +180,7 @@ impl Report {
                 problems.push(format!("{} {what}", plural(count as u64, "region")));
             }
         }
+        problems.extend(self.full_text());
         if !self.0.gaps().is_empty() {
             problems.push("some regions were not heard of yet".to_owned());
         }
@@ -239,12 +251,13 @@ impl Report {
         json!({
             "well": problems.is_empty(),
             "troubles": problems,
-            "available": self.0.is_available(),
+            "available": self.0.accepts_data(),
             "tolerated_failures": self.0.tolerated_failures(),
             "may_stop": self.0.may_stop(),
             "down": self.down(),
             "behind": self.ids(|store| store.totals.voters_behind > 0),
             "notes": self.caveats(),
+            "warnings": self.warnings(),
             "wrong_clocks": self.wrong_clocks(),
             "stores": self.members().count(),
             "regions": self.0.regions.len(),
@@ -292,7 +305,7 @@ impl Report {
         )?;
         writeln!(out, "{}", self.tolerance())?;
         self.caveats().iter().try_for_each(|caveat| writeln!(out, "{caveat}"))?;
-        let problems = [self.problems(), self.wrong_clocks()].concat();
+        let problems = [self.problems(), self.warnings(), self.wrong_clocks()].concat();
         if problems.is_empty() {
             return writeln!(out, "all is well");
         }

@@ -1,6 +1,6 @@
 use nokv_client::StoreInfo;
 use nokv_node::internal::survey::{ReplicaView, Totals};
-use nokv_proto::v1::Region;
+use nokv_proto::v1::{CertificateExpiry, Diagnostics, Region};
 
 use super::*;
 use crate::commands::cluster::monitor::metrics;
@@ -42,7 +42,7 @@ fn four() -> Report {
     ];
     let mut stores: Vec<StoreView> = (1..=4).map(store).collect();
     stores[3].totals = Totals::default();
-    Report(Survey { cluster: 7, stores, regions, replicas: 3, error: None })
+    Report(Survey { cluster: 7, stores, regions, replicas: 3, ..Survey::default() })
 }
 
 fn stop(report: &mut Report, id: u64) {
@@ -144,6 +144,47 @@ fn a_store_that_is_stopping_or_takes_no_writes_does_not_count() {
     report.0.stores[3].state = StoreState::Leaving;
     assert_eq!(report.problems(), ["store 2 at 10.0.0.2:20160 is shutting down"], "store 4 was drained");
     assert_eq!(tolerance(&report), (0, vec![2, 4]));
+}
+
+#[test]
+fn full_disks_are_unavailable_once_clients_are_refused() {
+    let mut report = four();
+    report.0.stores[0].sick = Sickness::Full;
+    assert_eq!(report.why_unavailable(), None);
+    report.0.stores[1].sick = Sickness::Exhausted;
+    assert_eq!(report.why_unavailable().as_deref(), Some("full disks refuse new data in 2 regions"));
+    assert_eq!(report.status_json()["available"], false);
+    let mut text = String::new();
+    metrics::render(&report.0, &mut text);
+    assert!(
+        text.contains("\nnokv_cluster_available 0\n") && text.contains("\nnokv_cluster_full_regions 2\n")
+    );
+}
+
+#[test]
+fn warnings_come_before_problems() {
+    let with_certificate = |seconds_left| {
+        let certificates = vec![CertificateExpiry { role: "Redis".to_owned(), seconds_left }];
+        Some(Diagnostics { certificates, ..Diagnostics::default() })
+    };
+    let mut report = four();
+    report.0.stores[0].recent = with_certificate(60);
+    (report.0.stores[1].free_bytes, report.0.stores[1].reserve_bytes) = (Some(3 << 20), 1536 << 10);
+    report.0.stopped_followers_ms = vec![30_000];
+    assert_eq!(
+        report.warnings(),
+        [
+            "store 1 at 10.0.0.1:20160: the Redis certificate expires within an hour",
+            "store 2 at 10.0.0.2:20160 is low on disk space: 3.00 MiB free, and full below 1.50 MiB",
+            "a backup --follow has stopped: its last stored change is 30 s old",
+        ]
+    );
+    assert!(report.problems().is_empty() && !text(|out| report.status(out)).contains("all is well"));
+    report.0.stores[0].recent = with_certificate(-1);
+    assert_eq!(
+        report.problems(),
+        ["store 1 at 10.0.0.1:20160 refuses connections: the Redis certificate has expired"]
+    );
 }
 
 #[test]

@@ -144,7 +144,7 @@ impl View {
             let report = tokio::time::timeout(GLANCE, self.survey(Survey::is_available)).await;
             report.map_or(Json::Null, |report| {
                 let cause = report.why_unavailable();
-                json!({"available": cause.is_none(), "cause": cause, "down": report.down()})
+                json!({"available": cause.is_none(), "cause": cause, "down": report.down(), "warnings": report.warnings()})
             })
         };
         let summary = self.glances.get(summarize).await;

@@ -45,7 +45,7 @@ fn four() -> Overview {
         region(2, (b"\x01", b"\x01m\n"), &[1, 2, 3]),
         region(1000, (b"\x01m\n", b""), &[3, 2, 1]),
     ];
-    Overview(OverviewAnswer { stores, regions, replicas: 3, settings: None })
+    Overview(OverviewAnswer { stores, regions, replicas: 3, ..OverviewAnswer::default() })
 }
 
 #[test]
