@@ -27,7 +27,7 @@ groups:
           description: Nothing can be written. Start the nodes that are down; if their disks are lost, see nokv cluster recover.
 
       - alert: NokvKeysUnavailable
-        expr: max by (job) (nokv_cluster_available) == 0 unless max by (job) (nokv_cluster_full_regions) > 0 and max by (job) (nokv_cluster_leaderless_regions) == 0
+        expr: max by (job) (nokv_cluster_available) == 0 unless (max by (job) (nokv_cluster_full_regions) > 0 and max by (job) (nokv_cluster_leaderless_regions) == 0)
         for: 30s
         labels: {severity: critical}
         annotations:
