@@ -87,6 +87,43 @@ fn the_log_does_not_take_back_the_space_that_it_gave_to_a_flush() {
     engine.run_work(engine.next_log_work().expect("there is room again")).unwrap();
 }
 
+#[test]
+fn marked_batches_leave_half_of_the_reserve_to_deletes() {
+    const DISK_BYTES: u64 = 1 << 40;
+    let fs = MemFs::new();
+    fs.set_capacity(DISK_BYTES);
+    let mut options = tiny(MemTableEngine::Skiplist);
+    (options.memtable_bytes, options.wal_segment_bytes) = (64 << 20, 256 << 10);
+    let engine = open_engine(fs.clone(), "db", options, environment()).unwrap();
+    // Too little for another segment.
+    fs.set_capacity(DISK_BYTES - fs.free_space("db").unwrap() + (256 << 10));
+    let is_accepted = |batch: &WriteBatch| {
+        assert!(engine.next_log_work().is_none());
+        let mut member = Member { batch, disable_wal: false, outcome: None };
+        engine.log(core::slice::from_mut(&mut member));
+        match member.outcome.unwrap() {
+            Ok(logged) => {
+                engine.apply(batch, &logged);
+                true
+            }
+            Err(error) => {
+                assert!(error.is_no_space(), "{error}");
+                false
+            }
+        }
+    };
+    let mut batch = WriteBatch::new();
+    batch.put(CfId::DEFAULT, b"key", &[7; 100]).unwrap();
+    for uses_reserve in [false, true] {
+        batch.use_reserve(uses_reserve);
+        let accepted = (0..10_000).take_while(|_| is_accepted(&batch)).count();
+        assert!((1..10_000).contains(&accepted), "{uses_reserve}: {accepted}");
+    }
+    batch.clear();
+    batch.delete(CfId::DEFAULT, b"key").unwrap();
+    assert!(is_accepted(&batch));
+}
+
 /// Keeps each thread that can flush in its first step, as a long flush or compaction would. Counts the segments that others make.
 #[derive(Default)]
 struct Busy {

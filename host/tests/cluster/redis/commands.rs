@@ -223,7 +223,7 @@ fn full_disks_allow_commands_without_denyoom() {
     let mut redis = server.connect();
     assert_eq!(redis.pipeline("EXPIRE a 1000\nPERSIST a\nRENAME a c"), [":1", ":1", "+OK"]);
     assert_eq!(redis.pipeline("MULTI\nEXPIRE b 1000\nEXPIRE c 1000\nEXEC")[3], "[:1 :1]");
-    assert_eq!(redis.ask("EVAL return(redis.call('persist',KEYS[1])) 1 b"), ":1");
+    assert_eq!(redis.ask("EVAL \"return redis.call('persist', KEYS[1])\" 1 b"), ":1");
     let replies = redis.pipeline("APPEND b 1\nPERSIST c");
     assert!(replies[0].contains("are full") && replies[1] == ":1", "{replies:?}");
     let replies = redis.pipeline("MULTI\nEXPIRE b 1000\nAPPEND b 1\nEXEC");
