@@ -150,7 +150,8 @@ impl<N: Net> Cluster<N> {
     }
 
     /// Returns a clone whose writes are accepted on full disks if `uses_reserve` is set. For writes that add no lasting
-    /// data. Stores of earlier releases ignore it.
+    /// data. On exhausted disks, they must also delete something and have small values. Stores of earlier releases
+    /// ignore it.
     #[doc(hidden)]
     #[must_use]
     pub fn on_reserve(&self, uses_reserve: bool) -> Self {

@@ -29,6 +29,7 @@ use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
 use self::rows::Effects;
 use super::evaluate::{Evaluation, Writing};
 use super::txn::mutations;
+use super::validate::Room;
 use super::{Group, StoreContext, control};
 use crate::refusal::{refusal_of, refused};
 
@@ -134,8 +135,8 @@ pub(super) fn rehearse(
     state: &PeerState,
     time: (u64, i64),
 ) -> Result<()> {
-    let rows =
-        CoprocessorRows::new(data.clone(), Default::default(), state, time, false).without_index_builds();
+    let rows = CoprocessorRows::new(data.clone(), Default::default(), state, time, Room::Enough)
+        .without_index_builds();
     let Some((rows, _)) = evaluator.run(&run.program, run.start, rows) else { return Ok(()) };
     rows.finish().0.unread.iter().try_for_each(|key| data.newest(key).map(drop))
 }
@@ -167,7 +168,7 @@ impl Group {
         let Some(evaluator) = ctx.evaluator.filter(|_| ctx.level >= MIN_CLUSTER_VERSION) else {
             return declined();
         };
-        let is_full = self.is_full(ctx);
+        let room = self.room(ctx);
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the
         // newest one can then still commit at its start timestamp + 1.
         let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run.start);
@@ -184,7 +185,7 @@ impl Group {
             proposed,
             self.applied.state(),
             (at, clock_offset_ms),
-            is_full,
+            room,
         );
         let result = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
         self.leader.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());

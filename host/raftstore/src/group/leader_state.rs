@@ -11,6 +11,8 @@ pub(super) struct LeaderState {
     pub contended: Contended,
     pub leases: Leases,
     pub shared: SharedVersion,
+    /// Whether at least half of the voters had exhausted disks at the last request.
+    pub is_exhausted: bool,
 }
 
 impl LeaderState {

@@ -13,6 +13,30 @@ use crate::limits;
 use crate::planted::{self, Bug};
 use crate::region::covers;
 
+/// The largest value that may accompany a delete on exhausted disks. The head of a stream fits.
+const RESERVE_VALUE_BYTES_MAX: usize = 256;
+
+/// The disk space that a quorum of a region's voters has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Room {
+    Enough,
+    /// Less than the reserve.
+    Full,
+    /// Less than half of the reserve. Flushes and compactions need the rest to free space.
+    Exhausted,
+}
+
+impl Room {
+    /// Whether the mutations may be written. `uses_reserve` is [`Request::uses_reserve`].
+    pub(super) fn admits(self, list: &[v1::Mutation], uses_reserve: bool) -> bool {
+        match (self, uses_reserve) {
+            (Self::Enough, _) | (Self::Full, true) => true,
+            (Self::Exhausted, true) => !adds_data(list, RESERVE_VALUE_BYTES_MAX),
+            (_, false) => !adds_data(list, limits::ROW_BYTES),
+        }
+    }
+}
+
 impl Group {
     pub(super) fn check(&self, request: &Request, ctx: &StoreContext<'_>) -> std::result::Result<(), Why> {
         let is_read = matches!(request.command, Some(Command::Get(_) | Command::Scan(_)));
@@ -46,20 +70,31 @@ impl Group {
         }
         if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
             command
-            && !request.uses_reserve
-            && self.is_full(ctx)
-            && adds_data(mutations)
+            && !self.room(ctx).admits(mutations, request.uses_reserve)
         {
             return Err(Why::DisksFull(true));
         }
         Ok(())
     }
 
-    /// Whether at least half of the region's voters have full disks, so that those with free space form no quorum.
-    pub(super) fn is_full(&self, ctx: &StoreContext<'_>) -> bool {
+    /// Tells the replica which stores have exhausted disks. Call it before queuing a request.
+    pub(crate) fn set_exhausted(&mut self, stores: &[u64]) {
+        self.leader.is_exhausted = !stores.is_empty() && self.blocks_quorum(stores);
+    }
+
+    pub(super) fn room(&self, ctx: &StoreContext<'_>) -> Room {
+        match (self.blocks_quorum(ctx.full), self.leader.is_exhausted) {
+            (false, _) => Room::Enough,
+            (true, false) => Room::Full,
+            (true, true) => Room::Exhausted,
+        }
+    }
+
+    /// Whether at least half of the region's voters are on `stores`, so that the others form no quorum.
+    fn blocks_quorum(&self, stores: &[u64]) -> bool {
         let learners = &self.raft.members().learners;
         let voters = || self.region().peers.iter().filter(|peer| !learners.contains(&peer.id));
-        voters().filter(|peer| ctx.full.contains(&peer.store)).count() * 2 >= voters().count()
+        voters().filter(|peer| stores.contains(&peer.store)).count() * 2 >= voters().count()
     }
 }
 
@@ -131,12 +166,12 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
     }
 }
 
-/// Whether the mutations add data, and so are refused on full disks. Small puts that accompany a delete count as
-/// bookkeeping, not as added data.
-pub(super) fn adds_data(list: &[v1::Mutation]) -> bool {
+/// Whether the mutations add data, and so are refused on full disks. Puts of up to `small_bytes` that accompany a
+/// delete count as bookkeeping, not as added data.
+fn adds_data(list: &[v1::Mutation], small_bytes: usize) -> bool {
     let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
     let len = |value: &[u8]| nokv_proto::attached::split_home(value).map_or(value, |(_, plain)| plain).len();
-    list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > limits::ROW_BYTES))
+    list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > small_bytes))
 }
 
 /// Returns the highest timestamp that the command carries or implies. The client claims, without proof, that the

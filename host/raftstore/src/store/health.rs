@@ -63,6 +63,8 @@ pub(super) struct Health {
     pub has_changed: bool,
     /// The ids of all stores with full disks, including this one.
     pub full: Vec<u64>,
+    /// Those of them whose disks are exhausted.
+    pub exhausted: Vec<u64>,
 }
 
 impl Health {
@@ -202,9 +204,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             health.state = state;
             self.reports.send_soon();
         }
-        let all =
-            health.others.iter().map(|(id, other)| (*id, other.state)).chain([(self.options.id, state)]);
-        health.full = all.filter(|(_, state)| *state >= Sickness::Full).map(|(id, _)| id).collect();
+        let others = health.others.iter().map(|(id, other)| (*id, other.state));
+        let all: Vec<(u64, Sickness)> = others.chain([(self.options.id, state)]).collect();
+        let at_least = |least: Sickness| -> Vec<u64> {
+            all.iter().filter(|(_, state)| *state >= least).map(|(id, _)| *id).collect()
+        };
+        (health.full, health.exhausted) = (at_least(Sickness::Full), at_least(Sickness::Exhausted));
     }
 
     /// If this store is degraded, transfers leadership of each region to a caught-up voter on a healthy store.

@@ -63,6 +63,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
 
         self.resources.lend_to(group);
+        group.set_exhausted(&self.health.exhausted);
         group.queue_call(ticket, request);
     }
 

@@ -210,8 +210,23 @@ fn full_disks_fail_only_commands_that_add_data() {
 }
 
 #[test]
-fn full_disks_allow_commands_without_denyoom() {
+fn exhausted_disks_keep_the_reserve_for_deletes() {
     let world = World::with(1, |options| NodeOptions { reserve_bytes: Some(1 << 60), ..options });
+    let cluster = world.client.cluster().on_reserve(true);
+    let write = |mutations| world.client.wait(cluster.write(mutations));
+    let is_refused = |mutations| matches!(write(mutations), Err(ClusterError::DisksFull(_)));
+    until("exhausted disks", || is_refused(vec![put(key("a"), "1")]).then_some(()));
+    assert!(is_refused(vec![put(key("a"), "x".repeat(1000)), delete(key("b"))]));
+    write(vec![put(key("a"), "x".repeat(200)), delete(key("b"))]).expect("a write");
+}
+
+#[cfg(unix)]
+#[test]
+fn full_disks_allow_commands_without_denyoom() {
+    // Full, but not exhausted.
+    let disk = rustix::fs::statvfs(std::env::temp_dir()).expect("a disk");
+    let reserve_bytes = Some(disk.f_bavail * disk.f_frsize / 10 * 14);
+    let world = World::with(1, |options| NodeOptions { reserve_bytes, ..options });
     await_programs(&world.client);
     let (cluster, long) = (world.client.cluster(), "x".repeat(1000));
     let rows = || vec![put(key("a"), long.clone()), put(key("b"), long.clone())];

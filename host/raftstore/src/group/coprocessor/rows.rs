@@ -16,7 +16,7 @@ use super::applied::Applied;
 use super::cache::LeaderCache;
 use crate::group::NO_REGION;
 use crate::group::overlay::Overlay;
-use crate::group::validate::adds_data;
+use crate::group::validate::Room;
 use crate::refusal::lock_of;
 
 mod ranges;
@@ -114,8 +114,8 @@ pub struct CoprocessorRows {
     unit: Unit,
     /// The key ranges of the finished units.
     touched: Vec<(Vec<u8>, Vec<u8>)>,
-    /// The region's id if the disks of its replicas are full, so that it accepts only deletes.
-    full: Option<u64>,
+    region: u64,
+    room: Room,
     obstacle: Option<Obstacle>,
 }
 
@@ -130,7 +130,7 @@ impl CoprocessorRows {
         (overlay, cache): (Arc<Overlay>, LeaderCache),
         state: &PeerState,
         (timestamp, clock_offset_ms): (u64, i64),
-        is_full: bool,
+        room: Room,
     ) -> Self {
         let region = state.region.as_ref().unwrap_or(&NO_REGION);
         Self {
@@ -151,7 +151,8 @@ impl CoprocessorRows {
             newest: 0,
             unit: Unit::default(),
             touched: Vec::new(),
-            full: is_full.then_some(region.id),
+            region: region.id,
+            room,
             obstacle: None,
         }
     }
@@ -328,21 +329,23 @@ impl CoprocessorRows {
     /// Returns [`NeedsTransaction`] if a key is outside the region or locked, the budget is spent, or the writes add
     /// data while the disks are full.
     pub fn write(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
-        if let Some(region) = self.full
-            && adds_data(&writes)
-        {
-            self.obstacle = Some(Obstacle::DisksFull(region));
-            return Err(NeedsTransaction);
-        }
-        self.write_on_reserve(writes)
+        self.add_writes(writes, false)
     }
 
     /// Like [`CoprocessorRows::write`], but also on full disks. For commands that add no lasting data.
     ///
     /// # Errors
-    /// Returns [`NeedsTransaction`] if a key is outside the region or locked, or the budget is spent.
+    /// As for [`CoprocessorRows::write`], but writes that add data are refused only once the disks are exhausted.
     #[doc(hidden)]
     pub fn write_on_reserve(&mut self, writes: Vec<Mutation>) -> Result<(), NeedsTransaction> {
+        self.add_writes(writes, true)
+    }
+
+    fn add_writes(&mut self, writes: Vec<Mutation>, uses_reserve: bool) -> Result<(), NeedsTransaction> {
+        if !self.room.admits(&writes, uses_reserve) {
+            self.obstacle = Some(Obstacle::DisksFull(self.region));
+            return Err(NeedsTransaction);
+        }
         for write in &writes {
             self.admit(&write.key)?;
             self.spend(write.key.len() + write.value.len())?;
