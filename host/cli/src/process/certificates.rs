@@ -17,6 +17,13 @@ fn outage(certificates: &[(&str, i64)]) -> Option<String> {
     warning(role, *left)
 }
 
+/// Returns why new connections fail that depend on the certificate of `role`, if they do.
+pub(crate) fn expired(role: &str) -> Option<String> {
+    let mut certificates = expiry::seconds_left();
+    certificates.retain(|(of, _)| *of == role);
+    outage(&certificates)
+}
+
 fn add_to(mut condition: Condition, certificates: &[(&str, i64)]) -> Condition {
     let mut warnings = condition.health["warnings"].as_array().cloned().unwrap_or_default();
     warnings.extend(certificates.iter().filter_map(|(role, left)| warning(role, *left)).map(Json::from));
@@ -56,8 +63,9 @@ impl<S: Source> Source for WithCertificates<S> {
         self.0.why_dead()
     }
 
+    /// A node's source decides on the node certificate, because its Redis gateway may still serve clients.
     fn why_unready(&self) -> Option<String> {
-        outage(&expiry::seconds_left()).or_else(|| self.0.why_unready())
+        expired("Redis").or_else(|| self.0.why_unready())
     }
 
     fn process(&self) -> Json {

@@ -19,7 +19,7 @@ use serde_json::{Value as Json, json};
 
 use super::diagnostics;
 use super::view::{View, hot};
-use crate::process::certificates::WithCertificates;
+use crate::process::certificates::{WithCertificates, expired};
 use crate::process::service::{ServiceArgs, not_served};
 use crate::store::{Failure, Result};
 
@@ -46,13 +46,15 @@ fn no_client(error: ClusterError) -> Failure {
 pub(crate) struct Progress {
     /// The store id; 0 until one has been assigned, and before the first update.
     id: AtomicU64,
+    has_gateway: AtomicBool,
     lacks_gateway: AtomicBool,
 }
 
 impl Progress {
-    /// Call it periodically. `lacks_gateway`: the node is configured with a Redis gateway, which is not serving.
-    pub(crate) fn update(&self, node: &Node, lacks_gateway: bool) {
-        self.lacks_gateway.store(lacks_gateway, Ordering::Relaxed);
+    /// Call it periodically. `gateway`: whether the node's Redis gateway is serving, if it is configured with one.
+    pub(crate) fn update(&self, node: &Node, gateway: Option<bool>) {
+        self.has_gateway.store(gateway == Some(true), Ordering::Relaxed);
+        self.lacks_gateway.store(gateway == Some(false), Ordering::Relaxed);
         self.id.store(node.id(), Ordering::Release);
     }
 }
@@ -147,10 +149,15 @@ impl Source for NodeSource {
     }
 
     fn why_unready(&self) -> Option<String> {
-        self.why_dead().or_else(|| self.why_unready_in(&self.view.report().0)).or_else(|| {
-            let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
-            lacks_gateway.then(|| "the Redis gateway of this node is not serving".to_owned())
-        })
+        // Established connections outlast the node certificate, so a gateway keeps working. All nodes usually expire at
+        // once, and must not take their gateways out of service.
+        let expired = expired("node").filter(|_| !self.progress.has_gateway.load(Ordering::Relaxed));
+        expired.or_else(|| self.why_dead()).or_else(|| self.why_unready_in(&self.view.report().0)).or_else(
+            || {
+                let lacks_gateway = self.progress.lacks_gateway.load(Ordering::Relaxed);
+                lacks_gateway.then(|| "the Redis gateway of this node is not serving".to_owned())
+            },
+        )
     }
 
     fn stats(&self) -> Option<Json> {

@@ -264,9 +264,9 @@ impl<B: Backend> Session<'_, B> {
             #[cfg(feature = "redis")]
             gateway.iter_mut().for_each(|gateway| gateway.step(&node));
             #[cfg(feature = "redis")]
-            progress.update(&node, gateway.as_ref().is_some_and(|gateway| !gateway.is_serving()));
+            progress.update(&node, gateway.as_ref().map(Gateway::is_serving));
             #[cfg(not(feature = "redis"))]
-            progress.update(&node, false);
+            progress.update(&node, None);
             bootstrapper.as_mut().map(Bootstrapper::step).transpose().map_err(not_formed)?;
             // Poll slowly: each wakeup costs CPU time on an otherwise idle node.
             std::thread::sleep(5 * POLL_INTERVAL);
