@@ -13,6 +13,7 @@ use super::{World, key};
 use crate::fixture::until;
 use server::{Fault, Server, confined};
 
+mod errors;
 mod server;
 
 #[track_caller]

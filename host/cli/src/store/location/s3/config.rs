@@ -7,13 +7,13 @@
 use std::env;
 
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key};
-use object_store::{ClientConfigKey, ClientOptions, RetryConfig};
+use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use reqwest::header::{HeaderMap, HeaderValue, IF_NONE_MATCH};
 
+use super::cause::describe;
+use super::retry::{ATTEMPTS, Retry};
 use crate::store::{Failure, Result};
 
-/// With the crate's backoff of up to 15 s, these retries outlast throttling or an outage of a minute or so.
-const ATTEMPTS: usize = 16;
 /// Enough for concurrent parts on a link of a few Mbit/s.
 const REQUEST_TIMEOUT: &str = "120s";
 
@@ -21,42 +21,60 @@ fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-/// Clients of one bucket. The crate fixes retries and headers when it builds a client.
+/// Clients of one bucket, which send each request once. The crate fixes headers when it builds a client.
 pub(super) struct Clients {
     pub(super) store: AmazonS3,
-    /// Sends each request once.
-    pub(super) once: AmazonS3,
-    /// Like `once`, but does not complete a multipart upload over an existing object.
+    /// Does not complete a multipart upload over an existing object.
     pub(super) creating: AmazonS3,
-    pub(super) retry: RetryConfig,
+    pub(super) retry: Retry,
     /// False for a server without conditional writes.
     pub(super) is_conditional: bool,
 }
 
 pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
     let attempts = variable("AWS_MAX_ATTEMPTS").map_or(Some(ATTEMPTS), |text| text.parse().ok());
-    let max_retries = attempts.and_then(|attempts| attempts.checked_sub(1));
-    let max_retries =
-        max_retries.ok_or_else(|| Failure::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
+    let attempts = attempts
+        .filter(|attempts| *attempts > 0)
+        .ok_or_else(|| Failure::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
     let is_conditional = variable("AWS_CONDITIONAL_PUT").is_none_or(|value| value.trim() != "disabled");
     // This fails only if a provider is installed already, which serves as well.
     let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
-    let build = |builder: AmazonS3Builder, max_retries| {
-        let retry = RetryConfig { max_retries, ..RetryConfig::default() };
+    let build = |builder: AmazonS3Builder| {
+        let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
         let built = builder.with_bucket_name(bucket).with_retry(retry).build();
-        built.map_err(|error| Failure::new(super::cause_of(&error), address, "check the AWS_ variables"))
+        built.map_err(|error| Failure::new(describe(&error), address, "check the AWS_ variables"))
     };
-    let store = build(builder(address, HeaderMap::new())?, max_retries)?;
-    let once = |headers| build(builder(address, headers)?.with_credentials(store.credentials().clone()), 0);
+    let options = client_options()?;
+    let store = build(builder(address, options.clone())?)?;
     let if_absent = is_conditional.then(|| (IF_NONE_MATCH, HeaderValue::from_static("*")));
-    let (once, creating) = (once(HeaderMap::new())?, once(if_absent.into_iter().collect())?);
-    let retry = RetryConfig { max_retries, ..RetryConfig::default() };
-    Ok(Clients { store, once, creating, retry, is_conditional })
+    let headers: HeaderMap = if_absent.into_iter().collect();
+    let creating = builder(address, options.with_default_headers(headers))?;
+    let creating = build(creating.with_credentials(store.credentials().clone()))?;
+    Ok(Clients { store, creating, retry: Retry::new(attempts), is_conditional })
 }
 
-fn builder(address: &str, headers: HeaderMap) -> Result<AmazonS3Builder> {
+/// As in the AWS command line, the certificates in `AWS_CA_BUNDLE` replace those of the system.
+fn client_options() -> Result<ClientOptions> {
+    let Some(path) = variable("AWS_CA_BUNDLE") else { return Ok(ClientOptions::new()) };
+    let unusable = |why: String| {
+        Failure::new(
+            format!("cannot use {path} ({why})"),
+            "AWS_CA_BUNDLE",
+            "name a PEM file with CA certificates",
+        )
+    };
+    let pem = std::fs::read(&path).map_err(|error| unusable(error.to_string()))?;
+    let certificates = Certificate::from_pem_bundle(&pem).map_err(|error| unusable(describe(&error)))?;
+    if certificates.is_empty() {
+        return Err(unusable("it has no certificate".to_owned()));
+    }
+    let options = ClientOptions::new().with_no_system_certificates(true);
+    Ok(certificates.into_iter().fold(options, ClientOptions::with_root_certificate))
+}
+
+fn builder(address: &str, options: ClientOptions) -> Result<AmazonS3Builder> {
     let mut builder = AmazonS3Builder::new()
-        .with_client_options(ClientOptions::new().with_default_headers(headers))
+        .with_client_options(options)
         .with_config(Key::Client(ClientConfigKey::Timeout), REQUEST_TIMEOUT);
     // Unlike `from_env`, this treats an empty variable as unset.
     for name in

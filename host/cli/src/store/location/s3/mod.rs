@@ -11,7 +11,6 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use nokv_core::vfs::{Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, Vfs};
 use nokv_db::Error;
@@ -22,17 +21,18 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::store::{Failure, Result};
 
+mod cause;
 mod config;
 mod object;
+mod retry;
 mod upload;
 
+use cause::Cause;
 use config::Clients;
 pub(crate) use object::Object;
 
 const TEMPORARY: &str = ".tmp";
 const UNSUPPORTED: IoError = IoError::new(IoErrorKind::Unsupported);
-/// The first and the longest pause between attempts at a change.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(15));
 /// A conditional write is repeated if it meets an existing object, a late write, or its own earlier attempt.
 const CONFLICTS_MAX: usize = 8;
 
@@ -50,8 +50,8 @@ struct Shared {
     locks: Mutex<HashMap<String, (Path, String)>>,
     /// The object that was put last, and its version.
     last_put: Mutex<Option<(Path, UpdateVersion)>>,
-    /// The last failed request and its cause, which an [`IoError`] cannot hold.
-    last_error: Mutex<Option<(IoError, String)>>,
+    /// The cause of the last failed request, which an [`IoError`] cannot hold.
+    last_error: Mutex<Option<Cause>>,
 }
 
 pub(crate) struct Lock {
@@ -67,38 +67,6 @@ impl Drop for Lock {
 
 fn dir_of(path: &str) -> &str {
     path.rsplit_once('/').map_or("", |(dir, _)| dir)
-}
-
-/// Describes a failed request in one line: by the server's error code and message if there are any.
-fn cause_of(error: &object_store::Error) -> String {
-    let text = error.to_string();
-    let field =
-        |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once(&format!("</{name}>"))?.0);
-    let cause = match (field("Code"), field("Message")) {
-        (Some(code), Some(message)) => format!("{code}: {message}"),
-        _ => {
-            let causes = std::iter::successors(std::error::Error::source(error), |error| error.source());
-            let root = causes.last().map(ToString::to_string).filter(|root| !text.contains(root));
-            root.map_or_else(|| text.clone(), |root| format!("{text}: {root}"))
-        }
-    };
-    cause.chars().take(500).map(|c| if c.is_control() { ' ' } else { c }).collect()
-}
-
-/// Classifies a failed request. Only [`IoErrorKind::Other`] may pass by itself.
-fn kind_of(error: &object_store::Error) -> IoErrorKind {
-    use object_store::Error::{AlreadyExists, NotFound, PermissionDenied, Precondition, Unauthenticated};
-    // The crate exposes other status codes only in its text.
-    let text = error.to_string();
-    let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
-    match (error, status) {
-        (NotFound { .. }, _) => IoErrorKind::NotFound,
-        (PermissionDenied { .. } | Unauthenticated { .. }, _) => IoErrorKind::PermissionDenied,
-        (AlreadyExists { .. } | Precondition { .. }, _) => IoErrorKind::AlreadyExists,
-        (_, Some(408 | 429)) => IoErrorKind::Other,
-        (_, Some(400..=499 | 501)) if !text.contains("<Code>RequestTimeout<") => IoErrorKind::InvalidInput,
-        _ => IoErrorKind::Other,
-    }
 }
 
 impl Bucket {
@@ -133,14 +101,9 @@ impl Bucket {
             let next = "run only one such command for an address at a time";
             return Some(Failure::new("a later command has taken over this address", dir_of(file), next));
         }
-        let (_, cause) = self.0.last_error.lock().clone().filter(|(last, _)| last == source)?;
-        let next = "check the bucket and the AWS_ variables for endpoint, region and credentials, then run the \
-                    command again";
-        Some(Failure::new(
-            format!("cannot {op} ({cause})"),
-            file.strip_suffix(TEMPORARY).unwrap_or(file),
-            next,
-        ))
+        let cause = self.0.last_error.lock().clone().filter(|last| IoError::new(last.kind) == *source)?;
+        let what = format!("cannot {op} ({})", cause.what);
+        Some(Failure::new(what, file.strip_suffix(TEMPORARY).unwrap_or(file), cause.next))
     }
 
     fn key(&self, path: &str) -> IoResult<Path> {
@@ -148,38 +111,41 @@ impl Bucket {
         key.ok_or(IoError::new(IoErrorKind::InvalidInput))
     }
 
+    /// Keeps `cause` for [`Self::explain`].
+    fn fail(&self, cause: Cause) -> IoError {
+        let error = IoError::new(cause.kind);
+        *self.0.last_error.lock() = Some(cause);
+        error
+    }
+
     /// Runs a request, including its retries.
-    fn wait<T>(&self, request: impl Future<Output = object_store::Result<T>>) -> IoResult<T> {
-        self.0.runtime.block_on(request).map_err(|error| {
-            let failed = IoError::new(kind_of(&error));
-            *self.0.last_error.lock() = Some((failed, cause_of(&error)));
-            failed
-        })
+    fn request<T, F>(&self, request: impl Fn() -> F) -> IoResult<T>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        self.0.runtime.block_on(self.0.clients.retry.run(request)).map_err(|cause| self.fail(cause))
     }
 
     /// Fails if another process has taken this one's lock on the directory of `path`.
     fn check_lock(&self, path: &str) -> IoResult<()> {
         let Some((key, own)) = self.0.locks.lock().get(dir_of(path)).cloned() else { return Ok(()) };
-        let found = self.wait(self.0.clients.store.get_range(&key, 0..own.len() as u64))?;
+        let found = self.request(|| self.0.clients.store.get_range(&key, 0..own.len() as u64))?;
         if found == own.as_bytes() { Ok(()) } else { Err(IoError::new(IoErrorKind::WouldBlock)) }
     }
 
-    /// Runs a request that changes `path`. It retries here and not in the crate, to check the lock before each attempt.
+    /// Runs a request that changes `path`. Checks the lock before each attempt.
     fn change<T, F>(&self, path: &str, request: impl Fn() -> F) -> IoResult<T>
     where
         F: Future<Output = object_store::Result<T>>,
     {
-        let (retry, start, mut pause) = (&self.0.clients.retry, Instant::now(), BACKOFF.0);
-        let mut retries = 0..retry.max_retries;
+        let retry = &self.0.clients.retry;
+        let mut backoff = retry.backoff();
         loop {
             self.check_lock(path)?;
-            let result = self.wait(request());
-            let may_pass = result.as_ref().is_err_and(|error| error.kind == IoErrorKind::Other);
-            if !may_pass || retries.next().is_none() || start.elapsed() > retry.retry_timeout {
-                return result;
+            match self.0.runtime.block_on(retry.once(request())) {
+                Ok(value) => return Ok(value),
+                Err(cause) => std::thread::sleep(backoff.after(cause).map_err(|cause| self.fail(cause))?),
             }
-            std::thread::sleep(pause);
-            pause = BACKOFF.1.min(2 * pause);
         }
     }
 
@@ -196,7 +162,7 @@ impl Bucket {
                 _ if !clients.is_conditional => PutMode::Overwrite,
                 version => version.map_or(PutMode::Create, PutMode::Update),
             };
-            match self.change(path, || clients.once.put_opts(&key, bytes.clone(), mode.clone().into())) {
+            match self.change(path, || clients.store.put_opts(&key, bytes.clone(), mode.clone().into())) {
                 Err(error) if error.kind == IoErrorKind::AlreadyExists => {}
                 put => {
                     *self.0.last_put.lock() = Some((key.clone(), put?.into()));
@@ -204,7 +170,7 @@ impl Bucket {
                     return self.check_lock(path);
                 }
             }
-            replaced = match self.wait(clients.store.head(&key)) {
+            replaced = match self.request(|| clients.store.head(&key)) {
                 Err(error) if error.kind == IoErrorKind::NotFound => None,
                 found => {
                     found.map(|meta| Some(UpdateVersion { e_tag: meta.e_tag, version: meta.version }))?
@@ -255,23 +221,24 @@ impl Vfs for Bucket {
             return Ok(());
         }
         let key = self.key(path)?;
-        self.change(path, || self.0.clients.once.delete(&key))
+        self.change(path, || self.0.clients.store.delete(&key))
     }
 
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
-        let found = self.wait(self.0.clients.store.list_with_delimiter(Some(&self.key(dir)?)))?;
+        let own = self.key(dir)?;
+        let found = self.request(|| self.0.clients.store.list_with_delimiter(Some(&own)))?;
         let entry = |path: &Path, size, is_dir| {
             Some(DirEntry { name: path.filename()?.to_owned(), size, is_dir, links: 1 })
         };
         // Some tools create an empty object that stands for the directory itself.
-        let own = self.key(dir)?;
         let files = found.objects.iter().filter(|object| object.location != own);
         let files = files.filter_map(|object| entry(&object.location, object.size, false));
         Ok(files.chain(found.common_prefixes.iter().filter_map(|path| entry(path, 0, true))).collect())
     }
 
     fn size(&self, path: &str) -> IoResult<u64> {
-        Ok(self.wait(self.0.clients.store.head(&self.key(path)?))?.size)
+        let key = self.key(path)?;
+        Ok(self.request(|| self.0.clients.store.head(&key))?.size)
     }
 
     fn sync_dir(&self, _: &str) -> IoResult<()> {
@@ -281,7 +248,7 @@ impl Vfs for Bucket {
     fn lock(&self, path: &str) -> IoResult<Lock> {
         let (key, dir) = (self.key(path)?, dir_of(path).to_owned());
         let own = format!("{:016x}\n", RandomState::new().hash_one(path));
-        self.wait(self.0.clients.store.put(&key, own.clone().into()))?;
+        self.request(|| self.0.clients.store.put(&key, own.clone().into()))?;
         self.0.locks.lock().insert(dir.clone(), (key, own));
         Ok(Lock { bucket: self.clone(), dir })
     }

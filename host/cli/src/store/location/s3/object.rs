@@ -16,9 +16,6 @@ use super::{Bucket, TEMPORARY, UNSUPPORTED};
 /// Opening an object reads this much. Files that are replaced while they may be read are smaller, so that one request
 /// returns all of one version.
 const FIRST_WINDOW_BYTES: u64 = 256 << 10;
-/// How often the first download of an object starts over. The crate resumes a download that was cut, but not if the object
-/// has been replaced meanwhile, as the newest segment of a change feed is all the time.
-const RESTARTS_MAX: usize = 3;
 const WINDOW_BYTES: u64 = 4 << 20;
 /// A table is read in two places: its data, and its index at the end.
 const WINDOWS: usize = 2;
@@ -52,20 +49,14 @@ impl Object {
 
     pub(super) fn open(bucket: &Bucket, path: &str) -> IoResult<Self> {
         let (key, options) = (bucket.key(path)?, GetOptions::new().with_range(Some(0..FIRST_WINDOW_BYTES)));
-        let found = bucket.wait(async {
-            let mut restarts = 0..RESTARTS_MAX;
-            loop {
-                let found = match bucket.0.clients.store.get_opts(&key, options.clone()).await {
-                    // An empty object satisfies no range.
-                    Err(error) if error.to_string().contains("416 Range Not Satisfiable") => return Ok(None),
-                    found => found?,
-                };
-                let meta = found.meta.clone();
-                match found.bytes().await {
-                    Err(_) if restarts.next().is_some() => {}
-                    first => return Ok(Some((meta, first?))),
-                }
-            }
+        let found = bucket.request(|| async {
+            let found = match bucket.0.clients.store.get_opts(&key, options.clone()).await {
+                // An empty object satisfies no range.
+                Err(error) if error.to_string().contains("416 Range Not Satisfiable") => return Ok(None),
+                found => found?,
+            };
+            let meta = found.meta.clone();
+            found.bytes().await.map(|first| Some((meta, first)))
         })?;
         let (size, e_tag, first) = match found {
             Some((meta, first)) => (meta.size, meta.e_tag, first),
@@ -103,10 +94,10 @@ impl VfsFile for Object {
                 None => {
                     let range = at..at.saturating_add(WINDOW_BYTES).min(*size);
                     let options = GetOptions::new().with_range(Some(range)).with_if_match(e_tag.clone());
-                    let read = async {
-                        self.bucket.0.clients.store.get_opts(&self.key, options).await?.bytes().await
+                    let read = || async {
+                        self.bucket.0.clients.store.get_opts(&self.key, options.clone()).await?.bytes().await
                     };
-                    (at, self.bucket.wait(read)?)
+                    (at, self.bucket.request(read)?)
                 }
             };
             let rest = &bytes[(at - start) as usize..];

@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use nokv_core::vfs::IoResult;
+use nokv_core::vfs::{IoErrorKind, IoResult};
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
-use object_store::{Attribute, AttributeValue, Attributes, GetOptions, MultipartId, ObjectStore};
+use object_store::{Attribute, AttributeValue, Attributes, GetOptions, MultipartId, ObjectStore, PutPayload};
 use tokio::task::JoinHandle;
 
 use super::Bucket;
+use super::cause::Cause;
 
 const PARTS_IN_FLIGHT: usize = 4;
 /// How long a failed writer tries to make the server discard its parts.
@@ -25,7 +26,7 @@ pub(super) struct Upload {
     /// A random value in the object's metadata, by which the upload recognizes its own result.
     mark: AttributeValue,
     sent: Vec<PartId>,
-    in_flight: VecDeque<JoinHandle<object_store::Result<PartId>>>,
+    in_flight: VecDeque<JoinHandle<Result<PartId, Cause>>>,
     is_complete: bool,
 }
 
@@ -33,7 +34,8 @@ impl Upload {
     pub(super) fn begin(bucket: &Bucket, key: &Path) -> IoResult<Self> {
         let mark = AttributeValue::from(format!("{:016x}", RandomState::new().hash_one(key)));
         let metadata = Attributes::from_iter([(MARK, mark.clone())]);
-        let id = bucket.wait(bucket.0.clients.store.create_multipart_opts(key, metadata.into()))?;
+        let id =
+            bucket.request(|| bucket.0.clients.store.create_multipart_opts(key, metadata.clone().into()))?;
         let (bucket, key) = (bucket.clone(), key.clone());
         Ok(Self { bucket, key, id, mark, sent: Vec::new(), in_flight: VecDeque::new(), is_complete: false })
     }
@@ -43,7 +45,8 @@ impl Upload {
         self.wait_until_in_flight(PARTS_IN_FLIGHT - 1)?;
         let (store, key, id) = (self.bucket.0.clients.store.clone(), self.key.clone(), self.id.clone());
         let index = self.sent.len() + self.in_flight.len();
-        let request = async move { store.put_part(&key, &id, index, part.into()).await };
+        let (retry, part) = (self.bucket.0.clients.retry.clone(), PutPayload::from(part));
+        let request = async move { retry.run(|| store.put_part(&key, &id, index, part.clone())).await };
         self.in_flight.push_back(self.bucket.0.runtime.spawn(request));
         Ok(())
     }
@@ -52,7 +55,9 @@ impl Upload {
         while self.in_flight.len() > parts
             && let Some(oldest) = self.in_flight.pop_front()
         {
-            self.sent.push(self.bucket.wait(async { oldest.await? })?);
+            let sent = self.bucket.0.runtime.block_on(oldest);
+            let sent = sent.unwrap_or_else(|panic| Err(Cause::of(&panic.into(), true)));
+            self.sent.push(sent.map_err(|cause| self.bucket.fail(cause))?);
         }
         Ok(())
     }
@@ -64,23 +69,23 @@ impl Upload {
         let completed =
             self.bucket.change(path, || creating.complete_multipart(&self.key, &self.id, self.sent.clone()));
         // If the response to an attempt is lost, its retry fails although the object is there.
-        self.is_complete = completed.is_ok() || self.has_appeared();
+        self.is_complete = match &completed {
+            Ok(_) => true,
+            Err(error) => self.has_appeared(error.kind != IoErrorKind::Other),
+        };
         if self.is_complete { self.bucket.check_lock(path) } else { completed.map(drop) }
     }
 
-    fn has_appeared(&self) -> bool {
-        let head = self
-            .bucket
-            .0
-            .clients
-            .once
-            .get_opts(&self.key, GetOptions { head: true, ..GetOptions::default() });
+    /// `may_retry` is false if the completion has used up the time for retries.
+    fn has_appeared(&self, may_retry: bool) -> bool {
+        let (clients, runtime) = (&self.bucket.0.clients, &self.bucket.0.runtime);
+        let head = || clients.store.get_opts(&self.key, GetOptions { head: true, ..GetOptions::default() });
+        let found = match may_retry {
+            true => runtime.block_on(clients.retry.run(head)),
+            false => runtime.block_on(clients.retry.once(head())),
+        };
         // After an error, the caller reports that of the completion.
-        self.bucket
-            .0
-            .runtime
-            .block_on(head)
-            .is_ok_and(|object| object.attributes.get(&MARK) == Some(&self.mark))
+        found.is_ok_and(|object| object.attributes.get(&MARK) == Some(&self.mark))
     }
 }
 
@@ -88,7 +93,8 @@ impl Drop for Upload {
     fn drop(&mut self) {
         if !self.is_complete {
             self.in_flight.iter().for_each(JoinHandle::abort);
-            let abort = self.bucket.0.clients.store.abort_multipart(&self.key, &self.id);
+            let clients = &self.bucket.0.clients;
+            let abort = clients.retry.run(|| clients.store.abort_multipart(&self.key, &self.id));
             // The error that ended the upload has been reported. Parts that remain are invisible.
             let _ =
                 self.bucket.0.runtime.block_on(async { tokio::time::timeout(ABORT_TIMEOUT, abort).await });

@@ -1,0 +1,186 @@
+//! Classifies a failed request: whether it may succeed later, and which setting the user should check.
+//!
+//! The crate exposes status codes, S3 error codes and TLS errors only in the text of its errors.
+
+use std::error::Error as _;
+
+use nokv_core::vfs::IoErrorKind::{self, AlreadyExists, InvalidInput, NotFound, Other, PermissionDenied};
+use object_store::Error;
+
+/// Error codes of S3 and STS that are transient although their status may be 200, 400 or 409.
+const TRANSIENT_CODES: [&str; 9] = [
+    "ConditionalRequestConflict",
+    "IDPCommunicationError",
+    "IncompleteBody",
+    "InternalError",
+    "OperationAborted",
+    "RequestTimeout",
+    "ServiceUnavailable",
+    "SlowDown",
+    "Throttling",
+];
+
+const ACCESS: &str = "check that the credentials (AWS_ACCESS_KEY_ID or AWS_ROLE_ARN) may list, read, write and \
+                      delete below this prefix";
+const CONDITIONAL: &str = "if the server has no conditional writes, set AWS_CONDITIONAL_PUT=disabled";
+const ENDPOINT: &str = "check the scheme, host and port in AWS_ENDPOINT_URL, and AWS_REGION";
+const REGION: &str = "set AWS_REGION to the region of the bucket";
+const ROLE: &str = "check AWS_ROLE_ARN and AWS_WEB_IDENTITY_TOKEN_FILE, or the AWS_CONTAINER_ variables";
+const TOKEN: &str = "renew the credentials and AWS_SESSION_TOKEN";
+const TRANSIENT: &str = "check that the server is up and that AWS_ENDPOINT_URL and AWS_REGION name it, then run \
+                         the command again";
+const UNKNOWN: &str = "check the bucket and the AWS_ variables for endpoint, region and credentials, then run \
+                       the command again";
+
+/// Permanent errors by a part of their text, and the advice for each. The first match wins.
+const PERMANENT: [(&str, &str); 17] = [
+    ("<Code>InvalidAccessKeyId<", "check AWS_ACCESS_KEY_ID, and AWS_SESSION_TOKEN if the key is temporary"),
+    ("<Code>SignatureDoesNotMatch<", "check AWS_SECRET_ACCESS_KEY"),
+    ("<Code>ExpiredToken<", TOKEN),
+    ("<Code>InvalidToken<", TOKEN),
+    ("<Code>TokenRefreshRequired<", TOKEN),
+    ("<Code>InvalidIdentityToken<", ROLE),
+    ("token file", ROLE),
+    ("<Code>RequestTimeTooSkewed<", "correct the clock of this machine"),
+    ("<Code>NoSuchBucket<", "create the bucket, or check its name in the address and AWS_ENDPOINT_URL"),
+    ("<Code>AuthorizationHeaderMalformed<", REGION),
+    ("<Code>IllegalLocationConstraintException<", REGION),
+    ("redirect without LOCATION", REGION),
+    ("certificate not valid for name", "use a host name from the server's certificate in AWS_ENDPOINT_URL"),
+    (
+        "CaUsedAsEndEntity",
+        "give the server a certificate without CA:TRUE, and name its issuer in AWS_CA_BUNDLE",
+    ),
+    (
+        "invalid peer certificate",
+        "check the dates of the server's certificate, and set AWS_CA_BUNDLE to a PEM file with its CA",
+    ),
+    // The server does not speak TLS.
+    ("received corrupt message", ENDPOINT),
+    ("HTTP error: builder error", ENDPOINT),
+];
+
+/// Why a request failed.
+#[derive(Debug, Clone)]
+pub(super) struct Cause {
+    /// [`IoErrorKind::Other`] if and only if the error is transient.
+    pub(super) kind: IoErrorKind,
+    /// One line: the server's error code and message if there are any.
+    pub(super) what: String,
+    /// What the user should do.
+    pub(super) next: &'static str,
+}
+
+impl Cause {
+    /// `was_reached` says that an earlier request has succeeded. Before that, an unknown host name is taken for a typo.
+    pub(super) fn of(error: &Error, was_reached: bool) -> Self {
+        let text = text_of(error);
+        let (kind, next) = classify(error, &text, was_reached);
+        Self { kind, what: summary(&text), next }
+    }
+
+    pub(super) fn is_transient(&self) -> bool {
+        self.kind == Other
+    }
+}
+
+/// Describes an error in one line.
+pub(super) fn describe(error: &Error) -> String {
+    summary(&text_of(error))
+}
+
+/// The text of `error` and of its sources, without repetitions.
+fn text_of(error: &Error) -> String {
+    let sources = std::iter::successors(error.source(), |&error| error.source()).map(ToString::to_string);
+    sources.fold(
+        error.to_string(),
+        |text, more| if text.contains(&more) { text } else { format!("{text}: {more}") },
+    )
+}
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
+    Some(text.split_once(start)?.1.split_once(end)?.0)
+}
+
+fn summary(text: &str) -> String {
+    let line = match (between(text, "<Code>", "</Code>"), between(text, "<Message>", "</Message>")) {
+        (Some(code), Some(message)) => format!("{code}: {message}"),
+        _ => text.to_owned(),
+    };
+    line.chars().take(500).map(|c| if c.is_control() { ' ' } else { c }).collect()
+}
+
+fn classify(error: &Error, text: &str, was_reached: bool) -> (IoErrorKind, &'static str) {
+    let has = |part: &str| text.contains(part);
+    // A delete reports its error in a response with status 200, which the crate prints in the second form.
+    let code = between(text, "<Code>", "</Code>").or_else(|| between(text, "(code: ", ")"));
+    if code.is_some_and(|code| TRANSIENT_CODES.contains(&code)) {
+        return (Other, TRANSIENT);
+    }
+    let is_denied = matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. });
+    if let Some(&(_, next)) = PERMANENT.iter().find(|(part, _)| has(part)) {
+        return (if is_denied { PermissionDenied } else { InvalidInput }, next);
+    }
+    // The last two are `EAI_AGAIN` in glibc and in musl.
+    let is_unknown_host = has("failed to lookup address") && !has("Temporary failure") && !has("Try again");
+    let status = text.split_once("status code: ").and_then(|(_, rest)| rest.get(..3)?.parse::<u16>().ok());
+    match (error, status) {
+        (Error::NotFound { .. }, _) => (NotFound, UNKNOWN),
+        (Error::AlreadyExists { .. } | Error::Precondition { .. }, _) => (AlreadyExists, UNKNOWN),
+        (_, Some(401 | 403)) => (PermissionDenied, ACCESS),
+        _ if is_denied || code == Some("AccessDenied") => (PermissionDenied, ACCESS),
+        (_, Some(501)) => (InvalidInput, CONDITIONAL),
+        (_, Some(408 | 429 | 500..=599)) => (Other, TRANSIENT),
+        (_, Some(_)) => (InvalidInput, UNKNOWN),
+        _ if is_unknown_host && !was_reached => (InvalidInput, ENDPOINT),
+        // A web page in place of the first listing comes from a wrong port, such as that of a server's console.
+        _ if has("Got invalid list response") && !was_reached => (InvalidInput, ENDPOINT),
+        // The connection failed, or the response is incomplete.
+        _ if has("HTTP error: ") || has("Got invalid ") => (Other, TRANSIENT),
+        _ => (InvalidInput, UNKNOWN),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn cause(text: &str, was_reached: bool) -> Cause {
+        Cause::of(&Error::Generic { store: "S3", source: text.into() }, was_reached)
+    }
+
+    #[test]
+    fn errors_without_a_status_are_classified() {
+        for (text, is_transient, setting) in [
+            ("HTTP error: error sending request: Connection refused", true, "AWS_ENDPOINT_URL"),
+            (
+                "HTTP error: error sending request: invalid peer certificate: UnknownIssuer",
+                false,
+                "AWS_CA_BUNDLE",
+            ),
+            ("HTTP error: received corrupt message of type InvalidContentType", false, "AWS_ENDPOINT_URL"),
+            ("DeleteObjects request failed for key a: Sorry (code: InternalError)", true, "AWS_ENDPOINT_URL"),
+            ("DeleteObjects request failed for key a: No (code: AccessDenied)", false, "AWS_ACCESS_KEY_ID"),
+            (
+                "Server returned error response: <Error><Code>SlowDown</Code></Error>",
+                true,
+                "AWS_ENDPOINT_URL",
+            ),
+            ("Failed to read token file '/token': No such file", false, "AWS_WEB_IDENTITY_TOKEN_FILE"),
+        ] {
+            let cause = cause(text, true);
+            assert!(
+                cause.is_transient() == is_transient && cause.next.contains(setting),
+                "{text}: {cause:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_unknown_host_is_permanent_until_the_server_was_reached() {
+        let lookup = |why| format!("HTTP error: dns error: failed to lookup address information: {why}");
+        assert!(!cause(&lookup("Name or service not known"), false).is_transient());
+        assert!(cause(&lookup("Name or service not known"), true).is_transient());
+        assert!(cause(&lookup("Temporary failure in name resolution"), false).is_transient());
+    }
+}

@@ -1,0 +1,115 @@
+//! Repeats requests after transient errors.
+//!
+//! The crate's own retries are off. Their random backoff can use up all attempts within seconds, they skip some
+//! transient errors, and they repeat some permanent ones.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use super::cause::Cause;
+
+const LOG_TARGET: &str = "nokv::cli::s3";
+
+/// The default of `AWS_MAX_ATTEMPTS`.
+pub(super) const ATTEMPTS: usize = 16;
+/// No attempt starts later than this after the first.
+const DEADLINE: Duration = Duration::from_secs(180);
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+/// Eight doubling pauses take 25.5 s, and the other seven reach the deadline.
+const PAUSE_MAX: Duration = Duration::from_secs(23);
+/// A pause of this length is logged, so that the command does not seem to hang.
+const PAUSE_LOGGED: Duration = Duration::from_secs(3);
+
+/// The retry policy of one bucket.
+#[derive(Clone)]
+pub(super) struct Retry {
+    attempts: usize,
+    /// A request has succeeded.
+    was_reached: Arc<AtomicBool>,
+}
+
+impl Retry {
+    pub(super) fn new(attempts: usize) -> Self {
+        Self { attempts, was_reached: Arc::default() }
+    }
+
+    /// Runs one attempt.
+    pub(super) async fn once<T>(
+        &self,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, Cause> {
+        let result = request.await;
+        let was_reached = self.was_reached.fetch_or(result.is_ok(), Ordering::Relaxed);
+        result.map_err(|error| Cause::of(&error, was_reached))
+    }
+
+    /// Runs a request until it succeeds, fails permanently, or has no attempt left.
+    pub(super) async fn run<T, F>(&self, request: impl Fn() -> F) -> Result<T, Cause>
+    where
+        F: Future<Output = object_store::Result<T>>,
+    {
+        let mut backoff = self.backoff();
+        loop {
+            let pause = match self.once(request()).await {
+                Ok(value) => return Ok(value),
+                Err(cause) => backoff.after(cause)?,
+            };
+            tokio::time::sleep(pause).await;
+        }
+    }
+
+    /// Starts the schedule of one request.
+    pub(super) fn backoff(&self) -> Backoff {
+        Backoff { start: Instant::now(), retries_left: self.attempts.saturating_sub(1), pause: PAUSE_MIN }
+    }
+}
+
+/// The pauses between the attempts of one request.
+pub(super) struct Backoff {
+    start: Instant,
+    retries_left: usize,
+    pause: Duration,
+}
+
+impl Backoff {
+    /// Returns the pause before the next attempt, or `cause` if there is none.
+    pub(super) fn after(&mut self, cause: Cause) -> Result<Duration, Cause> {
+        let Some(pause) = self.pause_at(self.start.elapsed()).filter(|_| cause.is_transient()) else {
+            return Err(cause);
+        };
+        if pause >= PAUSE_LOGGED {
+            tracing::warn!(target: LOG_TARGET, error = %cause.what, "an S3 request failed; retrying");
+        }
+        Ok(pause)
+    }
+
+    fn pause_at(&mut self, elapsed: Duration) -> Option<Duration> {
+        self.retries_left = self.retries_left.checked_sub(1)?;
+        let pause = self.pause.min(DEADLINE.checked_sub(elapsed)?);
+        self.pause = PAUSE_MAX.min(2 * self.pause);
+        Some(pause)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the number of attempts and the start of the last, if each fails after `duration`.
+    fn schedule(attempts: usize, duration: Duration) -> (usize, Duration) {
+        let (mut backoff, mut made, mut start) = (Retry::new(attempts).backoff(), 1, Duration::ZERO);
+        while let Some(pause) = backoff.pause_at(start + duration) {
+            (made, start) = (made + 1, start + duration + pause);
+        }
+        (made, start)
+    }
+
+    #[test]
+    fn the_default_attempts_span_three_minutes() {
+        assert_eq!(schedule(ATTEMPTS, Duration::ZERO), (ATTEMPTS, DEADLINE));
+        assert_eq!(schedule(1, Duration::ZERO), (1, Duration::ZERO));
+        assert_eq!(schedule(1000, Duration::from_millis(1)), (ATTEMPTS, DEADLINE));
+        assert_eq!(schedule(ATTEMPTS, Duration::from_secs(120)).0, 2);
+    }
+}
