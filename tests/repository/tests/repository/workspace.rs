@@ -438,6 +438,8 @@ fn syncs_that_are_weak_on_macos_are_compiled_for_linux_only() {
             }
         }
     }
+    // The one exception: the fallback for file systems without `F_FULLFSYNC`.
+    assert!(found.remove(&root().join("vfs-std/src/sys/unix/portable.rs")));
     assert_eq!(found, linux_only.iter().map(|(file, _, _)| root().join(file)).collect());
     for (file, parent, declaration) in linux_only {
         assert!(read(&root().join(parent)).contains(declaration), "{file} is not for Linux only");

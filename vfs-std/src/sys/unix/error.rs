@@ -5,6 +5,11 @@ use std::io;
 use nokv_core::vfs::{IoError, IoErrorKind};
 use rustix::io::Errno;
 
+/// Returns whether the file system lacks the operation. `ENOTSUP` equals `EOPNOTSUPP` on Linux, but not on macOS.
+pub(super) fn is_unsupported(errno: Errno) -> bool {
+    [Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS].contains(&errno)
+}
+
 /// The kind of an error number.
 fn kind_of(errno: Errno) -> IoErrorKind {
     match errno {
@@ -14,7 +19,8 @@ fn kind_of(errno: Errno) -> IoErrorKind {
         Errno::PERM | Errno::ACCESS | Errno::ROFS => IoErrorKind::PermissionDenied,
         Errno::MFILE | Errno::NFILE => IoErrorKind::TooManyFiles,
         Errno::AGAIN => IoErrorKind::WouldBlock,
-        Errno::OPNOTSUPP | Errno::NOSYS | Errno::XDEV | Errno::MLINK => IoErrorKind::Unsupported,
+        Errno::XDEV | Errno::MLINK => IoErrorKind::Unsupported,
+        _ if is_unsupported(errno) => IoErrorKind::Unsupported,
         // A directory stands where a file was meant, or the other way round, or the path makes no sense.
         Errno::NOTEMPTY
         | Errno::INVAL
@@ -39,5 +45,18 @@ pub(crate) fn from_io(error: io::Error) -> IoError {
         // A path with a zero byte never reaches the system.
         (None, io::ErrorKind::InvalidInput) => IoError::new(IoErrorKind::InvalidInput),
         (None, _) => IoError::new(IoErrorKind::Other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_numbers_for_a_missing_operation_are_unsupported() {
+        for errno in [Errno::NOTSUP, Errno::OPNOTSUPP] {
+            assert_eq!(from_io(errno.into()).kind, IoErrorKind::Unsupported);
+        }
+        assert_eq!(from_errno(Errno::IO).kind, IoErrorKind::Other);
     }
 }

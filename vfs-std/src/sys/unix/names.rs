@@ -9,6 +9,7 @@ use nokv_core::vfs::{DirEntry, IoError, IoErrorKind, IoResult};
 use rustix::fs::{self, AtFlags, FileType, Mode, OFlags, Stat};
 use rustix::io::{Errno, retry_on_intr};
 
+use super::error::is_unsupported;
 use super::{from_errno, kernel};
 use crate::sys::Open;
 
@@ -111,8 +112,8 @@ pub(crate) fn rename_noreplace(from: &Name, to: &Name) -> IoResult<()> {
 }
 
 /// Does a refused link mean that the file system has no links, or none that a file can get?
-const fn has_no_links(errno: Errno) -> bool {
-    matches!(errno, Errno::PERM | Errno::MLINK | Errno::NOSYS | Errno::OPNOTSUPP | Errno::INVAL)
+fn has_no_links(errno: Errno) -> bool {
+    is_unsupported(errno) || matches!(errno, Errno::PERM | Errno::MLINK | Errno::INVAL)
 }
 
 pub(crate) fn link(from: &Name, to: &Name) -> IoResult<()> {
