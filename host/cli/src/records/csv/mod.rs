@@ -10,6 +10,9 @@
 //!
 //! Empty rows and comment lines are skipped. So are rows above the header, such as a title, if they have fewer non-empty
 //! cells than the header. A row may omit empty last cells.
+//!
+//! If the header has blanks after a separator, as in `name, id`, the blanks around all cells are padding. Otherwise they
+//! are data, but a key that starts or ends with one must be in quotes.
 
 mod comments;
 mod quotes;
@@ -55,6 +58,8 @@ pub struct Reader<R> {
     /// The last row ended without a line end.
     is_unterminated: bool,
     has_short_rows: bool,
+    /// The header has blanks after a separator.
+    is_padded: bool,
     /// Maximum size of a row and of its JSON object. Also bounds an unclosed quote, which would swallow the rest of the
     /// input.
     bytes_max: u64,
@@ -93,6 +98,7 @@ impl<R: BufRead> Reader<R> {
             quotes: Quotes::default(),
             is_unterminated: false,
             has_short_rows: false,
+            is_padded: false,
             bytes_max: RECORD_BYTES_DEFAULT,
             blank: BlankRun::default(),
             text: Vec::new(),
@@ -223,6 +229,16 @@ impl<R: BufRead> Reader<R> {
         cell_of(&self.text, &self.ends[..self.cells], at)
     }
 
+    /// Returns a cell without its padding.
+    fn content(&self, at: usize) -> &[u8] {
+        if self.is_padded { self.quotes.trim(at, self.cell(at)) } else { self.cell(at) }
+    }
+
+    /// Returns whether a non-empty cell other than the first starts with a blank outside quotes.
+    fn has_padding(&self) -> bool {
+        (1..self.cells).any(|at| !self.cell(at).starts_with(self.quotes.trim(at, self.cell(at))))
+    }
+
     /// Counts the non-empty cells.
     fn filled(&self) -> usize {
         (0..self.cells).filter(|at| !self.cell(*at).trim_ascii().is_empty()).count()
@@ -255,6 +271,7 @@ impl<R: BufRead> Reader<R> {
             if let Some((key, value)) = found
                 && filled > widest
             {
+                self.is_padded = self.has_padding();
                 return self.name_columns(line, key, value);
             }
             if filled > most.0 {
@@ -301,7 +318,7 @@ impl<R: BufRead> Reader<R> {
         value.shrink_to(1 << 20);
         value.push(b'{');
         for (at, name) in columns.names.iter().enumerate() {
-            let Ok(cell) = std::str::from_utf8(self.cell(at)) else {
+            let Ok(cell) = std::str::from_utf8(self.content(at)) else {
                 return Err(ReadError::new(line, "the text is not UTF-8", CONVERT));
             };
             // Skip empty unnamed columns, which spreadsheets append. Keep non-empty ones, which some programs use for
@@ -331,7 +348,14 @@ impl<R: BufRead> Reader<R> {
             let next = "put the whole cell into quotes, and write a quote inside it twice";
             return Err(ReadError::new(line, "text follows a closing quote", next));
         }
-        if (names..cells).any(|at| !self.cell(at).is_empty()) {
+        if self.is_padded && self.quotes.has_indented {
+            return Err(ReadError::new(
+                line,
+                "a quote follows a space",
+                "remove the spaces before opening quotes",
+            ));
+        }
+        if (names..cells).any(|at| !self.content(at).is_empty()) {
             let what = format!("the row has {cells} cells, and there are {names} columns");
             let next = match self.quotes.has_indented {
                 true => "remove the spaces before opening quotes",
@@ -366,18 +390,25 @@ impl<R: BufRead> Reader<R> {
 
     fn take_row(&mut self, columns: &Columns, line: u64) -> Result<(), ReadError> {
         self.check_row(columns.names.len(), line)?;
-        let ends = &self.ends[..self.cells];
-        self.key.clear();
-        self.key.extend_from_slice(cell_of(&self.text, ends, columns.key));
-        if self.key.is_empty() {
+        let cell = cell_of(&self.text, &self.ends[..self.cells], columns.key);
+        let key = self.quotes.trim(columns.key, cell);
+        if key.is_empty() {
             let next = "fill the cell or remove the row, or use another --key";
             return Err(ReadError::new(line, "the cell of the key is empty", next));
         }
+        if key.len() < cell.len() && !self.is_padded {
+            let next = "remove the blank, or put the key into quotes if the blank is part of it";
+            return Err(ReadError::new(line, "the key starts or ends with a blank", next));
+        }
+        self.key.clear();
+        self.key.extend_from_slice(key);
         match columns.value {
             None => self.write_object(columns, line),
             Some(at) => {
-                self.value.clear();
-                self.value.extend_from_slice(cell_of(&self.text, ends, at));
+                let mut value = std::mem::take(&mut self.value);
+                value.clear();
+                value.extend_from_slice(self.content(at));
+                self.value = value;
                 Ok(())
             }
         }

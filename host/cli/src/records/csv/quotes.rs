@@ -1,4 +1,5 @@
 //! Finds misplaced quotes in a row. The CSV parser accepts any bytes, so an unclosed quote would swallow rows.
+//! Also tells the blanks inside a cell's quotes from those around the cell.
 
 /// Follows the quotes of one row.
 #[derive(Debug, Default)]
@@ -10,6 +11,10 @@ pub(super) struct Quotes {
     pub(super) spans_lines: bool,
     /// A cell starts with spaces and a quote, which does not open a quoted cell.
     pub(super) has_indented: bool,
+    /// The index of the current cell.
+    cell: usize,
+    /// The index of each quoted cell, and the number of blanks after its closing quote.
+    quoted: Vec<(usize, usize)>,
 }
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
@@ -34,9 +39,21 @@ impl Quotes {
                     self.spans_lines |= byte == b'\n';
                     State::Quoted
                 }
-                (State::CellStart | State::Quote, b'"') => State::Quoted,
-                _ if byte == separator || matches!(byte, b'\n' | b'\r') => State::CellStart,
-                (State::Quote | State::Closed, b' ' | b'\t') => State::Closed,
+                (State::CellStart, b'"') => {
+                    self.quoted.push((self.cell, 0));
+                    State::Quoted
+                }
+                (State::Quote, b'"') => State::Quoted,
+                _ if byte == separator || matches!(byte, b'\n' | b'\r') => {
+                    self.cell += usize::from(byte == separator);
+                    State::CellStart
+                }
+                (State::Quote | State::Closed, b' ' | b'\t') => {
+                    if let Some((_, blanks)) = self.quoted.last_mut() {
+                        *blanks += 1;
+                    }
+                    State::Closed
+                }
                 (State::CellStart | State::Spaces, b' ') => State::Spaces,
                 (state, _) => {
                     self.has_stray |= matches!(state, State::Quote | State::Closed);
@@ -44,6 +61,14 @@ impl Quotes {
                     State::Plain
                 }
             };
+        }
+    }
+
+    /// Returns `cell`, the parsed cell at index `at`, without the blanks at its ends that are outside quotes.
+    pub(super) fn trim<'a>(&self, at: usize, cell: &'a [u8]) -> &'a [u8] {
+        match self.quoted.binary_search_by_key(&at, |(index, _)| *index) {
+            Ok(found) => &cell[..cell.len().saturating_sub(self.quoted[found].1)],
+            Err(_) => std::str::from_utf8(cell).map_or(cell.trim_ascii(), |text| text.trim().as_bytes()),
         }
     }
 

@@ -40,12 +40,28 @@ fn omitted_last_cells_are_empty() {
 }
 
 #[test]
+fn blanks_around_cells_are_padding_if_the_header_has_them() {
+    let read = |text: &str, field| drain(csv::Reader::new(text.as_bytes(), b',', field)).unwrap();
+    assert_eq!(
+        read("name, id\nAda L. , 007 , \n", Some("id")),
+        [record("007", r#"{"name":"Ada L.","id":"007"}"#, 2)]
+    );
+    assert_eq!(
+        read("key, value\na, 1\n\" b \" ,\" 2\"\n", None),
+        [record("a", "1", 2), record(" b ", " 2", 3)]
+    );
+    assert_eq!(read("key,value\n\" a\", 1 \n", None), [record(" a", " 1 ", 2)]);
+}
+
+#[test]
 fn ordinary_files_give_their_records() {
     for (text, flags, wanted) in [
         ("# a, b, c, id\nid,a\n# it's,\u{20}\"odd\n1,x\n#note\n2,y\n#", "--key id", "1|2"),
         ("#made,by,some,tool\nid,a\n1,x\n", "--key id", "1"),
         ("id,a\n#12\n", "--key id", "#12"),
         ("id,a\n", "--key id", ""),
+        ("name | id\nAda  | 7\nBo   |\u{a0}8\n", "--key id", "7|8"),
+        ("name; id\r\nAda; 7\r\n\"B;o\";\" 8\"\r\n", "--key id", "7| 8"),
         ("# id,a\n1,x\n", "--key id", "1"),
         ("#id\ta\n1\tx\n", "--key id", "1"),
         ("id,a\r\n#fff,\"x\r\ny\"\r\n#000,z", "--key id", "#fff|#000"),
@@ -73,6 +89,10 @@ fn unclear_files_name_the_cause() {
         ("id,a\n1,x\n2,\"open", "--key id", "line 3: a quote of the row is not closed"),
         ("id,a,b\n1,\"x,\"y\"\n", "--key id", "text follows a closing quote"),
         ("id,a\n1, \"x, y\"\n", "--key id", "remove the spaces before"),
+        ("a, id\nx, \"1\"\n", "--key id", "remove the spaces before"),
+        ("a,id\nx,1\ny, 2\n", "--key id", "line 3: the key starts or ends with a blank"),
+        ("id,a\n\"1\" ,x\n", "--key id", "line 2: the key starts or ends with a blank"),
+        ("a, id\nx, \n", "--key id", "line 2: the cell of the key is empty"),
         ("id,a\n1,x\n(1 row)\n", "--key id", "line 3: the row has one cell"),
         ("id,a\n1,x\n2;y\n", "--key id", "line 3: the row has one cell"),
         ("id,a,b\n1,x,y\n2,x", "--key id", "line 3: the last row is short"),
