@@ -2,6 +2,7 @@
 //!
 //! Two kinds of cell differ from the stored bytes:
 //! - Text that a spreadsheet would evaluate as a formula gets a leading apostrophe. Quotes alone do not prevent that.
+//!   A spreadsheet that expects another separator ignores the quotes, so this holds after [`CELL_STARTS`] too.
 //! - Bytes that are not UTF-8 text are written with the escapes of [`tsv`].
 
 use std::borrow::Cow;
@@ -15,6 +16,9 @@ pub const HEADER: &str = "key,value\r\n";
 /// Characters that start a formula. Spreadsheets for East Asian languages also accept the full-width forms.
 const FORMULA_SIGNS: [char; 8] = ['=', '+', '-', '@', '＝', '＋', '－', '＠'];
 
+/// A cell starts after these characters if the spreadsheet does not split at commas.
+const CELL_STARTS: [char; 5] = [';', '\t', '|', '\n', '\r'];
+
 /// Writes records as rows.
 #[derive(Debug, Default)]
 pub struct Writer {
@@ -27,14 +31,39 @@ fn is_negative_number(text: &str) -> bool {
     text.strip_prefix('-').is_some_and(|number| number.splitn(2, '.').all(is_digits))
 }
 
-fn looks_like_formula(text: &str) -> bool {
+fn starts_with_sign(text: &str) -> bool {
     // A spreadsheet may trim a cell before it evaluates it.
-    let trimmed = text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}');
-    text.starts_with(['\t', '\r']) || (trimmed.starts_with(FORMULA_SIGNS) && !is_negative_number(text))
+    text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}').starts_with(FORMULA_SIGNS)
+}
+
+fn looks_like_formula(text: &str, is_key: bool) -> bool {
+    // With another separator, the value continues the key's cell: `-1,5+A1` is a formula where the comma is decimal.
+    text.starts_with(['\t', '\r']) || (starts_with_sign(text) && (is_key || !is_negative_number(text)))
+}
+
+/// Returns the offsets inside `text` at which a formula would start with another separator.
+fn inner_formulas(text: &str) -> impl Iterator<Item = usize> {
+    text.char_indices().filter(|(_, c)| CELL_STARTS.contains(c)).filter_map(move |(at, separator)| {
+        let cell = text[at + 1..].split([separator, '\n', '\r']).next()?;
+        // Leading quotes are doubled in the file, and then read as an empty quoted text.
+        let unquoted = cell.trim_start_matches(|c: char| c == '"' || c.is_whitespace());
+        (starts_with_sign(unquoted) && !is_negative_number(cell)).then_some(at + 1)
+    })
+}
+
+/// Writes `text` with each quote doubled.
+fn write_doubling_quotes(out: &mut dyn Write, text: &str) -> io::Result<()> {
+    for part in text.split_inclusive('"') {
+        out.write_all(part.as_bytes())?;
+        if part.ends_with('"') {
+            out.write_all(b"\"")?;
+        }
+    }
+    Ok(())
 }
 
 impl Writer {
-    fn cell(&mut self, out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
+    fn cell(&mut self, out: &mut dyn Write, bytes: &[u8], is_key: bool) -> io::Result<()> {
         let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
         let text = match std::str::from_utf8(bytes) {
             Ok(text) if !text.contains(is_binary) => Cow::Borrowed(text),
@@ -44,29 +73,56 @@ impl Writer {
                 Cow::Owned(String::from_utf8(escaped).map_err(io::Error::other)?)
             }
         };
-        let is_formula = looks_like_formula(&text);
+        let mut formulas = looks_like_formula(&text, is_key)
+            .then_some(0)
+            .into_iter()
+            .chain(inner_formulas(&text))
+            .peekable();
+        let is_formula = formulas.peek().is_some();
         self.changed += u64::from(is_formula || matches!(text, Cow::Owned(_)));
         // Also quote the delimiters of other locales. An empty cell is quoted so that its row does not look blank.
         let is_plain = !text.is_empty() && text.trim() == text;
         if is_plain && !is_formula && !text.contains([',', ';', '|', '"', '\t', '\n', '\r']) {
             return out.write_all(text.as_bytes());
         }
-        out.write_all(if is_formula { b"\"'" } else { b"\"" })?;
-        for part in text.split_inclusive('"') {
-            out.write_all(part.as_bytes())?;
-            if part.ends_with('"') {
-                out.write_all(b"\"")?;
-            }
+        out.write_all(b"\"")?;
+        let mut written = 0;
+        for start in formulas {
+            write_doubling_quotes(out, &text[written..start])?;
+            out.write_all(b"'")?;
+            written = start;
         }
+        write_doubling_quotes(out, &text[written..])?;
         out.write_all(b"\"")
     }
 }
 
 impl RecordWriter for Writer {
     fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
-        self.cell(out, key)?;
+        self.cell(out, key, true)?;
         out.write_all(b",")?;
-        self.cell(out, value)?;
+        self.cell(out, value, false)?;
         out.write_all(b"\r\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_separator_starts_a_formula() {
+        for (key, value, row, changed) in [
+            ("k", "a;=1+1;b", "k,\"a;'=1+1;b\"", 1),
+            ("a|@b", "c\t +1\r\n-d", "\"a|'@b\",\"c\t' +1\r\n'-d\"", 2),
+            ("k", "=1;\"=2", "k,\"'=1;'\"\"=2\"", 1),
+            ("k", "a;-1|b", "k,\"a;'-1|b\"", 1),
+            ("-1", "5+A1", "\"'-1\",5+A1", 1),
+            ("k", "1;-2;a=b,=c", "k,\"1;-2;a=b,=c\"", 0),
+        ] {
+            let (mut writer, mut out) = (Writer::default(), Vec::new());
+            writer.write(&mut out, key.as_bytes(), value.as_bytes()).unwrap();
+            assert_eq!((String::from_utf8(out).unwrap(), writer.changed), (format!("{row}\r\n"), changed));
+        }
     }
 }
