@@ -40,7 +40,7 @@ const PERMANENT: [(&str, &str); 17] = [
     ("<Code>InvalidToken<", TOKEN),
     ("<Code>TokenRefreshRequired<", TOKEN),
     ("<Code>InvalidIdentityToken<", ROLE),
-    ("token file", ROLE),
+    ("token file '", ROLE),
     ("<Code>RequestTimeTooSkewed<", "correct the clock of this machine"),
     ("<Code>NoSuchBucket<", "create the bucket, or check its name in the address and AWS_ENDPOINT_URL"),
     ("<Code>AuthorizationHeaderMalformed<", REGION),
