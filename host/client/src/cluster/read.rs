@@ -34,7 +34,8 @@ struct Found {
 }
 
 impl<N: Net> Cluster<N> {
-    /// Returns the latest value of `key`.
+    /// Returns the latest value of `key`. The read is not ordered against snapshots: an earlier snapshot may see a
+    /// concurrent write that this read misses.
     ///
     /// # Errors
     /// Fails if the key is invalid, access is denied, or its region is unavailable until the deadline.
