@@ -56,7 +56,7 @@ impl Upload {
             && let Some(oldest) = self.in_flight.pop_front()
         {
             let sent = self.bucket.0.runtime.block_on(oldest);
-            let sent = sent.unwrap_or_else(|panic| Err(Cause::of(&panic.into(), true)));
+            let sent = sent.unwrap_or_else(|panic| Err(Cause::of(&object_store::Error::from(panic), true)));
             self.sent.push(sent.map_err(|cause| self.bucket.fail(cause))?);
         }
         Ok(())
