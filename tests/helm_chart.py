@@ -159,9 +159,16 @@ class Pod:
         self.container = spec["containers"][0]
         self.env: dict[str, str] = {}
         for variable in self.container["env"]:
-            if "value" not in variable:
-                assert variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name"
-            self.env[variable["name"]] = self.inside(variable.get("value", self.name))
+            source = variable.get("valueFrom", {})
+            if "configMapKeyRef" in source:
+                reference = source["configMapKeyRef"]
+                value = objects["ConfigMap", reference["name"]]["data"][reference["key"]]
+            elif source:
+                assert source["fieldRef"]["fieldPath"] == "metadata.name"
+                value = self.name
+            else:
+                value = variable["value"]
+            self.env[variable["name"]] = self.inside(value)
         volumes = {volume["name"]: volume for volume in spec.get("volumes", [])}
         for mount in self.container.get("volumeMounts", []):
             path = Path(self.inside(mount["mountPath"]))
@@ -198,20 +205,24 @@ class Pod:
     def passes(self, probe: str) -> bool:
         assert self.process.poll() is None, f"{self.name} has exited"
         how = self.container[probe]
+        if "exec" in how:
+            return self.site.attempt(*(self.inside(word) for word in how["exec"]["command"])).returncode == 0
         try:
-            if "tcpSocket" in how:
-                socket.create_connection(
-                    (self.host, self.port(how["tcpSocket"]["port"])), how["timeoutSeconds"]
-                ).close()
-                return True
-            client = http.client.HTTPConnection(self.host, self.port(how["httpGet"]["port"]), how["timeoutSeconds"])
-            with contextlib.closing(client):
-                client.request("GET", how["httpGet"]["path"])
+            socket.create_connection((self.host, self.port(how["tcpSocket"]["port"])), how["timeoutSeconds"]).close()
+            return True
+        except OSError:
+            return False
+
+    def serves(self) -> bool:
+        try:
+            with contextlib.closing(http.client.HTTPConnection(self.host, self.port("metrics"), 4)) as client:
+                client.request("GET", "/ready")
                 return client.getresponse().status == 200
         except OSError:
             return False
 
     def wait_until_ready(self) -> None:
+        until(f"{self.name} serves", self.serves)
         for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
             until(f"{probe} of {self.name}", lambda probe=probe: self.passes(probe))
 
@@ -251,8 +262,8 @@ def run_pods(site: Site, objects: dict[tuple[str, str], Any]) -> None:
 
     job = Pod(site, objects, job_in(objects), 0)
     nodes = [Pod(site, objects, ("StatefulSet", "nokv"), 0)]
-    until("the first pod is alive", lambda: nodes[0].passes("livenessProbe"))
-    assert not nodes[0].passes("readinessProbe")
+    until("a pod without a majority lets an update go on", lambda: nodes[0].passes("readinessProbe"))
+    assert not nodes[0].serves()
     nodes += [Pod(site, objects, ("StatefulSet", "nokv"), ordinal) for ordinal in (1, 2)]
     assert job.process.wait(TIMEOUT_SECONDS) == 0
     for pod in nodes:
@@ -271,6 +282,24 @@ def run_pods(site: Site, objects: dict[tuple[str, str], Any]) -> None:
         nodes[ordinal].wait_until_ready()
     assert stores().keys() == first.keys()
     print("a rolling restart kept the ids and all writes")
+
+    # A pod that cannot reach the others stops an update while they serve.
+    broken = nodes[2]
+    broken.stop()
+    site.run("nokv", "cluster", "certs", "other")
+    files = {"NOKV_CLUSTER_CA": "ca.pem", "NOKV_CLUSTER_CERT": "node.pem", "NOKV_CLUSTER_KEY": "node.key"}
+    env = broken.env
+    broken.env = env | {name: f"other/{file}" for name, file in files.items()}
+    broken.start()
+    until("the broken pod is alive", lambda: broken.passes("livenessProbe"))
+    count(nodes[0])
+    until("another pod serves", nodes[0].serves)
+    assert not broken.passes("readinessProbe")
+    broken.stop()
+    broken.env = env
+    broken.start()
+    broken.wait_until_ready()
+    print("a pod with wrong certificates was not ready")
 
     lost = nodes[1]
     lost.process.kill()
@@ -309,10 +338,18 @@ def test(site: Site) -> None:
     site.helm("install", "nokv", CHART, "--values=values.yaml")
     objects = stored(site)
     check_selectors(objects)
-    site.helm("upgrade", "nokv", CHART, "--reuse-values", "--set=config.zone=a")
-    upgraded = stored(site)
-    before, after = (each["StatefulSet", "nokv"]["spec"]["template"] for each in (objects, upgraded))
-    assert before != after and all(kind != "Job" for kind, _ in upgraded)
+
+    def upgrade(values: str) -> tuple[Any, tuple[str, str]]:
+        site.helm("upgrade", "nokv", CHART, "--reuse-values", f"--set={values}")
+        upgraded = stored(site)
+        return upgraded["StatefulSet", "nokv"]["spec"]["template"], job_in(upgraded)
+
+    template = objects["StatefulSet", "nokv"]["spec"]["template"]
+    pause = template["spec"]["containers"][0]["lifecycle"]["preStop"]["exec"]["command"]
+    assert pause[0] == "sleep" and int(pause[1]) < template["spec"]["terminationGracePeriodSeconds"]
+    assert upgrade("nodes=5")[0] == template, "scaling restarts the pods"
+    assert upgrade("nodes=3,config.zone=a")[0] != template
+    assert upgrade("image.tag=corrected")[1] != job_in(objects)
     # Tools that apply rendered manifests must be able to change the image.
     for tag in ("1", "2"):
         site.kubectl("apply", "--filename=-", text=site.helm("template", "b", CHART, f"--set=image.tag=v{tag}"))

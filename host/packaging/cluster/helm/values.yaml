@@ -49,7 +49,7 @@ config: {}
 listenHost: 0.0.0.0
 clusterDomain: cluster.local
 
-# Creates the cluster at the first installation.
+# An installation or upgrade creates the cluster if all nodes are empty.
 init:
   enabled: true
 

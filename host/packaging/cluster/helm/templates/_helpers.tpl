@@ -94,11 +94,9 @@ securityContext:
     drop: [ALL]
 {{- end -}}
 
-{{/* With these variables, `kubectl exec POD -- nokv cluster status` needs no flags. */}}
-{{- define "nokv.env" -}}
-- name: NOKV_CLUSTER
-  value: {{ include "nokv.addresses" . | quote }}
-{{- if .Values.tls.enabled }}
+{{/* With these variables and NOKV_CLUSTER, `kubectl exec POD -- nokv cluster status` needs no flags. */}}
+{{- define "nokv.tlsEnv" -}}
+{{- if .Values.tls.enabled -}}
 - name: NOKV_CLUSTER_CA
   value: /etc/nokv/tls/ca.pem
 - name: NOKV_CLUSTER_CERT

@@ -7,3 +7,6 @@ metadata:
 data:
   node.toml: |
     {{- include "nokv.file" . | nindent 4 }}
+  addresses: {{ include "nokv.addresses" . | quote }}
+  ready.sh: |
+    {{- .Files.Get "ready.sh" | trim | nindent 4 }}

@@ -1,13 +1,4 @@
-{{- if and .Values.init.enabled .Release.IsInstall }}
-# Not a post-install hook: `helm install --wait` runs those after the pods are ready, which needs this job.
-apiVersion: batch/v1
-kind: Job
-metadata:
-  # A job is immutable, and `helm template` always renders it: other values must give it another name.
-  name: {{ include "nokv.name" . }}-init-{{ toJson (list .Values .Chart.Version .Chart.AppVersion) | sha256sum | trunc 7 }}
-  namespace: {{ .Release.Namespace }}
-  labels: {{- include "nokv.labels" . | nindent 4 }}
-spec:
+{{- define "nokv.initSpec" }}
   template:
     metadata:
       labels:
@@ -19,9 +10,13 @@ spec:
       containers:
         - name: init
           {{- include "nokv.container" . | nindent 10 }}
-          # `init` fails if the cluster exists, as after a new installation on old volumes.
+          # `init` fails if the cluster exists, as in an upgrade, or a new installation on old volumes.
           command: [sh, -c, "until nokv cluster init || nokv cluster status; do sleep 2; done"]
-          env: {{- include "nokv.env" . | nindent 12 }}
+          env:
+            # All nodes, so that `init` founds nothing while any of them has data or does not answer.
+            - name: NOKV_CLUSTER
+              value: {{ include "nokv.addresses" . | quote }}
+            {{- include "nokv.tlsEnv" . | nindent 12 }}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
             limits: {memory: 128Mi}
@@ -30,4 +25,17 @@ spec:
             - {name: tls, mountPath: /etc/nokv/tls, readOnly: true}
       volumes: {{- include "nokv.tlsVolume" . | nindent 8 }}
           {{- end }}
+{{- end }}
+{{- if .Values.init.enabled }}
+# Upgrades have it too, because the installation may have failed before it ran. It is not a hook: `helm install --wait`
+# would run that too late.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  # A job is immutable, so another spec needs another name.
+  name: {{ include "nokv.name" . }}-init-{{ include "nokv.initSpec" . | sha256sum | trunc 7 }}
+  namespace: {{ .Release.Namespace }}
+  labels: {{- include "nokv.labels" . | nindent 4 }}
+spec:
+{{- include "nokv.initSpec" . }}
 {{- end }}

@@ -1,4 +1,4 @@
-# Gives each pod its name. Nodes must find each other before any of them is ready.
+# Gives each pod its name. Nodes must find each other before any of them serves.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,4 +1,6 @@
 {{- $hasPassword := and .Values.redis.enabled .Values.redis.passwordSecretName -}}
+{{- /* Nothing in the pod template may depend on the number of nodes, or scaling would restart every pod. */ -}}
+{{- $unscaled := dict "Release" .Release "Values" (set (deepCopy .Values) "nodes" 1) -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -8,16 +10,18 @@ metadata:
 spec:
   serviceName: {{ include "nokv.name" . }}-nodes
   replicas: {{ .Values.nodes }}
-  # No pod is ready before a majority runs. Updates still replace one pod at a time.
+  # No pod serves before a majority runs. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
+  # A pod that restores the majority is ready at first because no pod serves. This is the time for its probe to fail again.
+  minReadySeconds: 30
   selector:
     matchLabels: {{- include "nokv.selector" . | nindent 6 }}
   template:
     metadata:
       labels: {{- include "nokv.selector" . | nindent 8 }}
       annotations:
-        # A node reads its file only at the start.
-        checksum/config: {{ include "nokv.file" . | sha256sum }}
+        # A node reads its file only at the start. It needs the list of nodes only until it has joined.
+        checksum/config: {{ include "nokv.file" $unscaled | sha256sum }}
         {{- with .Values.podAnnotations }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
@@ -45,7 +49,10 @@ spec:
             - name: POD_NAME
               valueFrom:
                 fieldRef: {fieldPath: metadata.name}
-            {{- include "nokv.env" . | nindent 12 }}
+            - name: NOKV_CLUSTER
+              valueFrom:
+                configMapKeyRef: {name: {{ include "nokv.name" . }}, key: addresses}
+            {{- include "nokv.tlsEnv" . | nindent 12 }}
           ports:
             - {name: nokv, containerPort: 20160}
             - {name: metrics, containerPort: 9090}
@@ -63,9 +70,19 @@ spec:
             periodSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /ready, port: metrics}
+            exec:
+              command:
+                - bash
+                - /etc/nokv/config/ready.sh
+                - {{ trimAll "[]" .Values.listenHost | quote }}
+                - /etc/nokv/config/addresses
             periodSeconds: 5
-            timeoutSeconds: 4
+            timeoutSeconds: 10
+          # Kubernetes removes a pod from its Service and stops it at the same time. Serve until the proxies have noticed.
+          lifecycle:
+            preStop:
+              exec:
+                command: [sleep, "10"]
           resources:
             requests: {cpu: {{ .Values.cpu | quote }}, memory: {{ .Values.memory | quote }}}
             limits: {memory: {{ .Values.memory | quote }}}
