@@ -12,8 +12,6 @@ spec:
   replicas: {{ .Values.nodes }}
   # No pod serves before a majority runs. Updates still replace one pod at a time.
   podManagementPolicy: Parallel
-  # A pod that restores the majority is ready at first because no pod serves. This is the time for its probe to fail again.
-  minReadySeconds: 30
   selector:
     matchLabels: {{- include "nokv.selector" . | nindent 6 }}
   template:
@@ -77,7 +75,8 @@ spec:
                 - {{ trimAll "[]" .Values.listenHost | quote }}
                 - /etc/nokv/config/addresses
             periodSeconds: 5
-            timeoutSeconds: 10
+            # The script watches an outage for 30 seconds. Otherwise it ends at once.
+            timeoutSeconds: 45
           # Kubernetes removes a pod from its Service and stops it at the same time. Serve until the proxies have noticed.
           lifecycle:
             preStop:
