@@ -36,9 +36,16 @@ fn starts_with_sign(text: &str) -> bool {
     text.trim_start_matches(|c: char| c.is_whitespace() || c == '\u{feff}').starts_with(FORMULA_SIGNS)
 }
 
-fn looks_like_formula(text: &str, is_key: bool) -> bool {
-    // With another separator, the value continues the key's cell: `-1,5+A1` is a formula where the comma is decimal.
-    text.starts_with(['\t', '\r']) || (starts_with_sign(text) && (is_key || !is_negative_number(text)))
+/// `is_continued` says that an operator may follow `text` in its cell, so that a negative number starts a formula too.
+fn looks_like_formula(text: &str, is_continued: bool) -> bool {
+    text.starts_with(['\t', '\r']) || (starts_with_sign(text) && (is_continued || !is_negative_number(text)))
+}
+
+/// Returns whether `value` turns a number before it into a formula. With another separator, a row is one cell, and
+/// `-1,5+A1` is a formula where the comma is decimal.
+fn continues_number(value: &[u8]) -> bool {
+    let after_number = value.iter().find(|byte| !byte.is_ascii_digit() && !b"eE% ".contains(byte));
+    after_number.is_some_and(|byte| b"+-*/^&=<>".contains(byte))
 }
 
 /// Returns the offsets inside `text` at which a formula would start with another separator.
@@ -63,7 +70,7 @@ fn write_doubling_quotes(out: &mut dyn Write, text: &str) -> io::Result<()> {
 }
 
 impl Writer {
-    fn cell(&mut self, out: &mut dyn Write, bytes: &[u8], is_key: bool) -> io::Result<()> {
+    fn cell(&mut self, out: &mut dyn Write, bytes: &[u8], is_continued: bool) -> io::Result<()> {
         let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
         let text = match std::str::from_utf8(bytes) {
             Ok(text) if !text.contains(is_binary) => Cow::Borrowed(text),
@@ -73,7 +80,7 @@ impl Writer {
                 Cow::Owned(String::from_utf8(escaped).map_err(io::Error::other)?)
             }
         };
-        let mut formulas = looks_like_formula(&text, is_key)
+        let mut formulas = looks_like_formula(&text, is_continued)
             .then_some(0)
             .into_iter()
             .chain(inner_formulas(&text))
@@ -99,7 +106,7 @@ impl Writer {
 
 impl RecordWriter for Writer {
     fn write(&mut self, out: &mut dyn Write, key: &[u8], value: &[u8]) -> io::Result<()> {
-        self.cell(out, key, true)?;
+        self.cell(out, key, continues_number(value))?;
         out.write_all(b",")?;
         self.cell(out, value, false)?;
         out.write_all(b"\r\n")
@@ -118,6 +125,8 @@ mod tests {
             ("k", "=1;\"=2", "k,\"'=1;'\"\"=2\"", 1),
             ("k", "a;-1|b", "k,\"a;'-1|b\"", 1),
             ("-1", "5+A1", "\"'-1\",5+A1", 1),
+            ("-1", "5", "-1,5", 0),
+            ("-1", "a-b", "-1,a-b", 0),
             ("k", "1;-2;a=b,=c", "k,\"1;-2;a=b,=c\"", 0),
         ] {
             let (mut writer, mut out) = (Writer::default(), Vec::new());
