@@ -123,7 +123,10 @@ impl<R: BufRead> Reader<R> {
         loop {
             self.skip_to_row(columns)?;
             let row = self.any_row()?;
-            if row.is_none() || self.filled() > 0 {
+            // `export` writes a key of blanks in quotes, and its value may be blank too.
+            let is_export = columns.is_some() && self.field.is_none();
+            let has_key = is_export && !self.quotes.trim(0, self.cell(0)).is_empty();
+            if row.is_none() || has_key || self.filled() > 0 {
                 self.blank.end();
                 return Ok(row);
             }

@@ -51,6 +51,7 @@ fn blanks_around_cells_are_padding_if_the_header_has_them() {
         [record("a", "1", 2), record(" b ", " 2", 3)]
     );
     assert_eq!(read("key,value\n\" a\", 1 \n", None), [record(" a", " 1 ", 2)]);
+    assert_eq!(read("key,value\n\" \",\"\"\n , \n", None), [record(" ", "", 2)]);
 }
 
 #[test]
