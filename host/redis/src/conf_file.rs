@@ -29,12 +29,12 @@ pub use rewrite::{quoted, replace, rewritten};
 /// Bytes of a file together with all that it includes. The `redis.conf` of Redis, with its comments, has 110 KiB.
 const BYTES_MAX: usize = 16 << 20;
 const LINE_BYTES_MAX: usize = 1 << 20;
-/// Bytes of all `save` lines together: each one parses those before it again.
+/// Maximum total size of the `save` lines, because each new line reparses all earlier ones.
 const SAVE_BYTES_MAX: usize = 1024;
-/// Reading stops after so many wrong lines.
+/// Parsing stops after this many invalid lines.
 pub(crate) const ERRORS_MAX: usize = 100;
 
-/// Reads a file of settings or users after `bytes_before` bytes of others.
+/// Reads a configuration or ACL file within the total size limit, of which earlier files have used `bytes_before`.
 pub(crate) fn read_bounded(path: &Path, bytes_before: usize) -> io::Result<Vec<u8>> {
     let left = BYTES_MAX.saturating_sub(bytes_before);
     let mut bytes = Vec::new();
@@ -117,7 +117,7 @@ struct Reader<'c> {
     files: Vec<PathBuf>,
     /// The number of files included so far.
     included: usize,
-    /// Bytes that were read, and paths that patterns have looked at.
+    /// Totals for the limits: bytes read, and (`paths`) paths visited by `include` globs.
     bytes: usize,
     paths: usize,
     wrong: Vec<ConfError>,

@@ -398,8 +398,8 @@ impl Config {
         self.noted.get(SENTINEL_MASTER).map_or("mymaster", String::as_str)
     }
 
-    /// Returns whether `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm`. These are the LRU policies with a mark in
-    /// [`Config::noted`], because a new variant of the policy would break programs.
+    /// Returns whether `maxmemory-policy` is `allkeys-lrm` or `volatile-lrm` (least recently modified). They are stored
+    /// as the LRU policies plus an entry in [`Config::noted`], because a new enum variant would break the public API.
     pub(crate) fn evicts_by_modification(&self) -> bool {
         self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
     }

@@ -66,7 +66,7 @@ impl Bench {
         Self { server, client, unix_ms }
     }
 
-    /// Time passes.
+    /// Advances the clock by `ms`.
     pub fn pass(&mut self, ms: u64) {
         self.unix_ms += ms;
         self.server.clock = Clock::stopped_at(self.unix_ms);
@@ -86,7 +86,7 @@ impl Bench {
         }
     }
 
-    /// A client that is told the events of these classes in database 0.
+    /// Connects a client that subscribes to the keyspace events of these classes in database 0.
     pub fn listen(&mut self, classes: &str) -> ClientRef {
         let listener = self.connect();
         let id = listener.borrow().id;
@@ -101,8 +101,8 @@ impl Bench {
         connect(&mut self.server)
     }
 
-    /// Runs a command: words by blanks, `'two words'` and `"a\x00b"` as in an inline request. The reply as
-    /// [`show`] has it.
+    /// Runs a command written as an inline request, where `'two words'` and `"a\x00b"` are quoted. Returns the reply as
+    /// formatted by [`show`].
     pub fn run(&mut self, command: &str) -> String {
         let client = self.client.clone();
         self.run_as(&client, command)
@@ -123,7 +123,7 @@ impl Bench {
         replies(client)
     }
 
-    /// Speaks the other version of the protocol from now on.
+    /// Switches the client to `protocol`.
     pub fn speak(&mut self, protocol: Protocol) {
         self.client.borrow_mut().protocol = protocol;
     }
@@ -156,7 +156,7 @@ fn connect(server: &mut Server) -> ClientRef {
     client
 }
 
-/// The events that a client of [`Bench::listen`] was told since: `set k, expire k`.
+/// The events that a client of [`Bench::listen`] has received since the last call: `set k, expire k`.
 pub fn events(listener: &ClientRef) -> String {
     // `[pmessage pattern __keyevent@0__:name key]`
     let told = replies(listener);
@@ -164,7 +164,7 @@ pub fn events(listener: &ClientRef) -> String {
     events.map(|event| event.trim_end_matches(['[', ' ', ']', '>'])).collect::<Vec<_>>().join(", ")
 }
 
-/// What a client was told since, as text.
+/// The output that a client has received since the last call, as text.
 pub fn replies(client: &ClientRef) -> String {
     let out = std::mem::take(&mut client.borrow_mut().out);
     let mut rest = &out[..];
@@ -199,7 +199,7 @@ pub fn show(bytes: &mut &[u8]) -> String {
     }
 }
 
-/// Words by blanks, with quotes and `\xhh`.
+/// Splits text into words at blanks. Supports quotes and `\xhh` escapes.
 pub fn words(text: &str) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     let mut rest = text.trim_start().as_bytes();

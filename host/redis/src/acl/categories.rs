@@ -47,7 +47,7 @@ impl Categories {
         self.0 & other.0 != 0
     }
 
-    /// Their names.
+    /// The names of the categories in this set.
     pub fn names(self) -> impl Iterator<Item = &'static str> {
         NAMES.into_iter().enumerate().filter(move |(at, _)| self.0 >> at & 1 == 1).map(|(_, name)| name)
     }

@@ -7,7 +7,7 @@ const COMMANDS: &str = " eval eval_ro evalsha evalsha_ro fcall fcall_ro geoadd g
     pfselftest psync replconf restore-asking sync xack xadd xautoclaim xclaim xdel xlen xpending xrange xread xreadgroup \
     xrevrange xsetid xtrim clusterscan trimslots ";
 
-/// Commands of arrays.
+/// Commands of the Redis array type.
 const OF_ARRAYS: &str = " arcount ardel ardelrange arget argetrange argrep arinfo arinsert arlastitems arlen armget \
     armset arnext arop arring arscan arseek arset ";
 /// Commands of vector sets.
@@ -26,7 +26,7 @@ const OF_MODULES: &[(&str, &str)] = &[
     ("ts", "time series"),
 ];
 
-/// Commands with subcommands, and those that may be missing here.
+/// Container commands, each with those of its subcommands that this server may lack.
 const CONTAINERS: &[(&str, &str)] = &[
     ("client", " capa import-source "),
     (

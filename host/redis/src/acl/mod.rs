@@ -31,7 +31,7 @@ pub struct Acl {
     next_refusal: u64,
     /// A new user may use all channels: `acl-pubsub-default`.
     pub all_channels: bool,
-    /// Users that a file defines.
+    /// The names of the users that the configuration or `aclfile` defines explicitly.
     declared: Vec<String>,
 }
 
@@ -144,7 +144,7 @@ impl Acl {
         self.changed(name, rules).map(|user| self.insert(user))
     }
 
-    /// The user that [`Acl::set`] would make.
+    /// Returns the user that [`Acl::set`] would store, without storing it.
     pub(crate) fn changed(&self, name: &str, rules: &[&[u8]]) -> Result<User, String> {
         let mut user = self.users.get(name).map_or_else(|| self.fresh(name), |user| User::clone(user));
         for rule in user::merged(rules).map_err(|what| format!("ERR {what}"))? {

@@ -35,11 +35,11 @@ pub struct Keys {
 pub struct Selector {
     /// Command rules as (allowed, target). A command that matches none is denied.
     pub commands: Vec<(bool, Which)>,
-    /// All keys; then there are no patterns.
+    /// Every key is permitted, and `keys` is empty.
     pub all_keys: bool,
     /// Patterns of keys.
     pub keys: Vec<Keys>,
-    /// All channels; then there are no patterns.
+    /// Every channel is permitted, and `channels` is empty.
     pub all_channels: bool,
     /// Patterns of channels.
     pub channels: Vec<Vec<u8>>,
@@ -84,7 +84,7 @@ impl Selector {
             (b"resetkeys", _) => (self.all_keys, self.keys) = (false, Vec::new()),
             (b"allchannels" | b"&*", _) => (self.all_channels, self.channels) = (true, Vec::new()),
             (b"resetchannels", _) => (self.all_channels, self.channels) = (false, Vec::new()),
-            // Valkey's rules on databases. Every user may use all of them here.
+            // Valkey's per-database ACL rules. Here every user may use every database.
             (b"alldbs", _) => {}
             (b"resetdbs" | [b'd', b'b', b'=', ..], _) => return Err(NO_DATABASES.to_owned()),
             (b"allcommands", _) => self.commands = vec![(true, Which::All)],
@@ -216,7 +216,8 @@ fn checked(pattern: &[u8]) -> Result<Vec<u8>, String> {
     }
 }
 
-/// A command that this server or Redis has. A rule about one that this server lacks changes nothing.
+/// Parses the target of a `+command` or `-command` rule. The command must exist in this server or in Redis; a rule for
+/// a command that only Redis has is accepted and has no effect.
 fn which_command(text: &str, is_allowed: bool) -> Result<Which, String> {
     let (name, rest) = text.split_once('|').map_or((text, None), |(name, rest)| (name, Some(rest)));
     let command = Table::shared().find(name.as_bytes());

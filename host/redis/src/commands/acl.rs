@@ -240,7 +240,7 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
     ]))
 }
 
-/// The rights of a selector, as text.
+/// The `commands`, `keys` and `channels` fields of a selector, for `ACL GETUSER`.
 fn rights(selector: &Selector) -> [(Reply, Reply); 3] {
     [
         (Reply::Text("commands"), Reply::bulk(selector.command_rules())),
@@ -249,7 +249,7 @@ fn rights(selector: &Selector) -> [(Reply, Reply); 3] {
     ]
 }
 
-/// The ACL file. One in the server's directory moves with it.
+/// The path of `aclfile`. If the file is inside the server's directory, the path follows a rename of that directory.
 fn acl_file(call: &Call<'_>) -> Answer<std::path::PathBuf> {
     let config = &call.state.config;
     let file = config.acl_file.as_ref().ok_or(NO_FILE)?;

@@ -1,4 +1,4 @@
-//! Runs data commands from the server's state: builds their session and host, and applies what they leave.
+//! Runs data commands against the server's state: builds their session and host, and applies their side effects.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
@@ -51,12 +51,13 @@ fn run(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 impl Call<'_> {
-    /// Runs code of the data commands that does not block, on behalf of a server command.
+    /// Lets a server command run non-blocking code that needs the context of a data command.
     pub(crate) fn with_data<T>(&mut self, work: impl FnOnce(&mut data::Call<'_>) -> T) -> T {
         self.in_session(&data::Command::NEW, work).0
     }
 
-    /// Runs `work` as `command`, and applies all that it leaves in its session except the wait, which is returned.
+    /// Runs `work` as the data command `command`, then applies its session's side effects to the server. A request to
+    /// block is returned instead of applied.
     pub(crate) fn in_session<T>(
         &mut self,
         command: &'static data::Command,
@@ -85,7 +86,7 @@ impl Call<'_> {
         (result, self.apply_session(session))
     }
 
-    /// Applies all that commands have left in a session, except the wait, which is returned.
+    /// Applies the side effects recorded in a session. A request to block is returned instead of applied.
     pub(crate) fn apply_session(&mut self, session: Session) -> Option<Wait> {
         self.state.counters.hits += session.hits;
         self.state.counters.misses += session.misses;
@@ -98,7 +99,8 @@ impl Call<'_> {
         session.wait
     }
 
-    /// Blocks the client if the command left a wait. A client that is closing gets the reply of the timeout at once.
+    /// Returns `reply`, or blocks the client if the command asked to block. A closing client gets the timeout reply at
+    /// once.
     pub(crate) fn reply_or_block(&self, reply: Reply, wait: Option<Wait>) -> Reply {
         let Some(wait) = wait else { return reply };
         if self.client.borrow().close.is_some() {
@@ -124,7 +126,7 @@ impl State {
         }
     }
 
-    /// Registers a client as waiting for keys of `db`, or for their count. The timeout starts now.
+    /// Blocks a client on keys of `db`, or until the key counts are known. The timeout starts now.
     pub(crate) fn block(&self, client: &ClientRef, db: u8, wait: Wait) {
         let since = Instant::now();
         let until = (wait.seconds > 0.0)
@@ -156,8 +158,8 @@ impl Host for ServerHost<'_> {
     }
 
     fn subscribers(&self, to: Listeners, channel: &[u8], message_bytes: usize) -> Answer<usize> {
-        /// Only an absurd pattern is too expensive for a channel of this length, and then its subscriber gets
-        /// the error.
+        /// Channel names up to this length skip the check of pattern-matching cost. Only a pathological pattern is too
+        /// expensive for them, and its subscriber then gets the error instead of the publisher.
         const SHORT_CHANNEL_BYTES: usize = 256;
         let (state, bytes) = (self.state, channel.len() + message_bytes);
         let at_peers = state.remote_status.subscribers.reached(to, channel);

@@ -16,7 +16,7 @@ pub struct Call<'c> {
     pub command: &'static Command,
     /// The database of the client.
     pub db: u8,
-    /// The keys, within the transaction that is under way.
+    /// The keyspace, with the open transaction.
     pub keys: &'c mut Keyspace,
     /// Server-wide state.
     pub state: &'c mut State,

@@ -78,7 +78,7 @@ pub const HELP: Command = Command {
     ..Command::NEW
 };
 
-/// Says that a command does not have this subcommand.
+/// Returns the "unknown subcommand" error.
 ///
 /// # Errors
 /// Always.

@@ -90,7 +90,7 @@ pub const COMMANDS: &[Command] = &[Command {
 }];
 
 fn allow(call: &Call<'_>) -> Answer<()> {
-    // Access was checked when `may_run_all` was enabled.
+    // A script skips the check: `enable-debug-command` was checked when `DEBUG` set `may_run_all`.
     let is_script = call.state.scripts.may_run_all && call.state.scripts.is_client(call.client);
     match is_script || is_allowed(call, call.state.config.debug) {
         true => Ok(()),

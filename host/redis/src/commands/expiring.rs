@@ -13,7 +13,7 @@ use crate::fail::Fail;
 use crate::store::backend::{Cursor, Table};
 use crate::store::field_expiry::INDEX_VALUE;
 
-/// Rows that are counted while the client waits.
+/// Maximum expiry index rows counted synchronously. A larger index is counted in the background.
 const AT_ONCE: u64 = 1000;
 /// The minimum interval between counts: `EVERY`, or `TIMES` the last count's duration if that is longer.
 const EVERY: Duration = Duration::from_secs(10);
@@ -24,12 +24,12 @@ const TIMES: u32 = 20;
 struct Counted {
     keys: u64,
     left_ms: u128,
-    /// Rows of hashes whose fields expire, which were passed over.
+    /// Skipped index rows, which track the expiry of hash fields and not of keys.
     hashes: u64,
 }
 
 impl Counted {
-    /// Counts up to `most` rows; true if there are no more.
+    /// Scans the expiry index until `most` rows have been seen in total. Returns true if it reached the end.
     fn add(&mut self, rows: &mut dyn Cursor, now_ms: u64, most: u64) -> Answer<bool> {
         while self.keys + self.hashes < most {
             if !rows.advance()? {

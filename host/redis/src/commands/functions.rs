@@ -121,7 +121,7 @@ pub const COMMANDS: &[Command] = &[
 /// Before a change of libraries on a cluster: reads what other servers have stored, and makes this
 /// transaction conflict with their next change.
 fn refresh(call: &mut Call<'_>) -> Answer<()> {
-    /// Every change deletes this row, which never exists.
+    /// A sentinel row that is never stored. Every library change deletes it, so concurrent changes conflict.
     const GUARD: &[u8] = b"libraries";
     let (libraries, txn) = (&mut call.state.scripts.libraries, call.keys.txn());
     if call.state.remote.is_none() || libraries.is_changed {

@@ -288,7 +288,7 @@ fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
                 let count = remote.keys[usize::from(call.keys.space(db))];
                 (count.keys, (count.expiring, count.mean_ttl_ms))
             }
-            // While the keys are counted after a crash, nothing is shown.
+            // After a crash the keys are recounted; the database's line is omitted until the count is known.
             None => match counted(call.keys, db)? {
                 Some(keys @ 1..) => (keys, expiring::of(call, db)?),
                 _ => continue,

@@ -219,7 +219,7 @@ impl Server {
         keys: Vec<Vec<u8>>,
         since: u64,
     ) -> Answer<Vec<Vec<u8>>> {
-        // After REPLICAOF the keys are the master's.
+        // The server became a replica or began loading meanwhile, so it must not delete the keys.
         if self.state.loading.is_some()
             || (self.state.is_replica() && self.state.config.replicated.is_read_only)
         {
@@ -231,7 +231,7 @@ impl Server {
             self.keys.starts(true);
             let table = Table::Keys(self.keys.space(db));
             let condition = Unchanged { table, key: key.clone(), since };
-            // After SWAPDB the name is that of another key.
+            // Keep the key if it was written meanwhile, or if `SWAPDB` made its name refer to a different key.
             if table != Table::Keys(space) || !self.keys.txn().backend().is_unchanged(&condition)? {
                 kept.push(key);
                 continue;

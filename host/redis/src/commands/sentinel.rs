@@ -14,9 +14,9 @@ use crate::server::remote::{Event, Peer};
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
-/// A gateway hears from its cluster every second. After this silence it names no master.
+/// A gateway hears from its cluster every second. After this long without contact, it reports no master.
 const CUT_OFF_MS: u64 = 3000;
-/// After this silence, which is longer than an election, it disconnects its clients.
+/// After this long without contact, which outlasts a Raft election, the gateway disconnects its clients.
 const DISCONNECT_MS: u64 = 6000;
 const SWITCH_CHANNEL: &[u8] = b"+switch-master";
 const UNKNOWN_MASTER: Fail = Fail::of("ERR No such master with that name");
@@ -106,9 +106,9 @@ pub(super) const COMMANDS: &[Command] = &[Command {
 /// The state of the server's emulation of Redis Sentinel.
 #[derive(Default)]
 pub(crate) struct Sentinel {
-    /// Some Sentinel has named this server, and it has not disconnected its clients since.
+    /// Some gateway has reported this server as the master, and this server has not disconnected its clients since.
     pub(crate) is_named: bool,
-    /// The master that this server last named, and whether that was to a TLS client.
+    /// The master that this server last reported, and whether the client that asked used TLS.
     named: Option<(Address, bool)>,
     /// The other gateways, as last heard.
     gateways: Vec<Peer>,
@@ -245,7 +245,7 @@ fn sentinels(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Array(others.iter().map(|other| instance(&other.run_id, other, "sentinel", &[])).collect()))
 }
 
-/// The address in a gateway's member info: `is_tls` chooses if it has both ports.
+/// The host and port in a gateway's member info. If the gateway has a plaintext and a TLS port, `is_tls` selects one.
 fn address_of(peer: &Peer, is_tls: bool) -> Option<(String, u16)> {
     let port = if peer.port == 0 || (is_tls && peer.tls_port != 0) { peer.tls_port } else { peer.port };
     (port != 0 && !peer.host.is_empty()).then(|| (peer.host.clone(), port))
@@ -256,13 +256,14 @@ impl State {
         self.remote_statistics().map_or(0, |statistics| statistics.silence_ms)
     }
 
-    /// Takes the list of the other gateways, and announces a new master and departures. `own` is this gateway.
+    /// Updates the list of the other gateways, and publishes `+switch-master` if the master changed or a gateway left.
+    /// `own` is this gateway.
     pub(crate) fn announce_departures(&mut self, own: &Peer, gateways: &[Peer]) {
         if self.sentinel.gateways == gateways {
             return;
         }
         let old = std::mem::replace(&mut self.sentinel.gateways, gateways.to_vec());
-        // Otherwise a subscriber to all channels would get messages that nobody has asked for.
+        // Publish only if Sentinel is in use here, so that subscribers to `*` get no unexpected messages.
         let is_used = self.sentinel.named.is_some() || self.pubsub.channels.contains_key(SWITCH_CHANNEL);
         let named = self.sentinel.named.as_ref();
         let is_tls = named.is_some_and(|(_, is_tls)| *is_tls);

@@ -1,9 +1,10 @@
 //! The topology reported to Redis Cluster clients. Slots are unrelated to regions: every gateway serves every
 //! key.
 //!
-//! 1. A server calls itself the master of all slots, and the other servers its replicas. So a client that
-//!    asks all masters, as for `SCAN`, gets each key once, and it knows where to go when the server dies.
-//! 2. The slots are two shards with the same addresses, because `redis-benchmark` refuses a cluster of one master.
+//! 1. A server reports itself as the master of all slots, and the other servers as its replicas. A client that asks
+//!    all masters, as for `SCAN`, thus gets each key once, and knows where to fail over when the server dies.
+//! 2. The slots are split into two shards with the same addresses, because `redis-benchmark` rejects a cluster with
+//!    one master.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -54,7 +55,7 @@ fn announced_port(config: &Config, is_tls: bool) -> Option<u16> {
     Some(if is_tls { config.announced.tls_port } else { config.announced.port }).filter(|port| *port != 0)
 }
 
-/// 40 hexadecimal digits.
+/// Derives a Redis Cluster node id (40 hexadecimal digits) from a server's name and a shard's slot.
 fn id_of(name: &str, slot: u16) -> String {
     hex(&Sha256::digest(format!("{name} {slot}"))[..20])
 }
@@ -88,7 +89,7 @@ pub(crate) fn address_for(client: &Client, peer: &Peer) -> Option<Address> {
 pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>) {
     let (client, state) = (call.client.borrow(), &call.state);
     let came_to = client.local.parse().unwrap_or(SocketAddr::from(([127, 0, 0, 1], state.tcp_port)));
-    // A client checks the certificate against the host that it is given.
+    // A TLS client verifies the certificate against the host in the reply, so prefer the announced host name.
     let name = address_for(&client, &state.remote_status.own)
         .map(|own| own.host)
         .filter(|host| client.is_tls && host.parse::<IpAddr>().is_err());
@@ -119,7 +120,7 @@ fn shards(call: &Call<'_>, peers: &[Peer]) -> [Shard; 2] {
 }
 
 impl Shard {
-    /// Its entry in `CLUSTER SLOTS`.
+    /// This shard's entry in `CLUSTER SLOTS`.
     fn as_slots(&self) -> Reply {
         let nodes = self.nodes.iter().map(|Node { id, host, port }| {
             Reply::Array(vec![
@@ -136,7 +137,7 @@ impl Shard {
         vec![Reply::Int(self.slots.0.into()), Reply::Int(self.slots.1.into())]
     }
 
-    /// Its entry in `CLUSTER SHARDS`.
+    /// This shard's entry in `CLUSTER SHARDS`.
     fn as_shard(&self, is_tls: bool) -> Reply {
         let nodes = self.nodes.iter().enumerate().map(|(nth, node)| {
             Reply::Map(vec![
@@ -155,7 +156,7 @@ impl Shard {
         ])
     }
 
-    /// Its lines in `CLUSTER NODES`.
+    /// This shard's lines in `CLUSTER NODES`.
     fn lines(&self) -> impl Iterator<Item = String> {
         let (first, last) = self.slots;
         let (myself, epoch) = if first == 0 { ("myself,", 1) } else { ("", 2) };

@@ -85,7 +85,8 @@ fn discard(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// The dispatch chain takes the transaction itself, so it calls this only without one.
+/// The `EXEC` handler. The dispatcher runs a queued transaction itself, so it calls this only for `EXEC` without
+/// `MULTI`.
 fn exec(call: &mut Call<'_>) -> Answer<Reply> {
     let multi = take_multi(call.client, call.command).ok_or(Fail::of("ERR EXEC without MULTI"))?;
     call.with_executor(|executor| executor.multi(&multi))

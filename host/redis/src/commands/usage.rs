@@ -52,7 +52,7 @@ fn sequence(words: &[&str], at: &mut usize) -> Vec<Argument> {
                 *at += 1;
                 let mut group = group(words, at);
                 group.is_optional = *word == "[";
-                // `key [key ...]`: the argument before, again.
+                // In `key [key ...]`, the bracketed group repeats the preceding argument: merge the two.
                 let before = items.len().checked_sub(group.width());
                 let is_again = before.is_some_and(|before| group.is_again(&items[before..]));
                 match before.filter(|_| is_again) {

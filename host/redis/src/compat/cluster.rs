@@ -19,7 +19,7 @@ pub mod leader {
 }
 
 impl Runner {
-    /// Runs the commands of a batch at the time `now`, for as long as `has_room` says so.
+    /// Runs the commands of a batch at the time `now`. Stops early once `has_room` returns false.
     #[deprecated(note = "use `run_units`, which also runs transactions and scripts")]
     pub fn run(
         &mut self,

@@ -47,7 +47,7 @@ impl Reader<'_> {
         }
         let bytes = read_bounded(file, self.bytes).map_err(wrong)?;
         if self.files.is_empty() {
-            // The top-level text has no path. An empty one takes its index.
+            // The top-level text has no path, so an empty path stands for it on the include stack.
             self.files.push(PathBuf::new());
         }
         self.files.push(name);

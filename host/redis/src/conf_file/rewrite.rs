@@ -64,7 +64,7 @@ pub(crate) fn record(file: &Path, config: &Config, names: &[&str]) -> io::Result
     };
     let is_kept = |line: &&str| !names.iter().any(|name| line.split(' ').next() == Some(*name));
     let mut lines: Vec<String> = old.lines().filter(is_kept).map(str::to_owned).collect();
-    // At a start, `dir` would choose the database.
+    // Do not record `dir`: at the next start it would select a different database.
     for setting in names.iter().filter(|name| **name != "dir").filter_map(|name| settings::find(name)) {
         if setting.name == "save" {
             // Otherwise the line would add to the earlier save points.

@@ -23,9 +23,9 @@ pub struct UnitBatch<U = Unit> {
 }
 
 impl<U: Borrow<Unit>> UnitBatch<U> {
-    /// How many collections a leader lets these units create.
+    /// The number of collection ids that the region leader reserves for this batch: one per collection it may create.
     pub fn numbers(&self) -> u64 {
-        /// Beyond that, a script needs a transaction.
+        /// Collection ids reserved per script. A script that creates more must run in a gateway transaction.
         const PER_SCRIPT: usize = 16;
         let commands: usize = self.units.iter().map(|unit| unit.borrow().commands().len().max(1)).sum();
         let calls_scripts = !self.caller.code.is_empty();
@@ -71,19 +71,19 @@ pub struct UnitReport {
     pub notifications: Vec<Notification>,
     /// Database and name of keys that transactions and scripts wrote, if clients can be blocked on them.
     pub written: Vec<(u8, Vec<u8>)>,
-    /// Expired keys that reads have found and that are still stored.
+    /// Keys that reads found expired and that are not deleted yet.
     pub met: Vec<SpaceKey>,
     /// The earliest expiry that was set in each key space.
     pub expiries: Vec<(u8, u64)>,
     /// Commands inside transactions and scripts, by their full names.
     pub calls: Vec<(String, Calls)>,
-    /// The codes of their errors, each with its count.
+    /// The error codes of those nested commands, each with its count.
     pub errors: Vec<(String, u64)>,
     /// Level and text of the lines of `redis.log`.
     pub logs: Vec<(u8, String)>,
     /// Reads that found their key.
     pub hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub misses: u64,
     /// Keys that were deleted because they had expired.
     pub expired: u64,

@@ -8,7 +8,7 @@ use nokv_redis_data::unit::{Args, Calls};
 
 use crate::commands::Entry;
 
-/// Limits on what one unit records. The counters of commands are exact all the same.
+/// Limits on the size of one unit's journal. Command counters stay exact beyond these limits.
 const TEXT_BYTES_MAX: usize = 16 << 20;
 const ITEM_BYTES: usize = 64;
 const ERROR_CODES_MAX: usize = 16;
@@ -72,7 +72,7 @@ impl Journal {
             .then(|| args.iter().map(|arg| arg.to_vec()).collect())
     }
 
-    /// A command starts.
+    /// Records the start of a nested command.
     pub(super) fn before(&mut self, entry: &'static Entry, args: &[&[u8]], db: u8, origin: Origin) {
         if self.is_monitored
             && let Some(args) = self.copy(args)
@@ -81,7 +81,7 @@ impl Journal {
         }
     }
 
-    /// A command has ended.
+    /// Records the duration and result of a nested command.
     pub(super) fn after(&mut self, entry: &'static Entry, args: &[&[u8]], spent: Duration, has_failed: bool) {
         let calls = self.calls_of(entry);
         calls.calls += 1;
@@ -94,7 +94,7 @@ impl Journal {
         }
     }
 
-    /// A command was refused.
+    /// Counts a nested command that was rejected before it ran.
     pub(crate) fn rejected(&mut self, entry: &'static Entry) {
         self.calls_of(entry).rejected += 1;
     }
@@ -107,7 +107,7 @@ impl Journal {
         &mut self.calls[at].1
     }
 
-    /// An error reply was made.
+    /// Counts an error reply.
     pub(crate) fn error(&mut self, line: &str) {
         let code = line.split(' ').next().unwrap_or_default();
         let is_kept = code.len() <= CODE_BYTES_MAX && self.errors.len() < ERROR_CODES_MAX;
@@ -119,7 +119,7 @@ impl Journal {
         }
     }
 
-    /// `redis.log`.
+    /// Records a line that a script logged with `redis.log`.
     pub fn log(&mut self, level: u8, text: String) {
         if self.has_room(text.len()) {
             self.logs.push((level, text));

@@ -26,17 +26,17 @@ use crate::store::backend::{self, Backend};
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
-/// The replies of a batch that writes are stored. A read with a longer reply ends it, and comes again in a
-/// batch of reads.
+/// Maximum reply size of a read inside a write batch, whose replies are stored with its writes. A read with a longer
+/// reply ends the batch and is resent in a read-only batch.
 const STORED_READ_BYTES_MAX: usize = 128;
 /// Initial reply capacity, enough for a typical reply.
 const REPLY_BYTES: usize = 120;
-/// The memory of one unit, including its scripts.
+/// The memory limit of one unit, including its scripts.
 const UNIT_BYTES_MAX: usize = 4 << 20;
-/// The reply and the effects of one unit. A request takes no more units once it has reported this much.
+/// Maximum size of one unit's reply and effects. A request also stops running units once its reports total this size.
 const REPORT_BYTES_MAX: usize = 1 << 20;
-/// Slices of [`crate::scripts::run::STEPS`] steps: for the scripts of one unit, and after which a request takes no more
-/// units.
+/// Script budgets, in slices of [`crate::scripts::run::STEPS`] interpreter steps: the limit of one unit, and the total
+/// after which a request runs no more units.
 const UNIT_SLICES_MAX: u32 = 8;
 const REQUEST_SLICES_MAX: u32 = 16;
 /// Approximate overhead per report item.
@@ -81,8 +81,8 @@ impl Runner {
         (self.slices, self.report_bytes) = (0, 0);
     }
 
-    /// Runs the units of a batch at the time `now`, for as long as `has_room` says so. New collections get
-    /// one of `numbers`.
+    /// Runs the units of a batch at the time `now`. Stops early once `has_room` returns false. New collections take
+    /// their ids from `numbers`.
     pub fn run_units(
         &mut self,
         batch: &UnitBatch,
@@ -157,7 +157,7 @@ impl Runner {
         if needs_server.get() {
             return Err(Stop::NeedsServer);
         }
-        // The gateway's transaction reports any error of the store.
+        // On a storage error, fall back to a transaction on the gateway, which reports the error to the client.
         let uses_local_state = journal.calls.iter().any(|(entry, _)| entry.command.flags.has(Flags::LOCAL));
         if uses_local_state
             || keys.txn().backend().failure().is_some()

@@ -85,7 +85,8 @@ pub struct Executor<'e> {
     pub(crate) site: Site<'e>,
     /// The database of the next command.
     pub db: u8,
-    /// How many more slices of [`crate::scripts::run::STEPS`] scripts may run before the attempt is abandoned.
+    /// The remaining script budget, in slices of [`crate::scripts::run::STEPS`] interpreter steps. At 0 the attempt is
+    /// abandoned.
     pub(crate) slices_left: Option<u32>,
 }
 
@@ -104,14 +105,14 @@ impl Executor<'_> {
             Some(multi) => self.atomically(|executor| executor.multi(multi)),
             None => self.command(entry, args, false, ready),
         };
-        // A refusal by the budget is final, even if a handler or a script has dropped the error.
+        // An exceeded budget fails the unit, even if a handler or a script has ignored the error.
         self.keys.budget().check().and(result)
     }
 
     /// Runs a command of a transaction or script, and records it in the journal.
     pub(crate) fn nested(&mut self, entry: &'static Entry, args: &[&[u8]], origin: Origin) -> Answer<Reply> {
         self.keys.budget().spend(COMMAND_EFFORT + args.len() * ARG_EFFORT)?;
-        // Check the names first: what the earlier commands did stays when this one fails.
+        // Validate the key names before running: a failed command does not roll back the transaction's earlier writes.
         let keys = entry.command.keys.positions(args).unwrap_or_default();
         keys.iter().filter_map(|at| args.get(*at)).try_for_each(|key| check_name(key))?;
         if self.site.scripts().paused.is_none() {
@@ -216,7 +217,7 @@ impl Executor<'_> {
             Site::Detached(detached) => run(detached),
         };
         self.db = self.session.selected.unwrap_or(self.db);
-        // The database that a script selects is the script's own.
+        // `SELECT` inside a script does not change the client's database.
         if self.session.in_script || self.session.selected.is_none() {
             self.session.selected = selected;
         }
@@ -233,7 +234,7 @@ impl Executor<'_> {
         let of_script =
             self.session.in_script.then(|| state.script_client(caller, self.db, self.session.protocol));
         let client = of_script.as_ref().unwrap_or(caller);
-        // A transaction may have selected another database, which the client gets only with the commit.
+        // An earlier `SELECT` in this transaction reaches the client only at the commit, so apply it temporarily.
         let own_db = in_exec.then(|| std::mem::replace(&mut client.borrow_mut().db, self.db));
         let (keys, db) = (&mut *self.keys, self.db);
         let result =

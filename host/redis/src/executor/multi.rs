@@ -33,10 +33,11 @@ impl Executor<'_> {
     /// Makes the commit depend on a watched key. Returns false if the key has changed already.
     fn require(&mut self, watched: &Watched) -> Answer<bool> {
         let Watched { db, condition, existed, is_dirty } = watched;
-        // After SWAPDB the name is that of another key. A key that has expired may not have been deleted yet.
+        // The key also counts as changed if `SWAPDB` made its name refer to a different key, or if it has expired but
+        // is not deleted yet.
         let is_unchanged = !is_dirty
             && condition.table == Table::Keys(self.keys.space(*db))
-            // Earlier units may share the transaction.
+            // Earlier units that share this transaction may have written the key.
 && (self.keys.txn().changes().get(condition.table, &condition.key).is_none() || planted::is(Bug::GroupsIgnoreWatches))
 && self.keys.txn().backend().is_unchanged(condition)?
             && (!existed || self.keys.holds(*db, &condition.key)?);
@@ -72,7 +73,7 @@ impl Executor<'_> {
                     Reply::Error(line.into())
                 }
             };
-            // Of all that the command has built, only its reply and its writes remain.
+            // Release the command's temporary memory from the budget. Only its reply and its writes stay charged.
             self.keys.budget().release(before);
             self.keys.charge_pending()?;
             replies.push(self.keys.budget().reply(reply)?);

@@ -20,7 +20,8 @@ use crate::server::client::ClientRef;
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
-/// Outside the server, the copies of a message may take this much. The server checks larger ones against its limits.
+/// Maximum total size of a published message's copies on a worker or region leader. A larger fan-out is left to the
+/// connection thread, which checks it against the server's limits.
 const FAN_OUT_BYTES_MAX: usize = 16 << 20;
 
 /// Where a unit runs.
@@ -36,9 +37,9 @@ pub struct Detached<'d> {
     pub(crate) scripts: &'d mut Scripts,
     /// The caller's rights; `None` if they are unrestricted.
     pub(crate) user: Option<&'d User>,
-    /// The server's cursors. A leader has none.
+    /// The server's `SCAN` cursors; `None` on a region leader.
     pub(crate) cursors: Option<&'d Cursors>,
-    /// A leader has none: its scripts have a budget instead.
+    /// Lets the connection thread watch and kill scripts. `None` on a region leader, where a step budget limits them.
     pub(crate) control: Option<&'d ScriptControl>,
     pub(crate) is_no_touch: bool,
     pub(crate) tracks_reads: bool,

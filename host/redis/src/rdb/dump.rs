@@ -28,7 +28,7 @@ const STOPPED: Fail = Fail::of("ERR the dump was stopped");
 pub struct Source {
     /// For a full sync: the database selected in the replication stream that follows.
     pub stream_db: Option<u8>,
-    /// The server that has to load the file.
+    /// The kind of server that must be able to load the file, which decides the RDB dialect.
     pub target: Target,
     view: Box<dyn View>,
     /// Unix time minus the time of the store's clock.
@@ -74,7 +74,7 @@ pub struct Written {
     pub keys: u64,
     /// Bytes.
     pub bytes: u64,
-    /// Always 0: every type has a form in the file.
+    /// Keys omitted from the file. Always 0, because every type has an RDB encoding.
     pub left_out: u64,
 }
 

@@ -12,7 +12,7 @@ use crate::fail::{Answer, Fail};
 const LIBRARY: u8 = 245;
 /// The first version with functions.
 pub(super) const VERSION: u16 = 10;
-/// Bytes of one library in a file, and of all compressed ones in a payload.
+/// Maximum source size of one library in an RDB file, and of all compressed libraries in a payload together.
 pub(super) const CODE_BYTES_MAX: usize = 64 << 20;
 
 /// A payload of these libraries.

@@ -88,7 +88,7 @@ pub fn load_from(
     let mut loader = Loader { keys, now: at, expired, pending: 0, has_libraries: false, loaded };
     let result = loader.all(input, from, look);
     let committed = match &result {
-        // The batch may end in the middle of a key, or be stored already.
+        // Do not commit after these errors: the batch may end in the middle of a key, or may be committed already.
         Err(Trouble::Taker(Fail::Store(
             Error::Unavailable(_) | Error::OutcomeUnknown(_) | Error::Conflict,
         ))) => Ok(()),

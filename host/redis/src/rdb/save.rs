@@ -62,7 +62,7 @@ pub struct Saver {
     pub seconds: Option<u64>,
     /// The number of successful saves.
     pub saves: u64,
-    /// Always 0: every type has a form in a dump.
+    /// Keys omitted from the last dump. Always 0, because every type has an RDB encoding.
     pub left_out: u64,
 }
 
@@ -142,7 +142,7 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
     let now = keys.now();
     let Some(mut source) = Source::new(keys, now)? else { return Ok(false) };
     source.target = state.config.rdb_target();
-    // The directory of a database has one server, but gateways may share theirs.
+    // Several gateways may share one `dir`, so each uses its own temporary file. An embedded database has one server.
     let suffix = if keys.is_remote() { format!(".{}.tmp", state.run_id) } else { ".tmp".to_owned() };
     if !keys.is_remote() {
         note_started(keys)?;

@@ -48,7 +48,7 @@ const REFUSALS: &[&str] = &[
     "TRYAGAIN",
 ];
 
-/// The master, as a client.
+/// The pseudo-client that runs the master's commands, with the state of the stream parser.
 pub struct Master {
     client: ClientRef,
     parser: Parser,
@@ -95,7 +95,8 @@ impl Master {
         }
         let mut at = std::mem::take(&mut self.open);
         let mut parser = std::mem::take(&mut self.parser);
-        // Plain commands that share a commit: from `of.taken` to `at`. Those before `alone_to` run by themselves.
+        // The pipeline holds the cheap commands from offset `of.taken` to `at`, which share a commit. Commands before
+        // `alone_to` were rolled back and run individually.
         let (mut pipeline, mut alone_to) = (Pipeline::default(), 0);
         let mut result = Ok(());
         let mut done = 0;
@@ -210,7 +211,7 @@ impl Master {
             return Err(reject(server, &shown(args), &fail));
         }
         let offset = server.state.replication.offset + bytes;
-        // A command that is only queued commits nothing, and must not cost a pass over the queue.
+        // Skip this for a command that `MULTI` only queues: it commits nothing, and `db_after` scans the whole queue.
         if self.client.borrow().queue.is_none() || is(name, "exec") {
             server.keys.follow(place(&server.state.replication.id, offset, self.db_after()));
         }
@@ -242,7 +243,7 @@ pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
     Some(Followed { offset, db, history }.to_bytes())
 }
 
-/// The result of a command that the master sent, directly or inside a transaction or script.
+/// Checks the result of a command that the master sent, directly or inside a transaction or script.
 ///
 /// # Errors
 /// Every error of the command, including those that it reports inside its reply, except as `first_error` says.
@@ -257,8 +258,8 @@ pub(crate) fn strictly(result: Answer<Reply>, args: &[&[u8]], in_exec: bool) -> 
     })
 }
 
-/// `BF.MADD` and `BF.INSERT` store what fits and end their array with [`FULL`], on the master as here, so
-/// that is no failure. Their array may be part of the reply of a transaction or script.
+/// Finds the first error in a reply, including nested arrays such as the reply of a transaction or script. A trailing
+/// [`FULL`] is ignored: `BF.MADD` and `BF.INSERT` store what fits and end with it, on the master too.
 fn first_error(reply: &Reply) -> Option<&str> {
     match reply {
         Reply::Error(line) => Some(line),

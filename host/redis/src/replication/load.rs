@@ -36,7 +36,8 @@ const WAY_OF_COPY: &str = "the next start tries again with this file; without th
 const WAY_OF_DUMP: &str =
     "the next start tries again with this file; without the file, it begins with no keys";
 
-/// Refuses a record of a master's snapshot that would be stored but not have the effect that it has on the master.
+/// Rejects snapshot records that this server could store but not use: a function library that does not load, or a
+/// `repl-stream-db` above 15.
 fn check_record(record: &Record, libraries: &mut Libraries) -> Answer<()> {
     match record {
         Record::Function(code) => libraries.load(code, false).map(drop).map_err(|fail| {

@@ -187,8 +187,8 @@ impl State {
         let queue = client.queue.iter().filter(|_| is_exec).flat_map(|queue| &queue.commands);
         let queued = queue.filter_map(|args| Some(self.flags_of(self.table.find(args.first()?)?, args)));
         let flags: Vec<Flags> = queued.chain([own]).collect();
-        // Commands queued before the load began count, too.
-        // A gateway allows `REPLICAOF` while loading, or a cluster that lost its master would load forever.
+        // The check includes commands that `MULTI` queued before the load began. A gateway allows `REPLICAOF` while
+        // loading; otherwise a cluster that lost its master would stay in `LOADING` forever.
         let ends_load = self.is_routed() && is_replicaof(command);
         let needs_data = !ends_load && flags.iter().any(|flags| !flags.has(Flags::LOADING));
         let writes = flags.iter().any(|flags| flags.has(Flags::WRITE));

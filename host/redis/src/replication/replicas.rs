@@ -30,7 +30,7 @@ pub struct Feed {
 }
 
 impl Feed {
-    /// Bytes that wait behind the dump.
+    /// The size of the stream data buffered until the dump has been sent.
     pub const fn waiting_bytes(&self) -> usize {
         self.pending.len()
     }
@@ -55,7 +55,7 @@ pub struct Replica {
     pub(super) knows_names: bool,
     /// The client wants only the RDB file and no replication stream, as `redis-cli --rdb` does.
     pub(super) is_rdb_only: bool,
-    /// The dialect that its handshake shows, if any.
+    /// The RDB dialect that the replica's handshake indicates, if any.
     pub(super) target: Option<Target>,
     pub(super) stage: Stage,
     /// The acknowledged offsets: applied, and durable.
@@ -119,7 +119,7 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// The order of [`super::Replication::waiting`].
+    /// The sort key of [`super::Replication::waiting`].
     const fn order(&self) -> (bool, u64, u64) {
         (self.is_for_sync, self.offset, self.client)
     }
@@ -240,7 +240,7 @@ impl State {
         self.replication.replicas.values().filter(has).count() as i64
     }
 
-    /// A client is blocked in `WAIT` or `WAITAOF`.
+    /// Registers a client as blocked in `WAIT` or `WAITAOF`.
     pub(super) fn add_waiting(&mut self, client: &mut Client, wanted: Waiting) {
         let at = self.replication.waiting.partition_point(|other| other.order() < wanted.order());
         self.replication.waiting.insert(at, wanted);
@@ -256,7 +256,8 @@ impl State {
         Some(wanted.reply(self.count_acked(&wanted)))
     }
 
-    /// A replica's acknowledgement has moved over `offsets`. Answers the clients for which it was the last one missing.
+    /// Unblocks the `WAIT` or `WAITAOF` clients that now have enough acknowledgements. `offsets` is the range that one
+    /// replica has just acknowledged.
     pub(super) fn serve_acked(&mut self, is_for_sync: bool, offsets: std::ops::RangeInclusive<u64>) {
         let (waiting, (first, last)) = (&self.replication.waiting, offsets.into_inner());
         let from = waiting.partition_point(|wanted| wanted.order() < (is_for_sync, first, 0));

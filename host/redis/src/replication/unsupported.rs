@@ -55,7 +55,7 @@ impl Skipper {
             self.logged.insert(command);
         }
         Some(match args {
-            // The key may have held a value that is stored here.
+            // A skipped `RESTORE` may replace a value that this replica stores, so delete the key.
             [name, key, ..] if is(name, "restore") => vec![&b"DEL"[..], *key],
             _ => Vec::new(),
         })

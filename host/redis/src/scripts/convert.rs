@@ -188,7 +188,7 @@ impl Results<'_> {
         self.budget.reply(reply)
     }
 
-    /// The part of a field's string that `cut` leaves.
+    /// Reads the string field `name` of a table, trimmed by `cut`, as a status or error line.
     fn text(&mut self, table: TableId, name: &str, cut: fn(&[u8]) -> &[u8]) -> Answer<Option<String>> {
         match self.heap.field(table, name) {
             Value::Text(text) => line_of(cut(self.heap.bytes(text)), self.budget).map(Some),

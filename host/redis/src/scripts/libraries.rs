@@ -109,7 +109,7 @@ impl Libraries {
         Ok(())
     }
 
-    /// Makes `texts` the libraries. They have been stored, so one that does not load is only logged.
+    /// Replaces all libraries with `texts`. These are already stored, so a library that fails to load is only logged.
     pub fn replace_all(&mut self, texts: &[Arc<[u8]>]) {
         if texts.len() != self.texts.len() || !texts.iter().all(|text| self.has(text)) {
             self.flush();
@@ -133,7 +133,7 @@ impl Libraries {
         self.by_name.values().map(|library| library.functions.len()).sum()
     }
 
-    /// Bytes of the interpreter, and of the texts.
+    /// Memory usage in bytes: the interpreter, and the library sources.
     pub fn usage(&self) -> (usize, usize) {
         let lua = self.lua.as_ref().and_then(|(lua, _)| lua.as_ref());
         let texts = self.by_name.values().map(|library| library.code.len()).sum();

@@ -41,7 +41,7 @@ use run::Run;
 
 /// Bytes that an interpreter may hold while it loads code. A running script has the budget of its request instead.
 const SCRIPT_BYTES_MAX: usize = crate::budget::REQUEST_BYTES;
-/// A script that leaves this much more in its interpreter is followed by a garbage collection.
+/// A garbage collection runs after a script that has grown the interpreter's heap by this much.
 const GARBAGE_BYTES_MAX: usize = 16 << 20;
 /// The size limit of the script cache (source and compiled code), so that generated scripts cannot fill
 /// memory. It stays well below the interpreter's heap limit, near which garbage collection would run
@@ -61,7 +61,7 @@ struct Script {
     text: Arc<[u8]>,
 }
 
-/// The cache with its interpreter, while a transaction that has flushed it has not committed.
+/// The script cache and interpreter from before an uncommitted `SCRIPT FLUSH`, kept for rollback.
 #[derive(Debug)]
 struct Flushed {
     lua: Option<Box<Lua>>,
@@ -92,7 +92,8 @@ pub struct Scripts {
     pub may_run_all: bool,
     /// `maxmemory` is exceeded: the first write of a script without a shebang must not add data.
     pub lacks_room: bool,
-    /// This server takes no writes now, so only its connection thread can answer a script that tries.
+    /// This server rejects writes now. A script that tries to write must rerun on the connection thread to get the
+    /// error.
     pub(crate) denies_writes: bool,
     /// This instance belongs to a worker or region leader, where it is only a cache of the server's scripts.
     is_detached: bool,
@@ -207,7 +208,7 @@ impl Scripts {
         self.lua = None;
     }
 
-    /// Loads a script until [`Scripts::unstage`].
+    /// Loads a script tentatively; [`Scripts::unstage`] rolls the load back.
     pub(crate) fn stage_load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
         let is_new = !self.cache.contains_key(&sha1::name_of(body));
         let name = self.load(body)?;
@@ -215,7 +216,7 @@ impl Scripts {
         Ok(name)
     }
 
-    /// Empties the cache until [`Scripts::unstage`].
+    /// Empties the cache tentatively; [`Scripts::unstage`] restores it.
     pub fn stage_flush(&mut self) {
         use std::mem::take;
         let (cache, hidden) = (take(&mut self.cache), take(&mut self.hidden));

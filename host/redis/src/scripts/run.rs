@@ -175,7 +175,7 @@ impl Executor<'_> {
         )
     }
 
-    /// Charges the values of the running script, and lets them grow by what is left of the request's budget.
+    /// Charges the script's Lua heap to the request's memory budget, and limits the heap to what that budget has left.
     pub(super) fn share_budget(&mut self, heap: &mut Heap) {
         let (before, budget) = (self.site.scripts().bytes_before, self.keys.budget());
         budget.set_script_values(0);
@@ -215,7 +215,8 @@ impl Executor<'_> {
         reply
     }
 
-    /// Applies the limits of the site to a script. Returns whether it has to pause from time to time.
+    /// Checks the step budget, `busy-reply-threshold` and `SCRIPT KILL` after a slice. Returns whether the script must
+    /// pause periodically so that other clients are answered.
     fn after_slice(&mut self, run: &mut Run, caller: Caller<'_>) -> bool {
         if let Some(slices_left) = &mut self.slices_left {
             *slices_left = slices_left.saturating_sub(1);
@@ -229,7 +230,7 @@ impl Executor<'_> {
             return threshold > 0 && run.started.elapsed() >= Duration::from_millis(threshold);
         }
         let Some(control) = self.site.control() else { return false };
-        // Waiting for a cluster does not make a gateway busy.
+        // On a gateway, time spent waiting for the cluster does not count toward `busy-reply-threshold`.
         let calls = self.journal.calls.iter().filter(|_| self.keys.is_remote());
         let spent = run.started.elapsed().saturating_sub(calls.map(|(_, calls)| calls.spent).sum());
         if control.busy_after.is_some_and(|threshold| spent >= threshold) && control.slow.lock().is_none() {

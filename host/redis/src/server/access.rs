@@ -124,7 +124,7 @@ impl Server {
 }
 
 impl State {
-    /// Returns whether the cached rules of the client's user, or the cached role, refuse a request.
+    /// Returns whether this gateway's cached ACL rules or cached replication role would reject the request.
     pub(crate) fn lacks_permission(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
         self.may_refuse_by_role(args)
             || client.borrow().user.as_ref().is_some_and(|user| {
@@ -133,7 +133,8 @@ impl State {
             })
     }
 
-    /// Returns whether the cached role may refuse a request. Another gateway may have just ended it.
+    /// Returns whether the request may be rejected because this server is a replica. That role may be stale: another
+    /// gateway may have just promoted the cluster.
     fn may_refuse_by_role(&self, args: &[&[u8]]) -> bool {
         self.is_replica()
             && self.table.resolve(args).is_ok_and(|entry| {

@@ -1,8 +1,8 @@
 //! Serves blocked clients: their commands run again when one of their keys is written, or when the keys are counted.
 //!
-//! A blocked command that has to leave the connection thread keeps its place in the queues. One task per key tries its
-//! clients one after another, and other writers of that key wait meanwhile. On a cluster readers do too. Keys that
-//! have clients in common take turns, in the order of their writes.
+//! A blocked command that has to leave the connection thread keeps its position in the wait queues. One task per key
+//! retries that key's clients in order, and other writers of the key wait meanwhile. On a cluster, readers wait too.
+//! Keys that share blocked clients are served one at a time, in write order.
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
 
-/// How many clients of a key, and keys of each, are searched for keys that must take turns with it.
+/// Bounds the search for keys that share blocked clients: the maximum clients per key, and keys per client.
 const LINKS_MAX: usize = 16;
 
 /// The class of a blocked command.
@@ -26,7 +26,7 @@ pub(crate) fn class_of(command: &Command, args: &[&[u8]]) -> Class {
     match command.group {
         "list" => Class::List,
         "sorted-set" => Class::SortedSet,
-        // A consumer that claims may find something where the one before it found nothing.
+        // `XREADGROUP` with `CLAIM` may find entries even if the previous consumer found none, so it is always tried.
         "stream" if command.flags.has(Flags::WRITE) && !args.iter().any(|arg| is(arg, "claim")) => {
             let group = args.windows(2).find(|pair| is(pair[0], "group"));
             group.map_or(Class::Each, |pair| Class::Group(pair[1].to_vec()))
@@ -88,7 +88,8 @@ impl Server {
         }
     }
 
-    /// Queues a key behind the keys that its first clients also wait for.
+    /// Queues `key` for serving, behind the other keys on which its first clients are blocked. Keys that share a client
+    /// are thus served in write order.
     fn wake_turn(&self, scheduler: &Scheduler, key: &Key) -> Ticket {
         let (space, mut progress) = (self.keys.space(key.0), Progress::default());
         let mut keys = vec![(space, key.1.clone())];

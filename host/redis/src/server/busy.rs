@@ -36,7 +36,8 @@ pub struct Busy {
     started: Instant,
 }
 
-// Part of the released API. A panic in a command ends the server, so nothing observes a broken `Execution`.
+// This impl is part of the released API. It is sound because a panic in a command stops the server, so nothing observes
+// a broken `Execution`.
 impl std::panic::UnwindSafe for Busy {}
 impl std::panic::RefUnwindSafe for Busy {}
 
@@ -92,7 +93,7 @@ impl Server {
         self.state.busy.is_some()
     }
 
-    /// Returns whether that script is this client's.
+    /// Returns whether the paused script belongs to this client.
     pub fn is_busy_for(&self, client: &ClientRef) -> bool {
         self.state.busy.as_ref().is_some_and(|busy| busy.is_of(client))
     }

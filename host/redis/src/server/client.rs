@@ -230,13 +230,13 @@ pub struct Client {
     /// Set if the client was unblocked while its command was in flight. Holds the reply to send, or `None` for the
     /// command's timeout reply.
     pub(crate) unblocked: Option<Option<Reply>>,
-    /// On a cluster: the deadline of the requests that have arrived. Each success starts a new one.
+    /// On a cluster: the retry deadline of the requests received so far. It restarts after each successful request.
     #[doc(hidden)]
     pub deadline_ms: Option<u64>,
-    /// On a cluster: how many more of its units run without sharing a transaction.
+    /// On a cluster: how many of the client's next units must each run in their own transaction, without grouping.
     #[doc(hidden)]
     pub unshared: usize,
-    /// On a cluster: the other gateways' answers to the queries of its unit in flight.
+    /// On a cluster: the other gateways' answers, by query, for the command in flight (such as `CLIENT LIST`).
     #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
 }
@@ -473,7 +473,7 @@ impl Client {
         }
     }
 
-    /// Returns whether it caches the keys that it reads now.
+    /// Returns whether `CLIENT TRACKING` records the keys that the client's current command reads.
     pub(crate) fn tracks_reads(&self) -> bool {
         self.tracks.as_ref().is_some_and(|tracks| tracks.notes_reads())
     }

@@ -31,7 +31,7 @@ mod requests;
 
 /// Capacity reserved for each read.
 const READ_BYTES: usize = 16 << 10;
-/// Bytes that are read first from a client without a buffer.
+/// The size of the first read for a client that has no query buffer yet.
 const FIRST_BYTES: usize = 256;
 /// Largest capacity to which an empty, oversized query buffer is shrunk.
 const KEPT_BYTES_MAX: usize = 64 << 10;
@@ -189,7 +189,8 @@ pub(super) struct Link<'s> {
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
     batch_bytes: usize,
-    /// On a cluster: so many of the next bytes had arrived when the shared state was last synchronized for them.
+    /// On a cluster: the number of buffered bytes that arrived before the last refresh of the cached ACL and role.
+    /// Requests within them are rejected without another refresh.
     fresh_bytes: usize,
     /// The last call of [`Link::take_requests`] left units in flight.
     was_in_flight: bool,

@@ -31,7 +31,7 @@ pub struct Counters {
     pub freed_lazily: u64,
     /// Reads that found their key.
     pub hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub misses: u64,
     /// Bytes received.
     pub bytes_in: u64,

@@ -73,8 +73,8 @@ impl State {
 }
 
 impl Call<'_> {
-    /// Runs `work` with an executor in this call's transaction, and applies what it leaves at once. This is
-    /// for programs that call handlers themselves; the server creates its executors in the module `dispatch`.
+    /// Runs `work` with an executor in this call's transaction, and applies its side effects at once. This is for
+    /// programs that call handlers themselves; the server creates its executors in the module `dispatch`.
     pub(crate) fn with_executor(
         &mut self,
         work: impl FnOnce(&mut Executor<'_>) -> Answer<Reply>,

@@ -8,9 +8,9 @@ use crate::budget::{Budget, OutputBound, REQUEST_BYTES};
 use crate::resp::reply::Reply;
 use crate::store::effects::Listeners;
 
-/// One request may take this fraction of `maxmemory-clients`, if that exceeds its minimum limit.
+/// One request may use `maxmemory-clients` divided by this, if that is more than the minimum request limit.
 const CLIENTS_SHARE: usize = 8;
-/// Bytes that are pushed to clients, at most, before their buffers are added up again.
+/// Maximum bytes pushed to clients between two checks of `maxmemory-clients`.
 const PUSHED_BYTES_MAX: usize = 16 << 20;
 
 /// The state of the client memory limits.
@@ -74,8 +74,8 @@ impl State {
         })
     }
 
-    /// Pushes a message to one of many clients. Their connections would notice the memory only after all have
-    /// their copy.
+    /// Pushes one copy of a fanned-out message and charges it to `maxmemory-clients`. The connection tasks would check
+    /// that limit only after every recipient has its copy.
     pub(super) fn push(&self, client: &ClientRef, message: &Reply, how: fn(&mut Client, &Reply)) {
         let grown = {
             let mut client = client.borrow_mut();

@@ -36,7 +36,7 @@ const TICK: Duration = Duration::from_millis(100);
 /// Active expiry: time budget per tick, and keys per transaction.
 const EXPIRE_TIME: Duration = Duration::from_millis(25);
 const EXPIRE_AT_ONCE: usize = 128;
-/// Scripts and JSON paths recurse as deep on a worker as on a main thread.
+/// The stack size of a worker. It matches a main thread's, because scripts and JSON paths recurse deeply.
 const WORKER_STACK_BYTES: usize = 8 << 20;
 /// How long accepting pauses after it failed, for example for want of file descriptors.
 pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -171,7 +171,7 @@ impl Bound {
         })
     }
 
-    /// Lowers the memory that one request may use. It can always use an eighth of `maxmemory-clients`.
+    /// Lowers the memory limit of one request. The effective limit is still at least an eighth of `maxmemory-clients`.
     #[doc(hidden)]
     pub fn limit_requests(&mut self, bytes: usize) {
         self.request_bytes = self.request_bytes.min(bytes);

@@ -31,7 +31,8 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
         () if is(0, "auth") => at >= 1,
         () if is(0, "acl") && is(1, "setuser") => at >= 2,
         () if is(0, "config") && is(1, "set") => {
-            // Pairs of names and values. Names may be wrong, or of settings that only Redis has.
+            // The arguments are name-value pairs. Redact by name, even if the setting is unknown here or exists only in
+            // Redis.
             at >= 3 && at % 2 == 1 && args.get(at - 1).is_some_and(|name| is_secret(name))
         }
         () if is(0, "migrate") => migrate.is_some_and(|(word, last)| at > word && at <= last),

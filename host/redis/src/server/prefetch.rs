@@ -39,7 +39,7 @@ fn members_of(entry: &Entry) -> Option<(usize, usize)> {
     }
 }
 
-/// On a cluster: fetches all keys and members that a command names in one round each, instead of one by one.
+/// On a cluster: fetches a command's keys in one round trip and its members in another, instead of one by one.
 pub(crate) fn for_command(keys: &Keyspace, db: u8, entry: &Entry, args: &[&[u8]]) {
     if args.len() <= 3 {
         return;

@@ -128,7 +128,7 @@ pub trait Remote {
 pub enum Event<'e> {
     /// A client has connected.
     Connected(&'e ClientRef),
-    /// The cached users or role refuse a client's next request. Its requests wait until the cache is current.
+    /// The cached ACL or replication role would reject the client's next request. The client waits for a cache refresh.
     Refused(&'e ClientRef),
     /// A request has ended. It may have changed this server's [`Peer`].
     RequestEnded,
@@ -140,22 +140,22 @@ pub enum Event<'e> {
     Committed(&'e Effects, u64),
     /// Clients of peers may be blocked on these keys, which were written.
     Written(&'e [(u8, Vec<u8>)]),
-    /// The peers are to pass this query to [`State::answer_peer`], and act on it.
+    /// Asks every peer to carry out this query through [`State::answer_peer`].
     Order(&'e [&'e [u8]]),
 }
 
 /// See [`Remote::change`].
 pub enum Change<'c> {
-    /// Shows the users and settings of the transaction's snapshot. It precedes their changes.
+    /// Loads the users and settings as of the transaction's snapshot. It must precede any change to them.
     Begin,
     /// Fails if this server could not apply the user.
     CheckUser(&'c User),
     PutUser(User),
     DeleteUser(&'c str),
-    /// `ACL LOAD`. The function words the error of an invalid file.
+    /// `ACL LOAD`. The function builds the error reply for an invalid file.
     LoadUsers(&'c Path, fn(String) -> crate::fail::Fail),
     SaveUsers,
-    /// Stores the value that the server's configuration has.
+    /// Stores this setting's current value, from the server's configuration, in the cluster.
     Setting(&'c Setting),
     /// `CONFIG SET requirepass`: the new default user, and the old password.
     Password(User, Option<String>),
@@ -198,7 +198,7 @@ pub struct RemoteStatus {
     pub subscribers: Subscribers,
     /// This server's subscriptions whose counts the peers do not have yet; `None` without peers.
     pub unreported: Option<BTreeSet<Subscription>>,
-    /// The written keys that were left to the peers' blocked clients, each with the number of ticks since.
+    /// Written keys that this server leaves to a peer's older blocked client, each with the ticks elapsed since.
     yielded: BTreeMap<Key, u8>,
     /// See [`Bound::set_host`](super::listen::Bound::set_host).
     pub(crate) host: Option<String>,
@@ -223,7 +223,7 @@ impl RemoteStatus {
 pub struct Statistics {
     /// By key space.
     pub keys: [KeyCount; SPACES],
-    /// `keys` were not counted for the current command.
+    /// `keys` holds estimates, not counts made for the current command.
     pub are_keys_estimated: bool,
     /// The time since the last complete count began.
     pub keys_age_ms: Option<u64>,

@@ -19,7 +19,7 @@ use crate::store::uses::Noted;
 const KEY_BYTES_MIN: u64 = 8;
 /// Keys evicted per commit.
 const AT_ONCE: usize = 16;
-/// Eviction frees this extra fraction of `maxmemory`, up to `SLACK_BYTES_MAX`.
+/// Eviction frees an extra `maxmemory / SLACK_PARTS` bytes, at most `SLACK_BYTES_MAX`.
 const SLACK_PARTS: u64 = 256;
 const SLACK_BYTES_MAX: u64 = 1 << 20;
 
@@ -206,7 +206,7 @@ pub(crate) fn configure(keys: &mut Keyspace, config: &Config) -> Answer<()> {
     follow(keys, &config.eviction)
 }
 
-/// Makes a gateway record the uses of keys that its policy needs.
+/// Configures a gateway's LRU/LFU access tracking for its eviction policy.
 #[doc(hidden)]
 pub fn follow_uses(keys: &mut Keyspace, config: &Config, now_ms: u64) {
     keys.uses().ignore_reads(config.evicts_by_modification());

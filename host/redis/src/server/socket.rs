@@ -40,7 +40,7 @@ impl From<UnixStream> for Socket {
     }
 }
 
-/// A socket without the runtime: see [`Socket::plain`].
+/// Direct non-blocking access to the socket, bypassing the async runtime: see [`Socket::plain`].
 pub struct Plain<'s>(Ref<'s, Stream>);
 
 impl Plain<'_> {
@@ -55,7 +55,8 @@ impl Plain<'_> {
 }
 
 impl Socket {
-    /// The socket without the runtime. Its `Read` and `Write` do not block: [`io::ErrorKind::WouldBlock`].
+    /// Accesses the socket directly, bypassing the async runtime. `Read` and `Write` return
+    /// [`io::ErrorKind::WouldBlock`] instead of blocking.
     pub fn plain(&self) -> Plain<'_> {
         Plain(self.0.borrow())
     }

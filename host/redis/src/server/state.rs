@@ -91,7 +91,7 @@ pub struct State {
     pub latency: Latency,
     /// When the server started.
     pub started: Instant,
-    /// A random number of this run, in hexadecimal.
+    /// The random `run_id` of this server process, in hexadecimal.
     pub run_id: String,
     /// The plaintext TCP port.
     pub tcp_port: u16,

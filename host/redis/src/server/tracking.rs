@@ -206,7 +206,7 @@ pub struct Changed<'c> {
     pub written: &'c [(u8, Vec<u8>)],
     /// Indexes in `written` of expired keys. These are invalidated even with `NOLOOP`.
     pub overdue: &'c [usize],
-    /// Keys that the client read and may cache; each with the number of keys that were written before.
+    /// Keys that the client read and may cache, each with the length of `written` at the time of the read.
     pub read: Vec<(usize, Vec<u8>)>,
     /// A flush or swap invalidated all keys.
     pub are_all: bool,
@@ -313,7 +313,8 @@ impl State {
         }
     }
 
-    /// Schedules the invalidation of a key that a client has read at `snapshot`, if that may cache it.
+    /// Schedules an invalidation at `time` for a key that client `id` read at `snapshot`, if the client may cache the
+    /// key.
     #[doc(hidden)]
     pub fn invalidate_at(&mut self, id: u64, key: &[u8], snapshot: u64, mut time: u64) {
         /// Clients in broadcast mode get an invalidation when the key is deleted, which normally happens within

@@ -1,5 +1,5 @@
-//! The clients that are blocked on each key, in the order of arrival. All clients share it, so that whoever ends a
-//! client can take it out; borrows are brief.
+//! The wait queues: the clients blocked on each key, in arrival order. Every client references the queues, so any code
+//! that closes a client can dequeue it. Keep borrows short.
 //!
 //! Clients of one `Class` compete for the same elements. Once one of them finds nothing, the rest are not tried, so
 //! waking a client costs the same however many wait.
@@ -33,22 +33,22 @@ pub struct Waiting {
     by_key: RefCell<BTreeMap<Key, BTreeMap<Class, Queue>>>,
     /// The class, the order of arrival and the time of arrival of each client.
     clients: RefCell<HashMap<u64, (Class, u64, u32)>>,
-    /// The time for the next arrival: the low bits of the store's milliseconds.
+    /// The arrival time given to the next blocked client: the low 32 bits of the store's clock, in milliseconds.
     pub(crate) now_ms: Cell<u32>,
     /// The queues whose first client has changed; `None` if no other server needs to know.
     pub(crate) new_heads: RefCell<Option<BTreeSet<(Key, Class)>>>,
     arrivals: Cell<u64>,
     /// Keys that were written since their clients were last tried.
     ready: RefCell<VecDeque<Key>>,
-    /// Keys of blocking commands that are in flight: how many name the key, and how often it was written.
+    /// For each key of in-flight blocking commands: the number of such commands, and a count of writes to the key.
     expected: RefCell<HashMap<Key, (usize, u64)>>,
     /// Clients that wait until the keys are counted.
     for_count: RefCell<BTreeSet<u64>>,
-    /// The last key of [`Waiting::note_some_ready`].
+    /// The key after which [`Waiting::note_some_ready`] resumes.
     polled: RefCell<Option<Key>>,
 }
 
-/// How far the clients of one key have been tried.
+/// An iteration's position among the clients blocked on one key.
 #[derive(Default)]
 pub(crate) struct Progress {
     /// For each class, the order of arrival from which its clients are untried. `None` before the first client.
@@ -58,7 +58,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// The last client has found nothing, so the rest of its class would not either.
+    /// Skips the remaining clients of the last client's class: it found no element, so they would find none either.
     pub(crate) fn found_nothing(&mut self) {
         self.last.take_if(|(_, class)| *class != Class::Each);
     }
@@ -175,7 +175,7 @@ impl Waiting {
         }
     }
 
-    /// All keys of a database may have changed.
+    /// Marks all keys of `db` that have blocked clients as ready.
     #[doc(hidden)]
     pub fn note_database_ready(&self, db: u8) {
         let mut expected = self.expected.borrow_mut();
@@ -189,7 +189,8 @@ impl Waiting {
         self.ready.borrow_mut().pop_front()
     }
 
-    /// A blocking command leaves the connection thread. A write of its keys may overtake its result.
+    /// Starts counting writes to the keys of a blocking command that leaves the connection thread, so that a write made
+    /// before its result arrives is not missed.
     pub(crate) fn expect(&self, keys: &[Key]) -> Expected {
         let mut expected = self.expected.borrow_mut();
         let expect = |key: &Key| {
@@ -207,7 +208,8 @@ impl Waiting {
         }
     }
 
-    /// The command has come back. If it is blocked, its keys that were written meanwhile are ready.
+    /// Ends the counting begun by `expect`. If the command blocked, marks the keys that were written meanwhile as
+    /// ready.
     pub(crate) fn arrived(&self, keys: Expected, is_blocked: bool) {
         let mut expected = self.expected.borrow_mut();
         for (key, before) in keys {
@@ -259,7 +261,7 @@ impl Waiting {
             .collect()
     }
 
-    /// Another server may have written the next `max` keys. Every key gets its turn.
+    /// Marks the next `max` keys as ready, round-robin, in case another server has written them.
     pub fn note_some_ready(&self, max: usize) {
         let after = self.polled.take().map_or(Unbounded, Excluded);
         let keys: Vec<Key> =

@@ -8,7 +8,7 @@ use nokv_redis_data::rdb::hash_expiry::{has_base, is_packed, piece};
 use super::{FileReader, Limit, Outcome, Taker};
 
 impl<R: Read> FileReader<R> {
-    /// Gives a hash of this type to `take`.
+    /// Reads a hash with field expiry, of the RDB type `of`, and passes its elements to `take`.
     pub(super) fn expiring_hash(&mut self, of: u8, take: Taker<'_>) -> Outcome<()> {
         let base = if has_base(of) { u64::from_le_bytes(self.array()?) } else { 0 };
         let count = if is_packed(of) { 1 } else { self.length()? };

@@ -57,7 +57,7 @@ impl<R: Read> Input for FileInput<'_, R> {
 }
 
 impl<R: Read> FileReader<R> {
-    /// Gives the elements of the value that follows the module id `id`.
+    /// Reads the value that follows the module id `id`, and passes its elements to `take`.
     pub(super) fn module(&mut self, id: u64, take: Taker<'_>) -> Outcome<()> {
         let (offset, mut has_taker_failed) = (self.offset, false);
         let mut input = FileInput { file: self, trouble: None };

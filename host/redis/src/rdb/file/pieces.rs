@@ -8,7 +8,7 @@ use super::super::{TYPE_STREAM, TYPE_STREAM_3, TYPE_STREAM_4, TYPE_STREAM_5};
 use super::{FileReader, Limit, Outcome, PIECE_BYTES, Taker};
 
 impl<R: Read> FileReader<R> {
-    /// Gives a stream of this type to `take`.
+    /// Reads a stream of the RDB type `of`, and passes its elements to `take`.
     pub(super) fn stream(&mut self, of: u8, take: Taker<'_>) -> Outcome<()> {
         let mut pieces = Pieces::new(of);
         for _ in 0..self.length()? {

@@ -32,7 +32,7 @@ impl<R: Read> FileReader<R> {
         Ok(())
     }
 
-    /// Returns the first class of metadata that the key may not be loaded without.
+    /// Skips a key's module metadata. Returns the first metadata class that is required to load the key, if any.
     pub(super) fn skip_key_metadata(&mut self) -> Outcome<Option<String>> {
         let mut required = None;
         for _ in 0..self.length()? {

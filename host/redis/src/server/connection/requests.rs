@@ -70,7 +70,7 @@ impl Link<'_> {
         is_more
     }
 
-    /// Frees the buffer of requests that are done, once they are half of it.
+    /// Removes consumed requests from the query buffer once they fill more than half of it.
     fn drop_taken(&mut self) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
@@ -146,7 +146,7 @@ impl Link<'_> {
             if !self.batch.is_empty() && !server.may_follow(self.client, args) {
                 return self.seek(self.taken, Step::End { is_more: false });
             }
-            // Another gateway may have just granted the permission.
+            // Refresh the cached ACL and role before rejecting: another gateway may have just granted the permission.
             if self.fresh_bytes < request.len && server.state.lacks_permission(self.client, args) {
                 if self.batch.is_empty() {
                     self.fresh_bytes = bytes.len();

@@ -13,7 +13,7 @@ use crate::store::keyspace::Keyspace;
 
 /// Expired keys per transaction.
 const KEYS_MAX: usize = 256;
-/// Expired keys that reads have found wait in a list of at most this length. Others are deleted in their turn.
+/// Maximum queued keys that reads found expired. Keys beyond this are left to active expiry.
 const MET_MAX: usize = 1024;
 
 impl Server {

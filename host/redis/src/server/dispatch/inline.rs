@@ -27,14 +27,14 @@ const TENTATIVE_EFFORT: usize = 1 << 20;
 const TENTATIVE_SLICES: u32 = 2;
 const TENTATIVE_ARGS: usize = 2048;
 
-/// How an inline attempt treats whatever would hold up other clients.
+/// How an inline attempt handles work that would stall other clients.
 #[derive(Clone, Copy, Default)]
 pub struct Mode<'m> {
     /// A cache miss or a spent budget abandons the attempt.
     pub is_tentative: bool,
     /// The attempt is abandoned if it writes a key that another unit owns, or while another unit excludes all writers.
     pub yields: bool,
-    /// The keys that the unit owns. With a ticket it also has its turn among all writers.
+    /// The unit's ticket for the keys that it owns. A writer with a ticket also holds the commit lock.
     pub ticket: Option<&'m Ticket>,
 }
 
@@ -42,7 +42,7 @@ pub struct Mode<'m> {
 pub enum Deferral {
     /// The unit would wait for the disk or the network, or would run too long.
     Slow,
-    /// The unit must wait for other units: for those that hold these keys, and for its turn among all writers.
+    /// The unit must wait for the owners of these keys, and for the commit lock.
     Queued(Vec<SpaceKey>),
 }
 
@@ -53,7 +53,7 @@ pub struct Execution {
 }
 
 impl Server {
-    /// How a new unit is tried first. `Err` if an inline attempt cannot succeed.
+    /// Chooses the mode of a unit's first inline attempt. `Err` if an inline attempt cannot succeed.
     pub(super) fn first_mode(
         &self,
         request: Request<'_>,
@@ -65,7 +65,7 @@ impl Server {
         let Request { entry, args, multi, .. } = request;
         let flags = entry.command.flags;
         if let Some(remote) = self.state.remote.as_ref().filter(|_| scheduler.is_remote) {
-            // These may need no key, and then no round trip.
+            // On a gateway, only units that need no round trip to the cluster run inline.
             let is_local =
                 multi.map_or_else(|| remote.is_local(&self.state, entry, args), |multi| multi.is_broken);
             let is_tentative = flags.has(Flags::SCRIPT);
@@ -75,7 +75,7 @@ impl Server {
         if scheduler.is_committing.get() && self.state.sees_lag(entry) {
             return Err(Deferral::Queued(Vec::new()));
         }
-        // A server command that only reads keys gets them through the cache, which a worker fills.
+        // A read-only server command is tentative too: after a cache miss, a worker loads its keys into the cache.
         let is_tentative =
             self.state.is_portable(request) || flags.has(Flags::READ) || entry.command.name == "watch";
         let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(Vec::as_slice));
@@ -302,7 +302,8 @@ impl State {
         result
     }
 
-    /// Returns whether a command may show the counts of keys or the replication offset, or may run one that does.
+    /// Returns whether a command may report key counts or the replication offset, directly or through a nested command.
+    /// Both are stale until a worker's commit is published.
     fn sees_lag(&self, entry: &Entry) -> bool {
         let flags = entry.command.flags;
         let is_server_command = self.table.data(entry).is_none() && !flags.has(Flags::KEYLESS);

@@ -22,7 +22,7 @@ thread_local! {
     static RUNTIME: RefCell<Option<Runtime>> = const { RefCell::new(None) };
 }
 
-/// Units with all that a worker needs for them.
+/// A batch of units, with everything that a worker needs to run them.
 pub struct Job {
     pub units: Vec<Pending>,
     pub execution: Execution,
@@ -41,8 +41,8 @@ pub struct Ran {
     pub keys: Keyspace,
     pub units: Vec<Pending>,
     pub execution: Execution,
-    /// One for each unit. An error means that nothing may be committed; [`WOULD_BLOCK`], that the units need
-    /// the server.
+    /// One response per unit. After an error nothing may be committed; [`WOULD_BLOCK`] means that the units must run on
+    /// the connection thread.
     pub responses: Answer<Vec<Response>>,
 }
 

@@ -1,14 +1,14 @@
 //! The worker route on an embedded database.
 //!
 //! ```text
-//! own the declared keys -> run on a worker, at a snapshot -> take the turn to commit -> validate, commit, publish
+//! own the declared keys -> run on a worker, at a snapshot -> take the commit lock -> validate, commit, publish
 //! ```
-//! 1. A unit that only read is done when its worker is.
-//! 2. After a conflict the unit also owns the keys that it was seen to use.
-//! 3. Conditions on single keys cannot see a new key. So a unit that scans keys and writes commits only if nothing was
-//!    written since its snapshot; its next attempt keeps the turn to commit from start to end.
-//! 4. Commits and their effects have one order, because a unit keeps the turn until it has published.
-//! 5. A writer waits for the end of `CLIENT PAUSE` without keys and without the turn, so that readers go on.
+//! 1. A read-only unit is complete when its worker finishes.
+//! 2. After a conflict, the unit also owns the keys that its earlier attempts accessed.
+//! 3. Per-key validation cannot detect phantoms. So a unit that scans keys and writes commits only if nothing was
+//!    written since its snapshot; its next attempt holds the commit lock from start to end.
+//! 4. Effects are published in commit order, because a unit holds the commit lock until it has published.
+//! 5. A writer waits out `CLIENT PAUSE` without holding keys or the commit lock, so that readers can continue.
 
 use std::time::Instant;
 
@@ -30,13 +30,13 @@ const INLINE_COMMIT_BYTES: usize = 256 << 10;
 /// The state of a unit across its attempts.
 struct Attempts {
     keys: Vec<SpaceKey>,
-    /// Keep the turn to commit during the whole attempt.
+    /// Hold the commit lock for the whole attempt.
     is_exclusive: bool,
     /// The inline route was tried since the unit last waited, and is too slow.
     is_slow: bool,
     /// The declared keys have been read into the cache.
     is_warm: bool,
-    /// The unit may write, or was seen to.
+    /// The unit's flags allow writes, or an earlier attempt wrote.
     writes: bool,
     started: Instant,
 }
@@ -109,7 +109,7 @@ impl Task {
         Some(())
     }
 
-    /// Waits until the clients that earlier writes of `keys` have woken have run.
+    /// Waits until the blocked clients woken by earlier writes to `keys` have been served.
     async fn until_served(&self, keys: &[SpaceKey]) {
         if !self.scheduler.served.is_empty() {
             let ticket = self.scheduler.served.enqueue(keys);
@@ -159,8 +159,8 @@ impl Task {
                 return Ok(());
             }
         }
-        // The unit's script has paused. Its transaction stays open, so the unit still holds its keys and its turn
-        // among the writers.
+        // The unit's script has paused. Its transaction stays open, so the unit still holds its keys and the commit
+        // lock.
         while self.server().is_busy_for(client) {
             tokio::task::yield_now().await;
             self.server().go_on_with_script(client);
@@ -177,8 +177,8 @@ impl Task {
         attempts: &mut Attempts,
     ) -> Option<Option<Pending>> {
         let scheduler = &self.scheduler;
-        // ORDER: the worker before the turn. All workers may be taken by long scripts, and writers must not
-        // wait for those.
+        // ORDER: get a worker before taking the commit lock. Long scripts may occupy all workers, and other writers
+        // must not wait for them.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
         let mut turn = if attempts.is_exclusive { scheduler.turn().await } else { None };
         self.until_resumed(false).await;
@@ -213,7 +213,7 @@ impl Task {
         let committed = match &ran.responses {
             _ if !is_valid => Err(CommitError::Conflict),
             Err(_) => Ok(ran.keys.txn().backend().seq()),
-            // A replica applies its master's stream without taking the turn.
+            // A replica applies its master's stream without taking the commit lock.
             Ok(_) if !(has_changes && is_large) || at.was_replica => ran.keys.commit(),
             Ok(_) => {
                 scheduler.is_committing.set(true);
@@ -256,7 +256,7 @@ impl Task {
     }
 }
 
-/// Writes large changes of collections ahead, while the unit does not have the turn yet.
+/// Writes large collection changes before the unit takes the commit lock, so that the commit itself stays small.
 fn with_small_commit(mut ran: Ran) -> Ran {
     if ran.responses.is_ok()
         && let Err(error) = ran.keys.rebuild_ahead()
@@ -266,7 +266,7 @@ fn with_small_commit(mut ran: Ran) -> Ran {
     ran
 }
 
-/// Returns whether a woken command has lost its client. It must not take an element then.
+/// Returns whether the client of a woken blocking command is gone. The command must not pop an element then.
 fn is_abandoned(client: &ClientRef, unit: &Pending) -> bool {
     unit.is_retry && client.borrow().blocked.is_none()
 }

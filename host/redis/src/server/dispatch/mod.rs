@@ -131,8 +131,8 @@ impl Server {
         Err(Box::new(self.defer(client, entry, (args, multi), deferral)))
     }
 
-    /// May this request be admitted while earlier units of the client have not run yet? Then its admission does not
-    /// depend on them, and it has no effect of its own before it is dispatched.
+    /// Returns whether this request may be admitted before the client's earlier units have run. That requires that its
+    /// admission does not depend on them and has no side effect.
     pub(super) fn may_follow(&self, client: &ClientRef, args: &[&[u8]]) -> bool {
         let Ok(entry) = self.state.table.resolve(args) else { return false };
         let (command, client) = (entry.command, client.borrow());

@@ -88,9 +88,9 @@ impl Ticket {
         self.claim.missing.get() == 0
     }
 
-    /// Chooses whether writers without a ticket may pass while this one is first. A unit that will finish in
-    /// one step lets them: otherwise they would join the queue as fast as it drains, and a busy key would
-    /// never leave it.
+    /// Sets whether writers without a ticket may bypass the queues that this ticket heads. A unit that will finish in
+    /// one step allows that; otherwise writers would join a hot key's queue as fast as it drains, and it would never
+    /// empty.
     pub(super) fn admit_writers(&self, admits: bool) {
         self.claim.admits_writers.set(admits);
     }

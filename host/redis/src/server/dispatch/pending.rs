@@ -71,7 +71,7 @@ impl Pending {
         self.flags.has(Flags::WRITE)
     }
 
-    /// Returns whether it runs other commands.
+    /// Returns whether the unit runs nested commands: it is a transaction or a script.
     pub const fn is_compound(&self) -> bool {
         self.unit.multi.is_some() || self.flags.has(Flags::SCRIPT)
     }
@@ -85,7 +85,7 @@ impl Pending {
         self.entry.command.flags.has(Flags::BLOCKING)
     }
 
-    /// The scripts and libraries that it calls.
+    /// The scripts and libraries that the unit calls.
     pub fn code(&self) -> &[Code] {
         &self.code
     }
@@ -95,8 +95,8 @@ impl Pending {
         self.bytes + self.code.iter().map(|code| code.text.len()).sum::<usize>()
     }
 
-    /// Prepares the next attempt of a unit that has asked for state of the server. A script may only have published, so
-    /// it gets all subscriptions before it has to run on the connection thread.
+    /// Prepares to retry a unit that needed server state. A script may only have needed subscriber counts for
+    /// `PUBLISH`, so it is first retried with all subscriptions, and only then on the connection thread.
     pub const fn escalate(&mut self) {
         self.needs_server |= self.needs_audience || !self.flags.has(Flags::SCRIPT);
         (self.needs_audience, self.needs_transaction) = (true, true);
@@ -114,7 +114,7 @@ impl Pending {
         }
     }
 
-    /// Replaces its description by one that was made under a newer version of the shared state.
+    /// Replaces this unit with `new`, the same request analyzed under a newer version of the cluster's shared state.
     pub fn renew(&mut self, mut new: Self) {
         (new.is_renewed, new.later_replies) = (true, std::mem::take(&mut self.later_replies));
         if let Some(key) = self.unit.ready.take() {
@@ -179,7 +179,7 @@ impl Server {
         for args in &multi.commands {
             let args = borrowed(args);
             let user = client.borrow().user.clone();
-            // Only the connection thread can log a refusal.
+            // Only the connection thread can record a denial in `ACL LOG`.
             match self.state.table.resolve(&args) {
                 Ok(entry) if user.is_none_or(|user| user.check(entry, &args).is_ok()) => {
                     self.state.describe(&mut pending, entry, &args, &mut db);

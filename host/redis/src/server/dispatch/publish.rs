@@ -1,4 +1,4 @@
-//! The end of the chain: the effects of a commit, the statistics of a unit, and its reply.
+//! The last stage of dispatch: publishes a commit's effects, records the unit's statistics, and writes its reply.
 
 use std::time::Duration;
 

@@ -44,7 +44,8 @@ pub struct Scheduler {
     pub(crate) wake_order: Rc<Owners>,
     /// Embedded: the commit lock ("turn"). An inline commit needs it only while another unit holds it.
     turn: Semaphore,
-    /// A unit is using the turn. One that was only granted it excludes nobody yet, or a queue would never drain.
+    /// A unit is running under the commit lock. A waiter that was granted the lock but has not resumed does not block
+    /// inline writers yet; otherwise the lock's queue would never drain.
     is_turn_used: Cell<bool>,
     /// Embedded: a worker is committing, and its effects are not published yet.
     pub(crate) is_committing: Cell<bool>,
@@ -111,12 +112,12 @@ impl Scheduler {
         });
     }
 
-    /// Returns whether a unit has the turn to commit, so that other writers must wait.
+    /// Returns whether a unit holds the commit lock, so that other writers must wait.
     pub(crate) const fn excludes_writers(&self) -> bool {
         self.is_turn_used.get()
     }
 
-    /// Waits for the turn to commit.
+    /// Acquires the commit lock.
     pub(super) async fn turn(&self) -> Option<Turn<'_>> {
         let permit = self.turn.acquire().await.ok()?;
         self.is_turn_used.set(true);
@@ -129,7 +130,8 @@ impl Scheduler {
         Some(Worker { scheduler: self, _permits: (script, Some(self.workers.acquire().await.ok()?)) })
     }
 
-    /// A worker outside the pool, for the unit that has the turn to commit: all writers would wait with it.
+    /// A worker outside the pool, for the holder of the commit lock. Waiting for a pooled worker would stall all
+    /// writers.
     pub(super) const fn committer(&self) -> Worker<'_> {
         Worker { scheduler: self, _permits: (None, None) }
     }
@@ -301,7 +303,7 @@ impl Task {
 }
 
 impl State {
-    /// Lets the tasks go on that wait for the end of a paused script or of `CLIENT PAUSE`.
+    /// Wakes the tasks that wait for a paused script or `CLIENT PAUSE` to end.
     pub(crate) fn resume_tasks(&self) {
         self.scheduler.iter().for_each(|scheduler| scheduler.resumed.notify_waiters());
     }
@@ -311,7 +313,7 @@ impl State {
         self.scheduler.as_ref().is_some_and(|scheduler| scheduler.is_committing.get())
     }
 
-    /// Returns whether a unit has the turn to commit, so that the server's own writes have to wait.
+    /// Returns whether a unit holds the commit lock, so that the server's own writes must wait.
     pub(crate) fn excludes_writers(&self) -> bool {
         self.scheduler.as_ref().is_some_and(|scheduler| scheduler.excludes_writers())
     }

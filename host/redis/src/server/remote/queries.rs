@@ -1,5 +1,5 @@
 //! Queries about the clients of peers. The answers are gathered before a command runs, and its handler adds them to
-//! its own result. Asking changes nothing: the handlers of `KILL` and `UNBLOCK` repeat their query as an order.
+//! its own result. A query has no side effects: the handlers of `KILL` and `UNBLOCK` send it again to have it executed.
 //!
 //! | query | answer |
 //! |---|---|

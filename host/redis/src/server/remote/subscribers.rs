@@ -14,7 +14,7 @@ pub enum Topic {
     Channel = 0,
     Pattern = 1,
     Shard = 2,
-    /// A queue of blocked clients. In place of a count it has the time at which its first client arrived.
+    /// A wait queue of blocked clients. Its value is not a count but the arrival time of its first client.
     Waiters = 3,
 }
 
@@ -26,12 +26,12 @@ impl Topic {
 /// A channel or pattern.
 pub type Subscription = (Topic, Vec<u8>);
 
-/// The sums of the peers' subscriber counts, by topic and name. None is 0.
+/// The sums of the peers' subscriber counts, by topic and name. Names whose sum is 0 are not stored.
 #[derive(Default)]
 pub struct Subscribers([BTreeMap<Vec<u8>, usize>; 3]);
 
 impl Subscribers {
-    /// One peer's count has changed from `old` to `new`.
+    /// Updates the sum after one peer's count changed from `old` to `new`.
     pub fn update(&mut self, (topic, name): &Subscription, old: u32, new: u32) {
         if *topic == Topic::Waiters {
             return;
@@ -49,7 +49,8 @@ impl Subscribers {
         self.0.get(topic as usize).and_then(|sums| sums.get(name)).copied().unwrap_or(0)
     }
 
-    /// How many of them a message reaches. A pattern that is too expensive for the channel does not match.
+    /// The number of subscribers on peers that a message reaches. A pattern that is too expensive to match is not
+    /// counted.
     pub(crate) fn reached(&self, to: Listeners, channel: &[u8]) -> usize {
         if to == Listeners::Shards {
             return self.get(Topic::Shard, channel);

@@ -17,7 +17,7 @@ use crate::server::waiting::{Class, Key};
 
 const YIELD_TICKS: u8 = 3;
 
-/// `None` if the clients of the queue do not compete.
+/// Encodes the name under which a wait queue is reported to peers; `None` if its clients do not compete for elements.
 fn name_of((db, key): &Key, class: &Class) -> Option<Subscription> {
     let mut name = vec![*db];
     name.extend(u32::try_from(key.len()).ok()?.to_be_bytes());
@@ -66,7 +66,7 @@ impl State {
             .collect()
     }
 
-    /// A peer's wait queue has a new first client, or none.
+    /// Handles a peer's report that its wait queue has a new first client or is empty.
     #[doc(hidden)]
     pub fn note_peer_queue(&mut self, name: &[u8]) {
         if let Some(key) = key_of(name)
@@ -91,7 +91,7 @@ impl State {
         yields
     }
 
-    /// Returns whether a key was left to the peers for long enough.
+    /// Returns whether this server has yielded the key to its peers for `YIELD_TICKS`, and if so stops yielding it.
     pub(crate) fn take_overdue(&mut self, key: &Key) -> bool {
         let yielded = &mut self.remote_status.yielded;
         yielded.get(key).is_some_and(|ticks| *ticks >= YIELD_TICKS) && yielded.remove(key).is_some()
