@@ -54,7 +54,7 @@ pub struct Budget {
     largest_value: usize,
     pending_writes: usize,
     script_values: usize,
-    /// Bytes of large values that the running command has read, and has read again.
+    /// Total bytes of large values that the running command has read. `reread` counts only the repeated reads.
     read: usize,
     reread: usize,
     read_keys: BTreeSet<Vec<u8>>,
@@ -84,8 +84,8 @@ impl Budget {
         }
     }
 
-    /// Lowers the limit for an attempt that must stay short. A refusal is then [`nokv_core::Error::WouldBlock`],
-    /// and the unit runs again elsewhere, with its full budget.
+    /// Lowers the limit for a tentative attempt: a first run of the request that must stay short. Exceeding the limit
+    /// then fails with [`nokv_core::Error::WouldBlock`], and the request runs again elsewhere, with its full budget.
     #[must_use]
     pub fn tentative(self, memory_max: usize) -> Self {
         Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
@@ -99,8 +99,8 @@ impl Budget {
         self
     }
 
-    /// Charges computation that neither memory nor the rows read account for, before it is done. The unit is about a
-    /// nanosecond. Only a tentative attempt has a limit.
+    /// Charges CPU work in advance, where neither memory nor the rows read account for it. `effort` is roughly in
+    /// nanoseconds. Only a tentative attempt has a limit.
     #[doc(hidden)]
     pub fn spend(&mut self, effort: usize) -> Answer<()> {
         let Some(left) = self.effort_left else { return Ok(()) };
@@ -113,7 +113,7 @@ impl Budget {
         self.effort_left
     }
 
-    /// Abandons a tentative attempt before it builds a value of this size.
+    /// Fails with `WouldBlock` if the attempt is tentative and a value of `bytes` would exceed its memory limit.
     pub(crate) const fn check_tentative(&self, bytes: usize) -> Answer<()> {
         if self.is_tentative && bytes > self.memory_max {
             Err(Fail::Store(nokv_core::Error::WouldBlock))
@@ -122,12 +122,12 @@ impl Budget {
         }
     }
 
-    /// For work that must not be refused, such as the commands of a master.
+    /// A budget without limits, for work that must not be refused, such as the commands of a master.
     pub const fn unlimited() -> Self {
         Self::new(usize::MAX / 8, None)
     }
 
-    /// Fails if anything was refused.
+    /// Fails if any earlier charge was refused.
     pub fn check(&self) -> Answer<()> {
         self.refusal.clone().map_or(Ok(()), Err)
     }
@@ -172,7 +172,8 @@ impl Budget {
         self.input += bytes;
     }
 
-    /// The request handles a value of this size.
+    /// Records that the request handles a value of `bytes`, so that the limit is at least that large. Does nothing in a
+    /// tentative attempt.
     pub fn note_value(&mut self, bytes: usize) {
         if !self.is_tentative {
             self.largest_value = self.largest_value.max(bytes.min(STRING_BYTES_MAX));

@@ -36,7 +36,7 @@ impl Matcher {
         Self { steps_left: STEPS_MAX, is_tentative: false }
     }
 
-    /// For a command that has this budget.
+    /// Creates a matcher for a command. In a tentative attempt, the budget's remaining effort is the step limit.
     pub(crate) const fn within(budget: &Budget) -> Self {
         match budget.effort_left() {
             Some(steps_left) => Self { steps_left, is_tentative: true },
@@ -44,7 +44,8 @@ impl Matcher {
         }
     }
 
-    /// For many patterns and one name: see [`Matcher::matches_again`].
+    /// Creates a matcher for testing one name against many patterns with [`Matcher::matches_again`]. The steps for the
+    /// name's length are credited once.
     pub const fn for_name(name: &[u8]) -> Self {
         Self {
             steps_left: STEPS_MAX.saturating_add(name.len().saturating_mul(STEPS_PER_BYTE)),
@@ -62,7 +63,7 @@ impl Matcher {
         self.matches_again(pattern, text, ignores_case)
     }
 
-    /// As [`Matcher::matches`], for a name whose length has been credited already.
+    /// As [`Matcher::matches`], but credits no steps for the full length of `text`, because the caller already has.
     pub fn matches_again(&mut self, pattern: &[u8], text: &[u8], ignores_case: bool) -> Answer<bool> {
         self.steps_left =
             self.steps_left.saturating_add((16 + text.len().min(SHORT_BYTES)) * STEPS_PER_SHORT_BYTE);
@@ -72,7 +73,7 @@ impl Matcher {
     }
 }
 
-/// `None` if the steps are used up first.
+/// Matches `text` against `pattern`. Returns `None` if `steps_left` runs out first.
 fn decide(pattern: &[u8], text: &[u8], ignores_case: bool, steps_left: &mut usize) -> Option<bool> {
     let (mut p, mut t) = (0, 0);
     let mut star: Option<(usize, usize)> = None;

@@ -97,7 +97,7 @@ impl LongDouble {
         } else {
             let mut divisor = Big::from(1);
             (0..-exponent).for_each(|_| divisor.mul_add(10, 0));
-            // At least 66 bits of quotient: those that are kept, and one to round by.
+            // Scale for a quotient of at least 66 bits, which covers the 64-bit mantissa and a rounding bit.
             let shift = (divisor.bits() + 66).saturating_sub(number.bits());
             number.shift_left(shift);
             let (quotient, is_exact) = number.divide(&divisor);

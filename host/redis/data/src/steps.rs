@@ -27,7 +27,7 @@ pub type Next = Box<dyn FnMut(Protocol, &mut Vec<u8>) -> Answer<Option<u64>> + S
 /// Writes the name of an element: a member, a field.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 pub fn name(cursor: &dyn Cursor, out: &mut Vec<u8>) -> Result<()> {
     bulk(out, part_of(cursor.key()));
     Ok(())
@@ -127,7 +127,7 @@ impl Call<'_> {
         self.later(Rest::Elements { cursor, head: Some(shape), left: count, write })
     }
 
-    /// Replies with what `next` finds in steps. Requires [`Call::may_step`].
+    /// Replies incrementally with the elements that `next` produces. Requires [`Call::may_step`].
     pub fn find_in_steps(&mut self, next: Next) -> Reply {
         self.later(Rest::Found { next, count: 0, written: Vec::new() })
     }

@@ -1,6 +1,6 @@
-//! Units as values that can leave the connection thread, for a worker or for the leader of a region.
+//! Self-contained requests (units) that can be sent from the connection thread to a worker or a region leader.
 //!
-//! A *unit* is what must be atomic: a command, a `MULTI` or a script.
+//! A *unit* is a request that runs atomically: a command, a `MULTI` or a script.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ pub struct Watched {
     pub condition: Unchanged,
     /// The key existed at `WATCH`.
     pub existed: bool,
-    /// `SWAPDB` has put another key under this name.
+    /// Whether `SWAPDB` has replaced the key since `WATCH`.
     pub is_dirty: bool,
 }
 
@@ -60,7 +60,8 @@ impl Unit {
     }
 }
 
-/// Lua code that units need, for an interpreter that may not have seen it.
+/// A script or function library that the units call, sent along because the executing interpreter may not have loaded
+/// it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Code {
     /// The SHA-1 of a script in hexadecimal; `None` for a library of functions.
@@ -76,7 +77,8 @@ pub struct Audience {
     pub channels: Vec<(Listeners, Vec<u8>, usize)>,
     /// Patterns with the number of their subscribers. They apply to channels that are not listed.
     pub patterns: Vec<(Vec<u8>, usize)>,
-    /// Channels that are not listed have no subscribers by name, and `patterns` lists all patterns.
+    /// Whether the lists are exhaustive: unlisted channels have no direct subscribers, and `patterns` has every
+    /// pattern.
     pub is_complete: bool,
 }
 
@@ -89,11 +91,11 @@ pub struct Caller {
     pub spaces: [u8; SPACES],
     /// The protocol of replies.
     pub protocol: Protocol,
-    /// The settings that change answers.
+    /// The settings that affect command results.
     pub settings: Settings,
     /// The classes of keyspace events to report.
     pub events: Class,
-    /// The name and ACL rules of the user; `None` if the user may do all that the units can ask for.
+    /// The name and ACL rules of the user; `None` if the user is allowed everything that the units could do.
     pub user: Option<Args>,
     /// The scripts and libraries that the units call.
     pub code: Vec<Code>,
@@ -101,7 +103,7 @@ pub struct Caller {
     pub audience: Audience,
 }
 
-/// The calls of one command inside transactions and scripts.
+/// Statistics of one command's calls inside transactions and scripts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Calls {
     /// How often it ran.

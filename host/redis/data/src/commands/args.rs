@@ -11,7 +11,7 @@ pub const STRING_BYTES_MAX: usize = 512 << 20;
 /// Checks the length of a key, member or field name.
 ///
 /// # Errors
-/// It is too long.
+/// The name is too long.
 pub fn check_name(name: &[u8]) -> Answer<()> {
     if name.len() > NAME_BYTES_MAX { Err(Error::KeyTooLarge(name.len()).into()) } else { Ok(()) }
 }

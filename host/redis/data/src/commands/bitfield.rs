@@ -113,7 +113,7 @@ impl Type {
         self.of_bits(number)
     }
 
-    /// Writes a number into bytes that have room for it.
+    /// Writes `number` at bit offset `at`. `bytes` must already be long enough.
     fn write(self, bytes: &mut [u8], at: u64, number: i128) {
         for (bit, from) in (at..at + u64::from(self.bits)).zip((0..self.bits).rev()) {
             if let Some(byte) = bytes.get_mut((bit / 8) as usize) {

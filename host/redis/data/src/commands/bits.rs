@@ -197,7 +197,7 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
     let Some((first, last)) = span(value.len(), start, end.unwrap_or(-1), unit) else {
         return Ok(Reply::Int(-1));
     };
-    // Bits that do not belong to the span must not be found.
+    // Fill the bits outside the range with the opposite value, so that they never match.
     let outside = if bit { 0 } else { 0xff };
     let found = bytes_of(&value, first, last, outside).find(|(_, byte)| *byte != outside);
     Ok(match found {
@@ -230,7 +230,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
     let mut result = Vec::new();
     // From this offset on, the result of AND is already zero.
     let mut live = 0;
-    // For ONE: the bits that more than one source has.
+    // For `BITOP ONE`: the bits that are set in more than one source.
     let mut repeated = Vec::new();
     for (at, key) in others.iter().chain(last).enumerate() {
         let source = call.read_string(key)?;

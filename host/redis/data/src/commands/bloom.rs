@@ -118,7 +118,7 @@ pub const COMMANDS: &[Command] = &[
 
 /// The default filter parameters.
 const USUAL: Wanted = Wanted { capacity: 100, error: 0.01, growth: 2 };
-/// The module lowers a higher error rate to this one.
+/// The highest false positive rate. As in RedisBloom, a higher one is clamped to it.
 const ERROR_MAX: f64 = 0.25;
 /// Maximum chunk size of `BF.SCANDUMP`.
 const DUMPED_BYTES_MAX: u64 = 16 << 20;
@@ -318,7 +318,8 @@ fn debug(call: &mut Call<'_>) -> Answer<Reply> {
     ))
 }
 
-/// Parses a dump iterator: 0 is the description, and layer bytes are numbered from 1.
+/// Parses the iterator of `BF.SCANDUMP` or `BF.LOADCHUNK`: 0 is the filter's header, and layer bytes are numbered from
+/// 1.
 fn iterator(arg: &[u8]) -> Answer<u64> {
     let number = integer(arg).ok().and_then(|number| u64::try_from(number).ok());
     number.ok_or(Fail::of("ERR Second argument must be numeric"))

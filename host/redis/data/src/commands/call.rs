@@ -60,7 +60,7 @@ impl Call<'_> {
         }
     }
 
-    /// Refuses to make a string grow to this length, before any memory is taken for it.
+    /// Fails if a string of `bytes` would be too long. Call it before allocating.
     pub(crate) fn check_string_length(&self, bytes: usize) -> Answer<()> {
         let client_max = if self.session.is_master {
             args::STRING_BYTES_MAX
@@ -99,7 +99,7 @@ impl Call<'_> {
         }
     }
 
-    /// All of `keys`, or only the one that woke the command.
+    /// The keys that a blocking command tries: only the one that woke it, or else all of `keys`.
     pub fn candidates<'k>(&self, keys: &'k [&'k [u8]]) -> &'k [&'k [u8]] {
         candidates(self.ready, keys)
     }
@@ -121,10 +121,10 @@ impl Call<'_> {
         Reply::None
     }
 
-    /// Blocks the client until the key count is available, then reruns the command.
+    /// Blocks the client until the background key count has finished, then reruns the command.
     ///
     /// # Errors
-    /// Within a transaction, which cannot wait.
+    /// The command is inside a transaction, which cannot block.
     pub fn wait_for_count(&mut self) -> Answer<Reply> {
         const LOADING: &str = "LOADING The keys are being counted; try again";
         if self.in_exec {

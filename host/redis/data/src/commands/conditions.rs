@@ -49,7 +49,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 const DIGEST_DIGITS: usize = 16;
 
-/// XXH3-64 in hexadecimal. The hash of a key in family 0 is XXH3 without a seed.
+/// The XXH3-64 digest of `value` in hexadecimal. Reuses the engine's key hash, which is unseeded XXH3 for column family
+/// 0.
 fn digest(value: &[u8]) -> String {
     format!("{:0DIGEST_DIGITS$x}", key_hash(KeyRef::new(CfId(0), value)))
 }

@@ -15,7 +15,7 @@ pub const COMMANDS: &[Command] = &[Command {
     ..Command::NEW
 }];
 
-/// The key count of a single-writer backend, including uncommitted changes; `None` until it is available.
+/// The key count on a single-writer backend, including uncommitted changes; `None` while the background count runs.
 ///
 /// # Errors
 /// The background count failed, or the total is negative.

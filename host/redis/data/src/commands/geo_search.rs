@@ -91,11 +91,11 @@ pub const COMMANDS: &[Command] = &[
 /// The command variant, which determines the accepted options.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Form {
-    /// GEORADIUS: `STORE key` and `STOREDIST key`, unless it is one that only reads.
+    /// `GEORADIUS`: accepts `STORE key` and `STOREDIST key` if `stores` is set, which the `_RO` variants leave unset.
     Radius { stores: bool },
-    /// GEOSEARCH: the area is an option, too.
+    /// `GEOSEARCH`: the search area is given by options too.
     Search,
-    /// GEOSEARCHSTORE: also `STOREDIST`.
+    /// `GEOSEARCHSTORE`: the options of `GEOSEARCH`, plus `STOREDIST`.
     SearchStore,
 }
 
@@ -110,9 +110,9 @@ struct Query<'c> {
     with_distance: bool,
     with_hash: bool,
     with_coordinates: bool,
-    /// Nearest first, or farthest first.
+    /// `ASC` (nearest first) or `DESC` (farthest first), if given.
     is_ascending: Option<bool>,
-    /// 0 for all.
+    /// `COUNT`: the maximum number of results; 0 for no limit.
     count: usize,
     /// `ANY`: return the first `count` matches found instead of the nearest.
     is_any: bool,
@@ -377,7 +377,7 @@ fn answer(call: &mut Call<'_>, of: Option<Collection<'_>>, query: &Query<'_>, fo
         hits.truncate(query.count);
     }
     let Some(to) = query.store else {
-        // The hits move into the reply.
+        // Release the memory charged for the hits: they are charged again as reply elements.
         call.keys.budget().release(before);
         let shown = hits.into_iter().map(|hit| call.keys.budget().reply(shown(hit, query)));
         return shown.collect::<Answer<_>>().map(Reply::Array);

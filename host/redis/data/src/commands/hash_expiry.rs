@@ -17,7 +17,7 @@ mod options;
 
 const GROUP: &str = "hash";
 
-/// The replies for one field.
+/// The per-field reply codes.
 const NO_FIELD: i64 = -2;
 const NO_EXPIRY: i64 = -1;
 const NOT_MET: i64 = 0;
@@ -198,7 +198,7 @@ fn prefetch(call: &Call<'_>, of: &Collection<'_>, fields: Words<'_>) {
     }
 }
 
-/// Does this time delete a field at once?
+/// Returns whether the expiry `time` has passed, so that setting it deletes the field immediately.
 const fn is_past(call: &Call<'_>, time: u64) -> bool {
     time != 0 && time <= call.keys.now()
 }
@@ -239,7 +239,7 @@ fn change(
     })
 }
 
-/// Saves a hash in which `fields` have got the expiry `time`, and reports that.
+/// Saves a hash after the expiry of `fields` was set to `time`, replicates the change and emits its keyspace event.
 fn finish(call: &mut Call<'_>, of: &mut Collection<'_>, fields: Words<'_>, time: u64) -> Answer<()> {
     if fields.is_empty() {
         return Ok(());

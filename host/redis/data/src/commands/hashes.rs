@@ -256,7 +256,7 @@ fn hsetnx(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(1))
 }
 
-/// Sets a field and keeps its expiry, which it returns.
+/// Sets a field without changing its expiry. Returns that expiry.
 fn set_field(call: &mut Call<'_>, field: &[u8], value: Vec<u8>, event: &'static str) -> Answer<u64> {
     let key = call.args[1];
     let mut of = call.keys.collection_or_new(call.db, key, Kind::Hash)?;

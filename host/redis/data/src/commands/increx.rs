@@ -25,7 +25,7 @@ trait Number: Copy {
     const ZERO: Self;
     const RANGE: (Self, Self);
     const EVENT: &str;
-    /// Completes "... is not".
+    /// The name of the type in error messages, where it follows "is not".
     const NAME: &str;
 
     fn read(text: &[u8]) -> Option<Self>;
@@ -109,7 +109,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Each option may come once.
+    /// Parses the options. Each may appear only once.
     fn parse(mut args: &[&'a [u8]]) -> Answer<Self> {
         let mut of = Self::default();
         while let [word, rest @ ..] = args {

@@ -149,7 +149,7 @@ pub(super) fn document(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<(Value,
     Ok(Some((stored(found.kind, &found.value)?, found.value.len())))
 }
 
-/// The limits for changing the document in a slot.
+/// Creates the step and memory limits for updating the document in `slot`.
 pub(super) fn work_on<'b>(call: &'b mut Call<'_>, slot: &Slot<'_>) -> Work<'b> {
     Work::new(call.keys.budget(), text_len(slot))
 }
@@ -188,18 +188,18 @@ pub(super) fn save(call: &mut Call<'_>, slot: Slot<'_>, root: &Value, event: &'s
     Ok(())
 }
 
-/// The cost of parsing or printing one byte. See [`crate::budget::Budget::spend`].
+/// The CPU cost of parsing or serializing one byte. See [`crate::budget::Budget::spend`].
 const PARSE_EFFORT: usize = 8;
 const TOO_DEEP: Fail = Fail::of("ERR the document would have too many levels");
 
-/// The text of a document, if later commands will be able to parse it.
+/// Serializes a document for storage. Fails if later commands could not parse it.
 fn text_to_store(call: &mut Call<'_>, slot: &Slot<'_>, root: &Value) -> Answer<Vec<u8>> {
     if is_too_deep(root, DEPTH_MAX) {
         return Err(TOO_DEEP);
     }
     let mut text = Vec::new();
     json::print(root, &Style::default(), &mut text);
-    // A document that is above a limit already may still shrink.
+    // Check the size only on growth, so that a document that already exceeds a limit can still shrink.
     if text.len() > text_len(slot) {
         check_size(call, &text)?;
     }
@@ -208,7 +208,7 @@ fn text_to_store(call: &mut Call<'_>, slot: &Slot<'_>, root: &Value) -> Answer<V
 
 /// Refuses a document that is too long, or that later commands would lack the memory to parse.
 pub(super) fn check_size(call: &mut Call<'_>, text: &[u8]) -> Answer<()> {
-    /// No text takes more than this many times its length when it is parsed.
+    /// Upper bound on the ratio of a parsed document's memory to the length of its text.
     const PARSED_FACTOR_MAX: usize = 512;
     call.check_string_length(text.len())?;
     let most = call.session.settings.request_bytes_max;
@@ -241,7 +241,7 @@ fn put(
             charge_copies(new, places.len(), work)?;
         }
         for place in places.iter().filter(|_| replaces) {
-            // JSON.MSET checks the depth at its end, and must not stack values without bound until then.
+            // `JSON.MSET` checks the depth only after all its updates, so bound the nesting that builds up until then.
             if place.len() > DEPTH_MAX {
                 return Err(TOO_DEEP);
             }

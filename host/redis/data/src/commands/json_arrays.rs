@@ -93,7 +93,7 @@ impl Added {
     }
 }
 
-/// Spends the steps of moving the elements from an index on.
+/// Charges the cost of shifting `items[from..]`.
 fn spend_on_shift(items: &[Value], from: usize, work: &mut Work<'_>) -> Answer<()> {
     work.spend_on_bytes(size_of_val(&items[from..]))
 }

@@ -3,21 +3,21 @@
 /// Which arguments are keys.
 #[derive(Debug, Clone, Copy)]
 pub enum Keys {
-    /// None.
+    /// The command takes no keys.
     None,
-    /// From the first to the last (negative: from the end), every `step`th. If `last` is 0, the argument before the
-    /// first says how many there are.
+    /// Every `step`th argument from `first` to `last` (negative: from the end). If `last` is 0, the argument before
+    /// `first` is the number of keys.
     Range {
-        /// Position of the first; the command's name is 0.
+        /// Position of the first key; the command's name is 0.
         first: i32,
-        /// Position of the last.
+        /// Position of the last key.
         last: i32,
         /// The distance between consecutive keys.
         step: i32,
     },
     /// A `numkeys` argument at `count`, followed by that many keys; plus the key at `before`, unless that is 0.
     Counted {
-        /// Position of a single key before, or 0.
+        /// Position of one more key that precedes `numkeys`, or 0 for none.
         before: usize,
         /// Position of the count.
         count: usize,
@@ -31,7 +31,7 @@ pub enum Keys {
     FirstAndStore,
     /// `MIGRATE`: the third argument or, if that is empty, the arguments after `KEYS`.
     Migrated,
-    /// The first argument, and those after `STORE` and `STOREDIST` among the options, which begin here.
+    /// The first argument, and those after `STORE` and `STOREDIST`. The field is the position of the first option.
     FirstAndStores(usize),
     /// The first half of the arguments after `STREAMS`.
     Streams,

@@ -124,7 +124,7 @@ impl Table {
         Self { len: lens[width], width, drops_a }
     }
 
-    /// The runs of bytes that both have, from the end.
+    /// Backtracks through the table and returns the matching runs of the LCS, last run first.
     fn runs(&self, a: &[u8], b: &[u8]) -> Vec<Run> {
         let mut runs = Vec::new();
         let (mut i, mut j) = (a.len(), b.len());

@@ -1,9 +1,10 @@
-//! From a cursor to its position: by the server's cache, by a note in the cluster, or else by a search.
+//! Resolves a `SCAN` cursor to its position: from the server's cache, from a record in the cluster, or by a search.
 //!
 //! A search hashes the names in order until one has the cursor, at most [`SEARCHED_MAX`] for each call. If none
 //! has, the name was deleted, and the scan starts over: Redis lets a scan repeat elements, but not skip any.
 //!
-//! On a cluster each position is also stored as a note, so that a client can change gateways without a search.
+//! On a cluster each position is also stored as a note (a small non-transactional record), so that a client can
+//! change gateways without a search.
 //!
 //! ```text
 //! name := cursor u64 big-endian, (2, space u8 | 1, db u8, key)      note := position
@@ -18,7 +19,7 @@ use crate::store::keyspace::{Keyspace, part_of};
 
 const LOG_TARGET: &str = "nokv_redis_data::cluster::cursors";
 
-/// How long a note is kept.
+/// How long the cluster keeps a cursor's position.
 const KEPT_MS: u64 = 3_600_000;
 /// Maximum names that one call searches.
 const SEARCHED_MAX: usize = if cfg!(test) { 500 } else { 100_000 };
@@ -38,10 +39,10 @@ impl Call<'_> {
         if !backend.is_shared() {
             return Ok(cursors.hold(scope, from, position));
         }
-        // Storing the note waits for the cluster, which only an attempt on a worker may do.
+        // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a worker.
         self.keys.budget_ref().check_tentative(usize::MAX)?;
         let cursor = cursors.hold(scope.clone(), from, position.clone());
-        // A cluster that rejects writes can still be scanned.
+        // Only log a failure, so that `SCAN` still works on a cluster that rejects writes.
         if let Err(error) = backend.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS) {
             tracing::debug!(target: LOG_TARGET, %error, "other servers will have to search for a cursor");
         }

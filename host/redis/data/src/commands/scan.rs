@@ -90,7 +90,7 @@ impl<'a> Wanted<'a> {
         }
     }
 
-    /// Does the name match? False also if that takes too many steps to decide.
+    /// Returns whether `name` matches the `MATCH` pattern. Also false if matching exceeds its step limit.
     pub fn takes(&self, name: &[u8]) -> bool {
         self.pattern.is_none_or(|pattern| glob::matches(pattern, name, false))
     }

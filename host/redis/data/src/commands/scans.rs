@@ -118,7 +118,7 @@ fn piece(
     Ok((found, None))
 }
 
-/// A small sorted set comes in the order of its scores.
+/// Returns a small sorted set in one reply, in score order.
 fn whole_by_score(call: &mut Call<'_>, of: &Collection<'_>, options: &Options<'_>) -> Answer<Vec<Reply>> {
     let (mut found, mut matcher) = (Vec::new(), Matcher::within(call.keys.budget()));
     let mut walk = Members::of(call.keys, of, Which::Ranks(0, -1), false, (0, u64::MAX))?;

@@ -59,17 +59,17 @@ pub struct Session {
     pub in_script: bool,
     /// The client has subscriptions, which changes the reply to `PING`.
     pub is_subscribed: bool,
-    /// A long reply may be left in `rest`.
+    /// Whether a large reply may be written incrementally, through `rest`.
     pub may_stream: bool,
     /// Reads that found their key.
     pub hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub misses: u64,
     /// The database that `SELECT` chose.
     pub selected: Option<u8>,
-    /// The command has no reply yet and is to run again. Never set within a transaction.
+    /// Set if the command blocked: it has no reply yet and must run again. Never set within a transaction.
     pub wait: Option<Wait>,
-    /// The reply is to be written in steps.
+    /// The unwritten remainder of a reply that is written incrementally.
     pub rest: Option<Box<Rest>>,
 }
 
@@ -80,7 +80,7 @@ const _: () = {
 };
 
 impl Session {
-    /// The session of an ordinary client that takes its replies in one piece.
+    /// Creates the session of an ordinary client, whose replies are not written incrementally.
     pub const fn new(settings: Settings, protocol: Protocol) -> Self {
         Self {
             settings,
@@ -127,6 +127,6 @@ pub trait Host {
     /// The message must not be sent: its copies take too much memory, or a pattern is too expensive for its channel.
     fn subscribers(&self, to: Listeners, channel: &[u8], message_bytes: usize) -> Answer<usize>;
 
-    /// May the user who calls the command `args` read keys of any name? `SORT` with `BY` or `GET` does.
+    /// Returns whether the ACL user running `args` may read all keys, which `SORT` with `BY` or `GET` requires.
     fn may_read_any_key(&self, args: &[&[u8]]) -> bool;
 }

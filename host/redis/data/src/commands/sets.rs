@@ -350,7 +350,7 @@ fn spop(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(if count.is_some() { Reply::Set(members) } else { members.pop().unwrap_or(Reply::Nil) })
 }
 
-/// The sets of some keys, `None` where there is none.
+/// Looks up the set at each key; `None` for a missing key.
 fn sets<'k>(call: &mut Call<'_>, keys: &'k [&'k [u8]]) -> Answer<Vec<Option<Collection<'k>>>> {
     keys.iter().map(|key| read(call, key, Kind::Set)).collect()
 }

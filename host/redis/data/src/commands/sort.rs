@@ -36,7 +36,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Bytes of a stored score before the member.
+/// Length of the score that precedes the member in a score index key.
 const SCORE_BYTES: usize = 8;
 
 struct Options<'a> {
@@ -265,7 +265,7 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
         None => (behind, None),
     };
     let key = [before, element, behind].concat();
-    // Each key that is read stays as a precondition of the commit.
+    // Each key read adds a commit precondition, whose memory must be charged.
     call.keys.charge_pending()?;
     let Some(found) = call.read(&key)? else { return Ok(None) };
     match (field, found.kind) {

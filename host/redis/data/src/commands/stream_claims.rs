@@ -152,7 +152,7 @@ fn shown(
     id: Id,
     only_id: bool,
 ) -> Answer<Reply> {
-    // Each claimed entry repeats the name of its consumer.
+    // Charge the pending writes for each claimed entry, because each stores a copy of the consumer's name.
     call.keys.charge_pending()?;
     let reply = if only_id {
         ids::shown(id)

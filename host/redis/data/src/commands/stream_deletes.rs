@@ -1,4 +1,4 @@
-//! `XDELEX`, `XACKDEL` and `XNACK`: what consumers do with entries that they have processed, or could not.
+//! `XDELEX`, `XACKDEL` and `XNACK`: deleting, acknowledging and releasing stream entries.
 
 use nokv_core::formats::redis::Kind;
 
@@ -43,7 +43,7 @@ pub(super) const COMMANDS: &[Command] = &[
     },
 ];
 
-/// The reply for each ID.
+/// The per-ID reply codes.
 const NOT_FOUND: Reply = Reply::Int(-1);
 const DELETED: Reply = Reply::Int(1);
 const STILL_REFERENCED: Reply = Reply::Int(2);
@@ -128,13 +128,13 @@ fn finish(call: &mut Call<'_>, of: &Collection<'_>, mut removal: Removal) -> Ans
     Ok(())
 }
 
-/// The arguments of `XNACK` from its mode on.
+/// The parsed arguments of `XNACK` after the key and the group.
 struct Release {
     ids: Vec<Id>,
-    /// The new delivery count, from the old one.
+    /// Computes the new delivery count from the old one, according to the mode.
     by_mode: fn(u64) -> u64,
     deliveries: Option<u64>,
-    /// Also entries that are not pending.
+    /// `FORCE`: also release entries that are not pending.
     forces: bool,
 }
 
@@ -189,14 +189,15 @@ fn xnack(call: &mut Call<'_>) -> Answer<Reply> {
         let deliveries = before.as_ref().map_or(0, |before| before.deliveries);
         let delivery = (id, 0, release.deliveries.unwrap_or((release.by_mode)(deliveries)));
         groups::give(call.keys, &of, &mut group, (before.as_ref(), &mut holder), delivery)?;
-        // If the entry was deleted, a replica drops it from the pending entries, as the next claim does here.
+        // This replicates as `XCLAIM`. If the entry was deleted, the replica drops it from the pending list now, and
+        // this server does so at the next claim.
         call.replicate_as(|| vec![stream_effects::given(key, &group, RELEASED, delivery)]);
         released += 1;
     }
     if released > 0 {
         groups::save_consumer(call.keys, &of, &group, &holder);
         groups::save(call.keys, &of, &mut group)?;
-        // Wakes the consumers that wait with `CLAIM`.
+        // Saving the stream wakes the consumers blocked in `XREADGROUP` with `CLAIM`.
         call.keys.save(&of)?;
     }
     Ok(Reply::Int(released))

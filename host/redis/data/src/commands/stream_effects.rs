@@ -1,4 +1,4 @@
-//! Describes changes of a stream by commands that every replica accepts, from Redis 7.0 on.
+//! Builds the commands that replicate stream changes, using only what Redis 7.0 and later accept.
 
 use crate::types::stream::Id;
 use crate::types::stream::groups::Group;
@@ -7,7 +7,7 @@ use crate::types::stream::references::Removal;
 /// The words of a command.
 pub(super) type Words = Vec<Vec<u8>>;
 
-/// IDs of one `XDEL` or `XACK`.
+/// Maximum IDs per replicated `XDEL` or `XACK`.
 const IDS_MAX: usize = 1024;
 
 pub(super) fn words(words: &[&[u8]]) -> Words {
@@ -23,7 +23,7 @@ fn with_ids(command: &[&[u8]], ids: &[Id]) -> Vec<Words> {
     ids.chunks(IDS_MAX).map(with).collect()
 }
 
-/// The acknowledgements of a removal, and its deletions of entries from `first` on.
+/// The `XACK` and `XDEL` commands that replicate `removal`. Deleted IDs below `first` are omitted.
 pub(super) fn removed(key: &[u8], removal: &Removal, first: Id) -> Vec<Words> {
     let acknowledged =
         removal.groups.iter().flat_map(|(group, ids)| with_ids(&[b"XACK", key, &group.name], ids));
@@ -31,7 +31,7 @@ pub(super) fn removed(key: &[u8], removal: &Removal, first: Id) -> Vec<Words> {
     acknowledged.chain(with_ids(&[b"XDEL", key], &deleted)).collect()
 }
 
-/// Makes an entry pending for a consumer.
+/// The `XCLAIM` command that makes an entry pending for `consumer` on a replica.
 pub(super) fn given(
     key: &[u8],
     group: &Group,
@@ -44,7 +44,7 @@ pub(super) fn given(
     [words(&[b"XCLAIM", key, &group.name, consumer, b"0", &text(id)]), words(options)].concat()
 }
 
-/// Sets how far a group has read.
+/// The `XGROUP SETID` command that replicates a group's last-delivered ID and entries-read counter.
 pub(super) fn position(key: &[u8], group: &Group) -> Words {
     let read = group.row.read.map_or_else(|| "-1".to_owned(), |read| read.to_string());
     words(&[b"XGROUP", b"SETID", key, &group.name, &text(group.row.last), b"ENTRIESREAD", read.as_bytes()])

@@ -158,7 +158,7 @@ fn create(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Ok)
 }
 
-/// Stream and group of a subcommand that needs both.
+/// Looks up the stream and the group that an `XGROUP` subcommand names. Returns an error if either is missing.
 macro_rules! existing {
     ($call:expr) => {{
         let (key, name) = ($call.args[2], $call.args[3]);

@@ -128,7 +128,7 @@ pub fn entry(id: Id, fields: Bulks) -> Reply {
     Reply::Array(vec![shown(id), Reply::Bulks(fields)])
 }
 
-/// Up to `count` entries of a walk (0: all of them).
+/// Reads up to `count` entries from `walk` (0: all of them).
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.
@@ -168,13 +168,13 @@ pub fn with_group<'k>(
     Ok(groups::find(call.keys, &of, group)?.map(|group| (of, group)))
 }
 
-/// There is no such stream or group.
+/// The `NOGROUP` error for a missing key or group. `rest` is appended to the message.
 pub fn no_group(key: &[u8], group: &[u8], rest: &str) -> Fail {
     let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
     Fail::text(format!("NOGROUP No such key '{key}' or consumer group '{group}'{rest}"))
 }
 
-/// There is no such group of a stream.
+/// The `NOGROUP` error for a stream that exists but lacks the group.
 pub fn no_such_group(key: &[u8], group: &[u8]) -> Fail {
     let (key, group) = (String::from_utf8_lossy(key), String::from_utf8_lossy(group));
     Fail::text(format!("NOGROUP No such consumer group '{group}' for key name '{key}'"))

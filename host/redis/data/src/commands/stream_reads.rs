@@ -68,11 +68,11 @@ struct Request<'a, 'b> {
     /// The `BLOCK` timeout in seconds; 0 means no timeout.
     wait: Option<f64>,
     count: u64,
-    /// A group's name and a consumer's.
+    /// `GROUP`: the group name and the consumer name.
     group: Option<(&'a [u8], &'a [u8])>,
     /// `NOACK`: delivered entries do not become pending.
     is_done: bool,
-    /// Pending entries that have been idle for this many milliseconds come before new ones.
+    /// `CLAIM`: pending entries that have been idle for this many milliseconds are delivered before new ones.
     claim: Option<u64>,
     streams: &'b [&'a [u8]],
     ids: &'b [&'a [u8]],
@@ -192,7 +192,7 @@ fn xread(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(call.wait_as(&again, request.streams, seconds, Reply::NilArray))
 }
 
-/// The ID after which only the last entry comes.
+/// The ID just before the last entry, so that reading after it returns only that entry.
 fn before_last_entry(call: &mut Call<'_>, of: &Collection<'_>) -> Answer<Id> {
     let last = Entries::of(call.keys, of, (Id::MIN, Id::MAX), true)?.next()?;
     Ok(last.and_then(Id::previous).unwrap_or(of.stream.last))
@@ -225,7 +225,7 @@ fn xreadgroup(call: &mut Call<'_>) -> Answer<Reply> {
     let mut seen = BTreeSet::new();
     // Milliseconds until a pending entry can be claimed.
     let mut claimable_in = None;
-    // Replicas get the changes, if there are any, and never the read.
+    // Replicate only the resulting changes, if any, and never `XREADGROUP` itself.
     call.replicate_as(Vec::new);
     for (of, group, after) in &mut streams {
         if !seen.insert(of.key) {
@@ -328,7 +328,7 @@ fn history(
 }
 
 /// Up to `count` pending entries (0: all) that have been idle for `idle` milliseconds, the longest idle first. Lowers
-/// `claimable_in` to the milliseconds until another one will have been.
+/// `claimable_in` to the milliseconds until the next entry reaches that idle time.
 fn idle_entries(
     call: &mut Call<'_>,
     (of, group): (&Collection<'_>, &Group),
@@ -406,7 +406,7 @@ fn news(
         groups::give(call.keys, of, group, (before.as_ref(), &mut consumer), (id, now, deliveries))?;
         call.replicate_as(|| vec![effects::given(of.key, group, name, (id, now, deliveries))]);
         consumer.row.active = Some(now);
-        // Each pending entry repeats the name of its consumer.
+        // Charge the pending writes for each entry, because each stores a copy of the consumer's name.
         call.keys.charge_pending()?;
     }
     if group.row.last != last {

@@ -223,7 +223,7 @@ impl<'a> Expiry<'a> {
         Some(Self { time, unit_ms, is_relative })
     }
 
-    /// The time by the store's clock.
+    /// The absolute expiry time in milliseconds, on the backend's clock.
     pub(super) fn deadline(self, call: &Call<'_>) -> Answer<u64> {
         let at = expiry(self.time, self.unit_ms, self.is_relative, call.keys.now(), call.command.name)?;
         Ok(if self.is_relative { at } else { call.keys.store_time(at) })
@@ -287,7 +287,7 @@ impl<'a> Options<'a> {
         Ok(of)
     }
 
-    /// Do the conditions allow the key to be set?
+    /// Returns whether the conditions allow the key to be set.
     fn allow(&self, slot: &Slot<'_>) -> Answer<bool> {
         let is_excluded = if slot.found.is_some() { self.nx } else { self.xx };
         let holds =

@@ -12,7 +12,7 @@ use nokv_core::formats::redis::{self, Head, Kind};
 
 /// The position of the first element of a new list.
 const LIST_START: u64 = 1 << 63;
-/// The distance of neighbours in a new list.
+/// The gap between the positions of adjacent elements in a new list.
 const LIST_STRIDE: u64 = 1 << 20;
 
 /// Decodes a stored score.

@@ -168,7 +168,8 @@ impl<'c> Query<'c> {
             }
         }
         if counts {
-            // COUNT is the sum over plain sets, whose members have the score 1. Both types store members alike.
+            // Implement `AGGREGATE COUNT` as a sum: read each input as a plain set, whose members score 1. This works
+            // because sets and sorted sets store members alike.
             self.sources
                 .iter_mut()
                 .filter_map(|source| source.set.as_mut())

@@ -96,7 +96,7 @@ pub const COMMANDS: &[Command] = &[
     },
 ];
 
-/// Which end.
+/// The end of a sorted set to pop from.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     Min,
@@ -119,7 +119,7 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
         call.keys.budget().reply_item(member.len())?;
         popped.push((member.to_vec(), score));
     }
-    // A write would make an open cursor copy the transaction's changes.
+    // Close the cursor first: a write would force it to copy the transaction's buffered writes.
     drop(walk);
     if let Some((_, score)) = popped.first() {
         zset::note_end(of, *score, reverse);

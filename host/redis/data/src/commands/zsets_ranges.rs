@@ -224,7 +224,7 @@ impl<'c> Query<'c> {
     }
 }
 
-/// Members, with their scores if asked for: as pairs in RESP3.
+/// Builds the reply from members, with their scores if `with_scores` is set. RESP3 nests each pair in an array.
 pub(super) fn members(call: &Call<'_>, with_scores: bool, found: Vec<Scored>) -> Reply {
     let pairs = with_scores && takes_pairs(call);
     let mut items = Vec::with_capacity(found.len());

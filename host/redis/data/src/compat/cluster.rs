@@ -25,7 +25,7 @@ pub trait Cluster: Send + Sync {
     /// The cached route of a key. `None` means that commands on it are not forwarded at the moment.
     fn place(&self, space: u8, key: &[u8]) -> Option<KeyRoute>;
 
-    /// Has the leader of a region run a batch, once. `key` is one of its keys.
+    /// Sends a batch to the leader of `region`, which runs it once. `key` is a key in that region.
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>>;
 
     /// Releases the last command's snapshot. Call it when no command is running.
@@ -56,7 +56,7 @@ pub trait Cluster: Send + Sync {
     /// Waits for events from other gateways. The first result after [`Cluster::introduce`] lists the members.
     fn hear(&self) -> Later<Heard>;
 
-    /// Stores a non-transactional note that all gateways can read until `expires_at`, in Unix milliseconds.
+    /// Stores a non-transactional record (a note) that all gateways can read until `expires_at`, in Unix milliseconds.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -74,7 +74,7 @@ pub trait Cluster: Send + Sync {
 pub struct KeyRoute {
     /// Its region.
     pub region: u64,
-    /// The region holds the elements of a new collection of that key, too.
+    /// Whether the elements of a new collection at the key would be in the same region.
     pub has_elements: bool,
 }
 
@@ -85,7 +85,7 @@ pub type Place = KeyRoute;
 /// Commands of one client, and the settings that they depend on.
 #[derive(Debug, Clone)]
 pub struct Batch {
-    /// The arguments of each.
+    /// Each command with its arguments.
     pub commands: Vec<Vec<Vec<u8>>>,
     /// The client's database.
     pub db: u8,
@@ -104,9 +104,9 @@ pub struct Batch {
 /// The results of a batch.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Replies of its first commands, as the client reads them. The other commands did not run.
+    /// The encoded replies of the commands that ran, which are a prefix of the batch.
     pub replies: Vec<Vec<u8>>,
-    /// The next command needs a transaction.
+    /// Whether the leader declined the next command, which needs a transaction.
     pub is_declined: bool,
     /// Name and key of each keyspace event.
     pub events: Vec<(String, Vec<u8>)>,
@@ -114,14 +114,14 @@ pub struct Report {
     pub first_expiry: Option<u64>,
     /// Reads that found their key.
     pub hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub misses: u64,
     /// Keys that expired.
     pub expired: u64,
 }
 
 impl Report {
-    /// Answers the next command with an error of the store.
+    /// Appends a storage error as the reply to the next command.
     pub fn fail_next(&mut self, error: Error) {
         self.replies.push(format!("-{}\r\n", Fail::from(error).line()).into_bytes());
         self.is_declined = false;
@@ -141,7 +141,7 @@ pub struct Card {
     pub tls_port: u16,
     /// Its `notify-keyspace-events`.
     pub events: Class,
-    /// Its clients use blocking commands.
+    /// Whether the gateway's clients use blocking commands.
     pub blocks: bool,
 }
 
@@ -161,6 +161,6 @@ pub enum News {
 pub struct Heard {
     /// The other gateways; `None` while the message bus is unavailable.
     pub cards: Option<Vec<Card>>,
-    /// Their events.
+    /// The events that the other gateways have broadcast.
     pub news: Vec<News>,
 }

@@ -43,7 +43,8 @@ impl Dialect {
     }
 }
 
-/// The server that has to load what is written: `nokv-rdb-target`. It matters only for data that RDB 11 cannot hold.
+/// The kind of server that must be able to load the output: `nokv-rdb-target`. It matters only for data that RDB 11
+/// cannot hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Target {
     /// Redis 7.4 or later.

@@ -33,12 +33,12 @@ pub const fn is_type(of: u8) -> bool {
     matches!(of, TYPE_TABLE_EARLY..=TYPE_LISTPACK | TYPE_HASH_VALKEY)
 }
 
-/// Does a value of the type start with a base time?
+/// Returns whether values of this RDB type start with a base time.
 pub const fn has_base(of: u8) -> bool {
     matches!(of, TYPE_TABLE | TYPE_LISTPACK)
 }
 
-/// Are all its fields in one string?
+/// Returns whether this RDB type packs all fields into one listpack.
 pub const fn is_packed(of: u8) -> bool {
     matches!(of, TYPE_LISTPACK_EARLY | TYPE_LISTPACK)
 }
@@ -97,7 +97,7 @@ fn element<'e>(field: &'e [u8], value: &'e [u8], time: Option<u64>) -> Element<'
     time.map_or(Element::Pair(field, value), |time| Element::Expiring(field, value, time.clamp(1, TIME_MAX)))
 }
 
-/// The type that a hash is written as, if one of its fields has an expiry.
+/// The RDB type for writing a hash with field expiries; `None` if no field has one.
 pub const fn written_type(head: &Head, target: Target) -> Option<u8> {
     match (field_expiry::first(head), target) {
         (None, _) => None,

@@ -34,7 +34,7 @@ impl<'p> Reader<'p> {
         Self { rest: payload, unpacked_left: bytes_max, is_over_limit: false }
     }
 
-    /// Was the last compressed string refused for its size, and not for damage?
+    /// Returns whether the last LZF string was rejected for exceeding the size limit, rather than as corrupt.
     pub const fn is_over_limit(&self) -> bool {
         self.is_over_limit
     }

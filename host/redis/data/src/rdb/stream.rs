@@ -55,7 +55,7 @@ const NAMES_BYTES_MAX: usize = 64 << 20;
 const TOO_WIDE: Fail =
     Fail::of("ERR Bad data format: a stream entry has more than 1048576 fields, or 64 MiB of field names");
 
-/// Is this a part of idempotent producers? `Part::decode` does not know those.
+/// Returns whether this row key suffix belongs to idempotent producer state, which `Part::decode` does not handle.
 pub fn is_of_producers(part: &[u8]) -> bool {
     producers::is_part(part)
 }

@@ -41,7 +41,7 @@ pub fn required_class(class: [u8; 4]) -> Option<String> {
 /// Reads past the key metadata of a payload, after its opcode.
 ///
 /// # Errors
-/// It is damaged, or may not be dropped.
+/// The metadata is corrupt, or its module does not allow loading the key without it.
 pub(super) fn skip_metadata(reader: &mut Reader<'_>) -> Answer<()> {
     for _ in 0..reader.length().ok_or(DAMAGED)? {
         if let Some(class) = required_class(reader.array().ok_or(DAMAGED)?) {

@@ -30,7 +30,7 @@ pub enum Element<'e> {
     Pair(&'e [u8], &'e [u8]),
     /// A hash field, its value, and its expiry in Unix milliseconds.
     Expiring(&'e [u8], &'e [u8], u64),
-    /// A part of a stream as it is stored, and its value.
+    /// A stream row in its stored form: the key suffix and the value.
     Part(&'e [u8], &'e [u8]),
     /// A stream's metadata, emitted after its entries.
     State(State),
@@ -51,7 +51,7 @@ pub const TOO_MANY: Fail = Fail::of(
 );
 const TOO_LARGE: Fail = Fail::of("ERR Bad data format: compressed strings expand to more than 512 MiB");
 
-/// The limit that an error of this module names; `None` for damage.
+/// The description of the exceeded limit, if `fail` is a limit error of this module; `None` for corruption.
 pub fn exceeded_limit(fail: &Fail) -> Option<String> {
     fail.line().strip_prefix("ERR Bad data format: ").map(str::to_owned)
 }

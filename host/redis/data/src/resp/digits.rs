@@ -7,7 +7,7 @@
 /// The powers of ten in [`POWERS`] are `FIRST_POWER + POWER_STEP * index`.
 const FIRST_POWER: i32 = -348;
 const POWER_STEP: i32 = 8;
-/// Each as a 64-bit mantissa and a power of two.
+/// The cached powers of ten, each as a 64-bit mantissa and a binary exponent.
 const POWERS: [(u64, i32); 87] = {
     let mut powers = [(0, 0); 87];
     let mut at = 0;
@@ -18,7 +18,7 @@ const POWERS: [(u64, i32); 87] = {
     powers
 };
 
-/// Computed with 124 bits, and rounded to 64.
+/// `10^power` as a mantissa and a binary exponent. The mantissa is computed with 124 bits and rounded to 64.
 const fn power_of_ten(power: i32) -> (u64, i32) {
     let (mut mantissa, mut exponent, mut left) = (1u128 << 123, -123, power.abs());
     while left > 0 {
@@ -39,7 +39,8 @@ pub(super) fn digits(number: f64) -> (u64, i32) {
         0 => (bits, -1074),
         biased => (bits & (HIDDEN - 1) | HIDDEN, biased - 1075),
     };
-    // The number and the midpoints to its neighbours, with one exponent, and the highest bit set in the upper one.
+    // Scale the number and the midpoints to its neighbouring doubles to one exponent, such that the upper midpoint has
+    // its highest bit set.
     let shift = mantissa.leading_zeros();
     let (value, half) = (mantissa << shift, 1 << (shift - 1));
     let (lower, upper) = (value - if mantissa == HIDDEN { half / 2 } else { half }, value + half);

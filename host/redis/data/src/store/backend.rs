@@ -127,7 +127,8 @@ pub trait Backend: Send + Sync {
         self.seq()
     }
 
-    /// As [`Backend::begin`], in the middle of a transaction: the collections that it has found stay in use.
+    /// As [`Backend::begin`], but in the middle of a transaction, which keeps using the collections that it has already
+    /// looked up.
     fn catch_up(&self) {
         self.begin();
     }
@@ -135,7 +136,7 @@ pub trait Backend: Send + Sync {
     /// Hints that these keys are about to be read or written, so that the backend can prefetch them in one batch.
     fn prefetch(&self, _table: Table, _keys: &[&[u8]]) {}
 
-    /// Maps an unused number to the collection number for a new collection at `key`. A cluster uses this to
+    /// Derives the id (collection number) of a new collection at `key` from an unused `number`. A cluster uses this to
     /// co-locate the collection's rows with the key.
     fn place_collection(&self, number: u64, _key: &[u8]) -> u64 {
         number
@@ -229,7 +230,7 @@ pub trait Backend: Send + Sync {
         0
     }
 
-    /// Wall time in Unix microseconds, if this machine's clock is not to be used.
+    /// Wall time in Unix microseconds, if the backend supplies it. `None` means to use the local clock.
     fn wall_us(&self) -> Option<u64> {
         None
     }
@@ -359,17 +360,18 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
-    /// The same live store, for one thread that must not wait. Its reads and cursors fail with
-    /// [`Error::WouldBlock`] instead of waiting for the disk, and once they have done a small amount of work
-    /// since its last [`Backend::begin`]. [`Backend::commit`] is not limited. `None` where the store cannot tell
-    /// whether a read would wait.
+    /// A non-blocking handle to the live store, for one thread that must not wait. Its reads and cursors fail with
+    /// [`Error::WouldBlock`] instead of waiting for the disk, and once they have done a small amount of work since its
+    /// last [`Backend::begin`]. [`Backend::commit`] is not limited. `None` if the store cannot tell whether a read
+    /// would wait.
     fn nonblocking(&self) -> Option<Arc<dyn Backend>> {
         None
     }
 
-    /// The store at the current seq, for one transaction that may wait. [`Backend::begin`] does not move the snapshot;
-    /// [`Backend::catch_up`] and a successful [`Backend::commit`] move it to the present. Commits and
-    /// [`Backend::is_unchanged`] use the live store. Cursors may outlive it. `None` where the store has no snapshots.
+    /// A snapshot at the current sequence number, for one transaction that may block. [`Backend::begin`] does not move
+    /// the snapshot; [`Backend::catch_up`] and a successful [`Backend::commit`] move it to the present. Commits and
+    /// [`Backend::is_unchanged`] use the live store. Cursors may outlive the snapshot. `None` if the store has no
+    /// snapshots.
     ///
     /// # Errors
     /// [`Error::Closed`] if the store is closed.

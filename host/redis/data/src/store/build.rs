@@ -48,7 +48,7 @@ const STEP_BYTES: usize = 256 << 10;
 /// Space and collection number.
 type Which = (u8, u64);
 
-/// Collections that were written ahead and have no committed head.
+/// Tracks collections whose elements were written before the commit and whose head is not committed yet.
 #[derive(Debug)]
 pub(super) struct Builds {
     /// Collections of the current transaction that have no head.
@@ -255,7 +255,7 @@ impl Build<'_> {
         value: Vec<u8>,
     ) -> Result<()> {
         if !keys.txn().backend().fits(key) {
-            // The commit will rebuild the collection under a number for which the key fits.
+            // The row key is too long here. The commit will move the collection to a number under which it fits.
             keys.txn().set(table, key, value);
             return Ok(());
         }
@@ -283,7 +283,7 @@ impl Build<'_> {
             keys.builds().open.push((space, collection));
         }
         self.pending.note_command(!keys.txn().changes().uses_reserve());
-        // ORDER: the record is in the first piece.
+        // ORDER: the `building` record is written in the same batch as the first piece.
         let seq = keys.txn().write_ahead(&self.pending)?;
         self.ahead.get_or_insert(seq);
         self.pending.clear();
@@ -323,7 +323,8 @@ impl<'k> Build<'k> {
         Ok(self.collection)
     }
 
-    /// Adds the remaining elements and the deletion of the record to the transaction. The caller writes the head.
+    /// Adds the remaining elements and the deletion of the `building` record to the transaction. The caller writes the
+    /// head.
     pub(super) fn end(&mut self, keys: &mut Keyspace) {
         self.move_to(keys);
         if let Some(since) = self.ahead {

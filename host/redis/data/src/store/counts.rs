@@ -132,7 +132,8 @@ impl Counts {
         (Self::counting(counting), sender)
     }
 
-    /// The counts for a fork. While keys are being counted, the fork never learns the result.
+    /// Copies the counts for a forked keyspace. If the background count is still running, the copy never gets its
+    /// result.
     pub(super) fn copy(&mut self) -> Self {
         let is_pending = matches!(self.are_known(), Ok(false));
         Self { counting: None, failed: self.failed.clone(), is_pending, ..*self }

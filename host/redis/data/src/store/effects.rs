@@ -122,7 +122,7 @@ impl std::ops::IndexMut<usize> for CountChanges {
 /// A deterministic command to propagate to replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Said {
-    /// Commands with the same unit number are applied atomically.
+    /// The id of the enclosing command, transaction or script. Commands with the same id are applied atomically.
     pub unit: u64,
     /// Database.
     pub db: u8,
@@ -187,7 +187,8 @@ pub struct Effects {
     pub is_flushed: bool,
     /// Indexes into `touched` of the keys that expired.
     pub overdue: Vec<usize>,
-    /// Keys that a client may cache from now on, each with the length of `touched` when it was read.
+    /// Keys read for client-side caching, each with the length of `touched` at the time, which orders the read among
+    /// the writes.
     pub read: Vec<(usize, Vec<u8>)>,
     /// Key count and data size deltas.
     pub counts: CountChanges,
@@ -237,7 +238,7 @@ impl Effects {
         }
     }
 
-    /// A key has changed because it, or a field of it, has expired.
+    /// Records that a key changed because it, or one of its hash fields, expired.
     pub(crate) fn expire(&mut self, db: u8, key: &[u8]) {
         if self.is_watched {
             self.overdue.push(self.touched.len());

@@ -28,10 +28,10 @@ mod tests;
 use cursor::Walk;
 use layout::{ColumnFamilies, TableLocation};
 
-/// The buffer of a larger batch is not reused.
+/// A write batch buffer larger than this is not kept for reuse.
 const KEPT_BYTES_MAX: usize = 64 << 10;
-/// The rows and the bytes of values that the non-blocking backend reads between two calls of [`Backend::begin`]. From
-/// memory, each takes under a millisecond.
+/// Limits on the rows and value bytes that the non-blocking backend reads between two calls of [`Backend::begin`].
+/// Reading either amount from memory takes under a millisecond.
 const NONBLOCKING_ROWS_MAX: u64 = 2000;
 const NONBLOCKING_VALUE_BYTES_MAX: u64 = 1 << 20;
 

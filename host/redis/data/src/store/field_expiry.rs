@@ -41,7 +41,7 @@ pub(crate) fn by_field(field: &[u8]) -> Vec<u8> {
     [&[BY_FIELD], field].concat()
 }
 
-/// Decodes the value of a row by field.
+/// Decodes the expiry time from the value of a by-field row.
 pub(crate) fn time_of(value: &[u8]) -> Result<u64, Malformed> {
     value.try_into().map(u64::from_le_bytes).map_err(|_| Malformed::new(0, "expiry of a field"))
 }
@@ -64,12 +64,13 @@ pub fn index_time(first: Option<u64>, expires_at: u64) -> Option<u64> {
     first.filter(|first| expires_at == 0 || *first < expires_at)
 }
 
-/// The expiry in a row of `redis.scores`, if it is a row by field.
+/// The expiry time in a row of `redis.scores`, if it is a by-field row.
 pub fn time_in(row: &[u8], value: &[u8]) -> Option<u64> {
     time_of(value).ok().filter(|_| row.get(COLLECTION_PREFIX_BYTES) == Some(&BY_FIELD))
 }
 
-/// Converts the time in a row of `redis.scores`. Returns the new key and value, or `None` if the row holds no time.
+/// Applies `shift` to the time in a row of `redis.scores`. Returns the new key and value, or `None` if the row holds no
+/// time.
 pub fn shift_row(row: &[u8], value: &[u8], shift: impl Fn(u64) -> u64) -> Option<(Vec<u8>, Vec<u8>)> {
     if let Some(time) = time_in(row, value) {
         return Some((row.to_vec(), shift(time).to_le_bytes().to_vec()));
@@ -79,7 +80,7 @@ pub fn shift_row(row: &[u8], value: &[u8], shift: impl Fn(u64) -> u64) -> Option
     Some(([prefix, &by_time(shift(time), field)].concat(), value.to_vec()))
 }
 
-/// Converts the time in the value of a key. Returns `None` if it holds no time.
+/// Applies `shift` to the first field expiry in a hash's head. Returns the new value, or `None` if it holds no time.
 pub fn shift_head(kind: u8, value: &[u8], shift: impl Fn(u64) -> u64) -> Option<Vec<u8>> {
     let (first, mut head) = (first_of(kind, value)?, Head::decode(value).ok()?);
     head.ends = head.ends.map(|(_, fields)| (shift(first), fields));

@@ -93,7 +93,7 @@ pub struct Keyspace {
     counted: Counted,
     /// Other servers write to the backend too, and each read may take a round trip.
     is_remote: bool,
-    /// Set in a fork.
+    /// Set in a fork: the state needed to merge it back into its parent.
     origin: Option<Box<fork::Origin>>,
 }
 
@@ -117,8 +117,8 @@ impl Keyspace {
         Ok(keyspace)
     }
 
-    /// A short-lived keyspace that loads no metadata and builds no caches. [`Keyspace::next_due`] reports only
-    /// the expiries set through it.
+    /// A short-lived keyspace that loads no metadata and builds no caches. [`Keyspace::next_due`] reports only the
+    /// expiries set through this keyspace.
     #[doc(hidden)]
     pub fn transient(backend: Arc<dyn Backend>, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) -> Self {
         let (numbers, due, ranks) = (Numbers::reserved(numbers), Due::from(u64::MAX), Ranks::none());
@@ -244,7 +244,7 @@ impl Keyspace {
         result
     }
 
-    /// The space of a database.
+    /// The space (physical key space) that holds database `db`. `SWAPDB` changes this mapping.
     pub fn space(&self, db: u8) -> u8 {
         self.spaces_now[usize::from(db) % SPACES]
     }
@@ -514,7 +514,7 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn save(&mut self, collection: &Collection<'_>) -> Answer<()> {
         self.save_unseen(collection)?;
-        // An empty result that replaces nothing is no write.
+        // Saving a new collection that is still empty does not count as a write.
         if collection.exists || collection.head.count > 0 || collection.kind == Kind::Stream {
             self.effects.touch(collection.db, collection.key);
         }
@@ -694,7 +694,7 @@ impl Keyspace {
     /// Checks that every collection created since the last call has got a number. The commit checks it too.
     ///
     /// # Errors
-    /// The backend could not supply one.
+    /// The backend could not allocate a collection number.
     #[doc(hidden)]
     pub fn check_numbers(&mut self) -> Result<()> {
         self.numbers.check()

@@ -1,4 +1,4 @@
-//! Allocation of collection numbers, unique across all servers that share a backend.
+//! Allocation of collection numbers: the ids that prefix element keys, unique across all servers that share a backend.
 //!
 //! The `next` row of [`Table::System`] holds the first unreserved number. A server reserves a block at a time
 //! with a compare-and-swap on that row.
@@ -14,7 +14,7 @@ use super::changes::{Changes, Put};
 
 /// Numbers that are reserved at once.
 const BLOCK: u64 = 1024;
-/// Numbers that a fork gets.
+/// How many collection numbers are set aside for each fork.
 const LENT: u64 = 2;
 /// Maximum reservation attempts under contention.
 const TRIES: usize = 100;
@@ -41,7 +41,7 @@ impl Numbers {
         Self::reserved(first..self.next)
     }
 
-    /// Takes back what a fork has not used, if that gives a longer run of numbers.
+    /// Takes back a fork's unused range, if that gives a longer run of numbers.
     pub(super) fn take_back(&mut self, lent: &mut Self) {
         let Self { next, end, .. } = std::mem::take(lent);
         if end == self.next {
@@ -91,7 +91,8 @@ impl Numbers {
             };
             let end = first.saturating_add(BLOCK);
             let mut changes = Changes::default();
-            // One small row, which a command such as `MOVE` needs on a full disk too.
+            // Allow this small write to use the disk reserve: commands such as `MOVE` need a number even on a full
+            // disk.
             changes.note_command(false);
             let value = end.to_le_bytes().to_vec();
             changes.put(Table::System, SYSTEM_NEXT, Put { value, kind: 0, expires_at: 0 });

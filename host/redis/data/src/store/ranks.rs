@@ -308,7 +308,7 @@ fn overlaps(changes: &Changes, table: Table, lower: &[u8], end: &[u8]) -> bool {
 }
 
 impl Index {
-    /// Keys of the table from a run's fence to the next.
+    /// The half-open key range of a run: from its fence to the next one.
     fn bounds(&self, at: RunPosition) -> (Vec<u8>, Vec<u8>) {
         let lower = [&self.prefix[..], &self.fences.run(at).fence].concat();
         let upper =
@@ -341,19 +341,19 @@ impl Index {
 }
 
 impl Keyspace {
-    /// For tests: from now on, every rank is found by a walk.
+    /// For tests: disables rank indexes, so that every rank is found by a scan.
     #[doc(hidden)]
     pub fn disable_rank_indexes(&mut self) {
         *self.ranks_and_txn().0 = Ranks::none();
     }
 
-    /// For tests: returns whether a key has an index of ranks.
+    /// For tests: returns whether a key has a rank index.
     #[doc(hidden)]
     pub fn has_ranks(&mut self, space: u8, key: &[u8]) -> bool {
         self.ranks_and_txn().0.has(space, key)
     }
 
-    /// For tests: how often an index of ranks was used.
+    /// For tests: how often a rank index was used.
     #[doc(hidden)]
     pub fn rank_index_uses(&mut self) -> u64 {
         self.ranks_and_txn().0.uses

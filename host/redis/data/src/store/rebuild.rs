@@ -31,7 +31,7 @@ const MOVED_MAX: usize = 4;
 const MOVED_ELEMENTS_MAX: u64 = 1000;
 const MOVED_BYTES_MAX: u64 = 256 << 10;
 
-/// A fork whose transaction holds more memory rebuilds collections before its commit.
+/// If a fork's transaction holds more memory than this, the fork rebuilds collections before it commits.
 const AHEAD_FROM_BYTES: usize = 4 << 20;
 
 /// A collection that the transaction changes.
@@ -87,8 +87,8 @@ impl Keyspace {
         }
     }
 
-    /// Rebuilds large collections of which the transaction changes at least half, so that its commit is short.
-    /// Other writers wait for a commit, but not for this.
+    /// Rebuilds large collections of which the transaction changes at least half, so that its commit is short. A commit
+    /// blocks other writers, but rebuilding does not.
     ///
     /// # Errors
     /// The backend's error. The transaction must not commit then.
@@ -105,7 +105,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// The collection with the most changes, if they are many and can be written ahead.
+    /// The collection with the most changes, if it has enough to be worth rebuilding and can be written before the
+    /// commit.
     fn most_changed(&mut self) -> Option<Changed> {
         let (next, piece_bytes, changes) =
             (self.next_number(), self.builds().piece_bytes(), self.txn().changes());

@@ -128,7 +128,7 @@ impl Sizes {
         }
     }
 
-    /// For a fork, which records differences but knows no sums.
+    /// The sizes for a forked keyspace, which records deltas but does not know the totals.
     pub(super) const fn for_fork(&self) -> Self {
         Self {
             bytes: [0; SPACES],

@@ -17,7 +17,8 @@ use super::writes::Walk;
 /// A transaction. It can be used again after [`Txn::begin`].
 pub struct Txn {
     backend: Arc<dyn Backend>,
-    /// The backend in the opposite [`Txn::is_blocking`] mode, created on first use.
+    /// The blocking backend while reads are non-blocking, and vice versa; see [`Txn::is_blocking`]. Created on first
+    /// use.
     other: Option<Arc<dyn Backend>>,
     is_blocking: bool,
     changes: Changes,
@@ -81,7 +82,7 @@ impl Txn {
         &self.backend
     }
 
-    /// The seq at which it began.
+    /// The sequence number at which the transaction began.
     pub const fn since(&self) -> u64 {
         self.since
     }

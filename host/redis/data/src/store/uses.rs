@@ -14,14 +14,14 @@ use std::hash::{BuildHasher, RandomState};
 
 /// Slots per set.
 const WAYS: usize = 8;
-/// Both are powers of two.
+/// The minimum and maximum number of sets. Both are powers of two.
 const SETS_MIN: usize = 1 << 10;
 const SETS_MAX: usize = 1 << 19;
 /// Maximum keys whose statistics are copied to or from a fork.
 const EXCERPT_MAX: usize = 4096;
 const USE_BITS: u32 = 28;
 const USE_MAX: u64 = (1 << USE_BITS) - 1;
-/// A unit of time is 64 ms.
+/// Access times are stored in ticks of 2^6 = 64 ms.
 const TICK_BITS: u32 = 6;
 const COUNTER_BITS: u32 = 8;
 /// The initial counter, which gives a new key time to accumulate accesses.
@@ -53,14 +53,14 @@ pub struct Uses {
     noted: Noted,
     slots: Vec<u64>,
     used: usize,
-    /// Time 0 of the slots, in Unix milliseconds.
+    /// The base time from which the slots' ticks count, in Unix milliseconds.
     since_ms: u64,
     /// When tracking began.
     started_ms: u64,
     hasher: RandomState,
     /// RNG state for probabilistic counter increments.
     chance: u64,
-    /// Only writes count as uses.
+    /// If set, only writes count as accesses.
     pub(super) ignores_reads: bool,
 }
 
@@ -84,13 +84,13 @@ impl Uses {
         }
     }
 
-    /// Chooses whether only writes count as uses, as the policies `*-lrm` want.
+    /// Sets whether only writes count as accesses, as the `*-lrm` (least recently modified) policies require.
     #[doc(hidden)]
     pub const fn ignore_reads(&mut self, ignores_reads: bool) {
         self.ignores_reads = ignores_reads;
     }
 
-    /// A small table for a fork, with what is known of `keys`.
+    /// Copies the statistics of `keys` into a small table for a fork.
     pub(super) fn excerpt(&self, keys: &[(u8, Vec<u8>)]) -> Self {
         if self.noted == Noted::Nothing {
             return Self::default();
@@ -238,7 +238,7 @@ impl Uses {
 
     fn coldness_of(&self, value: u64, now_ms: u64) -> u64 {
         match self.noted {
-            // About the time between two uses.
+            // Roughly proportional to the time between two accesses.
             Noted::Counts { .. } => 1_000_000_000 / (u64::from(self.counter(value, now_ms)) + 1).pow(2),
             _ => (now_ms.saturating_sub(self.since_ms) >> TICK_BITS).saturating_sub(value),
         }

@@ -17,7 +17,7 @@ use crate::store::backend::Table;
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 
 pub(crate) const BLOCK_BYTES: u64 = 256;
-/// The largest layer.
+/// Maximum size of a layer in bytes.
 pub(crate) const LAYER_BYTES_MAX: u64 = 1 << 40;
 /// Maximum hash functions per layer: the number that the smallest positive error rate needs.
 const HASHES_MAX: u32 = 1075;
@@ -102,7 +102,7 @@ impl<'k> Bloom<'k> {
     /// Creates an empty filter.
     ///
     /// # Errors
-    /// It would be too large.
+    /// The filter would be too large.
     pub fn new(of: Collection<'k>, wanted: Wanted) -> Answer<Self> {
         let is_fixed = wanted.growth == 0;
         let error = if is_fixed { wanted.error } else { wanted.error * TIGHTER };
@@ -141,7 +141,7 @@ impl<'k> Bloom<'k> {
         }
     }
 
-    /// Block, byte and bit of each hash of an item in a layer.
+    /// The bits that an item with hashes `(a, b)` sets in layer `at`, each as block, byte offset and bit mask.
     fn places(&self, at: usize, (a, b): (u64, u64)) -> impl Iterator<Item = ((u32, u32), usize, u8)> + use<> {
         let layer = self.filter.layers[at];
         let bits = if layer.power == 0 { layer.bits } else { 1 << layer.power };

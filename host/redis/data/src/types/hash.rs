@@ -65,7 +65,7 @@ pub(crate) fn set_with(
     let old = stored.unwrap_or(0);
     let is_over = old != 0 && old <= keys.now();
     if is_over {
-        // A replica must see the field as new, too.
+        // Replicate the expiry of the old field first, so that a replica also treats the field as new.
         keys.report_expired_fields(of, std::iter::once(field.to_vec()));
     }
     let new = match expiry {
@@ -109,12 +109,13 @@ pub(crate) struct Expiries {
 }
 
 impl Expiries {
-    /// `rows` is a new cursor over the rows by field.
+    /// Wraps `rows`, a cursor over the by-field expiry rows that has not been advanced yet.
     pub(crate) fn new(mut rows: Box<dyn Cursor>) -> Result<Self> {
         Ok(Self { rows: rows.advance()?.then_some(rows) })
     }
 
-    /// For all elements of a collection of any type.
+    /// Opens the expiry lookup for a whole collection. It finds nothing unless the collection is a hash with field
+    /// expiries.
     pub(crate) fn all(txn: &Txn, of: &Collection<'_>) -> Result<Self> {
         if first(&of.head).is_none() {
             return Ok(Self { rows: None });
@@ -141,7 +142,7 @@ impl Expiries {
     }
 }
 
-/// Fields that have not expired.
+/// A cursor that skips expired fields.
 struct Live {
     fields: Box<dyn Cursor>,
     expiries: Expiries,

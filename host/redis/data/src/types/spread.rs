@@ -97,7 +97,7 @@ fn spread(
         return Err(NO_ROOM);
     }
     let all = || left.elements.iter().rev().chain(&right.elements);
-    // ORDER: an element's new position may be another's old one.
+    // ORDER: delete all old rows before writing any, because an element's new position may be another's old one.
     for (at, _) in all() {
         keys.delete_entry(Table::Elements, &of.element(&at.to_be_bytes()));
     }

@@ -124,7 +124,7 @@ pub enum Which<'c> {
 /// The half-open key range `lower..upper` of a table.
 #[derive(Debug)]
 pub struct Span {
-    /// Their table.
+    /// The table that the keys belong to.
     pub table: Table,
     /// Inclusive lower bound.
     pub lower: Vec<u8>,

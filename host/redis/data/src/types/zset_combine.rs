@@ -148,7 +148,7 @@ pub fn combine(
     mut each: impl FnMut(&mut Keyspace, &[u8], f64) -> Answer<bool>,
 ) -> Answer<()> {
     if how != Combine::Diff {
-        // This also fixes the order in which scores are summed.
+        // Smallest input first. This also determines the order in which scores are summed.
         sources.sort_by_key(Source::count);
     }
     keys.charge_walks(sources.iter().filter_map(|source| source.set.as_ref()))?;

@@ -1,5 +1,5 @@
-//! The arguments of the commands of field expiry. Errors are those of Redis 8. Valkey's further options are accepted:
-//! `XX` beside `GT` or `LT`, and `NX` or `XX` in `HSETEX`.
+//! Argument parsing for the hash field expiry commands. Errors match Redis 8. Valkey's additional options are accepted:
+//! `XX` together with `GT` or `LT`, and `NX` or `XX` in `HSETEX`.
 
 use crate::commands::args::{check_name, integer, is, parse_integer};
 use crate::commands::{Answer, Call, Fail};
@@ -84,7 +84,7 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    /// May the expiry `old` (0: none) become `new`?
+    /// Returns whether the conditions allow changing the expiry from `old` (0: none) to `new`.
     pub(super) const fn holds(self, old: u64, new: u64) -> bool {
         if old == 0 {
             !self.xx && !self.gt
@@ -93,7 +93,7 @@ impl Condition {
         }
     }
 
-    /// The conditions and the fields, in any order.
+    /// Parses the conditions and the `FIELDS` list, which may come in any order.
     pub(super) fn parse(mut rest: Words<'_>) -> Answer<(Self, Words<'_>)> {
         let (mut of, mut fields) = (Self::default(), None);
         while let [word, after @ ..] = rest {

@@ -15,7 +15,7 @@ use crate::types::{elements, hash, random};
 const SPARE: u64 = 8;
 const GROWTH: u64 = 4;
 
-/// Fields with their values, which are empty unless they are wanted.
+/// Picks random unexpired fields with their values. The values are empty unless `with_values` is set.
 pub(super) fn pick(
     keys: &mut Keyspace,
     of: &Collection<'_>,

@@ -1,5 +1,5 @@
-//! Bloom filters in the form of RedisBloom. Stored filters have the module's hashes and bit positions, so no bit
-//! is converted.
+//! Bloom filters in RedisBloom's RDB encoding. Stored filters use the module's hashes and bit positions, so the bits
+//! are copied unchanged.
 //!
 //! ```text
 //! filter := items, layers, options, growth (from version 4), layers x layer
@@ -17,7 +17,7 @@ use crate::store::keyspace::part_of;
 use crate::types::bloom::{self, BLOCK_BYTES, LAYER_BYTES_MAX, SEED, name};
 
 const VERSION: u64 = 4;
-/// The growth of filters of older versions.
+/// The expansion factor assumed before encoding version 4, which added the field.
 const OLD_GROWTH: u32 = 2;
 const ZEROS: [u8; BLOCK_BYTES as usize] = [0; BLOCK_BYTES as usize];
 
@@ -78,7 +78,7 @@ fn read_bits(fields: &mut Fields<'_>, layer: u32, take: Taker<'_>) -> Answer<u64
 /// Writes the filter of `key`, from a new cursor over all of its elements.
 ///
 /// # Errors
-/// The errors of the store and of `out`; the filter is damaged, or has a seed that the form has no field for.
+/// A storage operation or `out` failed, or the filter is corrupt or has a custom seed, which RDB cannot hold.
 pub fn write_bloom(key: &[u8], elements: &mut dyn Cursor, out: Sink<'_>) -> Answer<()> {
     if !elements.advance()? || !part_of(elements.key()).is_empty() {
         return Err(bloom::DAMAGED);

@@ -18,7 +18,7 @@ const SIMPLE: u8 = 7;
 /// RedisJSON's own tag, for an array of bfloat16.
 const TAG_BF16: u64 = 0x1_0000;
 
-/// Converts one item, which must be all of `bytes`.
+/// Converts one CBOR item to JSON text. The item must span all of `bytes`.
 pub(super) fn read(bytes: &[u8], text: &mut Text) -> Answer<()> {
     let mut reader = Reader::new(bytes);
     item(&mut reader, text)?;

@@ -1,4 +1,4 @@
-//! JSON documents in the form of RedisJSON and valkey-json. Version 3 is written, which both read.
+//! JSON documents in the RDB encoding of RedisJSON and valkey-json. The writer emits version 3, which both read.
 //!
 //! ```text
 //! version 4   string: CBOR
@@ -44,7 +44,7 @@ pub(super) fn read(fields: &mut Fields<'_>, version: u64, take: Taker<'_>) -> An
     take(Element::Single(&text.bytes))
 }
 
-/// A node of version 0.
+/// Converts one node of encoding version 0 to JSON text.
 fn node(fields: &mut Fields<'_>, text: &mut Text) -> Answer<()> {
     match fields.integer::<u64>()? {
         1 => text.scalar(&()),
@@ -64,7 +64,7 @@ fn node(fields: &mut Fields<'_>, text: &mut Text) -> Answer<()> {
     }
 }
 
-/// The text of a document that comes in a binary form. Its length and depth are bounded.
+/// Builds the JSON text of a document from a binary encoding. Its length and depth are bounded.
 #[derive(Default)]
 pub(super) struct Text {
     bytes: Vec<u8>,
@@ -81,7 +81,7 @@ impl Text {
         self.scalar(std::str::from_utf8(bytes).map_err(|_| DAMAGED)?)
     }
 
-    /// The name of a member; its value is next.
+    /// Writes the name of an object member. The caller writes its value next.
     pub(super) fn name(&mut self, bytes: &[u8]) -> Answer<()> {
         self.string(bytes).map(|()| self.bytes.push(b':'))
     }

@@ -101,7 +101,7 @@ impl Fields<'_> {
         if self.0.length()? == opcode { Ok(()) } else { Err(DAMAGED) }
     }
 
-    /// A signed number comes as its two's complement.
+    /// Reads a signed or unsigned integer field. A signed one is read as its two's complement bits.
     fn integer<T: TryFrom<u64>>(&mut self) -> Answer<T> {
         match self.0.length()? {
             SIGNED | UNSIGNED => T::try_from(self.0.length()?).map_err(|_| DAMAGED),
@@ -132,7 +132,7 @@ impl Fields<'_> {
     }
 }
 
-/// Writes lengths: an id, opcodes, and the fields that are lengths.
+/// Writes numbers in the RDB length encoding, which module ids, opcodes and integer fields all use.
 fn write_lengths(lengths: &[u64], out: Sink<'_>) -> Answer<()> {
     let mut bytes = Vec::with_capacity(9 * lengths.len());
     lengths.iter().for_each(|length| push_length(&mut bytes, *length));

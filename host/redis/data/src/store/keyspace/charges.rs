@@ -65,15 +65,16 @@ impl Keyspace {
         &self.budget
     }
 
-    /// Charges all that waits for the commit: writes, preconditions, messages, and commands for replicas. Scripts
-    /// and `EXEC` call it after each command.
+    /// Charges everything buffered until the commit: writes, preconditions, messages, and commands for replicas.
+    /// Scripts and `EXEC` call this after each command.
     #[doc(hidden)]
     pub fn charge_pending(&mut self) -> Answer<()> {
         self.budget.note_value(self.txn.changes().largest_value());
         self.budget.set_pending_writes(self.txn.memory() + self.counted.update(&self.effects))
     }
 
-    /// Charges a walk over several collections at once, before it starts. A command may name the same one many times.
+    /// Charges one cursor per collection before a merge scan starts, because a command may name the same collection
+    /// many times.
     #[doc(hidden)]
     pub fn charge_walks<'a>(&mut self, all: impl Iterator<Item = &'a Collection<'a>>) -> Answer<()> {
         let mut seen = BTreeSet::new();

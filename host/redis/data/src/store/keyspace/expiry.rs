@@ -31,13 +31,13 @@ const MET_MAX: usize = 1024;
 /// Maximum number of locally set expiries that a replica tracks. Further keys are hidden on expiry but not deleted.
 pub(super) const OWN_MAX: usize = 1 << 16;
 
-/// Time, space and key.
+/// The expiries that a replica's own clients set, as time, space and key.
 pub(super) type Own = BTreeSet<(u64, u8, Vec<u8>)>;
 
 /// Position of the expiry scan: a lower bound on the first index row of each space.
 #[derive(Debug)]
 pub(super) struct Due {
-    /// Time and key.
+    /// For each space: the expiry time and key at which the scan resumes.
     next: [(u64, Vec<u8>); SPACES],
     /// The earliest time in `next`.
     first: u64,
@@ -45,12 +45,12 @@ pub(super) struct Due {
     moved_from: Vec<(u8, u64, Vec<u8>)>,
     /// The time last passed to `Backend::keep_expired_from`.
     kept_from: u64,
-    /// While a fork continues the scan: the rows that were added here since.
+    /// While a fork runs the scan: the earliest index rows that this keyspace has added in the meantime.
     added: Option<Box<Self>>,
 }
 
 impl Due {
-    /// No row is due before this time.
+    /// Positions the scan of every space at `time`. No index row may be due earlier.
     pub(super) fn from(time: u64) -> Self {
         Self {
             next: std::array::from_fn(|_| (time, Vec::new())),
@@ -67,7 +67,7 @@ impl Due {
         Self { next: self.next.clone(), first: self.first, ..Self::from(0) }
     }
 
-    /// Continues where the fork has stopped, or at a row that was added meanwhile.
+    /// Adopts the fork's scan positions, then rewinds them to any earlier row that was added in the meantime.
     pub(super) fn take_back(&mut self, lent: &Self) {
         let Some(added) = self.added.take() else { return };
         (self.next, self.first) = (lent.next.clone(), lent.first);

@@ -31,7 +31,8 @@ const UNSUPPORTED: Fail = Fail::of(
 );
 
 impl Keyspace {
-    /// Fails unless a hash that never had a field expiry may get one. Call it before anything changes.
+    /// Fails if the backend cannot store field expiries yet. Call it before giving a hash its first one, and before
+    /// changing anything.
     pub(crate) fn allow_field_expiry(&self) -> Answer<()> {
         if self.txn.backend().takes_field_expiry()? { Ok(()) } else { Err(UNSUPPORTED) }
     }
@@ -54,7 +55,8 @@ impl Keyspace {
 
     /// Returns whether a field has expired and is still stored.
     pub(crate) fn is_field_over(&mut self, of: &Collection<'_>, field: &[u8]) -> Answer<bool> {
-        // On a cluster, reading a field's expiry makes the transaction commit before that time.
+        // On a cluster, a write command always reads the field's expiry, because that read makes the transaction commit
+        // before the field expires.
         if !(self.has_due_fields(of) || (self.takes_expired && self.is_remote)) {
             return Ok(false);
         }
@@ -119,7 +121,7 @@ impl Keyspace {
         }
     }
 
-    /// A cursor over the rows by time within `times`.
+    /// A cursor over the hash's by-time rows whose expiry is within `times`.
     fn fields_by_time(&mut self, of: &Collection<'_>, times: RangeInclusive<u64>) -> Answer<Box<dyn Cursor>> {
         let first = field_expiry::first(&of.head).unwrap_or(0);
         let resume = match of.head.has(Head::HAS_GAPS) && *times.start() <= first {
@@ -142,7 +144,7 @@ impl Keyspace {
         self.save(of)
     }
 
-    /// Moves the head's first time to the earliest row that is left.
+    /// Recomputes the earliest field expiry in the head from the remaining rows, if it is stale.
     fn renew_first(&mut self, of: &mut Collection<'_>) -> Answer<()> {
         let is_stale = std::mem::take(&mut of.elements.is_first_stale);
         let Some((first, fields)) = of.head.ends.filter(|_| is_stale) else { return Ok(()) };
@@ -214,7 +216,7 @@ impl Keyspace {
         Ok(self.hash_with_expiries(space, key)?.and_then(|found| index_time_of(&found)))
     }
 
-    /// Handles an index row that is due.
+    /// Processes a hash's due row in the expiry index.
     pub(super) fn take_field_row(&mut self, space: u8, time: u64, key: &[u8]) -> Answer<()> {
         if self.expire_fields(space, key)? == Some(time) {
             self.due.add(space, time, key);
@@ -315,7 +317,7 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Moves the index row of a hash; `None` is no row.
+    /// Moves a hash's row in the expiry index from time `old` to `new`; `None` means no row.
     pub(super) fn move_field_row(&mut self, space: u8, key: &[u8], old: Option<u64>, new: Option<u64>) {
         if let Some(time) = old.filter(|_| old != new) {
             self.txn.delete(Table::Expiries, &redis::expiry_key(space, time, key));

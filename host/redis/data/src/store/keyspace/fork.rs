@@ -1,8 +1,8 @@
-//! Transactions as values: a fork is a [`Keyspace`] of its own, for one attempt of a unit, on any thread.
+//! Forks: a fork is a separate [`Keyspace`] that runs one attempt of a command, `MULTI` or script on any thread.
 //!
-//! The server's keyspace keeps the caches and sums. A fork borrows the parts that concern its declared keys, and
-//! [`Keyspace::absorb`] takes back what it has learned. Dropping a fork loses only cached state, and leaves
-//! write-ahead elements for the next start to remove.
+//! The server's keyspace keeps the caches and totals. A fork borrows the parts for its declared keys, and
+//! [`Keyspace::absorb`] merges its updates back. Dropping a fork loses only cached state, and leaves any
+//! elements written before the commit for the next startup to remove.
 
 use std::sync::Arc;
 
@@ -19,11 +19,11 @@ use crate::unit::SpaceKey;
 /// The state needed to merge a fork back into its parent keyspace.
 #[derive(Default)]
 pub(super) struct Origin {
-    /// The declared keys.
+    /// The keys that the request declared it would access.
     keys: Vec<SpaceKey>,
     /// The key spaces of the databases when the fork was made.
     spaces: [u8; SPACES],
-    /// How its commits changed the numbers of keys and bytes.
+    /// The key count and data size deltas of the fork's commits.
     pub(super) committed: Vec<CountChanges>,
     /// Whether the fork owns the expiry scan and the orphans to sweep; see [`Keyspace::fork_for_cleanup`].
     is_for_cleanup: bool,
@@ -31,7 +31,7 @@ pub(super) struct Origin {
 
 #[doc(hidden)]
 impl Keyspace {
-    /// Begins a transaction on `snapshot`, for a unit that declares `keys`.
+    /// Creates a fork and begins its transaction on `snapshot`, for a request that declares `keys`.
     pub fn fork(&mut self, snapshot: Arc<dyn Backend>, keys: Vec<SpaceKey>, now: u64) -> Self {
         let mut fork = Self::new(Txn::new(snapshot), self.spaces);
         fork.due = Due::from(u64::MAX);
@@ -48,7 +48,8 @@ impl Keyspace {
         fork
     }
 
-    /// As [`Keyspace::fork`], for [`Keyspace::expire_due`] and [`Keyspace::sweep`]. There may be one at a time.
+    /// As [`Keyspace::fork`], for [`Keyspace::expire_due`] and [`Keyspace::sweep`]. At most one such fork may exist at
+    /// a time.
     pub fn fork_for_cleanup(&mut self, snapshot: Arc<dyn Backend>, now: u64) -> Self {
         let mut fork = self.fork(snapshot, Vec::new(), now);
         fork.due = self.due.lend();
@@ -57,7 +58,7 @@ impl Keyspace {
         fork
     }
 
-    /// Ends a fork, whether it has committed or not.
+    /// Ends a fork and merges its state back into this keyspace, whether or not it committed.
     pub fn absorb(&mut self, fork: &mut Self) {
         let Some(origin) = fork.origin.take() else { return };
         fork.builds.abandoned();

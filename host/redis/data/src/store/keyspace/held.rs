@@ -68,7 +68,7 @@ pub struct Collection<'k> {
 pub(in crate::store) struct Elements {
     /// The element count at lookup, plus the elements written since.
     count: u64,
-    /// Their bytes.
+    /// The total bytes of the elements in `count`.
     bytes: u64,
     /// The collection's accounted size, as last loaded or saved.
     pub(in crate::store) weight: Cell<u64>,

@@ -20,7 +20,7 @@ use super::Keyspace;
 use crate::store::backend::{Cursor, Table};
 use crate::types::random::below;
 
-/// The stride of a survey, until its fences take too much memory.
+/// The initial number of keys between fences. It grows when the fences take too much memory.
 const STRIDE_MIN: u64 = 32;
 /// Memory limit for the fences of one survey. Above it, every other fence is dropped.
 const FENCE_BYTES_MAX: usize = 1 << 20;
@@ -36,12 +36,12 @@ const DRAWS_MAX: usize = 24;
 /// Maximum keys skipped after seeking to a random name.
 const STEPS_MAX: u64 = 1024;
 
-/// Every `stride`-th key. The first fence is empty.
+/// The fences of a survey: every `stride`-th key of a space. The first fence is the empty key.
 struct Fences {
     keys: Vec<Box<[u8]>>,
     bytes: usize,
     stride: u64,
-    /// Keys that were walked.
+    /// The number of keys scanned so far.
     walked: u64,
 }
 
@@ -142,7 +142,7 @@ impl Keyspace {
             let is_from_start = survey.fences.walked == 0;
             let mut cursor = self.txn.scan_keys(table, &survey.next, None)?;
             while cursor.advance()? {
-                // The state is complete after each key, since a non-blocking read may stop at any.
+                // Save the resume point at every key, because a non-blocking read may fail at any of them.
                 cursor.key().clone_into(&mut survey.next);
                 if left == 0 {
                     return Ok(());
@@ -153,7 +153,7 @@ impl Keyspace {
             }
             let fences = std::mem::take(&mut survey.fences);
             survey.next.clear();
-            // One more survey sees all writes so far.
+            // Cap the debt at about one more full survey, which would see all writes so far.
             survey.debt =
                 if is_from_start { 0 } else { survey.debt.min(fences.walked + writes.min(SURVEYED_MAX)) };
             *space.fences.lock() = Some(Arc::new(fences));

@@ -41,7 +41,7 @@ pub(super) struct Hand {
     next: Vec<u8>,
     /// Candidates from the last sampling pass, best first.
     found: VecDeque<Candidate>,
-    /// Moving average of the coldness of recent candidates.
+    /// Moving average of the coldness (eviction priority) of recent candidates.
     usual: u64,
 }
 

@@ -9,7 +9,7 @@ use crate::store::keyspace::part_of;
 /// Tuning parameters.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizes {
-    /// Entries of a run in a small collection: see [`Sizes::run_of`].
+    /// Target entries per run in a small collection; see [`Sizes::run_of`].
     pub(super) run: u64,
     /// Runs get longer where a collection would have more than this many.
     pub(super) runs: u64,
@@ -47,7 +47,7 @@ impl Sizes {
 /// Memory usage of a run, excluding its fence key.
 const RUN_BYTES: usize = std::mem::size_of::<Run>();
 
-/// Entries from a fence to the next.
+/// A run: the entries from one fence key up to the next.
 #[derive(Debug, Clone)]
 pub(super) struct Run {
     pub(super) fence: Box<[u8]>,
@@ -72,7 +72,7 @@ pub(super) struct RunPosition {
 /// The fence keys and entry counts of an index.
 #[derive(Debug, Clone)]
 pub(super) struct Fences {
-    /// Never empty, no block is empty, the first fence is empty.
+    /// Invariant: there is at least one block, every block has a run, and the first fence is the empty key.
     blocks: Vec<Block>,
     pub(super) entries: u64,
     pub(super) bytes: usize,

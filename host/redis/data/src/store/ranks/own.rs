@@ -53,7 +53,7 @@ impl<'t> Own<'t> {
         count.saturating_add(self.removed()).checked_sub(self.added())
     }
 
-    /// How many entries the transaction sees before `key`, if the store has `stored` there.
+    /// The rank of `key` as the transaction sees it, given that `stored` committed entries sort before it.
     pub(super) fn before(&self, key: &[u8], stored: u64) -> u64 {
         let count = |keys: &[&[u8]]| keys.partition_point(|other| *other < key) as u64;
         // This underflows only after a concurrent write, in which case the commit fails.

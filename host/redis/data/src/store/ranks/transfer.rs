@@ -16,7 +16,7 @@ impl Ranks {
         lent
     }
 
-    /// Takes all indexes of another cache. Of two for one key, the newer one stays.
+    /// Takes over all indexes of `lent`. If both caches have an index for a key, the newer one is kept.
     pub(in crate::store) fn take_back(&mut self, lent: &mut Self) {
         for (name, index) in std::mem::take(&mut lent.by_key) {
             if self.by_key.get(&name).is_none_or(|own| own.as_of < index.as_of) {

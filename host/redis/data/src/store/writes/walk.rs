@@ -1,7 +1,8 @@
-//! A cursor's view of a transaction's own writes, as they were when it was opened.
+//! A snapshot iterator (a walk) over a transaction's buffered writes, as they were when a cursor was opened.
 //!
 //! Most cursors read only a few entries, so a copy of the whole range would make a long transaction quadratic. A walk
-//! shares the tree and copies it in growing batches. Before the tree changes, every open walk copies its rest.
+//! shares the tree and copies it in growing batches. Before the tree changes, every open walk copies all the
+//! writes that it has not fetched yet.
 
 use std::collections::VecDeque;
 use std::ops::Bound;

@@ -21,7 +21,7 @@ fn part(value: f64, max: f64, step: u32) -> u32 {
     ((value + max) / (max + max) * f64::from(1u32 << step)) as u32
 }
 
-/// The bounds of a part.
+/// The lower and upper bound of interval number `part`, among `2^step` equal intervals of `-max..max`.
 fn bounds(part: u32, max: f64, step: u32) -> (f64, f64) {
     let parts = f64::from(1u32 << step);
     let at = |part: f64| -max + part / parts * (max + max);
@@ -44,7 +44,7 @@ fn interleave(low: u32, high: u32) -> u64 {
     spread(low) | spread(high) << 1
 }
 
-/// Every other bit, from the lowest on.
+/// Extracts the bits at even positions: the inverse of interleaving.
 fn every_other(bits: u64) -> u32 {
     let masks = [
         0x3333_3333_3333_3333,
@@ -91,12 +91,12 @@ impl Cell {
         Self { column: every_other(bits >> 1), row: every_other(bits), step: Self::FINEST }
     }
 
-    /// Its western and its eastern end.
+    /// The longitudes of the cell's western and eastern edges.
     pub fn longitudes(self) -> (f64, f64) {
         bounds(self.column, LONGITUDE_MAX, self.step)
     }
 
-    /// Its southern and its northern end.
+    /// The latitudes of the cell's southern and northern edges.
     pub fn latitudes(self) -> (f64, f64) {
         bounds(self.row, LATITUDE_MAX, self.step)
     }

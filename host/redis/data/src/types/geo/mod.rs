@@ -34,7 +34,7 @@ impl GeoPoint {
         self.longitude.abs() <= LONGITUDE_MAX && self.latitude.abs() <= LATITUDE_MAX
     }
 
-    /// The score of the finest cell that it is in.
+    /// The point's sorted set score: the geohash of the finest cell that contains it.
     pub fn to_score(self) -> f64 {
         Cell::of(self, Cell::FINEST).scores().0
     }

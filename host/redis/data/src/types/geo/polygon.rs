@@ -27,7 +27,7 @@ impl Polygon {
                 .fold(0.0, f64::max)
                 .to_radians()
         };
-        // No point is farther than the path along the middle's parallel and then along a meridian.
+        // Upper bound on the distance to any point: follow the center's parallel, then a meridian.
         let arc =
             farthest(|at| at.longitude) * middle.latitude.to_radians().cos() + farthest(|at| at.latitude);
         Area { middle, shape: Shape::Circle(arc * EARTH_RADIUS) }

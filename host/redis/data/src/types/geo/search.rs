@@ -97,7 +97,7 @@ impl Area {
         (longitude - west).min(east - longitude) + (east - west) >= self.half_width()
     }
 
-    /// The step whose cells are about as large as the area, or larger.
+    /// The geohash precision (step) whose cells are about as large as the area, or larger.
     fn step(&self) -> u32 {
         let (_, _, mut reach) = self.reach();
         if reach == 0.0 {
@@ -125,14 +125,14 @@ impl Area {
         if !covers(middle, &frame) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
         }
-        // Redis stops here, and the order of unsorted results follows from its cells. Near a pole they may be too
-        // narrow.
+        // Redis uses the cell size chosen so far, and the order of unsorted results depends on it. Use coarser cells
+        // only if these are too narrow, as can happen near a pole.
         while !self.fits_around(middle) && middle.step > 1 {
             middle = Cell::around(self.middle, middle.step - 1);
         }
         let (west, east) = middle.longitudes();
         let (south, north) = middle.latitudes();
-        // Neighbours on a side that the area does not reach. On the coarsest grid all are needed.
+        // Skip the neighbours on a side that the area does not reach. On the coarsest grid all are needed.
         let skips = |east_by: i32, north_by: i32| {
             middle.step > 1
                 && (east_by < 0 && west < frame.west

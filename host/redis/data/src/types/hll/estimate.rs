@@ -2,7 +2,7 @@
 
 use super::{REGISTERS, Registers};
 
-/// The highest value that a hash can give: 50 bits without a 1.
+/// The highest possible register value, reached when the 50 remaining hash bits are all 0.
 const HIGHEST: usize = 51;
 /// 1 / (2 ln 2)
 const ALPHA: f64 = 0.721_347_520_444_481_7;

@@ -153,7 +153,7 @@ impl Hll {
         Ok(())
     }
 
-    /// Raises its registers to these values.
+    /// Raises each register to at least its value in `all`.
     ///
     /// # Errors
     /// [`DAMAGED`].

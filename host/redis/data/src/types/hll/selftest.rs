@@ -43,7 +43,7 @@ pub fn selftest(seed: u64, sparse_max: usize) -> Answer<()> {
         if hll.count()? != count {
             return failed("dense/sparse disagree".to_owned());
         }
-        // Six times the standard error. Of ten elements two may share a register.
+        // Allow six times the standard error. For ten elements allow 1, because two may share a register.
         let error = count.abs_diff(n);
         let most = if n == 10 { 1.0 } else { (6.0 * 1.04 / (REGISTERS as f64).sqrt() * n as f64).ceil() };
         if error as f64 > most {

@@ -13,16 +13,16 @@ use std::ops::Range;
 use super::{DAMAGED, REGISTERS};
 use crate::fail::Answer;
 
-/// The highest value that a run has.
+/// The highest register value that the sparse encoding can hold.
 const VALUE_MAX: u8 = 32;
-/// The longest run of a value.
+/// Maximum length of a run of non-zero registers.
 const VALUES_MAX: usize = 4;
 /// The longest run of zeros in one byte.
 const SHORT_ZEROS_MAX: usize = 64;
 /// Number of runs checked for merging after an update, starting at the preceding run.
 const JOINED_RUNS: usize = 5;
 
-/// Registers of one value.
+/// A run of consecutive registers with the same value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Run {
     /// The first register.
@@ -94,7 +94,7 @@ pub fn push_zeros(out: &mut Vec<u8>, len: usize) {
     out.push(low);
 }
 
-/// `len` registers of a value.
+/// Encodes a run of `len` registers with the non-zero `value`.
 const fn values(value: u8, len: usize) -> u8 {
     0x80 | (value - 1) << 2 | (len - 1) as u8
 }
@@ -159,7 +159,7 @@ pub fn raise(
     Ok(Raised::Changed)
 }
 
-/// Joins neighbours of one value, as far as a run can hold them.
+/// Merges adjacent runs with the same value, up to the maximum run length.
 fn join(hll: &mut Vec<u8>, mut at: usize) {
     for _ in 0..JOINED_RUNS {
         match hll.get(at..).unwrap_or_default() {

@@ -1,5 +1,5 @@
-//! The regular expressions of one command's filters. Matching takes time in proportion to the text times the
-//! compiled size, and is charged so before it starts.
+//! The regular expressions of one command's filters. Matching time is proportional to the text length times the
+//! compiled size, and is charged before matching starts.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Work<'_> {
             self.spend(pattern.len() + size / 32)?;
             match RegexBuilder::new(pattern).size_limit(size).build().map_err(|error| error.to_string()) {
                 Ok(regex) => {
-                    // The matcher keeps the positions of all groups for each state.
+                    // Memory estimate: the matcher stores the positions of all capture groups for each state.
                     let bytes = pattern.len() + size * (1 + regex.captures_len());
                     self.budget.work(bytes)?;
                     self.patterns.charged_bytes += bytes;

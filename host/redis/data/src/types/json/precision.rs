@@ -64,7 +64,7 @@ impl Precision {
         Number::from_f64(shortest.unwrap_or(exact))
     }
 
-    /// Rounds each array within `value` that has only numbers, and not only integers.
+    /// Rounds to this precision every array within `value` that holds only numbers, at least one of them a float.
     pub(crate) fn apply(self, value: &mut Value) -> Answer<()> {
         match value {
             Value::Array(items) if items.iter().all(Value::is_number) && items.iter().any(Value::is_f64) => {

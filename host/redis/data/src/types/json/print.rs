@@ -7,7 +7,7 @@ use crate::fail::Answer;
 /// The whitespace options of `JSON.GET`.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Style<'c> {
-    /// Before a line, once for each level.
+    /// `INDENT`: written at the start of a line, once per nesting level.
     pub indent: &'c [u8],
     /// The line separator.
     pub newline: &'c [u8],

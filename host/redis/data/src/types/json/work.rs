@@ -10,7 +10,7 @@ use crate::fail::{Answer, Fail};
 /// The base step limit per command and document, and the extra steps per document byte. A step visits one value.
 const STEPS_MAX: usize = 1 << 21;
 const STEPS_PER_BYTE: usize = 32;
-/// See [`Budget::spend`].
+/// The CPU cost of one step; see [`Budget::spend`].
 const STEP_EFFORT: usize = 16;
 /// Bytes that are compared or moved in one step.
 const STEP_BYTES: usize = 256;
@@ -28,7 +28,7 @@ pub(crate) struct Work<'b> {
 }
 
 impl<'b> Work<'b> {
-    /// For a document whose text has this length.
+    /// Creates the limits for a document whose text is `document_bytes` long.
     pub(crate) fn new(budget: &'b mut Budget, document_bytes: usize) -> Self {
         Self {
             budget,

@@ -19,7 +19,7 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 
 /// The name of the consumer that holds released entries. They count as delivered at time 0.
 pub(crate) const RELEASED: &[u8] = b"__nokv_released__";
-/// Delivery counts stop here.
+/// The delivery count saturates at this value.
 pub(crate) const DELIVERIES_MAX: u64 = i64::MAX as u64;
 
 /// Up to this many rows are removed by point deletes, and more by a range delete.
@@ -68,7 +68,7 @@ impl Pending {
         self.deliveries.saturating_add(1).min(DELIVERIES_MAX)
     }
 
-    /// The consumer as clients see it: none for a released entry.
+    /// The owner's name as clients see it: empty for an entry that `XNACK` released.
     pub(crate) fn into_owner(self) -> Vec<u8> {
         if self.consumer == RELEASED { Vec::new() } else { self.consumer }
     }
@@ -182,7 +182,7 @@ pub fn consumer(
     Ok(Some(Consumer { name: name.to_vec(), row: ConsumerRow::decode(&stored.value)? }))
 }
 
-/// All consumers of a group, by name, without the holder of released entries.
+/// All consumers of a group in name order, except the hidden one that holds released entries.
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.

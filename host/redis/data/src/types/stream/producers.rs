@@ -9,7 +9,8 @@
 //! producer, request := the 128-bit hash of the name; ordinal := u64, big-endian
 //! ```
 //! 1. A producer keeps its last `window` requests. One whose entry ID is older than the duration is ignored.
-//! 2. A new producer removes a few expired ones. Hashes make its neighbours a random sample.
+//! 2. Adding a producer deletes the expired ones among the next few rows. Rows are in hash order, so these are a
+//!    random sample.
 //! 3. These rows follow all other parts of a stream. Releases that do not know them copy and delete them with the
 //!    stream, and never read them.
 
@@ -31,7 +32,8 @@ const ORDINAL: u8 = 1;
 
 /// Redis's default for both the duration and the window.
 const DEFAULT: u64 = 100;
-/// Producers that a new one checks for expiry. About one in this many stays although it has expired.
+/// How many producers are checked for expiry when a new one is added. About one stored producer in this many is expired
+/// but not yet deleted.
 const SAMPLE: usize = 3;
 
 /// The hash of a producer's or a request's name.
@@ -70,7 +72,7 @@ pub(crate) fn is_part(part: &[u8]) -> bool {
     part.first() == SETTINGS.first()
 }
 
-/// The parts and values of a request that is loaded from a dump.
+/// The two rows, as key suffix and value, that store a request loaded from a dump.
 pub(crate) fn request_parts(
     (producer, request): (Name, Name),
     id: Id,
@@ -83,7 +85,7 @@ pub(crate) fn request_parts(
     ]
 }
 
-/// The part and value of a producer that is loaded from a dump.
+/// The row, as key suffix and value, that stores a producer loaded from a dump.
 pub(crate) fn producer_part(producer: Name, requests: u64, newest_ms: u64) -> (Vec<u8>, Vec<u8>) {
     ([&PRODUCERS[..], &producer].concat(), encode(&[requests, newest_ms]))
 }
@@ -92,7 +94,7 @@ fn row_of(of: &Collection<'_>, producer: &[u8], kind: u8, rest: &[u8]) -> Vec<u8
     of.element(&[&OF_PRODUCERS[..], producer, &[kind], rest].concat())
 }
 
-/// The settings and counters of a stream. [`Producers::save`] stores them.
+/// A stream's idempotency settings and counters. [`Producers::save`] stores them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Producers {
     pub(crate) duration_s: u64,
@@ -112,7 +114,7 @@ impl Producers {
         set(keys, &of.element(&SETTINGS), &[self.duration_s, self.window, self.recorded, self.duplicates]);
     }
 
-    /// The part and value that store these settings; `None` if a stream without that part has them.
+    /// The row, as key suffix and value, that stores the settings and counters; `None` if they are all defaults.
     pub(crate) fn part(&self) -> Option<(Vec<u8>, Vec<u8>)> {
         let numbers = [self.duration_s, self.window, self.recorded, self.duplicates];
         (numbers != [DEFAULT, DEFAULT, 0, 0]).then(|| (SETTINGS.to_vec(), encode(&numbers)))
@@ -150,7 +152,8 @@ impl Producers {
             let by_ordinal = row_of(of, &producer, ORDINAL, &oldest.to_be_bytes());
             if let Some(stored) = keys.txn().get(Table::Elements, &by_ordinal)? {
                 let by_request = row_of(of, &producer, REQUEST, &stored.value);
-                // The request may have expired and come again.
+                // The request may have expired and been recorded again under a newer ordinal. Keep its row in that
+                // case.
                 if get(keys, &by_request)?.is_some_and(|[_, _, ordinal]| ordinal == oldest) {
                     keys.txn().delete(Table::Elements, &by_request);
                 }

@@ -87,7 +87,7 @@ impl Removal {
         Ok(existed)
     }
 
-    /// Deletes the oldest entries that the policy releases. As in Redis, such a trim does not stop between nodes.
+    /// Deletes the oldest entries that the policy allows deleting. As in Redis, such a trim ignores node boundaries.
     pub(crate) fn trim(&mut self, keys: &mut Keyspace, of: &mut Collection<'_>, how: Trim) -> Answer<()> {
         let (excess, last) = match how.leave {
             Leave::Last(left) => (of.head.count.saturating_sub(left), Id::MAX),
@@ -106,14 +106,14 @@ impl Removal {
             }
         }
         drop(entries);
-        // A trim does not count as a deletion from the middle.
+        // A trim must not advance the highest deleted ID, which tracks only individual deletions.
         let highest_deleted = of.stream.highest_deleted;
         super::delete(keys, of, &self.deleted)?;
         of.stream.highest_deleted = highest_deleted;
         keys.charge_pending()
     }
 
-    /// Stores the groups that changed. Returns whether anything did.
+    /// Stores the groups that changed. Returns whether any entry was deleted or acknowledged.
     pub(crate) fn save(&mut self, keys: &mut Keyspace, of: &Collection<'_>) -> Answer<bool> {
         let mut has_changed = !self.deleted.is_empty();
         for (group, _) in self.groups.iter_mut().filter(|(_, acknowledged)| !acknowledged.is_empty()) {
