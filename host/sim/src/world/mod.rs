@@ -422,6 +422,8 @@ impl World {
         self.run_copies();
         let Some(mut entry) = self.due.first_entry().filter(|entry| *entry.key() <= end) else {
             self.time = end;
+            // While all real stores are down, this skips a long time. The caller may stop a copy before the next step.
+            self.run_copies();
             return false;
         };
         let time = *entry.key();

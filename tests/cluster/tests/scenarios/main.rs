@@ -37,6 +37,7 @@ scenarios! {
     an_older_disk_makes_no_majority
     a_refused_disk_stays_refused_until_all_are_trusted
     an_older_disk_votes_only_before_witnesses
+    a_witness_that_has_moved_stops_two_older_disks
     a_manifest_that_lost_its_end_makes_no_majority
     a_damaged_disk_gives_no_wrong_answer
     copies_neither_stop_nor_capture_the_real_stores

@@ -121,6 +121,27 @@ pub fn an_older_disk_votes_only_before_witnesses() -> Outcome {
     }
 }
 
+/// Two disks are rolled back in place and accept each other. Their only witness restarts at an address they never knew.
+pub fn a_witness_that_has_moved_stops_two_older_disks() -> Outcome {
+    let mut lab = Lab::new();
+    let (old, witness) = ([1, 2], 3);
+    let disks = old.map(|store| lab.0.world.copy_disk(store));
+    lab.0.run(8_000);
+    lab.write("kept");
+    lab.0.world.kill(witness);
+    lab.0.world.move_store(witness);
+    old.into_iter().zip(disks).for_each(|(store, disk)| lab.0.world.replace_disk(store, disk));
+    (1..=3).for_each(|store| lab.0.world.start(store));
+    lab.0.run(10_000);
+    let world = &lab.0.world;
+    let running: Vec<u64> = (1..=3).filter(|store| world.store(*store).is_some()).collect();
+    if running == [witness] && world.ended().iter().all(|why| why.contains("an older copy")) {
+        Ok(())
+    } else {
+        Err(format!("running: {running:?}, ended: {:?}", world.ended()))
+    }
+}
+
 fn files(disk: &MemFs, dir: &str) -> Vec<String> {
     let entries = disk.list(dir).expect("a directory").into_iter();
     entries
