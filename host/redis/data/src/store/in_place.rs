@@ -3,7 +3,7 @@
 //!
 //! The table has a fixed size, and the newer string wins a collision. Longer strings are always `raw`.
 
-use std::hash::{BuildHasher, RandomState};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 /// Longer strings are not tracked.
 const BYTES_MAX: usize = 44;
@@ -15,7 +15,8 @@ const SLOTS: usize = 1024;
 pub struct InPlace {
     /// Hashes of space, key and value, by the hash of space and key; 0 is free.
     slots: Vec<u64>,
-    hasher: RandomState,
+    /// Not seeded, so that equal commands give equal replies. A collision costs no time.
+    hasher: BuildHasherDefault<DefaultHasher>,
 }
 
 impl InPlace {

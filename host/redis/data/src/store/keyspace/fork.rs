@@ -19,8 +19,6 @@ use crate::unit::SpaceKey;
 /// The state needed to merge a fork back into its parent keyspace.
 #[derive(Default)]
 pub(super) struct Origin {
-    /// The keys that the request declared it would access.
-    keys: Vec<SpaceKey>,
     /// The key spaces of the databases when the fork was made.
     spaces: [u8; SPACES],
     /// The key count and data size deltas of the fork's commits.
@@ -43,7 +41,7 @@ impl Keyspace {
         fork.ranks = self.ranks.lend(&keys);
         fork.surveys = Some(Arc::clone(self.surveys.get_or_insert_default()));
         fork.own = self.own.as_ref().map(|_| Own::new());
-        fork.origin = Some(Box::new(Origin { keys, spaces: self.spaces, ..Origin::default() }));
+        fork.origin = Some(Box::new(Origin { spaces: self.spaces, ..Origin::default() }));
         fork.begin(now);
         fork
     }
@@ -85,7 +83,8 @@ impl Keyspace {
         if fork.spaces != origin.spaces {
             self.set_spaces(fork.spaces);
         }
-        origin.keys.iter().for_each(|(space, key)| self.in_place.copy_from(&fork.in_place, *space, key));
+        // A script also writes keys that it has not declared.
+        fork.written_keys().for_each(|(space, key)| self.in_place.copy_from(&fork.in_place, space, key));
         if let (Some(own), Some(new)) = (&mut self.own, fork.own.take()) {
             own.extend(new.into_iter().take(OWN_MAX.saturating_sub(own.len())));
         }
