@@ -242,8 +242,8 @@ impl Group {
         reply: Bytes,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
-        if self.is_leased(&writes, run.start, 0, ctx.now.mono_ms) {
-            return Ok(refused(Why::Busy(super::leases::RETRY_MS)));
+        if let Some(range) = self.leased_range(&writes, run.start, 0, ctx.now.mono_ms) {
+            return Ok(super::leases::refusal(range, false));
         }
         let (index, data) = (self.next_index(), ctx.data);
         let rows = &mut Evaluation {

@@ -8,12 +8,14 @@
 //!    delayed two-phase write may hold a lock elsewhere that the lease's owner waits for. Rule 3 ends that wait.
 //! 3. Renewals cannot starve a write: one that started more than [`LEASE_MS_MAX`] ago passes.
 //! 4. A lease that overlaps an older one waits here, and is granted in order of age when that one ends.
+//! 5. The owner of a lease on a single key is about to write it. A prewrite of that key would conflict after its wait, so
+//!    it is refused at once, and its locks elsewhere are rolled back.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::Bytes;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{DeferPushes, Done, KeyRange, LeaseRanges, Mutation, MutationKind};
+use nokv_proto::v1::{Conflict, DeferPushes, Done, KeyRange, LeaseRanges, Mutation, MutationKind};
 
 use super::mailbox::Mailbox;
 use super::{Group, Ticket};
@@ -155,19 +157,35 @@ impl Leases {
 }
 
 impl Group {
-    /// Whether a range lease delays the `writes` of the transaction that started at `start` and owns `lease` (0: none).
-    pub(super) fn is_leased(&self, writes: &[Mutation], start: u64, lease: u64, now_ms: u64) -> bool {
+    /// The leased range that delays the `writes` of the transaction that started at `start` and owns `lease` (0: none).
+    pub(super) fn leased_range(
+        &self,
+        writes: &[Mutation],
+        start: u64,
+        lease: u64,
+        now_ms: u64,
+    ) -> Option<&KeyRange> {
         let now = if self.timestamps.cluster_time() == u64::MAX {
             self.timestamps.max_issued_ts()
         } else {
             self.timestamps.cluster_time()
         };
-        let has_waited = unix_ms(now.saturating_sub(start)) > LEASE_MS_MAX;
-        let is_written = |range: &KeyRange| {
+        if unix_ms(now.saturating_sub(start)) > LEASE_MS_MAX {
+            return None;
+        }
+        let is_written = |range: &&KeyRange| {
             let mut writes = writes.iter().filter(|write| write.kind() != MutationKind::Check);
             writes.any(|write| write.key >= range.start && is_before_end(&write.key, range))
         };
-        !has_waited
-            && self.leader.leases.older_ranges(if lease == 0 { start } else { lease }, now_ms).any(is_written)
+        self.leader.leases.older_ranges(if lease == 0 { start } else { lease }, now_ms).find(is_written)
     }
+}
+
+/// The answer to a write into a leased range.
+pub(super) fn refusal(range: &KeyRange, is_prewrite: bool) -> Answer {
+    let is_one_key = range.end.strip_suffix(&[0]) == Some(&range.start[..]);
+    refused(match is_prewrite && is_one_key {
+        true => Why::Conflict(Conflict { key: range.start.clone(), version: 0 }),
+        false => Why::Busy(RETRY_MS),
+    })
 }

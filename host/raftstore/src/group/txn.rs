@@ -42,9 +42,9 @@ impl Group {
         }
         if let Command::Write(v1::Write { start, mutations, .. })
         | Command::Prewrite(v1::Prewrite { start, mutations, .. }) = command
-            && self.is_leased(mutations, *start, options.lease, ctx.now.mono_ms)
+            && let Some(range) = self.leased_range(mutations, *start, options.lease, ctx.now.mono_ms)
         {
-            return Ok(refused(Why::Busy(leases::RETRY_MS)));
+            return Ok(leases::refusal(range, matches!(command, Command::Prewrite(_))));
         }
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         let index = self.next_index();

@@ -500,9 +500,13 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         if whole.is_some() && self.is_unwritten(table, lower) {
             return Ok(PageCursor::over(self.layout.clone(), table, skip, || Ok(None)));
         }
-        // A dump reads each row once, and keeps none.
-        let caches = self.reader.is_blocking() && self.role != Role::Standalone && span.start < span.end;
+        let caches = self.reads_ahead() && span.start < span.end;
         self.cursor(table, Span { reverse, ..span }, skip, whole.filter(|_| caches))
+    }
+
+    fn reads_ahead(&self) -> bool {
+        // A dump reads each row once, and keeps none.
+        self.reader.is_blocking() && self.role != Role::Standalone
     }
 
     fn scan_keys(&self, table: Table, lower: &[u8], upper: Option<&[u8]>) -> Result<Box<dyn Cursor>> {

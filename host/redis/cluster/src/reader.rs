@@ -232,7 +232,7 @@ impl<N: BlockingNet> Reader<N> {
             let mut cache = self.cache.lock();
             let ranges = cache.ranges.entry(at).or_default();
             if let Some(page) = ranges.page(at, span, PAGE_ROWS_MAX.min(limit as usize)) {
-                cache.trial.hit(first);
+                cache.trial.hit_span(span);
                 return Ok(page);
             }
             let before = ranges.rows_before(span);

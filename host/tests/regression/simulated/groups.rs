@@ -158,7 +158,7 @@ fn rounds_follow_the_depth_of_reads_and_not_their_number() {
         );
     }
     let counts = ["HLEN c:hash", "SCARD d:both", "ZCARD c:zset", "LLEN a:wait", "EXISTS b:0 b:99"];
-    assert_eq!(counts.map(|command| lab.number(&redis, command)), [400, 110, 400, 0, 0]);
+    assert_eq!(counts.map(|command| lab.number(&redis, command)), [400, 100, 400, 0, 0]);
 }
 
 #[test]

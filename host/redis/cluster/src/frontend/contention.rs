@@ -67,8 +67,14 @@ impl Contention {
         repeats
     }
 
-    pub(super) fn needs_lease(&self, keys: &[SpaceKey], now_ms: u64) -> bool {
-        self.any(keys, |until| until.leased_ms > now_ms)
+    /// Returns whether a transaction should lease its keys. Leases prevent the conflicts that would show that they are
+    /// still needed, so they go on while the keys are busy.
+    pub(super) fn needs_lease(&mut self, keys: &[SpaceKey], now_ms: u64) -> bool {
+        let is_contended = self.any(keys, |until| until.leased_ms > now_ms);
+        if is_contended {
+            self.note_conflict(keys, now_ms);
+        }
+        is_contended
     }
 
     /// Returns whether a write should join the groups on its keys.

@@ -152,8 +152,8 @@ impl Task {
         };
         let released = tokio::select! {
             biased;
-            member = &mut receiver => Some(member.ok()?),
             _ = self.router.within(OWNER_WAIT_MS, ticket.granted()) => None,
+            member = &mut receiver => Some(member.ok()?),
         };
         let own = self.waiters.borrow_mut().queue.remove(&id);
         if let Some(own) = own {
@@ -177,7 +177,7 @@ impl Task {
     async fn lead(&self, group: &mut Vec<Waiter>, lease: &mut Option<Lease>) -> Option<()> {
         let (version, deadline_ms) = (group[0].0.units[0].version, group[0].0.deadline_ms);
         let keys = self.waiters.borrow_mut().gather(group);
-        if self.contention.borrow().needs_lease(&keys, self.router.now_ms()) {
+        if self.contention.borrow_mut().needs_lease(&keys, self.router.now_ms()) {
             *lease = self.router.lease(None, &keys, Vec::new(), deadline_ms).await;
         }
         while !group.is_empty() {

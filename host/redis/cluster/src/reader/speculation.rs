@@ -9,7 +9,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use nokv_client::{BlockingNet, Bytes};
+use nokv_client::{BlockingNet, Bytes, Span};
 use nokv_db::{Error, Result};
 
 use super::{CACHE_BYTES_MAX, Reader};
@@ -42,6 +42,11 @@ impl Trial {
 
     pub(super) fn hit(&mut self, key: &Bytes) {
         self.expected.take_if(|expected| expected == key);
+    }
+
+    /// As [`Trial::hit`] for a scan, whose pages end at other keys in each trial.
+    pub(super) fn hit_span(&mut self, span: &Span) {
+        self.expected.take_if(|expected| (&span.start..=&span.end).contains(&&*expected));
     }
 
     /// Returns whether to guess instead of waiting. A large read is worth a round of its own.

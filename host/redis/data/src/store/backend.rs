@@ -294,6 +294,12 @@ pub trait Backend: Send + Sync {
         self.scan(table, &[], None, true)
     }
 
+    /// Returns whether a scan of a collection caches the rows that follow, so that successive pops share a round trip.
+    #[doc(hidden)]
+    fn reads_ahead(&self) -> bool {
+        false
+    }
+
     /// The number of entries that have not expired at `now`. `None` if the caller has to scan them.
     ///
     /// # Errors

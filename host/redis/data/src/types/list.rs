@@ -209,10 +209,10 @@ pub fn take(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) ->
     let n = n.min(of.head.count);
     let Some((first, last)) = of.head.ends else { return Ok(Vec::new()) };
     let mut taken = Vec::new();
-    if n == 1 {
+    if n == 1 && !keys.txn().backend().reads_ahead() {
         let at = key(of, if side == Side::Left { first } else { last });
         taken.push(keys.txn().get(Table::Elements, &at)?.ok_or(MISSING)?.value);
-    } else if n > 1 {
+    } else if n > 0 {
         let mut cursor = walk_from(keys, of, side)?;
         for _ in 0..n {
             if !cursor.advance()? {
