@@ -490,6 +490,7 @@ fn every_metric_in_the_manual_exists() {
         "cli/src/commands/cluster/monitor/metrics.rs",
         "cli/src/commands/cluster/monitor/page.rs",
         "cli/src/commands/cluster/monitor/diagnostics.rs",
+        "cli/src/process/certificates.rs",
         "metrics/src/histogram.rs",
     ] {
         known.extend(names_in(&read(file)));

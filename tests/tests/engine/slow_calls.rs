@@ -39,7 +39,7 @@ fn read(engine: &Arc<TestEngine>) {
 }
 
 fn append(engine: &TestEngine) {
-    let section = TypedSection { kind: RecordKind::RaftEntries, group: 1, bytes: &[7; 700] };
+    let section = TypedSection { kind: RecordKind::RaftEntries, group: 1, bytes: &vec![7; 50 << 10] };
     engine.sync_log_to(engine.append_typed(&[section]).unwrap().end).unwrap();
 }
 
@@ -64,7 +64,7 @@ fn hold_each(
         ..nokv_db::Vfs::capabilities(&MemFs::new())
     }));
     let mut options = tiny(MemTableEngine::Skiplist);
-    (options.memtable_bytes, options.wal_segment_bytes) = (1 << 20, 4096);
+    (options.memtable_bytes, options.wal_segment_bytes) = (1 << 20, 256 << 10);
     let engine = Arc::new(open_engine(fs.clone(), "db", options, environment()).unwrap());
     (0..KEYS).for_each(|key| put(&engine, key, 10, false));
     let (held, slow_thread) = (Arc::new(Mutex::new(HashSet::new())), thread::current().id());
@@ -95,6 +95,7 @@ fn reads_wait_for_no_call_of_writers_flushes_or_compactions() {
     let slow = |engine: &TestEngine, round| {
         put(engine, round, 10, false);
         put(engine, round + 1, 5000, false);
+        append(engine);
         engine.sync().unwrap();
         background_work(engine);
     };

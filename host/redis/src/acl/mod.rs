@@ -170,7 +170,7 @@ impl Acl {
         self.users = users.into_iter().map(|user| (user.name.clone(), Rc::new(user))).collect();
     }
 
-    /// A new user.
+    /// Builds a disabled user with no permissions, except the channel access that `acl-pubsub-default` grants.
     fn fresh(&self, name: &str) -> User {
         let mut user = User::nothing(name);
         user.root.all_channels = self.all_channels;

@@ -161,13 +161,13 @@ fn messages_of_a_transaction_that_is_refused_are_not_told() {
 }
 
 #[test]
-fn who_waits_is_served_from_the_key_that_was_written_first() {
+fn a_blocked_client_is_served_from_its_first_key_that_has_an_element() {
     for (command, writes, expected) in [
-        ("blpop x x y 0", ["rpush y 1", "rpush x 2"], "[y 1]"),
-        ("brpop x y 0", ["rpush y 1", "rpush x 2"], "[y 1]"),
-        ("blmpop 0 2 x y left", ["rpush y 1", "rpush x 2"], "[y [1]]"),
-        ("bzpopmin x y 0", ["zadd y 1 a", "zadd x 2 b"], "[y a 1]"),
-        ("bzmpop 0 2 x y min", ["zadd y 1 a", "zadd x 2 b"], "[y [[a 1]]]"),
+        ("blpop x x y 0", ["rpush y 1", "rpush x 2"], "[x 2]"),
+        ("brpop x y 0", ["rpush y 1", "rpush x 2"], "[x 2]"),
+        ("blmpop 0 2 x y left", ["rpush y 1", "rpush x 2"], "[x [2]]"),
+        ("bzpopmin x y 0", ["zadd y 1 a", "zadd x 2 b"], "[x b 2]"),
+        ("bzmpop 0 2 x y min", ["zadd y 1 a", "zadd x 2 b"], "[x [[b 2]]]"),
         ("blpop x y 0", ["rpush x 2", "rpush y 1"], "[x 2]"),
     ] {
         let mut bench = Bench::new();

@@ -57,8 +57,14 @@ fn the_documented_package_graph_is_the_real_one() {
         let below = uses.split_whitespace().flat_map(|used| reached[used].clone());
         reached.insert(name, below.chain([name]).collect());
     }
+    let below = |package| names(&tree(&["-p", package, "--all-features", "--edges", "normal"]));
+    let engine = below("nokv-db");
     for (_, package, _) in PACKAGES.iter().filter(|(folder, ..)| !folder.starts_with("tests")) {
-        let real = names(&tree(&["-p", package, "--all-features", "--edges", "normal"]));
+        let mut real = below(package);
+        // The indexes are features of the engine, which only some of its users enable.
+        if real.contains("nokv-db") {
+            real.extend(engine.iter().cloned());
+        }
         let ours = real
             .iter()
             .filter(|name| name.starts_with("nokv") && *name != "nokv-testkit")
