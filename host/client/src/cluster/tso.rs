@@ -82,6 +82,11 @@ impl<N: Net> Cluster<N> {
                 "cannot allocate {count} timestamps: the count must be 1 to {TSO_BATCH_MAX}"
             )));
         }
+        self.ask_tso(count, above, backoff).await
+    }
+
+    /// Joins the next TSO request. With a `count` of 0, it only waits until all future timestamps exceed `above`.
+    async fn ask_tso(&self, count: u32, above: u64, backoff: &Backoff) -> Result<u64> {
         let (sender, receiver) = oneshot::channel();
         let is_first = {
             let mut state = self.inner.tso.0.lock();
@@ -143,7 +148,7 @@ impl<N: Net> Cluster<N> {
         if passed <= self.last_timestamp() {
             return Ok(());
         }
-        self.get_timestamps(1, passed, backoff).await.map(|_| ())
+        self.ask_tso(0, passed, backoff).await.map(|_| ())
     }
 
     /// Sends batched TSO requests until no caller is waiting.
@@ -186,7 +191,10 @@ impl<N: Net> Cluster<N> {
             let route = self.locate(&CONTROL, &mut backoff).await?;
             let command = Command::Time(Time { count, above });
             match self.try_command(&route, command, 0, &backoff).await {
-                Ok(Answer::TimeRange(range)) if is_above(&range, above.max(last)) => {
+                Ok(Answer::TimeRange(range))
+                    if is_above(&range, above.max(last))
+                        || (count == 0 && range.count == 0 && range.first > above) =>
+                {
                     return Ok(TsoReply::Range(range));
                 }
                 Ok(_) => return Err(protocol(&route.address, "expected timestamps above all earlier ones")),
@@ -233,7 +241,10 @@ impl TsoClient {
     fn distribute(&self, batch: Vec<Waiter>, range: TimeRange) {
         let mut state = self.0.lock();
         let (mut next, end) = (range.first, range.first + u64::from(range.count));
-        (state.last, state.clock_offset_ms) = (end - 1, range.clock_offset_ms);
+        if range.count > 0 {
+            state.last = end - 1;
+        }
+        state.clock_offset_ms = range.clock_offset_ms;
         let mut unserved = Vec::new();
         for waiter in batch {
             let after = next + u64::from(waiter.count);

@@ -1610,6 +1610,7 @@ pub struct DeferPushes {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Time {
+    /// 0 counts as 1, but the range may be empty if all future timestamps already exceed a nonzero `above`.
     #[prost(uint32, tag = "1")]
     pub count: u32,
     /// A lower bound (exclusive) for the timestamps. The response is delayed until cluster time has reached it.

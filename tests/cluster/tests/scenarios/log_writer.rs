@@ -84,6 +84,19 @@ pub fn a_sync_delays_no_read() -> Outcome {
     }
 }
 
+/// A reader must know that the oracle has passed the version that it read. That needs no new window of timestamps.
+pub fn a_long_sync_delays_no_reader_of_a_recent_write() -> Outcome {
+    let mut lab = Lab::new();
+    let (control, above) = (lab.leader(CONTROL), lab.times(1));
+    (1..=3).for_each(|id| lab.0.world.set_disk(id, Disk::Slow(5_000)));
+    lab.0.run(600);
+    let call = lab.call(control, CONTROL, Command::Time(Time { count: 0, above }));
+    match lab.0.world.wait(call, 100) {
+        Some(Answer::TimeRange(range)) if range.count == 0 && range.first > above => Ok(()),
+        other => Err(format!("during a sync: {other:?}")),
+    }
+}
+
 /// The store hands its leaders over before it falls silent, and catches up when its disk responds again.
 pub fn a_hanging_disk_loses_its_leaders_and_then_falls_silent() -> Outcome {
     let mut lab = Lab::new();

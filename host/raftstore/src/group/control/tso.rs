@@ -150,6 +150,7 @@ impl Oracle {
         ticket: Ticket,
         (count, above): (u32, u64),
     ) -> std::result::Result<Option<TimeRange>, u64> {
+        let has_passed = count == 0 && (1..=self.last).contains(&above);
         let (count, time_ms) = (count.clamp(1, COUNT_MAX), self.time_ms(now));
         let time = time_ms << COUNTER_BITS;
         let arrived = self.waiting.remove(&ticket).map_or(time, |waiter| waiter.arrived);
@@ -163,6 +164,16 @@ impl Oracle {
         let last = first + u64::from(count) - 1;
         let is_reached = unix_ms(last) <= time_ms || planted::is(Bug::TimestampsRunAhead);
         if !is_reached || !fits(first) {
+            // A reader that needs no timestamp of its own must not wait for the log to reserve a window.
+            if has_passed {
+                let clock_offset_ms = self.window.clock_offset_ms;
+                return Ok(Some(TimeRange {
+                    first: above + 1,
+                    count: 0,
+                    clock_offset_ms,
+                    shared_version: 0,
+                }));
+            }
             self.is_exhausted |= is_reached;
             self.waiting.insert(ticket, Waiter { count, above, arrived });
             return Ok(None);
