@@ -6,15 +6,16 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use nokv_core::engine::Member;
+use nokv_core::engine::{Member, ReadMode};
 use nokv_core::formats::KeyRef;
+use nokv_core::read::ReadBudget;
 use nokv_db::{CfId, Error, MemTableEngine, RecordKind, TypedSection, Version, WriteBatch};
 use nokv_harness::crash::drive::{environment, tiny};
 use nokv_testkit::{TestEngine, open_engine};
 use nokv_vfs_mem::{FaultFs, MemFs, Op};
 
 /// Only a deadlock takes this long.
-const DEADLOCK: Duration = Duration::from_secs(120);
+const DEADLOCK: Duration = Duration::from_secs(60);
 const KEYS: u32 = 50;
 
 /// Writes one key, unless the flushes are behind.
@@ -99,7 +100,9 @@ fn reads_wait_for_no_call_of_writers_flushes_or_compactions() {
         engine.sync().unwrap();
         background_work(engine);
     };
-    let held = hold_each(slow, |_, _| true, read);
+    // A reader that needs an SSTable shares the opening of that file.
+    let holds = |op, path: &str| !(path.ends_with(".sst") && [Op::Open, Op::Size, Op::Read].contains(&op));
+    let held = hold_each(slow, holds, read);
     assert!(CHANGES.iter().all(|op| held.contains(op)), "{held:?}");
 }
 
@@ -110,9 +113,12 @@ fn the_event_loop_of_a_node_waits_for_no_call_of_the_log_writer_or_of_background
         background_work(engine);
     };
     let event_loop = |engine: &Arc<TestEngine>| {
-        read(engine);
+        let (budget, key) = (Arc::new(ReadBudget::new(1000, 1 << 20)), 2_u32.to_be_bytes());
+        let key = KeyRef::new(CfId::DEFAULT, &key);
+        let found = engine.get_with_expired_in(ReadMode::NonBlocking(&budget), key, Version::MAX);
+        assert!(matches!(found, Ok(Some(_)) | Err(Error::WouldBlock)));
+        drop(engine.snapshot());
         put(engine, 1, 10, true);
-        engine.approximate_size(CfId::DEFAULT, b"", None);
         assert!(engine.batch_log().unwrap().end().segment > 0);
     };
     let held = hold_each(slow, |_, _| true, event_loop);

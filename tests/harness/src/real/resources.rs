@@ -134,7 +134,7 @@ pub fn resources(scale: Scale) -> u64 {
     let (early, late) = figures.split_at(figures.len() / 2);
     let most = |rounds: &[Round], what: fn(&Round) -> u64| rounds.iter().map(what).max().unwrap_or(0);
     let facts: [Fact; 6] = [
-        ("open files of a child, without segments", |r| r.child_files, a_quarter),
+        ("open files of a child, beyond tables and segments", |r| r.child_files, a_quarter),
         ("threads of a child", |r| r.child_threads, a_quarter),
         ("KiB of memory of a child", |r| r.child_memory, memory_slack),
         ("KiB of memory behind a close", |r| r.memory, memory_slack),
@@ -198,9 +198,9 @@ fn one(
     model.follow(&record, first).map_err(|e| e.to_string())?;
     let child_options = options(dir, shape.seed, n * 2);
     check_child(&figures, &child_options, (segments, log))?;
-    // How many segments exist at once depends on how far background work lags. Only the other files must not grow.
-    figures.child_files =
-        figures.child_files.saturating_sub(segments + log).max(FILES_OF_PROCESS + FILES_OF_DB);
+    // The table cache differs between rounds, and the number of segments depends on how far background work lags.
+    let expected = child_options.open_files_max as u64 + segments + log;
+    figures.child_files = figures.child_files.saturating_sub(expected).max(FILES_OF_PROCESS + FILES_OF_DB);
     let resolved = Question { dir, model, n }.verify()?;
     model.resolve(&resolved);
     *first = model.threads.iter().map(|reach| reach.acked + 1).collect();

@@ -57,17 +57,15 @@ fn the_documented_package_graph_is_the_real_one() {
         let below = uses.split_whitespace().flat_map(|used| reached[used].clone());
         reached.insert(name, below.chain([name]).collect());
     }
+    let packages = PACKAGES.iter().filter(|(folder, ..)| !folder.starts_with("tests"));
     let below = |package| names(&tree(&["-p", package, "--all-features", "--edges", "normal"]));
-    let engine = below("nokv-db");
-    for (_, package, _) in PACKAGES.iter().filter(|(folder, ..)| !folder.starts_with("tests")) {
-        let mut real = below(package);
-        // The indexes are features of the engine, which only some of its users enable.
-        if real.contains("nokv-db") {
-            real.extend(engine.iter().cloned());
-        }
+    let trees: BTreeMap<&str, _> = packages.map(|(_, package, _)| (*package, below(package))).collect();
+    for (package, used) in &trees {
+        // The graph shows the optional dependencies of the packages below too, whoever enables them.
+        let real = Vec::from_iter(used.iter().filter_map(|name| trees.get(name.as_str())).flatten());
         let ours = real
             .iter()
-            .filter(|name| name.starts_with("nokv") && *name != "nokv-testkit")
+            .filter(|name| name.starts_with("nokv") && **name != "nokv-testkit")
             .map(|name| name.trim_start_matches("nokv-"));
         assert_eq!(reached.remove(package.trim_start_matches("nokv-")), Some(ours.collect()), "{package}");
     }
