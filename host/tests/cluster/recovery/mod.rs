@@ -193,8 +193,8 @@ fn a_stopped_node_is_read_with_locks_decided_by_their_primary() {
     refuses(&format!("cluster recover {dir} --backup {dir}/x/y"), "must stay unchanged");
     let report = nodes.json(&format!("cluster recover {dir} --backup {out}"));
     let locks = json!([
-        {"start": open, "primary": "e", "key": "e", "value_hex": "ff", "committed": false},
-        {"start": open, "primary": "e", "key": "f", "value": "3", "committed": false},
+        {"start": open, "primary": "e", "key": "e", "name": "\"e\"", "value_hex": "ff", "committed": false},
+        {"start": open, "primary": "e", "key": "f", "name": "\"f\"", "value": "3", "committed": false},
     ]);
     assert_eq!((&report["locks"], &report["partial"], &report["keys"]), (&locks, &json!([]), &json!(7)));
     refuses(&format!("cluster recover {dir} --backup {out}"), "is not empty");

@@ -306,7 +306,8 @@ fn data_of_level_2_stays_usable_and_moves_to_its_keys() {
 
 #[test]
 fn a_split_by_size_cuts_only_a_collection_that_is_too_large() {
-    let world = World::with(1, |options| NodeOptions { split_bytes: Some(300_000), ..options });
+    // Only the last collection exceeds 16 times this size.
+    let world = World::with(1, |options| NodeOptions { split_bytes: Some(20_000), ..options });
     let (client, cluster, mut rng) = (&world.client, world.client.cluster(), Rng::new(1));
     for (name, count) in [("a", 480_u16), ("b", 240), ("c", 800)] {
         let rows = (0..count).map(|nth| {
