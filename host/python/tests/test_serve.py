@@ -1,5 +1,6 @@
 """`nokv.serve` and its fixture, with redis-py as the client."""
 
+import contextlib
 import os
 import signal
 import socket
@@ -60,7 +61,11 @@ def test_only_the_owner_can_connect(path):
     with nokv.serve(path) as server:
         assert stat.S_IMODE(os.stat(server.socket).st_mode) == 0o600
         assert stat.S_IMODE((path / ".serve").stat().st_mode) == 0o700
-        descriptors = {os.readlink(file) for file in Path(f"/proc/{server.pid}/fd").iterdir()}
+        descriptors = set()
+        for file in Path(f"/proc/{server.pid}/fd").iterdir():
+            # The server may close a descriptor meanwhile.
+            with contextlib.suppress(FileNotFoundError):
+                descriptors.add(os.readlink(file))
         for table in Path("/proc/net").glob("tcp*"):
             assert not descriptors & {f"socket:[{row.split()[9]}]" for row in table.read_text().splitlines()}
     (path / ".serve").chmod(0o755)
