@@ -42,6 +42,10 @@ pub trait Signals: Send + Sync + 'static {
         self.background_io(bytes);
     }
 
+    /// A compaction holds no lock and offers the CPU to other threads. Called after each write of its output buffer.
+    #[doc(hidden)]
+    fn compaction_pause(&self) {}
+
     /// Reports a value-log event.
     fn value_log(&self, step: &ValueLogStep) {
         let _ = step;

@@ -149,6 +149,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.view.load().sealed.iter().any(|m| m.first_seq() <= seq)
     }
 
+    /// Whether the flushes of all sealed memtables with a seq up to `seq` have ended. A flush still deletes WAL
+    /// segments after its memtable has left the view, so this waits for that.
+    #[doc(hidden)]
+    pub fn is_flushed_up_to(&self, seq: Seq) -> bool {
+        let _install = self.install.lock();
+        !self.has_sealed_up_to(seq)
+    }
+
     /// Is anything sealed?
     pub fn has_flush_work(&self) -> bool {
         !self.view.load().sealed.is_empty()

@@ -44,11 +44,13 @@ pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
     seqs: (Seq, Seq),
     made: Vec<TableId>,
     done: Vec<TableMeta>,
+    /// Whether to offer the CPU after each write. Only compactions that delay no writer do.
+    pauses: bool,
 }
 
 impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
     pub(crate) const fn new(engine: &'e Engine<V, I>, seqs: (Seq, Seq)) -> Self {
-        Self { engine, seqs, made: Vec::new(), done: Vec::new() }
+        Self { engine, seqs, made: Vec::new(), done: Vec::new(), pauses: false }
     }
 
     /// Syncs the table directory and returns the finished tables.
@@ -92,6 +94,9 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
 
     fn wrote(&mut self, bytes: u64) {
         self.engine.signals.background_io(bytes);
+        if self.pauses {
+            self.engine.signals.compaction_pause();
+        }
     }
 
     fn finished(&mut self, mut meta: TableMeta) -> Result<()> {
@@ -249,6 +254,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let low = taken.iter().map(|t| t.meta().props.seq_min).min().unwrap_or_default();
         let high = taken.iter().map(|t| t.meta().props.seq_max).max().unwrap_or_default();
         let mut outputs = NewTables::new(self, (low, high));
+        outputs.pauses = view.tables.levels()[0].tables.len() < self.options.level0_slowdown_tables;
         let ranges = range_deletes_of(&taken)?;
         let stats = run::run::<_, V, _>(
             &job,
@@ -264,13 +270,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let segments = self.value_segments().sync()?;
         let tables = outputs.commit()?;
         let written: u64 = tables.iter().map(|t| t.file_bytes).sum();
+        let opened: Vec<_> = tables.iter().map(|meta| self.directory.table(meta.clone())).collect();
+        if !self.health.is_stopping() {
+            opened.iter().for_each(|table| table.warm_after_merge(&taken));
+        }
         let mut install = self.install.lock();
         let mut edits = Vec::new();
         self.push_expiry_cut(&install, horizon.cut_ms, &mut edits);
         self.value_segments().push_edits(&install, &segments, &mut edits);
         let removed: Vec<TableId> = inputs.iter().map(|input| input.id).collect();
-        let added =
-            tables.iter().map(|meta| (to.level, to.ingest, self.directory.table(meta.clone()))).collect();
+        let added = opened.into_iter().map(|table| (to.level, to.ingest, table)).collect();
         let change = TreeChange { removed: &removed, added };
         let next = self.record_tree(&mut install, change, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;

@@ -90,6 +90,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let ranges = memtable.ranges().unwrap_or_default();
         let tables = self.build_from_memtable(memtable, &ranges, &horizon, &view)?;
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
+        let opened: Vec<_> = tables.iter().map(|meta| self.directory.table(meta.clone())).collect();
+        let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
+        // With more reads than blocks, reading all blocks now costs less than the misses would.
+        let blocks = memtable.memory_bytes() / self.options.table.block_bytes.max(1);
+        if reads > blocks as u64 && !self.health.is_stopping() {
+            opened.iter().for_each(|table| table.warm_after_flush());
+        }
         let build = watch.lap();
         let mut install = self.install.lock();
         let floor = self.wal.log_floor(install.manifest.state(), self.flush_floor(Some(memtable)));
@@ -101,7 +108,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             planted::wrong::log_removed_before_edit(self.wal.log(), floor)?;
         }
         // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
-        let added = tables.iter().map(|meta| (0, false, self.directory.table(meta.clone()))).collect();
+        let added = opened.into_iter().map(|table| (0, false, table)).collect();
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.retire_memtable(memtable, next);
@@ -110,9 +117,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let installed = watch.lap();
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(&install)?;
-        drop(install);
         let times = FlushTimes { wait, value_sync, build, install: installed, release: watch.lap() };
         self.counters.flushed(bytes, times);
+        // ORDER: hold the lock from retiring the memtable until here. See `Engine::is_flushed_up_to`.
+        drop(install);
         self.signals.work_ready();
         Ok(())
     }

@@ -75,6 +75,11 @@ impl Block {
         }
     }
 
+    /// Whether it has hits left.
+    pub(super) fn is_used(&self) -> bool {
+        self.uses.load(Ordering::Relaxed) > 0
+    }
+
     /// Decrements the hit counter and returns whether it was non-zero.
     pub(super) fn spend_use(&self) -> bool {
         let uses = self.uses.load(Ordering::Relaxed);

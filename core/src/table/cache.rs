@@ -71,6 +71,13 @@ fn charge(block: &Block) -> usize {
 /// Dropped outside the lock: an evicted block, and its table's slots in case this is their last reference.
 type Freed = (Arc<BlockSlots>, Option<Arc<Block>>);
 
+/// Whether a block that no read has asked for may evict others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Eviction {
+    Allowed,
+    Forbidden,
+}
+
 #[derive(PartialEq, Eq)]
 enum ClockStep {
     Left,
@@ -187,9 +194,20 @@ impl BlockCache {
         block
     }
 
-    /// Inserts a readahead block. Returns false if that would require an eviction.
-    pub(super) fn add_spare(&self, slots: &Arc<BlockSlots>, number: usize, block: Block) -> bool {
+    /// Inserts a block ahead of its first read. Returns false if there is no space for it.
+    pub(super) fn add(
+        &self,
+        slots: &Arc<BlockSlots>,
+        number: usize,
+        block: Block,
+        eviction: Eviction,
+    ) -> bool {
+        // Declared first, so that it is dropped after the lock is released.
+        let mut freed = Vec::new();
         let mut shard = self.shards.of(slots.table, number);
+        if eviction == Eviction::Allowed && charge(&block) <= shard.capacity {
+            shard.evict_for(charge(&block), &mut freed);
+        }
         let has_space = shard.has_space(charge(&block));
         if let Some(slot) = slots.of(number).filter(|slot| has_space && slot.get().is_none()) {
             shard.add(slots, number, slot, Arc::new(block));
@@ -226,11 +244,7 @@ impl Shard {
         if refused_at != 0 && bytes <= self.capacity {
             let since = self.refusals.wrapping_sub(refused_at) as usize;
             if since < (self.blocks / ADMISSION_WINDOW_DIVISOR).max(ADMISSION_WINDOW_MIN) {
-                // Readers may keep raising hit counters, so bound the number of second chances.
-                let mut spared = 4 * self.queue.len();
-                while !self.has_space(bytes) && self.clock_step(spared > 0, freed).is_some() {
-                    spared = spared.saturating_sub(1);
-                }
+                self.evict_for(bytes, freed);
             } else if since < self.blocks {
                 while !self.has_space(bytes) && self.clock_step(true, freed) == Some(ClockStep::Left) {}
             }
@@ -240,6 +254,15 @@ impl Shard {
             slot.refused_at.store(self.refusals, Ordering::Relaxed);
         }
         self.has_space(bytes)
+    }
+
+    /// Evicts blocks until `bytes` are free.
+    fn evict_for(&mut self, bytes: usize, freed: &mut Vec<Freed>) {
+        // Readers may keep raising hit counters, so bound the number of second chances.
+        let mut spared = 4 * self.queue.len();
+        while !self.has_space(bytes) && self.clock_step(spared > 0, freed).is_some() {
+            spared = spared.saturating_sub(1);
+        }
     }
 
     fn add(&mut self, slots: &Arc<BlockSlots>, number: usize, slot: &BlockSlot, block: Arc<Block>) {

@@ -2,11 +2,13 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use nokv_formats::KeyRef;
 use nokv_formats::block::Layout;
 
 use super::block::{Block, reserve_block};
+use super::cache::Eviction;
 use super::open::{Loaded, Table};
 use super::slots::Part;
 use crate::error::{Error, Result};
@@ -17,6 +19,12 @@ use crate::vfs::Vfs;
 
 /// Maximum size of one read of neighbouring blocks.
 const COALESCED_READ_BYTES_MAX: u64 = 128 << 10;
+
+/// The stored bytes of consecutive blocks.
+pub(super) struct Run {
+    offset: u64,
+    stored: Vec<u8>,
+}
 
 impl Loaded {
     /// The first block that may hold `key` or a later key. Prefetches its cache slot.
@@ -99,30 +107,46 @@ impl<V: Vfs> Table<V> {
         tier: ReadTier,
     ) -> Result<Option<Arc<Block>>> {
         let numbers = self.shared.cache.readahead_range(&loaded.cached, i);
-        let (from, _) = self.block_extent(loaded, numbers.start)?;
-        let (last, last_len) = self.block_extent(loaded, numbers.end - 1)?;
-        let bytes = last - from + last_len as u64;
-        if numbers.len() == 1 || bytes > COALESCED_READ_BYTES_MAX {
+        if numbers.len() == 1 {
             return Ok(None);
         }
         // The read may fail, or have to wait, because of a neighbour alone.
-        let Ok(stored) = self.read_stored(from, bytes as usize, tier) else { return Ok(None) };
-        let decode_block = |n| {
-            let (offset, len) = self.block_extent(loaded, n)?;
-            let at = (offset - from) as usize;
-            let block =
-                Block::copy(stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.origin(offset))?;
-            self.check_continuation(loaded, n, offset, block.layout()).map(|()| block)
-        };
-        let block = self.cache(loaded, i, Arc::new(decode_block(i)?));
-        for n in
-            numbers.filter(|n| *n != i && loaded.cached.of(*n).is_some_and(|slot| !slot.seems_occupied()))
-        {
-            if decode_block(n).is_ok_and(|spare| !self.shared.cache.add_spare(&loaded.cached, n, spare)) {
+        let Ok(Some(run)) = self.read_run(loaded, numbers.clone(), tier) else { return Ok(None) };
+        let block = self.cache(loaded, i, Arc::new(self.decode_from(loaded, &run, i)?));
+        let is_missing =
+            |n: &usize| *n != i && loaded.cached.of(*n).is_some_and(|slot| !slot.seems_occupied());
+        for n in numbers.filter(is_missing) {
+            let add = |spare| self.shared.cache.add(&loaded.cached, n, spare, Eviction::Forbidden);
+            if self.decode_from(loaded, &run, n).is_ok_and(|spare| !add(spare)) {
                 break;
             }
         }
         Ok(Some(block))
+    }
+
+    /// Reads the blocks `numbers`, which must not be empty, with one call. `None` if they are too large for that.
+    pub(super) fn read_run(
+        &self,
+        loaded: &Loaded,
+        numbers: Range<usize>,
+        tier: ReadTier,
+    ) -> Result<Option<Run>> {
+        let (offset, _) = self.block_extent(loaded, numbers.start)?;
+        let (last, last_len) = self.block_extent(loaded, numbers.end - 1)?;
+        let bytes = last - offset + last_len as u64;
+        if bytes > COALESCED_READ_BYTES_MAX {
+            return Ok(None);
+        }
+        Ok(Some(Run { offset, stored: self.read_stored(offset, bytes as usize, tier)? }))
+    }
+
+    /// Verifies and decodes block `i` of `run`.
+    pub(super) fn decode_from(&self, loaded: &Loaded, run: &Run, i: usize) -> Result<Block> {
+        let (offset, len) = self.block_extent(loaded, i)?;
+        let at = (offset - run.offset) as usize;
+        let block =
+            Block::copy(run.stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.origin(offset))?;
+        self.check_continuation(loaded, i, offset, block.layout()).map(|()| block)
     }
 
     /// The index was checked against the length of the file, and so is `len`.

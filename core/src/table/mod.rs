@@ -26,6 +26,7 @@ mod probe;
 mod salvage;
 mod slots;
 mod verify;
+mod warm;
 
 #[cfg(test)]
 mod tests;

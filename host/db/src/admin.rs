@@ -73,7 +73,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         loop {
             let epoch = self.inner.signals.epoch();
-            if !self.inner.engine.has_sealed_up_to(target) {
+            if self.inner.engine.is_flushed_up_to(target) {
                 return Ok(());
             }
             self.target().wait_for_work(epoch, None)?;

@@ -178,6 +178,12 @@ impl Signals for HostSignals {
         }
     }
 
+    // This is what gives compactions low priority. A nice value would also slow the threads that wait for a lock of
+    // theirs, and a sandbox such as systemd's `~@resources` kills a process that sets one.
+    fn compaction_pause(&self) {
+        std::thread::yield_now();
+    }
+
     fn value_log(&self, step: &ValueLogStep) {
         match step {
             ValueLogStep::Refused(refusal) => tracing::warn!("value log: {refusal}"),

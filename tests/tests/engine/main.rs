@@ -1,6 +1,7 @@
 //! Suites of the engine and the handle. One program: the engine is compiled once for all of them.
 #![allow(missing_docs)]
 
+mod cache_warming;
 mod concurrent;
 mod crash;
 mod crash_found;

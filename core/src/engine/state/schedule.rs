@@ -44,6 +44,8 @@ pub(crate) struct Schedule {
     flush_waits_for: AtomicU64,
     /// The published seq at the last idle check.
     idle_at: AtomicU64,
+    /// The count of point reads at the last flush.
+    reads_at_flush: AtomicU64,
 }
 
 impl Schedule {
@@ -54,7 +56,13 @@ impl Schedule {
             flushing: RunFlag::new(),
             flush_waits_for: AtomicU64::new(0),
             idle_at: AtomicU64::new(0),
+            reads_at_flush: AtomicU64::new(0),
         }
+    }
+
+    /// Called once by each flush, with the count of all point reads so far.
+    pub(crate) fn reads_since_last_flush(&self, reads: u64) -> u64 {
+        reads.saturating_sub(self.reads_at_flush.swap(reads, Ordering::Relaxed))
     }
 
     /// Whether a memtable that ends at `last` is fully inserted. If not, requests a wakeup.

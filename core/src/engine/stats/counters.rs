@@ -268,6 +268,12 @@ impl Counters {
         before.is_multiple_of(SAMPLED_ONE_IN)
     }
 
+    /// The number of point reads so far.
+    pub(crate) fn point_reads(&self) -> u64 {
+        let counts = self.shards.iter().flat_map(|shard| shard.reads.iter().chain([&shard.other_reads]));
+        counts.map(|count| count.load(Ordering::Relaxed)).sum()
+    }
+
     /// Counts the operations of a batch as they are applied.
     #[inline]
     pub(crate) fn tally(&self) -> Tally<'_> {

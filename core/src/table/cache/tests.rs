@@ -111,7 +111,10 @@ fn the_second_miss_among_neighbours_brings_them_all_while_there_is_room() {
     assert_eq!(cache.readahead_range(&slots, 69), 64..70);
     assert_eq!(cache.readahead_range(&slots, 32), 32..33);
     for number in 32..64 {
-        assert_eq!(cache.add_spare(&slots, number, Arc::into_inner(small_block()).unwrap()), number < 60);
+        assert_eq!(
+            cache.add(&slots, number, Arc::into_inner(small_block()).unwrap(), Eviction::Forbidden),
+            number < 60
+        );
     }
     assert_eq!((cache.stats().blocks, cache.stats().evictions), (32, 0));
     assert_eq!(cache.readahead_range(&slots, 25), 25..26);

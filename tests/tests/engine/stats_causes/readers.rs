@@ -22,8 +22,9 @@ fn block_hits_are_counted_by_level() {
     let before = db.stats().engine.cache;
     get(10);
     let after = db.stats();
-    assert_eq!(after.engine.cache.l1_misses - before.l1_misses, 1);
-    assert_eq!(after.engine.cache.l1_hits - before.l1_hits, 9);
+    // The compaction has carried the hot block over.
+    assert_eq!(after.engine.cache.l1_misses - before.l1_misses, 0);
+    assert_eq!(after.engine.cache.l1_hits - before.l1_hits, 10);
     assert_eq!(after.engine.cache.l0_hits, before.l0_hits);
     let (hits, misses) = (after.engine.cache.l1_hits as f64, after.engine.cache.l1_misses as f64);
     assert_eq!(after.cache.block_l1_hit_rate, hits / (hits + misses));

@@ -1,0 +1,102 @@
+//! Fills the block cache for new tables before they are installed, so that a flush or compaction does not turn cache
+//! hits into misses.
+//!
+//! Warming is optional work. It stops at the first block that cannot be read; the read that needs that block reports
+//! the error.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use nokv_formats::KeyBuf;
+
+use super::cache::Eviction;
+use super::open::{Loaded, Table};
+use crate::error::Result;
+use crate::read::budget::ReadTier;
+use crate::vfs::Vfs;
+
+/// A hot block whose keys are spread over more output blocks than this does not show which of them are hot.
+const SPREAD_BLOCKS_MAX: usize = 4;
+/// One table warms at most this fraction of the cache.
+const CACHE_SHARE: usize = 4;
+/// Blocks that are read with one call.
+const READ_BLOCKS_MAX: usize = 16;
+
+impl<V: Vfs> Table<V> {
+    /// Caches the blocks of a flushed table in free cache space.
+    pub(crate) fn warm_after_flush(&self) {
+        if self.shared.cache.capacity() > 0
+            && let Ok(loaded) = self.loaded()
+        {
+            let _ = self.warm(loaded, core::iter::once(0..loaded.index.blocks()), Eviction::Forbidden);
+        }
+    }
+
+    /// Caches the blocks of this compaction output that replace the hot blocks of `inputs`.
+    pub(crate) fn warm_after_merge(&self, inputs: &[Arc<Self>]) {
+        let props = &self.meta().props;
+        let mut hot =
+            inputs.iter().flat_map(|input| input.hot_ranges(&props.smallest, &props.largest)).peekable();
+        if hot.peek().is_none() {
+            return;
+        }
+        let Ok(loaded) = self.loaded() else { return };
+        let index = &loaded.index;
+        let mut spans: Vec<Range<usize>> = hot
+            .map(|(low, high)| index.find(low.as_ref())..(index.find(high.as_ref()) + 1).min(index.blocks()))
+            .filter(|span| (1..=SPREAD_BLOCKS_MAX).contains(&span.len()))
+            .collect();
+        spans.sort_unstable_by_key(|span| span.start);
+        spans.dedup_by(|next, kept| {
+            let touches = next.start <= kept.end;
+            if touches {
+                kept.end = kept.end.max(next.end);
+            }
+            touches
+        });
+        let _ = self.warm(loaded, spans.into_iter(), Eviction::Allowed);
+    }
+
+    /// The key bounds of each cached block that has had a hit and may hold keys of `low..=high`.
+    fn hot_ranges(&self, low: &KeyBuf, high: &KeyBuf) -> Vec<(KeyBuf, KeyBuf)> {
+        let Some(loaded) = self.loaded.get() else { return Vec::new() };
+        let (index, props) = (&loaded.index, &self.meta().props);
+        if props.largest < *low || props.smallest > *high {
+            return Vec::new();
+        }
+        let is_hot =
+            |i: &usize| loaded.cached.of(*i).and_then(|slot| slot.get()).is_some_and(|b| b.is_used());
+        let bounds = |i: usize| {
+            let low = if i == 0 { props.smallest.clone() } else { index.key_behind(i - 1)? };
+            Some((low, index.key_behind(i)?))
+        };
+        (index.find(low.as_ref())..=index.find(high.as_ref())).filter(is_hot).filter_map(bounds).collect()
+    }
+
+    fn warm(
+        &self,
+        loaded: &Loaded,
+        spans: impl Iterator<Item = Range<usize>>,
+        eviction: Eviction,
+    ) -> Result<()> {
+        let mut bytes_left = self.shared.cache.capacity() / CACHE_SHARE;
+        for span in spans {
+            for first in span.clone().step_by(READ_BLOCKS_MAX) {
+                let numbers = first..span.end.min(first + READ_BLOCKS_MAX);
+                let Some(run) = self.read_run(loaded, numbers.clone(), ReadTier::Disk)? else {
+                    continue;
+                };
+                for number in numbers {
+                    let block = self.decode_from(loaded, &run, number)?;
+                    let Some(left) = bytes_left.checked_sub(block.memory_bytes()) else { return Ok(()) };
+                    bytes_left = left;
+                    if !self.shared.cache.add(&loaded.cached, number, block, eviction) {
+                        return Ok(());
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
