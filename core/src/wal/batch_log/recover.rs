@@ -86,7 +86,7 @@ pub struct RecoveryReport {
     pub end: Position,
     /// How far the log is proved to have been durable.
     pub durable_mark: Position,
-    /// What was removed (or would be, by a recovery that may write).
+    /// The torn tail, if there is one. [`BatchLog::recover`] truncates it; [`replay_read_only`] only reports it.
     pub cut: Option<Cut>,
     /// Segments with a damaged header; rebuilt from the records.
     pub headers_rebuilt: Vec<u32>,
