@@ -259,6 +259,14 @@ pub trait VfsFile: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Whether this handle is the only way to the file's bytes besides its one name: no hard link, and no other open
+    /// handle or map in any process. False if that is unknown. The WAL recycles only such files.
+    ///
+    /// The default is false. A wrapper should forward the call.
+    fn is_exclusive(&self) -> bool {
+        false
+    }
+
     /// Makes bytes and length durable.
     fn sync(&self) -> IoResult<()>;
 

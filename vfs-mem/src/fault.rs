@@ -392,6 +392,10 @@ const fn touched(offset: u64, bytes: &[u8]) -> Range<u64> {
 }
 
 impl<F: VfsFile> VfsFile for FaultFile<F> {
+    fn is_exclusive(&self) -> bool {
+        self.inner.is_exclusive()
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
         let verdict = self.faults.decide(Op::Read, [&self.path; 2], touched(offset, buf));
         Faults::run_with_fault(verdict, || self.inner.read_at(buf, offset))

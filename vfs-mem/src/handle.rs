@@ -104,6 +104,12 @@ impl VfsFile for MemFile {
         disk.grow(self.handle.id, offset, end, |file| file.allocate(offset, end))
     }
 
+    fn is_exclusive(&self) -> bool {
+        let disk = self.handle.fs.shared.disk.read();
+        let file = disk.file(self.handle.id);
+        file.links == 1 && file.open == 1
+    }
+
     fn sync(&self) -> IoResult<()> {
         self.handle.fs.before("sync", &self.handle.path);
         self.handle.sync(0, u64::MAX)

@@ -161,6 +161,11 @@ impl VfsFile for StdFile {
         crate::write_back::write_back(&self.file)
     }
 
+    #[cfg(target_os = "linux")]
+    fn is_exclusive(&self) -> bool {
+        crate::exclusive::is_exclusive(&self.file)
+    }
+
     /// `fdatasync` on Linux, `fcntl(F_FULLFSYNC)` on macOS, `FlushFileBuffers` on Windows.
     fn sync(&self) -> IoResult<()> {
         if self.writable {

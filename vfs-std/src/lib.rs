@@ -6,6 +6,8 @@
 #![deny(unsafe_code)]
 #![cfg(any(unix, windows))]
 
+#[cfg(target_os = "linux")]
+mod exclusive;
 mod file;
 mod fs;
 mod lock;

@@ -82,6 +82,7 @@ impl VfsFile for AnyFile {
         fn set_len(len: u64) -> IoResult<()>;
         fn allocate(offset: u64, len: u64) -> IoResult<()>;
         fn write_back() -> IoResult<()>;
+        fn is_exclusive() -> bool;
         fn sync() -> IoResult<()>;
         fn size() -> IoResult<u64>;
         fn map(len: u64) -> IoResult<Box<dyn VfsMap>>;

@@ -141,6 +141,10 @@ impl<V: Vfs> Vfs for TracedFs<V> {
 }
 
 impl<F: VfsFile> VfsFile for TracedFile<F> {
+    fn is_exclusive(&self) -> bool {
+        self.file.is_exclusive()
+    }
+
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
         let read = self.file.read_at(buf, offset);
         self.trace.note(("read_at", &self.path, offset, buf.len(), &read));
