@@ -263,11 +263,15 @@ impl<F: VfsFile> Frames<F> {
         Ok(read == stored.len() && stored == TRAILER)
     }
 
-    /// Counts valid records at or after `from`, excluding those nested in another record.
-    pub fn count_from(&mut self, from: u64) -> Result<u64> {
+    /// Counts valid records at or after `from`, excluding those nested in another record and those that `skip` names.
+    pub fn count_from(
+        &mut self,
+        from: u64,
+        skip: impl Fn(&mut Self, &FrameLocation) -> Result<bool>,
+    ) -> Result<u64> {
         let (mut count, mut at, mut budget) = (0, from, self.len.saturating_mul(8));
         while let Some(location) = self.find(at, &mut budget)? {
-            count += 1;
+            count += u64::from(!skip(self, &location)?);
             at = location.end;
         }
         Ok(count)

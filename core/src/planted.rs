@@ -111,6 +111,9 @@ pub enum Bug {
     /// A transaction's iterator that runs to its end protects the range only up to the last key that it found. A key
     /// that is inserted after that one is a phantom.
     PhantomAfterLastKey,
+    /// A recycled WAL segment gets only a new header, and recovery trusts any record with a valid checksum. Records of
+    /// the file's earlier use are replayed.
+    OldRecordsReplayed,
 }
 
 /// All planted bugs.
@@ -155,6 +158,7 @@ pub const ALL: &[Bug] = &[
     Bug::CutNotDecided,
     Bug::CutBytesStay,
     Bug::PhantomAfterLastKey,
+    Bug::OldRecordsReplayed,
 ];
 
 // The numbers ascend without a hole, so none is missing in the list.
@@ -164,7 +168,7 @@ const _: () = {
         assert!(ALL[i] as usize == i + 1);
         i += 1;
     }
-    assert!(ALL.len() == Bug::PhantomAfterLastKey as usize);
+    assert!(ALL.len() == Bug::OldRecordsReplayed as usize);
 };
 
 #[cfg(feature = "planted")]

@@ -13,7 +13,8 @@
 //!
 //! Invariants
 //! 1. `segment` and `offset` are those of the frame itself, `db_id` that of its database: a stale or foreign
-//!    frame in the right place is noticed.
+//!    frame in the right place is noticed. The engine recycles segment files, so stale frames may follow the zeros
+//!    that end a segment's records.
 //! 2. `record_no` grows by one from record to record, across segments: a lost record is noticed.
 //! 3. All of the log before `durable_segment`, `durable_offset` was durable when the record was written.
 

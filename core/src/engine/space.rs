@@ -7,6 +7,7 @@
 //!    Batches marked with [`WriteBatch::use_reserve`] share its first half.
 //! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment is
 //!    deleted. None is preallocated while a flush waits for space.
+//! 4. Spare WAL segments are deleted before anything is refused.
 
 use alloc::string::ToString;
 
@@ -59,8 +60,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[cold]
     fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         // If free space is unknown, rely on the write itself failing.
-        let free = self.directory.free_bytes();
-        let left = free.checked_sub(self.reserve_bytes()).and_then(|free| free.checked_sub(bytes));
+        let measure = || self.directory.free_bytes().checked_sub(self.reserve_bytes())?.checked_sub(bytes);
+        let mut left = measure();
+        if left.is_none() && self.drop_spare_segments() {
+            left = measure();
+        }
         self.space.is_short.store(left.is_none(), Ordering::Relaxed);
         self.space.budget_bytes.store(left.unwrap_or(0) / BUDGET_DIVISOR, Ordering::Relaxed);
         match left {
@@ -106,6 +110,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.space.log_is_short.store(true, Ordering::Relaxed);
             log.drop_next();
         }
+        self.drop_spare_segments();
+    }
+
+    /// Returns whether that freed space. A spare that cannot be deleted is kept, and the close reports the error.
+    fn drop_spare_segments(&self) -> bool {
+        self.wal.log().is_some_and(|log| matches!(log.drop_spares(), Ok(true)))
     }
 }
 

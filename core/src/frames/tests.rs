@@ -85,7 +85,10 @@ fn pieces_say_what_the_whole_says() {
             assert_eq!(found.map(|location| (location.at, location.end)), whole, "seed {seed}, from {at}");
             assert_eq!(left, budget as u64, "seed {seed}, from {at}");
         }
-        assert_eq!(frames.count_from(0).expect("no read fails"), count_whole_records(&bytes, 0));
+        assert_eq!(
+            frames.count_from(0, |_, _| Ok(false)).expect("no read fails"),
+            count_whole_records(&bytes, 0)
+        );
         assert_eq!(
             frames.crc(3, bytes.len() as u64).expect("no read fails"),
             crc32c(bytes.get(3..).unwrap_or(&[]))

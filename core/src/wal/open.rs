@@ -144,6 +144,7 @@ pub(super) fn config_of(dir: &str, options: &LogOptions) -> Result<Config> {
         write_index: true,
         strict_first_index: true,
         only_headers_prove: true,
+        recycle: false,
         clock: options.clock.clone(),
     })
 }

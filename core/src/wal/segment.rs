@@ -5,6 +5,8 @@
 //! 2. The header is written whole, under its lock, in one 64-byte store.
 //! 3. Ranges stored at once by different threads never overlap: frames are stored under the append lock,
 //!    headers under the header's.
+//! 4. In a recycled file, zeros follow the last frame up to a page boundary. They are stored before the frame and
+//!    synced with it, so a reader meets the old bytes only after a power failure.
 
 use alloc::boxed::Box;
 use alloc::format;
@@ -25,6 +27,12 @@ const ZERO_PIECE_BYTES: usize = 64 << 10;
 const SMALL_SYNC_BYTES: u64 = 16 << 10;
 /// Bytes to pre-zero.
 const AHEAD_BYTES: u64 = 64 << 10;
+/// A recycled file is zeroed in whole pages, which the kernel need not read first.
+const PAGE_BYTES: u64 = 4096;
+static ZERO_PAGE: [u8; PAGE_BYTES as usize] = [0; PAGE_BYTES as usize];
+/// Recycling pays if a segment is synced at least this often, and once per [`BYTES_PER_SYNC_MAX`] on average.
+const SYNCS_MIN: u64 = 8;
+const BYTES_PER_SYNC_MAX: u64 = 256 << 10;
 
 /// Parameters of a new segment.
 pub(crate) struct Shape<'a> {
@@ -39,6 +47,8 @@ pub(crate) struct Segment<V: Vfs> {
     /// The file size, which records never exceed.
     pub capacity: u64,
     pub path: String,
+    /// Whether the file still holds bytes of an earlier segment.
+    pub is_recycled: bool,
     file: V::File,
     map: Option<Box<dyn VfsMap>>,
     header: Mutex<SegmentHeader>,
@@ -48,6 +58,7 @@ pub(crate) struct Segment<V: Vfs> {
     flushed: AtomicU64,
     /// Zeros were stored up to here. Written under the append lock only.
     zeroed: AtomicU64,
+    syncs: AtomicU64,
 }
 
 impl<V: Vfs> Segment<V> {
@@ -73,21 +84,33 @@ impl<V: Vfs> Segment<V> {
             let _ = fs.unlink(&temporary);
             return Err(e);
         }
+        Self::of_renamed(fs, shape, number, path, file)
+    }
+
+    /// Like [`Segment::create`], but reuses the file `spare`. Returns `None` if it has another size or another user.
+    pub fn recycle(fs: &V, shape: &Shape<'_>, number: u32, spare: &str) -> Result<Option<Self>> {
+        let file = fs.open(spare, OpenMode::ReadWrite).at("open", spare)?;
+        if !file.is_exclusive() || file.size().at("size", spare)? != shape.bytes {
+            return Ok(None);
+        }
+        let zeroed = PAGE_BYTES.min(shape.bytes);
+        let mut start = shape.header.to_bytes().to_vec();
+        if !planted::is(Bug::OldRecordsReplayed) {
+            start.resize(zeroed as usize, 0);
+        }
+        let path = join(shape.dir, &segment_file_name(number, shape.ext));
+        Self::write_and_rename(fs, &file, &start, spare, &path)?;
+        let segment = Self::of_renamed(fs, shape, number, path, file)?;
+        Ok(Some(Self { is_recycled: true, zeroed: AtomicU64::new(zeroed), ..segment }))
+    }
+
+    /// Makes the name of a new segment durable, and maps it.
+    fn of_renamed(fs: &V, shape: &Shape<'_>, number: u32, path: String, file: V::File) -> Result<Self> {
         if !planted::is(Bug::LogNameNotSynced) {
             fs.sync_dir(shape.dir).at("sync_dir", shape.dir)?;
         }
         let map = map_of(fs, &file, shape.bytes);
-        Ok(Self {
-            number,
-            capacity: shape.bytes,
-            path,
-            file,
-            map,
-            header: Mutex::new(shape.header),
-            first_log_index: AtomicU64::new(shape.header.first_log_index),
-            flushed: AtomicU64::new(HEADER_BYTES as u64),
-            zeroed: AtomicU64::new(0),
-        })
+        Ok(Self::new(number, shape.bytes, path, file, map, shape.header))
     }
 
     fn fill_new(fs: &V, file: &V::File, shape: &Shape<'_>, temporary: &str, path: &str) -> Result<()> {
@@ -96,7 +119,11 @@ impl<V: Vfs> Segment<V> {
             other => other,
         }
         .at("allocate", temporary)?;
-        file.write_at(&shape.header.to_bytes(), 0).at("write", temporary)?;
+        Self::write_and_rename(fs, file, &shape.header.to_bytes(), temporary, path)
+    }
+
+    fn write_and_rename(fs: &V, file: &V::File, start: &[u8], temporary: &str, path: &str) -> Result<()> {
+        file.write_at(start, 0).at("write", temporary)?;
         file.sync().at("sync", temporary)?;
         match fs.rename_noreplace(temporary, path) {
             Err(e) if e.kind == IoErrorKind::Unsupported => rename_if_absent(fs, temporary, path),
@@ -118,20 +145,57 @@ impl<V: Vfs> Segment<V> {
         } else {
             None
         };
-        Ok(Self {
+        Ok(Self::new(number, capacity, path, file, map, header))
+    }
+
+    fn new(
+        number: u32,
+        capacity: u64,
+        path: String,
+        file: V::File,
+        map: Option<Box<dyn VfsMap>>,
+        header: SegmentHeader,
+    ) -> Self {
+        Self {
             number,
             capacity,
             path,
+            is_recycled: false,
             file,
             map,
             header: Mutex::new(header),
             first_log_index: AtomicU64::new(header.first_log_index),
             flushed: AtomicU64::new(HEADER_BYTES as u64),
             zeroed: AtomicU64::new(0),
-        })
+            syncs: AtomicU64::new(0),
+        }
     }
 
-    /// Stores a whole frame at `offset`, which lies within the file.
+    /// Whether a log that is used like this segment gains from recycling. Only mapped files are known to be overwritten
+    /// in place, without new blocks.
+    pub fn favors_recycling(&self) -> bool {
+        let syncs_min = SYNCS_MIN.max(self.capacity / BYTES_PER_SYNC_MAX);
+        self.map.is_some() && self.syncs.load(Ordering::Relaxed) >= syncs_min
+    }
+
+    /// Stores `frame` after the last one, which ends at `offset`. The caller holds the append lock.
+    #[inline]
+    pub fn append(&self, offset: u64, frame: &[u8]) -> Result<()> {
+        let end = offset + frame.len() as u64;
+        if self.is_recycled && end < self.capacity && end >= self.zeroed.load(Ordering::Relaxed) {
+            // ORDER: the zeros first, so that neither a concurrent reader nor a kill finds old bytes after the frame.
+            // The page starts after `offset`, which is below `zeroed`.
+            let from = end / PAGE_BYTES * PAGE_BYTES;
+            let to = self.capacity.min(from + PAGE_BYTES);
+            self.store(from, &ZERO_PAGE[..(to - from) as usize])?;
+            self.store(offset, frame)?;
+            self.zeroed.store(to, Ordering::Relaxed);
+            return Ok(());
+        }
+        self.store(offset, frame)
+    }
+
+    /// Stores `bytes` at `offset`, which lies within the file.
     #[inline]
     pub fn store(&self, offset: u64, bytes: &[u8]) -> Result<()> {
         assert!(offset.checked_add(bytes.len() as u64).is_some_and(|end| end <= self.capacity));
@@ -151,7 +215,8 @@ impl<V: Vfs> Segment<V> {
             // Pre-zeroing would mask that bug.
             return;
         }
-        let Some(map) = &self.map else { return };
+        // The blocks of a recycled file were written before.
+        let Some(map) = self.map.as_ref().filter(|_| !self.is_recycled) else { return };
         let zeroed = self.zeroed.load(Ordering::Relaxed);
         let new_bytes = end.saturating_sub(self.flushed.load(Ordering::Relaxed));
         if !(1..=SMALL_SYNC_BYTES).contains(&new_bytes) || end + SMALL_SYNC_BYTES <= zeroed {
@@ -185,6 +250,7 @@ impl<V: Vfs> Segment<V> {
             None => self.file.sync().at("sync", &self.path),
         };
         flush().or_else(|e| if planted::is(Bug::SyncTriedAgain) { flush() } else { Err(e) })?;
+        self.syncs.fetch_add(1, Ordering::Relaxed);
         self.flushed.store(end, Ordering::Release);
         Ok(())
     }

@@ -4,12 +4,13 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use nokv_formats::Malformed;
+use nokv_formats::envelope::{ENVELOPE_BYTES, Envelope};
 use nokv_formats::walfs::{
-    FRAME_OVERHEAD_BYTES, HEADER_BYTES, Position, SegmentHeader, parse_segment_file_name,
+    FRAME_HEAD_BYTES, FRAME_OVERHEAD_BYTES, HEADER_BYTES, Position, SegmentHeader, parse_segment_file_name,
 };
 
 use crate::error::{Error, IoContext, Result};
-use crate::frames::{Frames, ParsedFrame};
+use crate::frames::{FrameLocation, Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
 
 /// A segment of a log.
@@ -209,25 +210,53 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
     surveyed.raw_first_index =
         head.get(44..).and_then(|b| b.first_chunk()).map_or(0, |b| u64::from_le_bytes(*b));
     let first_index = surveyed.header.as_ref().map_or(0, |h| h.first_log_index);
+    let may_be_recycled = may_be_recycled(&mut frames, found.number)?;
+    let is_old = |frames: &mut Frames<V::File>, location: &FrameLocation| -> Result<bool> {
+        let at = Position { segment: found.number, offset: location.at };
+        Ok(may_be_recycled && is_old_record(envelope_at(frames, at)?, at))
+    };
     let stop = loop {
         match frames.parse_at(surveyed.end)? {
             ParsedFrame::Record(_) if log_index_of(first_index, surveyed.entries).is_none() => {
                 break ParsedFrame::Damage("a log index below u64::MAX");
             }
             ParsedFrame::Record(location) => {
+                if is_old(&mut frames, &location)? {
+                    break ParsedFrame::Damage("a record that matches its position");
+                }
                 surveyed.entries += 1;
                 surveyed.end = location.end;
             }
             other => break other,
         }
     };
-    let behind = frames.count_from(surveyed.end.saturating_add(8))?;
+    let behind = frames.count_from(surveyed.end.saturating_add(8), is_old)?;
     surveyed.damage = match stop {
         ParsedFrame::Damage(what) => Some(Damage { offset: surveyed.end, what, behind }),
         _ if behind > 0 => Some(Damage { offset: surveyed.end, what: "a record, not zeros", behind }),
         _ => header_end_mismatch(&surveyed),
     };
     Ok(surveyed)
+}
+
+/// Whether a segment is empty or starts with a record of the engine's log, which alone recycles files.
+fn may_be_recycled<F: VfsFile>(frames: &mut Frames<F>, number: u32) -> Result<bool> {
+    let start = Position::start_of(number);
+    let is_own = |payload: &[u8]| Envelope::decode(payload).is_ok_and(|(envelope, _)| envelope.at == start);
+    Ok(match frames.parse_at(start.offset)? {
+        ParsedFrame::Record(_) => is_own(envelope_at(frames, start)?),
+        ParsedFrame::End | ParsedFrame::Damage(_) => true,
+    })
+}
+
+/// The bytes of the record at `at` that are its envelope, if it has one.
+fn envelope_at<F: VfsFile>(frames: &mut Frames<F>, at: Position) -> Result<&[u8]> {
+    frames.bytes(at.offset + FRAME_HEAD_BYTES as u64, ENVELOPE_BYTES)
+}
+
+/// Whether the record at `at` was written when its file was an earlier segment of the engine's log.
+pub(crate) fn is_old_record(payload: &[u8], at: Position) -> bool {
+    Envelope::decode(payload).is_ok_and(|(old, _)| old.at.offset == at.offset && old.at.segment < at.segment)
 }
 
 /// A sealed segment must end where its header says, an active one not before.

@@ -1,5 +1,5 @@
 //! The log writer shared by [`super::Log`] and [`super::BatchLog`]. Appending and rotation are here, syncing and
-//! sealing in `durable`, and preallocation in `ahead`.
+//! sealing in `durable`, preallocation in `ahead`, and recycling in `recycle`.
 //!
 //! Invariants
 //! 1. Frames are stored in order under the `state` lock; a frame is one store.
@@ -11,6 +11,7 @@
 
 mod ahead;
 mod durable;
+mod recycle;
 
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -20,6 +21,8 @@ use nokv_formats::walfs::{
     Found, HEADER_BYTES, IndexEntry, Position, Scanner, SegmentHeader, encode_index, index_file_name,
     segment_file_name,
 };
+
+pub(crate) use recycle::remove_spares;
 
 use super::batch_log::Tally;
 use super::segment::{Segment, Shape};
@@ -45,6 +48,8 @@ pub(crate) struct Config {
     pub strict_first_index: bool,
     /// Whether only headers record the durable position. If so, a sync fails unless a header records it.
     pub only_headers_prove: bool,
+    /// Whether released segments may be reused. The records must carry their own position.
+    pub recycle: bool,
     pub clock: Option<Arc<dyn Clock>>,
 }
 
@@ -67,9 +72,12 @@ impl Config {
     }
 
     pub fn create_segment<V: Vfs>(&self, fs: &V, number: u32, first_log_index: u64) -> Result<Segment<V>> {
+        Segment::create(fs, &self.shape(number, first_log_index), number)
+    }
+
+    fn shape(&self, number: u32, first_log_index: u64) -> Shape<'_> {
         let header = self.header(first_log_index);
-        let shape = Shape { dir: &self.dir, ext: &self.ext, bytes: self.bytes_of(number), header };
-        Segment::create(fs, &shape, number)
+        Shape { dir: &self.dir, ext: &self.ext, bytes: self.bytes_of(number), header }
     }
 }
 
@@ -130,6 +138,8 @@ pub(crate) struct State<V: Vfs> {
     pub record_no: u64,
     /// Section counts, for a log that tracks them.
     pub tally: Tally,
+    /// [`Segment::favors_recycling`] of the segment that was sealed last.
+    favors_recycling: bool,
     dead: Option<Error>,
     closed: bool,
 }
@@ -207,7 +217,7 @@ impl<V: Vfs> State<V> {
     #[inline]
     pub fn store_frame(&mut self) -> Result<Position> {
         let at = self.end();
-        if let Err(e) = self.active.segment.store(at.offset, &self.frame) {
+        if let Err(e) = self.active.segment.append(at.offset, &self.frame) {
             // Remove the remains of a short write, or recovery would truncate later segments along with them.
             if !e.is_no_space() || self.active.segment.cut_to(at.offset).is_err() {
                 self.dead = Some(e.clone());
@@ -230,6 +240,8 @@ pub(crate) struct Tail<V: Vfs> {
     /// Number of the active segment; changes only under `next`.
     pub(super) active_number: AtomicU32,
     pub(super) durable: Mutex<Position>,
+    /// Paths of released segments that wait for reuse. Never held across a file system call.
+    spares: Mutex<Vec<String>>,
 }
 
 impl<V: Vfs> Tail<V> {
@@ -247,6 +259,7 @@ impl<V: Vfs> Tail<V> {
                 frame: Vec::new(),
                 record_no: 1,
                 tally: Tally::default(),
+                favors_recycling: false,
                 dead: None,
                 closed: false,
             }),
@@ -254,6 +267,7 @@ impl<V: Vfs> Tail<V> {
             next: Mutex::new(VecDeque::new()),
             active_number: AtomicU32::new(number),
             durable: Mutex::new(durable),
+            spares: Mutex::new(Vec::new()),
         }
     }
 
@@ -333,7 +347,9 @@ impl<V: Vfs> Tail<V> {
             let info = oldest(&self.state.lock());
             let Some(info) = info.filter(|info| info.number < below) else { return Ok(removed) };
             // ORDER: oldest first and each removal durable, so that no crash leaves a gap in the numbers.
-            remove_segment(&self.fs, &self.config.dir, &self.config.ext, info.number)?;
+            if !self.keep_as_spare(&info)? {
+                remove_segment(&self.fs, &self.config.dir, &self.config.ext, info.number)?;
+            }
             forget(&mut self.state.lock());
             removed += info.file_bytes;
         }

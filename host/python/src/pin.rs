@@ -10,7 +10,7 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use nokv_db::core::formats::walfs::{HEADER_BYTES, SegmentHeader};
+use nokv_db::core::formats::walfs::{Ahead, HEADER_BYTES, SegmentHeader};
 use nokv_db::core::vfs::{DirEntry, IoErrorKind, IoResult, OpenMode, VfsFile, join};
 use nokv_db::{Error, Result, StdFs, Vfs};
 use rustix::process::{Resource, getrlimit};
@@ -154,23 +154,29 @@ fn freeze(file: &File, header_bytes: usize) -> IoResult<Frozen> {
     Ok(Frozen { header, end: size, size })
 }
 
-/// An active segment is preallocated, so its end is the last byte that is not zero.
+/// An active segment is preallocated or recycled, so its end is the first zero frame head after the synced records.
 fn freeze_segment(file: &File) -> IoResult<Frozen> {
     let mut frozen = freeze(file, HEADER_BYTES)?;
-    if SegmentHeader::decode(&frozen.header).is_ok_and(|header| header.is_sealed()) {
-        return Ok(frozen);
-    }
-    let (mut buffer, zeros) = (vec![0; SCAN_BYTES], vec![0; SCAN_BYTES]);
-    while frozen.end > 0 {
-        let wanted = frozen.end.min(SCAN_BYTES as u64);
-        frozen.end -= wanted;
-        let read = file.read_at(&mut buffer[..wanted as usize], frozen.end)?;
-        // The comparison is much faster than the search.
-        if buffer[..read] != zeros[..read]
-            && let Some(last) = buffer[..read].iter().rposition(|byte| *byte != 0)
-        {
-            frozen.end += last as u64 + 1;
-            break;
+    let mut at = match SegmentHeader::decode(&frozen.header) {
+        Ok(header) if header.is_sealed() => return Ok(frozen),
+        Ok(header) => header.write_offset,
+        Err(_) => HEADER_BYTES as u64,
+    };
+    let mut buffer = vec![0; SCAN_BYTES];
+    let (mut start, mut read) = (at, 0);
+    while at < frozen.size {
+        if at - start >= read as u64 {
+            (start, read) = (at, file.read_at(&mut buffer, at)?);
+        }
+        let head = buffer[(at - start) as usize..read].first_chunk();
+        match head.map(|head| Ahead::read(*head, frozen.size - at)) {
+            Some(Ahead::Frame(head)) => at += head.frame_len as u64,
+            Some(Ahead::End) => {
+                frozen.end = at;
+                break;
+            }
+            // The engine tells a torn tail from corruption.
+            Some(Ahead::Damage(_)) | None => break,
         }
     }
     Ok(frozen)

@@ -32,6 +32,8 @@ pub mod races;
 pub mod real;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod record_log;
+#[cfg(not(shuttle))]
+pub mod recycled_log;
 #[cfg(all(feature = "skiplist", not(shuttle)))]
 pub mod serializable;
 #[cfg(not(shuttle))]

@@ -39,6 +39,7 @@ workloads! {
     families "families",
     log "log",
     log_with_a_lazy_manifest "log-lazy",
+    log_that_recycles_segments "recycling",
     log_on_a_hostile_disk_with_maps "log-hostile-maps",
     checkpoint "checkpoint",
     checkpoint_on_a_plain_hostile_disk "checkpoint-hostile",

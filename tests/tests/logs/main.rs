@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod batch_log_crash;
+mod batch_log_recycling;
 mod hostile_found;
 mod journal;
 mod journal_kill;

@@ -77,6 +77,7 @@ impl BatchLogConfig {
             strict_first_index: false,
             // Records also carry the durable position.
             only_headers_prove: false,
+            recycle: true,
             clock: None,
         }
     }
@@ -401,6 +402,11 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.drop_next();
     }
 
+    /// Deletes the released segments that were kept for reuse. Returns whether there were any.
+    pub(crate) fn drop_spares(&self) -> Result<bool> {
+        self.tail.drop_spares()
+    }
+
     /// Preallocates the next segment, off the append path. Returns false if it already exists.
     ///
     /// # Errors
@@ -414,8 +420,8 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.prepare_next_if_wanted()
     }
 
-    /// Deletes the segments before `segment`, except the active one. Returns the bytes freed. Syncs go on meanwhile,
-    /// unless a segment was never synced.
+    /// Deletes the segments before `segment`, except the active one. Returns their bytes. Syncs go on meanwhile,
+    /// unless a segment was never synced. A log that syncs often keeps up to two of the files for reuse.
     ///
     /// # Errors
     /// I/O errors. Another call can delete the remaining segments.
@@ -510,7 +516,10 @@ impl<V: Vfs> BatchLog<V> {
     /// # Errors
     /// As [`BatchLog::sync`].
     pub fn seal_for_close(&self) -> Result<Position> {
-        self.tail.close(true)
+        let end = self.tail.close(true)?;
+        let _no_release = self.releasing.lock();
+        self.tail.drop_recycled()?;
+        Ok(end)
     }
 }
 

@@ -6,6 +6,9 @@
 //! ends before the mark is *corruption*: recovery fails and changes nothing. Otherwise, anything after the last
 //! complete batch is a *torn tail*: unsynced appends, of which some sectors may have reached the disk.
 //!
+//! A recycled segment also holds records of its earlier use, which name a lower segment. They prove nothing, and are no
+//! torn tail if the chain ends at zeros before them.
+//!
 //! ```text
 //! crash after                                        the next recovery finds
 //! a. segments after the cut zeroed, last first       a shorter tail after the same cut; the mark is no higher
@@ -38,8 +41,8 @@ use crate::sync::Arc;
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
 use crate::wal::open::{fresh, remove_after};
 use crate::wal::segment::{Segment, copy_before_write};
-use crate::wal::survey::{SegmentFile, SegmentInfo, Surveyed, list_segments};
-use crate::wal::tail::{Config, Rotated, Tail};
+use crate::wal::survey::{SegmentFile, SegmentInfo, Surveyed, is_old_record, list_segments};
+use crate::wal::tail::{Config, Rotated, Tail, remove_spares};
 
 /// The largest segment size that the options allow.
 const SEGMENT_BYTES_MAX: u64 = 1 << 32;
@@ -65,7 +68,7 @@ pub struct Cut {
     pub broken_at: Position,
     /// What was expected there.
     pub what: &'static str,
-    /// Bytes that were not zero.
+    /// Bytes that were not zero. In a recycled segment, these include its old records.
     pub bytes: u64,
     /// Valid records discarded.
     pub records: u64,
@@ -142,7 +145,7 @@ impl Walk {
         if envelope.db_id != self.db_id {
             return Err("a record of this database");
         }
-        if envelope.at != at {
+        if envelope.at != at && !planted::is(Bug::OldRecordsReplayed) {
             return Err("a record that matches its position");
         }
         Ok(envelope)
@@ -161,7 +164,7 @@ impl Walk {
             Ok(envelope) => envelope,
             Err(what) => return Ok(Err(what)),
         };
-        if self.expected.is_some_and(|n| n != envelope.record_no) {
+        if self.expected.is_some_and(|n| n != envelope.record_no) && !planted::is(Bug::OldRecordsReplayed) {
             return Ok(Err("the next record number"));
         }
         let Some(next) = envelope.record_no.checked_add(1) else {
@@ -228,13 +231,13 @@ impl Walk {
         self.behind = 0;
     }
 
-    /// Walks one segment.
+    /// Walks one segment. Returns whether old records of a recycled file follow the chain.
     fn segment<F: VfsFile>(
         &mut self,
         s: &mut Surveyed,
         frames: &mut Frames<F>,
         visit: Visit<'_>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         let number = s.number;
         let header = s.header.as_ref().ok().copied();
         if let Some(claim) = s.durable_claim() {
@@ -262,13 +265,16 @@ impl Walk {
         self.is_open_start |= self.expected.is_none() && !s.is_sealed();
         // Bytes past the write offset of an intact sealed segment are ignored.
         if self.broken.is_none() && s.is_sealed() {
-            return Ok(());
+            return Ok(false);
         }
+        let mut is_recycled = false;
         let mut budget = frames.len().saturating_mul(8);
         while let Some(location) = frames.find(behind_from, &mut budget)? {
             behind_from = location.end;
             let at = Position { segment: number, offset: location.at };
-            let Some(Ok(envelope)) = frames.payload(&location)?.map(|payload| self.own(payload, at)) else {
+            let Some(payload) = frames.payload(&location)? else { continue };
+            let Ok(envelope) = self.own(payload, at) else {
+                is_recycled |= is_old_record(payload, at);
                 continue;
             };
             if self.broken.is_none() {
@@ -284,7 +290,7 @@ impl Walk {
             self.mark = self.mark.max(envelope.durable);
             self.behind += 1;
         }
-        Ok(())
+        Ok(is_recycled)
     }
 
     /// Follows the chain through a segment. Returns the offset from which to search for records outside the chain.
@@ -441,9 +447,9 @@ fn walk<V: Vfs>(
             entries: 0,
             damage: None,
         };
-        walk.segment(&mut s, &mut frames, visit)?;
+        let is_recycled = walk.segment(&mut s, &mut frames, visit)?;
         // Count the bytes past the chain for the report.
-        if !s.is_sealed() || walk.broken.is_some() {
+        if !(s.is_sealed() || is_recycled) || walk.broken.is_some() {
             cut_bytes = cut_bytes.saturating_add(frames.used_from(s.end)? - s.end);
         }
         walk.report.segments += u64::from(s.entries > 0);
@@ -547,6 +553,10 @@ impl<V: Vfs> BatchLog<V> {
                 .map_or(u32::MAX, |s| s.number)
         };
         remove_after(fs, dir, SEGMENT_EXT, &mut segments, keep)?;
+        if is_cut {
+            // The engine sweeps no temporary files after a cut, and repeated crashes must not pile up spares.
+            remove_spares(fs, dir, SEGMENT_EXT, from.floor_segment)?;
+        }
         if let Some(last) = segments.iter_mut().find(|s| is_cut && s.number == walk.good.segment) {
             last.end = walk.good.offset;
             last.entries = walk.good_entries;

@@ -12,7 +12,7 @@ impl<V: Vfs> Tail<V> {
         let mut next = self.next.lock();
         while next.len() < count {
             let made = next_number(next.back().map_or(state.active.segment.number, |s| s.number))
-                .and_then(|number| self.config.create_segment(&self.fs, number, first_log_index));
+                .and_then(|number| self.make_segment(number, first_log_index));
             next.push_back(made.inspect_err(|e| poison_unless_clean(state, e))?);
         }
         Ok(())
@@ -82,7 +82,7 @@ impl<V: Vfs> Tail<V> {
             return Ok(false);
         }
         let number = next_number(active)?;
-        match self.config.create_segment(&self.fs, number, 0) {
+        match self.make_segment(number, 0) {
             Ok(segment) => {
                 next.push_back(segment);
                 Ok(true)

@@ -165,6 +165,7 @@ impl<V: Vfs> Tail<V> {
             let mut state = self.state.lock();
             state.rotated.pop_front();
             state.settled.push_back(info);
+            state.favors_recycling = old.segment.favors_recycling();
         }
         Ok(())
     }

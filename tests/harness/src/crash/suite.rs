@@ -56,6 +56,10 @@ pub fn all() -> Vec<Workload> {
             ..usual("log-lazy", workloads::log)
         },
         hostile_with_maps("log-hostile-maps", workloads::log),
+        Workload {
+            options: EngineOptions { memtable_bytes: 1 << 20, ..tiny(MemTableEngine::Skiplist) },
+            ..usual("recycling", workloads::recycling)
+        },
         usual("checkpoint", workloads::checkpoint),
         hostile("checkpoint-hostile", workloads::checkpoint),
         usual("ingest", workloads::ingest),

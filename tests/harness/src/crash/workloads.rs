@@ -1,6 +1,8 @@
 //! The crash workloads. Each exercises one part of the engine with little data.
 
-use super::drive::Drive;
+use nokv_core::vfs::Vfs;
+
+use super::drive::{DIR, Drive};
 use super::track::Op;
 
 /// The name of a key.
@@ -202,6 +204,32 @@ pub fn log(mut d: Drive) {
     for i in 0..3 {
         let ops = vec![d.put(0, &key(i), 2900)];
         d.write(ops);
+    }
+    d.close();
+}
+
+/// A log that syncs each batch, so that its third segment reuses the first. Eleven batches fill a segment.
+pub fn recycling(mut d: Drive) {
+    let spares = |d: &Drive| {
+        let files = d.fs().list(&format!("{DIR}/wal")).expect("the log's directory");
+        files.iter().filter(|file| file.name.ends_with(".wal.tmp")).count()
+    };
+    for round in 0..28 {
+        let ops: Vec<_> = (0..8).map(|n| d.put(n as u32 % 3, &key(n), 2900)).collect();
+        d.write(ops);
+        if round != 25 {
+            d.sync();
+        }
+        match round {
+            12 | 24 => {
+                assert_eq!(spares(&d), 0);
+                d.flush();
+                d.work();
+                assert_eq!(spares(&d), 1);
+            }
+            26 => d.die_and_reopen(),
+            _ => {}
+        }
     }
     d.close();
 }

@@ -12,8 +12,8 @@ use crate::campaign::Scale;
 use crate::crash::suite::run_named;
 use crate::faults::{calls, space, syncs};
 use crate::model::{Setup, run};
-use crate::record_log;
 use crate::{damage, glimpse, serializable};
+use crate::{record_log, recycled_log};
 
 /// A run of a campaign.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub enum Probe {
     Glimpse,
     /// Crash at every call of the record log.
     RecordLog,
+    /// Crash at every call of a log that recycles segments.
+    RecycledLog,
     /// Random transactions with range reads, from several threads.
     Serializable,
 }
@@ -69,6 +71,7 @@ impl Probe {
             Self::Damage(suffix) => damage::run_flips(suffix, Scale::Slice),
             Self::Glimpse => glimpse::run_all(Scale::Slice),
             Self::RecordLog => record_log::run_all(Scale::Slice),
+            Self::RecycledLog => recycled_log::run_all(),
             Self::Serializable => serializable::run(1).committed,
         }
     }
@@ -76,7 +79,7 @@ impl Probe {
     /// What a case is.
     pub const fn unit(self) -> &'static str {
         match self {
-            Self::Crash(_) | Self::RecordLog => "images",
+            Self::Crash(_) | Self::RecordLog | Self::RecycledLog => "images",
             Self::Model(..) => "operations",
             Self::FailedSync(_) | Self::FailedCall(_) | Self::FullDisk(_) => "faults",
             Self::Damage(_) => "flips",
@@ -97,6 +100,7 @@ impl std::fmt::Display for Probe {
             Self::Damage(suffix) => format!("damage of *{suffix}"),
             Self::Glimpse => "glimpse".to_owned(),
             Self::RecordLog => "record log".to_owned(),
+            Self::RecycledLog => "recycled log".to_owned(),
             Self::Serializable => "serializable".to_owned(),
         };
         f.pad(&text)
@@ -147,4 +151,5 @@ pub const PLANTED: &[(Bug, Probe)] = &[
     (Bug::CutNotDecided, Probe::RecordLog),
     (Bug::CutBytesStay, Probe::RecordLog),
     (Bug::PhantomAfterLastKey, Probe::Serializable),
+    (Bug::OldRecordsReplayed, Probe::RecycledLog),
 ];
