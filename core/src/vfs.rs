@@ -291,6 +291,14 @@ pub trait VfsMap: Send + Sync + 'static {
     /// cover both the header and the newest records, so write only what is dirty.
     fn flush(&self, offset: u64, len: u64) -> IoResult<()>;
 
+    /// Makes the pages of a range writable now, so that later stores take no page fault. It changes no byte, and may run
+    /// beside stores. Returns false if it is unsupported or failed; an empty range only asks for support.
+    ///
+    /// The default does nothing. A wrapper should forward the call.
+    fn populate(&self, _offset: u64, _len: u64) -> bool {
+        false
+    }
+
     /// Length of the map in bytes.
     fn len(&self) -> u64;
 

@@ -456,6 +456,10 @@ impl VfsMap for FaultMap {
         self.faults.call(Op::Flush, [&self.path; 2], || self.inner.flush(offset, len))
     }
 
+    fn populate(&self, offset: u64, len: u64) -> bool {
+        self.inner.populate(offset, len)
+    }
+
     fn len(&self) -> u64 {
         self.inner.len()
     }

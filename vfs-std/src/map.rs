@@ -178,6 +178,13 @@ impl VfsMap for StdMap {
         self.root.as_deref().map_or(Ok(()), Root::check)
     }
 
+    /// `MADV_POPULATE_WRITE`, which Linux has since 5.14.
+    fn populate(&self, offset: u64, len: u64) -> bool {
+        // Within the map, whose length is a `usize`.
+        offset.checked_add(len).is_some_and(|end| end <= self.len())
+            && self.map.advise_range(Advice::PopulateWrite, offset as usize, len as usize).is_ok()
+    }
+
     fn len(&self) -> u64 {
         self.map.len() as u64
     }
@@ -230,6 +237,8 @@ mod tests {
         };
         map.store(2, &[9; 4]);
         map.flush(2, 4).expect("a flush");
+        assert_eq!(map.populate(2, 6), map.populate(0, 0), "an empty range tells whether the kernel can");
+        assert!(!map.populate(2, 7));
         assert_eq!(std::fs::read(&file).expect("its bytes"), [1, 1, 9, 9, 9, 9, 1, 1]);
     }
 

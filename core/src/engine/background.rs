@@ -9,7 +9,7 @@ use crate::engine::state::is_transient;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
-use crate::sync::Arc;
+use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
 use crate::wal::{Appended, BatchLog};
 
@@ -24,7 +24,7 @@ pub enum Work<I> {
     Compact(Claim),
     /// Unlink files that nobody reads any more.
     RemoveRetired,
-    /// Preallocate the next WAL segment.
+    /// Preallocate the next WAL segment, or fault in pages ahead of the writers.
     PrepareLog,
     /// One step of an automatic value-log collection.
     Collect(CollectStep),
@@ -82,14 +82,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Like [`Engine::next_work`], but only for WAL preallocation. A dedicated thread for it keeps that work off
     /// the write path even when flushes and compactions occupy all other threads.
     pub fn next_log_work(&self) -> Option<Work<I>> {
-        let is_due = self.health.check_writable().is_ok() && self.wants_log_segment();
-        (is_due && self.schedule.preallocating.try_set()).then_some(Work::PrepareLog)
+        self.health.check_writable().ok()?;
+        let wants_segment = self.wants_log_segment();
+        let is_due = wants_segment || self.schedule.pages_due.is_set();
+        (is_due && self.schedule.preallocating.try_set()).then(|| {
+            self.schedule.segment_due.store(wants_segment, Ordering::Release);
+            Work::PrepareLog
+        })
     }
 
-    /// Periodically checks whether the next WAL segment should be preallocated, and signals the host if so.
+    /// Periodically checks whether [`Work::PrepareLog`] is due, and signals the host if so.
     #[inline]
     pub(super) fn note_appended(&self, log: &BatchLog<V>, Appended { start, end, .. }: Appended) {
-        if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES && log.wants_next()
+        if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES
+            && (self.schedule_populate(log) || log.wants_next())
         {
             self.signals.work_ready();
         }
@@ -111,6 +117,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 result
             }
             Work::PrepareLog => {
+                self.populate();
+                if !self.schedule.segment_due.load(Ordering::Acquire) {
+                    self.schedule.preallocating.clear();
+                    // Nothing was written, so a recorded transient error stands.
+                    return Ok(());
+                }
                 let result = match self.wal.log() {
                     Some(batch_log) => batch_log.prepare_next_if_wanted().map(|_| ()),
                     None => Ok(()),

@@ -51,6 +51,7 @@ mod ingest;
 mod maintenance;
 mod open;
 mod options;
+mod populate;
 mod raft;
 mod range_check;
 mod read_mode;

@@ -74,6 +74,7 @@ mod open;
 mod options;
 mod owner;
 mod point_reader;
+mod populate;
 mod read;
 pub mod reader;
 mod readers;

@@ -12,10 +12,12 @@ use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec;
+use core::ops::Range;
 
 use nokv_formats::bytes::used_len;
 use nokv_formats::walfs::{FLAG_SEALED, HEADER_BYTES, SegmentHeader, segment_file_name};
 
+use super::populate;
 use crate::error::{Error, IoContext, Result};
 use crate::planted::{self, Bug};
 use crate::sync::{AtomicU64, Mutex, Ordering};
@@ -59,6 +61,8 @@ pub(crate) struct Segment<V: Vfs> {
     /// Zeros were stored up to here. Written under the append lock only.
     zeroed: AtomicU64,
     syncs: AtomicU64,
+    /// Pages were populated up to here; the capacity if that is unsupported.
+    populated: AtomicU64,
 }
 
 impl<V: Vfs> Segment<V> {
@@ -156,6 +160,7 @@ impl<V: Vfs> Segment<V> {
         map: Option<Box<dyn VfsMap>>,
         header: SegmentHeader,
     ) -> Self {
+        let can_populate = map.as_ref().is_some_and(|map| map.populate(0, 0));
         Self {
             number,
             capacity,
@@ -168,6 +173,7 @@ impl<V: Vfs> Segment<V> {
             flushed: AtomicU64::new(HEADER_BYTES as u64),
             zeroed: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
+            populated: AtomicU64::new(if can_populate { 0 } else { capacity }),
         }
     }
 
@@ -227,6 +233,21 @@ impl<V: Vfs> Segment<V> {
             map.store(from, &vec![0; (to - from) as usize]);
             self.zeroed.store(to, Ordering::Relaxed);
         }
+    }
+
+    /// The range to populate now, if the records end at `end`.
+    pub fn pages_due(&self, end: u64) -> Option<Range<u64>> {
+        let (flushed, populated) =
+            (self.flushed.load(Ordering::Relaxed), self.populated.load(Ordering::Relaxed));
+        populate::due(flushed, end, populated, self.capacity)
+    }
+
+    /// Faults in [`Segment::pages_due`]. Appends may run meanwhile.
+    pub fn populate(&self, end: u64) {
+        let (Some(map), Some(range)) = (&self.map, self.pages_due(end)) else { return };
+        self.populated.store(range.end, Ordering::Relaxed);
+        // After a failure, the stores fault the pages in.
+        map.populate(range.start, range.end - range.start);
     }
 
     /// Truncates a failed positional write at `end`. mmap stores are never partial.

@@ -38,6 +38,10 @@ impl RunFlag {
 pub(crate) struct Schedule {
     pub(crate) removing: RunFlag,
     pub(crate) preallocating: RunFlag,
+    /// Whether the claimed WAL step is to make a segment. Otherwise it only populates pages.
+    pub(crate) segment_due: AtomicBool,
+    /// Writers are about to reach pages that are not faulted in.
+    pub(crate) pages_due: RunFlag,
     /// For statistics only.
     pub(crate) flushing: RunFlag,
     /// The seq that must be published before the next flush can start; 0 if none waits.
@@ -53,6 +57,8 @@ impl Schedule {
         Self {
             removing: RunFlag::new(),
             preallocating: RunFlag::new(),
+            segment_due: AtomicBool::new(false),
+            pages_due: RunFlag::new(),
             flushing: RunFlag::new(),
             flush_waits_for: AtomicU64::new(0),
             idle_at: AtomicU64::new(0),

@@ -377,6 +377,18 @@ impl<V: Vfs> BatchLog<V> {
         self.tail.wants_next()
     }
 
+    /// Whether [`BatchLog::populate`] has work.
+    pub(crate) fn wants_pages(&self) -> bool {
+        let state = self.tail.state();
+        state.active.segment.pages_due(state.active.end).is_some()
+    }
+
+    /// Background step: faults in the pages that the next appends will store to, without blocking them.
+    pub(crate) fn populate(&self) {
+        let active = self.tail.state().active.clone();
+        active.segment.populate(active.end);
+    }
+
     /// Bytes left in the active segment.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.tail.state().free_bytes()
