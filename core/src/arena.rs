@@ -16,7 +16,7 @@ mod pages;
 use alloc::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use core::ptr::{self, NonNull};
 
-use pages::LARGE_PAGE_BYTES;
+use pages::{LARGE_PAGE_BYTES, ReadyPage};
 
 use crate::sync::{AtomicPtr, AtomicUsize, Mutex, Ordering};
 
@@ -24,7 +24,8 @@ use crate::sync::{AtomicPtr, AtomicUsize, Mutex, Ordering};
 pub const ALIGN: usize = 8;
 
 const CHUNK_BYTES_FIRST: usize = 4 << 10;
-const CHUNK_BYTES_MAX: usize = LARGE_PAGE_BYTES;
+/// The largest regular chunk, and the most that [`Arena::prepare_chunk`] adds.
+pub(crate) const CHUNK_BYTES_MAX: usize = LARGE_PAGE_BYTES;
 
 /// The chunk header gets its own cache line, so that allocation causes no false sharing with readers.
 // The model checkers' atomics are larger.
@@ -50,6 +51,8 @@ struct Chunk {
 struct Chunks {
     last: *mut Chunk,
     next_bytes: usize,
+    /// Memory for the next chunk. It is not in `memory_bytes` until then.
+    ready: Option<ReadyPage>,
 }
 
 /// A chunked bump allocator. See the module's rules.
@@ -78,7 +81,7 @@ impl Arena {
             item_bytes_max: chunk_bytes_max / 4,
             chunk_bytes_max,
             memory_bytes: AtomicUsize::new(0),
-            chunks: Mutex::new(Chunks { last: ptr::null_mut(), next_bytes: CHUNK_BYTES_FIRST }),
+            chunks: Mutex::new(Chunks { last: ptr::null_mut(), next_bytes: CHUNK_BYTES_FIRST, ready: None }),
         }
     }
 
@@ -99,6 +102,24 @@ impl Arena {
     /// Bytes that the arena holds, headers and unused rest included.
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Whether the current chunk is a large page in its last quarter, and no next one is prepared.
+    #[doc(hidden)]
+    pub fn wants_chunk(&self) -> bool {
+        // SAFETY: as in `claim`.
+        let current = unsafe { self.current.load(Ordering::Acquire).as_ref() };
+        current.is_some_and(|chunk| chunk.is_page && chunk.used.load(Ordering::Relaxed) > chunk.bytes / 4 * 3)
+            && self.chunks.try_lock().is_some_and(|chunks| chunks.ready.is_none())
+    }
+
+    /// Faults in the next chunk if [`Arena::wants_chunk`], without blocking allocations.
+    #[doc(hidden)]
+    pub fn prepare_chunk(&self) {
+        if self.wants_chunk() {
+            let page = ReadyPage::new();
+            self.chunks.lock().ready = page;
+        }
     }
 
     /// Takes `bytes` of `chunk`, which is null or one of this arena's.
@@ -142,7 +163,11 @@ impl Arena {
 
     fn add_chunk(&self, chunks: &mut Chunks, data_bytes: usize) -> *mut Chunk {
         let layout = Self::layout(data_bytes);
-        let page = if layout.size() == LARGE_PAGE_BYTES { pages::map() } else { None };
+        let page = if layout.size() == LARGE_PAGE_BYTES {
+            chunks.ready.take().map(ReadyPage::into_raw).or_else(pages::map)
+        } else {
+            None
+        };
         // SAFETY: the layout is not empty.
         let start = page.or_else(|| NonNull::new(unsafe { alloc(layout) }));
         let Some(start) = start else { handle_alloc_error(layout) };
@@ -217,6 +242,24 @@ mod tests {
         // SAFETY: written above, never moved.
         assert!(blocks.iter().all(|(block, i)| unsafe { block.read() } == *i));
         assert!(arena.memory_bytes() < usize::from(count) * (100 << 10) + 2 * LARGE_PAGE_BYTES);
+    }
+
+    #[cfg(all(feature = "std", target_os = "linux", not(any(miri, loom, shuttle))))]
+    #[test]
+    fn large_pages_after_the_first_are_prepared_ahead() {
+        let arena = Arena::new(64 << 20);
+        let mut prepared = 0;
+        while arena.memory_bytes() < 5 * LARGE_PAGE_BYTES - CHUNK_BYTES_FIRST {
+            arena.alloc(1000);
+            if arena.wants_chunk() {
+                assert!(arena.memory_bytes() > LARGE_PAGE_BYTES, "a small arena prepares nothing");
+                arena.prepare_chunk();
+                prepared += 1;
+            }
+        }
+        // The small chunks add up to one large page.
+        assert_eq!(prepared, 3);
+        assert!(arena.chunks.lock().ready.is_none());
     }
 
     #[test]

@@ -44,6 +44,16 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     /// Bytes of memory that the index holds, allocated but unused ones included.
     fn memory_bytes(&self) -> usize;
 
+    /// Whether [`MemIndex::prepare_memory`] has work.
+    #[doc(hidden)]
+    fn wants_memory(&self) -> bool {
+        false
+    }
+
+    /// Faults in the memory for the next inserts, at most two arena chunks. Called on a background thread.
+    #[doc(hidden)]
+    fn prepare_memory(&self) {}
+
     /// How many entries it holds.
     fn len(&self) -> usize;
 

@@ -322,6 +322,15 @@ impl MemIndex for Art {
         size_of::<Self>() + self.inners.memory_bytes() + self.leaves.memory_bytes()
     }
 
+    fn wants_memory(&self) -> bool {
+        self.inners.wants_chunk() || self.leaves.wants_chunk()
+    }
+
+    fn prepare_memory(&self) {
+        self.inners.prepare_chunk();
+        self.leaves.prepare_chunk();
+    }
+
     fn len(&self) -> usize {
         self.inserts.0.load(Ordering::Relaxed)
     }

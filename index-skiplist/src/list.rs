@@ -10,6 +10,7 @@ use alloc::sync::Arc;
 use core::cmp::Ordering as Order;
 
 use nokv_core::MemIndex;
+use nokv_core::arena::Arena;
 use nokv_core::arena::entries::Entries;
 use nokv_core::formats::{EntryRef, KeyRef};
 use nokv_core::splitmix;
@@ -192,6 +193,14 @@ impl MemIndex for Skiplist {
 
     fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.nodes.memory_bytes()
+    }
+
+    fn wants_memory(&self) -> bool {
+        self.nodes.arenas().into_iter().any(Arena::wants_chunk)
+    }
+
+    fn prepare_memory(&self) {
+        self.nodes.arenas().into_iter().for_each(Arena::prepare_chunk);
     }
 
     fn len(&self) -> usize {

@@ -279,6 +279,11 @@ impl Nodes {
         self.arena.memory_bytes() + self.entries.memory_bytes()
     }
 
+    /// The arenas of nodes and of entries.
+    pub const fn arenas(&self) -> [&Arena; 2] {
+        [&self.arena, &self.entries]
+    }
+
     /// The head.
     #[inline]
     pub const fn head(&self) -> NodeRef<'_> {

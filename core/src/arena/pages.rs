@@ -7,10 +7,40 @@
 //! with huge pages too.
 #![allow(unsafe_code)]
 
+use core::ptr::NonNull;
+
 pub(super) use system::{map, unmap};
 
 /// Size and alignment of a large page: that of x86-64, and of AArch64 with small pages of 4 KiB.
 pub(super) const LARGE_PAGE_BYTES: usize = 2 << 20;
+const SMALL_PAGE_BYTES: usize = 4 << 10;
+
+/// A large page that is faulted in and not in use yet.
+pub(super) struct ReadyPage(NonNull<u8>);
+
+impl ReadyPage {
+    pub fn new() -> Option<Self> {
+        let page = map()?;
+        // The kernel may back it with small pages.
+        for offset in (0..LARGE_PAGE_BYTES).step_by(SMALL_PAGE_BYTES) {
+            // SAFETY: the offset lies within the new, writable page, which nobody else knows.
+            unsafe { page.add(offset).write_volatile(0) };
+        }
+        Some(Self(page))
+    }
+
+    /// The caller must [`unmap`] the page.
+    pub fn into_raw(self) -> NonNull<u8> {
+        core::mem::ManuallyDrop::new(self).0
+    }
+}
+
+impl Drop for ReadyPage {
+    fn drop(&mut self) {
+        // SAFETY: the page came from `map`, and was not handed out.
+        unsafe { unmap(self.0.as_ptr()) };
+    }
+}
 
 #[cfg(all(feature = "std", target_os = "linux", not(any(miri, loom, shuttle))))]
 mod system {

@@ -168,6 +168,14 @@ impl MemIndex for BuiltinIndex {
         each!(Self, self, x => x.memory_bytes(), 0)
     }
 
+    fn wants_memory(&self) -> bool {
+        each!(Self, self, x => x.wants_memory(), false)
+    }
+
+    fn prepare_memory(&self) {
+        each!(Self, self, x => x.prepare_memory(), ())
+    }
+
     fn len(&self) -> usize {
         each!(Self, self, x => x.len(), 0)
     }
