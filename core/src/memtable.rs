@@ -37,6 +37,8 @@ pub struct Memtable<I> {
     gone: AtomicU64,
     /// Number of invisible keys that scans skipped.
     skipped: AtomicU64,
+    /// How often scans stepped from an older source to it.
+    switches: AtomicU64,
     /// Bytes of value-log records that overwrote a key in this memtable: an estimate of the garbage created.
     replaced_values: AtomicU64,
     /// First log segment that may hold its records.
@@ -68,6 +70,7 @@ impl<I: MemIndex> Memtable<I> {
             deletes: AtomicU64::new(0),
             gone: AtomicU64::new(0),
             skipped: AtomicU64::new(0),
+            switches: AtomicU64::new(0),
             replaced_values: AtomicU64::new(0),
             wal_segment,
             first_seq,
@@ -175,6 +178,14 @@ impl<I: MemIndex> Memtable<I> {
 
     pub(crate) fn add_skipped(&self, steps: u64) {
         self.skipped.fetch_add(steps, Ordering::Relaxed);
+    }
+
+    pub(crate) fn switches(&self) -> u64 {
+        self.switches.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add_switches(&self, switches: u64) {
+        self.switches.fetch_add(switches, Ordering::Relaxed);
     }
 
     /// Bytes of value-log records that overwrote a key in this memtable: an estimate of the garbage created.

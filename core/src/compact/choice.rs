@@ -45,11 +45,11 @@ pub struct Input {
 /// The trigger of a compaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
-    /// Level 0 has too many tables or bytes.
+    /// Level 0 has too many tables or bytes, or slows scans.
     LevelZero,
-    /// A level is above its target.
+    /// A level is above its target, or slows scans.
     LevelFull,
-    /// An ingest set has too many tables.
+    /// An ingest set has too many tables, or slows scans.
     IngestFull,
     /// An ingest set cannot drain now and has far too many tables.
     IngestMerge,

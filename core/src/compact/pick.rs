@@ -41,6 +41,10 @@ const LAST: u8 = LEVELS as u8 - 1;
 /// Minimum number of dead keys that scans must skip in a table to trigger its compaction: about a millisecond of
 /// work.
 const SKIPPED_MIN: u64 = 16 << 10;
+/// A scan's seek in one more table costs about as much as compacting this many bytes.
+const SEEK_BYTES: u64 = 2 << 10;
+/// Minimum number of such seeks to trigger a compaction, which also has a fixed cost.
+const EXTRA_SEEKS_MIN: u64 = 16 << 10;
 
 /// Runtime inputs to the picker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -366,7 +370,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     /// Picks a compaction to reclaim expired and deleted entries, even in tables that no score selects.
     fn reclaim(&self, pressure: &Pressure) -> Option<Choice> {
         for source in self.version.sources() {
-            let Some(reason) = self.reclaim_reason(source.level, source.table, pressure) else { continue };
+            let reason = self.reclaim_reason(source.level, source.table, pressure);
+            let Some(reason) = reason.or_else(|| self.scan_reason(&source)) else { continue };
             let choice = self.push_down_or_rewrite(&source, reason);
             if choice.is_some() {
                 return choice;
@@ -415,11 +420,31 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         if steps < SKIPPED_MIN || (dead == 0 && !expired) {
             return None;
         }
-        let below = (level + 1..=LAST).map(|n| self.overlap_per_mille(n, meta)).find(|overlap| *overlap > 0);
-        let with_those_below = below.unwrap_or(0).saturating_add(1000);
-        let merged = u128::from(all) * u128::from(with_those_below) / 1000;
         let reason = if dead > 0 { Reason::Dead } else { Reason::Expired };
-        (u128::from(steps) >= merged).then_some(reason)
+        (u128::from(steps) >= self.with_those_below(all, level + 1, meta)).then_some(reason)
+    }
+
+    /// Takes a table down once scans have spent as much on seeks in it as its compaction would cost. A range that is
+    /// scanned often thus becomes one sorted run, for at most twice the cost of the best choice.
+    fn scan_reason(&self, source: &Source<'a, T>) -> Option<Reason> {
+        let (meta, seeks) = (source.table.meta(), source.table.extra_seeks());
+        if seeks < EXTRA_SEEKS_MIN || self.busy.holds(meta.id) {
+            return None;
+        }
+        let (reason, below) = match (source.level, source.ingest) {
+            (0, _) => (Reason::LevelZero, 1),
+            (level, true) => (Reason::IngestFull, level),
+            (level, false) if self.is_lowest(level, meta) => return None,
+            (level, false) => (Reason::LevelFull, level + 1),
+        };
+        let spent = u128::from(seeks) * u128::from(SEEK_BYTES);
+        (spent >= self.with_those_below(meta.file_bytes, below, meta)).then_some(reason)
+    }
+
+    /// Scales an `amount` of a table up to a merge with the first level from `level` on that overlaps it.
+    fn with_those_below(&self, amount: u64, level: u8, meta: &TableMeta) -> u128 {
+        let below = (level..=LAST).map(|n| self.overlap_per_mille(n, meta)).find(|overlap| *overlap > 0);
+        u128::from(amount) * u128::from(below.unwrap_or(0).saturating_add(1000)) / 1000
     }
 
     /// Whether no deeper level overlaps the table.

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | most written keys were deleted again: locks, queues, sliding windows | [`CHURN_MIN`] deletes per flush |
 //! | scans skipped many invisible keys | half as many skips as writes |
+//! | scans often switch between it and the tables | a switch for each entry that the merge would rewrite |
 //! | range tombstones are numerous enough to slow inserts | [`RANGE_FRAGMENTS_MAX`] fragments per flush |
 //! | writes paused after a burst of deletes | one flush per burst |
 //!
@@ -22,6 +23,8 @@ use crate::vfs::Vfs;
 const CHURN_MIN: u64 = 4 << 10;
 /// Minimum number of dead keys skipped by scans for an early flush.
 const SKIPPED_MIN: u64 = 16 << 10;
+/// Minimum number of scans' switches to the memtable for an early flush.
+const SWITCHES_MIN: u64 = 64 << 10;
 /// Range tombstone fragments that trigger an early flush. At this count an insert takes a few microseconds.
 const RANGE_FRAGMENTS_MAX: usize = 8 << 10;
 /// Minimum number of deletes for an idle flush.
@@ -80,14 +83,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             && self.view.load().sealed.is_empty()
     }
 
-    /// Seals the active memtable if scans skip much of it, or if it filled with deleted keys during another flush.
+    /// Seals the active memtable if it slows scans, or if it filled with deleted keys during another flush.
     /// Errors are ignored: they are transient, or the next writer sees them.
     pub(super) fn seal_if_slowing_scans(&self) {
         let view = self.view.load();
-        let may_be = view.active.skipped() >= SKIPPED_MIN || view.active.gone() >= CHURN_MIN;
+        let switches = view.active.switches();
+        let may_be = view.active.skipped() >= SKIPPED_MIN
+            || view.active.gone() >= CHURN_MIN
+            || switches >= SWITCHES_MIN;
         let slows_scans = may_be && view.sealed.is_empty() && {
             let triggers = triggers_of(&view.active, self.publisher.published().0 + 1);
-            triggers.slows_scans() || triggers.is_mostly_deleted()
+            let entries = || view.tables.tables().map(|table| table.meta().props.entries()).sum::<u64>();
+            triggers.slows_scans()
+                || triggers.is_mostly_deleted()
+                || (switches >= SWITCHES_MIN && switches >= triggers.ops.saturating_add(entries()))
         };
         drop(view);
         if slows_scans {

@@ -92,10 +92,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         let opened: Vec<_> = tables.iter().map(|meta| self.directory.table(meta.clone())).collect();
         let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
-        // With more reads than blocks, reading all blocks now costs less than the misses would.
-        let blocks = memtable.memory_bytes() / self.options.table.block_bytes.max(1);
-        if reads > blocks as u64 && !self.health.is_stopping() {
-            opened.iter().for_each(|table| table.warm_after_flush());
+        if !self.health.is_stopping() {
+            opened.iter().for_each(|table| table.warm_after_flush(reads));
         }
         let build = watch.lap();
         let mut install = self.install.lock();

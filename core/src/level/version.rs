@@ -31,6 +31,12 @@ pub trait TableInfo: Clone {
     fn skipped(&self) -> u64 {
         0
     }
+
+    /// Number of scans that had to seek in this table besides an older one, since it was opened.
+    #[doc(hidden)]
+    fn extra_seeks(&self) -> u64 {
+        0
+    }
 }
 
 impl TableInfo for Arc<TableMeta> {

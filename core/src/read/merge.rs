@@ -87,6 +87,11 @@ impl<C: Cursor> MergeCursor<C> {
         MergeBuffers { heap: core::mem::take(&mut self.heap), at: core::mem::take(&mut self.at) }
     }
 
+    /// All sources, newest first.
+    pub(crate) fn sources(&self) -> &[C] {
+        &self.sources
+    }
+
     /// Whether the cursor is positioned.
     #[inline]
     pub fn valid(&self) -> bool {

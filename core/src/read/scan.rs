@@ -18,7 +18,7 @@ use crate::read::merge::{MergeBuffers, MergeCursor};
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
 use crate::sync::Arc;
-use crate::table::{CursorOptions, TableCursor};
+use crate::table::{CursorOptions, Table, TableCursor};
 use crate::vfs::Vfs;
 
 /// Sampling interval for attributing skipped keys to their sources.
@@ -109,23 +109,31 @@ impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
 
 /// Cursors over all sources of `view`, newest first.
 pub fn sources<V: Vfs, I: MemIndex>(view: &View<V, I>, options: CursorOptions) -> Vec<SourceCursor<V, I>> {
-    sources_from(view, options, ReadTier::Disk)
+    let all = ScanRange { lower: KeyBuf::default(), upper: None };
+    sources_in(view, &all, options, ReadTier::Disk)
 }
 
-fn sources_from<V: Vfs, I: MemIndex>(
+/// Cursors over all memtables, and over the tables and levels that overlap `range`.
+fn sources_in<V: Vfs, I: MemIndex>(
     view: &View<V, I>,
+    range: &ScanRange,
     options: CursorOptions,
     tier: ReadTier,
 ) -> Vec<SourceCursor<V, I>> {
-    let mut sources: Vec<SourceCursor<V, I>> =
-        view.memtables().map(|m| SourceCursor::Mem(m.index().cursor())).collect();
+    let is_before = |table: &Arc<Table<V>>| table.meta().props.largest < range.lower;
+    let is_after = |table: &Arc<Table<V>>| {
+        range.upper.as_ref().is_some_and(|upper| table.meta().props.smallest >= *upper)
+    };
+    let mut sources: Vec<SourceCursor<V, I>> = Vec::with_capacity(view.sealed.len() + 2);
+    sources.extend(view.memtables().map(|m| SourceCursor::Mem(m.index().cursor())));
     if planted::is(Bug::IteratorSkipsSealed) {
         sources.truncate(1);
     }
     for (n, level) in view.tables.levels().iter().enumerate() {
         let single = if n == 0 { &level.tables } else { &level.ingest };
-        sources.extend(single.iter().map(|t| SourceCursor::Table(t.cursor_from(options, tier))));
-        if n > 0 && !level.tables.is_empty() {
+        let overlapping = single.iter().filter(|table| !is_before(table) && !is_after(table));
+        sources.extend(overlapping.map(|table| SourceCursor::Table(table.cursor_from(options, tier))));
+        if n > 0 && level.tables.get(level.tables.partition_point(is_before)).is_some_and(|t| !is_after(t)) {
             sources.push(SourceCursor::Level(LevelCursor::from_tier(level.tables.clone(), options, tier)));
         }
     }
@@ -155,6 +163,8 @@ pub struct Scan<V: Vfs, I: MemIndex> {
     visible_source: Option<usize>,
     /// Number of invisible keys skipped.
     skipped: u64,
+    /// Forward steps from a key of an older source to a key of the active memtable.
+    switches: u64,
     /// Set if the scan is non-blocking.
     budget: Option<Arc<ReadBudget>>,
     view: Arc<View<V, I>>,
@@ -189,7 +199,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         let plain = view.memtables().take(64).enumerate();
         let plain = plain.fold(0, |bits, (n, memtable)| bits | u64::from(memtable.is_plain()) << n);
         Ok(Self {
-            merge: MergeCursor::new(sources_from(&view, options, ReadTier::of(budget.as_deref()))),
+            merge: MergeCursor::new(sources_in(&view, &range, options, ReadTier::of(budget.as_deref()))),
             covers: Covers::new(&view, &range, seq, budget.as_deref())?,
             range,
             bounds,
@@ -198,6 +208,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             plain,
             visible_source: None,
             skipped: 0,
+            switches: 0,
             budget,
             view,
         })
@@ -316,7 +327,9 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             return Ok(());
         }
         self.clear();
+        let was_older = self.merge.source(0).0 > 0;
         self.merge.next_key()?;
+        self.switches += u64::from(was_older && self.merge.valid() && self.merge.source(0).0 == 0);
         self.find_forward()
     }
 
@@ -452,6 +465,21 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
                 }
             }
         }
+    }
+
+    /// Charges the sources with what this scan paid for merging them, so that a range that is scanned often is flushed
+    /// and compacted into one sorted run. The oldest source would be read in any case.
+    pub(crate) fn charge_merged_sources(&mut self) {
+        let mut tables = self.merge.sources().iter().rev().filter_map(|source| match source {
+            SourceCursor::Mem(_) => None,
+            SourceCursor::Table(cursor) => cursor.valid().then(|| cursor.table()),
+            SourceCursor::Level(cursor) => cursor.table(),
+        });
+        let switches = core::mem::take(&mut self.switches);
+        if tables.next().is_some() && switches > 0 {
+            self.view.active.add_switches(switches);
+        }
+        tables.for_each(|table| table.add_extra_seek());
     }
 
     /// Returns and resets the number of invisible keys skipped.

@@ -32,6 +32,11 @@ impl<V: Vfs> TableInfo for Arc<Table<V>> {
     fn skipped(&self) -> u64 {
         Table::skipped(self)
     }
+
+    #[inline]
+    fn extra_seeks(&self) -> u64 {
+        Table::extra_seeks(self)
+    }
 }
 
 /// The tables of the tree.

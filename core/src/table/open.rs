@@ -39,6 +39,8 @@ pub struct Table<V: Vfs> {
     level: AtomicU32,
     /// See [`Table::skipped`].
     skipped: AtomicU64,
+    /// Scans that had to seek in this table besides an older one.
+    extra_seeks: AtomicU64,
     pub(super) loaded: Lazy<Loaded>,
 }
 
@@ -145,6 +147,7 @@ impl<V: Vfs> Table<V> {
             key,
             level: AtomicU32::new(0),
             skipped: AtomicU64::new(0),
+            extra_seeks: AtomicU64::new(0),
             loaded: Lazy::new(),
         }
     }
@@ -163,6 +166,14 @@ impl<V: Vfs> Table<V> {
 
     pub(crate) fn add_skipped(&self, steps: u64) {
         self.skipped.fetch_add(steps, Ordering::Relaxed);
+    }
+
+    pub(crate) fn extra_seeks(&self) -> u64 {
+        self.extra_seeks.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn add_extra_seek(&self) {
+        self.extra_seeks.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Derives a table's metadata, length and checksum from its file, for ingest and repair. Reads the whole file,

@@ -20,14 +20,19 @@ use crate::vfs::Vfs;
 const SPREAD_BLOCKS_MAX: usize = 4;
 /// One table warms at most this fraction of the cache.
 const CACHE_SHARE: usize = 4;
+/// With fewer point reads since the last flush, a flushed table is not even opened.
+const FLUSH_READS_MIN: u64 = 1024;
 /// Blocks that are read with one call.
 const READ_BLOCKS_MAX: usize = 16;
 
 impl<V: Vfs> Table<V> {
-    /// Caches the blocks of a flushed table in free cache space.
-    pub(crate) fn warm_after_flush(&self) {
-        if self.shared.cache.capacity() > 0
+    /// Caches the blocks of a flushed table in free cache space, if there were more `reads` since the last flush than it
+    /// has blocks. Reading all blocks then costs less than the misses would.
+    pub(crate) fn warm_after_flush(&self, reads: u64) {
+        if reads >= FLUSH_READS_MIN
+            && self.shared.cache.capacity() > 0
             && let Ok(loaded) = self.loaded()
+            && reads > loaded.index.blocks() as u64
         {
             let _ = self.warm(loaded, core::iter::once(0..loaded.index.blocks()), Eviction::Forbidden);
         }

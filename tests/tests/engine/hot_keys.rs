@@ -228,14 +228,14 @@ fn misses_after_compaction(hot_rings: bool) -> u64 {
             db.set(&key(k), &[tag; 100]).unwrap();
         }
     };
+    // The keys are read before they exist, so no cached block shows that they are hot.
+    let hot: Vec<_> = (0..8).map(|k| key(k * 350)).collect();
+    for _ in 0..5 {
+        hot.iter().for_each(|key| assert!(db.get(key).unwrap().is_none()));
+    }
     fill(1);
     db.flush().unwrap();
     fill(2);
-    // The keys are read from the memtable, so no cached block shows that they are hot.
-    let hot: Vec<_> = (0..8).map(|k| key(k * 350)).collect();
-    for _ in 0..5 {
-        hot.iter().for_each(|key| assert!(db.get(key).unwrap().is_some()));
-    }
     db.compact_range(CfId::DEFAULT, None, None).unwrap();
     db.wait_idle().unwrap();
     db.hot_step();
