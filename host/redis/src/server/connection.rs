@@ -8,9 +8,13 @@
 //! 3. Cheap requests that arrived together share a commit ([`super::pipeline`]); after a rollback they rerun
 //!    from the buffer. On a cluster, requests that arrived together are dispatched together.
 //! 4. With `appendfsync always`, replies and messages are sent only once the writes they reflect are durable.
+//! 5. Connections that are ready together proceed in phases: all read, all run their requests, all write. That keeps
+//!    the kernel's code and ours from evicting each other from the CPU caches, and wakes a client's process once.
 
 use std::cell::RefCell;
+use std::ops::Range;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -68,6 +72,12 @@ impl Shared {
         Rc::new(Self { server: RefCell::new(server), sync, spawner: Box::new(spawner) })
     }
 
+    /// Whether connections should proceed in phases. On a cluster, dispatch already groups them.
+    fn has_many_local_clients(&self) -> bool {
+        let state = &self.server.borrow().state;
+        state.clients.len() > 1 && !state.is_routed()
+    }
+
     /// Runs a task on the server's thread.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + 'static) {
         (self.spawner)(Box::pin(task));
@@ -97,8 +107,17 @@ pub(super) async fn serve_requests(
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
     shared.server.borrow_mut().state.notify_remote(Event::Connected(client));
+    static MODE: std::sync::LazyLock<u8> =
+        std::sync::LazyLock::new(|| std::env::var("PHASES").map_or(3, |v| v.parse().unwrap()));
     loop {
+        let in_phases = shared.has_many_local_clients();
+        if in_phases && *MODE & 1 != 0 {
+            after_ready_tasks().await;
+        }
         link.is_more = link.take_requests();
+        if in_phases && *MODE & 2 != 0 {
+            after_ready_tasks().await;
+        }
         // May wait for writes to become durable.
         if !link.flush(&mut reader, &mut writer, &mut durable).await {
             break;
@@ -143,6 +162,19 @@ pub(super) async fn serve_requests(
     client.borrow_mut().end(Close::Now);
 }
 
+/// Lets the tasks that are ready run first. Unlike [`tokio::task::yield_now`], it does not wait for a poll of the sockets.
+async fn after_ready_tasks() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 /// Reads into the spare capacity of `input`, or through a small stack buffer if it has none.
 async fn read_next(reader: &mut (impl AsyncRead + Unpin), input: &mut Vec<u8>) -> std::io::Result<usize> {
     if input.capacity() > input.len() {
@@ -184,8 +216,8 @@ pub(super) struct Link<'s> {
     /// Requests before this offset were rolled back and must run individually.
     alone_to: usize,
     ahead: Ahead,
-    /// Requests before this offset have been prefetched.
-    seen_to: usize,
+    /// The bytes of `input` that `ahead` has covered.
+    seen: Range<usize>,
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
     batch_bytes: usize,
@@ -212,7 +244,7 @@ impl<'s> Link<'s> {
             pipeline_from: 0,
             alone_to: 0,
             ahead: Ahead::default(),
-            seen_to: 0,
+            seen: 0..0,
             batch: Vec::new(),
             batch_bytes: 0,
             fresh_bytes: 0,

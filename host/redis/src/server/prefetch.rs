@@ -22,7 +22,9 @@ const MEMBERS_MIN: usize = 4;
 /// Lookahead buffers, kept to reuse their allocations.
 #[derive(Default)]
 pub(super) struct Ahead {
-    parser: Parser,
+    /// The requests of the last lookahead, each with its offset. Only those in `unused` are valid.
+    parsed: Vec<(usize, Parser)>,
+    unused: Range<usize>,
     keys: Vec<Range<usize>>,
     /// Members of the last key in `keys`.
     members: Vec<Range<usize>>,
@@ -77,29 +79,45 @@ impl Ahead {
         seen
     }
 
+    /// Swaps `parser` for one that has already parsed the request at `offset` of the last lookahead's bytes, if any.
+    pub(super) fn reuse(&mut self, offset: usize, parser: &mut Parser) {
+        if let Some((at, parsed)) = self.parsed[self.unused.clone()].first_mut()
+            && *at == offset
+        {
+            std::mem::swap(parsed, parser);
+            self.unused.start += 1;
+        }
+    }
+
     /// Collects the keys and members of the first requests. Returns the number of bytes covered.
     fn gather(&mut self, server: &Server, bytes: &[u8]) -> usize {
         let bytes = &bytes[..bytes.len().min(BYTES_MAX)];
         let mut at = 0;
-        for _ in 0..REQUESTS_MAX {
+        self.unused = 0..0;
+        for n in 0..REQUESTS_MAX {
             if self.keys.len() + self.members.len() >= KEYS_MAX || at == bytes.len() {
                 break;
             }
-            match self.note(server, bytes, at) {
-                Some(len) => at += len,
-                // The start of the next request is unknown, so stop scanning.
-                None => at = bytes.len(),
+            if n == self.parsed.len() {
+                self.parsed.push(Default::default());
             }
-            self.parser.clear();
+            // After an invalid or incomplete request, the start of the next one is unknown.
+            let Some(len) = self.note(server, bytes, at, n) else { return bytes.len() };
+            // The caller has parsed the first one.
+            self.unused = 1..n + 1;
+            at += len;
         }
         at
     }
 
-    /// Collects the keys and members of the request at `at`, and returns its length.
-    fn note(&mut self, server: &Server, bytes: &[u8], at: usize) -> Option<usize> {
+    /// Parses the request at `at` as number `n`, collects its keys and members, and returns its length.
+    fn note(&mut self, server: &Server, bytes: &[u8], at: usize, n: usize) -> Option<usize> {
+        let (offset, parser) = &mut self.parsed[n];
+        *offset = at;
+        parser.clear();
         let request = bytes.get(at..).filter(|request| request.first() == Some(&b'*'))?;
-        let len = self.parser.parse(request, &Limits::USUAL).ok()??.len;
-        let args = self.parser.places();
+        let len = parser.parse(request, &Limits::USUAL).ok()??.len;
+        let args = parser.places();
         let entry = args.first().and_then(|name| server.state.table.named(&[&request[name.clone()]]));
         let Some(entry) = entry.filter(|entry| entry.is_plain) else { return Some(len) };
         let every = |first, step| {

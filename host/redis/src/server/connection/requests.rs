@@ -44,7 +44,7 @@ impl Link<'_> {
             self.client.borrow_mut().deadline_ms = None;
         }
         server.refresh_clock();
-        (self.alone_to, self.seen_to) = (0, 0);
+        (self.alone_to, self.seen) = (0, 0..0);
         let mut done = 0;
         let is_more = loop {
             match self.take_request(&mut server, done) {
@@ -102,6 +102,9 @@ impl Link<'_> {
             }
         };
         let bytes = self.input.get(self.taken..).unwrap_or_default();
+        if self.seen.start < self.taken && self.taken < self.seen.end && limits != Limits::STRANGER {
+            self.ahead.reuse(self.taken - self.seen.start, &mut self.parser);
+        }
         let request = match self.parser.parse(bytes, &limits) {
             Ok(None) => return Step::End { is_more: false },
             Ok(Some(request)) => request,
@@ -169,12 +172,13 @@ impl Link<'_> {
         let may_name_many = request.len < bytes.len() || args.len() > FEW_ARGS;
         if nokv_core::prefetch::WORKS
             && may_name_many
-            && self.taken >= self.seen_to
+            && self.taken >= self.seen.end
             && limits != Limits::STRANGER
             && server.state.remote.is_none()
         {
             let db = self.client.borrow().db;
-            self.seen_to = self.taken + server.without_blocking(|server| self.ahead.look(server, db, bytes));
+            let covered = server.without_blocking(|server| self.ahead.look(server, db, bytes));
+            self.seen = self.taken..self.taken + covered;
         }
         let joined = if is_one_of_many && self.taken >= self.alone_to {
             server.join(&mut self.pipeline, self.client, args)
