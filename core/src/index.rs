@@ -20,7 +20,8 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     where
         Self: 'a;
 
-    /// A cursor over the whole index; sees at least what was inserted before it moved.
+    /// A cursor over the whole index. Each seek or step sees all inserts that completed before it, and may see
+    /// concurrent ones.
     type Cursor: Cursor + Send + 'static;
 
     /// An empty index that will hold about `bytes` of keys and values.

@@ -284,7 +284,7 @@ impl<'a> NodeRef<'a> {
         }
     }
 
-    /// A leaf at or below it.
+    /// Returns an arbitrary leaf of this subtree: the node itself, if it is a leaf.
     #[inline]
     pub fn any_leaf(self) -> LeafRef<'a> {
         match self.get() {

@@ -144,7 +144,7 @@ impl RotatingRing {
         self.rotations.fetch_add(1, Ordering::Release);
     }
 
-    /// Shape and keys of the active generation, counters of both together.
+    /// Returns the active generation's size statistics, with the operation counters summed over both generations.
     pub fn stats(&self) -> RingStats {
         let (active, warm) = self.generations();
         let (mut stats, warm) = (active.stats(), warm.map(HotRing::stats).unwrap_or_default());

@@ -157,7 +157,7 @@ impl<'e, V: Vfs, I: MemIndex> GarbageEstimator<'e, V, I> {
                     if share == 0.0 {
                         continue;
                     }
-                    // The range may hold most of the table's large values, or none.
+                    // Value sizes can be skewed within a table, so sample the entries in the deleted range.
                     let (mut keys, mut sampled) = (0.0, 0.0);
                     let is_whole = sample(older, start, Some(end), LOOKUPS_MAX, &mut |_, size| {
                         (keys, sampled) = (keys + 1.0, sampled + size as f64);
