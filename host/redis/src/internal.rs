@@ -1,12 +1,12 @@
 //! What the other packages of NoKV need from the server. It is not offered to other programs, and changes freely.
 
-pub use crate::executor::batch::{Notification, Stop, UnitBatch, UnitReport};
-pub use crate::executor::leader::Runner;
-pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, would_block};
+pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
+
+pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
     CONTENDED, Deferral, Execution, Flight, Job, Mode, Pending, Ran, Response, Scheduler, TRIES, Task,
-    Ticket, commit_failure, declared_keys,
+    Ticket, commit_failure, declared_keys, execute_all,
 };
 pub use crate::server::remote::{
     Change, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers, Subscription,

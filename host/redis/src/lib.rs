@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! server     sockets, clients, limits: bytes in, bytes out
-//!   executor   runs a unit in a transaction: here, on a worker, or at the leader of a region
 //!   commands   the command table, and the commands that need the server's state
-//!     nokv-redis-data   the data commands, their types, and the store: re-exported here
+//!   executor   plugs both into the package below
+//!     nokv-redis-executor   runs a unit in a transaction: here, on a worker, or at the leader of a region
+//!       nokv-redis-data       the data commands, their types, and the store: re-exported here
 //! resp       the protocol's bytes
 //! ```
 //!
@@ -32,8 +33,6 @@ pub mod internal;
 #[doc(hidden)]
 pub mod notify;
 #[doc(hidden)]
-pub mod planted;
-#[doc(hidden)]
 pub mod rdb;
 #[doc(hidden)]
 pub mod replication;
@@ -56,6 +55,8 @@ use nokv_redis_data::budget;
 pub use nokv_redis_data::{eviction, store};
 #[doc(hidden)]
 pub use nokv_redis_data::{fail, glob, long_double, types};
+#[doc(hidden)]
+pub use nokv_redis_executor::planted;
 
 pub use config::{Config, SyncPolicy, TlsClients, TlsConfig};
 pub use server::listen::{Bound, ServeError};

@@ -8,8 +8,10 @@ use nokv_client::{Bytes, ClusterError};
 use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
 use nokv_proto::{Message, attached};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
-use nokv_redis::internal::{Runner, Stop};
+use nokv_redis::internal::leader_runner;
 use nokv_redis::store::backend::{Backend, Table};
+use nokv_redis_executor::batch::Stop;
+use nokv_redis_executor::leader::Runner;
 
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
 use crate::field_expiry::MARKER;
@@ -47,7 +49,7 @@ impl Evaluator for Commands {
         if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > COMMANDS_MAX {
             return None;
         }
-        let mut runner = RUNNER.take().or_else(|| Runner::new().ok())?;
+        let mut runner = RUNNER.take().unwrap_or_else(leader_runner);
         // Catch panics: a bug in one command must not crash this store, and then every store at which the request is
         // retried.
         let ran = catch_unwind(AssertUnwindSafe(|| {

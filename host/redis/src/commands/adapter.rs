@@ -148,7 +148,7 @@ impl State {
 
 /// The server as the host of a client's data commands. The client must not be borrowed mutably while they run.
 pub(crate) struct ServerHost<'a> {
-    pub(crate) state: &'a State,
+    pub(crate) state: &'a mut State,
     pub(crate) client: &'a ClientRef,
 }
 
@@ -161,7 +161,7 @@ impl Host for ServerHost<'_> {
         /// Channel names up to this length skip the check of pattern-matching cost. Only a pathological pattern is too
         /// expensive for them, and its subscriber then gets the error instead of the publisher.
         const SHORT_CHANNEL_BYTES: usize = 256;
-        let (state, bytes) = (self.state, channel.len() + message_bytes);
+        let (state, bytes) = (&*self.state, channel.len() + message_bytes);
         let at_peers = state.remote_status.subscribers.reached(to, channel);
         let most = state.request_bytes_max().max(bytes);
         let fits = |copies: usize| bytes.saturating_mul(copies) <= most;

@@ -10,7 +10,7 @@ use crate::server::client::{Close, ReplyMode};
 pub use nokv_redis_data::commands::connection::database;
 
 /// The Redis version whose commands and messages this server follows.
-pub const REDIS_VERSION: &str = "8.8.0";
+pub const REDIS_VERSION: &str = nokv_redis_executor::REDIS_VERSION;
 
 const ALWAYS: Flags =
     Flags::FAST.and(Flags::LOADING).and(Flags::STALE).and(Flags::NO_SCRIPT).and(Flags::KEYLESS);

@@ -6,7 +6,7 @@ use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
 use crate::glob::Matcher;
 use crate::rdb;
 use crate::scripts::libraries::{Library, row_of};
-use crate::server::busy::busy_line;
+use crate::scripts::run::busy_line;
 use crate::store::backend::{Table, Unchanged};
 
 const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS).and(Flags::SCRIPT);

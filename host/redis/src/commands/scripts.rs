@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::args::is;
 use super::{Answer, Call, Command, Fail, Flags, HELP, Keys, Reply};
-use crate::server::busy::busy_line;
+use crate::scripts::run::busy_line;
 use crate::server::remote::Change;
 
 const RUN: Flags = Flags::NO_SCRIPT.and(Flags::STALE).and(Flags::MOVABLE_KEYS).and(Flags::SCRIPT);
@@ -107,7 +107,7 @@ pub const COMMANDS: &[Command] = &[
 /// The handler of all commands that run scripts. The executor does not call it, because it runs scripts itself.
 pub(super) fn run(call: &mut Call<'_>) -> Answer<Reply> {
     let (command, args, in_exec) = (call.command, call.args, call.in_exec);
-    call.with_executor(|executor| executor.script(command, args, in_exec))
+    call.with_executor(|executor| executor.script(command.name, command.flags, args, in_exec))
 }
 
 fn exists(call: &mut Call<'_>) -> Answer<Reply> {
@@ -120,7 +120,7 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
     if !call.state.is_routed() {
         return call.state.scripts.load(text).map(Reply::bulk);
     }
-    let name = call.state.scripts.stage_load(text)?;
+    let name = call.state.scripts.cache.stage_load(text)?;
     call.change_remote(Change::PutScript(text)).map(|()| Reply::bulk(name))
 }
 

@@ -1,14 +1,12 @@
-//! All commands by name.
+//! All commands by name: the executor's [`Catalog`], and an [`Entry`] with the handler and documentation of each.
 
-use std::collections::HashMap;
-use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::LazyLock;
 
 use nokv_redis_data::commands as data;
+use nokv_redis_executor::catalog::{Catalog, Needs, Spec};
 
 use super::*;
 use crate::acl::categories::Categories;
-use crate::executor::leader::{self, Needs};
 
 /// The commands that need the server's state.
 const GROUPS: &[&[Command]] = &[
@@ -55,41 +53,16 @@ pub struct Entry {
 
 /// All commands by name.
 pub struct Table {
-    /// Indexes into `entries`.
-    by_name: HashMap<&'static str, usize, BuildHasherDefault<NameHasher>>,
-    /// Commands by name, each followed by its subcommands.
+    catalog: Catalog,
+    /// In the order of the catalog.
     entries: Vec<Entry>,
-    /// For each of `entries`, the data command that it stands for.
-    data: Vec<Option<&'static data::Command>>,
-}
-
-/// FNV-1a. The set of names is fixed, so hash flooding is impossible.
-struct NameHasher(u64);
-
-impl Default for NameHasher {
-    fn default() -> Self {
-        Self(0xcbf2_9ce4_8422_2325)
-    }
-}
-
-impl Hasher for NameHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-        }
-    }
-
-    fn finish(&self) -> u64 {
-        // `HashMap` takes its control byte from the upper bits of the hash, so mix the lower bits into them.
-        self.0 ^ (self.0 << 32)
-    }
 }
 
 static SHARED: LazyLock<Table> = LazyLock::new(Table::new);
 
 impl Table {
     /// The longest name of a command, those of `rename-command` included.
-    pub const NAME_BYTES_MAX: usize = 64;
+    pub const NAME_BYTES_MAX: usize = Catalog::NAME_BYTES_MAX;
 
     /// Builds the table with the default names.
     pub fn new() -> Self {
@@ -97,9 +70,8 @@ impl Table {
         let mut all: Vec<_> =
             own.chain(adapter::commands().map(|(command, data)| (command, Some(data)))).collect();
         all.sort_by_key(|(command, _)| command.name);
-        let mut table = Self { by_name: HashMap::default(), entries: Vec::new(), data: Vec::new() };
+        let mut table = Self { catalog: Catalog::default(), entries: Vec::new() };
         for (command, data) in all {
-            table.by_name.insert(command.name, table.entries.len());
             table.add(command, None, data);
             for (at, sub) in command.subcommands.iter().enumerate() {
                 table.add(sub, Some(command), data.map(|data| &data.subcommands[at]));
@@ -115,12 +87,7 @@ impl Table {
             return Self::shared();
         }
         let mut table = Self::new();
-        let places: Vec<_> = names.iter().map(|(old, _)| table.by_name.remove(old.as_str())).collect();
-        for ((_, new), place) in names.iter().zip(places) {
-            if let Some(place) = place.filter(|_| !new.is_empty()) {
-                table.by_name.insert(String::leak(new.clone()), place);
-            }
-        }
+        table.catalog.rename(names);
         Box::leak(Box::new(table))
     }
 
@@ -135,25 +102,54 @@ impl Table {
             None => command.name.to_owned(),
         };
         let index = self.entries.len();
-        let debug = parent.filter(|parent| parent.name == "debug").and_then(|_| self.place_of(b"debug"));
-        let counted = debug.unwrap_or(index);
+        let debug = parent.filter(|parent| parent.name == "debug").and_then(|_| self.catalog.find(b"debug"));
+        let counted = debug.map_or(index, |debug| debug.index);
         let categories = Categories::of(command, parent);
         let is_plain = command.flags.has(Flags::CHEAP);
-        let at_leader = data.and_then(|_| leader::needs(command));
+        let Command { name, arity, flags, keys, group, .. } = *command;
+        let (is_subcommand, subcommands) = (parent.is_some(), command.subcommands.len());
+        let spec = Spec {
+            name,
+            full: full.clone(),
+            arity,
+            flags,
+            keys,
+            group,
+            index,
+            is_subcommand,
+            subcommands,
+            data,
+        };
+        let at_leader = spec.needs();
+        self.catalog.push(spec);
         self.entries.push(Entry { command, parent, full, categories, index, counted, is_plain, at_leader });
-        self.data.push(data);
+    }
+
+    /// The commands as the executor knows them.
+    pub(crate) const fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// The executor's description of an entry. All tables have the same indexes.
+    pub(crate) fn spec(&self, entry: &Entry) -> &Spec {
+        self.catalog.at(entry.index)
+    }
+
+    /// The inverse of [`Table::spec`].
+    pub(crate) fn entry(&self, spec: &Spec) -> &Entry {
+        &self.entries[spec.index]
     }
 
     /// The data command that an entry stands for; `None` if it needs the server's state.
     pub fn data(&self, entry: &Entry) -> Option<&'static data::Command> {
-        self.data.get(entry.index).copied().flatten()
+        self.spec(entry).data
     }
 
-    /// The entry of a full name, such as `xinfo|stream`, whatever `rename-command` says.
-    pub fn by_full_name(&self, name: &str) -> Option<&Entry> {
+    /// The command with a full name, such as `xinfo|stream`, whatever `rename-command` says.
+    pub fn by_full_name(&self, name: &str) -> Option<&Spec> {
         let (command, subcommand) = name.split_once('|').unwrap_or((name, ""));
         let entry = Self::shared().named(&[command.as_bytes(), subcommand.as_bytes()])?;
-        self.entries.get(entry.index)
+        Some(self.spec(entry))
     }
 
     /// The process-wide table with the default names.
@@ -173,26 +169,12 @@ impl Table {
 
     /// Finds a command by name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&'static Command> {
-        self.place_of(name).and_then(|at| self.entries.get(at)).map(|entry| entry.command)
-    }
-
-    fn place_of(&self, name: &[u8]) -> Option<usize> {
-        let mut lower = [0u8; Self::NAME_BYTES_MAX];
-        let lower = lower.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        self.by_name.get(std::str::from_utf8(lower).ok()?).copied()
+        self.catalog.find(name).map(|spec| self.entry(spec).command)
     }
 
     /// Finds the command or subcommand of `args`, without checking the arity.
     pub fn named(&self, args: &[&[u8]]) -> Option<&Entry> {
-        let at = self.place_of(args.first()?)?;
-        let entry = self.entries.get(at)?;
-        let subs = self.entries.get(at + 1..=at + entry.command.subcommands.len()).unwrap_or_default();
-        let sub = args
-            .get(1)
-            .and_then(|name| subs.iter().find(|sub| sub.command.name.as_bytes().eq_ignore_ascii_case(name)));
-        sub.or(Some(entry))
+        self.catalog.named(args).map(|spec| self.entry(spec))
     }
 
     /// Finds the command or subcommand of `args`, and checks the arity.
@@ -200,25 +182,7 @@ impl Table {
     /// # Errors
     /// The command is unknown, or the number of arguments is wrong.
     pub fn resolve(&self, args: &[&[u8]]) -> Answer<&Entry> {
-        let name = args.first().copied().unwrap_or_default();
-        let place = self.place_of(name);
-        let Some((at, entry)) = place.and_then(|at| Some((at, self.entries.get(at)?))) else {
-            return Err(unknown(args));
-        };
-        let command = entry.command;
-        if command.subcommands.is_empty() || args.len() < 2 {
-            if !command.takes(args.len()) {
-                return Err(Fail::arity(command.name));
-            }
-            return Ok(entry);
-        }
-        let subs = self.entries.get(at + 1..=at + command.subcommands.len()).unwrap_or_default();
-        let is_named = |sub: &&Entry| sub.command.name.as_bytes().eq_ignore_ascii_case(args[1]);
-        match subs.iter().find(is_named) {
-            Some(sub) if !sub.command.takes(args.len()) => Err(Fail::arity(&sub.full)),
-            Some(sub) => Ok(sub),
-            None => Ok(entry),
-        }
+        self.catalog.resolve(args).map(|spec| self.entry(spec))
     }
 }
 
@@ -226,21 +190,4 @@ impl Default for Table {
     fn default() -> Self {
         Self::new()
     }
-}
-
-/// Bytes of a command's name, and of its arguments, that an error shows.
-const SHOWN_BYTES_MAX: usize = 128;
-
-fn unknown(args: &[&[u8]]) -> Fail {
-    let shown = |bytes: &[u8], most: usize| -> String {
-        String::from_utf8_lossy(&bytes[..bytes.len().min(most)]).into_owned()
-    };
-    let name = shown(args.first().copied().unwrap_or_default(), SHOWN_BYTES_MAX);
-    let (mut rest, mut bytes) = (String::new(), 0);
-    for arg in args.iter().skip(1) {
-        let Some(room @ 1..) = SHOWN_BYTES_MAX.checked_sub(bytes) else { break };
-        rest.push_str(&format!("'{}' ", shown(arg, room)));
-        bytes += arg.len().min(room) + 3;
-    }
-    Fail::text(format!("ERR unknown command '{name}', with args beginning with: {rest}"))
 }

@@ -3,7 +3,7 @@
 //! 1. A command, a transaction or a run of cheap commands is written in one batch with the replication offset
 //!    after it. A transaction cut off by a disconnect is requested again.
 //! 2. Only the master expires keys, so its commands run at time 0, when nothing has expired. Relative TTLs,
-//!    which masters before Redis 7 send, are made absolute: see `times.rs`.
+//!    which masters before Redis 7 send, are made absolute: see [`absolute`].
 //! 3. A master sends only commands that succeeded there. Any error here, also inside a transaction or script,
 //!    therefore stops the stream before that command or transaction: nothing of it is stored, and the offset
 //!    does not move. After a transient error the replica asks for the same command again. After any other it
@@ -15,24 +15,20 @@ use std::rc::Rc;
 
 use nokv_core::Error;
 use nokv_core::formats::redis::Followed;
+pub use nokv_redis_executor::replication::strict::shown;
 
 use super::times::absolute;
 use super::unsupported::{self, Skipper};
 use crate::acl::User;
 use crate::commands::args::is;
-use crate::fail::{Answer, Fail};
-use crate::resp::reply::Reply;
+use crate::fail::Fail;
 use crate::resp::request::{Limits, Parser};
 use crate::server::client::{Client, ClientRef};
 use crate::server::exec::{Clock, Server, now_ms};
 use crate::server::pipeline::{Apart, Pipeline};
-use crate::types::bloom::FULL;
 
 /// Commands applied before yielding to clients.
 const AT_ONCE: usize = 256;
-
-/// Bytes of a command's name, and of its first argument, that an error shows.
-const SHOWN_BYTES: usize = 64;
 
 /// Codes of errors that say that a command may not run here or now.
 const REFUSALS: &[&str] = &[
@@ -243,34 +239,6 @@ pub fn place(history: &str, offset: u64, db: u8) -> Option<Vec<u8>> {
     Some(Followed { offset, db, history }.to_bytes())
 }
 
-/// Checks the result of a command that the master sent, directly or inside a transaction or script.
-///
-/// # Errors
-/// Every error of the command, including those that it reports inside its reply, except as `first_error` says.
-pub(crate) fn strictly(result: Answer<Reply>, args: &[&[u8]], in_exec: bool) -> Answer<Reply> {
-    let result = result.and_then(|reply| match first_error(&reply) {
-        Some(line) => Err(Fail::text(line.to_owned())),
-        None => Ok(reply),
-    });
-    result.map_err(|fail| match in_exec && fail.is_of_command() {
-        true => Fail::text(format!("{} (in {})", fail.line(), shown(args))),
-        false => fail,
-    })
-}
-
-/// Finds the first error in a reply, including nested arrays such as the reply of a transaction or script. A trailing
-/// [`FULL`] is ignored: `BF.MADD` and `BF.INSERT` store what fits and end with it, on the master too.
-fn first_error(reply: &Reply) -> Option<&str> {
-    match reply {
-        Reply::Error(line) => Some(line),
-        Reply::Array(items) => match items.split_last() {
-            Some((Reply::Error(line), added)) if *line == FULL.line() => added.iter().find_map(first_error),
-            _ => items.iter().find_map(first_error),
-        },
-        _ => None,
-    }
-}
-
 /// Says why the stream stops at `command`. If a retry would fail again, the next connection asks for a full sync.
 fn reject(server: &mut Server, command: &str, fail: &Fail) -> String {
     let replication = &mut server.state.replication;
@@ -282,13 +250,6 @@ fn reject(server: &mut Server, command: &str, fail: &Fail) -> String {
         replication.is_anchored = false;
     }
     format!("cannot apply the master's {command} after offset {}: {}", replication.offset, fail.line())
-}
-
-/// The name of a command and its first argument, which is usually the key.
-pub fn shown(args: &[&[u8]]) -> String {
-    let words =
-        args.iter().take(2).map(|word| word[..word.len().min(SHOWN_BYTES)].escape_ascii().to_string());
-    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Returns whether the command was rejected without running.

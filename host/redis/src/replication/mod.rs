@@ -23,8 +23,9 @@ pub mod load;
 pub mod master;
 pub mod pause;
 pub mod replicas;
-pub mod times;
 pub mod unsupported;
+
+pub use nokv_redis_executor::replication::times;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -356,21 +356,3 @@ fn a_library_that_fails_leaves_nothing() {
     }
     assert_eq!(bench.run("FUNCTION LIST"), "[]");
 }
-
-#[test]
-fn the_cache_is_charged_for_compiled_code() {
-    let body = |number: usize| format!("local a = {number} {}return a", "a = a + 1 ".repeat(100));
-    let mut scripts = super::Scripts::default();
-    scripts.load(b"return 0").expect("a script");
-    let (_, _, heap_before) = scripts.usage();
-    for number in 0..100 {
-        scripts.load(body(number).as_bytes()).expect("a script");
-    }
-    let (_, texts, heap) = scripts.usage();
-    assert!(heap - heap_before > texts, "the code is larger than its text");
-    assert!(scripts.cache_bytes >= heap - heap_before);
-
-    scripts.cache_bytes = super::CACHE_BYTES_MAX + 1;
-    scripts.load(body(100).as_bytes()).expect("a script");
-    assert_eq!(scripts.usage().0, 1);
-}

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use nokv_redis_executor::replication::effects::is_propagated_read;
+
 use super::client::{Client, ClientRef};
 use super::exec::{Server, now_ms};
 use super::state::State;
@@ -48,13 +50,8 @@ fn may_write<A: AsRef<[u8]>>(state: &State, command: &Command, args: &[A]) -> bo
             let said = args.get(1).and_then(|script| state.scripts.said_by(command.name, script.as_ref()));
             said.is_none_or(|flags| flags.are_unsaid() || !flags.is_read_only())
         }
-        _ => command.flags.has(Flags::WRITE) || is_propagated_read(command),
+        _ => command.flags.has(Flags::WRITE) || is_propagated_read(command.name),
     }
-}
-
-/// Returns whether the command's only effect is to publish a message or update a cached value.
-pub(crate) fn is_propagated_read(command: &Command) -> bool {
-    matches!(command.name, "publish" | "spublish" | "pfcount")
 }
 
 /// Detects an HTTP `POST` line or `Host:` header (cross-protocol scripting).

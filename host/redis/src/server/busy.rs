@@ -20,7 +20,7 @@ use crate::commands::{Entry, Flags};
 use crate::executor::{Request, WOULD_BLOCK, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::scripts::run::Run;
+use crate::scripts::run::busy_line;
 use crate::server::remote::Event;
 
 /// The command whose script has paused.
@@ -58,22 +58,6 @@ impl Busy {
     #[doc(hidden)]
     pub fn is_of(&self, client: &ClientRef) -> bool {
         self.client == client.borrow().id
-    }
-}
-
-/// The error that other clients get.
-pub(crate) const fn busy_line(is_function: bool) -> &'static str {
-    if is_function {
-        "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
-    } else {
-        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
-    }
-}
-
-impl Run {
-    /// The error that other clients get.
-    pub const fn busy(&self) -> &'static str {
-        busy_line(self.is_function)
     }
 }
 
@@ -122,7 +106,7 @@ impl Server {
         let mut execution = self.state.execution(&self.keys, client, false);
         let was_paused = self.keys.effects().stream.is_paused;
         let result = self.state.execute(&mut self.keys, client, &mut execution, false, |executor| {
-            executor.server_command(command, args, false)
+            executor.server_command(executor.catalog.at(entry.index), args, false)
         });
         self.keys.effects().stream.is_paused = was_paused;
         let spent = self.clock.step();

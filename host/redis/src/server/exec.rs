@@ -4,6 +4,7 @@ use super::client::{Client, ClientRef, Close};
 pub use super::clock::{Clock, now_ms};
 use super::dispatch::Admitted;
 use super::state::State;
+use crate::commands::adapter::ServerHost;
 use crate::commands::{Call, Entry};
 use crate::executor::{Executor, Journal, Site, WOULD_BLOCK};
 use crate::fail::Answer;
@@ -81,9 +82,17 @@ impl Call<'_> {
     ) -> Answer<Reply> {
         let mut session = self.state.execution(self.keys, self.client, true).session;
         let journal = &mut Journal::default();
-        let (keys, site, db) = (&mut *self.keys, Site::Server(self.state, self.client), self.db);
-        let answer =
-            work(&mut Executor { keys, session: &mut session, journal, site, db, slices_left: None });
+        let (catalog, keys, db) = (self.state.table.catalog(), &mut *self.keys, self.db);
+        let site = Site::Server(&mut ServerHost { state: self.state, client: self.client });
+        let answer = work(&mut Executor {
+            catalog,
+            keys,
+            session: &mut session,
+            journal,
+            site,
+            db,
+            slices_left: None,
+        });
         self.state.publish_journal(self.client, journal);
         let wait = self.apply_session(session);
         answer.map(|reply| self.reply_or_block(reply, wait))

@@ -5,11 +5,11 @@
 use std::ops::Range;
 
 use nokv_core::prefetch::KEYS_MAX;
+use nokv_redis_executor::prefetch::members_of;
 
-use crate::commands::{Entry, Keys};
+use crate::commands::Keys;
 use crate::resp::request::{Limits, Parser};
 use crate::server::exec::Server;
-use crate::store::keyspace::Keyspace;
 
 /// Maximum requests and bytes per lookahead.
 const REQUESTS_MAX: usize = 32;
@@ -28,33 +28,6 @@ pub(super) struct Ahead {
     keys: Vec<Range<usize>>,
     /// Members of the last key in `keys`.
     members: Vec<Range<usize>>,
-}
-
-/// The first argument that names a member, and the distance to the next one.
-fn members_of(entry: &Entry) -> Option<(usize, usize)> {
-    match entry.command.name {
-        "sadd" | "srem" | "sismember" | "smismember" | "hget" | "hmget" | "hdel" | "hexists" | "zrem"
-        | "zscore" | "zmscore" => Some((2, 1)),
-        "hset" | "hmset" | "hsetnx" | "hincrby" => Some((2, 2)),
-        "zadd" | "zincrby" => Some((3, 2)),
-        _ => None,
-    }
-}
-
-/// On a cluster: fetches a command's keys in one round trip and its members in another, instead of one by one.
-pub(crate) fn for_command(keys: &Keyspace, db: u8, entry: &Entry, args: &[&[u8]]) {
-    if args.len() <= 3 {
-        return;
-    }
-    if let Some((first, step)) = members_of(entry) {
-        let members: Vec<&[u8]> = args.iter().skip(first).step_by(step).copied().collect();
-        if members.len() > 1 {
-            keys.prefetch_members(db, args[1], &members);
-        }
-    } else if !matches!(entry.command.keys, Keys::None | Keys::Range { last: 1, .. }) {
-        let positions = entry.command.keys.positions(args).unwrap_or_default();
-        keys.prefetch(db, &positions.into_iter().filter_map(|at| args.get(at).copied()).collect::<Vec<_>>());
-    }
 }
 
 impl Ahead {
@@ -131,7 +104,9 @@ impl Ahead {
                 self.members.clear();
                 self.keys.push(key);
             }
-            self.members.extend(members_of(entry).into_iter().flat_map(|(first, step)| every(first, step)));
+            self.members.extend(
+                members_of(entry.command.name).into_iter().flat_map(|(first, step)| every(first, step)),
+            );
         }
         Some(len)
     }

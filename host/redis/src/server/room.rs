@@ -25,7 +25,7 @@ const SLACK_BYTES_MAX: u64 = 1 << 20;
 
 /// The error when `maxmemory` is exceeded and nothing can be evicted.
 #[doc(hidden)]
-pub const NO_ROOM: Fail = Fail::of("OOM command not allowed when used memory > 'maxmemory'.");
+pub use nokv_redis_executor::executor::NO_ROOM;
 /// The `maxmemory` error for an `EXEC` whose transaction would add data.
 #[doc(hidden)]
 pub const NO_ROOM_FOR_ALL: Fail = Fail::of(

@@ -222,16 +222,8 @@ pub fn note_read(effects: &mut Effects, client: &Client, command: &Command, args
 /// Records all keys of a call, as [`note_read`] does.
 pub fn note_keys(effects: &mut Effects, client: &Client, command: &Command, args: &[&[u8]]) {
     if client.tracks_reads() {
-        note_cached(effects, command, args);
+        nokv_redis_executor::executor::note_cached(effects, &command.keys, args);
     }
-}
-
-/// Notes that the client may cache all keys of a call.
-pub(crate) fn note_cached(effects: &mut Effects, command: &Command, args: &[&[u8]]) {
-    let places = command.keys.positions(args).unwrap_or_default();
-    let keys = places.into_iter().filter_map(|at| args.get(at));
-    let before = effects.touched.len();
-    effects.read.extend(keys.map(|key| (before, key.to_vec())));
 }
 
 impl State {

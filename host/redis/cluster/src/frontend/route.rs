@@ -137,7 +137,7 @@ impl Task {
             // A script is named by its text, but a function may have been loaded, replaced or deleted elsewhere. So if
             // the cluster is slow, a function takes a route that checks the version.
             let tries_inline = tries_inline
-                && (is_current == Some(true) || Source::of(units[0].entry.command) != Source::Function);
+                && (is_current == Some(true) || Source::of(units[0].entry.command.name) != Source::Function);
             match self.prepare(client, &mut units, deadline_ms).await {
                 Ok(true) => {}
                 Ok(false) => continue,

@@ -18,7 +18,7 @@ use nokv_redis::commands::Flags;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::Job;
 use nokv_redis::internal::{
-    CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, would_block,
+    CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, execute_all, would_block,
 };
 use nokv_redis::server::busy::Busy;
 use nokv_redis::server::client::ClientRef;
@@ -258,7 +258,7 @@ impl Task {
                     if state.is_replica() { Ok(()) } else { delete_expired_watches(&mut keys, &units[0]) };
                 let answers = expired.and_then(|()| {
                     state.execute(&mut keys, client, &mut execution, !needs_server, |executor| {
-                        executor.execute_all(&units)
+                        execute_all(executor, &units)
                     })
                 });
                 let answers = answers.and_then(|answers| Ok(keys.check_numbers().map(|()| answers)?));
@@ -275,7 +275,7 @@ impl Task {
                 // The client may have been killed, and its script with it.
                 state.busy.as_ref().filter(|busy| busy.is_of(client))?;
                 answers = state.execute(&mut keys, client, &mut execution, false, |executor| {
-                    executor.execute_all(&units)
+                    execute_all(executor, &units)
                 });
                 if state.scripts.paused.is_none() {
                     state.busy = None;

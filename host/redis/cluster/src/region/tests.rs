@@ -6,7 +6,7 @@ use nokv_client::{Cluster, ClusterOptions, Net};
 use nokv_db::core::formats::redis::Kind;
 use nokv_raftstore::group::coprocessor::Evaluator;
 use nokv_redis::cluster::{Batch, Report};
-use nokv_redis::internal::Runner;
+use nokv_redis::internal::leader_runner;
 use nokv_redis::resp::reply::Protocol;
 use nokv_redis::store::changes::Put;
 use nokv_redis::store::effects::Class;
@@ -103,7 +103,7 @@ impl Bench {
         };
         self.request(writes, move |region, start| {
             let time = (region.unix_ms().expect("a time"), start + 2..start + 1002);
-            let mut runner = Runner::new().expect("a runner");
+            let mut runner = leader_runner();
             let report = runner
                 .run_units(&batch.clone().into(), Arc::new(region.clone()), time, || region.has_budget());
             (report.into(), region.is_postponed())

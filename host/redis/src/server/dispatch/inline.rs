@@ -8,6 +8,7 @@ use nokv_redis_data::unit::SpaceKey;
 
 use super::{CONTENDED, TRIES, Ticket};
 use crate::budget::Budget;
+use crate::commands::adapter::ServerHost;
 use crate::commands::{Entry, Flags};
 use crate::executor::{Executor, Journal, Request, Site, would_block};
 use crate::fail::{Answer, Fail};
@@ -294,8 +295,9 @@ impl State {
     ) -> T {
         let db = session.selected.unwrap_or_else(|| client.borrow().db);
         let slices_left = is_tentative.then_some(TENTATIVE_SLICES);
-        let result =
-            work(&mut Executor { keys, session, journal, site: Site::Server(self, client), db, slices_left });
+        let catalog = self.table.catalog();
+        let site = Site::Server(&mut ServerHost { state: self, client });
+        let result = work(&mut Executor { catalog, keys, session, journal, site, db, slices_left });
         if self.scripts.paused.is_some() {
             keys.effects().stream.is_paused = true;
         }

@@ -10,7 +10,9 @@ use nokv_redis_data::unit::Caller;
 use super::{Execution, Pending, Response};
 use crate::budget::Budget;
 use crate::commands::Table;
-use crate::executor::{Detached, Executor, Runtime, ScriptControl, Site, WOULD_BLOCK, borrowed, would_block};
+use crate::executor::{
+    Detached, Executor, Runtime, ScriptControl, Site, WOULD_BLOCK, borrowed, parse_user, would_block,
+};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::server::client::ClientRef;
@@ -90,7 +92,7 @@ impl Job {
             Session { is_master, is_subscribed, may_stream, ..Session::new(settings, protocol) };
         self.execution.journal.clear();
         keys.set_budget(self.budget.clone());
-        let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None));
+        let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None, parse_user));
         let answers = self.answer(&mut runtime, keys, slices_max);
         RUNTIME.set(Some(runtime));
         answers.map(|all| all.into_iter().map(|answer| Response::encode(answer, protocol)).collect())
@@ -102,14 +104,16 @@ impl Job {
         keys: &mut Keyspace,
         slices_left: Option<u32>,
     ) -> Answer<Vec<Answer<Reply>>> {
-        let user = runtime.prepare(&self.caller).map_err(|()| WOULD_BLOCK)?;
-        runtime.scripts.lacks_room = self.units.iter().any(|unit| unit.lacks_room);
-        runtime.scripts.denies_writes = self.denies_writes;
+        let user = runtime.prepare(&self.caller)?;
+        let catalog = self.table.catalog();
         let needs_server = Cell::new(false);
         let site = Site::Detached(Detached {
-            table: self.table,
+            catalog,
             caller: &self.caller,
-            scripts: &mut runtime.scripts,
+            cache: &mut runtime.cache,
+            libraries: &mut runtime.libraries,
+            lacks_room: self.units.iter().any(|unit| unit.lacks_room),
+            denies_writes: self.denies_writes,
             user: user.as_deref(),
             cursors: Some(&self.cursors),
             control: Some(&self.control),
@@ -118,26 +122,28 @@ impl Job {
             needs_server: &needs_server,
         });
         let Execution { session, journal } = &mut self.execution;
-        Executor { keys, session, journal, site, db: self.caller.db, slices_left }.execute_all(&self.units)
+        execute_all(
+            &mut Executor { catalog, keys, session, journal, site, db: self.caller.db, slices_left },
+            &self.units,
+        )
     }
 }
 
-impl Executor<'_> {
-    /// Runs units in one transaction. A unit that fails before it has changed anything gets its own error; any other
-    /// failure is that of all. After a cache miss the other units still run, so that all their misses are known.
-    pub fn execute_all(&mut self, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
-        let mut answers = Vec::with_capacity(units.len());
-        for unit in units {
-            let (args, before) = (borrowed(&unit.unit.args), self.keys.txn().changes().bytes());
-            let answer = self.execute(unit.request(&args));
-            let is_clean = self.keys.txn().changes().bytes() == before && self.keys.budget().check().is_ok();
-            match answer {
-                Err(fail) if units.len() == 1 => return Err(fail),
-                Err(_) if would_block(&answer) => answers.push(answer),
-                Err(fail) if !is_clean && !answers.iter().any(would_block) => return Err(fail),
-                answer => answers.push(answer),
-            }
+/// Runs units in one transaction. A unit that fails before it has changed anything gets its own error; any other
+/// failure is that of all. After a cache miss the other units still run, so that all their misses are known.
+pub fn execute_all(executor: &mut Executor<'_>, units: &[Pending]) -> Answer<Vec<Answer<Reply>>> {
+    let mut answers = Vec::with_capacity(units.len());
+    for unit in units {
+        let (args, before) = (borrowed(&unit.unit.args), executor.keys.txn().changes().bytes());
+        let answer = executor.execute(unit.request(&args));
+        let is_clean =
+            executor.keys.txn().changes().bytes() == before && executor.keys.budget().check().is_ok();
+        match answer {
+            Err(fail) if units.len() == 1 => return Err(fail),
+            Err(_) if would_block(&answer) => answers.push(answer),
+            Err(fail) if !is_clean && !answers.iter().any(would_block) => return Err(fail),
+            answer => answers.push(answer),
         }
-        if answers.iter().any(would_block) { Err(WOULD_BLOCK) } else { Ok(answers) }
     }
+    if answers.iter().any(would_block) { Err(WOULD_BLOCK) } else { Ok(answers) }
 }

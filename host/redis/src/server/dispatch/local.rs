@@ -295,7 +295,7 @@ impl Server {
             return false;
         }
         let (keys, state) = (&mut ran.keys, &self.state);
-        let nested = ran.execution.journal.calls.iter().map(|(entry, _)| entry.command.flags);
+        let nested = ran.execution.journal.calls.iter().map(|(spec, _)| spec.flags);
         let scans = nested.chain([ran.units[0].flags]).any(|flags| flags.has(Flags::SCANS_KEYS));
         if scans && at.was_committing {
             attempts.is_exclusive = true;

@@ -31,7 +31,7 @@ use crate::server::remote::Event;
 
 pub(super) use self::inline::is_large;
 pub use self::inline::{Deferral, Execution, Mode, commit_failure};
-pub use self::job::{Job, Ran};
+pub use self::job::{Job, Ran, execute_all};
 pub use self::owners::Ticket;
 pub use self::pending::{Pending, declared_keys};
 pub use self::publish::Response;

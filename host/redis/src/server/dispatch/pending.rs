@@ -1,10 +1,10 @@
 //! A unit that has left the inline route: it owns its arguments, and knows what it needs.
 
 use nokv_redis_data::unit::{Audience, Caller, Code, Multi, SpaceKey, Unit};
+use nokv_redis_executor::catalog::Needs;
 
 use super::Deferral;
 use crate::commands::{Entry, Flags, Keys};
-use crate::executor::leader::Needs;
 use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
 use crate::server::client::ClientRef;
@@ -254,7 +254,9 @@ impl State {
         pending.keys.extend(keys.into_iter().filter_map(|at| Some((*db, args.get(at)?.to_vec()))));
         if command.flags.has(Flags::SCRIPT) {
             // The connection thread reports a script that is unknown or does not compile.
-            let Some((code, flags)) = self.scripts.code_of(command, args[1]) else {
+            let Some((code, flags)) =
+                self.scripts.cache.code_of(command.name, args[1], &self.scripts.libraries)
+            else {
                 pending.needs_server = true;
                 return;
             };

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use nokv_redis_executor::batch::Notification;
+
 use super::{Execution, Pending};
 use crate::commands::{Call, Flags};
 use crate::config::SyncPolicy;
-use crate::executor::batch::Notification;
 use crate::executor::{Journal, Origin, Request, borrowed};
 use crate::fail::Answer;
 use crate::resp::reply::{Protocol, Reply, push_integer};
@@ -224,18 +225,18 @@ impl State {
 
     /// Shows the nested commands of a unit, and clears its journal.
     pub(crate) fn publish_journal(&mut self, client: &ClientRef, journal: &mut Journal) {
+        let table = self.table;
         for trace in &journal.traces {
             let peer =
                 if trace.origin == Origin::Script { "lua".to_owned() } else { client.borrow().peer.clone() };
-            self.show(&peer, trace.db, trace.entry.command, &borrowed(&trace.args));
+            self.show(&peer, trace.db, table.entry(trace.spec).command, &borrowed(&trace.args));
         }
-        journal
-            .calls
-            .iter()
-            .for_each(|(entry, calls)| self.counters.count_calls(entry, calls, self.config.latency_tracking));
+        journal.calls.iter().for_each(|(spec, calls)| {
+            self.counters.count_calls(table.entry(spec), calls, self.config.latency_tracking)
+        });
         journal.errors.iter().for_each(|(code, count)| self.counters.count_errors(code, *count));
-        for (entry, args, spent) in &journal.slow {
-            self.note_slow(client, entry.command, &borrowed(args), *spent);
+        for (spec, args, spent) in &journal.slow {
+            self.note_slow(client, table.entry(spec).command, &borrowed(args), *spent);
         }
         journal.logs.iter().for_each(|(level, text)| crate::scripts::api::write_log(*level, text));
         journal.clear();

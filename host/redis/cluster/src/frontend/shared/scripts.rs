@@ -118,7 +118,7 @@ fn read_scripts(
 impl Frontend {
     /// Returns whether a script command depends on nothing that is shared: it brings its text, which needs no note.
     pub(crate) fn is_self_contained(&self, entry: &Entry, args: &[&[u8]]) -> bool {
-        Source::of(entry.command) == Source::Text
+        Source::of(entry.command.name) == Source::Text
             && !self.shared.borrow().notes.is_wanted(&name_of(args[1]), args[1])
     }
 }
@@ -131,7 +131,8 @@ fn missing_scripts(state: &State, unit: &Pending) -> Vec<Name> {
         let named = match state.table.resolve(&args) {
             Ok(entry) if entry.full == "script|exists" => &args[2..],
             Ok(entry)
-                if entry.command.flags.has(Flags::SCRIPT) && Source::of(entry.command) == Source::Sha1 =>
+                if entry.command.flags.has(Flags::SCRIPT)
+                    && Source::of(entry.command.name) == Source::Sha1 =>
             {
                 &args[1..2]
             }

@@ -2,23 +2,25 @@
 //! at a leader.
 
 use std::cell::Cell;
+use std::rc::Rc;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use nokv_redis_data::commands::Host;
+use nokv_redis_data::commands::{Host, Session};
 use nokv_redis_data::cursors::Cursors;
-use nokv_redis_data::unit::Caller;
+use nokv_redis_data::unit::{Args, Caller};
 use parking_lot::Mutex;
 
-use super::WOULD_BLOCK;
-use crate::acl::User;
-use crate::commands::{Entry, Table};
+use crate::catalog::{Catalog, Spec};
+use crate::executor::WOULD_BLOCK;
 use crate::fail::{Answer, Fail};
 use crate::glob::Matcher;
-use crate::scripts::Scripts;
-use crate::server::client::ClientRef;
-use crate::server::state::State;
+use crate::journal::Origin;
+use crate::resp::reply::Reply;
+use crate::scripts::libraries::Libraries;
+use crate::scripts::{Paused, ScriptCache, Scripts};
 use crate::store::effects::Listeners;
+use crate::store::keyspace::Keyspace;
 
 /// Maximum total size of a published message's copies on a worker or region leader. A larger fan-out is left to the
 /// connection thread, which checks it against the server's limits.
@@ -26,48 +28,104 @@ const FAN_OUT_BYTES_MAX: usize = 16 << 20;
 
 /// Where a unit runs.
 pub enum Site<'s> {
-    Server(&'s mut State, &'s ClientRef),
+    Server(&'s mut dyn Server),
     Detached(Detached<'s>),
 }
 
+/// The server and the calling client, on the connection thread.
+pub trait Server: Host {
+    /// Runs a command that needs the server's state, in the open transaction.
+    fn run(
+        &mut self,
+        spec: &Spec,
+        args: &[&[u8]],
+        db: u8,
+        keys: &mut Keyspace,
+        session: &mut Session,
+        in_exec: bool,
+    ) -> Answer<Reply>;
+
+    /// The server's scripts and functions.
+    fn scripts(&mut self) -> Scripts<'_>;
+
+    /// Where a script waits while other clients are answered.
+    fn paused(&mut self) -> Paused<'_>;
+
+    /// `busy-reply-threshold`; `None` if it is off.
+    fn busy_after(&self) -> Option<Duration>;
+
+    /// `CLIENT NO-TOUCH`.
+    fn is_no_touch(&self) -> bool;
+
+    /// Returns whether the client caches the keys that it reads now (`CLIENT TRACKING`).
+    fn tracks_reads(&self) -> bool;
+
+    /// Returns whether the client's user may run a command. Logs nothing.
+    fn allows(&self, spec: &Spec, args: &[&[u8]]) -> bool;
+
+    /// Checks the ACL for a nested command, and logs a denial.
+    fn check_access(&mut self, spec: &Spec, args: &[&[u8]], origin: Origin) -> Answer<()>;
+
+    /// Checks that the replication state permits a script's command.
+    fn check_role_in_script(&self, spec: &Spec, has_written: bool) -> Answer<()>;
+}
+
+/// The ACL of a restricted user, on a worker or region leader.
+pub trait Permissions {
+    /// Returns whether the user may run a command.
+    fn allows(&self, spec: &Spec, args: &[&[u8]]) -> bool;
+
+    /// Returns whether the user may run a command that can read any key.
+    fn allows_any_key(&self, spec: &Spec, args: &[&[u8]]) -> bool;
+}
+
+/// Parses [`Caller::user`]. Returns `None` if a rule is invalid.
+pub type ParseUser = fn(&Args) -> Option<Rc<dyn Permissions>>;
+
 /// The substitute for the server's state on a worker or region leader.
 pub struct Detached<'d> {
-    pub(crate) table: &'static Table,
-    pub(crate) caller: &'d Caller,
-    pub(crate) scripts: &'d mut Scripts,
+    pub catalog: &'static Catalog,
+    pub caller: &'d Caller,
+    pub cache: &'d mut ScriptCache,
+    pub libraries: &'d mut Libraries,
+    /// See [`Scripts::lacks_room`].
+    pub lacks_room: bool,
+    /// The server rejects writes now. A script that tries to write must rerun on the connection thread to get the
+    /// error.
+    pub denies_writes: bool,
     /// The caller's rights; `None` if they are unrestricted.
-    pub(crate) user: Option<&'d User>,
+    pub user: Option<&'d dyn Permissions>,
     /// The server's `SCAN` cursors; `None` on a region leader.
-    pub(crate) cursors: Option<&'d Cursors>,
+    pub cursors: Option<&'d Cursors>,
     /// Lets the connection thread watch and kill scripts. `None` on a region leader, where a step budget limits them.
-    pub(crate) control: Option<&'d ScriptControl>,
-    pub(crate) is_no_touch: bool,
-    pub(crate) tracks_reads: bool,
+    pub control: Option<&'d ScriptControl>,
+    pub is_no_touch: bool,
+    pub tracks_reads: bool,
     /// Set if the attempt was abandoned because only the connection thread can run the unit.
-    pub(crate) needs_server: &'d Cell<bool>,
+    pub needs_server: &'d Cell<bool>,
 }
 
 /// Lets the connection thread watch and kill the scripts of a worker.
 #[derive(Debug, Default)]
 pub struct ScriptControl {
     /// `busy-reply-threshold`; `None` if it is off.
-    pub(crate) busy_after: Option<Duration>,
+    pub busy_after: Option<Duration>,
     /// The script that has run for longer than that: its name, whether it is a function, and its start.
-    pub(crate) slow: Mutex<Option<(String, bool, Instant)>>,
+    pub slow: Mutex<Option<(String, bool, Instant)>>,
     /// The command of that script, for `FUNCTION STATS`.
-    pub(crate) command: Mutex<Vec<Vec<u8>>>,
+    pub command: Mutex<Vec<Vec<u8>>>,
     /// The number of slow scripts of the whole server, so that admission needs no lock.
-    pub(crate) slow_scripts: std::sync::Arc<std::sync::atomic::AtomicUsize>,
-    pub(crate) has_written: AtomicBool,
+    pub slow_scripts: std::sync::Arc<std::sync::atomic::AtomicUsize>,
+    pub has_written: AtomicBool,
     /// `SCRIPT KILL`: the running script ends with an error.
-    pub(crate) is_killed: AtomicBool,
+    pub is_killed: AtomicBool,
     /// The server is stopping: the unit ends without effect.
-    pub(crate) is_aborted: AtomicBool,
+    pub is_aborted: AtomicBool,
 }
 
 impl ScriptControl {
     /// Sets or clears the slow script.
-    pub(crate) fn set_slow(&self, script: Option<(String, bool, Instant)>) {
+    pub fn set_slow(&self, script: Option<(String, bool, Instant)>) {
         use std::sync::atomic::Ordering::Relaxed;
         let mut slow = self.slow.lock();
         match (slow.is_some(), script.is_some()) {
@@ -80,18 +138,32 @@ impl ScriptControl {
 }
 
 impl Site<'_> {
-    pub(crate) const fn table(&self) -> &'static Table {
+    pub(crate) fn host(&self) -> &dyn Host {
         match self {
-            Self::Server(state, _) => state.table,
-            Self::Detached(detached) => detached.table,
+            Self::Server(server) => &**server,
+            Self::Detached(detached) => detached,
         }
     }
 
-    pub(crate) const fn scripts(&mut self) -> &mut Scripts {
+    pub(crate) fn scripts(&mut self) -> Scripts<'_> {
         match self {
-            Self::Server(state, _) => &mut state.scripts,
-            Self::Detached(detached) => detached.scripts,
+            Self::Server(server) => server.scripts(),
+            Self::Detached(Detached { cache, libraries, lacks_room, .. }) => {
+                Scripts { cache, libraries, may_run_all: false, lacks_room: *lacks_room }
+            }
         }
+    }
+
+    /// `None` on a worker or leader, where scripts do not pause.
+    pub(crate) fn paused(&mut self) -> Option<Paused<'_>> {
+        match self {
+            Self::Server(server) => Some(server.paused()),
+            Self::Detached(_) => None,
+        }
+    }
+
+    pub(crate) fn is_paused(&mut self) -> bool {
+        self.paused().is_some_and(|paused| paused.run.is_some())
     }
 
     pub(crate) const fn control(&self) -> Option<&ScriptControl> {
@@ -109,36 +181,33 @@ impl Site<'_> {
         }
     }
 
-    /// `CLIENT NO-TOUCH`.
-    pub(super) fn is_no_touch(&self) -> bool {
+    pub(crate) fn is_no_touch(&self) -> bool {
         match self {
-            Self::Server(_, client) => client.borrow().no_touch,
+            Self::Server(server) => server.is_no_touch(),
             Self::Detached(detached) => detached.is_no_touch,
         }
     }
 
-    /// Returns whether the client caches the keys that it reads now (`CLIENT TRACKING`).
     pub(crate) fn tracks_reads(&self) -> bool {
         match self {
-            Self::Server(state, client) => state.tracking.is_on() && client.borrow().tracks_reads(),
+            Self::Server(server) => server.tracks_reads(),
             Self::Detached(detached) => detached.tracks_reads,
         }
     }
 
     /// Returns whether the caller's user may run a command.
-    pub(crate) fn allows(&self, entry: &Entry, args: &[&[u8]]) -> bool {
-        let allows = |user: Option<&User>| user.is_none_or(|user| user.check(entry, args).is_ok());
+    pub(crate) fn allows(&self, spec: &Spec, args: &[&[u8]]) -> bool {
         match self {
-            Self::Server(_, client) => allows(client.borrow().user.as_deref()),
-            Self::Detached(detached) => allows(detached.user),
+            Self::Server(server) => server.allows(spec, args),
+            Self::Detached(detached) => detached.user.is_none_or(|user| user.allows(spec, args)),
         }
     }
 
     /// Checks a command of a transaction again, because the user may have changed since it was queued. A transaction
     /// leaves the connection thread only after all its commands have passed this check.
-    pub(super) fn check_queued(&mut self, entry: &Entry, args: &[&[u8]]) -> Answer<()> {
+    pub(crate) fn check_queued(&mut self, spec: &Spec, args: &[&[u8]]) -> Answer<()> {
         match self {
-            Self::Server(state, client) => state.check_access(client, entry, args, true),
+            Self::Server(server) => server.check_access(spec, args, Origin::Multi),
             Self::Detached(_) => Ok(()),
         }
     }
@@ -179,6 +248,6 @@ impl Host for Detached<'_> {
 
     fn may_read_any_key(&self, args: &[&[u8]]) -> bool {
         self.user
-            .is_none_or(|user| self.table.resolve(args).is_ok_and(|entry| user.may_read_all(entry, args)))
+            .is_none_or(|user| self.catalog.resolve(args).is_ok_and(|spec| user.allows_any_key(spec, args)))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use nokv_redis_data::unit::{Args, Calls};
 
-use crate::commands::Entry;
+use crate::catalog::Spec;
 
 /// Limits on the size of one unit's journal. Command counters stay exact beyond these limits.
 const TEXT_BYTES_MAX: usize = 16 << 20;
@@ -22,31 +22,31 @@ pub enum Origin {
 }
 
 /// A nested command, for `MONITOR`.
-pub(crate) struct Trace {
-    pub(crate) entry: &'static Entry,
-    pub(crate) args: Args,
-    pub(crate) db: u8,
-    pub(crate) origin: Origin,
+pub struct Trace {
+    pub spec: &'static Spec,
+    pub args: Args,
+    pub db: u8,
+    pub origin: Origin,
 }
 
 /// The statistics, traces and log lines recorded by one attempt.
 #[derive(Default)]
 pub struct Journal {
     /// Record every command for `MONITOR`.
-    pub(crate) is_monitored: bool,
+    pub is_monitored: bool,
     /// Measure commands, and record those that take this long. `None` at a leader, which reads no clock.
-    pub(crate) slow_from: Option<Duration>,
-    pub calls: Vec<(&'static Entry, Calls)>,
+    pub slow_from: Option<Duration>,
+    pub calls: Vec<(&'static Spec, Calls)>,
     pub errors: Vec<(String, u64)>,
-    pub(crate) traces: Vec<Trace>,
-    pub(crate) slow: Vec<(&'static Entry, Args, Duration)>,
-    pub(crate) logs: Vec<(u8, String)>,
+    pub traces: Vec<Trace>,
+    pub slow: Vec<(&'static Spec, Args, Duration)>,
+    pub logs: Vec<(u8, String)>,
     bytes: usize,
 }
 
 impl Journal {
     /// Forgets all records.
-    pub(crate) fn clear(&mut self) {
+    pub fn clear(&mut self) {
         self.calls.clear();
         self.errors.clear();
         if std::mem::take(&mut self.bytes) > 0 {
@@ -54,11 +54,11 @@ impl Journal {
         }
     }
 
-    pub(crate) const fn is_empty(&self) -> bool {
+    pub const fn is_empty(&self) -> bool {
         self.calls.is_empty() && self.errors.is_empty() && self.bytes == 0
     }
 
-    pub(super) const fn is_timed(&self) -> bool {
+    pub(crate) const fn is_timed(&self) -> bool {
         self.slow_from.is_some()
     }
 
@@ -73,35 +73,35 @@ impl Journal {
     }
 
     /// Records the start of a nested command.
-    pub(super) fn before(&mut self, entry: &'static Entry, args: &[&[u8]], db: u8, origin: Origin) {
+    pub(crate) fn before(&mut self, spec: &'static Spec, args: &[&[u8]], db: u8, origin: Origin) {
         if self.is_monitored
             && let Some(args) = self.copy(args)
         {
-            self.traces.push(Trace { entry, args, db, origin });
+            self.traces.push(Trace { spec, args, db, origin });
         }
     }
 
     /// Records the duration and result of a nested command.
-    pub(super) fn after(&mut self, entry: &'static Entry, args: &[&[u8]], spent: Duration, has_failed: bool) {
-        let calls = self.calls_of(entry);
+    pub(crate) fn after(&mut self, spec: &'static Spec, args: &[&[u8]], spent: Duration, has_failed: bool) {
+        let calls = self.calls_of(spec);
         calls.calls += 1;
         calls.failed += u64::from(has_failed);
         calls.spent += spent;
         if self.slow_from.is_some_and(|from| spent >= from)
             && let Some(args) = self.copy(args)
         {
-            self.slow.push((entry, args, spent));
+            self.slow.push((spec, args, spent));
         }
     }
 
     /// Counts a nested command that was rejected before it ran.
-    pub(crate) fn rejected(&mut self, entry: &'static Entry) {
-        self.calls_of(entry).rejected += 1;
+    pub(crate) fn rejected(&mut self, spec: &'static Spec) {
+        self.calls_of(spec).rejected += 1;
     }
 
-    fn calls_of(&mut self, entry: &'static Entry) -> &mut Calls {
-        let at = self.calls.iter().position(|(known, _)| known.index == entry.index).unwrap_or_else(|| {
-            self.calls.push((entry, Calls::default()));
+    fn calls_of(&mut self, spec: &'static Spec) -> &mut Calls {
+        let at = self.calls.iter().position(|(known, _)| known.index == spec.index).unwrap_or_else(|| {
+            self.calls.push((spec, Calls::default()));
             self.calls.len() - 1
         });
         &mut self.calls[at].1

@@ -1,5 +1,4 @@
-//! Starts and runs scripts, in slices of steps. Between two slices a script can be abandoned, killed or paused: see
-//! [`crate::server::busy`].
+//! Starts and runs scripts, in slices of steps. Between two slices a script can be abandoned, killed or paused.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -11,19 +10,17 @@ use super::Request;
 use super::bridge::{Bridge, Context};
 use super::convert::{c_string, line_of, to_reply_within};
 use crate::budget::ITEM_BYTES;
+use crate::commands::Flags;
 use crate::commands::args::parse_integer;
-use crate::commands::{Call, Command, Flags};
-use crate::executor::{Executor, Site, WOULD_BLOCK};
+use crate::executor::{Executor, WOULD_BLOCK};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::{Protocol, Reply};
+use crate::site::Site;
 
 /// The steps of one slice.
-pub(crate) const STEPS: u32 = 20_000;
+pub const STEPS: u32 = 20_000;
 /// How long a paused script runs before the connection thread serves others again.
 const TURN: Duration = Duration::from_millis(5);
-
-/// The command that runs a script, with its arguments.
-type Caller<'c> = (&'static Command, &'c [&'c [u8]]);
 
 /// How a command identifies its script: by source (`EVAL`), SHA-1 (`EVALSHA`) or function name (`FCALL`).
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -34,8 +31,8 @@ pub enum Source {
 }
 
 impl Source {
-    pub fn of(command: &Command) -> Self {
-        match command.name {
+    pub fn of(command: &str) -> Self {
+        match command {
             "eval" | "eval_ro" => Self::Text,
             "evalsha" | "evalsha_ro" => Self::Sha1,
             _ => Self::Function,
@@ -60,6 +57,22 @@ pub struct Run {
     pub is_killed: bool,
 }
 
+/// The error that other clients get during a slow script or function.
+pub const fn busy_line(is_function: bool) -> &'static str {
+    if is_function {
+        "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+    } else {
+        "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+    }
+}
+
+impl Run {
+    /// The error that other clients get.
+    pub const fn busy(&self) -> &'static str {
+        busy_line(self.is_function)
+    }
+}
+
 /// `KEYS` and `ARGV`.
 fn lists<'a, 'c>(args: &'a [&'c [u8]], source: Source) -> Answer<[&'a [&'c [u8]]; 2]> {
     let wrong = if source == Source::Function {
@@ -76,73 +89,51 @@ fn lists<'a, 'c>(args: &'a [&'c [u8]], source: Source) -> Answer<[&'a [&'c [u8]]
     Ok([keys, others])
 }
 
-impl Call<'_> {
-    /// Starts a script or function with its keys and arguments.
-    ///
-    /// # Errors
-    /// A storage error, an exceeded request limit, or an invocation that is not allowed.
-    pub fn begin_script(&mut self, request: Request<'_>) -> Answer<Reply> {
-        let (caller, in_exec) = ((self.command, self.args), self.in_exec);
-        self.with_executor(|executor| executor.begin_script(request, caller, in_exec))
-    }
-
-    /// Runs a script to its end. If it pauses, [`super::Scripts::paused`] has it, and this command runs again later.
-    ///
-    /// # Errors
-    /// A storage error, or an exceeded request limit.
-    pub fn run_script(&mut self, run: Run) -> Answer<Reply> {
-        let caller = (self.command, self.args);
-        self.with_executor(|executor| executor.run_script(run, caller))
-    }
-}
-
 impl Executor<'_> {
     /// Runs `EVAL`, `EVALSHA`, `FCALL` or one of their read-only forms, or resumes its paused script.
-    pub(crate) fn script(
-        &mut self,
-        command: &'static Command,
-        args: &[&[u8]],
-        in_exec: bool,
-    ) -> Answer<Reply> {
-        if let Some(run) = self.site.scripts().paused.take() {
-            return self.run_script(run, (command, args));
+    pub fn script(&mut self, command: &str, flags: Flags, args: &[&[u8]], in_exec: bool) -> Answer<Reply> {
+        if let Some(run) = self.site.paused().and_then(|paused| paused.run.take()) {
+            return self.run_script(run, args);
         }
         let (source, scripts) = (Source::of(command), self.site.scripts());
         let (found, name) = match source {
             Source::Text => {
                 lists(args, source)?;
-                let name = scripts.load(args[1])?;
-                (scripts.find(&name), String::from_utf8_lossy(&name).into_owned())
+                let name = scripts.cache.load(args[1])?;
+                (scripts.cache.find(&name), String::from_utf8_lossy(&name).into_owned())
             }
-            Source::Sha1 => (scripts.find(args[1]), String::from_utf8_lossy(args[1]).to_ascii_lowercase()),
+            Source::Sha1 => {
+                (scripts.cache.find(args[1]), String::from_utf8_lossy(args[1]).to_ascii_lowercase())
+            }
             Source::Function => {
                 (scripts.libraries.find(args[1]), String::from_utf8_lossy(args[1]).into_owned())
             }
         };
+        let (is_function, is_read_only) = (source == Source::Function, flags.has(Flags::READ));
         let (function, flags) = found.ok_or_else(|| match (&self.site, source) {
             (Site::Detached(_), _) => self.site.need_server(),
             (_, Source::Function) => Fail::of("ERR Function not found"),
             _ => Fail::of("NOSCRIPT No matching script. Please use EVAL."),
         })?;
-        let (is_function, is_read_only) = (source == Source::Function, command.flags.has(Flags::READ));
         let request =
             Request { function, flags, name, is_function, is_read_only, lists: lists(args, source)? };
-        self.begin_script(request, (command, args), in_exec)
+        self.begin_script(request, args, in_exec)
     }
 
-    fn begin_script(&mut self, request: Request<'_>, caller: Caller<'_>, in_exec: bool) -> Answer<Reply> {
+    /// Starts a script for the command `args`.
+    pub fn begin_script(&mut self, request: Request<'_>, args: &[&[u8]], in_exec: bool) -> Answer<Reply> {
         let Request { function, flags, name, is_function, is_read_only, lists } = request;
         if is_read_only && !flags.are_unsaid() && !flags.is_read_only() {
             return Err(Fail::of("ERR Can not execute a script with write flag using *_ro command."));
         }
         let scripts = self.site.scripts();
-        let lua = if is_function { scripts.libraries.take() } else { scripts.lua.take() };
+        let lua = if is_function { scripts.libraries.take() } else { scripts.cache.lua.take() };
         let Some(mut lua) = lua else { return Err(Fail::of("ERR another script is running")) };
-        scripts.bytes_before = lua.heap.bytes_used();
+        scripts.cache.bytes_before = lua.heap.bytes_used();
         let lacks_room = flags.are_unsaid() && scripts.lacks_room;
         // Raise the budget by the size of the arguments. `EXEC` has already done so for all its commands.
         if !in_exec {
-            self.keys.budget().allow(caller.1.iter().map(|arg| arg.len() + ITEM_BYTES).sum());
+            self.keys.budget().allow(args.iter().map(|arg| arg.len() + ITEM_BYTES).sum());
         }
         let lists = lists.map(|items| {
             let list = lua.heap.table();
@@ -171,19 +162,20 @@ impl Executor<'_> {
         };
         self.run_script(
             Run { lua, context, name, is_function, started: Instant::now(), is_killed: false },
-            caller,
+            args,
         )
     }
 
     /// Charges the script's Lua heap to the request's memory budget, and limits the heap to what that budget has left.
     pub(super) fn share_budget(&mut self, heap: &mut Heap) {
-        let (before, budget) = (self.site.scripts().bytes_before, self.keys.budget());
+        let (before, budget) = (self.site.scripts().cache.bytes_before, self.keys.budget());
         budget.set_script_values(0);
         heap.set_limit(before + budget.room());
         budget.set_script_values(heap.bytes_used().saturating_sub(before));
     }
 
-    fn run_script(&mut self, mut run: Run, caller: Caller<'_>) -> Answer<Reply> {
+    /// Runs a script until it ends or pauses.
+    pub fn run_script(&mut self, mut run: Run, args: &[&[u8]]) -> Answer<Reply> {
         let mut turn = None;
         self.share_budget(&mut run.lua.heap);
         let result = loop {
@@ -195,8 +187,11 @@ impl Executor<'_> {
                 Err(failure) => break Err(Some(failure)),
                 Ok(Step::Paused) => {}
             }
-            if self.after_slice(&mut run, caller) && turn.get_or_insert_with(Instant::now).elapsed() >= TURN {
-                self.site.scripts().paused = Some(run);
+            if self.after_slice(&mut run, args)
+                && turn.get_or_insert_with(Instant::now).elapsed() >= TURN
+                && let Some(paused) = self.site.paused()
+            {
+                *paused.run = Some(run);
                 return Ok(Reply::None);
             }
         };
@@ -217,7 +212,7 @@ impl Executor<'_> {
 
     /// Checks the step budget, `busy-reply-threshold` and `SCRIPT KILL` after a slice. Returns whether the script must
     /// pause periodically so that other clients are answered.
-    fn after_slice(&mut self, run: &mut Run, caller: Caller<'_>) -> bool {
+    fn after_slice(&mut self, run: &mut Run, args: &[&[u8]]) -> bool {
         if let Some(slices_left) = &mut self.slices_left {
             *slices_left = slices_left.saturating_sub(1);
             if *slices_left == 0 {
@@ -225,16 +220,15 @@ impl Executor<'_> {
             }
             return false;
         }
-        if let Site::Server(state, _) = &self.site {
-            let threshold = state.config.busy_after_ms;
-            return threshold > 0 && run.started.elapsed() >= Duration::from_millis(threshold);
+        if let Site::Server(server) = &self.site {
+            return server.busy_after().is_some_and(|threshold| run.started.elapsed() >= threshold);
         }
         let Some(control) = self.site.control() else { return false };
         // On a gateway, time spent waiting for the cluster does not count toward `busy-reply-threshold`.
         let calls = self.journal.calls.iter().filter(|_| self.keys.is_remote());
         let spent = run.started.elapsed().saturating_sub(calls.map(|(_, calls)| calls.spent).sum());
         if control.busy_after.is_some_and(|threshold| spent >= threshold) && control.slow.lock().is_none() {
-            *control.command.lock() = caller.1.iter().map(|arg| arg.to_vec()).collect();
+            *control.command.lock() = args.iter().map(|arg| arg.to_vec()).collect();
             control.set_slow(Some((run.name.clone(), run.is_function, run.started)));
         }
         run.is_killed = control.is_killed.load(Relaxed);

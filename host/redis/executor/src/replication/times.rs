@@ -51,7 +51,10 @@ pub fn absolute(args: &[&[u8]], now: impl Fn() -> u64) -> Option<Vec<Vec<u8>>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::words;
+
+    fn words(text: &str) -> Vec<Vec<u8>> {
+        text.split(' ').map(Vec::from).collect()
+    }
 
     #[test]
     fn what_says_how_long_is_told_when() {

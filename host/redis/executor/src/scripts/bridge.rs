@@ -2,19 +2,21 @@
 
 use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use nokv_lua::{Args, Error, Heap, Host, Value};
 
 use super::api::{self, Function};
 use super::convert::to_value;
-use crate::commands::{Entry, Flags};
-use crate::executor::{Executor, Origin, Site};
+use crate::catalog::Spec;
+use crate::commands::Flags;
+use crate::executor::{Executor, NO_ROOM};
 use crate::fail::{Answer, Fail};
+use crate::journal::Origin;
+use crate::replication::effects::is_propagated_read;
 use crate::replication::times::absolute;
 use crate::resp::reply::{Protocol, Reply, double, push_integer};
-use crate::server::access::is_propagated_read;
-use crate::server::exec::now_ms;
-use crate::server::room::NO_ROOM;
+use crate::site::Site;
 
 /// The state and restrictions of a running script.
 #[derive(Debug)]
@@ -121,12 +123,12 @@ impl Bridge<'_, '_> {
     fn check(&mut self, args: &mut Args<'_>) -> Result<(), Error> {
         let words = words(args)?;
         let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        let table = self.executor.site.table();
-        let entry = table.find(words[0]).and_then(|_| table.resolve(&words).ok());
-        let Some(entry) = entry else {
+        let catalog = self.executor.catalog;
+        let spec = catalog.find(words[0]).and_then(|_| catalog.resolve(&words).ok());
+        let Some(spec) = spec else {
             return Err(api::error(args.heap, "Invalid command passed to redis.acl_check_cmd()"));
         };
-        args.give(self.executor.site.allows(entry, &words));
+        args.give(self.executor.site.allows(spec, &words));
         Ok(())
     }
 
@@ -187,15 +189,15 @@ impl Bridge<'_, '_> {
     }
 
     fn run(&mut self, args: &[&[u8]]) -> Answer<Reply> {
-        let entry = self.admit(args)?;
-        let (executor, context, flags) = (&mut *self.executor, &mut *self.context, entry.command.flags);
+        let spec = self.admit(args)?;
+        let (executor, context, flags) = (&mut *self.executor, &mut *self.context, spec.flags);
         if flags.has(Flags::WRITE) && !std::mem::replace(&mut context.has_written, true) {
             executor.site.control().inspect(|control| control.has_written.store(true, Relaxed));
         }
         let caller = (executor.db, executor.session.protocol);
         (executor.db, executor.session.protocol, executor.session.in_script) =
             (context.db, context.protocol, true);
-        let result = executor.nested(entry, args, Origin::Script);
+        let result = executor.nested(spec, args, Origin::Script);
         context.db = executor.db;
         ((executor.db, executor.session.protocol), executor.session.in_script) = (caller, false);
         context.has_read |= flags.has(Flags::READ);
@@ -203,26 +205,26 @@ impl Bridge<'_, '_> {
     }
 
     /// Resolves a command, if the script may run it.
-    fn admit(&mut self, args: &[&[u8]]) -> Answer<&'static Entry> {
+    fn admit(&mut self, args: &[&[u8]]) -> Answer<&'static Spec> {
         const UNKNOWN: Fail = Fail::of("ERR Unknown Redis command called from script");
-        let table = self.executor.site.table();
-        let command = table.find(args[0]).ok_or(UNKNOWN)?;
+        let catalog = self.executor.catalog;
+        let command = catalog.find(args[0]).ok_or(UNKNOWN)?;
         let wrong = |_| Fail::of("ERR Wrong number of args calling Redis command from script");
-        let entry = table.resolve(args).map_err(wrong)?;
-        let is_unknown = args.len() > 1 && !command.subcommands.is_empty() && entry.parent.is_none();
-        let checked = if is_unknown { Err(UNKNOWN) } else { self.check_command(entry, args) };
-        checked.inspect_err(|_| self.executor.journal.rejected(entry)).map(|()| entry)
+        let spec = catalog.resolve(args).map_err(wrong)?;
+        let is_unknown = args.len() > 1 && command.subcommands > 0 && !spec.is_subcommand;
+        let checked = if is_unknown { Err(UNKNOWN) } else { self.check_command(spec, args) };
+        checked.inspect_err(|_| self.executor.journal.rejected(spec)).map(|()| spec)
     }
 
-    fn check_command(&mut self, entry: &Entry, args: &[&[u8]]) -> Answer<()> {
-        let (site, context, flags) = (&mut self.executor.site, &*self.context, entry.command.flags);
+    fn check_command(&mut self, spec: &Spec, args: &[&[u8]]) -> Answer<()> {
+        let (site, context, flags) = (&mut self.executor.site, &*self.context, spec.flags);
         if flags.has(Flags::NO_SCRIPT) && !site.scripts().may_run_all {
             return Err(Fail::of("ERR This Redis command is not allowed from script"));
         }
-        if !site.allows(entry, args) {
+        if !site.allows(spec, args) {
             // Only the server can log the refusal.
-            let Site::Server(state, client) = site else { return Err(site.need_server()) };
-            return state.check_script_access(client, entry, args).map_err(|fail| {
+            let Site::Server(server) = site else { return Err(site.need_server()) };
+            return server.check_access(spec, args, Origin::Script).map_err(|fail| {
                 let line = fail.line();
                 Fail::text(format!(
                     "NOPERM ACL failure in script: {}",
@@ -230,17 +232,15 @@ impl Bridge<'_, '_> {
                 ))
             });
         }
-        if context.is_read_only && writes(entry) {
+        if context.is_read_only && writes(spec) {
             return Err(Fail::of("ERR Write commands are not allowed from read-only scripts."));
         }
         if context.lacks_room && !context.has_written && flags.has(Flags::GROWS) {
             return Err(NO_ROOM);
         }
         match site {
-            Site::Server(state, client) => {
-                state.check_role_in_script(&client.borrow(), entry.command, context.has_written)
-            }
-            Site::Detached(detached) if detached.scripts.denies_writes && flags.has(Flags::WRITE) => {
+            Site::Server(server) => server.check_role_in_script(spec, context.has_written),
+            Site::Detached(detached) if detached.denies_writes && flags.has(Flags::WRITE) => {
                 Err(site.need_server())
             }
             Site::Detached(_) => Ok(()),
@@ -248,8 +248,12 @@ impl Bridge<'_, '_> {
     }
 }
 
-fn writes(entry: &Entry) -> bool {
-    entry.command.flags.has(Flags::WRITE) || is_propagated_read(entry.command)
+fn now_ms() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64)
+}
+
+fn writes(spec: &Spec) -> bool {
+    spec.flags.has(Flags::WRITE) || is_propagated_read(spec.name)
 }
 
 /// Builds an error table marked as already counted in the statistics.

@@ -3,20 +3,23 @@
 
 use nokv_redis_data::unit::{Args, Multi, Watched};
 
-use super::{Executor, Origin, borrowed};
 use crate::budget::ITEM_BYTES;
+use crate::executor::{Executor, borrowed};
 use crate::fail::{Answer, Fail};
+use crate::journal::Origin;
 use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
 use crate::store::backend::Table;
 
+#[doc(hidden)]
 impl Executor<'_> {
-    pub(crate) fn multi(&mut self, multi: &Multi) -> Answer<Reply> {
+    /// Runs a transaction.
+    pub fn multi(&mut self, multi: &Multi) -> Answer<Reply> {
         if multi.is_broken {
             return Err(Fail::of("EXECABORT Transaction discarded because of previous errors."));
         }
         // If a script of this transaction was paused, resume after the commands that already have replies.
-        let replies = self.site.scripts().replies.take();
+        let replies = self.site.paused().and_then(|paused| paused.replies.take());
         if replies.is_none() {
             self.keys
                 .budget()
@@ -38,8 +41,8 @@ impl Executor<'_> {
         let is_unchanged = !is_dirty
             && condition.table == Table::Keys(self.keys.space(*db))
             // Earlier units that share this transaction may have written the key.
-&& (self.keys.txn().changes().get(condition.table, &condition.key).is_none() || planted::is(Bug::GroupsIgnoreWatches))
-&& self.keys.txn().backend().is_unchanged(condition)?
+            && (self.keys.txn().changes().get(condition.table, &condition.key).is_none() || planted::is(Bug::GroupsIgnoreWatches))
+            && self.keys.txn().backend().is_unchanged(condition)?
             && (!existed || self.keys.holds(*db, &condition.key)?);
         if is_unchanged {
             self.keys.txn().require(condition.clone());
@@ -48,19 +51,19 @@ impl Executor<'_> {
     }
 
     /// Runs the commands after those that have `replies`, and returns the replies of all.
-    pub(crate) fn queue(&mut self, commands: &[Args], mut replies: Vec<Reply>) -> Answer<Vec<Reply>> {
+    pub fn queue(&mut self, commands: &[Args], mut replies: Vec<Reply>) -> Answer<Vec<Reply>> {
         for args in commands.iter().skip(replies.len()) {
             let args = borrowed(args);
             let before = self.keys.budget().usage();
-            let result = self.site.table().resolve(&args).and_then(|entry| {
-                if self.site.scripts().paused.is_none() {
-                    self.site.check_queued(entry, &args)?;
+            let result = self.catalog.resolve(&args).and_then(|spec| {
+                if !self.site.is_paused() {
+                    self.site.check_queued(spec, &args)?;
                 }
-                self.nested(entry, &args, Origin::Multi)
+                self.nested(spec, &args, Origin::Multi)
             });
             self.keys.budget().check()?;
-            if self.site.scripts().paused.is_some() {
-                self.site.scripts().replies = Some(replies);
+            if let Some(paused) = self.site.paused().filter(|paused| paused.run.is_some()) {
+                *paused.replies = Some(replies);
                 return Ok(Vec::new());
             }
             let reply = match result {

@@ -15,13 +15,16 @@ use nokv_core::formats::redis::Kind;
 use nokv_redis_data::commands::Session;
 use nokv_redis_data::unit::Unit;
 
-use crate::acl::User;
+use crate::batch::{Notification, Stop, UnitBatch, UnitReport};
 use crate::budget::Budget;
-use crate::commands::{Command, Entry, Flags, Table};
-use crate::executor::batch::{Notification, Stop, UnitBatch, UnitReport};
-use crate::executor::{Detached, Executor, Journal, Request, Runtime, Site, borrowed};
+use crate::catalog::{Catalog, Spec};
+use crate::commands::Flags;
+use crate::executor::{Executor, Request, borrowed};
+use crate::journal::Journal;
 use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
+use crate::runtime::Runtime;
+use crate::site::{Detached, ParseUser, Permissions, Site};
 use crate::store::backend::{self, Backend};
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
@@ -42,25 +45,9 @@ const REQUEST_SLICES_MAX: u32 = 16;
 /// Approximate overhead per report item.
 const ITEM_BYTES: usize = 16;
 
-/// What a region must hold for its leader to run a command.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Needs {
-    /// The keys.
-    Keys,
-    /// Also their elements, or their expiry index entries.
-    Elements,
-}
-
-/// What a data command needs at a leader; `None` if it never runs there.
-pub(crate) fn needs(command: &Command) -> Option<Needs> {
-    // A generic command mostly needs only the key. If not, the leader declines it.
-    let is_single_row = matches!(command.group, "string" | "bitmap" | "hyperloglog" | "generic");
-    let runs_there = !command.flags.has(Flags::SCANS_KEYS) && !command.flags.has(Flags::LOCAL);
-    runs_there.then_some(if is_single_row { Needs::Keys } else { Needs::Elements })
-}
-
 /// Runs the batches of coprocessor requests. No result depends on what it has run before.
 pub struct Runner {
+    catalog: &'static Catalog,
     runtime: Runtime,
     /// The time slices that the current request has used.
     slices: u32,
@@ -68,12 +55,9 @@ pub struct Runner {
 }
 
 impl Runner {
-    /// Creates a runner.
-    ///
-    /// # Errors
-    /// None.
-    pub fn new() -> Result<Self, String> {
-        Ok(Self { runtime: Runtime::new(Some(UNIT_SLICES_MAX)), slices: 0, report_bytes: 0 })
+    /// Creates a runner for the commands of `catalog`.
+    pub fn new(catalog: &'static Catalog, parse_user: ParseUser) -> Self {
+        Self { catalog, runtime: Runtime::new(Some(UNIT_SLICES_MAX), parse_user), slices: 0, report_bytes: 0 }
     }
 
     /// A new request begins: its batches share one budget.
@@ -118,25 +102,27 @@ impl Runner {
     fn run_unit(
         &mut self,
         keys: &mut Keyspace,
-        (batch, user): (&UnitBatch, Option<&User>),
+        (batch, user): (&UnitBatch, Option<&dyn Permissions>),
         unit: &Unit,
         report: &mut UnitReport,
     ) -> Result<(), Stop> {
-        let (table, caller, args) = (Table::shared(), &batch.caller, borrowed(&unit.args));
-        let is_known = |entry: &&Entry| {
-            unit.multi.is_some() || entry.at_leader.is_some() || entry.command.flags.has(Flags::SCRIPT)
-        };
-        let entry = table.resolve(&args).ok().filter(is_known).ok_or(Stop::NeedsTransaction)?;
-        let is_script = entry.command.flags.has(Flags::SCRIPT);
+        let (catalog, caller, args) = (self.catalog, &batch.caller, borrowed(&unit.args));
+        let is_known =
+            |spec: &&Spec| unit.multi.is_some() || spec.runs_at_leader() || spec.flags.has(Flags::SCRIPT);
+        let spec = catalog.resolve(&args).ok().filter(is_known).ok_or(Stop::NeedsTransaction)?;
+        let is_script = spec.flags.has(Flags::SCRIPT);
         let is_compound = is_script || unit.multi.is_some();
         keys.effects().is_watched = is_compound && batch.reports_writes;
         keys.set_budget(Budget::unlimited().tentative(UNIT_BYTES_MAX));
         let (mut session, mut journal) = (Session::new(caller.settings, caller.protocol), Journal::default());
         let needs_server = Cell::new(false);
         let site = Site::Detached(Detached {
-            table,
+            catalog,
             caller,
-            scripts: &mut self.runtime.scripts,
+            cache: &mut self.runtime.cache,
+            libraries: &mut self.runtime.libraries,
+            lacks_room: false,
+            denies_writes: false,
             user,
             cursors: None,
             control: None,
@@ -145,10 +131,17 @@ impl Runner {
             needs_server: &needs_server,
         });
         let slices_left = Some(UNIT_SLICES_MAX);
-        let mut executor =
-            Executor { keys, session: &mut session, journal: &mut journal, site, db: caller.db, slices_left };
+        let mut executor = Executor {
+            catalog,
+            keys,
+            session: &mut session,
+            journal: &mut journal,
+            site,
+            db: caller.db,
+            slices_left,
+        };
         let answer = executor.execute(Request {
-            entry,
+            command: spec.index,
             args: &args,
             multi: unit.multi.as_ref(),
             ready: unit.ready.as_deref(),
@@ -158,7 +151,7 @@ impl Runner {
             return Err(Stop::NeedsServer);
         }
         // On a storage error, fall back to a transaction on the gateway, which reports the error to the client.
-        let uses_local_state = journal.calls.iter().any(|(entry, _)| entry.command.flags.has(Flags::LOCAL));
+        let uses_local_state = journal.calls.iter().any(|(spec, _)| spec.flags.has(Flags::LOCAL));
         if uses_local_state
             || keys.txn().backend().failure().is_some()
             || answer.as_ref().is_err_and(|fail| !fail.is_of_command())
@@ -222,7 +215,7 @@ fn effects_of(keys: &mut Keyspace, journal: Journal) -> UnitReport {
         notifications: notifications.collect(),
         written,
         met: keys.take_met(),
-        calls: journal.calls.into_iter().map(|(entry, calls)| (entry.full.clone(), calls)).collect(),
+        calls: journal.calls.into_iter().map(|(spec, calls)| (spec.full.clone(), calls)).collect(),
         errors: journal.errors,
         logs: journal.logs,
         expired: keys.effects().expired,

@@ -70,7 +70,7 @@ pub fn stored_texts(backend: &dyn Backend) -> Answer<Vec<Arc<[u8]>>> {
 
 impl Libraries {
     /// With `slices_max`, loading a library is limited to that many slices of steps, instead of by the clock.
-    pub(super) fn with_slices_max(slices_max: Option<u32>) -> Self {
+    pub(crate) fn with_slices_max(slices_max: Option<u32>) -> Self {
         Self { slices_max, ..Self::default() }
     }
 
@@ -116,7 +116,7 @@ impl Libraries {
             for text in texts {
                 if let Err(fail) = self.load(text, true) {
                     let name = flags::of_library(text).map(|(name, _)| name).unwrap_or_default();
-                    tracing::warn!(library = %name, error = %fail.line(), "a library of functions is stored, but cannot be used");
+                    tracing::warn!(target: "nokv_redis::scripts::libraries", library = %name, error = %fail.line(), "a library of functions is stored, but cannot be used");
                 }
             }
         }

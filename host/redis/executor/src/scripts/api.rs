@@ -6,7 +6,7 @@ use super::convert::{LINE_FACTOR, c_string, tagged, trim_newlines};
 use super::sha1;
 
 /// The version that scripts see.
-const VERSION: &str = crate::commands::connection::REDIS_VERSION;
+const VERSION: &str = crate::REDIS_VERSION;
 
 /// Functions that need the server, by the numbers of [`Lua::host_function`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -289,10 +289,11 @@ pub(super) fn log_line(args: &mut Args<'_>) -> Result<(u8, String), Error> {
 }
 
 /// Writes a line of `redis.log` to the server's log.
-pub(crate) fn write_log(level: u8, text: &str) {
+pub fn write_log(level: u8, text: &str) {
+    const TARGET: &str = "nokv_redis::scripts::api";
     match level {
-        0 => tracing::debug!("{text}"),
-        1 | 2 => tracing::info!("{text}"),
-        _ => tracing::warn!("{text}"),
+        0 => tracing::debug!(target: TARGET, "{text}"),
+        1 | 2 => tracing::info!(target: TARGET, "{text}"),
+        _ => tracing::warn!(target: TARGET, "{text}"),
     }
 }
