@@ -101,7 +101,7 @@ pub async fn start(program: &Path, dir: &Path) -> Result<Running<Etcd>> {
              --listen-peer-urls http://{peer} --initial-advertise-peer-urls http://{peer} \
              --listen-client-urls http://{client} --advertise-client-urls http://{client} --quota-backend-bytes 8589934592"
         );
-        nodes.push(Process::start(program, &words, dir, &format!("{at}.log"))?);
+        nodes.push(Process::start(program, &words, &[], dir, &format!("{at}.log"))?);
         channels.push(Endpoint::from_shared(format!("http://{client}"))?.connect_lazy());
     }
     let etcd = Etcd { addresses: clients, channels, at: Cell::new(0) };
@@ -178,6 +178,14 @@ impl System for Etcd {
     async fn unsettled(&self) -> Result<Option<String>> {
         let [pending] = metrics(&self.addresses, ["etcd_server_proposals_pending"])?;
         Ok((pending > 0.0).then(|| format!("{pending} proposals are pending")))
+    }
+
+    fn flushes(&self) -> Result<Vec<f64>> {
+        Ok(Vec::new())
+    }
+
+    async fn is_collected(&self, _: u64) -> Result<bool> {
+        Ok(false)
     }
 
     fn background_totals(&self) -> Result<Option<BackgroundTotals>> {

@@ -1,12 +1,13 @@
 //! `cluster NOKV`: three nodes of NoKV and three of etcd on loopback, in turns, under the same clients. Prints one table and its ratios.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Parser, ValueEnum};
 
 use crate::table::Column;
 
+mod allocations;
 mod compaction;
 mod data;
 mod etcd;
@@ -40,6 +41,8 @@ enum Measurement {
     Reads,
     /// Reads at a fixed rate: at rest, and while flushes and compactions run. NoKV only.
     Compaction,
+    /// Writes of all clients over at least three flushes of each node, with MVCC GC running. Only if named.
+    Sustained,
     /// Increments of one key.
     Increments,
     /// NoKV only.
@@ -48,6 +51,8 @@ enum Measurement {
     Memory,
     /// The time from killing a leader to the next write.
     Kills,
+    /// Of all processes for a Redis SET, in one region. NoKV only, and only if named.
+    Allocations,
 }
 
 /// A cluster of NoKV beside one of etcd: values of 1 KiB, synced writes, linearizable reads.
@@ -55,6 +60,9 @@ enum Measurement {
 struct Args {
     /// The program `nokv`, optimised and with the feature `cluster`.
     nokv: PathBuf,
+    /// The program `etcd`.
+    #[arg(long, default_value = "etcd")]
+    etcd: PathBuf,
     #[arg(long, value_delimiter = ',', default_value = "nokv,etcd")]
     systems: Vec<Name>,
     /// Each round starts each system anew. The table has the medians.
@@ -63,6 +71,9 @@ struct Args {
     /// Of each measurement.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
+    /// The least length of the measurement `sustained`.
+    #[arg(long, default_value_t = 30)]
+    sustained_seconds: u64,
     #[arg(long, default_value_t = 64, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
     clients: usize,
     /// All of them are written before the measurements.
@@ -71,7 +82,7 @@ struct Args {
     /// Regions of NoKV. Each of several numbers, such as 1,30,300, gets its own cluster and column.
     #[arg(long, value_delimiter = ',', default_value = "1", value_parser = clap::value_parser!(u64).range(1..))]
     regions: Vec<u64>,
-    /// Runs only these measurements [default: all].
+    /// Runs only these measurements [default: all but `sustained` and `allocations`].
     #[arg(long, value_delimiter = ',')]
     only: Vec<Measurement>,
     /// Also prints NoKV's CPU time by stage for writes and reads, and a projection to more cores.
@@ -99,8 +110,20 @@ struct Args {
 
 impl Args {
     fn measures(&self, measurement: Measurement) -> bool {
-        self.only.is_empty() || self.only.contains(&measurement)
+        let is_default = !matches!(measurement, Measurement::Sustained | Measurement::Allocations);
+        (is_default && self.only.is_empty()) || self.only.contains(&measurement)
     }
+
+    /// With the default GC lifetime, `sustained` would end before GC begins.
+    fn node_flags(&self) -> String {
+        let shortens = self.measures(Measurement::Sustained) && !self.serve_flags.contains("--history");
+        format!("{} {}", self.serve_flags, if shortens { "--history 10s" } else { "" })
+    }
+}
+
+/// The processes run in another directory, so a relative path must be resolved. A bare name is left to `PATH`.
+fn program(path: &Path) -> Result<PathBuf> {
+    Ok(if path.components().count() > 1 { std::path::absolute(path)? } else { path.to_owned() })
 }
 
 /// Adds the figures of one round to `column`.
@@ -113,9 +136,16 @@ async fn round(column: &mut Column, args: &Args, last: bool) -> Result<()> {
                 let cuts: Vec<_> =
                     (1..column.regions).map(|n| data::key(n * args.keys / column.regions)).collect();
                 let program = std::path::absolute(&args.nokv)?;
-                measure::round(nokv::start(&program, &dir, &cuts, args).await?, args, last).await
+                let (flags, has_gateway) = (args.node_flags(), args.measures(Measurement::Increments));
+                let setup = nokv::Setup { cuts: &cuts, flags: &flags, env: &[], has_gateway };
+                let (mut figures, stages) =
+                    measure::round(nokv::start(&program, &dir, setup).await?, args, last).await?;
+                if args.measures(Measurement::Allocations) {
+                    figures.extend(allocations::measure(&program, &dir.join("allocations"), args).await?);
+                }
+                Ok((figures, stages))
             }
-            Name::Etcd => measure::round(etcd::start("etcd".as_ref(), &dir).await?, args, last).await,
+            Name::Etcd => measure::round(etcd::start(&program(&args.etcd)?, &dir).await?, args, last).await,
         }
     };
     let (figures, stages) = measured

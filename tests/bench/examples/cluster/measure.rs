@@ -26,12 +26,19 @@ const PIPELINED: usize = 1024;
 /// After a restart, a node has so long to catch up.
 const RECOVERY: Duration = Duration::from_secs(2);
 
+/// `sustained` lasts until each node has completed this many flushes. It reads their statistics after each slice.
+const SUSTAINED_FLUSHES: f64 = 3.0;
+const SUSTAINED_SLICE: Duration = Duration::from_secs(2);
+const SUSTAINED_MAX: Duration = Duration::from_secs(600);
+
 /// Rows of the table.
 pub type Figures = Vec<(String, f64)>;
 
 pub const WRITE_CPU: &str = "  processor time of all nodes for one, us";
 pub const WRITE_FOREGROUND_CPU: &str = "    without flushes and compactions, us";
 pub const WRITE_P99: &str = "  p99 of one, ms";
+pub const SUSTAINED_RATE: &str = "sustained writes a second";
+pub const SUSTAINED_P99: &str = "  p99 over the whole run, ms";
 pub const READ_CPU: &str = "  processor time of all nodes for a read, us";
 
 pub fn writes_row(clients: usize) -> String {
@@ -159,6 +166,9 @@ pub async fn round<S: System>(
     if args.measures(Measurement::Compaction) {
         round.reads_under_compaction().await?;
     }
+    if args.measures(Measurement::Sustained) {
+        round.sustained().await?;
+    }
     if args.measures(Measurement::Increments) {
         round.increments().await?;
     }
@@ -266,6 +276,40 @@ impl<S: System> Round<'_, S> {
         self.note("  syncs of a node for one", syncs / many.times.count() as f64);
         self.note(WRITE_P99, many.millis(0.99));
         self.note_stages("writes", many).await
+    }
+
+    /// Writes for `--sustained-seconds`, and on until each node has flushed often enough and GC has passed the start.
+    async fn sustained(&mut self) -> Result<()> {
+        self.settle().await?;
+        let system = self.running.system.clone();
+        let (start, before) = (system.timestamp().await.transpose()?, system.flushes()?);
+        let (mut times, since) = (Histogram::default(), Instant::now());
+        let flushes = loop {
+            times.merge(&self.write(self.args.clients, Until::Time(SUSTAINED_SLICE)).await?.times);
+            if since.elapsed().as_secs() < self.args.sustained_seconds {
+                continue;
+            }
+            let now = system.flushes()?;
+            let fewest = now.iter().zip(&before).map(|(now, before)| now - before).reduce(f64::min);
+            let is_collected = match start {
+                Some(start) => system.is_collected(start).await?,
+                None => true,
+            };
+            if is_collected && fewest.is_none_or(|fewest| fewest >= SUSTAINED_FLUSHES) {
+                break fewest;
+            }
+            if since.elapsed() > SUSTAINED_MAX {
+                return Err(format!("too few flushes, or no GC, within {SUSTAINED_MAX:?}").into());
+            }
+        };
+        let seconds = since.elapsed().as_secs_f64();
+        self.note(SUSTAINED_RATE, times.count() as f64 / seconds);
+        self.note(SUSTAINED_P99, times.quantile_ns(0.99) as f64 / 1e6);
+        self.note("  length of the run, s", seconds);
+        if let Some(flushes) = flushes {
+            self.note("  flushes of the node with the fewest", flushes);
+        }
+        Ok(())
     }
 
     async fn pipelined(&mut self) -> Result<()> {

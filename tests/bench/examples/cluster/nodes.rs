@@ -30,10 +30,10 @@ pub struct Process {
 
 impl Process {
     /// `words` has the arguments between spaces. It runs in `dir`, and what it says goes to the file `log` there.
-    pub fn start(program: &Path, words: &str, dir: &Path, log: &str) -> Result<Self> {
+    pub fn start(program: &Path, words: &str, env: &[(&str, &Path)], dir: &Path, log: &str) -> Result<Self> {
         let log = std::fs::File::create(dir.join(log))?;
         let mut command = Command::new(program);
-        command.args(words.split_whitespace()).current_dir(dir);
+        command.args(words.split_whitespace()).envs(env.iter().copied()).current_dir(dir);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().map_err(|error| format!("{}: {error}", program.display()))?;
         Ok(Self { command, child })

@@ -3,14 +3,14 @@
 use std::path::Path;
 
 use nokv_client::space::Space;
-use nokv_client::{Bytes, Cluster, ClusterOptions, StoreInfo, Wire, put};
+use nokv_client::{Bytes, Cluster, ClusterError, ClusterOptions, StoreInfo, Wire, put};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use crate::Result;
 use crate::nodes::{NODES, Process, addresses, metrics};
 use crate::system::{BackgroundTotals, Counter, Running, System, patiently};
-use crate::{Args, Measurement, Result};
 
 /// These flags keep the number of regions. Regions that the cluster did not split itself are never merged.
 const NO_SPLITS: [(&str, &str); 2] = [("--split-load", "0"), ("--split-bytes", "1024GiB")];
@@ -25,11 +25,20 @@ pub struct Nokv {
     redis: String,
 }
 
-/// Starts a cluster whose regions begin at `cuts`.
-pub async fn start(program: &Path, dir: &Path, cuts: &[Bytes], args: &Args) -> Result<Running<Nokv>> {
-    let no_splits = NO_SPLITS.iter().filter(|(flag, _)| !args.serve_flags.contains(flag));
-    let flags =
-        no_splits.fold(args.serve_flags.clone(), |all, (flag, value)| format!("{all} {flag} {value}"));
+pub struct Setup<'a> {
+    /// The keys at which regions begin.
+    pub cuts: &'a [Bytes],
+    /// More flags for each node.
+    pub flags: &'a str,
+    /// More environment variables for each process.
+    pub env: &'a [(&'a str, &'a Path)],
+    pub has_gateway: bool,
+}
+
+pub async fn start(program: &Path, dir: &Path, setup: Setup<'_>) -> Result<Running<Nokv>> {
+    let Setup { cuts, flags, env, has_gateway } = setup;
+    let no_splits = NO_SPLITS.iter().filter(|(flag, _)| !flags.contains(flag));
+    let flags = no_splits.fold(flags.to_owned(), |all, (flag, value)| format!("{all} {flag} {value}"));
     let [stores, metrics, others] = addresses()?;
     let mut nodes = Vec::new();
     for at in 0..NODES {
@@ -39,7 +48,7 @@ pub async fn start(program: &Path, dir: &Path, cuts: &[Bytes], args: &Args) -> R
         let words = format!(
             "serve --store-id {id} --workdir {id} --addr {address} --metrics-addr {metrics}{peers} {flags}"
         );
-        nodes.push(Process::start(program, &words, dir, &format!("{id}.log"))?);
+        nodes.push(Process::start(program, &words, env, dir, &format!("{id}.log"))?);
     }
     let cluster =
         Cluster::new(Wire::new(tokio::runtime::Handle::current()), &stores, ClusterOptions::default());
@@ -53,8 +62,8 @@ pub async fn start(program: &Path, dir: &Path, cuts: &[Bytes], args: &Args) -> R
     create_regions(&cluster, founders, &cuts).await?;
     let redis = others[0].clone();
     let words = format!("redis --pd-addr {} --addr {redis}", stores.join(","));
-    let gateway = || Process::start(program, &words, dir, "redis.log");
-    let _gateway = args.measures(Measurement::Increments).then(gateway).transpose()?;
+    let gateway = || Process::start(program, &words, env, dir, "redis.log");
+    let _gateway = has_gateway.then(gateway).transpose()?;
     Ok(Running { system: Nokv { cluster, space, stores, metrics, redis }.into(), nodes, _gateway })
 }
 
@@ -76,6 +85,14 @@ async fn create_regions(cluster: &Cluster<Wire>, founders: Vec<StoreInfo>, cuts:
     tasks.join_all().await.into_iter().collect()
 }
 
+impl Nokv {
+    pub async fn connect_redis(&self) -> Result<BufReader<TcpStream>> {
+        let stream = patiently(async || Ok(TcpStream::connect(&self.redis).await?)).await?;
+        stream.set_nodelay(true)?;
+        Ok(BufReader::new(stream))
+    }
+}
+
 impl System for Nokv {
     async fn put(&self, key: Bytes, value: Bytes) -> Result<()> {
         self.cluster.write(vec![put(self.space.key(&key)?, value)]).await?;
@@ -93,9 +110,7 @@ impl System for Nokv {
     }
 
     async fn counter(&self) -> Result<impl Counter + 'static> {
-        let stream = patiently(async || Ok(TcpStream::connect(&self.redis).await?)).await?;
-        stream.set_nodelay(true)?;
-        Ok(BufReader::new(stream))
+        self.connect_redis().await
     }
 
     async fn timestamp(&self) -> Option<Result<u64>> {
@@ -138,6 +153,18 @@ impl System for Nokv {
         let [flushes, compactions] = metrics(&self.metrics, names)?;
         Ok((flushes + compactions > 0.0)
             .then(|| format!("{flushes} flushes and {compactions} compactions are due")))
+    }
+
+    fn flushes(&self) -> Result<Vec<f64>> {
+        self.metrics.chunks(1).map(|node| Ok(metrics(node, ["nokv_flushes_total"])?[0])).collect()
+    }
+
+    async fn is_collected(&self, timestamp: u64) -> Result<bool> {
+        match self.cluster.get_many_at(timestamp, &[self.space.key(&crate::data::key(0))?]).await {
+            Ok(_) => Ok(false),
+            Err(ClusterError::RolledBack | ClusterError::HistoryGone(_)) => Ok(true),
+            Err(error) => Err(error.into()),
+        }
     }
 
     fn background_totals(&self) -> Result<Option<BackgroundTotals>> {

@@ -35,6 +35,12 @@ pub trait System: 'static {
     /// Says which background work is still due according to the nodes' statistics, if any.
     async fn unsettled(&self) -> Result<Option<String>>;
 
+    /// The completed flushes of each node; empty if the system has none.
+    fn flushes(&self) -> Result<Vec<f64>>;
+
+    /// Whether the GC safe point has passed this result of [`System::timestamp`].
+    async fn is_collected(&self, timestamp: u64) -> Result<bool>;
+
     /// `None` if the system has no flushes and compactions.
     fn background_totals(&self) -> Result<Option<BackgroundTotals>>;
 }

@@ -1,6 +1,9 @@
 //! Prints the medians of all rounds, and the ratios between the columns.
 
-use crate::measure::{Figures, READ_CPU, WRITE_CPU, WRITE_FOREGROUND_CPU, WRITE_P99, reads_row, writes_row};
+use crate::measure::{
+    Figures, READ_CPU, SUSTAINED_P99, SUSTAINED_RATE, WRITE_CPU, WRITE_FOREGROUND_CPU, WRITE_P99, reads_row,
+    writes_row,
+};
 use crate::stages::Stages;
 use crate::{Args, Name};
 
@@ -95,6 +98,8 @@ fn print_ratios(columns: &[Column], args: &Args) {
             (writes_row(args.clients), "writes a second"),
             (reads_row(args.clients), "reads a second"),
             (WRITE_P99.to_owned(), "p99 of a write"),
+            (SUSTAINED_RATE.to_owned(), "sustained writes a second"),
+            (SUSTAINED_P99.to_owned(), "p99 of a sustained write"),
         ] {
             print(of, etcd, &row, format!("{what} with {} regions, to etcd", of.regions));
         }
