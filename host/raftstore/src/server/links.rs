@@ -96,11 +96,11 @@ impl Links {
 
     /// Queues Raft batches for sending. If a store's queue is full, drops its batches and reports it as unreachable.
     pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, raft_batches: Vec<RaftBatch>) {
-        let addresses: BTreeMap<u64, &str> = store.others().collect();
         let mut broken = None;
         for batch in raft_batches {
             let to = batch.to_store;
-            let Some(address) = addresses.get(&to).filter(|_| broken != Some(to)) else { continue };
+            let known = store.others().find(|(id, _)| *id == to);
+            let Some((_, address)) = known.filter(|_| broken != Some(to)) else { continue };
             let batches = self.link(to, address).batches.clone();
             if let Ok(place) = batches.try_reserve() {
                 // ORDER: count first, because another thread counts the batch as sent.

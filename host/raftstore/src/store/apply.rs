@@ -16,6 +16,9 @@ use crate::limits::apply_bytes;
 use crate::region::epoch;
 use crate::rows;
 
+/// Room in an engine batch for a replica's applied state.
+const APPLIED_ROW_BYTES: usize = 128;
+
 struct ApplyStage<'a, V: Vfs, I: MemIndex> {
     shared: Shared<'a, V, I>,
 }
@@ -50,7 +53,10 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
                 match group.raft().committed_data_bytes(bytes_max).filter(|_| region != control::REGION) {
                     None => output.left.push(region),
                     Some(bytes) if batch.bytes() + bytes > bytes_max => break,
-                    Some(_) => {
+                    Some(bytes) => {
+                        if included.is_empty() {
+                            batch = WriteBatch::with_capacity(bytes + APPLIED_ROW_BYTES);
+                        }
                         included.extend(group.batch(&mut batch, bytes_max)?.map(|all| (count, all.last)))
                     }
                 }
@@ -70,7 +76,7 @@ impl<V: Vfs, I: MemIndex> Stage for ApplyStage<'_, V, I> {
             }
         }
         for group in &mut groups[..count] {
-            output.replies.append(&mut group.replies(ctx.now));
+            merge(&mut output.replies, group.replies(ctx.now));
             send_notes(group, &mut output.messages);
             if group.has_work() {
                 output.busy.push(group.region().id);
@@ -138,6 +144,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             output.lagging.into_iter().try_for_each(|region| self.offer_snapshot(region))?;
             left.extend(output.left);
         }
+        self.run_queue.recycle_active(active);
         Ok(left)
     }
 

@@ -201,17 +201,21 @@ impl LogQueue {
         let bytes = self.sync_counters.next(flushed).encode_to_vec();
         self.push(Record { kind: RecordKind::RaftState, peer: sync_counters::PEER, bytes, last: None });
         let records = std::mem::take(&mut self.records);
-        let votes = records.iter().filter(|record| record.last.is_none()).map(|record| record.peer).collect();
+        let is_vote = |record: &&Record| record.last.is_none() && record.peer != sync_counters::PEER;
+        let votes = records.iter().filter(is_vote).map(|record| record.peer).collect();
         let batch = LogBatch { positions: Vec::with_capacity(records.len()), records };
         (self.in_flight, self.bytes, self.is_due) =
             (Some(InFlight { batch: Some(batch), votes, ticks: 0, verdict: Verdict::InTime }), 0, false);
     }
 
     /// Records that the batch in flight is durable.
-    fn written(&mut self, batch: LogBatch) {
+    fn written(&mut self, mut batch: LogBatch) {
         assert_eq!(batch.positions.len(), batch.records.len(), "the batch is written");
-        for (record, at) in batch.records.into_iter().zip(batch.positions) {
+        for (record, at) in batch.records.drain(..).zip(batch.positions) {
             self.retention.stored(record.peer, at, record.last, record.kind == RecordKind::RaftState);
+        }
+        if self.records.is_empty() {
+            self.records = batch.records;
         }
         self.sync_counters.synced();
         self.in_flight = None;
@@ -323,7 +327,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     pub(crate) fn on_log_written(&mut self, batch: LogBatch) {
         self.log.written(batch);
-        self.run_queue.schedule_all(std::mem::take(&mut self.log.waiting));
+        // Popping keeps the set's root node for the next batch.
+        self.run_queue.schedule_all(std::iter::from_fn(|| self.log.waiting.pop_first()));
         self.snapshots.resume_logged(self.log.durable, |region| self.run_queue.schedule(region));
     }
 }

@@ -192,7 +192,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             read_index_id,
         };
         let mut installs = Vec::new();
-        for output in run_stage(&stage, &mut self.groups, awake.into_iter(), workers)? {
+        let outputs = run_stage(&stage, &mut self.groups, awake.iter().copied(), workers)?;
+        self.run_queue.recycle_scheduled(awake);
+        for output in outputs {
             merge(&mut out.messages, output.messages);
             output.snapshots.into_iter().for_each(|message| self.send_snapshot(message, out));
             self.contacts.questions.extend(output.questions);

@@ -62,6 +62,15 @@ impl RunQueue {
         std::mem::take(&mut self.scheduled)
     }
 
+    /// Takes back the result of [`RunQueue::take_scheduled`], to reuse its root node.
+    pub fn recycle_scheduled(&mut self, mut used: BTreeSet<u64>) {
+        // Unlike `clear`, this keeps the node.
+        while used.pop_last().is_some() {}
+        if self.scheduled.is_empty() {
+            self.scheduled = used;
+        }
+    }
+
     /// Makes the next apply stage run the regions, each given with whether it has made progress.
     pub fn activate(&mut self, regions: impl IntoIterator<Item = (u64, bool)>) {
         self.active.extend(regions);
@@ -78,6 +87,14 @@ impl RunQueue {
 
     pub fn take_active(&mut self) -> BTreeMap<u64, bool> {
         std::mem::take(&mut self.active)
+    }
+
+    /// Like [`RunQueue::recycle_scheduled`], for the result of [`RunQueue::take_active`].
+    pub fn recycle_active(&mut self, mut used: BTreeMap<u64, bool>) {
+        while used.pop_last().is_some() {}
+        if self.active.is_empty() {
+            self.active = used;
+        }
     }
 
     pub fn campaign_at_next_tick(&mut self, region: u64) {

@@ -73,35 +73,46 @@ impl<S: Stage> Job for Share<'_, S> {
     }
 }
 
+/// The output of a single job, which needs no allocation, or those of several.
+type Outputs<T> = std::iter::Chain<std::option::IntoIter<T>, std::vec::IntoIter<T>>;
+
 /// Runs `stage` for those of `regions` that have a replica. Returns the output of each job.
 pub(super) fn run_stage<S: Stage>(
     stage: &S,
     groups: &mut Groups,
     regions: impl Iterator<Item = u64>,
     workers: &mut dyn Workers,
-) -> Result<Vec<S::Output>> {
-    let lent: Vec<Box<Group>> = regions.filter_map(|region| groups.remove(&region)).collect();
+) -> Result<Outputs<S::Output>> {
+    let mut lent = std::mem::take(&mut groups.spare);
+    lent.extend(regions.filter_map(|region| groups.remove(&region)));
     if lent.is_empty() {
-        return Ok(Vec::new());
+        groups.spare = lent;
+        return Ok(None.into_iter().chain(Vec::new()));
     }
     let load = |group: &Group| 1 + group.queued();
     let count = workers.jobs_for(lent.iter().map(|group| load(group)).sum()).clamp(1, lent.len());
     let share = |groups| Share { stage, groups, load: 0, done: Ok(0), output: S::Output::default() };
-    let mut shares = Vec::with_capacity(count);
     if count == 1 {
-        shares.push(share(lent));
-        Inline.run(&mut [&mut shares[0]]);
-    } else {
-        shares.resize_with(count, || share(Vec::new()));
-        for group in lent {
-            let lightest = shares.iter_mut().min_by_key(|share| share.load).expect("there are several");
-            lightest.load += load(&group);
-            lightest.groups.push(group);
+        let mut only = share(lent);
+        while only.step() {}
+        for group in only.groups.drain(..) {
+            groups.insert(group.region().id, group);
         }
-        workers.run(&mut shares.iter_mut().map(|share| share as &mut dyn Job).collect::<Vec<_>>());
+        groups.spare = only.groups;
+        only.done?;
+        return Ok(Some(only.output).into_iter().chain(Vec::new()));
     }
+    let mut shares: Vec<_> = (0..count).map(|_| share(Vec::new())).collect();
+    for group in lent.drain(..) {
+        let lightest = shares.iter_mut().min_by_key(|share| share.load).expect("there are several");
+        lightest.load += load(&group);
+        lightest.groups.push(group);
+    }
+    groups.spare = lent;
+    workers.run(&mut shares.iter_mut().map(|share| share as &mut dyn Job).collect::<Vec<_>>());
     for group in shares.iter_mut().flat_map(|share| share.groups.drain(..)) {
         groups.insert(group.region().id, group);
     }
-    shares.into_iter().map(|share| share.done.map(|_| share.output)).collect()
+    let outputs = shares.into_iter().map(|share| share.done.map(|_| share.output));
+    Ok(None.into_iter().chain(outputs.collect::<Result<Vec<_>>>()?))
 }
