@@ -39,6 +39,7 @@ mod range_index;
 mod recent;
 mod rows;
 mod sorted_rows;
+mod touched;
 
 pub use self::applied::Applied;
 pub(crate) use self::applied::outcome_of;
@@ -197,13 +198,14 @@ impl Group {
             return Err(Error::WouldBlock);
         }
         let Some((effects, reply)) = result else { return declined() };
+        let touched = effects.touched.units();
         if run.writes {
-            self.stats.load.count_units(&effects.touched);
-            effects.touched.iter().for_each(|(lowest, highest)| self.stats.affinities.count(lowest, highest));
+            self.stats.load.count_units(&touched);
+            touched.iter().for_each(|(lowest, highest)| self.stats.affinities.count(lowest, highest));
         } else {
-            self.stats.load.count_reading_units(&effects.touched);
+            self.stats.load.count_reading_units(&touched);
         }
-        effects.touched.iter().for_each(|(lowest, _)| self.stats.busy_keys.count(lowest));
+        touched.iter().for_each(|(lowest, _)| self.stats.busy_keys.count(lowest));
         if reply.len() > REPLY_BYTES_MAX || !(run.writes || effects.writes.is_empty()) {
             return declined();
         }

@@ -58,10 +58,10 @@ impl Load {
     }
 
     /// Counts one coprocessor request, given the lowest and highest key of each of its units.
-    pub(super) fn count_units(&mut self, units: &[(Vec<u8>, Vec<u8>)]) {
+    pub(super) fn count_units<K: AsRef<[u8]>>(&mut self, units: &[(K, K)]) {
         self.requests += u64::from(!units.is_empty());
         for (lowest, highest) in units {
-            let (lowest, highest) = (attached::owner(lowest), attached::owner(highest));
+            let (lowest, highest) = (attached::owner(lowest.as_ref()), attached::owner(highest.as_ref()));
             let prefix = &lowest[..lowest.iter().zip(highest).take_while(|(a, b)| a == b).count()];
             let split_key = &self.split_key.get_or_insert_with(|| Bytes::copy_from_slice(prefix))[..];
             self.all += 1;
@@ -76,10 +76,10 @@ impl Load {
     }
 
     /// Counts a coprocessor request that only reads. Reads across regions do not conflict, so they count like commands.
-    pub(super) fn count_reading_units(&mut self, units: &[(Vec<u8>, Vec<u8>)]) {
+    pub(super) fn count_reading_units<K: AsRef<[u8]>>(&mut self, units: &[(K, K)]) {
         let requests = self.requests + u64::from(!units.is_empty());
         for (lowest, highest) in units {
-            self.count_keys([lowest.as_slice(), highest.as_slice()].into_iter());
+            self.count_keys([lowest.as_ref(), highest.as_ref()].into_iter());
         }
         self.requests = requests;
     }
@@ -162,7 +162,7 @@ mod tests {
     fn a_read_across_the_split_key_does_not_prevent_the_split() {
         let mut load = Load::default();
         for second in 1..=u64::from(WINDOWS) {
-            load.count_reading_units(&[(vec![7], vec![7]), (vec![3], vec![3]), (vec![2], vec![9])]);
+            load.count_reading_units(&[([7_u8], [7]), ([3], [3]), ([2], [9])]);
             load.end_window(second * 1000, 1);
         }
         assert_eq!(load.split_key(), vec![7_u8]);
@@ -173,7 +173,7 @@ mod tests {
         let mut load = Load::default();
         for second in 0..30 {
             for request in (second * 101..).take(101).map(&units) {
-                let request: Vec<_> = request.into_iter().map(|[a, b]| (a.into(), b.into())).collect();
+                let request: Vec<_> = request.into_iter().map(|[a, b]| (a, b)).collect();
                 load.count_units(&request);
             }
             load.end_window(u64::from(second + 1) * 1000, 100);

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use nokv_client::{Bytes, ClusterError};
-use nokv_proto::v1::{RedisProgram, RedisReport, RedisReports};
+use nokv_proto::v1::{RedisProgram, RedisReports};
 use nokv_proto::{Message, attached};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
 use nokv_redis::internal::leader_runner;
@@ -75,9 +75,10 @@ fn run_batches(
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
     let mut code = units::read_code(program.code)?;
     let backend: Arc<dyn Backend> = Arc::new(region.clone());
+    let mut spare = Vec::new();
     runner.begin_request();
     for batch in program.batches {
-        let (mut batch, count) = units::read_batch(batch)?;
+        let (mut batch, count) = units::read_batch(batch, spare)?;
         batch.caller.code = std::mem::take(&mut code);
         let numbers = number..number.checked_add(count)?;
         number = numbers.end;
@@ -90,11 +91,8 @@ fn run_batches(
             None if region.is_postponed() => report.stop = Stop::Resend,
             None => {}
         }
-        units::append_report(
-            &mut reports,
-            &RedisReport { lock, ..units::write_report(report, &batch.caller) },
-        );
-        code = batch.caller.code;
+        units::append_report(&mut reports, report, &batch.caller, lock);
+        (code, spare) = (batch.caller.code, batch.units);
     }
     let (rows, hints) = region.finish()?;
     // An untimed read has only an old time. The empty reply makes the gateway repeat it with a timestamp.

@@ -454,7 +454,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         if self.is_unwritten(table, key) {
             return Ok(None);
         }
-        let stored = self.layout.get(table, key, &mut |keys| self.read(keys))?;
+        let stored = self.layout.get(table, key, |key| Ok(self.read(&[key])?.pop().flatten()))?;
         // As for a key, the commit must precede the expiry of a live field that was read.
         if let Some(time) = stored
             .as_ref()

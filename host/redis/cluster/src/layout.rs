@@ -190,8 +190,13 @@ impl Layout {
         Stored { value: nokv_db::Value::owned(plain.unwrap_or(value).into()), kind, expires_at }
     }
 
-    pub(crate) fn get(&self, table: Table, key: &[u8], read: Read<'_>) -> Result<Option<Stored>> {
-        let mut one = |key| read(&[key]).map(|mut found| found.pop().flatten());
+    /// Reads a row. `one` reads a cluster key, including an expired value.
+    pub(crate) fn get(
+        &self,
+        table: Table,
+        key: &[u8],
+        mut one: impl FnMut(Bytes) -> Result<Option<Value>>,
+    ) -> Result<Option<Stored>> {
         let mut found = if table == Table::Expiries { one(Expiry::of(key)?.colocated)? } else { None };
         if found.is_none() {
             found = one(self.key(table, key)?)?;

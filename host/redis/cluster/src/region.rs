@@ -119,7 +119,11 @@ impl Region {
                 mutations.extend(page.into_iter().map(|(key, _)| nokv_client::delete(key)));
             }
         }
-        mutations.extend(self.layout.writes(changes, &mut |keys| read(rows, keys))?);
+        let mut writes = self.layout.writes(changes, &mut |keys| read(rows, keys))?;
+        if mutations.is_empty() {
+            return Ok(writes);
+        }
+        mutations.append(&mut writes);
         Ok(mutations)
     }
 }
@@ -266,8 +270,10 @@ impl Backend for Region {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        let stored =
-            self.with(|rows| Ok(self.layout.get(reach(table)?, key, &mut |keys| read(rows, keys))?))?;
+        let stored = self.with(|rows| {
+            let one = |key: Bytes| rows.get_owned(key).map_err(|NeedsTransaction| Error::Conflict);
+            Ok(self.layout.get(reach(table)?, key, one)?)
+        })?;
         if stored.as_ref().is_some_and(|stored| field_expiry::depends_on_time(table, stored)) {
             self.state.lock().depends_on_time = true;
         }

@@ -94,8 +94,9 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
     out
 }
 
-/// Decodes a batch without its code. Also returns the number of timestamps that it is assigned.
-pub(crate) fn read_batch(batch: RedisBatch) -> Option<(UnitBatch, u64)> {
+/// Decodes a batch without its code. Also returns the number of timestamps that it is assigned. Reuses the buffers
+/// of `units`, which an earlier batch has left.
+pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(UnitBatch, u64)> {
     let (db, mut spaces) = (space(batch.db)?, unswapped());
     spaces.swap(db.into(), space(batch.space)?.into());
     let caller = batch.caller.unwrap_or_else(|| RedisCaller {
@@ -111,6 +112,10 @@ pub(crate) fn read_batch(batch: RedisBatch) -> Option<(UnitBatch, u64)> {
     let channels =
         caller.channels.into_iter().map(|of| (listeners(of.sharded), of.name.into(), size(of.count)));
     let patterns = caller.patterns.into_iter().map(|of| (of.name.into(), size(of.count)));
+    units.resize_with(batch.commands.len(), Unit::default);
+    for (command, unit) in batch.commands.into_iter().zip(&mut units) {
+        read_unit(command, unit)?;
+    }
     let units = UnitBatch {
         caller: Caller {
             db,
@@ -130,14 +135,14 @@ pub(crate) fn read_batch(batch: RedisBatch) -> Option<(UnitBatch, u64)> {
                 is_complete: caller.has_all_subscribers,
             },
         },
-        units: batch.commands.into_iter().map(read_unit).collect::<Option<_>>()?,
+        units,
         writes: caller.writes,
         reports_writes: caller.reports_writes,
     };
     Some((units, caller.numbers.into()))
 }
 
-fn read_unit(RedisCommand { args, multi, ready }: RedisCommand) -> Option<Unit> {
+fn read_unit(RedisCommand { args, multi, ready }: RedisCommand, unit: &mut Unit) -> Option<()> {
     let read_watch = |watch: RedisWatch| {
         let condition =
             Unchanged { table: Table::Keys(space(watch.space)?), key: watch.key.into(), since: watch.since };
@@ -151,10 +156,26 @@ fn read_unit(RedisCommand { args, multi, ready }: RedisCommand) -> Option<Unit> 
         }),
         None => None,
     };
-    Some(Unit { args: each(args), multi, ready: ready.map(Vec::from) })
+    unit.args.resize_with(args.len(), Vec::new);
+    for (arg, buffer) in args.iter().zip(&mut unit.args) {
+        buffer.clear();
+        buffer.extend_from_slice(arg);
+    }
+    (unit.multi, unit.ready) = (multi, ready.map(Vec::from));
+    Some(())
 }
 
-pub(crate) fn write_report(report: UnitReport, caller: &Caller) -> RedisReport {
+/// Encodes a report as the next element of `RedisReports.reports`. The replies are copied straight to `out`.
+pub(crate) fn append_report(out: &mut Vec<u8>, mut report: UnitReport, caller: &Caller, lock: Bytes) {
+    let replies = std::mem::take(&mut report.replies);
+    let rest = RedisReport { lock, ..without_replies(report, caller) };
+    let len = replies.iter().map(|reply| fields::size(reply.len())).sum::<usize>() + rest.encoded_len();
+    fields::begin(out, fields::FIRST, len);
+    replies.iter().for_each(|reply| fields::write_bytes(out, fields::FIRST, reply));
+    rest.encode_raw(out);
+}
+
+fn without_replies(report: UnitReport, caller: &Caller) -> RedisReport {
     let own_space = caller.spaces[usize::from(caller.db) % SPACES];
     let keys = |keys: Vec<(u8, Vec<u8>)>| {
         keys.into_iter().map(|(db, key)| RedisKey { db: db.into(), key: key.into() }).collect()
@@ -176,7 +197,7 @@ pub(crate) fn write_report(report: UnitReport, caller: &Caller) -> RedisReport {
         report.expiries.into_iter().partition(|(space, _)| *space == own_space);
     let calls = |(name, Calls { calls, failed, rejected, .. })| RedisCalls { name, calls, failed, rejected };
     RedisReport {
-        replies: each(report.replies),
+        replies: Vec::new(),
         declined: !matches!(report.stop, Stop::Resend),
         needs_server: matches!(report.stop, Stop::NeedsServer),
         wait: match report.stop {
@@ -203,12 +224,6 @@ pub(crate) fn write_report(report: UnitReport, caller: &Caller) -> RedisReport {
             .collect(),
         logs: report.logs.into_iter().map(|(level, text)| RedisLog { level: level.into(), text }).collect(),
     }
-}
-
-/// Encodes a report as the next element of `RedisReports.reports`.
-pub(crate) fn append_report(out: &mut Vec<u8>, report: &RedisReport) {
-    fields::begin(out, fields::FIRST, report.encoded_len());
-    report.encode_raw(out);
 }
 
 /// Decodes the report of a batch for the database `db`, which has the key space `own_space`.

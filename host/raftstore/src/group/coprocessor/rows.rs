@@ -14,6 +14,7 @@ use nokv_proto::{Bytes, attached};
 
 use super::applied::Applied;
 use super::cache::LeaderCache;
+use super::touched::Touched;
 use crate::group::NO_REGION;
 use crate::group::overlay::Overlay;
 use crate::group::validate::Room;
@@ -70,12 +71,12 @@ pub(super) struct Effects {
     pub(super) newest: u64,
     /// The earliest expiry time of the live values that the request read; 0 if none expires.
     pub(super) deadline_ms: u64,
-    /// The lowest and highest key that each unit accessed.
-    pub(super) touched: Vec<(Vec<u8>, Vec<u8>)>,
+    pub(super) touched: Touched,
 }
 
 /// One of a request's writes.
 struct Write {
+    /// Its key has moved to the map of writes.
     mutation: Mutation,
     /// The key's rank in its range index, and whether it has a row there. `None` until a lookup by rank needs it.
     indexed: Option<(u64, bool)>,
@@ -84,8 +85,6 @@ struct Write {
 /// The state of the running unit.
 #[derive(Default)]
 struct Unit {
-    /// The lowest and highest key that it accessed.
-    touched: Option<(Vec<u8>, Vec<u8>)>,
     /// The last range index that it asked for is still being built.
     awaits_index: bool,
     /// It failed for lack of that index.
@@ -112,8 +111,7 @@ pub struct CoprocessorRows {
     build_bytes_left: usize,
     newest: u64,
     unit: Unit,
-    /// The key ranges of the finished units.
-    touched: Vec<(Vec<u8>, Vec<u8>)>,
+    touched: Touched,
     region: u64,
     room: Room,
     obstacle: Option<Obstacle>,
@@ -150,7 +148,7 @@ impl CoprocessorRows {
             build_bytes_left: BUILD_BYTES,
             newest: 0,
             unit: Unit::default(),
-            touched: Vec::new(),
+            touched: Touched::default(),
             region: region.id,
             room,
             obstacle: None,
@@ -163,8 +161,7 @@ impl CoprocessorRows {
         self
     }
 
-    pub(super) fn finish(mut self) -> (Effects, LeaderCache) {
-        self.begin_unit();
+    pub(super) fn finish(self) -> (Effects, LeaderCache) {
         let Self { mut cache, reads, writes, mut newest, deadline_ms, touched, .. } = self;
         let mut unread = Vec::new();
         for key in writes.keys().filter(|key| !reads.contains_key(*key)) {
@@ -173,14 +170,15 @@ impl CoprocessorRows {
                 None => unread.push(key.clone()),
             }
         }
-        let writes = writes.into_values().map(|write| write.mutation).collect();
+        let writes = writes.into_iter().map(|(key, write)| Mutation { key, ..write.mutation }).collect();
         (Effects { writes, unread, newest, deadline_ms: deadline_ms.unwrap_or(0), touched }, cache)
     }
 
     /// Starts a unit: a group of accesses that needs all its keys in one region. It gets a budget of its own.
     #[doc(hidden)]
     pub fn begin_unit(&mut self) {
-        self.touched.extend(std::mem::take(&mut self.unit).touched);
+        self.unit = Unit::default();
+        self.touched.begin_unit();
         self.spent_max = self.spent.min(BUDGET_BYTES / 2) + BUDGET_BYTES;
     }
 
@@ -199,14 +197,8 @@ impl CoprocessorRows {
     fn touch(&mut self, key: &[u8]) {
         // The accessed key range feeds load-based region splitting. Leave expiry index entries out of it, because a
         // split that separates them from the request's other keys does not slow the request.
-        if attached::is_hint(key) {
-            return;
-        }
-        let (lowest, highest) = self.unit.touched.get_or_insert_with(|| (key.to_vec(), key.to_vec()));
-        if key < lowest.as_slice() {
-            key.clone_into(lowest);
-        } else if key > highest.as_slice() {
-            key.clone_into(highest);
+        if !attached::is_hint(key) {
+            self.touched.add(key);
         }
     }
 
@@ -287,11 +279,21 @@ impl CoprocessorRows {
     /// # Errors
     /// Returns [`NeedsTransaction`] if the key is outside the region, locked or unreadable, or the budget is spent.
     pub fn get(&mut self, key: &[u8]) -> Result<Option<Value>, NeedsTransaction> {
+        self.get_owned(Bytes::copy_from_slice(key))
+    }
+
+    /// Like [`CoprocessorRows::get`], without a copy of the key.
+    ///
+    /// # Errors
+    /// As [`CoprocessorRows::get`].
+    #[doc(hidden)]
+    pub fn get_owned(&mut self, key: Bytes) -> Result<Option<Value>, NeedsTransaction> {
         Ok(self.newest_version(key)?.filter(|value| !value.deleted))
     }
 
     /// Reads the newest version of a key, which may be a tombstone. The request's own writes have version 0.
-    fn newest_version(&mut self, key: &[u8]) -> Result<Option<Value>, NeedsTransaction> {
+    fn newest_version(&mut self, owned: Bytes) -> Result<Option<Value>, NeedsTransaction> {
+        let (key, key_bytes) = (&owned[..], owned.len());
         self.admit(key)?;
         let own = self.writes.get(key).map(|write| Some(value_of(&write.mutation)));
         let (value, row_bytes) = match own.or_else(|| self.reads.get(key).cloned()) {
@@ -302,11 +304,11 @@ impl CoprocessorRows {
                     None => self.applied.value(key)?,
                 };
                 value.iter().for_each(|value| self.see(value));
-                self.reads.insert(Bytes::copy_from_slice(key), value.clone());
+                self.reads.insert(owned, value.clone());
                 (value, ROW_BYTES)
             }
         };
-        self.charge(row_bytes + key.len() + value.as_ref().map_or(0, |value| value.value.len()))?;
+        self.charge(row_bytes + key_bytes + value.as_ref().map_or(0, |value| value.value.len()))?;
         Ok(value)
     }
 
@@ -316,7 +318,7 @@ impl CoprocessorRows {
     /// As [`CoprocessorRows::get`].
     #[doc(hidden)]
     pub fn is_unchanged(&mut self, key: &[u8], since: u64) -> Result<bool, NeedsTransaction> {
-        Ok(match self.newest_version(key)? {
+        Ok(match self.newest_version(Bytes::copy_from_slice(key))? {
             Some(value) => value.version <= since && !self.writes.contains_key(key),
             // Garbage collection may have removed a version that is newer than `since`.
             None => since >= self.safe_point,
@@ -351,7 +353,9 @@ impl CoprocessorRows {
             self.spend(write.key.len() + write.value.len())?;
         }
         self.writes.extend(
-            writes.into_iter().map(|mutation| (mutation.key.clone(), Write { mutation, indexed: None })),
+            writes
+                .into_iter()
+                .map(|mut mutation| (std::mem::take(&mut mutation.key), Write { mutation, indexed: None })),
         );
         Ok(())
     }

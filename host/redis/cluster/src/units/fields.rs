@@ -25,7 +25,7 @@ pub(super) fn begin(out: &mut Vec<u8>, tag: u8, mut len: usize) {
     out.push(len as u8);
 }
 
-fn write_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+pub(super) fn write_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     begin(out, tag, bytes.len());
     out.extend_from_slice(bytes);
 }

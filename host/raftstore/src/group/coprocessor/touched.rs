@@ -1,0 +1,55 @@
+//! The lowest and highest key that each unit of a coprocessor request accessed. All keys share one buffer.
+
+use std::ops::Range;
+
+#[derive(Default)]
+pub(super) struct Touched {
+    keys: Vec<u8>,
+    /// For each unit that accessed a key, the positions of its lowest and highest one in `keys`.
+    units: Vec<(Range<usize>, Range<usize>)>,
+    /// Whether the last element of `units` belongs to the running unit.
+    is_open: bool,
+}
+
+impl Touched {
+    pub(super) const fn begin_unit(&mut self) {
+        self.is_open = false;
+    }
+
+    /// Records that the running unit accessed `key`.
+    pub(super) fn add(&mut self, key: &[u8]) {
+        let at = self.keys.len()..self.keys.len() + key.len();
+        if !std::mem::replace(&mut self.is_open, true) {
+            self.units.push((at.clone(), at));
+        } else if let Some((lowest, highest)) = self.units.last_mut() {
+            if key < &self.keys[lowest.clone()] {
+                *lowest = at;
+            } else if key > &self.keys[highest.clone()] {
+                *highest = at;
+            } else {
+                return;
+            }
+        }
+        self.keys.extend_from_slice(key);
+    }
+
+    pub(super) fn units(&self) -> Vec<(&[u8], &[u8])> {
+        let key = |at: &Range<usize>| &self.keys[at.clone()];
+        self.units.iter().map(|(lowest, highest)| (key(lowest), key(highest))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_unit_with_keys_has_its_own_bounds() {
+        let mut touched = Touched::default();
+        for unit in ["m zz b c", "", "k k"] {
+            touched.begin_unit();
+            unit.split_whitespace().for_each(|key| touched.add(key.as_bytes()));
+        }
+        assert_eq!(touched.units(), [(&b"b"[..], &b"zz"[..]), (&b"k"[..], &b"k"[..])]);
+    }
+}
