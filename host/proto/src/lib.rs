@@ -13,6 +13,8 @@ pub use prost::Message;
 pub use tonic;
 
 pub mod attached;
+#[doc(hidden)]
+pub mod internal;
 pub mod weight;
 
 /// Version 1 of the native protocol.

@@ -11,6 +11,7 @@ use std::ops::Bound::{Excluded, Included};
 
 use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::Bytes;
+use nokv_proto::internal::Arena;
 use nokv_proto::v1::Value;
 
 use super::coprocessor::LeaderCache;
@@ -35,13 +36,15 @@ pub struct Overlay {
     keys: BTreeMap<Bytes, Pending>,
     /// The log index and key of each write, in log order.
     order: VecDeque<(u64, Bytes)>,
+    /// Holds the keys. It is released whenever the overlay becomes empty.
+    arena: Arena,
     pub(super) cache: LeaderCache,
 }
 
 impl Overlay {
     /// Copies the pending writes. The copy's cache is empty.
     pub fn without_cache(&self) -> Self {
-        Self { keys: self.keys.clone(), order: self.order.clone(), cache: LeaderCache::default() }
+        Self { keys: self.keys.clone(), order: self.order.clone(), ..Self::default() }
     }
 
     /// The newest pending version of a key.
@@ -90,7 +93,7 @@ impl Overlay {
         if self.order.back().is_some_and(|(at, last)| *at == index && last == key) {
             return self.keys.get_mut(key).expect("every key in `order` is in `keys`");
         }
-        let entry = self.keys.entry(Bytes::copy_from_slice(key));
+        let entry = self.keys.entry(self.arena.copy(key));
         if !matches!(&entry, Entry::Occupied(known) if known.get().until == index) {
             self.order.push_back((index, entry.key().clone()));
         }
@@ -136,11 +139,15 @@ impl Overlay {
                 Entry::Vacant(_) => {}
             }
         }
+        if self.order.is_empty() {
+            self.arena = Arena::default();
+        }
     }
 
     /// Discards all pending writes. If some of them will never be applied, the caller must clear the cache too.
     pub fn clear(&mut self) {
         self.keys.clear();
         self.order.clear();
+        self.arena = Arena::default();
     }
 }

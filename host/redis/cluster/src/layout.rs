@@ -18,6 +18,7 @@ use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_db::core::formats::redis;
 use nokv_db::{Error, Result};
 use nokv_proto::attached::{self, HOME_BYTES_MAX, MARK};
+use nokv_proto::internal::Arena;
 use nokv_redis::store::backend::{BatchLimit, Stored, Table};
 use nokv_redis::store::changes::{Changes, Put};
 use nokv_redis::store::field_expiry::INDEX_VALUE;
@@ -91,6 +92,8 @@ pub(crate) struct Layout {
     homes: Mutex<BTreeMap<u64, Vec<u8>>>,
     /// Whether a scan of Redis keys caches the home of its current key.
     follows_scans: AtomicBool,
+    /// Holds the short values of mutations.
+    arena: Mutex<Arena>,
 }
 
 impl Layout {
@@ -220,9 +223,9 @@ impl Layout {
             })?;
             let kind =
                 if matches!(reference, CollectionRef::Head(_)) { put.kind | HOMED_KIND } else { put.kind };
-            (kind, value)
+            (kind, Bytes::from(value))
         } else {
-            (put.kind, put.value.clone())
+            (put.kind, self.arena.lock().copy(&put.value))
         };
         Ok(Mutation { meta: kind.into(), expires_at: put.expires_at, ..nokv_client::put(at, value) })
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_percolator::unix_ms;
+use nokv_proto::internal::Arena;
 use nokv_proto::v1::{self, Mutation, MutationKind, PeerState, Value};
 use nokv_proto::{Bytes, attached};
 
@@ -104,6 +105,8 @@ pub struct CoprocessorRows {
     deadline_ms: Option<u64>,
     /// The newest version, from before the request, of each key of a point read.
     reads: BTreeMap<Bytes, Option<Value>>,
+    /// Holds the short values of `reads`.
+    arena: Arena,
     writes: BTreeMap<Bytes, Write>,
     /// The bytes that the request has spent, and the total at which the running unit fails.
     spent: usize,
@@ -142,6 +145,7 @@ impl CoprocessorRows {
             clock_offset_ms,
             deadline_ms: None,
             reads: BTreeMap::new(),
+            arena: Arena::default(),
             writes: BTreeMap::new(),
             spent: 0,
             spent_max: BUDGET_BYTES,
@@ -304,7 +308,9 @@ impl CoprocessorRows {
                     None => self.applied.value(key)?,
                 };
                 value.iter().for_each(|value| self.see(value));
-                self.reads.insert(owned, value.clone());
+                let kept =
+                    value.as_ref().map(|read| Value { value: self.arena.duplicate(&read.value), ..*read });
+                self.reads.insert(owned, kept);
                 (value, ROW_BYTES)
             }
         };
