@@ -24,6 +24,7 @@ pub mod heat;
 pub mod histogram;
 pub mod hotring;
 pub mod index;
+mod lazy;
 pub mod level;
 pub mod limits;
 pub mod manifest;

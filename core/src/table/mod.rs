@@ -19,7 +19,6 @@ mod fetch;
 mod files;
 mod filters;
 mod iter;
-mod lazy;
 mod lookups;
 mod open;
 mod probe;

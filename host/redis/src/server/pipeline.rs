@@ -74,7 +74,7 @@ impl Server {
     /// [`Apart`]: the request did not run, or must be rolled back.
     pub fn join(&mut self, pipeline: &mut Pipeline, client: &ClientRef, args: &[&[u8]]) -> Result<(), Apart> {
         let is_full = pipeline.ran.len() == COMMANDS_MAX || self.keys.txn().changes().bytes() > BYTES_MAX;
-        if !pipeline.is_empty() && is_full {
+        if (!pipeline.is_empty() && is_full) || client.borrow().queue.is_some() {
             return Err(Apart::Alone);
         }
         let entry = self.state.table.resolve(args).map_err(|_| Apart::Alone)?;
@@ -134,7 +134,6 @@ impl Server {
         let client = client.borrow();
         !self.is_busy()
             && (client.is_master || self.state.slow_script().is_none())
-            && client.queue.is_none()
             && client.reply_mode == ReplyMode::On
             && !client.is_listener()
             && !client.tracks.as_ref().is_some_and(|tracks| tracks.is_asked)
