@@ -61,6 +61,7 @@ struct Flushed {
     lua: Option<Box<Lua>>,
     cache: BTreeMap<sha1::Name, Script>,
     hidden: BTreeMap<sha1::Name, Script>,
+    names: BTreeMap<Arc<[u8]>, sha1::Name>,
     cache_bytes: usize,
 }
 
@@ -72,6 +73,8 @@ pub struct ScriptCache {
     cache: BTreeMap<sha1::Name, Script>,
     /// On a cluster: scripts that are compiled, but whose `SCRIPT LOAD` may not have committed.
     hidden: BTreeMap<sha1::Name, Script>,
+    /// The SHA-1 of each source in `cache` and `hidden`, so that `EVAL` need not hash its script on every call.
+    names: BTreeMap<Arc<[u8]>, sha1::Name>,
     /// The scripts that the running attempt of a cluster transaction has loaded, and those that it has flushed.
     staged: (Vec<sha1::Name>, Option<Flushed>),
     /// The bytes counted against [`CACHE_BYTES_MAX`].
@@ -121,12 +124,16 @@ impl ScriptCache {
         self.lua.get_or_insert_with(|| Box::new(api::for_scripts(SCRIPT_BYTES_MAX)))
     }
 
+    fn name_of(&self, body: &[u8]) -> sha1::Name {
+        self.names.get(body).copied().unwrap_or_else(|| sha1::name_of(body))
+    }
+
     /// Compiles and caches a script, and returns its SHA-1.
     ///
     /// # Errors
     /// The shebang is invalid, or the script does not compile.
     pub fn load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
-        let name = sha1::name_of(body);
+        let name = self.name_of(body);
         if self.cache.contains_key(&name) {
             return Ok(name);
         }
@@ -148,7 +155,9 @@ impl ScriptCache {
         let function = lua.heap.keep(function);
         let compiled = lua.heap.bytes_used().saturating_sub(heap_before);
         self.cache_bytes += body.len() + SCRIPT_OVERHEAD + compiled;
-        self.cache.insert(name, Script { function, flags, text: body.into() });
+        let text: Arc<[u8]> = body.into();
+        self.names.insert(text.clone(), name);
+        self.cache.insert(name, Script { function, flags, text });
         Ok(name)
     }
 
@@ -196,7 +205,8 @@ impl ScriptCache {
 
     /// Finds a cached script by SHA-1.
     pub fn find(&self, name: &[u8]) -> Option<(Value, ScriptFlags)> {
-        let name: sha1::Name = name.to_ascii_lowercase().try_into().ok()?;
+        let mut name: sha1::Name = name.try_into().ok()?;
+        name.make_ascii_lowercase();
         let script = self.cache.get(&name)?;
         Some((self.lua.as_ref()?.heap.kept(&script.function), script.flags))
     }
@@ -205,13 +215,14 @@ impl ScriptCache {
     pub fn flush(&mut self) {
         self.cache.clear();
         self.hidden.clear();
+        self.names.clear();
         self.cache_bytes = 0;
         self.lua = None;
     }
 
     /// Loads a script tentatively; [`ScriptCache::unstage`] rolls the load back.
     pub fn stage_load(&mut self, body: &[u8]) -> Answer<sha1::Name> {
-        let is_new = !self.cache.contains_key(&sha1::name_of(body));
+        let is_new = !self.cache.contains_key(&self.name_of(body));
         let name = self.load(body)?;
         self.staged.0.extend((is_new && self.staged.1.is_none()).then_some(name));
         Ok(name)
@@ -220,16 +231,17 @@ impl ScriptCache {
     /// Empties the cache tentatively; [`ScriptCache::unstage`] restores it.
     pub fn stage_flush(&mut self) {
         use std::mem::take;
-        let (cache, hidden) = (take(&mut self.cache), take(&mut self.hidden));
+        let (cache, hidden, names) = (take(&mut self.cache), take(&mut self.hidden), take(&mut self.names));
         let flushed =
-            Flushed { lua: self.lua.take(), cache, hidden, cache_bytes: take(&mut self.cache_bytes) };
+            Flushed { lua: self.lua.take(), cache, hidden, names, cache_bytes: take(&mut self.cache_bytes) };
         self.staged.1.get_or_insert(flushed);
     }
 
     /// Rolls back an attempt's staged loads and flush.
     pub fn unstage(&mut self) {
         let (loaded, flushed) = std::mem::take(&mut self.staged);
-        if let Some(Flushed { lua, cache, hidden, cache_bytes }) = flushed {
+        if let Some(Flushed { lua, cache, hidden, names, cache_bytes }) = flushed {
+            self.names = names;
             (self.cache, self.hidden, self.lua, self.cache_bytes) = (cache, hidden, lua, cache_bytes);
         }
         self.hidden.extend(loaded.iter().filter_map(|name| self.cache.remove_entry(name)));
@@ -282,5 +294,20 @@ mod tests {
         scripts.cache_bytes = CACHE_BYTES_MAX + 1;
         scripts.load(body(100).as_bytes()).expect("a script");
         assert_eq!(scripts.usage().0, 1);
+        assert_eq!(scripts.names.len(), 1);
+    }
+
+    #[test]
+    fn remembered_digests_follow_a_flush_and_its_rollback() {
+        let mut scripts = ScriptCache::default();
+        let name = scripts.load(b"return 1").expect("a script");
+        scripts.stage_flush();
+        let staged = scripts.stage_load(b"return 2").expect("a script");
+        assert_eq!(scripts.names.values().collect::<Vec<_>>(), [&staged]);
+        scripts.unstage();
+        assert_eq!(scripts.names.values().collect::<Vec<_>>(), [&name]);
+        assert_eq!(scripts.load(b"return 1").expect("a script"), sha1::name_of(b"return 1"));
+        assert!(scripts.find(&name.to_ascii_uppercase()).is_some());
+        assert!(scripts.find(&staged).is_none());
     }
 }
