@@ -5,6 +5,7 @@
 //! 2. Data commands and scripts run anywhere. A server command needs [`Site::Server`]. Elsewhere it fails the unit with
 //!    [`Error::WouldBlock`], as a cache miss or a spent budget does, and the caller chooses another route.
 
+use std::ops::Deref;
 use std::time::Instant;
 
 use nokv_core::Error;
@@ -41,10 +42,44 @@ pub const fn would_block<T>(result: &Answer<T>) -> bool {
     matches!(result, Err(Fail::Store(Error::WouldBlock)))
 }
 
+/// Argument lists up to this length need no allocation.
+const FEW_ARGS: usize = 8;
+
+/// The borrowed arguments of a command.
+pub enum Borrowed<'a> {
+    Few([&'a [u8]; FEW_ARGS], usize),
+    Many(Vec<&'a [u8]>),
+}
+
+impl<'a> Borrowed<'a> {
+    #[inline]
+    pub(crate) fn new(args: impl ExactSizeIterator<Item = &'a [u8]>) -> Self {
+        let len = args.len();
+        if len > FEW_ARGS {
+            return Self::Many(args.collect());
+        }
+        let mut few: [&'a [u8]; FEW_ARGS] = [&[]; FEW_ARGS];
+        few.iter_mut().zip(args).for_each(|(slot, arg)| *slot = arg);
+        Self::Few(few, len)
+    }
+}
+
+impl<'a> Deref for Borrowed<'a> {
+    type Target = [&'a [u8]];
+
+    #[inline]
+    fn deref(&self) -> &Self::Target {
+        match self {
+            Self::Few(few, len) => &few[..*len],
+            Self::Many(many) => many.as_slice(),
+        }
+    }
+}
+
 /// Borrows the arguments of a command.
 #[inline]
-pub fn borrowed(args: &Args) -> Vec<&[u8]> {
-    args.iter().map(Vec::as_slice).collect()
+pub fn borrowed(args: &Args) -> Borrowed<'_> {
+    Borrowed::new(args.iter().map(Vec::as_slice))
 }
 
 /// A unit with borrowed arguments.
@@ -97,8 +132,11 @@ impl Executor<'_> {
     pub(crate) fn nested(&mut self, spec: &'static Spec, args: &[&[u8]], origin: Origin) -> Answer<Reply> {
         self.keys.budget().spend(COMMAND_EFFORT + args.len() * ARG_EFFORT)?;
         // Validate the key names before running: a failed command does not roll back the transaction's earlier writes.
-        let keys = spec.keys.positions(args).unwrap_or_default();
-        keys.iter().filter_map(|at| args.get(*at)).try_for_each(|key| check_name(key))?;
+        // Finding the keys allocates, so do it only if some argument would be an invalid name.
+        if args.iter().any(|arg| check_name(arg).is_err()) {
+            let keys = spec.keys.positions(args).unwrap_or_default();
+            keys.iter().filter_map(|at| args.get(*at)).try_for_each(|key| check_name(key))?;
+        }
         if !self.site.is_paused() {
             self.journal.before(spec, args, self.db, origin);
         }

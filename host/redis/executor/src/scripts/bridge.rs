@@ -1,6 +1,5 @@
 //! The bridge from Lua to the executor: runs a script's commands in the open transaction.
 
-use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -10,7 +9,7 @@ use super::api::{self, Function};
 use super::convert::to_value;
 use crate::catalog::Spec;
 use crate::commands::Flags;
-use crate::executor::{Executor, NO_ROOM};
+use crate::executor::{Borrowed, Executor, NO_ROOM, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::journal::Origin;
 use crate::replication::effects::is_propagated_read;
@@ -63,34 +62,54 @@ impl Host for Bridge<'_, '_> {
     }
 }
 
-/// Converts Lua values to command arguments.
-fn words(args: &mut Args<'_>) -> Result<Vec<Rc<[u8]>>, Error> {
+/// Checks that Lua values can be the arguments of a command. Returns the numbers among them as text, each followed by a
+/// space.
+fn format_numbers(args: &mut Args<'_>) -> Result<Vec<u8>, Error> {
+    /// Enough for the numbers of most commands.
+    const RESERVED_BYTES: usize = 64;
     if args.is_empty() {
         return Err(api::error(args.heap, "Please specify at least one argument for this redis lib call"));
     }
-    let mut words = Vec::with_capacity(args.len());
+    let mut numbers = Vec::new();
     for at in 0..args.len() {
-        words.push(match args.get(at) {
-            Value::Text(text) => args.heap.shared(text),
-            Value::Number(number) => number_text(number).into(),
+        match args.get(at) {
+            Value::Text(_) => {}
+            Value::Number(number) => {
+                if numbers.is_empty() {
+                    numbers.reserve(RESERVED_BYTES);
+                }
+                push_number(&mut numbers, number);
+                numbers.push(b' ');
+            }
             _ => {
                 let message = "Lua redis lib command arguments must be strings or integers";
                 return Err(api::error(args.heap, message));
             }
-        });
+        }
     }
-    Ok(words)
+    Ok(numbers)
 }
 
-/// A number as an argument of a command. It reads back as the same number.
-fn number_text(number: f64) -> Vec<u8> {
+/// Borrows the arguments of a command: strings from the Lua heap, and numbers from the result of [`format_numbers`].
+fn words<'a>(args: &'a Args<'_>, numbers: &'a [u8]) -> Borrowed<'a> {
+    let heap: &'a Heap = &*args.heap;
+    let mut numbers = numbers.split(|byte| *byte == b' ');
+    Borrowed::new((0..args.len()).map(|at| match args.get(at) {
+        Value::Text(text) => heap.bytes(text),
+        _ => numbers.next().unwrap_or_default(),
+    }))
+}
+
+/// Appends a number as an argument of a command. It reads back as the same number.
+fn push_number(out: &mut Vec<u8>, number: f64) {
     const WHOLE_MAX: f64 = 1e17;
     if number.trunc() == number && number.abs() < WHOLE_MAX {
-        let mut text = Vec::new();
-        push_integer(&mut text, number as i64);
-        return text;
+        push_integer(out, number as i64);
+    } else if number.is_nan() && number.is_sign_negative() {
+        out.extend_from_slice(b"-nan");
+    } else {
+        out.extend_from_slice(double(number).as_bytes());
     }
-    if number.is_nan() && number.is_sign_negative() { b"-nan".to_vec() } else { double(number).into_bytes() }
 }
 
 fn set_repl(args: &mut Args<'_>) -> Result<(), Error> {
@@ -121,26 +140,31 @@ impl Bridge<'_, '_> {
     }
 
     fn check(&mut self, args: &mut Args<'_>) -> Result<(), Error> {
-        let words = words(args)?;
-        let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+        let numbers = format_numbers(args)?;
+        let words = words(args, &numbers);
         let catalog = self.executor.catalog;
         let spec = catalog.find(words[0]).and_then(|_| catalog.resolve(&words).ok());
-        let Some(spec) = spec else {
+        let is_allowed = spec.map(|spec| self.executor.site.allows(spec, &words));
+        drop(words);
+        let Some(is_allowed) = is_allowed else {
             return Err(api::error(args.heap, "Invalid command passed to redis.acl_check_cmd()"));
         };
-        args.give(self.executor.site.allows(spec, &words));
+        args.give(is_allowed);
         Ok(())
     }
 
     fn command(&mut self, args: &mut Args<'_>, throws: bool) -> Result<(), Error> {
-        let result = words(args).and_then(|words| {
-            let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
+        let result = format_numbers(args).and_then(|numbers| {
+            self.executor.share_budget(args.heap);
+            let words = words(args, &numbers);
             // Masters before Redis 5 replicate the script itself, not its effects.
             let is_master = self.executor.session.is_master;
             let timed = if is_master { absolute(&words, now_ms) } else { None };
-            let words = timed.as_ref().map_or(words, |timed| timed.iter().map(Vec::as_slice).collect());
-            self.executor.share_budget(args.heap);
-            let result = self.run_within_budget(&words);
+            let result = match &timed {
+                Some(timed) => self.run_within_budget(&borrowed(timed)),
+                None => self.run_within_budget(&words),
+            };
+            drop(words);
             self.executor.share_budget(args.heap);
             match result {
                 Ok(reply) => {
