@@ -60,7 +60,7 @@ impl Spec {
 #[derive(Default)]
 pub struct Catalog {
     /// Indexes into `specs`.
-    by_name: HashMap<&'static str, usize, BuildHasherDefault<NameHasher>>,
+    by_name: HashMap<&'static [u8], usize, BuildHasherDefault<NameHasher>>,
     /// Each command is followed by its subcommands.
     specs: Vec<Spec>,
 }
@@ -81,6 +81,9 @@ impl Hasher for NameHasher {
         }
     }
 
+    /// Skips the length prefix of a slice: a key is a single name.
+    fn write_usize(&mut self, _: usize) {}
+
     fn finish(&self) -> u64 {
         // `HashMap` takes its control byte from the upper bits of the hash, so mix the lower bits into them.
         self.0 ^ (self.0 << 32)
@@ -95,17 +98,18 @@ impl Catalog {
     pub fn push(&mut self, spec: Spec) {
         assert_eq!(spec.index, self.specs.len(), "{} is out of order", spec.full);
         if !spec.is_subcommand {
-            self.by_name.insert(spec.name, spec.index);
+            self.by_name.insert(spec.name.as_bytes(), spec.index);
         }
         self.specs.push(spec);
     }
 
     /// Applies `rename-command`, given (old, new) pairs. An empty new name disables the command. The names are leaked.
     pub fn rename(&mut self, names: &[(String, String)]) {
-        let places: Vec<_> = names.iter().map(|(old, _)| self.by_name.remove(old.as_str())).collect();
+        let places: Vec<_> = names.iter().map(|(old, _)| self.by_name.remove(old.as_bytes())).collect();
         for ((_, new), place) in names.iter().zip(places) {
             if let Some(place) = place.filter(|_| !new.is_empty()) {
-                self.by_name.insert(String::leak(new.clone()), place);
+                let new: &'static str = String::leak(new.clone());
+                self.by_name.insert(new.as_bytes(), place);
             }
         }
     }
@@ -120,9 +124,8 @@ impl Catalog {
     pub fn find(&self, name: &[u8]) -> Option<&Spec> {
         let mut lower = [0u8; Self::NAME_BYTES_MAX];
         let lower = lower.get_mut(..name.len())?;
-        lower.copy_from_slice(name);
-        lower.make_ascii_lowercase();
-        self.specs.get(*self.by_name.get(std::str::from_utf8(lower).ok()?)?)
+        lower.iter_mut().zip(name).for_each(|(lower, byte)| *lower = byte.to_ascii_lowercase());
+        self.specs.get(*self.by_name.get(&*lower)?)
     }
 
     /// Finds the command or subcommand of `args`, without checking the arity.
@@ -134,6 +137,11 @@ impl Catalog {
     /// Finds the command or subcommand of `args`, and checks the arity.
     pub fn resolve(&self, args: &[&[u8]]) -> Answer<&Spec> {
         let command = self.find(args.first().copied().unwrap_or_default()).ok_or_else(|| unknown(args))?;
+        self.resolve_found(command, args)
+    }
+
+    /// As [`Catalog::resolve`], given the top-level command of `args`.
+    pub(crate) fn resolve_found<'c>(&'c self, command: &'c Spec, args: &[&[u8]]) -> Answer<&'c Spec> {
         if command.subcommands == 0 || args.len() < 2 {
             return if command.takes(args.len()) { Ok(command) } else { Err(Fail::arity(command.name)) };
         }

@@ -143,7 +143,7 @@ impl Bridge<'_, '_> {
         let numbers = format_numbers(args)?;
         let words = words(args, &numbers);
         let catalog = self.executor.catalog;
-        let spec = catalog.find(words[0]).and_then(|_| catalog.resolve(&words).ok());
+        let spec = catalog.find(words[0]).and_then(|command| catalog.resolve_found(command, &words).ok());
         let is_allowed = spec.map(|spec| self.executor.site.allows(spec, &words));
         drop(words);
         let Some(is_allowed) = is_allowed else {
@@ -234,7 +234,7 @@ impl Bridge<'_, '_> {
         let catalog = self.executor.catalog;
         let command = catalog.find(args[0]).ok_or(UNKNOWN)?;
         let wrong = |_| Fail::of("ERR Wrong number of args calling Redis command from script");
-        let spec = catalog.resolve(args).map_err(wrong)?;
+        let spec = catalog.resolve_found(command, args).map_err(wrong)?;
         let is_unknown = args.len() > 1 && command.subcommands > 0 && !spec.is_subcommand;
         let checked = if is_unknown { Err(UNKNOWN) } else { self.check_command(spec, args) };
         checked.inspect_err(|_| self.executor.journal.rejected(spec)).map(|()| spec)
