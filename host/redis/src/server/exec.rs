@@ -2,7 +2,7 @@
 
 use super::client::{Client, ClientRef, Close};
 pub use super::clock::{Clock, now_ms};
-use super::dispatch::Admitted;
+use super::dispatch::{Admitted, take_multi};
 use super::state::State;
 use crate::commands::adapter::ServerHost;
 use crate::commands::{Call, Entry};
@@ -47,7 +47,8 @@ impl Server {
     /// # Errors
     /// The error of the command, or of its commit.
     pub fn run(&mut self, client: &ClientRef, entry: &'static Entry, args: &[&[u8]]) -> Answer<Reply> {
-        self.start(client, entry, args, false).unwrap_or(Err(WOULD_BLOCK))
+        let multi = take_multi(client, entry.command);
+        self.start(client, entry, (args, multi.as_ref()), false).unwrap_or(Err(WOULD_BLOCK))
     }
 
     /// Removes a disconnected client.

@@ -71,13 +71,17 @@ impl Server {
         }
         client.borrow_mut().is_asking = true;
         let answer = match self.check(client, args) {
-            Ok(Admitted::Run(entry)) => match self.start(client, entry, args, may_defer) {
-                Ok(answer) => answer,
-                Err(pending) => {
-                    client.borrow_mut().answer_later();
-                    return Some(*pending);
+            Ok(Admitted::Run(entry)) => {
+                let multi = take_multi(client, entry.command);
+                match self.start(client, entry, (args, multi.as_ref()), may_defer) {
+                    Ok(answer) => answer,
+                    Err(deferral) => {
+                        let pending = self.defer(client, entry, (args, multi), deferral);
+                        client.borrow_mut().answer_later();
+                        return Some(pending);
+                    }
                 }
-            },
+            }
             Ok(Admitted::Answered(reply)) => Ok(reply),
             Err(fail) => Err(fail),
         };
@@ -116,19 +120,12 @@ impl Server {
         &mut self,
         client: &ClientRef,
         entry: &'static Entry,
-        args: &[&[u8]],
+        (args, multi): (&[&[u8]], Option<&Multi>),
         may_defer: bool,
-    ) -> Result<Answer<Reply>, Box<Pending>> {
-        let multi = take_multi(client, entry.command);
-        let request = Request { multi: multi.as_ref(), ..Request::command(entry, args) };
-        let deferral = match self.first_mode(request, may_defer) {
-            Ok(mode) => match self.run_inline(client, request, mode, false) {
-                Ok(answer) => return Ok(answer),
-                Err(deferral) => deferral,
-            },
-            Err(deferral) => deferral,
-        };
-        Err(Box::new(self.defer(client, entry, (args, multi), deferral)))
+    ) -> Result<Answer<Reply>, Deferral> {
+        let request = Request { multi, ..Request::command(entry, args) };
+        let mode = self.first_mode(request, may_defer)?;
+        self.run_inline(client, request, mode, false)
     }
 
     /// Returns whether this request may be admitted before the client's earlier units have run. That requires that its

@@ -250,8 +250,13 @@ impl State {
         let command = entry.command;
         pending.flags = pending.flags.and(command.flags);
         pending.bytes += args.iter().map(|arg| ARG_BYTES + arg.len()).sum::<usize>();
-        let keys = command.keys.positions(args).unwrap_or_default();
-        pending.keys.extend(keys.into_iter().filter_map(|at| Some((*db, args.get(at)?.to_vec()))));
+        let key_at = |at: usize| args.get(at).map(|key| (*db, key.to_vec()));
+        // The usual case needs no list of positions.
+        if matches!(command.keys, Keys::Range { first: 1, last: 1, .. }) {
+            pending.keys.extend(key_at(1));
+        } else {
+            pending.keys.extend(command.keys.positions(args).into_iter().flatten().filter_map(key_at));
+        }
         if command.flags.has(Flags::SCRIPT) {
             // The connection thread reports a script that is unknown or does not compile.
             let Some((code, flags)) =
