@@ -9,7 +9,8 @@ use nokv_proto::v1::{RedisProgram, RedisReports};
 use nokv_proto::{Message, attached};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
 use nokv_redis::internal::leader_runner;
-use nokv_redis::store::backend::{Backend, Table};
+use nokv_redis::store::backend::Table;
+use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_executor::batch::Stop;
 use nokv_redis_executor::leader::Runner;
 
@@ -74,7 +75,7 @@ fn run_batches(
     }
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
     let mut code = units::read_code(program.code)?;
-    let backend: Arc<dyn Backend> = Arc::new(region.clone());
+    let mut keys = Keyspace::transient(Arc::new(region.clone()), Default::default(), 0..0);
     let mut spare = Vec::new();
     runner.begin_request();
     for batch in program.batches {
@@ -82,7 +83,7 @@ fn run_batches(
         batch.caller.code = std::mem::take(&mut code);
         let numbers = number..number.checked_add(count)?;
         number = numbers.end;
-        let mut report = runner.run_units(&batch, backend.clone(), (now, numbers), || region.has_budget());
+        let mut report = runner.run_units(&batch, &mut keys, (now, numbers), || region.has_budget());
         let mut lock = Bytes::new();
         match region.take_obstacle() {
             _ if !matches!(report.stop, Stop::NeedsTransaction) => {}

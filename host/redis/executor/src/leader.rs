@@ -1,6 +1,6 @@
 //! Runs units at the leader of their region, with the executor that runs them everywhere.
 //!
-//! Only a store of a cluster calls this, with a [`Backend`] over the rows of one region.
+//! Only a store of a cluster calls this, with a [`backend::Backend`] over the rows of one region.
 //!
 //! 1. The store's thread runs the units, so their budgets are small and hard. The Raft log holds their results, so
 //!    scripts need not be deterministic.
@@ -9,7 +9,6 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::ops::Range;
-use std::sync::Arc;
 
 use nokv_core::formats::redis::Kind;
 use nokv_redis_data::commands::Session;
@@ -25,7 +24,7 @@ use crate::planted::{self, Bug};
 use crate::resp::reply::Reply;
 use crate::runtime::Runtime;
 use crate::site::{Detached, ParseUser, Permissions, Site};
-use crate::store::backend::{self, Backend};
+use crate::store::backend;
 use crate::store::effects::Notice;
 use crate::store::keyspace::Keyspace;
 
@@ -66,11 +65,11 @@ impl Runner {
     }
 
     /// Runs the units of a batch at the time `now`. Stops early once `has_room` returns false. New collections take
-    /// their ids from `numbers`.
+    /// their ids from `numbers`. `keys` is reset first: the batches of a request share it only to reuse its buffers.
     pub fn run_units(
         &mut self,
         batch: &UnitBatch,
-        backend: Arc<dyn Backend>,
+        keys: &mut Keyspace,
         (now, numbers): (u64, Range<u64>),
         has_room: impl Fn() -> bool,
     ) -> UnitReport {
@@ -78,7 +77,7 @@ impl Runner {
         let Ok(user) = self.runtime.prepare(&batch.caller) else {
             return UnitReport { stop: Stop::NeedsTransaction, ..report };
         };
-        let mut keys = Keyspace::transient(backend, batch.caller.spaces, numbers);
+        keys.reset_transient(batch.caller.spaces, numbers);
         keys.effects().listened = batch.caller.events;
         keys.txn().leave_traces(true);
         for unit in &batch.units {
@@ -86,7 +85,7 @@ impl Runner {
                 break;
             }
             keys.begin(now);
-            if let Err(stop) = self.run_unit(&mut keys, (batch, user.as_deref()), unit, &mut report) {
+            if let Err(stop) = self.run_unit(keys, (batch, user.as_deref()), unit, &mut report) {
                 if planted::is(Bug::DeclinedWritesAreKept) {
                     drop((keys.txn().backend().begin(), keys.commit_as_is()));
                 }

@@ -11,6 +11,7 @@ pub mod leader {
 
     use super::{Batch, Report};
     use crate::store::backend::Backend;
+    use crate::store::keyspace::Keyspace;
 
     /// Runs batches of single commands.
     pub struct Runner(nokv_redis_executor::leader::Runner);
@@ -34,7 +35,8 @@ pub mod leader {
             has_room: impl Fn() -> bool,
         ) -> Report {
             self.0.begin_request();
-            self.0.run_units(&batch.clone().into(), backend, (now, numbers), has_room).into()
+            let mut keys = Keyspace::transient(backend, Default::default(), 0..0);
+            self.0.run_units(&batch.clone().into(), &mut keys, (now, numbers), has_room).into()
         }
     }
 }

@@ -104,8 +104,8 @@ impl Bench {
         self.request(writes, move |region, start| {
             let time = (region.unix_ms().expect("a time"), start + 2..start + 1002);
             let mut runner = leader_runner();
-            let report = runner
-                .run_units(&batch.clone().into(), Arc::new(region.clone()), time, || region.has_budget());
+            let mut keys = Keyspace::transient(Arc::new(region.clone()), Default::default(), 0..0);
+            let report = runner.run_units(&batch.clone().into(), &mut keys, time, || region.has_budget());
             (report.into(), region.is_postponed())
         })
     }

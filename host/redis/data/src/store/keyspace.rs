@@ -125,6 +125,16 @@ impl Keyspace {
         Self { numbers, due, ranks, ..Self::new(Txn::new(backend), spaces) }
     }
 
+    /// Replaces this keyspace with a new [`Keyspace::transient`] one on the same backend. Only the buffers of the
+    /// transaction are kept.
+    #[doc(hidden)]
+    pub fn reset_transient(&mut self, spaces: [u8; SPACES], numbers: std::ops::Range<u64>) {
+        let mut new = Self::transient(self.txn.backend().clone(), spaces, numbers);
+        std::mem::swap(&mut new.txn, &mut self.txn);
+        new.txn.begin();
+        *self = new;
+    }
+
     fn new(txn: Txn, spaces: [u8; SPACES]) -> Self {
         let builds = Builds::new(txn.backend().batch_limit());
         Self {
