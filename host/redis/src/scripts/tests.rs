@@ -356,3 +356,19 @@ fn a_library_that_fails_leaves_nothing() {
     }
     assert_eq!(bench.run("FUNCTION LIST"), "[]");
 }
+
+#[test]
+fn strings_and_numbers_keep_their_order_in_short_and_long_calls() {
+    let mut bench = Bench::new();
+    // With the command and its key, six values are the most that need no allocation.
+    for (values, expected) in [
+        ("1, 'a b', -2.5, '', 30, 'c'", "1|a b|-2.5||30|c"),
+        ("1, 'a b', -2.5, '', 30, 'c', 4", "1|a b|-2.5||30|c|4"),
+    ] {
+        let script = format!(
+            "redis.call('del', 'l') redis.call('rpush', 'l', {values})
+             return table.concat(redis.call('lrange', 'l', 0, -1), '|')"
+        );
+        assert_eq!(eval(&mut bench, &script), expected);
+    }
+}
