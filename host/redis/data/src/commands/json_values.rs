@@ -168,15 +168,17 @@ pub(super) fn each(
     Ok(reply)
 }
 
-/// A read command's replies for a missing key or path. In RedisJSON they differ between commands.
+/// What a read command replies if its key or path does not exist. RedisJSON's commands differ in this. `None` means
+/// that the command fails.
 pub(super) struct Absent {
-    /// For a missing key, with a legacy path and with a JSONPath; `None` is an error.
+    /// The replies if the key does not exist: first for a legacy path (`.a`), then for a JSONPath (`$.a`).
     pub(super) key: [Option<Reply>; 2],
-    /// For a legacy path that selects nothing; `None` is an error.
+    /// The reply if the key exists and a legacy path matches nothing.
     pub(super) path: Option<Reply>,
 }
 
 impl Absent {
+    /// Nil for a missing key with a legacy path, and an error otherwise.
     pub(super) const USUAL: Self = Self { key: [Some(Reply::Nil), None], path: None };
     const OBJECT: Self = Self { key: [Some(Reply::Nil), None], path: Some(Reply::Nil) };
 }

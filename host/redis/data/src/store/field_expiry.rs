@@ -18,7 +18,7 @@ use nokv_core::formats::redis::{COLLECTION_PREFIX_BYTES, Head, Kind};
 
 /// The latest expiry of a field that Redis accepts, in Unix milliseconds.
 pub const TIME_MAX: u64 = (1 << 46) - 1;
-/// The value of an index row.
+/// The value of a hash's row in `redis.expiries`. It distinguishes that row from the row of a key that expires.
 pub const INDEX_VALUE: &[u8] = b"f";
 
 /// The value of a by-time row. It distinguishes the row from a sorted set's, whose value is empty.
