@@ -11,8 +11,8 @@
 //!    affects only its own command, as in [`Server::request`]. If the commit's outcome is unknown, all
 //!    commands get that error, because a rerun could apply them twice.
 //! 3. A command joins only if it touches nothing but keys, is deterministic, and uses only point lookups or
-//!    the ends of a collection ([`Flags::CHEAP`]). `SPOP` is excluded: it would scan all pending changes for
-//!    each member.
+//!    one range of a collection ([`Flags::CHEAP`]). A long range exceeds the read budget, which counts as a failure.
+//!    `SPOP` is excluded: it would scan all pending changes for each member.
 //! 4. Batching is off while anything must happen between two commands: a client is blocked, `MONITOR` is
 //!    active, this client is subscribed, `SLOWLOG` records every command, or keys are due to expire.
 
@@ -32,6 +32,8 @@ use crate::store::backend::CommitError;
 const COMMANDS_MAX: usize = 32;
 /// No more commands join once the changes exceed this size.
 const BYTES_MAX: usize = 64 << 10;
+/// No more commands join once the replies exceed this size, so that short ranges do not add up to the read budget.
+const REPLY_BYTES_MAX: usize = 8 << 10;
 
 /// Returns whether the named command may join a pipeline.
 pub fn is_plain(name: &str) -> bool {
@@ -73,7 +75,9 @@ impl Server {
     /// # Errors
     /// [`Apart`]: the request did not run, or must be rolled back.
     pub fn join(&mut self, pipeline: &mut Pipeline, client: &ClientRef, args: &[&[u8]]) -> Result<(), Apart> {
-        let is_full = pipeline.ran.len() == COMMANDS_MAX || self.keys.txn().changes().bytes() > BYTES_MAX;
+        let is_full = pipeline.ran.len() == COMMANDS_MAX
+            || self.keys.txn().changes().bytes() > BYTES_MAX
+            || client.borrow().out.len() > pipeline.replies_from + REPLY_BYTES_MAX;
         if (!pipeline.is_empty() && is_full) || client.borrow().queue.is_some() {
             return Err(Apart::Alone);
         }

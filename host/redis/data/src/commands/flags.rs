@@ -54,8 +54,8 @@ flags! {
 
 /// Properties that `COMMAND INFO` does not show.
 impl Flags {
-    /// The command touches only its own keys, accesses elements only by name or at an end of a collection, and gives
-    /// the same result when retried. Pipelined commands with this flag may share a commit.
+    /// The command touches only its own keys, accesses elements only by name or as one range, and gives the same
+    /// result when retried. Pipelined commands with this flag may share a commit.
     pub const CHEAP: Self = Self(1 << 16);
     /// Inspects a key without updating its LRU/LFU statistics.
     pub const NO_TOUCH: Self = Self(1 << 17);

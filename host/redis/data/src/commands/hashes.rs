@@ -5,7 +5,7 @@ use super::collections::{Picks, opposable, picks, read, takes_pairs};
 use super::hash_expiry::{replicate, replicate_expiry};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::long_double::LongDouble;
-use crate::resp::reply::{Shape, push_integer};
+use crate::resp::reply::{Bulks, Shape, push_integer};
 use crate::steps::{self, Write};
 use crate::store::effects::Class;
 use crate::store::keyspace::part_of;
@@ -58,7 +58,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hgetall",
         arity: 2,
-        flags: Flags::READ,
+        flags: Flags::READ.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hgetall,
         group: GROUP,
@@ -94,7 +94,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hkeys",
         arity: 2,
-        flags: Flags::READ,
+        flags: Flags::READ.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hkeys,
         group: GROUP,
@@ -202,7 +202,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hvals",
         arity: 2,
-        flags: Flags::READ,
+        flags: Flags::READ.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hvals,
         group: GROUP,
@@ -320,55 +320,66 @@ fn hdel(call: &mut Call<'_>) -> Answer<Reply> {
     Ok(Reply::Int(removed))
 }
 
-/// Starts an incremental reply over the whole hash, if it qualifies for one.
-fn in_steps(call: &mut Call<'_>, shape: Shape, write: Write) -> Answer<Option<Reply>> {
-    // Ignore lookup errors here. The non-incremental path reports them.
-    let found = call.keys.collection(call.db, call.args[1], Kind::Hash).ok().flatten();
-    let Some(of) = found.filter(|of| call.may_step(of.head.count)) else { return Ok(None) };
-    let cursor = walk(call.keys, &of, &[])?;
-    let count = call.keys.live_fields(&of)?;
-    call.note_read(call.args[1], true);
-    Ok(Some(call.in_steps(shape, count, cursor, write)))
+/// What a reply over a whole hash contains.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parts {
+    Fields,
+    Values,
+    Both,
 }
 
-/// Calls `each` with every field and, if requested, its value.
-fn for_all(call: &mut Call<'_>, mut each: impl FnMut(Reply, Option<Reply>), with_values: bool) -> Answer<()> {
-    let Some(of) = read(call, call.args[1], Kind::Hash)? else { return Ok(()) };
+fn whole(call: &mut Call<'_>, parts: Parts) -> Answer<Reply> {
+    // RESP2 sends a map as a flat array.
+    let is_map = parts == Parts::Both && takes_pairs(call);
+    let Some(of) = read(call, call.args[1], Kind::Hash)? else {
+        return Ok(if is_map { Reply::Map(Vec::new()) } else { Reply::Array(Vec::new()) });
+    };
     let mut cursor = walk(call.keys, &of, &[])?;
-    while cursor.advance()? {
-        let budget = call.keys.budget();
-        let value = if with_values { Some(budget.reply(Reply::Value(cursor.entry()?.value))?) } else { None };
-        each(budget.reply(Reply::bulk(part_of(cursor.key())))?, value);
+    if call.may_step(of.head.count) {
+        let both: Write = |cursor, out| steps::name(cursor, out).and_then(|()| steps::value(cursor, out));
+        let count = call.keys.live_fields(&of)?;
+        return Ok(match parts {
+            Parts::Fields => call.in_steps(Shape::Array, count, cursor, steps::name),
+            Parts::Values => call.in_steps(Shape::Array, count, cursor, steps::value),
+            Parts::Both => call.in_steps(Shape::Map, count, cursor, both),
+        });
     }
-    Ok(())
+    let budget = call.keys.budget();
+    if is_map {
+        let mut pairs = Vec::new();
+        while cursor.advance()? {
+            let value = budget.reply(Reply::Value(cursor.entry()?.value))?;
+            pairs.push((budget.reply(Reply::bulk(part_of(cursor.key())))?, value));
+        }
+        return Ok(Reply::Map(pairs));
+    }
+    // The head's figures are only a hint, so bound them.
+    let (count, bytes) = (of.head.count.min(256), of.head.bytes.unwrap_or(0).min(4096));
+    let mut bulks = Bulks::with_capacity(2 * count as usize, bytes as usize);
+    let mut push = |bytes: &[u8]| budget.reply_packed(bytes.len()).map(|()| bulks.push(bytes));
+    while cursor.advance()? {
+        if parts != Parts::Values {
+            push(part_of(cursor.key()))?;
+        }
+        if parts != Parts::Fields {
+            let mut pushed = Ok(());
+            cursor.with_value(&mut |value| pushed = push(value))?;
+            pushed?;
+        }
+    }
+    Ok(Reply::Bulks(bulks))
 }
 
 fn hgetall(call: &mut Call<'_>) -> Answer<Reply> {
-    let write: Write = |cursor, out| steps::name(cursor, out).and_then(|()| steps::value(cursor, out));
-    if let Some(reply) = in_steps(call, Shape::Map, write)? {
-        return Ok(reply);
-    }
-    let mut pairs = Vec::new();
-    for_all(call, |field, value| pairs.extend(value.map(|value| (field, value))), true)?;
-    Ok(Reply::Map(pairs))
+    whole(call, Parts::Both)
 }
 
 fn hkeys(call: &mut Call<'_>) -> Answer<Reply> {
-    if let Some(reply) = in_steps(call, Shape::Array, steps::name)? {
-        return Ok(reply);
-    }
-    let mut fields = Vec::new();
-    for_all(call, |field, _| fields.push(field), false)?;
-    Ok(Reply::Array(fields))
+    whole(call, Parts::Fields)
 }
 
 fn hvals(call: &mut Call<'_>) -> Answer<Reply> {
-    if let Some(reply) = in_steps(call, Shape::Array, steps::value)? {
-        return Ok(reply);
-    }
-    let mut values = Vec::new();
-    for_all(call, |_, value| values.extend(value), true)?;
-    Ok(Reply::Array(values))
+    whole(call, Parts::Values)
 }
 
 /// The value of the field that a command is to change.

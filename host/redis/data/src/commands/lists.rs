@@ -121,7 +121,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "lrange",
         arity: 4,
-        flags: Flags::READ,
+        flags: Flags::READ.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: lrange,
         group: GROUP,

@@ -108,7 +108,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "smembers",
         arity: 2,
-        flags: Flags::READ,
+        flags: Flags::READ.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: smembers,
         group: GROUP,

@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "xadd",
         arity: -5,
-        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST),
+        flags: Flags::WRITE.and(Flags::GROWS).and(Flags::FAST).and(Flags::CHEAP),
         handler: xadd,
         summary: "Appends a new message to a stream. Creates the key if it doesn't exist.",
         usage: "key [NOMKSTREAM] [KEEPREF | DELREF | ACKED] [IDMPAUTO pid | IDMP pid iid] [<MAXLEN | MINID> [= | ~] \

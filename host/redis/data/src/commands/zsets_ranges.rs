@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrange",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ.and(Flags::CHEAP),
         handler: zrange,
         summary: "Returns members in a sorted set within a range of indexes.",
         usage: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",

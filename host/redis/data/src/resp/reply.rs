@@ -22,6 +22,11 @@ pub struct Bulks {
 }
 
 impl Bulks {
+    /// Allocates room for `count` short strings of `bytes` in total.
+    pub(crate) fn with_capacity(count: usize, bytes: usize) -> Self {
+        Self { count: 0, written: Vec::with_capacity(bytes + 8 * count) }
+    }
+
     /// Appends a bulk string.
     pub fn push(&mut self, bytes: &[u8]) {
         self.count += 1;

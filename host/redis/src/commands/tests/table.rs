@@ -43,7 +43,7 @@ fn hidden_flags_are_on_the_right_commands() {
         "debug|object exists expiretime memory|usage object object|encoding object|freq object|idletime object|refcount \
          pexpiretime pttl ttl type"
     );
-    assert_eq!(names(Flags::CHEAP).split(' ').count(), 58);
+    assert_eq!(names(Flags::CHEAP).split(' ').count(), 65);
 }
 
 #[test]

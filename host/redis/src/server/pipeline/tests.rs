@@ -70,6 +70,18 @@ fn a_pipeline_is_one_commit() {
 }
 
 #[test]
+fn reads_of_small_collections_and_xadd_share_the_commit() {
+    let pipes = Pipes::new();
+    pipes.send(&["hset h f v", "sadd s m", "rpush l e", "zadd z 1 m"]);
+    let before = pipes.seq();
+    let reads = ["hgetall h", "hkeys h", "hvals h", "smembers s", "lrange l 0 -1", "zrange z 0 -1"];
+    let commands = [&["incr a", "xadd x 1-1 f v"][..], &reads, &["xadd x 2-1 f v", "incr a"]].concat();
+    assert_eq!(pipes.send(&commands), ":1 1-1 [f v] [f] [v] [m] [e] [m] 2-1 :2");
+    // The counter, the stream's head and its two entries.
+    assert_eq!(pipes.seq(), before + 4);
+}
+
+#[test]
 fn a_command_that_fails_takes_nothing_else_along() {
     let pipes = Pipes::new();
     let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value";
