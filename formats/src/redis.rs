@@ -15,7 +15,9 @@
 //!
 //! head   := form u8 = 1, flags u8, zero u16, longest u32, collection u64, count u64, [first u64, last u64], [bytes u64]
 //!         of a stream: the same without what is in brackets, then its state
-//! spaces := 16 x u8            system "spaces": which space each database has
+//!         of a small collection: see `redis/packed.rs`
+//! spaces := 16 x u8, [2u8]     system "spaces": which space each database has; the last byte allows packed
+//!                              collections, and makes releases without them refuse the database
 //! counts := seq u64, 16 x u64  system "counts": keys of each space, valid if `seq` is the last write before it
 //! sizes  := as counts          system "sizes": bytes of each space, written before the counts
 //! next   := u64                system "next": no collection has this number or a higher one
@@ -36,6 +38,8 @@ use alloc::vec::Vec;
 
 use crate::bytes::{Malformed, Reader};
 
+#[doc(hidden)]
+pub mod packed;
 pub mod stream;
 
 /// The number of databases, and of the key spaces that they map to.
@@ -175,11 +179,15 @@ impl Head {
         }
     }
 
-    /// Decodes a head. A stream's trailing state is skipped; [`stream::State::of_value`] decodes it.
+    /// Decodes a head. A stream's trailing state is skipped; [`stream::State::of_value`] decodes it. So are the
+    /// elements of a packed collection, whose number is 0.
     ///
     /// # Errors
     /// [`Malformed`] for another form, a wrong length or an unknown flag.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        if packed::is_packed(bytes) {
+            return packed::split(bytes).map(|(head, _)| head);
+        }
         let mut reader = Reader::new(bytes);
         let [form, flags, zero_low, zero_high] = reader.array::<4>(HEAD)?;
         if form != FORM {
@@ -363,6 +371,7 @@ impl Followed {
 /// # Errors
 /// [`Malformed`] unless every space occurs exactly once.
 pub fn decode_spaces(bytes: &[u8]) -> Result<[u8; SPACES], Malformed> {
+    let bytes = bytes.strip_suffix(&[packed::FORM]).filter(|rest| rest.len() == SPACES).unwrap_or(bytes);
     let spaces: [u8; SPACES] = bytes.try_into().map_err(|_| Malformed::new(0, "spaces of databases"))?;
     let mut seen = [false; SPACES];
     for (at, space) in spaces.iter().enumerate() {
