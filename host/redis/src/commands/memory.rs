@@ -176,6 +176,9 @@ fn usage(call: &mut Call<'_>) -> Answer<Reply> {
         return Ok(Reply::count(own));
     }
     let collection = call.keys.collection_of(call.db, key, &found)?;
+    if collection.is_packed() {
+        return Ok(Reply::count(own));
+    }
     let (lower, upper) = (collection.element(b""), collection.end());
     let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&upper), false)?;
     let (mut seen, mut bytes) = (0u64, 0u64);

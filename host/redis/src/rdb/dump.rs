@@ -17,7 +17,7 @@ use crate::commands::connection::REDIS_VERSION;
 use crate::commands::transfer::score;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Stored, Table, View};
-use crate::store::keyspace::{Keyspace, part_of};
+use crate::store::keyspace::{Keyspace, packed_elements, part_of};
 
 /// The aux field of a full sync that names the database selected in the replication stream.
 pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
@@ -243,7 +243,10 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
     let mut len = Vec::with_capacity(9);
     push_length(&mut len, head.count);
     out.push(&len)?;
-    let mut elements = source.view.scan(Table::Elements, &lower, Some(&upper))?;
+    let mut elements = match packed_elements(kind, &stored.value)? {
+        Some(elements) => elements,
+        None => source.view.scan(Table::Elements, &lower, Some(&upper))?,
+    };
     let mut count = 0;
     while elements.advance()? {
         count += 1;

@@ -216,8 +216,7 @@ impl Loader<'_> {
 fn stored(keys: &mut Keyspace, key: &Key) -> Answer<u64> {
     let Some(found) = keys.find(key.db, &key.name)? else { return Ok(0) };
     let collection = keys.collection_of(key.db, &key.name, &found)?;
-    let mut cursor =
-        keys.txn().scan(Table::Elements, &collection.element(b""), Some(&collection.end()), false)?;
+    let mut cursor = keys.all_elements(&collection)?;
     let mut count = 0;
     while cursor.advance()? {
         count += 1;

@@ -107,8 +107,7 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
         })?;
         return Ok(Some(rdb::payload(value)));
     }
-    let lower = collection.element(b"");
-    let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&collection.end()), false)?;
+    let mut cursor = call.keys.all_elements(&collection)?;
     while cursor.advance()? {
         let before = payload.bytes();
         match found.kind {

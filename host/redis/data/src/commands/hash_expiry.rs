@@ -383,7 +383,7 @@ fn hsetex(call: &mut Call<'_>) -> Answer<Reply> {
     check_storable(call, &of, time)?;
     let mut kept = Vec::new();
     for pair in pairs.chunks_exact(2) {
-        let (_, time) = hash::set_with(call.keys, &mut of, pair[0], pair[1].to_vec(), expiry)?;
+        let (_, time) = hash::set_with(call.keys, &mut of, pair[0], pair[1], expiry)?;
         kept.extend((expiry == Expiry::Keep && time != 0).then_some((pair[0], time)));
     }
     call.keys.save_hash(&mut of)?;

@@ -229,7 +229,8 @@ fn set_all(call: &mut Call<'_>) -> Answer<i64> {
     call.keys.prefetch_field_expiries(&of, pairs.iter().step_by(2).copied());
     let mut added = 0;
     for pair in pairs.chunks_exact(2) {
-        added += i64::from(hash::set(call.keys, &mut of, pair[0], pair[1].to_vec())?);
+        let (is_new, _) = hash::set_with(call.keys, &mut of, pair[0], pair[1], Expiry::At(0))?;
+        added += i64::from(is_new);
     }
     call.keys.save_hash(&mut of)?;
     call.event(Class::HASH, "hset", call.args[1]);
@@ -252,12 +253,12 @@ fn hsetnx(call: &mut Call<'_>) -> Answer<Reply> {
     {
         return Ok(Reply::Int(0));
     }
-    set_field(call, field, call.args[3].to_vec(), "hset")?;
+    set_field(call, field, call.args[3], "hset")?;
     Ok(Reply::Int(1))
 }
 
 /// Sets a field without changing its expiry. Returns that expiry.
-fn set_field(call: &mut Call<'_>, field: &[u8], value: Vec<u8>, event: &'static str) -> Answer<u64> {
+fn set_field(call: &mut Call<'_>, field: &[u8], value: &[u8], event: &'static str) -> Answer<u64> {
     let key = call.args[1];
     let mut of = call.keys.collection_or_new(call.db, key, Kind::Hash)?;
     let (_, expiry) = hash::set_with(call.keys, &mut of, field, value, Expiry::Keep)?;
@@ -400,7 +401,7 @@ fn hincrby(call: &mut Call<'_>) -> Answer<Reply> {
     let new = old.checked_add(by).ok_or(Fail::of("ERR increment or decrement would overflow"))?;
     let mut text = Vec::with_capacity(20);
     push_integer(&mut text, new);
-    set_field(call, call.args[2], text, "hincrby")?;
+    set_field(call, call.args[2], &text, "hincrby")?;
     Ok(Reply::Int(new))
 }
 
@@ -417,7 +418,7 @@ fn hincrbyfloat(call: &mut Call<'_>) -> Answer<Reply> {
     let new = old.plus(&by).ok_or(Fail::of("ERR increment would produce NaN or Infinity"))?;
     let text = new.to_text().into_bytes();
     let field = call.args[2];
-    let expiry = set_field(call, field, text.clone(), "hincrbyfloat")?;
+    let expiry = set_field(call, field, &text, "hincrbyfloat")?;
     // Replicas get the result, because they may round differently.
     replicate(call, b"HSET", &[&[field, &text]]);
     if expiry != 0 {

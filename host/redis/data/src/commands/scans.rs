@@ -26,7 +26,7 @@ pub fn scan(call: &mut Call<'_>, kind: Kind) -> Answer<Reply> {
         return Ok(reply(0, Vec::new()));
     };
     let options = Options::read(&call.args[3..], kind)?;
-    let is_whole = is_compact(kind, &of.head);
+    let is_whole = of.is_packed() || is_compact(kind, &of.head);
     if is_whole && kind == Kind::SortedSet {
         return Ok(reply(0, whole_by_score(call, &of, &options)?));
     }

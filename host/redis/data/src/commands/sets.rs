@@ -5,10 +5,9 @@ use super::collections::{Picks, at_least, opposable, picks, positive, read};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::resp::reply::Shape;
 use crate::steps;
-use crate::store::backend::Table;
 use crate::store::effects::Class;
 use crate::store::keyspace::{Collection, part_of};
-use crate::types::elements::{self, check_name, walk};
+use crate::types::elements::{self, check_name};
 use crate::types::set::{self, Combine};
 use nokv_core::formats::redis::Kind;
 
@@ -292,7 +291,7 @@ fn smismember(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn smembers(call: &mut Call<'_>) -> Answer<Reply> {
     let Some(of) = read(call, call.args[1], Kind::Set)? else { return Ok(Reply::Set(Vec::new())) };
-    let mut cursor = walk(call.keys, &of, &[])?;
+    let mut cursor = call.keys.all_elements(&of)?;
     if call.may_step(of.head.count) {
         return Ok(call.in_steps(Shape::Set, of.head.count, cursor, steps::name));
     }
@@ -342,7 +341,7 @@ fn spop(call: &mut Call<'_>) -> Answer<Reply> {
     // Saving an empty set deletes all its rows anyway.
     if of.head.count > 0 {
         for (member, _) in &picked {
-            call.keys.delete_entry(Table::Elements, &of.element(member));
+            call.keys.delete_element(&mut of, member);
         }
     }
     save_smaller(call, &of, "spop")?;

@@ -143,7 +143,10 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         let has_order = kind != Kind::Set;
         let reverse = has_order && !is_sorted && options.is_descending;
         let lower = collection.element(b"");
-        let mut cursor = call.keys.txn().scan(table, &lower, Some(&collection.end()), reverse)?;
+        let mut cursor = match has_order {
+            true => call.keys.scan_elements(&collection, table, (&lower, &collection.end()), reverse)?,
+            false => call.keys.all_elements(&collection)?,
+        };
         let len = usize::try_from(collection.head.count).unwrap_or(usize::MAX);
         let wanted = if is_sorted { len } else { options.part(len).end };
         while elements.len() < wanted && cursor.advance()? {
@@ -274,7 +277,7 @@ fn look_up(call: &mut Call<'_>, pattern: &[u8], element: &[u8]) -> Answer<Option
             check_name(field)?;
             let hash = call.keys.collection_of(call.db, &key, &found)?;
             let element = hash.element(field);
-            let stored = call.keys.txn().get(Table::Elements, &element)?;
+            let stored = call.keys.get_element(&hash, field)?;
             call.keys.budget().note_read(&element, stored.as_ref().map_or(0, |stored| stored.value.len()))?;
             let is_over = call.keys.is_field_over(&hash, field)?;
             Ok(stored.filter(|_| !is_over).map(|stored| stored.value.into_vec()))

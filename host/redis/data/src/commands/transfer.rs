@@ -2,7 +2,6 @@
 
 use super::Answer;
 use crate::rdb::Element;
-use crate::store::backend::Table;
 use crate::store::build::Build;
 use crate::store::keyspace::{Found, Keyspace, part_of};
 use crate::types::hash;
@@ -36,8 +35,11 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
     }
     let source = keys.collection_of(from.0, from.1, &found)?;
     let mut target = Filling::new(keys, to.0, to.1, found.kind);
-    target.0.collection.head.flags = source.head.flags & Head::EXPIRING_FIELDS;
-    let mut cursor = keys.txn().scan(Table::Elements, &source.element(b""), Some(&source.end()), false)?;
+    target.0.collection.head.flags = source.head.flags & (Head::EXPIRING_FIELDS | Head::NOT_INTEGERS);
+    if source.head.has(Head::EXPIRING_FIELDS) {
+        target.0.unpack(keys)?;
+    }
+    let mut cursor = keys.all_elements(&source)?;
     let mut expiries = hash::Expiries::all(keys.txn(), &source)?;
     while cursor.advance()? {
         let part = part_of(cursor.key()).to_vec();

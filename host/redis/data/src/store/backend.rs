@@ -194,6 +194,12 @@ pub trait Backend: Send + Sync {
         Ok(true)
     }
 
+    /// For a shared backend: whether all of its servers can read packed collections.
+    #[doc(hidden)]
+    fn takes_packed(&self) -> bool {
+        false
+    }
+
     /// Returns whether range deletes have constant cost. If not, large collections are deleted incrementally.
     fn has_range_deletes(&self) -> bool {
         true

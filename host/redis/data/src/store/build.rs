@@ -203,8 +203,27 @@ impl Build<'_> {
             self.collection.note_pair(part.len(), value.len());
         }
         self.collection.head.count += 1;
+        if self.add_packed(keys, part, &value)? {
+            return Ok(());
+        }
         let key = self.collection.element(part);
         Ok(self.put(keys, Table::Elements, &key, value)?)
+    }
+
+    /// Adds an element to a packed collection. Returns false if the collection is in rows, or now needs them.
+    fn add_packed(&mut self, keys: &mut Keyspace, part: &[u8], value: &[u8]) -> Result<bool> {
+        if self.collection.is_outgrown_by(part, value) {
+            self.unpack(keys)?;
+        }
+        Ok(self.collection.add_packed(part, value))
+    }
+
+    /// Stores the elements as rows from now on.
+    pub(crate) fn unpack(&mut self, keys: &mut Keyspace) -> Result<()> {
+        for (table, key, value) in keys.take_packed(&mut self.collection) {
+            self.put(keys, table, &key, value)?;
+        }
+        Ok(())
     }
 
     /// Adds a member of a sorted set, which must be a new one.
@@ -216,10 +235,14 @@ impl Build<'_> {
         let bits = redis::score_to_bits(score);
         self.collection.note_score(bits);
         self.collection.head.count += 1;
+        let value = (score + 0.0).to_le_bytes();
+        if self.add_packed(keys, member, &value)? {
+            return Ok(());
+        }
         let key = self.collection.score(bits, member);
         self.put(keys, Table::Scores, &key, Vec::new())?;
         let key = self.collection.element(member);
-        Ok(self.put(keys, Table::Elements, &key, (score + 0.0).to_le_bytes().to_vec())?)
+        Ok(self.put(keys, Table::Elements, &key, value.to_vec())?)
     }
 
     /// Sets the expiry of a field that was already added. The time may be in the past.
@@ -227,6 +250,7 @@ impl Build<'_> {
         if !self.collection.head.has(redis::Head::EXPIRING_FIELDS) {
             keys.allow_field_expiry()?;
         }
+        self.unpack(keys)?;
         keys.count_field_expiry(&mut self.collection, time);
         let key = self.collection.element(&by_time(time, field));
         self.put(keys, Table::Scores, &key, BY_TIME_VALUE.to_vec())?;
@@ -239,6 +263,7 @@ impl Build<'_> {
     /// # Errors
     /// Returns an error if a storage operation fails.
     pub fn part(&mut self, keys: &mut Keyspace, part: &[u8], value: Vec<u8>) -> Answer<()> {
+        self.unpack(keys)?;
         let key = self.collection.element(part);
         Ok(self.put(keys, Table::Elements, &key, value)?)
     }

@@ -9,6 +9,9 @@
 
 use std::sync::Arc;
 
+use nokv_core::formats::redis::packed::{
+    NUMBER as PACKED_NUMBER, Packed, encode_spaces, is_allowed_by, is_packed,
+};
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind, NAME_BYTES_MAX, SPACES};
 use nokv_core::read::point::Value;
@@ -39,11 +42,14 @@ mod expiry;
 mod fields;
 mod fork;
 mod held;
+mod packed;
 mod random_key;
 mod room;
 
 pub use held::{Collection, Found, Slot, part_of};
 pub(in crate::store) use held::{Elements, has_scores, state_of, weight_of_head};
+#[doc(hidden)]
+pub use packed::packed_elements;
 
 /// Collections with up to this many elements are removed by point deletes, and larger ones by a range delete.
 const SINGLE_DELETES_MAX: usize = 32;
@@ -93,6 +99,8 @@ pub struct Keyspace {
     counted: Counted,
     /// Other servers write to the backend too, and each read may take a round trip.
     is_remote: bool,
+    /// Whether the stored entry `spaces` allows packed collections.
+    allows_packed: bool,
     /// Set in a fork: the state needed to merge it back into its parent.
     origin: Option<Box<fork::Origin>>,
 }
@@ -106,13 +114,15 @@ impl Keyspace {
         // ORDER: before any read. From here on the engine retains expired entries until they are deleted.
         backend.keep_expired_from(0);
         let mut txn = Txn::new(backend);
-        let spaces = match txn.get(Table::System, redis::SYSTEM_SPACES)? {
+        let stored = txn.get(Table::System, redis::SYSTEM_SPACES)?;
+        let allows_packed = stored.as_ref().is_some_and(|stored| is_allowed_by(&stored.value));
+        let spaces = match stored {
             Some(stored) => redis::decode_spaces(&stored.value)?,
             None => std::array::from_fn(|i| i as u8),
         };
         let sizes = Sizes::open(&mut txn)?;
         let counts = Counts::open(&mut txn)?;
-        let mut keyspace = Self { now, sizes, counts, ..Self::new(txn, spaces) };
+        let mut keyspace = Self { now, sizes, counts, allows_packed, ..Self::new(txn, spaces) };
         keyspace.remove_unfinished()?;
         Ok(keyspace)
     }
@@ -139,6 +149,7 @@ impl Keyspace {
         let builds = Builds::new(txn.backend().batch_limit());
         Self {
             is_remote: txn.backend().is_shared(),
+            allows_packed: false,
             origin: None,
             txn,
             now: 0,
@@ -475,7 +486,11 @@ impl Keyspace {
         if found.kind != kind {
             return Err(Fail::WRONG_TYPE);
         }
-        self.collection_of(db, key, &found).map(Some)
+        let mut of = self.collection_of(db, key, &found)?;
+        if self.takes_expired {
+            self.pack_if_small(&mut of)?;
+        }
+        Ok(Some(of))
     }
 
     /// Decodes the collection from a lookup result.
@@ -484,6 +499,8 @@ impl Keyspace {
     /// The stored head is corrupt.
     pub fn collection_of<'k>(&self, db: u8, key: &'k [u8], found: &Found) -> Answer<Collection<'k>> {
         let head = Head::decode(&found.value)?;
+        let mut elements = Elements::of(&head);
+        elements.packed = Packed::decode(found.kind, &found.value)?;
         Ok(Collection {
             db,
             key,
@@ -493,7 +510,7 @@ impl Keyspace {
             stream: state_of(found.kind, &found.value)?,
             exists: true,
             space: self.space(db),
-            elements: Elements::of(&head),
+            elements,
         })
     }
 
@@ -511,11 +528,18 @@ impl Keyspace {
     /// Creates an empty, unsaved collection. The caller must remove any old value of the key before saving it;
     /// see [`Keyspace::remove`].
     pub fn new_collection<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Collection<'k> {
-        let number = self.take_number();
-        let number = self.txn.backend().place_collection(number, key);
+        let packed = self.may_pack(kind).then(Packed::default);
+        let number = if packed.is_some() { PACKED_NUMBER } else { self.place_new(key) };
         let head = Head { collection: number, count: 0, longest: 0, flags: 0, ends: None, bytes: Some(0) };
-        let (stream, elements, space) = (State::default(), Elements::default(), self.space(db));
+        let (stream, mut elements, space) = (State::default(), Elements::of(&head), self.space(db));
+        elements.packed = packed;
         Collection { db, key, kind, expires_at: 0, head, stream, exists: false, space, elements }
+    }
+
+    /// Allocates the number for the rows of a collection at `key`.
+    fn place_new(&mut self, key: &[u8]) -> u64 {
+        let number = self.take_number();
+        self.txn.backend().place_collection(number, key)
     }
 
     /// Writes the head. If the collection is empty and not a stream, deletes the key instead.
@@ -538,6 +562,7 @@ impl Keyspace {
     pub fn save_unseen(&mut self, collection: &Collection<'_>) -> Answer<()> {
         // The change is still propagated to replicas.
         self.effects.stream.writes += 1;
+        self.save_conversion(collection);
         let Collection { db, key, kind, expires_at, exists, space, elements, .. } = collection;
         let head = collection.stored_head();
         let weight = weight_of_head(&head);
@@ -658,7 +683,7 @@ impl Keyspace {
             self.delete_row(space, key, found.expires_at)?;
         }
         self.move_field_row(space, key, fields::index_time_of(found), None);
-        if with_elements && !found.kind.is_single() {
+        if with_elements && !found.kind.is_single() && !is_packed(&found.value) {
             let head = Head::decode(&found.value)?;
             self.drop_elements(space, has_scores(found.kind, &head), head.collection)?;
         }
@@ -742,7 +767,11 @@ impl Keyspace {
     /// Swaps two databases.
     pub fn swap(&mut self, a: u8, b: u8) {
         self.spaces_now.swap(usize::from(a), usize::from(b));
-        self.txn.set(Table::System, redis::SYSTEM_SPACES, self.spaces_now.to_vec());
+        self.txn.set(
+            Table::System,
+            redis::SYSTEM_SPACES,
+            encode_spaces(&self.spaces_now, self.allows_packed),
+        );
         self.effects.swapped.push((a, b));
     }
 

@@ -21,6 +21,7 @@ impl Keyspace {
         if let Ok(Some(found)) = backend.measure(Table::Keys(space), key)
             && [Kind::Set, Kind::Hash, Kind::SortedSet].map(|kind| kind as u8).contains(&found.kind)
             && let Ok(Some(stored)) = backend.get(Table::Keys(space), key)
+            && !redis::packed::is_packed(&stored.value)
             && let Ok(head) = Head::decode(&stored.value)
         {
             let prefix = redis::collection_prefix(space, head.collection);

@@ -213,7 +213,7 @@ impl Keyspace {
     }
 }
 
-/// The collections whose heads the transaction writes.
+/// The collections in rows whose heads the transaction writes.
 fn changed(changes: &Changes) -> impl Iterator<Item = Changed> {
     let keys = changes.tables().filter_map(|(table, writes)| match table {
         Table::Keys(space) => Some((space, writes)),
@@ -221,7 +221,7 @@ fn changed(changes: &Changes) -> impl Iterator<Item = Changed> {
     });
     keys.flat_map(|(space, writes)| {
         writes.iter().filter_map(move |(key, put)| {
-            let put = put.as_ref()?;
+            let put = put.as_ref().filter(|put| !redis::packed::is_packed(&put.value))?;
             let kind = Kind::from_byte(put.kind).filter(|kind| !kind.is_single())?;
             let (head, stream) = (Head::decode(&put.value).ok()?, state_of(kind, &put.value).ok()?);
             Some(Changed { space, key: key.clone(), kind, expires_at: put.expires_at, head, stream })

@@ -46,10 +46,10 @@ pub const fn is_compact(kind: Kind, head: &Head) -> bool {
 /// # Errors
 /// Returns an error if a storage operation fails.
 pub fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box<dyn Cursor>> {
-    keys.txn().scan(Table::Elements, &of.element(from), Some(&of.end()), false)
+    keys.scan_elements(of, Table::Elements, (&of.element(from), &of.end()), false)
 }
 
-/// The elements of these ranks, in the order in which elements are stored. `ranks` ascend and may repeat.
+/// The elements of these ranks, in the order of their names. `ranks` ascend and may repeat.
 ///
 /// # Errors
 /// Returns an error if a storage operation fails.

@@ -25,7 +25,7 @@ pub(crate) enum Expiry {
 /// A storage operation failed, or the field name is too long.
 pub fn get(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<Value>> {
     check_name(field)?;
-    match keys.txn().get(Table::Elements, &of.element(field))? {
+    match keys.get_element(of, field)? {
         Some(stored) if !keys.is_field_over(of, field)? => Ok(Some(stored.value)),
         _ => Ok(None),
     }
@@ -39,10 +39,7 @@ pub(crate) fn expiry_of(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) 
 /// As [`expiry_of`], but also for a field that has expired.
 fn stored_expiry(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answer<Option<u64>> {
     check_name(field)?;
-    match keys.txn().expiry_of(Table::Elements, &of.element(field))? {
-        Some(_) => keys.field_expiry(of, field).map(Some),
-        None => Ok(None),
-    }
+    if keys.has_element(of, field)? { keys.field_expiry(of, field).map(Some) } else { Ok(None) }
 }
 
 /// Sets a field, and removes its expiry; true if it is new.
@@ -50,7 +47,7 @@ fn stored_expiry(keys: &mut Keyspace, of: &Collection<'_>, field: &[u8]) -> Answ
 /// # Errors
 /// As [`get`].
 pub fn set(keys: &mut Keyspace, of: &mut Collection<'_>, field: &[u8], value: Vec<u8>) -> Answer<bool> {
-    set_with(keys, of, field, value, Expiry::At(0)).map(|(is_new, _)| is_new)
+    set_with(keys, of, field, &value, Expiry::At(0)).map(|(is_new, _)| is_new)
 }
 
 /// Sets a field. Returns whether it is new, and the expiry that it has now.
@@ -58,7 +55,7 @@ pub(crate) fn set_with(
     keys: &mut Keyspace,
     of: &mut Collection<'_>,
     field: &[u8],
-    value: Vec<u8>,
+    value: &[u8],
     expiry: Expiry,
 ) -> Answer<(bool, u64)> {
     let stored = stored_expiry(keys, of, field)?;
@@ -75,7 +72,7 @@ pub(crate) fn set_with(
     };
     of.head.count += u64::from(stored.is_none());
     of.note_pair(field.len(), value.len());
-    keys.put_entry(Table::Elements, &of.element(field), value, stored.is_some());
+    keys.put_element(of, field, value, stored.is_some());
     keys.set_field_expiry(of, field, old, new);
     Ok((stored.is_none() || is_over, new))
 }
@@ -87,14 +84,15 @@ pub(crate) fn set_with(
 pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, field: &[u8]) -> Answer<bool> {
     let Some(expiry) = expiry_of(keys, of, field)? else { return Ok(false) };
     of.head.count = of.head.count.saturating_sub(1);
-    keys.delete_entry(Table::Elements, &of.element(field));
+    keys.delete_element(of, field);
     keys.set_field_expiry(of, field, expiry, 0);
     Ok(true)
 }
 
-/// As [`elements::walk`], without expired fields. Takes a collection of any type.
+/// As [`elements::walk`], without expired fields. Takes a collection of any type. From the start, a packed one comes in
+/// Redis's order.
 pub(crate) fn walk(keys: &mut Keyspace, of: &Collection<'_>, from: &[u8]) -> Result<Box<dyn Cursor>> {
-    let fields = elements::walk(keys, of, from)?;
+    let fields = if from.is_empty() { keys.all_elements(of)? } else { elements::walk(keys, of, from)? };
     if !keys.has_due_fields(of) {
         return Ok(fields);
     }

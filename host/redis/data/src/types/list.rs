@@ -1,4 +1,4 @@
-//! Lists, stored as one row per element, keyed by a `u64` position.
+//! Lists, whose elements are keyed by a `u64` position.
 //!
 //! 1. Positions increase from left to right, and `Head::ends` holds the first and last. A new list begins at
 //!    [`START`], and each push extends it by one [`STRIDE`].
@@ -76,7 +76,7 @@ pub(super) fn walk_between(
     side: Side,
 ) -> Answer<Box<dyn Cursor>> {
     let upper = last.checked_add(1).map_or_else(|| of.end(), |behind| key(of, behind));
-    Ok(keys.txn().scan(Table::Elements, &key(of, first), Some(&upper), side == Side::Right)?)
+    Ok(keys.scan_elements(of, Table::Elements, (&key(of, first), &upper), side == Side::Right)?)
 }
 
 /// A cursor over all elements, beginning at `side`.
@@ -115,8 +115,8 @@ pub fn position_of(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answ
 /// # Errors
 /// Returns an error if a storage operation fails.
 pub fn get(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answer<Value> {
-    let at = key(of, position_of(keys, of, index)?);
-    Ok(keys.txn().get(Table::Elements, &at)?.ok_or(MISSING)?.value)
+    let at = position_of(keys, of, index)?;
+    Ok(keys.get_element(of, &at.to_be_bytes())?.ok_or(MISSING)?.value)
 }
 
 /// Replaces the element at `index`, which must exist.
@@ -167,7 +167,7 @@ pub fn range(
 
 fn put(keys: &mut Keyspace, of: &mut Collection<'_>, position: u64, element: &[u8], stands: bool) {
     of.note_length(element.len());
-    keys.put_entry(Table::Elements, &key(of, position), element.to_vec(), stands);
+    keys.put_element(of, &position.to_be_bytes(), element, stands);
 }
 
 /// Adds an element at an end.
@@ -210,8 +210,8 @@ pub fn take(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) ->
     let Some((first, last)) = of.head.ends else { return Ok(Vec::new()) };
     let mut taken = Vec::new();
     if n == 1 && !keys.txn().backend().reads_ahead() {
-        let at = key(of, if side == Side::Left { first } else { last });
-        taken.push(keys.txn().get(Table::Elements, &at)?.ok_or(MISSING)?.value);
+        let at = if side == Side::Left { first } else { last };
+        taken.push(keys.get_element(of, &at.to_be_bytes())?.ok_or(MISSING)?.value);
     } else if n > 0 {
         let mut cursor = walk_from(keys, of, side)?;
         for _ in 0..n {
@@ -236,7 +236,7 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
     if n == 0 {
         return Ok(());
     }
-    if n <= SINGLE_DELETES_MAX {
+    if n <= SINGLE_DELETES_MAX || of.is_packed() {
         return cut_few(keys, of, side, n);
     }
     if n >= of.head.count {
@@ -282,7 +282,7 @@ fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
         }
     }
     for at in goes {
-        keys.delete_entry(Table::Elements, &key(of, at));
+        keys.delete_element(of, &at.to_be_bytes());
     }
     if n >= of.head.count {
         clear(of);
@@ -335,7 +335,7 @@ pub fn remove(
     let Some((mut first, mut last)) = of.head.ends else { return Ok(0) };
     let removed = goes.len() as u64;
     for at in &goes {
-        keys.delete_entry(Table::Elements, &key(of, *at));
+        keys.delete_element(of, &at.to_be_bytes());
     }
     if removed >= of.head.count {
         clear(of);

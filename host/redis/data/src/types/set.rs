@@ -1,11 +1,11 @@
-//! Sets, stored as one row with an empty value per member. Members are in byte order, so sets can be merge-joined.
+//! Sets, stored as one element with an empty value per member. Scans are in byte order, so sets can be merge-joined.
 
 use nokv_core::formats::redis::{Head, Kind};
 
 use super::elements::{check_name, walk};
 use crate::commands::args::parse_integer;
 use crate::fail::Answer;
-use crate::store::backend::{Cursor, Table};
+use crate::store::backend::Cursor;
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 
 /// Approximate cost of a point lookup, in cursor steps.
@@ -17,7 +17,7 @@ const STEPS_OF_A_LOOK: u64 = 8;
 /// A storage operation failed, or the member is too long.
 pub fn has(keys: &mut Keyspace, of: &Collection<'_>, member: &[u8]) -> Answer<bool> {
     check_name(member)?;
-    Ok(keys.txn().get(Table::Elements, &of.element(member))?.is_some())
+    Ok(keys.get_element(of, member)?.is_some())
 }
 
 /// Adds a member; false if it was there.
@@ -31,7 +31,7 @@ pub fn add(keys: &mut Keyspace, of: &mut Collection<'_>, member: &[u8]) -> Answe
     note(of, member);
     of.head.count += 1;
     of.note_length(member.len());
-    keys.put_entry(Table::Elements, &of.element(member), Vec::new(), false);
+    keys.put_element(of, member, &[], false);
     Ok(true)
 }
 
@@ -43,7 +43,7 @@ pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, member: &[u8]) -> An
     let is_there = has(keys, of, member)?;
     if is_there {
         of.head.count = of.head.count.saturating_sub(1);
-        keys.delete_entry(Table::Elements, &of.element(member));
+        keys.delete_element(of, member);
     }
     Ok(is_there)
 }

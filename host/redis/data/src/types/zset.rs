@@ -1,6 +1,6 @@
 //! Sorted sets: each member has an entry in `Elements` with its score, and one in `Scores` in the order of scores.
 //!
-//! 1. Both tables have the same members. They are always updated together.
+//! 1. Both tables have the same members. They are always updated together. A packed set derives `Scores` when read.
 //! 2. A score is never NaN, and -0 is stored as 0.
 //! 3. `Head::ends` bound the scores. A pop moves its bound, so the next pop does not scan the tombstones.
 
@@ -45,7 +45,7 @@ pub fn split(key: &[u8]) -> Answer<(f64, &[u8])> {
 /// A storage operation failed, or the member is too long.
 pub fn score(keys: &mut Keyspace, of: &Collection<'_>, member: &[u8]) -> Answer<Option<f64>> {
     check_name(member)?;
-    let stored = keys.txn().get(Table::Elements, &of.element(member))?;
+    let stored = keys.get_element(of, member)?;
     stored.map(|stored| decode(&stored.value)).transpose()
 }
 
@@ -53,22 +53,32 @@ pub fn score(keys: &mut Keyspace, of: &Collection<'_>, member: &[u8]) -> Answer<
 pub fn set(keys: &mut Keyspace, of: &mut Collection<'_>, member: &[u8], old: Option<f64>, new: f64) {
     let new = new + 0.0;
     of.note_score(score_to_bits(new));
+    let value = new.to_le_bytes();
+    // Unpack first, so that the rows of both tables still have the old score.
+    if of.is_outgrown_by(member, &value) {
+        keys.unpack(of);
+    }
     match old {
+        Some(_) if of.is_packed() => {}
         Some(old) => keys.delete_entry(Table::Scores, &of.score(score_to_bits(old), member)),
         None => {
             of.head.count += 1;
             of.note_length(member.len());
         }
     }
-    keys.put_entry(Table::Elements, &of.element(member), new.to_le_bytes().to_vec(), old.is_some());
-    keys.put_entry(Table::Scores, &of.score(score_to_bits(new), member), Vec::new(), false);
+    keys.put_element(of, member, &value, old.is_some());
+    if !of.is_packed() {
+        keys.put_entry(Table::Scores, &of.score(score_to_bits(new), member), Vec::new(), false);
+    }
 }
 
 /// Removes a member that has this score.
 pub fn remove(keys: &mut Keyspace, of: &mut Collection<'_>, member: &[u8], score: f64) {
     of.head.count = of.head.count.saturating_sub(1);
-    keys.delete_entry(Table::Elements, &of.element(member));
-    keys.delete_entry(Table::Scores, &of.score(score_to_bits(score), member));
+    keys.delete_element(of, member);
+    if !of.is_packed() {
+        keys.delete_entry(Table::Scores, &of.score(score_to_bits(score), member));
+    }
 }
 
 /// Tightens the score bounds after all members below `score` (above it, if `reverse`) were removed.
@@ -162,7 +172,7 @@ impl Span {
         if self.lower >= self.upper {
             return Ok(0);
         }
-        let mut cursor = keys.txn().scan(self.table, &self.lower, Some(&self.upper), false)?;
+        let mut cursor = keys.scan_elements(of, self.table, (&self.lower, &self.upper), false)?;
         let mut count = 0;
         while cursor.advance()? {
             count += 1;
@@ -216,7 +226,7 @@ impl Members {
         if span.lower >= span.upper {
             return Self::none(keys, of);
         }
-        let mut cursor = keys.txn().scan(span.table, &span.lower, Some(&span.upper), reverse)?;
+        let mut cursor = keys.scan_elements(of, span.table, (&span.lower, &span.upper), reverse)?;
         for _ in 0..skip {
             if !cursor.advance()? {
                 return Self::none(keys, of);
@@ -228,7 +238,7 @@ impl Members {
     fn none(keys: &mut Keyspace, of: &Collection<'_>) -> Answer<Self> {
         let end = of.end();
         Ok(Self {
-            cursor: keys.txn().scan(Table::Scores, &end, Some(&end), false)?,
+            cursor: keys.scan_elements(of, Table::Scores, (&end, &end), false)?,
             table: Table::Scores,
             left: 0,
         })
@@ -369,7 +379,7 @@ fn keep_others(keys: &mut Keyspace, of: &mut Collection<'_>, span: &Span) -> Ans
     let mut build = keys.build(of.db, of.key, of.kind);
     build.collection.expires_at = of.expires_at;
     for (lower, upper) in [(of.element(&[]), span.lower.clone()), (span.upper.clone(), of.end())] {
-        let cursor = keys.txn().scan(span.table, &lower, Some(&upper), false)?;
+        let cursor = keys.scan_elements(of, span.table, (&lower, &upper), false)?;
         let mut walk = Members { cursor, table: span.table, left: u64::MAX };
         while walk.advance()? {
             let (member, score) = walk.member()?;

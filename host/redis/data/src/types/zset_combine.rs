@@ -7,7 +7,7 @@ use nokv_core::formats::redis::Kind;
 
 use super::zset::decode;
 use crate::fail::Answer;
-use crate::store::backend::{Cursor, Stored, Table};
+use crate::store::backend::{Cursor, Stored};
 use crate::store::keyspace::{Collection, Keyspace, part_of};
 
 /// Approximate cost of a point lookup, in cursor steps.
@@ -84,7 +84,7 @@ impl Source<'_> {
 
     fn look(&self, keys: &mut Keyspace, member: &[u8]) -> Answer<Option<f64>> {
         let Some(set) = &self.set else { return Ok(None) };
-        let stored = keys.txn().get(Table::Elements, &set.element(member))?;
+        let stored = keys.get_element(set, member)?;
         stored.map(|stored| self.score(&stored)).transpose()
     }
 }
@@ -97,7 +97,7 @@ struct Walk {
 impl Walk {
     fn new(keys: &mut Keyspace, source: &Source<'_>) -> Answer<Self> {
         let Some(set) = &source.set else { return Ok(Self { cursor: None }) };
-        let cursor = keys.txn().scan(Table::Elements, &set.element(&[]), Some(&set.end()), false)?;
+        let cursor = super::elements::walk(keys, set, &[])?;
         let mut walk = Self { cursor: Some(cursor) };
         walk.advance()?;
         Ok(walk)

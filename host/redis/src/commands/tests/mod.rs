@@ -21,6 +21,7 @@ mod lcs;
 mod lists;
 mod numbers;
 mod object;
+mod packed;
 mod scan;
 mod scans;
 mod sets;

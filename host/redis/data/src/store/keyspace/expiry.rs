@@ -255,7 +255,7 @@ impl Keyspace {
             self.unweigh(space, key)?;
             self.txn.delete(table, key);
         }
-        if !kind.is_single() {
+        if !kind.is_single() && collection != redis::packed::NUMBER {
             self.drop_elements(space, has_scores, collection)?;
         }
         self.effects.counts[usize::from(space)] -= 1;

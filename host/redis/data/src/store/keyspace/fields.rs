@@ -81,6 +81,7 @@ impl Keyspace {
         if old == new {
             return;
         }
+        self.unpack(of);
         if old != 0 {
             self.txn.delete(Table::Scores, &of.element(&by_time(old, field)));
             let (first, fields) = of.head.ends.unwrap_or_default();

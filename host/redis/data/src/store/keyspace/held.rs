@@ -1,8 +1,9 @@
 //! Results of key lookups.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 
 use nokv_core::formats::Malformed;
+use nokv_core::formats::redis::packed::Packed;
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind};
 use nokv_core::read::point::Value;
@@ -63,8 +64,8 @@ pub struct Collection<'k> {
     pub(in crate::store) elements: Elements,
 }
 
-/// Size and expiry bookkeeping for a collection's elements.
-#[derive(Debug, Clone, Default)]
+/// A collection's packed elements, and bookkeeping of size, expiry and form.
+#[derive(Debug, Clone)]
 pub(in crate::store) struct Elements {
     /// The element count at lookup, plus the elements written since.
     count: u64,
@@ -76,6 +77,12 @@ pub(in crate::store) struct Elements {
     pub(super) first_expiry: Cell<Option<u64>>,
     /// For a hash: whether the head's first field expiry must be recomputed.
     pub(super) is_first_stale: bool,
+    /// The elements, if they are stored in the key's row.
+    pub(super) packed: Option<Packed>,
+    /// The collection number, as last loaded or saved.
+    pub(super) number: Cell<u64>,
+    /// The rows that the next save deletes, because their elements have been packed.
+    pub(super) old_rows: RefCell<Vec<(Table, Vec<u8>)>>,
 }
 
 impl Elements {
@@ -88,6 +95,9 @@ impl Elements {
             weight: Cell::new(weight_of(bytes, head.count)),
             first_expiry: Cell::new(field_expiry::first(head)),
             is_first_stale: false,
+            packed: None,
+            number: Cell::new(head.collection),
+            old_rows: RefCell::new(Vec::new()),
         }
     }
 }
@@ -125,6 +135,9 @@ pub(in crate::store) fn state_of(kind: Kind, value: &[u8]) -> Result<State, Malf
 impl Collection<'_> {
     /// Encodes the value stored under the collection's key.
     pub(in crate::store) fn to_value(&self) -> Vec<u8> {
+        if let Some(packed) = &self.elements.packed {
+            return packed.encode(&self.head);
+        }
         let mut value = Vec::with_capacity(if self.kind == Kind::Stream { 96 } else { 40 });
         self.stored_head().encode(&mut value);
         if self.kind == Kind::Stream {
@@ -133,7 +146,7 @@ impl Collection<'_> {
         value
     }
 
-    /// The key of an element in [`Table::Elements`].
+    /// The key of an element in [`Table::Elements`]. A packed collection has no such rows: use [`crate::types`].
     pub fn element(&self, part: &[u8]) -> Vec<u8> {
         [&redis::collection_prefix(self.space, self.head.collection), part].concat()
     }
@@ -195,6 +208,9 @@ impl Collection<'_> {
         // A stream stores its state in place of the byte total, so its size is estimated from its longest entry.
         if self.kind == Kind::Stream {
             return Head { bytes: None, ..self.head };
+        }
+        if let Some(packed) = &self.elements.packed {
+            return Head { bytes: Some(packed.bytes() as u64), ..self.head };
         }
         let Elements { count, bytes, .. } = self.elements;
         let bytes = if count > self.head.count {

@@ -63,6 +63,9 @@ impl Keyspace {
     pub fn rank_of(&mut self, of: &Collection<'_>, table: Table, part: &[u8]) -> Answer<u64> {
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let key = [&prefix[..], part].concat();
+        if of.is_packed() {
+            return Ok(count(self.scan_elements(of, table, (&prefix, &key), false)?, u64::MAX)?);
+        }
         let (ranks, txn) = self.ranks_and_txn();
         if let Some(rank) = ranks.stored_rank(txn, table, of, &key)? {
             return Ok(rank);
@@ -100,6 +103,14 @@ impl Keyspace {
         reverse: bool,
     ) -> Answer<Box<dyn Cursor>> {
         let (lower, end) = of.bounds(table);
+        if of.is_packed() {
+            let mut cursor = self.scan_elements(of, table, (&lower, &end), reverse)?;
+            let skip = if reverse && rank < of.head.count { of.head.count - 1 - rank } else { rank };
+            for _ in 0..skip.min(of.head.count) {
+                cursor.advance()?;
+            }
+            return Ok(cursor);
+        }
         let (ranks, txn) = self.ranks_and_txn();
         if rank >= of.head.count {
             return Ok(txn.scan(table, &end, Some(&end), reverse)?);

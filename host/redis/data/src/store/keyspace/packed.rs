@@ -1,0 +1,321 @@
+//! Access to the elements of hashes, sets, sorted sets and lists in both of their forms: packed into the key's row, or
+//! one row each.
+//!
+//! 1. A packed collection holds its elements in its [`Collection`], and [`Keyspace::save`] writes them with the head.
+//!    Its cursors present them as the rows that they would be.
+//! 2. It is unpacked when it outgrows [`bytes_max`] or a field gets an expiry. A write command packs a collection
+//!    that is at most half as large. Either conversion is part of the command's commit.
+//! 3. A hash or set keeps Redis's order: that of insertion, or numeric while a set has only integers.
+
+use nokv_core::formats::Malformed;
+use nokv_core::formats::redis::packed::{self, Packed};
+use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head, Kind};
+use nokv_core::read::point::Value;
+use nokv_core::{Error, Result};
+
+use super::{Collection, Keyspace, part_of};
+use crate::commands::args::parse_integer;
+use crate::fail::Answer;
+use crate::store::backend::{CommitError, Cursor, Stored, Table};
+
+/// Maximum bytes of packed elements. Every write rewrites them all, so the limit is lower for the types that are
+/// mostly written. With its head, a row stays below the default threshold of the value log.
+const fn bytes_max(kind: Kind) -> usize {
+    match kind {
+        Kind::Hash | Kind::Set => 2048,
+        Kind::SortedSet => 1024,
+        Kind::List => 512,
+        Kind::String | Kind::Stream | Kind::Bloom | Kind::Json => 0,
+    }
+}
+
+/// Returns whether the head shows that a collection in rows would stay packed for a while.
+fn is_worth_packing(kind: Kind, head: &Head) -> bool {
+    let overhead = if matches!(kind, Kind::List | Kind::SortedSet) { 10 } else { 2 };
+    let (most, longest) = (bytes_max(kind) as u64, u64::from(head.longest));
+    let bytes = head.bytes.unwrap_or(head.count.saturating_mul(longest));
+    most > 0
+        && !head.has(Head::EXPIRING_FIELDS)
+        && longest <= most / 4
+        && bytes.saturating_add(head.count.saturating_mul(overhead)) <= most / 2
+}
+
+/// The bits of a sorted set's score, given an element's value.
+fn score_bits(value: &[u8]) -> u64 {
+    value.first_chunk::<8>().map_or(0, |score| redis::score_to_bits(f64::from_le_bytes(*score)))
+}
+
+fn plain(value: &[u8]) -> Stored {
+    Stored { value: Value::owned(value.to_vec()), kind: 0, expires_at: 0 }
+}
+
+impl Collection<'_> {
+    /// Returns whether the elements are stored in the key's row.
+    #[doc(hidden)]
+    pub const fn is_packed(&self) -> bool {
+        self.elements.packed.is_some()
+    }
+
+    /// Returns whether the collection is packed, and would be too large with this element set.
+    pub(crate) fn is_outgrown_by(&self, part: &[u8], value: &[u8]) -> bool {
+        self.elements.packed.as_ref().is_some_and(|packed| {
+            let (bytes, most) = (packed.bytes() + Packed::bytes_of(part, value), bytes_max(self.kind));
+            bytes > most && bytes - packed.get(part).map_or(0, |old| Packed::bytes_of(part, old)) > most
+        })
+    }
+
+    /// Adds a new element if the collection is packed. Returns false if it is not.
+    pub(in crate::store) fn add_packed(&mut self, part: &[u8], value: &[u8]) -> bool {
+        let Some(packed) = &mut self.elements.packed else { return false };
+        match self.kind {
+            Kind::List => packed.insert(part, value, |other| other > part),
+            Kind::Set if !self.head.has(Head::NOT_INTEGERS) => {
+                let number = parse_integer(part);
+                packed.insert(part, value, |other| parse_integer(other) > number);
+            }
+            _ => packed.push(part, value),
+        }
+        true
+    }
+}
+
+impl Keyspace {
+    /// Lets an embedded database store packed collections from now on. Earlier releases then refuse to serve it. Call
+    /// it outside a transaction.
+    ///
+    /// # Errors
+    /// The commit failed.
+    #[doc(hidden)]
+    pub fn allow_packing(&mut self) -> Answer<()> {
+        if self.allows_packed || self.is_remote {
+            return Ok(());
+        }
+        self.txn.begin();
+        self.txn.set(Table::System, redis::SYSTEM_SPACES, packed::encode_spaces(&self.spaces, true));
+        // ORDER: this entry precedes every packed row in the log, so no crash leaves one without it.
+        let committed = self.txn.commit();
+        self.txn.begin();
+        match committed {
+            Ok(_) => self.allows_packed = true,
+            Err(CommitError::Store(error)) => return Err(error.into()),
+            Err(CommitError::Conflict) => return Err(Error::Conflict.into()),
+        }
+        Ok(())
+    }
+
+    /// Returns whether a collection of this kind may become packed.
+    pub(super) fn may_pack(&self, kind: Kind) -> bool {
+        bytes_max(kind) > 0
+            && if self.is_remote { self.txn.backend().takes_packed() } else { self.allows_packed }
+    }
+
+    /// Reads an element.
+    pub(crate) fn get_element(&mut self, of: &Collection<'_>, part: &[u8]) -> Result<Option<Stored>> {
+        match &of.elements.packed {
+            Some(packed) => Ok(packed.get(part).map(plain)),
+            None => self.txn.get(Table::Elements, &of.element(part)),
+        }
+    }
+
+    /// Returns whether an element exists, without reading its value.
+    pub(crate) fn has_element(&mut self, of: &Collection<'_>, part: &[u8]) -> Result<bool> {
+        match &of.elements.packed {
+            Some(packed) => Ok(packed.get(part).is_some()),
+            None => Ok(self.txn.expiry_of(Table::Elements, &of.element(part))?.is_some()),
+        }
+    }
+
+    /// Sets an element. `exists` says whether it has a value already. The caller updates the head.
+    pub(crate) fn put_element(&mut self, of: &mut Collection<'_>, part: &[u8], value: &[u8], exists: bool) {
+        if of.is_outgrown_by(part, value) {
+            self.unpack(of);
+        }
+        let is_replaced =
+            exists && of.elements.packed.as_mut().is_some_and(|packed| packed.replace(part, value));
+        if !is_replaced && !of.add_packed(part, value) {
+            self.put_entry(Table::Elements, &of.element(part), value.to_vec(), exists);
+        }
+    }
+
+    /// Deletes an element that exists. The caller updates the head.
+    pub(crate) fn delete_element(&mut self, of: &mut Collection<'_>, part: &[u8]) {
+        match &mut of.elements.packed {
+            Some(packed) => packed.remove(part),
+            None => self.delete_entry(Table::Elements, &of.element(part)),
+        }
+    }
+
+    /// A cursor over the collection's rows of `table` within `lower..upper`, in key order.
+    pub(crate) fn scan_elements(
+        &self,
+        of: &Collection<'_>,
+        table: Table,
+        (lower, upper): (&[u8], &[u8]),
+        reverse: bool,
+    ) -> Result<Box<dyn Cursor>> {
+        let Some(packed) = &of.elements.packed else {
+            return self.txn.scan(table, lower, Some(upper), reverse);
+        };
+        let mut cursor = Rows::of(packed, of.space, table);
+        let Rows { bytes, rows, .. } = &mut cursor;
+        let key = |row: &Row| &bytes[row.key..row.value];
+        rows.retain(|row| lower <= key(row) && key(row) < upper);
+        rows.sort_unstable_by(|a, b| if reverse { key(b).cmp(key(a)) } else { key(a).cmp(key(b)) });
+        Ok(Box::new(cursor))
+    }
+
+    /// A cursor over all elements: in Redis's order if the collection is packed, and else in key order.
+    ///
+    /// # Errors
+    /// Returns an error if a storage operation fails.
+    #[doc(hidden)]
+    pub fn all_elements(&self, of: &Collection<'_>) -> Result<Box<dyn Cursor>> {
+        match &of.elements.packed {
+            Some(packed) => Ok(Box::new(Rows::of(packed, of.space, Table::Elements))),
+            None => self.txn.scan(Table::Elements, &of.element(&[]), Some(&of.end()), false),
+        }
+    }
+
+    /// Moves the elements of a packed collection to rows. The caller saves it.
+    pub(crate) fn unpack(&mut self, of: &mut Collection<'_>) {
+        for (table, key, value) in self.take_packed(of) {
+            self.put_entry(table, &key, value, false);
+        }
+    }
+
+    /// Gives a packed collection a number, and returns the rows that the caller must write for its elements.
+    pub(in crate::store) fn take_packed(
+        &mut self,
+        of: &mut Collection<'_>,
+    ) -> Vec<(Table, Vec<u8>, Vec<u8>)> {
+        let Some(packed) = of.elements.packed.take() else { return Vec::new() };
+        of.head.collection = self.place_new(of.key);
+        let mut rows = Vec::new();
+        for (part, value) in packed.iter() {
+            rows.push((Table::Elements, of.element(part), value.to_vec()));
+            if of.kind == Kind::SortedSet {
+                rows.push((Table::Scores, of.score(score_bits(value), part), Vec::new()));
+            }
+        }
+        rows
+    }
+
+    /// Packs a small collection that is stored in rows. Nothing is written unless it is saved.
+    pub(super) fn pack_if_small(&mut self, of: &mut Collection<'_>) -> Result<()> {
+        if of.is_packed() || !is_worth_packing(of.kind, &of.head) || !self.may_pack(of.kind) {
+            return Ok(());
+        }
+        let (lower, upper) = of.bounds(Table::Elements);
+        let mut cursor = self.txn.scan(Table::Elements, &lower, Some(&upper), false)?;
+        let (mut elements, mut bytes) = (Vec::new(), 0);
+        while cursor.advance()? {
+            let (part, value) = (part_of(cursor.key()), cursor.entry()?.value);
+            bytes += Packed::bytes_of(part, &value);
+            // The head only estimates the size. Damaged rows stay for the command to report.
+            if bytes > bytes_max(of.kind) || !Packed::is_valid(of.kind, part, &value) {
+                return Ok(());
+            }
+            elements.push((part.to_vec(), value));
+        }
+        if elements.len() as u64 != of.head.count {
+            return Ok(());
+        }
+        let mut old_rows = Vec::new();
+        of.elements.packed = Some(Packed::default());
+        for (part, value) in &elements {
+            of.add_packed(part, value);
+            old_rows.push((Table::Elements, of.element(part)));
+            if of.kind == Kind::SortedSet {
+                old_rows.push((Table::Scores, of.score(score_bits(value), part)));
+            }
+        }
+        *of.elements.old_rows.get_mut() = old_rows;
+        of.head.collection = packed::NUMBER;
+        Ok(())
+    }
+
+    /// Completes a conversion when the collection is saved: deletes the old rows, and updates the collection number in
+    /// the expiry index.
+    pub(super) fn save_conversion(&mut self, of: &Collection<'_>) {
+        for (table, key) in of.elements.old_rows.take() {
+            self.delete_entry(table, &key);
+        }
+        let number = of.head.collection;
+        if of.elements.number.replace(number) != number && of.exists && of.expires_at != 0 {
+            let row = redis::expiry_key(of.space, of.expires_at, of.key);
+            self.txn.set(Table::Expiries, &row, redis::expiry_value(of.kind, number).to_vec());
+        }
+    }
+}
+
+/// As [`Keyspace::all_elements`], given the value of a collection's key. Returns `None` if it is not packed.
+///
+/// # Errors
+/// The value is corrupt.
+#[doc(hidden)]
+pub fn packed_elements(kind: Kind, value: &[u8]) -> std::result::Result<Option<Box<dyn Cursor>>, Malformed> {
+    let Some(packed) = Packed::decode(kind, value)? else { return Ok(None) };
+    Ok(Some(Box::new(Rows::of(&packed, 0, Table::Elements))))
+}
+
+/// The offsets of a row's key, value and end in [`Rows::bytes`].
+#[derive(Clone, Copy, Default)]
+struct Row {
+    key: usize,
+    value: usize,
+    end: usize,
+}
+
+/// A cursor over a copy of packed elements.
+struct Rows {
+    bytes: Vec<u8>,
+    rows: Vec<Row>,
+    next: usize,
+    current: Row,
+}
+
+impl Rows {
+    fn of(packed: &Packed, space: u8, table: Table) -> Self {
+        let (prefix, count) = (redis::collection_prefix(space, packed::NUMBER), packed.iter().count());
+        let mut bytes = Vec::with_capacity(packed.bytes() + count * COLLECTION_PREFIX_BYTES);
+        let mut rows = Vec::with_capacity(count);
+        for (part, mut value) in packed.iter() {
+            let key = bytes.len();
+            bytes.extend_from_slice(&prefix);
+            if table == Table::Scores {
+                bytes.extend_from_slice(&score_bits(value).to_be_bytes());
+                value = &[];
+            }
+            bytes.extend_from_slice(part);
+            rows.push(Row { key, value: bytes.len(), end: bytes.len() + value.len() });
+            bytes.extend_from_slice(value);
+        }
+        Self { bytes, rows, next: 0, current: Row::default() }
+    }
+
+    fn value(&self) -> &[u8] {
+        &self.bytes[self.current.value..self.current.end]
+    }
+}
+
+impl Cursor for Rows {
+    fn advance(&mut self) -> Result<bool> {
+        let row = self.rows.get(self.next).copied();
+        self.next += 1;
+        self.current = row.unwrap_or_default();
+        Ok(row.is_some())
+    }
+
+    fn key(&self) -> &[u8] {
+        &self.bytes[self.current.key..self.current.value]
+    }
+
+    fn entry(&self) -> Result<Stored> {
+        Ok(plain(self.value()))
+    }
+
+    fn with_value(&self, look: &mut dyn FnMut(&[u8])) -> Result<()> {
+        look(self.value());
+        Ok(())
+    }
+}

@@ -1,0 +1,190 @@
+//! Small collections that are stored in their key's row.
+
+use std::collections::BTreeSet;
+
+use nokv_core::formats::redis::packed::is_packed;
+use nokv_vfs_mem::MemFs;
+
+use crate::store::backend::Table;
+use crate::testing::{Bench, keyspace};
+
+fn packing(fs: &MemFs) -> Bench {
+    let mut keys = keyspace(fs);
+    keys.allow_packing().expect("a commit");
+    Bench::on(keys)
+}
+
+/// The stored rows of elements and scores.
+fn rows(bench: &mut Bench) -> usize {
+    let mut count = 0;
+    for table in [Table::Elements, Table::Scores] {
+        let mut cursor = bench.server.keys.txn().backend().scan(table, &[], None, false).expect("a scan");
+        while cursor.advance().expect("a row") {
+            count += 1;
+        }
+    }
+    count
+}
+
+/// Whether a key is packed, if it exists.
+fn form(bench: &mut Bench, key: &str) -> Option<bool> {
+    let stored = bench.server.keys.txn().backend().get(Table::Keys(0), key.as_bytes()).expect("a read");
+    stored.map(|stored| is_packed(&stored.value))
+}
+
+fn seq(bench: &mut Bench) -> u64 {
+    bench.server.keys.txn().backend().seq()
+}
+
+#[test]
+fn a_small_collection_is_one_row() {
+    let mut bench = packing(&MemFs::new());
+    for command in ["HSET h a 1 b 2 c 3 d 4", "SADD s a b", "ZADD z 1 a 2 b", "RPUSH l a b", "HSET h a 5"] {
+        let before = seq(&mut bench);
+        bench.run(command);
+        assert_eq!(seq(&mut bench), before + 1, "{command}");
+    }
+    assert_eq!(rows(&mut bench), 0);
+}
+
+#[test]
+fn fields_and_members_keep_the_order_of_redis() {
+    let mut bench = packing(&MemFs::new());
+    bench.script(
+        "> HSET h name Ada city Bern age 36
+        :3
+        > HSET h name Grace
+        :0
+        > HGETALL h
+        [name Grace city Bern age 36]
+        > HSCAN h 0 NOVALUES
+        [0 [name city age]]
+        > COPY h copy
+        :1
+        > RENAME copy moved
+        +OK
+        > HVALS moved
+        [Grace Bern 36]
+        > EVAL \"redis.call('restore', 'restored', 0, redis.call('dump', 'h'))\" 0
+        nil
+        > HKEYS restored
+        [name city age]
+        > SADD s 100 9 20 -1
+        :4
+        > SSCAN s 0
+        [0 [-1 9 20 100]]
+        > SADD s x 5
+        :2
+        > COPY s t
+        :1
+        > SMEMBERS t
+        [-1 9 20 100 x 5]",
+    );
+}
+
+#[test]
+fn a_key_that_changed_its_form_expires_with_its_rows() {
+    let mut bench = packing(&MemFs::new());
+    let long = "v".repeat(3000);
+    for command in ["HSET h a 1", "HSET f a 1 b 2", "PEXPIRE h 100", "PEXPIRE f 100"] {
+        bench.run(command);
+    }
+    bench.run(&format!("HSET h b {long}"));
+    assert_eq!(bench.run("HPEXPIRE f 50 FIELDS 1 a"), "[:1]");
+    assert_eq!((form(&mut bench, "h"), form(&mut bench, "f")), (Some(false), Some(false)));
+    bench.pass(60);
+    assert_eq!(bench.run("HGETALL f"), "[b 2]");
+    bench.pass(60);
+    assert_eq!(bench.run("DEL h f"), ":0");
+    assert_eq!(rows(&mut bench), 0);
+}
+
+#[test]
+fn rows_are_packed_by_a_write_once_that_is_allowed() {
+    let fs = MemFs::new();
+    let mut bench = Bench::on(keyspace(&fs));
+    bench.run("ZADD z 1 a 2 b");
+    assert_eq!(rows(&mut bench), 4);
+    bench.server.keys.allow_packing().expect("a commit");
+    assert_eq!(bench.run("SWAPDB 1 2"), "+OK");
+    // The permission is stored, and survives a swap.
+    let mut bench = Bench::on(keyspace(&fs.kill_clone()));
+    assert_eq!((bench.run("ZADD z 1 a"), rows(&mut bench)), (":0".to_owned(), 4));
+    assert_eq!((bench.run("ZADD z 0 c"), rows(&mut bench)), (":1".to_owned(), 0));
+    assert_eq!(bench.run("ZRANGE z 0 -1"), "[c a b]");
+}
+
+/// The words of a reply in byte order.
+fn unordered(reply: &str) -> Vec<&str> {
+    let mut words: Vec<&str> = reply.split([' ', '[', ']']).collect();
+    words.sort_unstable();
+    words
+}
+
+/// Each collection grows beyond its limit and shrinks again, twice.
+#[test]
+fn both_forms_give_the_same_replies() {
+    let (mut packed, mut plain) = (packing(&MemFs::new()), Bench::new());
+    let mut state = 53_u64;
+    let mut below = move |bound: u64| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (state >> 33) % bound
+    };
+    let name = |n: u64| format!("{n}{}", "x".repeat(40 + n as usize));
+    let mut changes = BTreeSet::new();
+    for step in 0..600_u64 {
+        let (m, other, n) = (name(step % 50), name(below(50)), below(9));
+        let side = if below(2) == 0 { "L" } else { "R" };
+        let writes = if step / 150 % 2 == 0 {
+            vec![
+                format!("HSET h {m} {n}"),
+                format!("SADD s {m}"),
+                format!("ZINCRBY z {n} {m}"),
+                format!("{side}PUSH l {m}"),
+                format!("LINSERT l BEFORE {other} {n}"),
+                format!("LSET l {n} {other}"),
+            ]
+        } else {
+            vec![
+                format!("HDEL h {m}"),
+                format!("SREM s {m}"),
+                if n == 0 { "ZPOPMAX z".to_owned() } else { format!("ZREM z {m}") },
+                format!("{side}POP l"),
+                "LPOP l".to_owned(),
+                format!("LREM l 1 {other}"),
+                "LMOVE l l LEFT RIGHT".to_owned(),
+                format!("LTRIM l {} -1", n % 2),
+            ]
+        };
+        let reads = [
+            format!("HGET h {other}"),
+            format!("SISMEMBER s {other}"),
+            format!("ZRANK z {other}"),
+            format!("ZREVRANGE z {n} 12 WITHSCORES"),
+            format!("ZRANGEBYSCORE z ({n} 9"),
+            format!("ZCOUNT z {n} +inf"),
+            "ZINTERSTORE both 2 z s".to_owned(),
+            "ZRANGE both 0 -1 WITHSCORES".to_owned(),
+            format!("LRANGE l {n} 20"),
+            format!("LINDEX l -{n}"),
+        ];
+        for command in writes.iter().chain(&reads) {
+            let key = command.split(' ').nth(1).expect("a key");
+            let old = form(&mut packed, key);
+            assert_eq!(packed.run(command), plain.run(command), "step {step}: {command}");
+            if let Some((old, new)) = old.zip(form(&mut packed, key))
+                && old != new
+                && key != "both"
+            {
+                changes.insert((key.to_owned(), new));
+            }
+        }
+        for command in ["HGETALL h", "SMEMBERS s"] {
+            let (got, wanted) = (packed.run(command), plain.run(command));
+            assert_eq!(unordered(&got), unordered(&wanted), "step {step}: {command}");
+        }
+    }
+    assert_eq!(changes.len(), 8, "{changes:?}");
+    packed.run("DEL h s z l both");
+    assert_eq!(rows(&mut packed), 0);
+}
