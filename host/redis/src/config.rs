@@ -10,6 +10,7 @@ use super::store::effects::Class;
 #[doc(inline)]
 pub use nokv_redis_data::encodings::{Encodings, Small};
 
+pub(crate) const PACKED_COLLECTIONS: &str = "nokv-packed-collections";
 pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
 pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
@@ -402,6 +403,11 @@ impl Config {
     /// as the LRU policies plus an entry in [`Config::noted`], because a new enum variant would break the public API.
     pub(crate) fn evicts_by_modification(&self) -> bool {
         self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
+    }
+
+    /// Whether to allow packed collections in the database. `None` allows them only in a new one.
+    pub(crate) fn packs_collections(&self) -> Option<bool> {
+        self.noted.get(PACKED_COLLECTIONS).map(|value| value == "yes")
     }
 
     /// The effective output limits. A replica's hard limit is at least the backlog size, since a partial

@@ -17,6 +17,7 @@ use nokv_redis_executor::leader::Runner;
 use crate::batcher::{COMMANDS_MAX, PROGRAM_BYTES_MAX};
 use crate::field_expiry::MARKER;
 use crate::layout::key_of;
+use crate::packing;
 use crate::region::Region;
 use crate::units;
 
@@ -46,6 +47,7 @@ impl Evaluator for Commands {
             return None;
         }
         let takes_field_expiry = program.starts_with(MARKER);
+        let takes_packed = program.starts_with(packing::MARKER);
         let program = RedisProgram::decode(program.clone()).ok()?;
         if program.batches.iter().map(|batch| batch.commands.len().max(1)).sum::<usize>() > COMMANDS_MAX {
             return None;
@@ -54,7 +56,7 @@ impl Evaluator for Commands {
         // Catch panics: a bug in one command must not crash this store, and then every store at which the request is
         // retried.
         let ran = catch_unwind(AssertUnwindSafe(|| {
-            run_batches(&mut runner, (program, takes_field_expiry), start, rows)
+            run_batches(&mut runner, (program, takes_field_expiry, takes_packed), start, rows)
         }))
         .ok()?;
         RUNNER.set(Some(runner));
@@ -64,7 +66,7 @@ impl Evaluator for Commands {
 
 fn run_batches(
     runner: &mut Runner,
-    (program, takes_field_expiry): (RedisProgram, bool),
+    (program, takes_field_expiry, takes_packed): (RedisProgram, bool, bool),
     start: u64,
     rows: CoprocessorRows,
 ) -> Option<(CoprocessorRows, Bytes)> {
@@ -72,6 +74,9 @@ fn run_batches(
     let region = Region::new(rows, program.attaches);
     if takes_field_expiry {
         region.allow_field_expiry();
+    }
+    if takes_packed {
+        region.allow_packing();
     }
     let (mut reports, mut number) = (Vec::new(), start.checked_add(2)?);
     let mut code = units::read_code(program.code)?;

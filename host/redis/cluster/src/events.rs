@@ -26,6 +26,7 @@ use tokio::sync::{Notify, mpsc};
 use crate::field_expiry::{self, MARKER};
 use crate::layout::Layout;
 use crate::messages::{self, BusEvent, BusUpdate};
+use crate::packing;
 use crate::services::{Bus, Releases};
 
 /// An event that has been on a live bus for this long is assumed to have reached all receivers.
@@ -282,6 +283,8 @@ impl<N: Net> Shared<N> {
             let (level, response) = (response.level, inbox.take(response, now_ms));
             let all_know = level >= field_expiry::CLUSTER_VERSION && inbox.older.is_empty();
             self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
+            let all_pack = level >= packing::CLUSTER_VERSION && inbox.without_packing.is_empty();
+            self.layout.packing.update(all_pack, inbox.has_gathered(now_ms));
             let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
                 // Use a timeout, so that an unavailable region does not delay event delivery for long.
@@ -318,6 +321,8 @@ struct Inbox {
     members: BTreeMap<u64, (Peer, bool)>,
     /// The gateways that do not know hash field expiry.
     older: BTreeSet<u64>,
+    /// The gateways that cannot read packed collections.
+    without_packing: BTreeSet<u64>,
     gathers_until_ms: u64,
 }
 
@@ -337,9 +342,12 @@ impl Inbox {
         if self.gathers_until_ms <= now_ms {
             self.members.clear();
             self.older.clear();
+            self.without_packing.clear();
             self.senders.retain(|_, (_, at_ms)| *at_ms + SENDER_MS > now_ms);
         }
         self.older.extend(members.iter().filter(|m| !m.card.starts_with(MARKER)).map(|m| m.id));
+        self.without_packing
+            .extend(members.iter().filter(|m| !m.card.starts_with(packing::MARKER)).map(|m| m.id));
         self.members
             .extend(members.into_iter().filter_map(|m| Some((m.id, messages::read_member_info(m.card)?))));
         let mut events = Vec::new();

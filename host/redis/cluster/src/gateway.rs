@@ -415,6 +415,10 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         *self.shared.metrics.lock() = Some(metrics);
     }
 
+    fn takes_packed(&self) -> bool {
+        self.shared.layout.packing.is_given()
+    }
+
     fn takes_field_expiry(&self) -> Result<bool> {
         if self.shared.layout.field_expiry.is_given() {
             return Ok(true);

@@ -6,7 +6,7 @@
 //!    the home.
 //! 2. An expiry has exactly one row, written together with its key. If that row is co-located, the time-ordered expiry
 //!    table holds only an index entry: see [`crate::expiry_index`].
-//! 3. A collection that is not co-located has no co-located expiry either. Gateways of earlier releases can modify such
+//! 3. A collection whose rows are not co-located has no co-located expiry. Gateways of earlier releases can modify such
 //!    a collection, and must find its expiry row.
 
 use std::collections::BTreeMap;
@@ -88,6 +88,8 @@ pub(crate) struct Layout {
     colocates: AtomicBool,
     /// Whether hashes may get field expiries. Kept in the layout that a gateway's transactions share.
     pub(crate) field_expiry: Permission,
+    /// Whether collections may be packed. Kept there too.
+    pub(crate) packing: Permission,
     /// The home key of each co-located collection that this transaction has accessed, by collection number.
     homes: Mutex<BTreeMap<u64, Vec<u8>>>,
     /// Whether a scan of Redis keys caches the home of its current key.
@@ -295,7 +297,11 @@ impl Layout {
             return self.colocates();
         }
         redis::split_expiry_value(value).is_ok_and(|(kind, number)| {
-            if kind.is_single() { self.colocates() } else { number & COLOCATED != 0 }
+            if kind.is_single() || number == redis::packed::NUMBER {
+                self.colocates()
+            } else {
+                number & COLOCATED != 0
+            }
         })
     }
 }

@@ -19,6 +19,7 @@
 //! layout, rows   map Redis rows to cluster keys; `expiry_index` orders their expiries
 //! feed           the changes of keys and the size of the data, for `CLIENT TRACKING` and `maxmemory`
 //! field_expiry   when hashes with field expiries may be stored
+//! packing        when small collections may be stored in one row
 //! events         the message bus between gateways; `messages` is its wire format
 //! ```
 #![forbid(unsafe_code)]
@@ -39,6 +40,7 @@ mod gateway;
 mod layout;
 mod loader;
 mod messages;
+mod packing;
 mod reader;
 mod region;
 mod router;

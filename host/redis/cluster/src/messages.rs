@@ -6,7 +6,7 @@ use nokv_proto::{Bytes, Message};
 use nokv_redis::internal::Peer;
 use nokv_redis::store::effects::{Class, Listeners};
 
-use crate::field_expiry::MARKER;
+use crate::packing::MARKER;
 
 /// Field 82 of `RedisCard`, set to true: the gateway respects the role of a cluster that follows a master.
 pub(crate) const KNOWS_ROLE: &[u8] = &[0x90, 0x05, 0x01];

@@ -70,6 +70,11 @@ impl Region {
         self.layout.field_expiry.update(true, true);
     }
 
+    /// Lets collections be packed.
+    pub(crate) fn allow_packing(&self) {
+        self.layout.packing.update(true, true);
+    }
+
     /// Returns whether a reply depends on the time in a way that the store cannot see.
     pub(crate) fn depends_on_time(&self) -> bool {
         self.state.lock().depends_on_time
@@ -246,6 +251,10 @@ impl Backend for Region {
     /// gateway deletes the collection in steps.
     fn has_range_deletes(&self) -> bool {
         true
+    }
+
+    fn takes_packed(&self) -> bool {
+        self.layout.packing.is_given()
     }
 
     fn takes_field_expiry(&self) -> Result<bool> {

@@ -224,7 +224,11 @@ impl Bound {
 
     async fn serve(self, backend: Arc<dyn Backend>, stop: oneshot::Receiver<()>) -> Result<(), ServeError> {
         let to_load = start::wanted(&*backend, &self.config.dir, &self.config.dump_file)?;
+        let packs = self.config.packs_collections().map_or_else(|| start::is_new(&*backend), Ok)?;
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
+        if packs {
+            keys.allow_packing()?;
+        }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         state.client_memory.request_bytes_min = self.request_bytes;

@@ -1,7 +1,8 @@
 //! The settings of encodings, eviction and keyspace events.
 
 use super::values::{count, keep_as_text, memory, number, one_of, only};
-use super::{Setting, also, fixed, live, shared};
+use super::{Setting, also, at_start, fixed, live, shared};
+use crate::config::PACKED_COLLECTIONS;
 use crate::eviction::Policy;
 use crate::notify;
 
@@ -108,6 +109,17 @@ pub(super) const SETTINGS: &[Setting] = &[
         |c| c.eviction.samples.to_string(),
         |c, v| {
             c.eviction.samples = number(v, 1, 64)? as usize;
+            Ok(())
+        },
+    ),
+    at_start(
+        PACKED_COLLECTIONS,
+        "Whether a database starts to store small collections in one row, which it then does for good: `yes`, `no`, \
+         or `auto` (if it is new); no effect on a cluster; not a setting of Redis",
+        |c| c.packs_collections().map_or("auto", |packs| if packs { "yes" } else { "no" }).into(),
+        |c, v| {
+            let value = one_of(v, &[("auto", None), ("yes", Some("yes")), ("no", Some("no"))])?;
+            keep_as_text(c, PACKED_COLLECTIONS, value);
             Ok(())
         },
     ),

@@ -17,6 +17,11 @@ pub(super) fn numbers(count: usize) -> String {
     (0..count).map(|nth| format!(" {nth}")).collect()
 }
 
+/// An element that keeps its collection from being packed, also after it is removed.
+pub(super) fn too_long() -> String {
+    "x".repeat(3000)
+}
+
 fn family() -> Span {
     space::family_span(nokv::CfId::DEFAULT, b"", b"", None).expect("a family")
 }
@@ -64,7 +69,7 @@ impl World {
         let server = self.server();
         let mut redis = server.connect();
         until("rows are attached", || {
-            redis.all("SADD probe 1");
+            redis.all("XADD probe * f v");
             let row = self.rows().into_iter().find(|row| attached::split(row).is_some());
             redis.all("DEL probe");
             row
@@ -131,6 +136,11 @@ fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
         redis.all(end);
         until(end, || world.rows().is_empty().then_some(()));
     }
+    // A collection that outgrows its row takes its expiry along.
+    redis
+        .assert_at_leaders(&format!("HSET a f v;EXPIRE a 999;HSET a g {};HLEN a", too_long()), ":1 :1 :1 :2");
+    redis.all("PEXPIRE a 1");
+    until("no row is left", || world.rows().is_empty().then_some(()));
     // A large one keeps its home, which it shares with the next collection of that key.
     redis.all(&format!("RPUSH a{};RENAME a n;RPUSH a new", numbers(1001)));
     assert_eq!(redis.run("LINDEX n -1;LPOP a;LINDEX n 0;PEXPIRE n 1"), ("1000 new 0 :1".to_owned(), 2));
@@ -165,8 +175,9 @@ fn scans_hide_colocated_rows_and_copies_keep_them() {
     let (server, client) = (world.attaching_server(), &world.client);
     let begin = Position::after(client.wait(client.cluster().timestamps(1)).expect("a timestamp"));
     let fill = format!(
-        "SET a 1 PXAT 9000000000000;HSET b f v;PEXPIREAT b 9000000000000;RENAME b h;ZADD z{}",
-        numbers(40)
+        "SET a 1 PXAT 9000000000000;HSET b f v g {long};HDEL b g;PEXPIREAT b 9000000000000;RENAME b h;ZADD z -1 {long}{}",
+        numbers(40),
+        long = too_long()
     );
     server.connect().all(&format!("{fill};SET z0 1;SELECT 3;RPUSH l p q"));
     world.split_inside("z");
@@ -302,6 +313,24 @@ fn data_of_level_2_stays_usable_and_moves_to_its_keys() {
     assert_eq!(redis.run("LRANGE l 0 -1;RPUSH l c;INCR c;DEL d e"), ("[a b] :3 :2 :2".to_owned(), 0));
     redis.assert_at_leaders("LRANGE l 0 -1;INCR c;DEL l c", "[a b c] :3 :2");
     until("no row is left", || world.rows().is_empty().then_some(()));
+}
+
+#[test]
+fn collections_are_packed_from_level_6() {
+    let mut world = World::at_level(1, Some(5));
+    let server = world.attaching_server();
+    assert_eq!(server.connect().all("HSET h b 1 a 2;HKEYS h"), ":2 [a b]");
+    assert_eq!(world.rows().len(), 3);
+    drop(server);
+    world.restart_first();
+    world.await_colocated();
+    let server = world.server();
+    let mut redis = server.connect();
+    until("a write packs the hash", || {
+        redis.all("HSET h b 3");
+        (world.rows() == [key("h")]).then_some(())
+    });
+    assert_eq!(redis.all("HSET h 0 4;HGETALL h"), ":1 [a 2 b 3 0 4]");
 }
 
 #[test]

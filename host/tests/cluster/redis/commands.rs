@@ -92,8 +92,9 @@ fn replies_are_those_of_a_server_on_a_directory() {
         match step {
             "split" => ["am", "m", "zzz"].into_iter().for_each(|at| world.split(at)),
             "cut" => {
-                let fill = "DEL zl az\nRPUSH zl 1 2 3 4\nZADD az 1 1 2 2 3 3";
-                assert_eq!(ours.pipeline(fill), model.pipeline(fill));
+                let long = super::colocated::too_long();
+                let fill = format!("DEL zl az\nRPUSH zl 1 2 3 {long}\nZADD az 1 1 2 2 3 {long}");
+                assert_eq!(ours.pipeline(&fill), model.pipeline(&fill));
                 ["zl", "az"].into_iter().for_each(|name| world.split_inside(name));
             }
             _ => drop((ours.ask(step), model.ask(step))),

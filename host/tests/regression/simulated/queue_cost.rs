@@ -61,6 +61,11 @@ impl Queue {
     }
 }
 
+/// Appends an element to `command` that keeps the collection from being packed, also after it is removed.
+fn in_rows(command: &str) -> String {
+    format!("{command} {}", "x".repeat(2100))
+}
+
 /// The first command of `job` adds an element.
 fn assert_steady(setup: &[&str], job: &'static [&'static str]) {
     let mut lab = Lab::new();
@@ -84,7 +89,10 @@ fn assert_steady(setup: &[&str], job: &'static [&'static str]) {
 
 #[test]
 fn a_list() {
-    assert_steady(&[], &["RPUSH jobs NEW", "LINDEX jobs 0", "LRANGE jobs 0 -1", "LPOP jobs"]);
+    assert_steady(
+        &[&in_rows("RPUSH jobs")],
+        &["RPUSH jobs NEW", "LINDEX jobs 0", "LRANGE jobs 0 -1", "LPOP jobs"],
+    );
 }
 
 #[test]
@@ -108,10 +116,13 @@ fn a_stream_with_a_consumer_group() {
 
 #[test]
 fn a_set() {
-    assert_steady(&[], &["SADD jobs job-NEW", "SPOP jobs"]);
+    assert_steady(&[&in_rows("SADD jobs")], &["SADD jobs job-NEW", "SPOP jobs"]);
 }
 
 #[test]
 fn a_sorted_set() {
-    assert_steady(&[], &["ZADD jobs NEW job-NEW", "ZRANGEBYSCORE jobs -inf +inf LIMIT 0 1", "ZPOPMIN jobs"]);
+    assert_steady(
+        &[&in_rows("ZADD jobs 0")],
+        &["ZADD jobs NEW job-NEW", "ZRANGEBYSCORE jobs -inf +inf LIMIT 0 1", "ZPOPMIN jobs"],
+    );
 }

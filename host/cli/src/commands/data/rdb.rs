@@ -16,7 +16,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use nokv_redis::fail::Fail;
 use nokv_redis::rdb::file::{Record, Trouble, check_with};
 use nokv_redis::rdb::load::{Expired, Loaded, load};
-use nokv_redis::rdb::start::note_started;
+use nokv_redis::rdb::start::{is_new, note_started};
 use nokv_redis::rdb::{Target, dump};
 use nokv_redis::store::keyspace::Keyspace;
 
@@ -245,7 +245,11 @@ fn store_keys(
         let reopen = || Ok(reopen().map_err(|failure| Fail::text(failure.to_string()))? as Box<dyn Read>);
         return connector.import(&mut input, &reopen, now, loaded);
     }
+    let packs = is_new(&*backend)?;
     let mut keys = Keyspace::open(backend, now)?;
+    if packs {
+        keys.allow_packing()?;
+    }
     let result = load(input, &mut keys, now, Expired::LeftOut, loaded, &mut |_| Ok(()));
     // Mark the database as initialized, so that a server does not load its own RDB file. If this write fails, so did
     // the load.
