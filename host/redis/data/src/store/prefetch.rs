@@ -5,6 +5,9 @@ use nokv_core::formats::redis::{self, Head, Kind};
 use super::backend::Table;
 use super::keyspace::Keyspace;
 
+/// Up to this many members are probably those of a packed collection, so reading its head ahead does not pay off.
+const PACKED_MEMBERS_MAX: usize = 16;
+
 impl Keyspace {
     /// Hints that commands are about to look up these keys.
     #[doc(hidden)]
@@ -16,6 +19,9 @@ impl Keyspace {
     /// exists.
     #[doc(hidden)]
     pub fn prefetch_members(&self, db: u8, key: &[u8], members: &[&[u8]]) {
+        if members.len() <= PACKED_MEMBERS_MAX && !self.is_remote() && self.may_pack(Kind::Hash) {
+            return;
+        }
         let (backend, space) = (self.txn_ref().backend(), self.space(db));
         // Check the type first: a string may be huge, and the client's permissions have not been checked yet.
         if let Ok(Some(found)) = backend.measure(Table::Keys(space), key)

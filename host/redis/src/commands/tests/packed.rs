@@ -1,11 +1,16 @@
 //! Small collections that are stored in their key's row.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
+use nokv_core::Result;
 use nokv_core::formats::redis::packed::is_packed;
 use nokv_vfs_mem::MemFs;
 
-use crate::store::backend::Table;
+use crate::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
+use crate::store::changes::Changes;
+use crate::store::keyspace::Keyspace;
 use crate::testing::{Bench, keyspace};
 
 fn packing(fs: &MemFs) -> Bench {
@@ -45,6 +50,87 @@ fn a_small_collection_is_one_row() {
         assert_eq!(seq(&mut bench), before + 1, "{command}");
     }
     assert_eq!(rows(&mut bench), 0);
+}
+
+/// Counts the lookups and scans of a backend.
+struct Counted {
+    inner: Arc<dyn Backend>,
+    reads: AtomicUsize,
+}
+
+impl Counted {
+    fn read(&self) -> &dyn Backend {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        &*self.inner
+    }
+}
+
+impl Backend for Counted {
+    fn seq(&self) -> u64 {
+        self.inner.seq()
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        self.read().get(table, key)
+    }
+
+    fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
+        self.read().expiry_of(table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        reverse: bool,
+    ) -> Result<Box<dyn Cursor>> {
+        self.read().scan(table, lower, upper, reverse)
+    }
+
+    fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
+        self.inner.commit(changes, unchanged)
+    }
+
+    fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
+        self.inner.is_unchanged(condition)
+    }
+
+    fn sync(&self) -> Result<u64> {
+        self.inner.sync()
+    }
+
+    fn keep_expired_from(&self, unix_ms: u64) {
+        self.inner.keep_expired_from(unix_ms);
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.inner.failure()
+    }
+}
+
+#[test]
+fn a_command_on_a_small_collection_reads_once() {
+    let inner = keyspace(&MemFs::new()).txn().backend().clone();
+    let counted = Arc::new(Counted { inner, reads: AtomicUsize::new(0) });
+    // A transient keyspace starts no thread that reads too.
+    let mut keys = Keyspace::transient(counted.clone(), std::array::from_fn(|space| space as u8), 0..0);
+    keys.allow_packing().expect("a commit");
+    let mut bench = Bench::on(keys);
+    bench.run("SET first 1");
+    for command in [
+        "HSET h a 1 b 2 c 3 d 4",
+        "HSET h a 5 e 6",
+        "HGETALL h",
+        "ZADD z 1 a 2 b",
+        "ZRANGE z 0 -1",
+        "RPUSH l a b",
+        "LPOP l",
+    ] {
+        let before = counted.reads.load(Ordering::Relaxed);
+        assert!(!bench.run(command).starts_with('-'), "{command}");
+        assert_eq!(counted.reads.load(Ordering::Relaxed), before + 1, "{command}");
+    }
 }
 
 #[test]

@@ -104,7 +104,7 @@ impl Keyspace {
     }
 
     /// Returns whether a collection of this kind may become packed.
-    pub(super) fn may_pack(&self, kind: Kind) -> bool {
+    pub(in crate::store) fn may_pack(&self, kind: Kind) -> bool {
         bytes_max(kind) > 0
             && if self.is_remote { self.txn.backend().takes_packed() } else { self.allows_packed }
     }
