@@ -34,7 +34,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let _ = self.rows.get_or_try(|| {
             let rows = RowCache::new(words);
-            self.directory.shared().cache().give_up(rows.memory_bytes());
+            self.directory.caches().cache().give_up(rows.memory_bytes());
             Ok(rows)
         });
         // Writes that get their seqs after this see the cache. Earlier ones may have missed it.
