@@ -226,6 +226,7 @@ fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [&'c [u8]]> {
 fn set_all(call: &mut Call<'_>) -> Answer<i64> {
     let pairs = pairs(call)?;
     let mut of = call.keys.collection_or_new(call.db, call.args[1], Kind::Hash)?;
+    call.keys.expect_elements(&mut of, pairs.len() / 2);
     call.keys.prefetch_field_expiries(&of, pairs.iter().step_by(2).copied());
     let mut added = 0;
     for pair in pairs.chunks_exact(2) {

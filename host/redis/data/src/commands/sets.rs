@@ -1,13 +1,13 @@
 //! Set commands.
 
-use super::args::is;
+use super::args::{is, parse_integer};
 use super::collections::{Picks, at_least, opposable, picks, positive, read};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::resp::reply::Shape;
 use crate::steps;
 use crate::store::effects::Class;
 use crate::store::keyspace::{Collection, part_of};
-use crate::types::elements::{self, check_name};
+use crate::types::elements::{self, COMPACT_INTEGERS_MAX, check_name};
 use crate::types::set::{self, Combine};
 use nokv_core::formats::redis::Kind;
 
@@ -213,7 +213,11 @@ fn sadd(call: &mut Call<'_>) -> Answer<Reply> {
     let mut of = call.keys.collection_or_new(call.db, key, Kind::Set)?;
     let mut added = 0;
     for member in &call.args[2..] {
-        added += i64::from(set::add(call.keys, &mut of, member)?);
+        if set::add(call.keys, &mut of, member)? {
+            added += 1;
+            // Not before the first new member, because an unchanged set is not saved.
+            call.keys.expect_elements(&mut of, call.args.len() - 2);
+        }
     }
     if added > 0 {
         call.keys.save(&of)?;
@@ -351,7 +355,15 @@ fn spop(call: &mut Call<'_>) -> Answer<Reply> {
 
 /// Looks up the set at each key; `None` for a missing key.
 fn sets<'k>(call: &mut Call<'_>, keys: &'k [&'k [u8]]) -> Answer<Vec<Option<Collection<'k>>>> {
-    keys.iter().map(|key| read(call, key, Kind::Set)).collect()
+    let mut sets = Vec::with_capacity(keys.len());
+    for key in keys {
+        let set = read(call, key, Kind::Set)?;
+        if let Some(set) = &set {
+            call.keys.charge_packed(set)?;
+        }
+        sets.push(set);
+    }
+    Ok(sets)
 }
 
 fn combined(call: &mut Call<'_>, how: Combine) -> Answer<Reply> {
@@ -361,6 +373,11 @@ fn combined(call: &mut Call<'_>, how: Combine) -> Answer<Reply> {
         members.push(keys.budget().reply(Reply::bulk(member))?);
         Ok(true)
     })?;
+    // Redis would hold this result in an intset, which is in numeric order.
+    let number = |member: &Reply| if let Reply::Bulk(text) = member { parse_integer(text) } else { None };
+    if members.len() as u64 <= COMPACT_INTEGERS_MAX && members.iter().all(|member| number(member).is_some()) {
+        members.sort_by_cached_key(number);
+    }
     Ok(Reply::Set(members))
 }
 

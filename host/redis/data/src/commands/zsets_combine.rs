@@ -128,6 +128,9 @@ impl<'c> Query<'c> {
                 Some(found) => Some(call.keys.collection_of(call.db, name, &found)?),
                 None => None,
             };
+            if let Some(set) = &set {
+                call.keys.charge_packed(set)?;
+            }
             sources.push(Source { set, weight: 1.0 });
         }
         let mut query = Self { sources, aggregate: Aggregate::Sum, with_scores: false, limit: u64::MAX };

@@ -13,7 +13,7 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 /// Maximum fields of a compact hash (Redis's default).
 const COMPACT_HASH_MAX: u64 = 512;
 /// Maximum members of a compact set of integers (intset).
-const COMPACT_INTEGERS_MAX: u64 = 512;
+pub(crate) const COMPACT_INTEGERS_MAX: u64 = 512;
 /// Maximum members of any other compact set or sorted set.
 const COMPACT_MEMBERS_MAX: u64 = 128;
 /// Maximum element length in a compact collection, other than an intset.

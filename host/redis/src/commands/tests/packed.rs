@@ -274,3 +274,73 @@ fn both_forms_give_the_same_replies() {
     packed.run("DEL h s z l both");
     assert_eq!(rows(&mut packed), 0);
 }
+
+/// Numbers in neither numeric nor byte order, padded to `width`.
+fn shuffled(count: usize, width: usize) -> Vec<String> {
+    (0..count).map(|nth| format!("{:x>width$}", (nth as i64 * 389) % 1009 - 500)).collect()
+}
+
+#[test]
+fn hashes_and_sets_stay_packed_within_the_limits_of_redis() {
+    for (kind, most, width) in [("hash", 512, 64), ("set", 128, 64), ("integers", 512, 0)] {
+        for is_too_long in [false, true] {
+            let fs = MemFs::new();
+            let mut bench = packing(&fs);
+            let (add, list) = if kind == "hash" { ("HSET", "HKEYS") } else { ("SADD", "SMEMBERS") };
+            let element =
+                |name: &String| if kind == "hash" { format!("{name} {name}") } else { name.clone() };
+            let mut names = shuffled(most + 1, width);
+            if kind == "integers" {
+                names.iter_mut().for_each(|name| name.push_str("1000"));
+                names.iter_mut().for_each(|name| *name = name.trim_start_matches('0').to_owned());
+            }
+            let mut last = names.pop().expect("a name");
+            let all: Vec<String> = names.iter().map(element).collect();
+            assert_eq!(bench.run(&format!("{add} old {}", all.join(" "))), format!(":{most}"));
+            assert_eq!([bench.run("EXPIRE old 9000"), bench.run("RENAME old k")], [":1", "+OK"]);
+            if kind == "integers" {
+                names.sort_by_key(|name| name.parse::<i64>().expect("an integer"));
+            }
+
+            let mut bench = Bench::on(keyspace(&fs.kill_clone()));
+            assert_eq!((bench.run("COPY k copy"), rows(&mut bench)), (":1".to_owned(), 0), "{kind}");
+            assert_eq!(bench.run(&format!("{list} copy")), format!("[{}]", names.join(" ")), "{kind}");
+            if is_too_long {
+                let remove = if kind == "hash" { "HDEL" } else { "SREM" };
+                assert_eq!(bench.run(&format!("{remove} k {}", names.remove(0))), ":1");
+                last = "y".repeat(65);
+            }
+            assert_eq!(bench.run(&format!("{add} k {}", element(&last))), ":1");
+            names.push(last);
+            names.sort();
+            assert_eq!(rows(&mut bench), names.len(), "{kind}");
+            assert_eq!(bench.run(&format!("{list} k")), format!("[{}]", names.join(" ")), "{kind}");
+        }
+    }
+}
+
+#[test]
+fn a_command_with_many_elements_unpacks_only_what_it_saves() {
+    let mut bench = packing(&MemFs::new());
+    let many = " a".repeat(600);
+    bench.run("SADD s a");
+    assert_eq!((bench.run(&format!("SADD s{many}")), rows(&mut bench)), (":0".to_owned(), 0));
+    assert_eq!((bench.run(&format!("SADD s b{many}")), rows(&mut bench)), (":1".to_owned(), 2));
+    assert_eq!((bench.run(&format!("HSET h{many}{many}")), rows(&mut bench)), (":1".to_owned(), 3));
+}
+
+#[test]
+fn combined_integers_are_in_numeric_order() {
+    packing(&MemFs::new()).script(
+        "> SADD a 100 9 20 -1 -30 -4
+        :6
+        > SADD b 20 100 3 9 x
+        :5
+        > SINTER a b
+        [9 20 100]
+        > SDIFF a b
+        [-30 -4 -1]
+        > SUNION a none
+        [-30 -4 -1 9 20 100]",
+    );
+}

@@ -5,7 +5,8 @@
 //!    Its cursors present them as the rows that they would be.
 //! 2. It is unpacked when it outgrows [`bytes_max`] or a field gets an expiry. A write command packs a collection
 //!    that is at most half as large. Either conversion is part of the command's commit.
-//! 3. A hash or set keeps Redis's order: that of insertion, or numeric while a set has only integers.
+//! 3. A hash or set keeps Redis's order: that of insertion, or numeric while a set has only integers. For that it also
+//!    stays packed within Redis's default limits ([`is_compact`]), where its row can reach 65 KiB and the value log.
 
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::packed::{self, Packed};
@@ -14,12 +15,16 @@ use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
 use super::{Collection, Keyspace, part_of};
-use crate::commands::args::parse_integer;
+use crate::budget::ITEM_BYTES;
 use crate::fail::Answer;
 use crate::store::backend::{CommitError, Cursor, Stored, Table};
+use crate::types::elements::is_compact;
+
+/// A command that sets more elements than this unpacks its hash or set at once, as Redis does.
+const ARGUMENTS_MAX: usize = 512;
 
 /// Maximum bytes of packed elements. Every write rewrites them all, so the limit is lower for the types that are
-/// mostly written. With its head, a row stays below the default threshold of the value log.
+/// mostly written.
 const fn bytes_max(kind: Kind) -> usize {
     match kind {
         Kind::Hash | Kind::Set => 2048,
@@ -45,6 +50,15 @@ fn score_bits(value: &[u8]) -> u64 {
     value.first_chunk::<8>().map_or(0, |score| redis::score_to_bits(f64::from_le_bytes(*score)))
 }
 
+/// Compares two integers in canonical decimal form.
+fn is_greater(a: &[u8], b: &[u8]) -> bool {
+    match (a.starts_with(b"-"), b.starts_with(b"-")) {
+        (false, false) => (a.len(), a) > (b.len(), b),
+        (true, true) => (a.len(), a) < (b.len(), b),
+        (is_negative, _) => !is_negative,
+    }
+}
+
 fn plain(value: &[u8]) -> Stored {
     Stored { value: Value::owned(value.to_vec()), kind: 0, expires_at: 0 }
 }
@@ -56,8 +70,12 @@ impl Collection<'_> {
         self.elements.packed.is_some()
     }
 
-    /// Returns whether the collection is packed, and would be too large with this element set.
+    /// Returns whether the collection is packed, and would be too large with this element set. The head must include
+    /// the element already.
     pub(crate) fn is_outgrown_by(&self, part: &[u8], value: &[u8]) -> bool {
+        if matches!(self.kind, Kind::Hash | Kind::Set) && is_compact(self.kind, &self.head) {
+            return false;
+        }
         self.elements.packed.as_ref().is_some_and(|packed| {
             let (bytes, most) = (packed.bytes() + Packed::bytes_of(part, value), bytes_max(self.kind));
             bytes > most && bytes - packed.get(part).map_or(0, |old| Packed::bytes_of(part, old)) > most
@@ -70,8 +88,7 @@ impl Collection<'_> {
         match self.kind {
             Kind::List => packed.insert(part, value, |other| other > part),
             Kind::Set if !self.head.has(Head::NOT_INTEGERS) => {
-                let number = parse_integer(part);
-                packed.insert(part, value, |other| parse_integer(other) > number);
+                packed.insert(part, value, |other| is_greater(other, part));
             }
             _ => packed.push(part, value),
         }
@@ -181,6 +198,20 @@ impl Keyspace {
         for (table, key, value) in self.take_packed(of) {
             self.put_entry(table, &key, value, false);
         }
+    }
+
+    /// Unpacks a collection in which the command sets `count` elements, if they are too many to search it for each. The
+    /// caller saves it.
+    pub(crate) fn expect_elements(&mut self, of: &mut Collection<'_>, count: usize) {
+        if count > ARGUMENTS_MAX {
+            self.unpack(of);
+        }
+    }
+
+    /// Charges the copies of packed elements in a collection and its cursor, for a command that holds many of them.
+    pub(crate) fn charge_packed(&mut self, of: &Collection<'_>) -> Answer<()> {
+        let Some(packed) = &of.elements.packed else { return Ok(()) };
+        self.budget.work(2 * packed.bytes() + of.head.count as usize * ITEM_BYTES)
     }
 
     /// Gives a packed collection a number, and returns the rows that the caller must write for its elements.
