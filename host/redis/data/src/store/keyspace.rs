@@ -560,9 +560,9 @@ impl Keyspace {
     /// # Errors
     /// As [`Keyspace::save`].
     pub fn save_unseen(&mut self, collection: &Collection<'_>) -> Answer<()> {
+        self.save_conversion(collection)?;
         // The change is still propagated to replicas.
         self.effects.stream.writes += 1;
-        self.save_conversion(collection);
         let Collection { db, key, kind, expires_at, exists, space, elements, .. } = collection;
         let head = collection.stored_head();
         let weight = weight_of_head(&head);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use nokv_core::Result;
+use nokv_core::formats::redis::Kind;
 use nokv_core::formats::redis::packed::is_packed;
 use nokv_vfs_mem::MemFs;
 
@@ -343,4 +344,27 @@ fn combined_integers_are_in_numeric_order() {
         > SUNION a none
         [-30 -4 -1 9 20 100]",
     );
+}
+
+#[test]
+fn a_large_transaction_leaves_rows_unpacked() {
+    let mut bench = Bench::new();
+    bench.run("SADD s a b");
+    bench.server.keys.allow_packing().expect("a commit");
+    let script = "redis.call('set', 'large', string.rep('x', 1100000)) return redis.call('srem', 's', 'a')";
+    assert_eq!((bench.run(&format!("EVAL \"{script}\" 0")), rows(&mut bench)), (":1".to_owned(), 1));
+    assert_eq!((bench.run("SADD s c"), rows(&mut bench)), (":1".to_owned(), 0));
+}
+
+#[test]
+fn a_packed_collection_whose_elements_were_written_as_rows_is_not_saved() {
+    let mut bench = packing(&MemFs::new());
+    bench.run("SADD s a");
+    let keys = &mut bench.server.keys;
+    keys.begin(1);
+    let mut set = keys.collection(0, b"s", Kind::Set).expect("a read").expect("the set");
+    keys.txn().set(Table::Elements, &set.element(b"b"), Vec::new());
+    set.head.count += 1;
+    assert!(keys.save(&set).is_err());
+    assert_eq!(bench.run("SMEMBERS s"), "[a]");
 }

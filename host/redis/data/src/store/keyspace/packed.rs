@@ -16,7 +16,7 @@ use nokv_core::{Error, Result};
 
 use super::{Collection, Keyspace, part_of};
 use crate::budget::ITEM_BYTES;
-use crate::fail::Answer;
+use crate::fail::{Answer, Fail};
 use crate::store::backend::{CommitError, Cursor, Stored, Table};
 use crate::types::elements::is_compact;
 
@@ -236,6 +236,10 @@ impl Keyspace {
         if of.is_packed() || !is_worth_packing(of.kind, &of.head) || !self.may_pack(of.kind) {
             return Ok(());
         }
+        // The commit may have to rebuild the collection to fit in a batch, and only does so for one in rows.
+        if self.txn.changes().bytes() as u64 > self.builds.piece_bytes() {
+            return Ok(());
+        }
         let (lower, upper) = of.bounds(Table::Elements);
         let mut cursor = self.txn.scan(Table::Elements, &lower, Some(&upper), false)?;
         let (mut elements, mut bytes) = (Vec::new(), 0);
@@ -266,8 +270,14 @@ impl Keyspace {
     }
 
     /// Completes a conversion when the collection is saved: deletes the old rows, and updates the collection number in
-    /// the expiry index.
-    pub(super) fn save_conversion(&mut self, of: &Collection<'_>) {
+    /// the expiry index. Refuses a packed collection that could not be read again.
+    pub(super) fn save_conversion(&mut self, of: &Collection<'_>) -> Answer<()> {
+        if let Some(packed) = &of.elements.packed
+            && of.head.count != 0
+            && of.head.count != packed.iter().count() as u64
+        {
+            return Err(Fail::of("ERR storage: the elements of a packed collection were written as rows"));
+        }
         for (table, key) in of.elements.old_rows.take() {
             self.delete_entry(table, &key);
         }
@@ -276,6 +286,7 @@ impl Keyspace {
             let row = redis::expiry_key(of.space, of.expires_at, of.key);
             self.txn.set(Table::Expiries, &row, redis::expiry_value(of.kind, number).to_vec());
         }
+        Ok(())
     }
 }
 
