@@ -13,8 +13,10 @@ use nokv_client::space::front::{ELEMENTS, EXPIRIES, KEYS, SCORES, SYSTEM};
 use nokv_client::{Client, ClockOffset, Pair, Span};
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::batch::Op;
+use nokv_core::formats::redis::{self, FAMILY_SYSTEM, SYSTEM_SPACES};
 use nokv_core::vfs::{IoError, IoErrorKind};
 use nokv_db::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
+use nokv_redis_cluster::rows::is_packed;
 
 use super::families::{REDIS, is_server_metadata, numbered};
 use super::restore::check_not_restoring;
@@ -63,9 +65,13 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
         families: Vec::new(),
         batch: WriteBatch::new(),
         keys: 0,
+        has_packed: false,
         progress,
     };
     copy.range(span)?;
+    if copy.has_packed {
+        copy.allow_packed()?;
+    }
     db.flush()?;
     db.close()?;
     // ORDER: the database is durable before it is renamed to its final path.
@@ -98,6 +104,7 @@ struct Export<'a, 'p> {
     families: Vec<(Space, CfId)>,
     batch: WriteBatch,
     keys: u64,
+    has_packed: bool,
     progress: Progress<'p>,
 }
 
@@ -134,6 +141,19 @@ impl Export<'_, '_> {
                 },
             )?;
         }
+        self.apply()
+    }
+
+    /// Records that the database has packed Redis collections, so that earlier releases refuse to serve it.
+    fn allow_packed(&mut self) -> Result<()> {
+        let cf = self.db.cf(FAMILY_SYSTEM).map_or_else(|| self.db.create_cf(FAMILY_SYSTEM), Ok)?;
+        let spaces = match self.db.get_cf(cf, SYSTEM_SPACES)? {
+            Some(row) => redis::decode_spaces(&row).map_err(|m| Error::malformed("the row spaces", 0, m))?,
+            None => std::array::from_fn(|space| space as u8),
+        };
+        let (key, value) = (KeyRef::new(cf, SYSTEM_SPACES), redis::packed::encode_spaces(&spaces, true));
+        let op = Op { kind: Kind::Put, key, version: Version::MAX, meta: 0, expires_at: 0, value: &value };
+        self.batch.push(&op)?;
         self.apply()
     }
 
@@ -176,6 +196,7 @@ impl Export<'_, '_> {
     fn put(&mut self, pair: Pair) -> Result<()> {
         let Some(Pair { key, value: Some(value) }) = separated(pair) else { return Ok(()) };
         let (key, value) = shift_expiry(key, value, self.offset);
+        self.has_packed |= is_packed(&key, value.meta, &value.value);
         let target = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
         let Some(key) = target.filter(|_| !is_server_metadata(&key)) else { return Ok(()) };
         let (meta, expires_at, value) = (value.meta as u8, value.expires_at, &value.value[..]);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! backup-NNNNNN.manifest := json LF crc LF           crc: CRC-32C of json, 8 hexadecimal digits
-//! json                   := {"format": 1, 2, 11 or 12, the fields of `Backup`}
+//! json                   := {"format": 1 to 3 or 11 to 13, the fields of `Backup`}
 //! backup-NNNNNN.partial  := the same, for the tables that an unfinished backup has written so far
 //! ```
 
@@ -21,6 +21,8 @@ const FORMAT: u64 = 1;
 /// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases must not
 /// restore it.
 pub(super) const FORMAT_COLOCATED: u64 = 2;
+/// As [`FORMAT_COLOCATED`], for a backup that may also hold packed Redis collections.
+pub(super) const FORMAT_PACKED: u64 = 3;
 /// Added to the format of a backup whose tables form several layers. Earlier releases must not restore it.
 const LAYERED: u64 = 10;
 /// The maximum size of a manifest: enough to list the tables of a 100 TiB backup.
@@ -89,8 +91,8 @@ impl Backup {
             return Err(damaged("the checksum of a backup's manifest"));
         }
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
-        let known = [FORMAT, FORMAT_COLOCATED, FORMAT + LAYERED, FORMAT_COLOCATED + LAYERED];
-        if !known.iter().any(|format| json["format"] == *format) {
+        let known = [FORMAT, FORMAT_COLOCATED, FORMAT_PACKED];
+        if !known.iter().any(|format| json["format"] == *format || json["format"] == *format + LAYERED) {
             let what = format!("backup format {}", json["format"]);
             return Err(Error::Unsupported { what, file: path.to_owned() });
         }

@@ -181,7 +181,7 @@ impl<V: Vfs> Backups<V> {
         (backup.keys, backup.timestamp) = (backup.changes, timestamp);
         backup.clock_offset_ms = survivors.clock_offset().0;
         if is_colocated {
-            backup.format = FORMAT_COLOCATED;
+            backup.format = backup.format.max(FORMAT_COLOCATED);
         }
         // ORDER: the tables' directory entries are durable before the manifest refers to them.
         sync_dir(&this.fs, &this.dir)?;

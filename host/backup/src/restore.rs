@@ -2,7 +2,7 @@
 //!
 //! | step | state after an interruption following this step |
 //! |---|---|
-//! | a. verify all files of the backup | the cluster is unchanged |
+//! | a. verify all files of the backup, and that the cluster version allows its data | the cluster is unchanged |
 //! | b. if the cluster is empty, write a marker that names the backup | the cluster refuses backups and any other restore |
 //! | c. write the keys in batches | as after b; the next run writes all keys again |
 //! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
@@ -21,10 +21,11 @@ use nokv_client::{
     put,
 };
 use nokv_core::vfs::Vfs;
+use nokv_redis_cluster::rows::{PACKED_VERSION, is_packed};
 
 use super::archive::Point;
 use super::families::is_server_metadata;
-use super::manifest::FORMAT_COLOCATED;
+use super::manifest::{FORMAT_COLOCATED, FORMAT_PACKED};
 use super::shift_expiry::shift_expiry;
 use super::tables::Content;
 use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
@@ -205,12 +206,17 @@ impl<V: Vfs> Backups<V> {
     ) -> Result<u64> {
         let (backup, mut changes) = (&point.backup, 0);
         self.verify(Some(backup.number), verified)?;
-        let has_colocated_changes = self.replay(point, |_| {
+        let mut has_packed = backup.format == FORMAT_PACKED;
+        let has_colocated_changes = self.replay(point, |change| {
+            has_packed |= is_packed(&change.key, change.meta, &change.value);
             changes += 1;
             verified(backup.keys + changes);
             Ok(())
         })?;
-        if backup.format == FORMAT_COLOCATED || has_colocated_changes {
+        if has_packed {
+            client.wait(client.cluster().await_version(PACKED_VERSION))?;
+        }
+        if backup.format >= FORMAT_COLOCATED || has_colocated_changes {
             client.wait(client.cluster().allow_attached())?;
         }
         let (run, shift) = claim(client, point)?;

@@ -3,7 +3,7 @@
 //! ```text
 //! name    := "changes/" number "-" start "-" unix_ms ".feed"     the fields of `Name`, in decimal
 //! segment := json LF change* crc u32                             crc: CRC-32C of all bytes before it
-//! json    := {"format": 1, the fields of `Header`}
+//! json    := {"format": 1 or 2, the fields of `Header`}
 //! change  := commit u64, meta u8, key length u32, row length u32, key, row      little-endian; in feed order
 //! row     := a `version` record of `nokv_formats::cluster`
 //! ```
@@ -12,9 +12,12 @@ use nokv_client::{Bytes, Change, ClockOffset, Position, unix_ms};
 use nokv_core::formats::cluster::Version;
 use nokv_core::formats::crc::crc32c;
 use nokv_db::{Error, Result};
+use nokv_redis_cluster::rows::is_packed;
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u64 = 1;
+/// The format of a segment with packed Redis collections. Earlier releases must not restore it.
+const FORMAT_PACKED: u64 = 2;
 
 /// What the name of a segment says, so that a directory listing is enough to find a point in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -69,13 +72,14 @@ pub(super) struct Segment {
     pub(super) to: Position,
     /// The changes may include co-located Redis rows, or values that refer to them.
     pub(super) colocated: bool,
+    format: u64,
     changes: Vec<u8>,
 }
 
 impl Segment {
     pub(super) fn empty(number: u64, cluster: u64, from: Position, offset: ClockOffset) -> Self {
         let name = Name::new(number, &from, offset);
-        Self { name, cluster, to: from.clone(), from, colocated: false, changes: Vec::new() }
+        Self { name, cluster, to: from.clone(), from, colocated: false, format: FORMAT, changes: Vec::new() }
     }
 
     /// The size of the changes.
@@ -84,6 +88,9 @@ impl Segment {
     }
 
     pub(super) fn push(&mut self, change: &Change) {
+        if is_packed(&change.key, change.meta, &change.value) {
+            self.format = FORMAT_PACKED;
+        }
         let mut row = Vec::new();
         match change.deleted {
             true => Version::Deleted.encode(&mut row),
@@ -108,9 +115,9 @@ impl Segment {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let &Self { name, cluster, colocated, .. } = self;
+        let &Self { name, cluster, colocated, format, .. } = self;
         let (from, to) = (self.from.to_string(), self.to.to_string());
-        let header = Header { format: FORMAT, name, cluster, from, to, colocated };
+        let header = Header { format, name, cluster, from, to, colocated };
         let mut bytes = serde_json::to_vec(&header).expect("numbers and strings are JSON");
         bytes.push(b'\n');
         bytes.extend_from_slice(&self.changes);
@@ -125,15 +132,15 @@ impl Segment {
         let mut lines = body.splitn(2, |byte| *byte == b'\n');
         let (json, changes) = (lines.next().unwrap_or_default(), lines.next().unwrap_or_default().to_vec());
         let json: serde_json::Value = serde_json::from_slice(json).map_err(|_| damaged("JSON"))?;
-        if json["format"] != FORMAT {
+        if json["format"] != FORMAT && json["format"] != FORMAT_PACKED {
             let what = format!("change feed format {}", json["format"]);
             return Err(Error::Unsupported { what, file: path.to_owned() });
         }
         let header = serde_json::from_value(json).ok().filter(|header: &Header| header.name == name);
-        let Header { cluster, from, to, colocated, .. } =
+        let Header { format, cluster, from, to, colocated, .. } =
             header.ok_or_else(|| damaged("a header that matches the file's name"))?;
         let position = |text: String| text.parse::<Position>().map_err(|_| damaged("a change feed position"));
-        Ok(Self { name, cluster, from: position(from)?, to: position(to)?, colocated, changes })
+        Ok(Self { name, cluster, from: position(from)?, to: position(to)?, colocated, format, changes })
     }
 }
 

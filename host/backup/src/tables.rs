@@ -16,8 +16,9 @@ use nokv_core::table::is_available;
 use nokv_core::table::{CursorOptions, Table, TableCursor, TableShared};
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::{CfId, Compression, Error, TableWriter, Version};
+use nokv_redis_cluster::rows::is_packed;
 
-use super::manifest::table_name;
+use super::manifest::{FORMAT_PACKED, table_name};
 use super::{Backup, Backups, Result, sync_dir};
 
 /// A table is finished once it holds this many bytes of keys and values.
@@ -60,6 +61,9 @@ impl<'a, V: Vfs> Writer<'a, V> {
             }
             None => (cluster::Version::Deleted, self.backup.timestamp, 0),
         };
+        if value.is_some_and(|value| is_packed(key, value.meta, &value.value)) {
+            self.backup.format = FORMAT_PACKED;
+        }
         let mut row = Vec::new();
         what.encode(&mut row);
         let table = match &mut self.table {

@@ -17,7 +17,7 @@ use nokv_client::{BlockingNet, Client, Pair, SnapshotPin, Span};
 use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_db::Error;
 
-use super::manifest::{FORMAT_COLOCATED, LAYERS_MAX};
+use super::manifest::{FORMAT_COLOCATED, FORMAT_PACKED, LAYERS_MAX};
 use super::restore::check_not_restoring;
 use super::separate::has_fence;
 use super::tables::{Content, Writer};
@@ -114,7 +114,11 @@ impl<V: Vfs> Backups<V> {
         let (cluster, base) = (client.cluster().id(), last.filter(|_| layers < CHAIN_MAX));
         let number = this.numbers()?.last().map_or(1, |last| last + 1);
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
-        let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
+        let mut backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
+        // An incremental backup does not read the values that it inherits.
+        if base.as_ref().is_some_and(|base| base.format == FORMAT_PACKED) {
+            backup.format = FORMAT_PACKED;
+        }
         let backup = match this.resume(client, &backup, progress) {
             Ok(Some(resumed)) => resumed,
             Err(error) if !is_damage(&error) => return Err(error),
@@ -148,9 +152,10 @@ impl<V: Vfs> Backups<V> {
         let Some(partial) = self.partial(backup.number)?.filter(fits) else { return Ok(None) };
         self.remove_unfinished(backup.number, partial.tables.len())?;
         let before = self.partial_content(&partial)?;
-        let Backup { changes, bytes, tables, mut layers, .. } = partial;
+        let Backup { format, changes, bytes, tables, mut layers, .. } = partial;
+        let format = format.max(backup.format);
         layers.push(tables.len());
-        let backup = Backup { changes, bytes, tables, layers, ..backup.clone() };
+        let backup = Backup { format, changes, bytes, tables, layers, ..backup.clone() };
         self.write_difference(client, backup, before, progress).map(Some)
     }
 
@@ -203,7 +208,7 @@ impl<V: Vfs> Backups<V> {
         let mut backup = tables.finish()?;
         backup.keys = keys;
         if has_fence(client, at)? {
-            backup.format = FORMAT_COLOCATED;
+            backup.format = backup.format.max(FORMAT_COLOCATED);
         }
         Ok(backup)
     }

@@ -178,13 +178,23 @@ impl<N: Net> Cluster<N> {
     /// # Errors
     /// [`ClusterError::Invalid`] if the cluster version is still too low at the deadline.
     pub async fn allow_attached(&self) -> Result<()> {
-        let mut backoff = self.backoff();
-        while self.post(Post::default()).await?.level < attached::LEVEL {
-            let why = format!("this Redis data needs cluster version {}: upgrade all nodes", attached::LEVEL);
-            backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
-        }
+        self.await_version(attached::LEVEL).await?;
         if self.get(attached::FENCE.into()).await?.is_none() {
             self.write(vec![crate::put(attached::FENCE, "")]).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits for the cluster version that some Redis data needs.
+    ///
+    /// # Errors
+    /// As [`Cluster::allow_attached`].
+    #[doc(hidden)]
+    pub async fn await_version(&self, version: u32) -> Result<()> {
+        let mut backoff = self.backoff();
+        while self.post(Post::default()).await?.level < version {
+            let why = format!("this Redis data needs cluster version {version}: upgrade all nodes");
+            backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
         }
         Ok(())
     }

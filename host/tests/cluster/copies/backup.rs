@@ -113,7 +113,7 @@ fn a_manifest_of_format_1_is_read_and_a_later_format_is_refused() {
         Backups::new(dir.path().to_str().unwrap()).verify(None, &mut |_| {})
     };
     assert_eq!(read(1).map(|backup| (backup.cluster, backup.timestamp)).unwrap(), (7, 9));
-    assert!(matches!(read(3), Err(BackupError::Files(nokv::Error::Unsupported { .. }))));
+    assert!(matches!(read(4), Err(BackupError::Files(nokv::Error::Unsupported { .. }))));
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use nokv::cluster::backup::{Backups, export};
 use nokv::cluster::{NodeOptions, Position, Span, space};
-use nokv_client::{Bytes, put};
+use nokv_client::{Bytes, Client, ClusterOptions, put};
 use nokv_proto::attached;
 use nokv_proto::v1::Scan;
 use nokv_proto::v1::request::Command;
@@ -73,6 +73,16 @@ impl World {
             let row = self.rows().into_iter().find(|row| attached::split(row).is_some());
             redis.all("DEL probe");
             row
+        });
+        server
+    }
+
+    /// A server that has heard that it may pack collections.
+    pub(super) fn packing_server(&self) -> Server {
+        let server = self.attaching_server();
+        let mut redis = server.connect();
+        until("collections are packed", || {
+            (redis.all("HSET probe b 1 a 1;HKEYS probe;DEL probe") == ":2 [b a] :1").then_some(())
         });
         server
     }
@@ -331,6 +341,41 @@ fn collections_are_packed_from_level_6() {
         (world.rows() == [key("h")]).then_some(())
     });
     assert_eq!(redis.all("HSET h 0 4;HGETALL h"), ":1 [a 2 b 3 0 4]");
+}
+
+#[test]
+fn copies_of_packed_collections_are_refused_where_they_cannot_be_read() {
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
+    let path = |name: &str| dir.path().join(name).display().to_string();
+    let (feed, backups) = (Backups::new(&path("feed")), Backups::new(&path("backups")));
+    let mut follower = feed.follow(&world.client, false, &mut |_| {}).expect("a follower");
+    let server = world.packing_server();
+    server.connect().all("HSET h b 1 a 2");
+    let at = follower.catch_up().expect("the changes");
+    // The second backup only inherits the hash.
+    for number in 1..=2 {
+        backups.take(&world.client, &mut |_| {}).expect("a backup");
+        let manifest = std::fs::read_to_string(path(&format!("backups/backup-00000{number}.manifest")));
+        assert!(manifest.expect("a manifest").contains("\"format\":3"));
+    }
+
+    let mut target = World::at_level(1, Some(5));
+    let options = ClusterOptions { deadline_ms: 3000, ..ClusterOptions::default() };
+    target.await_colocated();
+    let (before, hasty) = (target.rows(), Client::new(&target.addresses, options).expect("a client"));
+    for refused in [backups.restore(&hasty, None, &mut |_| {}), feed.restore_at(&hasty, at, &mut |_| {})] {
+        let error = refused.expect_err("a refusal").to_string();
+        assert!(error.contains("needs cluster version 6"), "{error}");
+    }
+    assert_eq!(target.rows(), before);
+    target.restart_first();
+    backups.restore(&target.client, None, &mut |_| {}).expect("a restore");
+    assert_eq!(target.server().connect().all("HKEYS h"), "[b a]");
+
+    export(&world.client, &Span::default(), path("export").as_ref(), &mut |_| {}).expect("an export");
+    // Only a database that is marked as packed packs a new hash.
+    let exported = Server::start("--workdir", &path("export"));
+    assert_eq!(exported.connect().all("HKEYS h;HSET new b 1 a 2;HKEYS new"), "[b a] :2 [b a]");
 }
 
 #[test]
