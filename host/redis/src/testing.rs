@@ -144,6 +144,14 @@ impl Bench {
         }
         assert_eq!(got, wanted);
     }
+
+    /// Runs [`Bench::script`] on a new server that stores collections as rows, and on one that packs them.
+    pub fn script_in_both_forms(script: &str) {
+        Self::new().script(script);
+        let mut keys = keyspace(&MemFs::new());
+        keys.allow_packing().expect("a commit");
+        Self::on(keys).script(script);
+    }
 }
 
 fn connect(server: &mut Server) -> ClientRef {

@@ -119,7 +119,7 @@ impl World {
 fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
     let world = World::for_redis(1);
     ["m", "zz"].into_iter().for_each(|at| world.split(at));
-    let server = world.attaching_server();
+    let server = world.packing_server();
     let mut redis = server.connect();
     let commands = "HSET @h f v;HGETALL @h;RPUSH @l a b c;LPOP @l;LRANGE @l 0 -1;SADD @e m;SMEMBERS @e;ZADD @z 2 b 1 a;\
         ZRANGE @z 0 -1;XADD @x 1-1 f v;XRANGE @x - +;SET @s 1 EX 999;SETEX @s 998 2;INCR @s;EXPIRE @h 999;PERSIST @s;\
@@ -129,8 +129,11 @@ fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
         redis.assert_at_leaders(&commands.replace('@', prefix), replies);
     }
     // A small collection follows its key.
-    redis.all("ZADD a 1 x;EXPIRE a 999;RENAME a n");
-    redis.assert_at_leaders("ZADD n 2 y;ZRANGE n 0 -1;DEL n", ":1 [x y] :1");
+    let long = too_long();
+    for other in ["short", long.as_str()] {
+        redis.all(&format!("ZADD a 1 x 0 {other};ZREM a {other};EXPIRE a 999;RENAME a n"));
+        redis.assert_at_leaders("ZADD n 2 y;ZRANGE n 0 -1;DEL n", ":1 [x y] :1");
+    }
     until("no row is left", || world.rows().is_empty().then_some(()));
     for end in [
         "DEL a b c",
@@ -139,7 +142,7 @@ fn after_splits_commands_run_at_leaders_and_leave_no_rows() {
         "FLUSHDB",
         "MOVE a 2;FLUSHALL",
     ] {
-        redis.all(&format!("ZADD a{};SADD b 1;EXPIRE a 999;SET c 1 EX 999", numbers(80)));
+        redis.all(&format!("ZADD a -1 {long}{};SADD b 1;EXPIRE a 999;SET c 1 EX 999", numbers(80)));
         until("hints", || {
             (world.rows().iter().filter(|row| attached::is_hint(row)).count() == 2).then_some(())
         });
@@ -236,6 +239,7 @@ fn a_restore_to_a_point_in_time_has_the_collections_and_expiries_of_that_time() 
     let server = world.attaching_server();
     let mut redis = server.connect();
     redis.all("HSET h f v g w;HDEL h g;PEXPIREAT h 8000000000000;PEXPIREAT h 9000000000000;ZADD z 1 a 2 b");
+    redis.all(&format!("ZADD z 99 {}", too_long()));
     redis.all("ZADD z 3 a;SADD gone 1;DEL gone;SELECT 3;RPUSH l p q;SELECT 0");
     let at = follower.catch_up().expect("the changes");
     redis.all("DEL h;ZADD z 0 c;SET later 1");

@@ -84,7 +84,7 @@ fn random_command(rng: &mut Rng) -> String {
 #[test]
 fn replies_are_those_of_a_server_on_a_directory() {
     let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
-    let servers = [world.attaching_server(), Server::start("--workdir", dir.path().to_str().expect("UTF-8"))];
+    let servers = [world.packing_server(), Server::start("--workdir", dir.path().to_str().expect("UTF-8"))];
     let [mut ours, mut model] = servers.each_ref().map(Server::connect);
     let rounds = std::env::var("NOKV_PIPELINES").map_or(12, |rounds| rounds.parse().expect("a number"));
     let mut rng = Rng::new(1);

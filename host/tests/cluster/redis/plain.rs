@@ -6,7 +6,7 @@ use nokv_proto::pb::tiny_kv_client::TinyKvClient;
 use nokv_proto::pb::{Context, GetRequest, KvGetRequest, KvScanRequest, RegionEpoch, ScanRequest};
 use serde_json::{Value as Json, json};
 
-use super::colocated::{RedisExt, numbers};
+use super::colocated::{RedisExt, numbers, too_long};
 use crate::fixture::{Server, World, key, leader, nokv, ok};
 
 impl World {
@@ -88,8 +88,9 @@ fn set_del_and_import_leave_no_rows_of_the_old_value() {
         let before = world.rows();
         let mut redis = server.connect();
         redis.all(&format!(
-            "ZADD z{};RENAME z a;HSET b f v;EXPIRE b 9000;RPUSH c x;SADD kept x",
-            numbers(100)
+            "ZADD z -1 {long}{};RENAME z a;HSET b f {long};EXPIRE b 9000;RPUSH c {long};SADD kept x",
+            numbers(100),
+            long = too_long()
         ));
         redis.all("MULTI;SET d 1 EX 9000;EXEC");
         let file = world.dir.path().join("records.tsv");

@@ -132,6 +132,8 @@ fn rounds_follow_the_depth_of_reads_and_not_their_number() {
     add_jobs(&mut lab, &redis, 100);
     let each =
         |text: &str| String::from_iter((0..200).map(|at| format!(" {}", text.replace('#', &at.to_string()))));
+    // The long value keeps the hash in rows, also after it is overwritten.
+    lab.ask(&redis, &format!("HSET c:hash f1 {}", "x".repeat(3000))).expect("a reply");
     let script = |body: &str| format!("EVAL \"for i = 0, 99 do redis.call({body}) end\" 0");
     for command in [
         format!("HSET c:hash{}", each("f# v")),

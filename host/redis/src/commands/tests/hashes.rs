@@ -3,7 +3,7 @@ use crate::testing::Bench;
 
 #[test]
 fn fields_are_set_read_and_removed() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > hset h a 1 b 2 a 3
         :2
@@ -57,7 +57,7 @@ fn fields_are_set_read_and_removed() {
 
 #[test]
 fn numbers_in_fields_count() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > hincrby h n 5
         :5

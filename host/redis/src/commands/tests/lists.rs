@@ -2,7 +2,7 @@ use crate::testing::Bench;
 
 #[test]
 fn elements_come_and_go_at_the_ends() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > rpush l a b c
         :3
@@ -40,7 +40,7 @@ fn elements_come_and_go_at_the_ends() {
 
 #[test]
 fn elements_are_found_by_index_and_by_value() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > rpush l a b c a b c
         :6
@@ -108,7 +108,7 @@ fn elements_are_found_by_index_and_by_value() {
 
 #[test]
 fn elements_move_between_lists() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > rpush a 1 2 3
         :3
@@ -142,7 +142,7 @@ fn elements_move_between_lists() {
 
 #[test]
 fn what_is_wrong_is_said() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > set s x
         +OK

@@ -5,7 +5,7 @@ use crate::testing::Bench;
 
 #[test]
 fn members_come_and_go() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > sadd s a b a
         :2
@@ -51,7 +51,7 @@ fn members_come_and_go() {
 
 #[test]
 fn sets_are_combined() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "
         > sadd a 1 2 3 4
         :4

@@ -3,7 +3,7 @@ use crate::testing::{Bench, replies};
 
 #[test]
 fn members_have_scores() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "> zadd z 1 a 2 b 2 b
          :2
          > zadd z ch 1 a 3 b 4 c
@@ -45,7 +45,7 @@ fn members_have_scores() {
 
 #[test]
 fn what_is_wrong_changes_nothing() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "> set s v
          +OK
          > zadd s 1 a
@@ -101,7 +101,7 @@ fn what_is_wrong_changes_nothing() {
 
 #[test]
 fn ranges_go_by_rank_score_and_name() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "> zadd z 1 a 2 b 2 c 3 d
          :4
          > zrange z -3 -2
@@ -147,7 +147,7 @@ fn ranges_go_by_rank_score_and_name() {
 
 #[test]
 fn several_make_one() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "> zadd a 1 x 2 y 3 z
          :3
          > zadd b 10 y 20 z 30 w
@@ -250,7 +250,7 @@ fn large_ones_scan_by_pieces_and_lose_most_of_themselves() {
 /// Pops move the bounds of the scores; whatever is added afterwards is found again.
 #[test]
 fn what_is_added_behind_a_pop_is_found() {
-    Bench::new().script(
+    Bench::script_in_both_forms(
         "> zadd z 1 a 2 b 2 bb 3 c 4 d
          :5
          > zpopmin z
