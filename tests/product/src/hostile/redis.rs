@@ -1,5 +1,7 @@
-//! The parsers of the Redis server: requests, dumps, configuration files, JSON paths and Lua.
+//! The parsers of the Redis server: requests, dumps, packed collections, configuration files, JSON paths and Lua.
 
+use nokv::core::formats::redis::packed::Packed;
+use nokv::core::formats::redis::{Head, Kind};
 use nokv::redis::resp::request::{Limits, Parser, split_words};
 use nokv::redis::types::json;
 use nokv::redis::{Config, conf_file, rdb as dumps};
@@ -47,6 +49,25 @@ pub fn rdb(bytes: &[u8]) {
         if check(body, |_| Ok(())).is_ok() {
             assert!(each(body, |_| Ok(())).is_ok());
         }
+    }
+}
+
+/// The row of a packed collection. What decodes agrees with its head, encodes again, and can be emptied.
+pub fn redis_packed(bytes: &[u8]) {
+    let head = Head::decode(bytes);
+    for kind in [Kind::Hash, Kind::Set, Kind::SortedSet, Kind::List] {
+        let Ok(Some(packed)) = Packed::decode(kind, bytes) else { continue };
+        let head = head.as_ref().expect("the head of valid elements");
+        assert_eq!(packed.iter().count() as u64, head.count);
+        let mut copy =
+            Packed::decode(kind, &packed.encode(head)).expect("a valid row").expect("a packed row");
+        assert_eq!(copy, packed);
+        for (part, value) in packed.iter() {
+            assert_eq!(copy.get(part), Some(value));
+            assert!(copy.replace(part, b"other"));
+            copy.remove(part);
+        }
+        assert_eq!(copy.bytes(), 0);
     }
 }
 
@@ -112,6 +133,11 @@ pub fn seeds(target: &str) -> Vec<Vec<u8>> {
             b"\x10\x0d\x0d\0\0\0\x02\0\x81f\x02\x81v\x02\xff",
             b"\x0b\x0c\x02\0\0\0\x02\0\0\0\x01\0\x02\0",
             b"\0\xc3\x05\x0a\0a\xe0\0\0",
+        ],
+        "redis_packed" => &[
+            b"\x02\0\x03\x02\x0a\x01b\x03xyz\x01a\x011",
+            b"\x02\x01\x01\x02\x06\x01b\0\x01a\0",
+            b"\x02\x80\x08\x01aaaaaaaabbbbbbbb\x12\x08position\x08an-entry",
         ],
         "redis_conf" => &[
             b"# note\nport 6379\nbind 127.0.0.1 -::1\nsave 3600 1\nmaxmemory 1gb\nrequirepass \"a\\x20b\"\n",
