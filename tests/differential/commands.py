@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Sends the same random data commands to NoKV and to a real server, and compares the replies and the resulting keys.
 
-The reference is Redis 8.8, and Valkey 9.1 for what only Valkey has. Commands go to an embedded server and to a cluster,
-in RESP2 and RESP3: alone, pipelined, in MULTI and from scripts. Meanwhile Redis 7.4 and Valkey replicate the embedded
-server, and NoKV replicates the references.
+The reference is Redis 8.8, and Valkey 9.1 for what only Valkey has. Commands go to an embedded server, with and without
+packed collections, and to a cluster, in RESP2 and RESP3: alone, pipelined, in MULTI and from scripts. Meanwhile Redis
+7.4 and Valkey replicate the embedded server, and NoKV replicates the references.
 
-A run consists of rounds that start with no keys. `--seed S --round N` repeats one. Exits with 1 after a difference.
+A run consists of rounds that start with no keys, or with collections near the limits of the packed form.
+`--seed S --round N` repeats one. Exits with 1 after a difference.
 """
 
 import argparse
@@ -25,6 +26,7 @@ from templates import EXPIRING, REDIS, VALKEY, Command, Generator
 ROUND_COMMANDS = 250
 # A cluster takes its time from timestamps, which may be ahead of the clock.
 CLOCK_SKEW_SECONDS = 3
+TARGETS = ["server", "rows", "replicated", "cluster"]
 MODES = ["alone", "pipeline", "multi", "script"]
 SCRIPT = b"redis.setresp(%d) return redis.pcall(unpack(ARGV))"
 DATA_GROUPS = set(b"string bitmap generic hash list set sorted-set geo hyperloglog stream".split())
@@ -138,6 +140,10 @@ def run_round(pair: Pair, rng: random.Random, history: list[Command], counts: co
     with Client(pair.real.port, protocol) as theirs, Client(pair.ours.port, protocol) as ours:
         for client in theirs, ours:
             client.must("FLUSHALL")
+        if rng.random() < 0.3:
+            for command in generator.near_limits():
+                if (a := theirs.call(*command)) != (b := ours.call(*command)):
+                    raise Difference(command, a, b, "filling")
         while len(history) < ROUND_COMMANDS:
             mode = rng.choice(MODES)
             commands = [command for _ in range(rng.randint(1, 20)) for command in generator.draw()]
@@ -182,6 +188,34 @@ def check_expiry(pair: Pair, rng: random.Random) -> None:
     compare_keys(pair.real, pair.ours, "after expiry", False)
 
 
+def check_order(pair: Pair, rng: random.Random) -> None:
+    """Hashes and sets around Redis's limits have its order for as long as it uses a listpack or an intset."""
+    with Client(pair.real.port) as theirs, Client(pair.ours.port) as ours:
+        # A gateway packs collections only once it has heard from the others.
+        probe = [["FLUSHALL"], ["HSET", "k", "b", 1, "a", 1], ["HKEYS", "k"]]
+        wait_for(lambda: ours.pipeline(probe)[2] == [b"b", b"a"], "packed collections")
+        for client in theirs, ours:
+            client.must("FLUSHALL")
+        for key, limit, width in (b"hash", 512, rng.choice([8, 64])), (b"set", 128, 64), (b"integers", 512, 0):
+            names = [(b"%d" % n).rjust(width, b"x") for n in rng.sample(range(-(10**6), 10**6), limit + 2)]
+            last = rng.choice([names.pop(), b"y" * 65])
+            add, remove = (b"HSET", b"HDEL") if key == b"hash" else (b"SADD", b"SREM")
+            reads = {
+                b"hash": [[b"HGETALL", key], [b"HKEYS", key], [b"HVALS", key]],
+                b"set": [[b"SMEMBERS", key]],
+                b"integers": [[b"SMEMBERS", key], [b"SINTER", key, key], [b"SUNION", key], [b"SDIFF", key, b"none"]],
+            }[key]
+            steps = [(add, names[: limit - 1]), (remove, names[3:5]), (add, names[:5]), (add, names[limit - 1 : limit])]
+            for name, some in [*steps, (remove, names[:1]), (add, [last]), (add, names[:1]), (remove, names[9:])]:
+                words = [word for each in some for word in [each] * (2 if name == b"HSET" else 1)]
+                for command in [name, key, *words], *reads:
+                    a, b = theirs.call(*command), ours.call(*command)
+                    # A set that was an intset may be in another order as a listpack.
+                    has_order = theirs.must("OBJECT", "ENCODING", key) == (b"listpack" if width else b"intset")
+                    if not (a == b if has_order else agree(command, a, b, True)):
+                        raise Difference(command, a, b, f"order after {name.decode()} of {len(some)}")
+
+
 def check_table(pair: Pair) -> None:
     """Every data command is drawn, and COMMAND INFO describes it as Redis does."""
     generator = Generator(random.Random(0), [*REDIS.values(), *VALKEY.values()])
@@ -224,7 +258,9 @@ def start(servers: Servers, targets: list[str]) -> list[list[Pair]]:
     references = [("redis-8.8", REDIS), ("valkey-9.1", VALKEY)]
     pairs = []
     for target in targets:
-        ours = servers.gateway(servers.cluster()) if target == "cluster" else servers.embedded()
+        conf = servers.folder / f"{target}.conf"
+        conf.write_text(f"nokv-packed-collections {'no' if target == 'rows' else 'auto'}\n")
+        ours = servers.gateway(servers.cluster()) if target == "cluster" else servers.embedded("--config", conf)
         pairs.append([Pair(target, families, servers.real(name, *options), ours) for name, families in references])
         if target != "replicated":
             continue
@@ -243,7 +279,7 @@ def main() -> int:
     parser.add_argument("--commands", type=int, default=10000)
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--round", type=int, help="run only this round")
-    parser.add_argument("--target", choices=["server", "replicated", "cluster"], action="append", help="default: all")
+    parser.add_argument("--target", choices=TARGETS, action="append", help="default: all")
     parser.add_argument("--keep-going", action="store_true", help="show the first difference of every command")
     args = parser.parse_args()
     counts: collections.Counter[str] = collections.Counter()
@@ -262,7 +298,7 @@ def main() -> int:
                 print(f"\n{what}:", *map(shown, before[-8:]), difference, sep="\n", flush=True)
 
     with Servers(args.nokv) as servers:
-        pairs = start(servers, args.target or ["server", "replicated", "cluster"])
+        pairs = start(servers, args.target or TARGETS)
         with reported("before the first round", []):
             check_table(pairs[0][0])
         for number in range(-(-args.commands // ROUND_COMMANDS)) if args.round is None else [args.round]:
@@ -273,8 +309,12 @@ def main() -> int:
             pair = pairs[number % len(pairs)][rng.random() < 0.1]
             with reported(f"seed {args.seed}, round {number}, {pair.name} against {pair.real.folder.name}", history):
                 run_round(pair, rng, history, counts)
-                if number % 4 == 0:
+                # Each target takes its turn.
+                turn = number // len(pairs) % 4
+                if turn == 0:
                     check_expiry(pair, rng)
+                elif turn == 1 and pair.name != "rows":
+                    check_order(pair, rng)
     print(", ".join(f"{name}: {count}" for name, count in sorted(counts.items())))
     print(f"differences: {differences.total()}", *(f"{name.decode()} {n}" for name, n in differences.items()))
     return 1 if differences else 0

@@ -290,7 +290,7 @@ def parse(template: str) -> list[Any]:
 
 
 class Generator:
-    """Draws the commands of one round, which starts with no keys."""
+    """Draws the commands of one round."""
 
     def __init__(self, rng: random.Random, families: list[str]) -> None:
         self.rng, self.last_id = rng, 0
@@ -300,6 +300,21 @@ class Generator:
         commands: list[Command] = [[]]
         self.expand(parse(self.rng.choice(self.templates)), commands)
         return commands
+
+    def near_limits(self) -> list[Command]:
+        """Creates a collection of each type that a few more elements would turn from packed into rows."""
+
+        def names(limit: int, width: int) -> list[bytes]:
+            return [(b"%d" % (100 + n)).rjust(width, b"e") for n in range(limit + self.rng.randint(-4, 1))]
+
+        return [
+            [b"HSET", b"h0", *(word for name in names(512, 8) for word in (name, b"1"))],
+            [b"HSET", b"h1", *(word for name in names(20, 97) for word in (name, b"1"))],
+            [b"SADD", b"t0", *names(512, 0)],
+            [b"SADD", b"t1", *names(128, 64)],
+            [b"ZADD", b"z0", *(word for name in names(64, 6) for word in (name[-1:], name))],
+            [b"RPUSH", b"l0", *names(39, 0)],
+        ]
 
     def expand(self, words: list[Any], commands: list[Command]) -> None:
         for word in words:
