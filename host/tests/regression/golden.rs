@@ -91,6 +91,13 @@ fn a_killed_cluster_of_version_5_opens_with_its_settings() {
     }
 }
 
+#[test]
+fn packed_collections_of_a_killed_cluster_and_its_backups_are_read() {
+    drop(open_cluster("127.0.0.171", "packed/cluster-6"));
+    restore("127.0.0.171", "packed/backup-format-3", "--number 2", "expected-2.txt");
+    restore("127.0.0.171", "packed/backup-format-3", "--at latest", "expected-3.txt");
+}
+
 /// Restores the backups of an archive into a new cluster, and checks its content.
 fn restore(host: &str, archive: &str, flags: &str, expected: &str) {
     let mut nodes = Nodes::new(host);
@@ -173,7 +180,7 @@ fn the_nodes_of_version_5_are_recovered_with_all_transactions_checked() {
 
 #[test]
 fn a_killed_redis_server_has_every_type() {
-    for archive in ["2c43f6e2/redis", "adea1254/redis"] {
+    for archive in ["2c43f6e2/redis", "adea1254/redis", "packed/redis"] {
         let dir = tempfile::tempdir().expect("a directory");
         unpack(archive, dir.path());
         let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
