@@ -16,12 +16,14 @@
 //! head   := form u8 = 1, flags u8, zero u16, longest u32, collection u64, count u64, [first u64, last u64], [bytes u64]
 //!         of a stream: the same without what is in brackets, then its state
 //!         of a small collection: see `redis/packed.rs`
+//!         with a flag from 8 on: form = 3, written only where packed collections are allowed
 //! spaces := 16 x u8, [2u8]     system "spaces": which space each database has; the last byte allows packed
 //!                              collections, and makes releases without them refuse the database
 //! counts := seq u64, 16 x u64  system "counts": keys of each space, valid if `seq` is the last write before it
 //! sizes  := as counts          system "sizes": bytes of each space, written before the counts
 //! next   := u64                system "next": no collection has this number or a higher one
 //! building := space u8         system "building" + collection u64: elements of a collection that has no head yet
+//! stale  := space u8, key      system "stale" + collection u64: a key whose popped elements may still have rows
 //! load   := file name          system "load": a load from this file is incomplete
 //! started := nothing           system "started": never load a file automatically
 //! master := offset u64, db u8, history 40 x u8    system "master": replication id and applied offset of the master,
@@ -66,6 +68,9 @@ pub const SYSTEM_SIZES: &[u8] = b"sizes";
 pub const SYSTEM_NEXT: &[u8] = b"next";
 /// System entries: collections without a head.
 pub const SYSTEM_BUILDING: &[u8] = b"building";
+/// System entries: collections with [`Head::STALE_ROWS`].
+#[doc(hidden)]
+pub const SYSTEM_STALE: &[u8] = b"stale";
 
 /// System entry: the file that is being loaded.
 pub const SYSTEM_LOAD: &[u8] = b"load";
@@ -83,6 +88,9 @@ pub const NAME_BYTES_MAX: usize = 65_500;
 pub const COLLECTION_PREFIX_BYTES: usize = 9;
 
 const FORM: u8 = crate::versions::REDIS_HEAD;
+const EXTENDED_FORM: u8 = crate::versions::REDIS_EXTENDED_HEAD;
+/// The flags that need [`EXTENDED_FORM`].
+const EXTENDED_FLAGS: u8 = Head::STALE_ROWS;
 /// Bytes of a head without ends.
 const HEAD_BYTES: usize = 24;
 const HEAD: &str = "head of a collection";
@@ -158,6 +166,9 @@ impl Head {
     pub const HAS_GAPS: u8 = 2;
     /// Fields of a hash may have expiries of their own. Releases without field expiry refuse such a head.
     pub const EXPIRING_FIELDS: u8 = 4;
+    /// Rows outside the ends of a list, or before the first entry of a stream, may exist. They are not elements.
+    #[doc(hidden)]
+    pub const STALE_ROWS: u8 = 8;
 
     /// Is this bit set?
     pub const fn has(&self, flag: u8) -> bool {
@@ -166,7 +177,7 @@ impl Head {
 
     /// Appends the stored form.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&[FORM, self.flags, 0, 0]);
+        out.extend_from_slice(&[form_of(self.flags), self.flags, 0, 0]);
         out.extend_from_slice(&self.longest.to_le_bytes());
         out.extend_from_slice(&self.collection.to_le_bytes());
         out.extend_from_slice(&self.count.to_le_bytes());
@@ -190,10 +201,10 @@ impl Head {
         }
         let mut reader = Reader::new(bytes);
         let [form, flags, zero_low, zero_high] = reader.array::<4>(HEAD)?;
-        if form != FORM {
+        if form != form_of(flags) {
             return Err(Malformed::new(0, "form of a collection's head"));
         }
-        if flags & !(Self::NOT_INTEGERS | Self::HAS_GAPS | Self::EXPIRING_FIELDS) != 0
+        if flags & !(Self::NOT_INTEGERS | Self::HAS_GAPS | Self::EXPIRING_FIELDS | EXTENDED_FLAGS) != 0
             || zero_low != 0
             || zero_high != 0
         {
@@ -214,6 +225,10 @@ impl Head {
         reader.finish(HEAD)?;
         Ok(Self { collection, count, longest, flags, ends, bytes })
     }
+}
+
+const fn form_of(flags: u8) -> u8 {
+    if flags & EXTENDED_FLAGS == 0 { FORM } else { EXTENDED_FORM }
 }
 
 /// The first bytes of all keys of a collection in `redis.elements` and `redis.scores`.
@@ -264,6 +279,21 @@ pub fn split_building(name: &[u8], value: &[u8]) -> Result<(u8, u64), Malformed>
     let number = number.ok_or(Malformed::new(0, "name of a collection that is built"))?;
     let [space] = value else { return Err(Malformed::new(0, "space of a collection that is built")) };
     Ok((*space, u64::from_be_bytes(number)))
+}
+
+/// Space, collection and key of a `stale` entry.
+///
+/// # Errors
+/// [`Malformed`] for a wrong length or space.
+#[doc(hidden)]
+pub fn split_stale<'v>(name: &[u8], value: &'v [u8]) -> Result<(u8, u64, &'v [u8]), Malformed> {
+    let number = name.strip_prefix(SYSTEM_STALE).and_then(|n| <[u8; 8]>::try_from(n).ok());
+    match (number, value) {
+        (Some(number), [space, key @ ..]) if usize::from(*space) < SPACES => {
+            Ok((*space, u64::from_be_bytes(number), key))
+        }
+        _ => Err(Malformed::new(0, "record of stale rows")),
+    }
 }
 
 /// The number in `next`.
@@ -394,7 +424,7 @@ mod tests {
             collection: u64,
             count: u64,
             longest: u32,
-            flags in 0..4u8,
+            flags in 0..16u8,
             ends: Option<(u64, u64)>,
             bytes: Option<u64>,
         ) {
@@ -412,6 +442,7 @@ mod tests {
             let _ = split_expiry_key(&bytes);
             let _ = split_expiry_value(&bytes);
             let _ = split_building(&bytes, &bytes);
+            let _ = split_stale(&bytes, &bytes);
             let _ = decode_next(&bytes);
             let _ = Followed::decode(&bytes);
         }
@@ -450,6 +481,24 @@ mod tests {
             &[6, 0, 0, 0, 0, 0, 0, 0], // bytes
         ];
         assert_eq!(bytes, golden.concat());
+    }
+
+    #[test]
+    fn the_bytes_of_a_list_with_stale_rows() {
+        let golden: &[&[u8]] = &[
+            &[3, 8, 0, 0],             // form, flags, zero
+            &[5, 0, 0, 0],             // longest
+            &[7, 0, 0, 0, 0, 0, 0, 0], // collection
+            &[1, 0, 0, 0, 0, 0, 0, 0], // count
+            &[3, 0, 0, 0, 0, 0, 0, 0], // first
+            &[3, 0, 0, 0, 0, 0, 0, 0], // last
+        ];
+        let mut bytes = golden.concat();
+        let head = Head { collection: 7, count: 1, longest: 5, flags: 8, ends: Some((3, 3)), bytes: None };
+        assert_eq!(Head::decode(&bytes), Ok(head));
+        bytes[0] = 1;
+        assert!(Head::decode(&bytes).is_err());
+        assert_eq!(split_stale(b"stale\0\0\0\0\0\0\0\x07", b"\x02key"), Ok((2, 7, &b"key"[..])));
     }
 
     #[test]

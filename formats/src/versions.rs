@@ -38,6 +38,8 @@ pub const JOURNAL: u8 = 1;
 pub const REDIS_HEAD: u8 = 1;
 /// Head of a small Redis collection, followed by its elements.
 pub(crate) const REDIS_PACKED: u8 = 2;
+/// Head of a Redis collection with a flag that [`REDIS_HEAD`] lacks.
+pub(crate) const REDIS_EXTENDED_HEAD: u8 = 3;
 /// Descriptor, keys and values of a typed table: see `host/db/src/typed`.
 pub const TYPED_TABLE: u8 = 1;
 /// Change in an entry of a Raft log, and all rows of a cluster's store: see `host/proto/proto/nokv/v1/state.proto`.

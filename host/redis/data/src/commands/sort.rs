@@ -142,9 +142,9 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
         let table = if kind == Kind::SortedSet { Table::Scores } else { Table::Elements };
         let has_order = kind != Kind::Set;
         let reverse = has_order && !is_sorted && options.is_descending;
-        let lower = collection.element(b"");
+        let (lower, upper) = collection.bounds(table);
         let mut cursor = match has_order {
-            true => call.keys.scan_elements(&collection, table, (&lower, &collection.end()), reverse)?,
+            true => call.keys.scan_elements(&collection, table, (&lower, &upper), reverse)?,
             false => call.keys.all_elements(&collection)?,
         };
         let len = usize::try_from(collection.head.count).unwrap_or(usize::MAX);

@@ -41,7 +41,11 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
     }
     let mut cursor = keys.all_elements(&source)?;
     let mut expiries = hash::Expiries::all(keys.txn(), &source)?;
+    let stale = source.stale_ranges();
     while cursor.advance()? {
+        if stale.iter().any(|(lower, upper)| (&lower[..]..&upper[..]).contains(&cursor.key())) {
+            continue;
+        }
         let part = part_of(cursor.key()).to_vec();
         let value = cursor.entry()?.value;
         if found.kind == Kind::Stream {
@@ -60,7 +64,7 @@ pub fn copy(keys: &mut Keyspace, from: (u8, &[u8]), found: Found, to: (u8, &[u8]
     let head = &mut target.0.collection.head;
     head.longest = source.head.longest;
     if found.kind != Kind::Hash {
-        (head.flags, head.ends) = (source.head.flags, source.head.ends);
+        (head.flags, head.ends) = (source.head.flags & !Head::STALE_ROWS, source.head.ends);
     }
     if found.kind == Kind::Stream {
         head.count = source.head.count;

@@ -32,7 +32,7 @@ const MISCOUNTED: Fail = Fail::of("ERR storage: a stream does not have what its 
 /// # Errors
 /// A storage operation or `out` failed, or the stream is corrupt.
 pub fn write_stream(head: &Head, state: &State, scan: &mut Scan<'_>, out: &mut Out<'_>) -> Answer<()> {
-    write_entries(head, scan, out)?;
+    write_entries(head, state.first, scan, out)?;
     let mut bytes = Vec::new();
     push_length(&mut bytes, head.count);
     for id in [state.last, state.first, state.highest_deleted] {
@@ -61,11 +61,11 @@ fn behind(part: &[u8]) -> Vec<u8> {
     [part, &[0]].concat()
 }
 
-fn write_entries(head: &Head, scan: &mut Scan<'_>, out: &mut Out<'_>) -> Answer<()> {
+fn write_entries(head: &Head, first: Id, scan: &mut Scan<'_>, out: &mut Out<'_>) -> Answer<()> {
     let node_entries = (NODE_BYTES / u64::from(head.longest).max(1)).clamp(1, NODE_ENTRIES_MAX);
     let mut bytes = Vec::new();
     push_length(&mut bytes, head.count.div_ceil(node_entries));
-    let mut entries = scan(&entry_part(Id::MIN), &behind(&entry_part(Id::MAX)))?;
+    let mut entries = scan(&entry_part(first), &behind(&entry_part(Id::MAX)))?;
     let mut left = head.count;
     while left > 0 {
         let here = left.min(node_entries);

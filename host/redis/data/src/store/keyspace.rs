@@ -22,6 +22,7 @@ use self::expiry::{Due, Own};
 use self::held::collection_end;
 use self::random_key::Surveys;
 use self::room::Hand;
+use self::stale::Removals;
 use super::backend::{Backend, CommitError, Cursor, Stored, Table, Unchanged};
 use super::build::{Builds, record_name};
 use super::changes::Put;
@@ -45,6 +46,7 @@ mod held;
 mod packed;
 mod random_key;
 mod room;
+mod stale;
 
 pub use held::{Collection, Found, Slot, part_of};
 pub(in crate::store) use held::{Elements, has_scores, state_of, weight_of_head};
@@ -88,6 +90,8 @@ pub struct Keyspace {
     replaced: Option<(u8, Vec<u8>)>,
     /// Collections whose elements were written ahead of their heads.
     builds: Builds,
+    /// Recent pops and trims.
+    removals: Removals,
     /// Rank indexes of large collections.
     ranks: Ranks,
     /// Key samples for `RANDOMKEY`. Created by the first pick or fork.
@@ -124,6 +128,7 @@ impl Keyspace {
         let counts = Counts::open(&mut txn)?;
         let mut keyspace = Self { now, sizes, counts, allows_packed, ..Self::new(txn, spaces) };
         keyspace.remove_unfinished()?;
+        keyspace.load_stale_records()?;
         Ok(keyspace)
     }
 
@@ -169,6 +174,7 @@ impl Keyspace {
             own: None,
             replaced: None,
             builds,
+            removals: Removals::default(),
             ranks: Ranks::new(),
             surveys: None,
             followed: None,
@@ -655,6 +661,8 @@ impl Keyspace {
         let Some(found) = from.found else { return Ok(()) };
         let space = self.space(from.db);
         self.leave(space, from.key, &found, false)?;
+        // A sweep would look under the old name.
+        self.reclaim_found(from.db, from.key, &found)?;
         self.txn.delete(Table::Keys(space), from.key);
         self.effects.counts.weigh(space, to.len() as u64, from.key.len() as u64);
         self.used(space, to);

@@ -5,6 +5,7 @@
 //! 2. Unless `Head::HAS_GAPS` is set, neighbours are one stride apart, so a position can be computed from an
 //!    index. Otherwise it takes a rank lookup; see [`crate::store::ranks`].
 //! 3. An insertion takes a position between its neighbours. If none is free, [`super::spread`] renumbers them.
+//! 4. Rows outside the ends may be stale; see `store/keyspace/stale.rs`. They go before the list gets gaps or is empty.
 
 use nokv_core::formats::redis::Head;
 use nokv_core::read::point::Value;
@@ -135,7 +136,7 @@ pub fn set(keys: &mut Keyspace, of: &mut Collection<'_>, index: u64, element: &[
 /// Returns an error if a storage operation fails.
 pub fn cursor_at(keys: &mut Keyspace, of: &Collection<'_>, index: u64) -> Answer<Box<dyn Cursor>> {
     let from = position_of(keys, of, index)?;
-    walk_between(keys, of, (from, u64::MAX), Side::Left)
+    walk_between(keys, of, (from, of.head.ends.ok_or(MISSING)?.1), Side::Left)
 }
 
 /// Calls `each` for the elements at indexes `start..=stop`, which must exist.
@@ -241,7 +242,7 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
     }
     if n >= of.head.count {
         keys.txn().delete_range(Table::Elements, &key(of, first), Some(&of.end()));
-        clear(of);
+        clear(keys, of);
         return Ok(());
     }
     // The outermost element that remains.
@@ -254,14 +255,14 @@ pub fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
     keys.txn().delete_range(Table::Elements, &lower, Some(&upper));
     of.head.ends = Some(if side == Side::Left { (stays, last) } else { (first, stays) });
     of.head.count -= n;
-    settle(of);
+    settle(keys, of);
     Ok(())
 }
 
 fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> Answer<()> {
     let Some((first, last)) = of.head.ends else { return Ok(()) };
     let is_left = side == Side::Left;
-    let mut goes = Vec::new();
+    let mut goes: Vec<u64> = Vec::new();
     let mut stays = None;
     if is_even(of) {
         let mut at = if is_left { Some(first) } else { Some(last) };
@@ -281,35 +282,41 @@ fn cut_few(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) -> 
             goes.push(at);
         }
     }
-    for at in goes {
-        keys.delete_element(of, &at.to_be_bytes());
-    }
     if n >= of.head.count {
-        clear(of);
-        return Ok(());
+        clear(keys, of);
+    } else {
+        let stays = stays.ok_or(MISSING)?;
+        of.head.ends = Some(if is_left { (stays, last) } else { (first, stays) });
+        of.head.count -= n;
     }
-    let stays = stays.ok_or(MISSING)?;
-    of.head.ends = Some(if is_left { (stays, last) } else { (first, stays) });
-    of.head.count -= n;
-    settle(of);
+    if of.is_packed() {
+        goes.iter().for_each(|at| keys.delete_element(of, &at.to_be_bytes()));
+    } else {
+        let rows = goes.iter().map(|at| key(of, *at)).collect();
+        // ORDER: before `settle` forgets that these rows had gaps.
+        keys.discard(of, rows);
+    }
+    settle(keys, of);
     Ok(())
 }
 
 /// Marks the list as empty.
-const fn clear(of: &mut Collection<'_>) {
+fn clear(keys: &mut Keyspace, of: &mut Collection<'_>) {
     of.head.count = 0;
     of.head.ends = None;
     of.head.flags &= !Head::HAS_GAPS;
+    keys.reclaim(of);
 }
 
 /// Updates `HAS_GAPS` after a removal. The ends reveal gaps only if all positions are stride-aligned, so the
 /// flag, once set, stays until one element is left.
-const fn settle(of: &mut Collection<'_>) {
+fn settle(keys: &mut Keyspace, of: &mut Collection<'_>) {
     let Some((first, last)) = of.head.ends else { return };
     if of.head.count <= 1 {
         of.head.flags &= !Head::HAS_GAPS;
     } else if is_even(of) && (last - first) / STRIDE != of.head.count - 1 {
         of.head.flags |= Head::HAS_GAPS;
+        keys.reclaim(of);
     }
 }
 
@@ -338,7 +345,7 @@ pub fn remove(
         keys.delete_element(of, &at.to_be_bytes());
     }
     if removed >= of.head.count {
-        clear(of);
+        clear(keys, of);
         return Ok(removed);
     }
     for (end, side) in [(&mut first, Side::Left), (&mut last, Side::Right)] {
@@ -352,7 +359,7 @@ pub fn remove(
     }
     of.head.ends = Some((first, last));
     of.head.count -= removed;
-    settle(of);
+    settle(keys, of);
     Ok(removed)
 }
 
@@ -390,6 +397,7 @@ pub fn insert(
         (None, _) => return push(keys, of, Side::Left, element).map(|()| true),
         (_, None) => return push(keys, of, Side::Right, element).map(|()| true),
     };
+    keys.reclaim(of);
     let at = if high - low > 1 { low + (high - low) / 2 } else { spread::make_room(keys, of, low)? };
     of.head.count += 1;
     of.head.flags |= Head::HAS_GAPS;

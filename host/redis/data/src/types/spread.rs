@@ -32,6 +32,7 @@ struct Half {
 /// Returns an error if a storage operation fails.
 pub fn make_room(keys: &mut Keyspace, of: &mut Collection<'_>, low: u64) -> Answer<u64> {
     keys.unpack(of);
+    keys.reclaim(of);
     let (mut size, mut room) = (SIDE_OF_FIRST_WINDOW, FIRST_ROOM);
     loop {
         let left = half(keys, of, (0, low), Side::Right, size)?;
@@ -126,6 +127,7 @@ fn spread(
 /// Returns an error if a storage operation fails.
 pub fn recenter(keys: &mut Keyspace, of: &mut Collection<'_>) -> Answer<()> {
     keys.unpack(of);
+    keys.reclaim(of);
     let mut cursor = walk_between(keys, of, (0, u64::MAX), Side::Left)?;
     let before = (of.head.count / 2).checked_mul(STRIDE).ok_or(NO_ROOM)?;
     let first = START.checked_sub(before).ok_or(NO_ROOM)?;

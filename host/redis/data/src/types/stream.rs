@@ -1,6 +1,7 @@
 //! Streams, stored as one row per entry in id order.
 //!
-//! 1. `State::first` is the id of the first entry. No scan starts before it, so earlier tombstones are never visited.
+//! 1. `State::first` is the id of the first entry. No scan starts before it, so earlier tombstones and
+//!    stale rows (`store/keyspace/stale.rs`) are never visited.
 //! 2. `Head::count`, `State::last` and `State::added` are up to date whenever the collection is saved.
 //! 3. An approximate trim stops at a node boundary. Redis packs entries into nodes; here nodes are emulated as
 //!    fixed-size groups, counted from the first entry ever added.
@@ -142,6 +143,7 @@ pub fn delete(keys: &mut Keyspace, of: &mut Collection<'_>, ids: &[Id]) -> Answe
     }
     if of.head.count == 0 {
         of.stream.first = Id::MIN;
+        keys.reclaim(of);
     } else if lost_first {
         let ends = (of.stream.first, Id::MAX);
         of.stream.first = Entries::of(keys, of, ends, false)?.next()?.ok_or(MISSING)?;
@@ -234,12 +236,10 @@ fn cut(keys: &mut Keyspace, of: &mut Collection<'_>, n: u64) -> Answer<()> {
         };
         keys.txn().delete_range(Table::Elements, &lower, Some(&upper));
     }
-    for id in goes {
-        let key = of.element(&entry_part(id));
-        keys.txn().delete(Table::Elements, &key);
-    }
     of.head.count = of.head.count.saturating_sub(n);
     of.stream.first = stays.unwrap_or_default();
+    let rows = goes.into_iter().map(|id| of.element(&entry_part(id))).collect();
+    keys.discard(of, rows);
     Ok(())
 }
 

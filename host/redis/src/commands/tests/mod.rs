@@ -26,6 +26,7 @@ mod scan;
 mod scans;
 mod sets;
 mod sort;
+mod stale_rows;
 mod stream_deletes;
 mod stream_groups;
 mod stream_producers;

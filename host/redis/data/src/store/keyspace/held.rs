@@ -157,8 +157,8 @@ impl Collection<'_> {
             .concat()
     }
 
-    /// The half-open key range of the elements in `table`. It excludes the tombstones of elements popped from the
-    /// ends.
+    /// The half-open key range of the elements in `table`. It excludes the tombstones and stale rows of elements
+    /// popped from the ends.
     pub fn bounds(&self, table: Table) -> (Vec<u8>, Vec<u8>) {
         let is_by_ends =
             matches!((self.kind, table), (Kind::List, Table::Elements) | (Kind::SortedSet, Table::Scores));

@@ -40,7 +40,7 @@ fn is_worth_packing(kind: Kind, head: &Head) -> bool {
     let (most, longest) = (bytes_max(kind) as u64, u64::from(head.longest));
     let bytes = head.bytes.unwrap_or(head.count.saturating_mul(longest));
     most > 0
-        && !head.has(Head::EXPIRING_FIELDS)
+        && !head.has(Head::EXPIRING_FIELDS | Head::STALE_ROWS)
         && longest <= most / 4
         && bytes.saturating_add(head.count.saturating_mul(overhead)) <= most / 2
 }
@@ -189,7 +189,10 @@ impl Keyspace {
     pub fn all_elements(&self, of: &Collection<'_>) -> Result<Box<dyn Cursor>> {
         match &of.elements.packed {
             Some(packed) => Ok(Box::new(Rows::of(packed, of.space, Table::Elements))),
-            None => self.txn.scan(Table::Elements, &of.element(&[]), Some(&of.end()), false),
+            None => {
+                let (lower, upper) = of.bounds(Table::Elements);
+                self.txn.scan(Table::Elements, &lower, Some(&upper), false)
+            }
         }
     }
 
