@@ -8,6 +8,7 @@
 //!                                                                list: part = position u64, the element
 //!                                                                sorted set: part = member, score f64
 //!                                                                Bloom filter: see `bloom.rs`, and its blocks
+//!                                                                large string: see `redis/chunked.rs`
 //! family redis.scores    space u8, collection u64, score u64,    nothing
 //!                        member
 //! family redis.expiries  space u8, unix_ms u64, key              type u8, collection u64
@@ -40,6 +41,8 @@ use alloc::vec::Vec;
 
 use crate::bytes::{Malformed, Reader};
 
+#[doc(hidden)]
+pub mod chunked;
 #[doc(hidden)]
 pub mod packed;
 pub mod stream;
@@ -90,7 +93,7 @@ pub const COLLECTION_PREFIX_BYTES: usize = 9;
 const FORM: u8 = crate::versions::REDIS_HEAD;
 const EXTENDED_FORM: u8 = crate::versions::REDIS_EXTENDED_HEAD;
 /// The flags that need [`EXTENDED_FORM`].
-const EXTENDED_FLAGS: u8 = Head::STALE_ROWS;
+const EXTENDED_FLAGS: u8 = Head::STALE_ROWS | Head::CHUNKED_STRING;
 /// Bytes of a head without ends.
 const HEAD_BYTES: usize = 24;
 const HEAD: &str = "head of a collection";
@@ -169,6 +172,9 @@ impl Head {
     /// Rows outside the ends of a list, or before the first entry of a stream, may exist. They are not elements.
     #[doc(hidden)]
     pub const STALE_ROWS: u8 = 8;
+    /// The rows are the [chunks](chunked) of a string.
+    #[doc(hidden)]
+    pub const CHUNKED_STRING: u8 = 16;
 
     /// Is this bit set?
     pub const fn has(&self, flag: u8) -> bool {
@@ -424,7 +430,7 @@ mod tests {
             collection: u64,
             count: u64,
             longest: u32,
-            flags in 0..16u8,
+            flags in 0..32u8,
             ends: Option<(u64, u64)>,
             bytes: Option<u64>,
         ) {

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_core::formats::redis::stream::State;
-use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES};
+use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES, chunked};
 
 use super::file::{MAGIC, MAGIC_VALKEY, OP_ABOUT, OP_DATABASE, OP_END, OP_EXPIRY_MS, OP_FUNCTION};
 use super::writer::{push_length, push_string, type_of};
@@ -17,7 +17,7 @@ use crate::commands::connection::REDIS_VERSION;
 use crate::commands::transfer::score;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Stored, Table, View};
-use crate::store::keyspace::{Keyspace, packed_elements, part_of};
+use crate::store::keyspace::{Keyspace, join_chunks, packed_elements, part_of};
 
 /// The aux field of a full sync that names the database selected in the replication stream.
 pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
@@ -203,7 +203,7 @@ fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
 }
 
 fn kind_of(stored: &Stored) -> Answer<Kind> {
-    Kind::from_byte(stored.kind)
+    chunked::type_of(stored.kind, &stored.value)
         .ok_or_else(|| Fail::text(format!("ERR storage: a key of unknown type {}", stored.kind)))
 }
 
@@ -211,7 +211,7 @@ fn kind_of(stored: &Stored) -> Answer<Kind> {
 fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut Out<'_>) -> Answer<()> {
     let kind = kind_of(stored)?;
     out.string(key)?;
-    if kind == Kind::String {
+    if stored.kind == Kind::String as u8 {
         return out.string(&stored.value);
     }
     if kind == Kind::Json {
@@ -222,6 +222,10 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
         redis::collection_prefix(space, head.collection),
         redis::collection_prefix(space, head.collection + 1),
     );
+    if kind == Kind::String {
+        let mut chunks = source.view.scan(Table::Elements, &lower, Some(&upper))?;
+        return out.string(&join_chunks(&head, &mut *chunks)?);
+    }
     if kind == Kind::Bloom {
         let mut elements = source.view.scan(Table::Elements, &lower, Some(&upper))?;
         return module::write_bloom(key, &mut *elements, &mut |bytes| out.push(bytes));

@@ -1,7 +1,9 @@
 //! BITFIELD: integers of any width within a string.
 
+use std::ops::Range;
+
 use super::args::{integer, is, parse_integer};
-use super::bits::{grown, offset};
+use super::bits::{grow, offset};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
 
@@ -143,6 +145,13 @@ struct Step {
     overflow: Overflow,
 }
 
+impl Step {
+    /// The bytes that hold the field.
+    const fn bytes(&self) -> Range<usize> {
+        (self.at / 8) as usize..(self.at + self.of.bits as u64).div_ceil(8) as usize
+    }
+}
+
 fn steps(mut rest: &[&[u8]], only_reads: bool) -> Answer<Vec<Step>> {
     let mut steps = Vec::new();
     let mut overflow = Overflow::Wrap;
@@ -191,9 +200,12 @@ fn bitfield_ro(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn read(call: &mut Call<'_>, steps: &[Step]) -> Answer<Reply> {
-    let value = call.read_string(call.args[1])?;
-    let bytes: &[u8] = value.as_deref().unwrap_or_default();
-    Ok(Reply::Array(steps.iter().map(|step| number(step.of.read(bytes, step.at))).collect()))
+    let string = call.read_parts(call.args[1])?;
+    let mut replies = Vec::with_capacity(steps.len());
+    for step in steps {
+        replies.push(number(step.of.read(&string.read(call.keys, step.bytes())?, step.at % 8)));
+    }
+    Ok(Reply::Array(replies))
 }
 
 fn number(number: i128) -> Reply {
@@ -207,12 +219,14 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
         return read(call, &steps);
     };
     let key = call.args[1];
-    let mut slot = call.keys.string(call.db, key)?;
-    let (mut bytes, grows) = grown(call, &mut slot, last)?;
+    let mut string = call.keys.parts(call.db, key)?;
+    let grows = grow(call, &mut string, last)?;
     let mut replies = Vec::with_capacity(steps.len());
     let mut has_changed = false;
-    for Step { of, at, action, overflow } in steps {
-        let old = of.read(&bytes, at);
+    for step in steps {
+        let Step { of, at, action, overflow } = step;
+        let mut bytes = string.read(call.keys, step.bytes())?;
+        let old = of.read(&bytes, at % 8);
         let (wanted, gives_old) = match action {
             Action::Get => {
                 replies.push(number(old));
@@ -226,13 +240,15 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
             continue;
         };
         has_changed |= grows || new != old;
-        of.write(&mut bytes, at, new);
+        if new != old {
+            of.write(&mut bytes, at % 8, new);
+            string.write(call.keys, step.bytes().start, &bytes)?;
+        }
         replies.push(number(if gives_old { old } else { new }));
     }
     // The string keeps its new length even if no field was written.
     if has_changed || grows {
-        let expires_at = slot.expires_at();
-        call.keys.put_in_place(slot, bytes, expires_at)?;
+        string.save(call.keys)?;
     }
     if has_changed {
         call.event(Class::STRING, "setbit", key);

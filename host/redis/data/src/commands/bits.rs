@@ -1,10 +1,9 @@
 //! Bitmap commands. Bit 0 is the most significant bit of the first byte.
 
 use super::args::{STRING_BYTES_MAX, check_name, integer, is, parse_integer};
-use super::strings::{pad, take_string};
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
-use crate::store::keyspace::Slot;
+use crate::store::keyspace::{Parts, pad};
 
 const BITS: Command = Command { keys: Keys::ONE, group: "bitmap", ..Command::NEW };
 
@@ -77,17 +76,21 @@ pub fn offset(arg: &[u8], width: Option<u32>) -> Answer<u64> {
     at.filter(|at| at >> 3 < STRING_BYTES_MAX as u64).ok_or(wrong)
 }
 
-/// Takes the slot's string, zero-padded to include bit `last`, and returns whether it grew.
-pub(super) fn grown(call: &Call<'_>, slot: &mut Slot<'_>, last: u64) -> Answer<(Vec<u8>, bool)> {
+/// Pads the string with zeros to include bit `last`. Returns whether it grew.
+pub(super) fn grow(call: &mut Call<'_>, string: &mut Parts<'_>, last: u64) -> Answer<bool> {
     let bytes = usize::try_from(last / 8 + 1).map_err(|_| Fail::STRING_TOO_LONG)?;
-    let is_new = slot.found.is_none();
-    let mut value = take_string(slot);
-    let grows = value.len() < bytes;
+    let grows = string.len() < bytes;
     if grows {
-        call.check_string_length(bytes)?;
-        pad(&mut value, bytes);
+        call.check_string_limit(bytes)?;
+        string.grow(call.keys, bytes)?;
     }
-    Ok((value, grows || is_new))
+    Ok(grows)
+}
+
+/// The index and value of the byte that holds bit `at`.
+fn byte_of(call: &mut Call<'_>, string: &Parts<'_>, at: u64) -> Answer<(usize, u8)> {
+    let index = (at / 8) as usize;
+    Ok((index, string.read(call.keys, index..index + 1)?[0]))
 }
 
 fn setbit(call: &mut Call<'_>) -> Answer<Reply> {
@@ -98,18 +101,12 @@ fn setbit(call: &mut Call<'_>) -> Answer<Reply> {
         _ => return Err(Fail::of("ERR bit is not an integer or out of range")),
     };
     let key = call.args[1];
-    let mut slot = call.keys.string(call.db, key)?;
-    let (mut value, grows) = grown(call, &mut slot, at)?;
-    let (byte, mask) = (&mut value[(at / 8) as usize], 0x80u8 >> (at % 8));
-    let old = *byte & mask != 0;
-    if grows || old != on {
-        if on {
-            *byte |= mask;
-        } else {
-            *byte &= !mask;
-        }
-        let expires_at = slot.expires_at();
-        call.keys.put_in_place(slot, value, expires_at)?;
+    let mut string = call.keys.parts(call.db, key)?;
+    let ((index, byte), mask) = (byte_of(call, &string, at)?, 0x80u8 >> (at % 8));
+    let old = byte & mask != 0;
+    if grow(call, &mut string, at)? || old != on {
+        string.write(call.keys, index, &[if on { byte | mask } else { byte & !mask }])?;
+        string.save(call.keys)?;
         call.event(Class::STRING, "setbit", key);
     }
     Ok(Reply::flag(old))
@@ -117,8 +114,8 @@ fn setbit(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn getbit(call: &mut Call<'_>) -> Answer<Reply> {
     let at = offset(call.args[2], None)?;
-    let value = call.read_string(call.args[1])?;
-    let byte = value.as_ref().and_then(|value| value.get((at / 8) as usize)).copied().unwrap_or(0);
+    let string = call.read_parts(call.args[1])?;
+    let (_, byte) = byte_of(call, &string, at)?;
     Ok(Reply::flag(byte & (0x80 >> (at % 8)) != 0))
 }
 

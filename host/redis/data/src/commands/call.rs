@@ -7,7 +7,7 @@ use nokv_core::read::point::Value;
 
 use super::{Answer, Command, Fail, Host, Reply, Session, Wait, args};
 use crate::store::effects::Class;
-use crate::store::keyspace::{Found, Keyspace};
+use crate::store::keyspace::{Found, Keyspace, Parts, Slot};
 
 /// The context passed to a command handler.
 pub struct Call<'c> {
@@ -42,6 +42,22 @@ impl Call<'_> {
     /// Returns an error if a storage operation fails.
     pub fn read(&mut self, key: &[u8]) -> Answer<Option<Found>> {
         let found = self.keys.find(self.db, key)?;
+        self.counted(key, found)
+    }
+
+    /// As [`Call::read`], by [`Keyspace::find_stored`].
+    pub(super) fn read_stored(&mut self, key: &[u8]) -> Answer<Option<Found>> {
+        let found = self.keys.find_stored(self.db, key)?;
+        self.counted(key, found)
+    }
+
+    /// As [`Call::read_string`], for a command that needs only parts of the string.
+    pub(super) fn read_parts<'k>(&mut self, key: &'k [u8]) -> Answer<Parts<'k>> {
+        let found = self.read_stored(key)?;
+        Parts::of(self.keys, Slot { db: self.db, key, found })
+    }
+
+    fn counted(&mut self, key: &[u8], found: Option<Found>) -> Answer<Option<Found>> {
         self.note_read(key, found.is_some());
         if let Some(found) = &found {
             self.keys.budget().note_read(key, found.value.len())?;
@@ -62,6 +78,12 @@ impl Call<'_> {
 
     /// Fails if a string of `bytes` would be too long. Call it before allocating.
     pub(crate) fn check_string_length(&self, bytes: usize) -> Answer<()> {
+        self.check_string_limit(bytes)?;
+        self.keys.budget_ref().check_tentative(bytes)
+    }
+
+    /// As [`Call::check_string_length`], for a string that need not be in memory.
+    pub(super) fn check_string_limit(&self, bytes: usize) -> Answer<()> {
         let client_max = if self.session.is_master {
             args::STRING_BYTES_MAX
         } else {
@@ -72,7 +94,7 @@ impl Call<'_> {
                 "ERR string exceeds maximum allowed size (the cluster's limit of {most} bytes)"
             ))),
             _ if bytes > client_max => Err(Fail::STRING_TOO_LONG),
-            _ => self.keys.budget_ref().check_tentative(bytes),
+            _ => Ok(()),
         }
     }
 

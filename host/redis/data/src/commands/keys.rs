@@ -4,7 +4,7 @@ use super::args::{check_name, integer, is};
 use super::transfer;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
-use nokv_core::formats::redis::{Kind, SPACES};
+use nokv_core::formats::redis::{Kind, SPACES, chunked};
 
 const READ_FAST: Flags = Flags::READ.and(Flags::FAST);
 
@@ -110,7 +110,7 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
     call.args[1..].iter().try_for_each(|key| check_name(key))?;
     let mut removed = 0;
     for key in &call.args[1..] {
-        let slot = call.keys.slot(call.db, key)?;
+        let slot = call.keys.stored_slot(call.db, key)?;
         if call.keys.remove(&slot)? {
             removed += 1;
             call.event(Class::GENERIC, "del", key);
@@ -122,7 +122,7 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
 fn exists(call: &mut Call<'_>) -> Answer<Reply> {
     let mut found = 0;
     for key in &call.args[1..] {
-        found += i64::from(call.read(key)?.is_some());
+        found += i64::from(call.read_stored(key)?.is_some());
     }
     Ok(Reply::Int(found))
 }
@@ -143,8 +143,9 @@ pub const fn kind_name(kind: Kind) -> &'static str {
 }
 
 fn kind(call: &mut Call<'_>) -> Answer<Reply> {
-    let found = call.read(call.args[1])?;
-    Ok(Reply::Status(found.map_or("none", |found| kind_name(found.kind)).into()))
+    let kind =
+        call.read_stored(call.args[1])?.and_then(|found| chunked::type_of(found.kind as u8, &found.value));
+    Ok(Reply::Status(kind.map_or("none", kind_name).into()))
 }
 
 fn rename(call: &mut Call<'_>) -> Answer<Reply> {
@@ -158,14 +159,14 @@ fn renamenx(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn give_name(call: &mut Call<'_>, replaces: bool) -> Answer<bool> {
     let (from, to) = (call.args[1], call.args[2]);
-    let slot = call.keys.slot(call.db, from)?;
+    let slot = call.keys.stored_slot(call.db, from)?;
     if slot.found.is_none() {
         return Err(Fail::NO_SUCH_KEY);
     }
     if from == to {
         return Ok(replaces);
     }
-    let target = call.keys.slot(call.db, to)?;
+    let target = call.keys.stored_slot(call.db, to)?;
     if target.found.is_some() && !replaces {
         return Ok(false);
     }

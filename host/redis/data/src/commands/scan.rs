@@ -12,7 +12,7 @@ use crate::glob::{self, Matcher};
 use crate::resp::reply::bulk;
 use crate::steps;
 use crate::types::random;
-use nokv_core::formats::redis::Kind;
+use nokv_core::formats::redis::chunked;
 
 /// The commands.
 pub const COMMANDS: &[Command] = &[
@@ -124,7 +124,8 @@ fn scan(call: &mut Call<'_>) -> Answer<Reply> {
         let is_wanted = wanted.pattern.map_or(Ok(true), |pattern| matcher.matches(pattern, key, false))?
             && match wanted.kind {
                 Some(name) => {
-                    Kind::from_byte(cursor.entry()?.kind).is_some_and(|kind| is(name, kind_name(kind)))
+                    let stored = cursor.entry()?;
+                    chunked::type_of(stored.kind, &stored.value).is_some_and(|kind| is(name, kind_name(kind)))
                 }
                 None => true,
             };

@@ -481,36 +481,23 @@ pub(super) fn take_string(slot: &mut Slot<'_>) -> Vec<u8> {
     slot.found.as_mut().map_or_else(Vec::new, |found| std::mem::replace(&mut found.value, empty()).into_vec())
 }
 
-/// Appends zeros up to a length. A long run is allocated zeroed and not written, so it takes no memory of its own.
-pub(super) fn pad(value: &mut Vec<u8>, len: usize) {
-    if len / 2 > value.len() {
-        let mut padded = vec![0; len];
-        padded[..value.len()].copy_from_slice(value);
-        *value = padded;
-    } else if len > value.len() {
-        value.resize(len, 0);
-    }
-}
-
 fn append(call: &mut Call<'_>) -> Answer<Reply> {
     let (key, more) = (call.args[1], call.args[2]);
-    let mut slot = call.keys.string(call.db, key)?;
-    let is_new = slot.found.is_none();
-    let mut value = take_string(&mut slot);
-    call.check_string_length(value.len() + more.len())?;
-    value.extend_from_slice(more);
-    let (len, at) = (value.len(), slot.expires_at());
-    if is_new {
-        call.keys.put(slot, value, at)?;
+    let mut string = call.keys.parts(call.db, key)?;
+    let (at, len) = (string.len(), string.len() + more.len());
+    call.check_string_limit(len)?;
+    if string.exists() {
+        string.write(call.keys, at, more)?;
+        string.save(call.keys)?;
     } else {
-        call.keys.put_in_place(slot, value, at)?;
+        string.set(call.keys, more)?;
     }
     call.event(Class::STRING, "append", key);
     Ok(Reply::count(len))
 }
 
 fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
-    Ok(Reply::count(call.read_string(call.args[1])?.map_or(0, |value| value.len())))
+    Ok(Reply::count(call.read_parts(call.args[1])?.len()))
 }
 
 /// The bytes from `start` to `end`, counted from the end where negative; both clamp to the string, as in Redis.
@@ -526,25 +513,22 @@ fn part(len: usize, start: i64, end: i64) -> Option<(usize, usize)> {
 
 fn getrange(call: &mut Call<'_>) -> Answer<Reply> {
     let (start, end) = (integer(call.args[2])?, integer(call.args[3])?);
-    let Some(value) = call.read_string(call.args[1])? else { return Ok(Reply::Text("")) };
-    let part = part(value.len(), start, end).and_then(|(start, end)| value.get(start..=end));
-    Ok(Reply::bulk(part.unwrap_or_default()))
+    let string = call.read_parts(call.args[1])?;
+    let Some((start, end)) = part(string.len(), start, end) else { return Ok(Reply::Text("")) };
+    string.read(call.keys, start..end + 1).map(Reply::Bulk)
 }
 
 fn setrange(call: &mut Call<'_>) -> Answer<Reply> {
     let (key, offset, part) = (call.args[1], integer(call.args[2])?, call.args[3]);
     let offset = usize::try_from(offset).map_err(|_| Fail::of("ERR offset is out of range"))?;
-    let mut slot = call.keys.string(call.db, key)?;
+    let mut string = call.keys.parts(call.db, key)?;
     if part.is_empty() {
-        return Ok(Reply::count(slot.found.map_or(0, |found| found.value.len())));
+        return Ok(Reply::count(string.len()));
     }
-    let end = offset.saturating_add(part.len());
-    call.check_string_length(end)?;
-    let mut value = take_string(&mut slot);
-    pad(&mut value, end);
-    value[offset..end].copy_from_slice(part);
-    let (len, at) = (value.len(), slot.expires_at());
-    call.keys.put_in_place(slot, value, at)?;
+    call.check_string_limit(offset.saturating_add(part.len()))?;
+    string.write(call.keys, offset, part)?;
+    let len = string.len();
+    string.save(call.keys)?;
     call.event(Class::STRING, "setrange", key);
     Ok(Reply::count(len))
 }

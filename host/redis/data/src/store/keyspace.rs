@@ -47,11 +47,15 @@ mod packed;
 mod random_key;
 mod room;
 mod stale;
+mod strings;
 
 pub use held::{Collection, Found, Slot, part_of};
 pub(in crate::store) use held::{Elements, has_scores, state_of, weight_of_head};
 #[doc(hidden)]
 pub use packed::packed_elements;
+#[doc(hidden)]
+pub use strings::join_chunks;
+pub(crate) use strings::{Parts, pad};
 
 /// Collections with up to this many elements are removed by point deletes, and larger ones by a range delete.
 const SINGLE_DELETES_MAX: usize = 32;
@@ -386,6 +390,17 @@ impl Keyspace {
     /// # Errors
     /// As [`Keyspace::slot`].
     pub fn find(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        self.find_stored(db, key)?.map(|found| self.joined(db, key, found)).transpose()
+    }
+
+    /// As [`Keyspace::slot`], by [`Keyspace::find_stored`].
+    pub(crate) fn stored_slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
+        Ok(Slot { db, key, found: self.find_stored(db, key)? })
+    }
+
+    /// As [`Keyspace::find`], but a chunked string appears as the collection that stores it. For commands that need
+    /// neither type nor value.
+    pub(crate) fn find_stored(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
         if key.len() > NAME_BYTES_MAX {
             return Err(Error::KeyTooLarge(key.len()).into());
         }
@@ -412,7 +427,8 @@ impl Keyspace {
         if key.len() > NAME_BYTES_MAX {
             return Err(Error::KeyTooLarge(key.len()).into());
         }
-        self.txn.get(Table::Keys(self.space(db)), key)?.map(found).transpose()
+        let stored = self.txn.get(Table::Keys(self.space(db)), key)?;
+        stored.map(|stored| self.joined(db, key, found(stored)?)).transpose()
     }
 
     /// Returns whether an expiry time has been reached. 0 means never.
@@ -647,6 +663,13 @@ impl Keyspace {
     pub fn set_expiry(&mut self, slot: Slot<'_>, expires_at: u64) -> Answer<()> {
         let Some(found) = slot.found else { return Ok(()) };
         let space = self.space(slot.db);
+        let found = self.unjoined(space, slot.key, &found)?.unwrap_or(found);
+        // Most expiries are set once. One that changes will probably change again.
+        if found.kind == Kind::String && found.expires_at != 0 && self.may_split(slot.db, found.value.len()) {
+            let old = Found { value: Value::owned(Vec::new()), ..found };
+            let slot = Slot { db: slot.db, key: slot.key, found: Some(old) };
+            return self.split(&slot, &found.value, expires_at).map(drop);
+        }
         self.leave(space, slot.key, &found, false)?;
         let collection = collection_number(&found)?;
         self.write(slot.db, slot.key, (found.kind, collection), found.value.into_vec(), expires_at);
@@ -660,6 +683,7 @@ impl Keyspace {
     pub fn rename(&mut self, from: Slot<'_>, to: &[u8]) -> Answer<()> {
         let Some(found) = from.found else { return Ok(()) };
         let space = self.space(from.db);
+        let found = self.unjoined(space, from.key, &found)?.unwrap_or(found);
         self.leave(space, from.key, &found, false)?;
         // A sweep would look under the old name.
         self.reclaim_found(from.db, from.key, &found)?;
@@ -687,6 +711,8 @@ impl Keyspace {
 
     /// Deletes the expiry index rows of a key's old value, and its elements if `with_elements` is set.
     fn leave(&mut self, space: u8, key: &[u8], found: &Found, with_elements: bool) -> Answer<()> {
+        let head = if with_elements { self.unjoined(space, key, found)? } else { None };
+        let found = head.as_ref().unwrap_or(found);
         if found.expires_at != 0 {
             self.delete_row(space, key, found.expires_at)?;
         }

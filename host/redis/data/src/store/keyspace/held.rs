@@ -202,6 +202,11 @@ impl Collection<'_> {
         self.elements.bytes = self.elements.bytes.saturating_add(field.min(value) as u64);
     }
 
+    /// Sets the length of a chunked string.
+    pub(super) const fn set_bytes(&mut self, bytes: u64) {
+        self.elements.bytes = bytes;
+    }
+
     /// The head to store. Removed and overwritten elements are assumed to have the average size, to avoid reading
     /// them.
     pub(in crate::store) fn stored_head(&self) -> Head {

@@ -1,0 +1,64 @@
+//! A large string that is stored in chunks.
+//!
+//! ```text
+//! value of the key := head     flags = 16, count = 1, bytes = length of the string
+//! part := index u32            value: up to 2048 bytes of the string, from index * 2048 on
+//! ```
+//! Bytes that no chunk holds are zero. The entry's type byte is that of a Bloom filter, so that expiry, backups and
+//! clusters treat the chunks as a collection's rows. Space 0 has no such strings, because other programs read its
+//! strings as plain values.
+
+use super::{Head, Kind};
+
+/// Bytes of a full chunk. It stays below the default threshold of the value log.
+pub const CHUNK_BYTES: usize = 2048;
+/// The type byte of the entry.
+pub const KIND: Kind = Kind::Bloom;
+
+/// The head in a key's entry, if it is that of a chunked string.
+pub fn head_of(kind: u8, value: &[u8]) -> Option<Head> {
+    if kind != KIND as u8 {
+        return None;
+    }
+    Head::decode(value).ok().filter(|head| head.has(Head::CHUNKED_STRING))
+}
+
+/// The type that clients see, given a key's entry.
+pub fn type_of(kind: u8, value: &[u8]) -> Option<Kind> {
+    if head_of(kind, value).is_some() { Some(Kind::String) } else { Kind::from_byte(kind) }
+}
+
+/// The part of the chunk that holds the byte at `offset`.
+pub const fn part_at(offset: usize) -> [u8; 4] {
+    ((offset / CHUNK_BYTES) as u32).to_be_bytes()
+}
+
+/// The offset of a chunk's first byte. `None` if the part is malformed.
+pub fn offset_of(part: &[u8]) -> Option<usize> {
+    let index = u32::from_be_bytes(part.try_into().ok()?);
+    usize::try_from(index).ok()?.checked_mul(CHUNK_BYTES)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_chunked_string() {
+        let golden: &[&[u8]] = &[
+            &[3, 16, 0, 0],            // form, flags, zero
+            &[0, 0, 0, 0],             // longest
+            &[7, 0, 0, 0, 0, 0, 0, 0], // collection
+            &[1, 0, 0, 0, 0, 0, 0, 0], // count
+            &[0, 0, 1, 0, 0, 0, 0, 0], // length
+        ];
+        let value = golden.concat();
+        let head = Head { collection: 7, count: 1, longest: 0, flags: 16, ends: None, bytes: Some(65_536) };
+        assert_eq!((head_of(6, &value), type_of(6, &value)), (Some(head), Some(Kind::String)));
+        assert_eq!((head_of(0, &value), type_of(6, &value[1..])), (None, Some(Kind::Bloom)));
+        assert_eq!(
+            (part_at(4097), offset_of(&[0, 0, 0, 2]), offset_of(&[2])),
+            ([0, 0, 0, 2], Some(4096), None)
+        );
+    }
+}

@@ -1,0 +1,226 @@
+//! Large strings that are stored in chunks.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use nokv_core::Result;
+use nokv_core::formats::redis::chunked::head_of;
+use nokv_vfs_mem::MemFs;
+
+use super::stale_rows::{optimized, rdb_file, rows};
+use crate::store::backend::{Backend, CommitError, Conditions, Cursor, Stored, Table, Unchanged};
+use crate::store::changes::Changes;
+use crate::store::keyspace::Keyspace;
+use crate::testing::{Bench, keyspace};
+
+const WHOLE_MAX: usize = 16 << 10;
+
+fn in_database_1(mut bench: Bench) -> Bench {
+    assert_eq!(bench.run("SELECT 1"), "+OK");
+    bench
+}
+
+fn is_chunked(bench: &mut Bench, space: u8, key: &str) -> bool {
+    let stored = bench.server.keys.txn().backend().get(Table::Keys(space), key.as_bytes()).expect("a read");
+    stored.is_some_and(|stored| head_of(stored.kind, &stored.value).is_some())
+}
+
+fn text(len: usize) -> String {
+    (0..len).map(|at| char::from(b'a' + (at % 23) as u8)).collect()
+}
+
+#[test]
+fn only_a_large_string_outside_database_0_is_split_and_only_when_it_changes() {
+    for (is_allowed, db, len, is_split) in [
+        (true, 1, WHOLE_MAX, true),
+        (true, 1, WHOLE_MAX - 1, false),
+        (true, 0, WHOLE_MAX, false),
+        (false, 1, WHOLE_MAX, false),
+    ] {
+        let mut bench = if is_allowed { optimized(&MemFs::new()) } else { Bench::new() };
+        bench.run(&format!("SELECT {db}"));
+        bench.run(&format!("SET s {}", text(len)));
+        bench.run("APPEND s x");
+        assert_eq!(is_chunked(&mut bench, db, "s"), is_split, "database {db}, {len} bytes");
+        bench.run(&format!("SET s {}", text(2 * WHOLE_MAX)));
+        assert_eq!(bench.run("SETBIT s 0 0"), ":0");
+        assert_eq!(bench.run("EXPIRE s 100"), ":1");
+        assert_eq!((is_chunked(&mut bench, db, "s"), rows(&mut bench, Table::Elements, b"")), (false, 0));
+    }
+}
+
+#[test]
+fn a_string_that_moves_to_database_0_is_a_plain_value() {
+    let mut bench = in_database_1(optimized(&MemFs::new()));
+    bench.run("SETRANGE s 20000 x");
+    assert!(is_chunked(&mut bench, 1, "s"));
+    assert_eq!(bench.run("MOVE s 0"), ":1");
+    let stored = bench.server.keys.txn().backend().get(Table::Keys(0), b"s").expect("a read").expect("a key");
+    assert_eq!((stored.kind, stored.value.into_vec()), (0, [vec![0; 20_000], b"x".to_vec()].concat()));
+    assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
+}
+
+/// Counts the bytes of point reads and commits.
+struct Counted {
+    inner: Arc<dyn Backend>,
+    bytes: AtomicUsize,
+}
+
+impl Backend for Counted {
+    fn seq(&self) -> u64 {
+        self.inner.seq()
+    }
+
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        let stored = self.inner.get(table, key)?;
+        self.bytes.fetch_add(stored.as_ref().map_or(0, |stored| stored.value.len()), Ordering::Relaxed);
+        Ok(stored)
+    }
+
+    fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>> {
+        self.inner.expiry_of(table, key)
+    }
+
+    fn scan(
+        &self,
+        table: Table,
+        lower: &[u8],
+        upper: Option<&[u8]>,
+        reverse: bool,
+    ) -> Result<Box<dyn Cursor>> {
+        // A scan of chunks counts as reading all of them.
+        self.bytes.fetch_add(if table == Table::Elements { 1 << 20 } else { 0 }, Ordering::Relaxed);
+        self.inner.scan(table, lower, upper, reverse)
+    }
+
+    fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
+        self.bytes.fetch_add(changes.bytes(), Ordering::Relaxed);
+        self.inner.commit(changes, unchanged)
+    }
+
+    fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {
+        self.inner.is_unchanged(condition)
+    }
+
+    fn sync(&self) -> Result<u64> {
+        self.inner.sync()
+    }
+
+    fn keep_expired_from(&self, unix_ms: u64) {
+        self.inner.keep_expired_from(unix_ms);
+    }
+
+    fn failure(&self) -> Option<String> {
+        self.inner.failure()
+    }
+}
+
+#[test]
+fn a_command_reads_and_writes_only_the_chunk_that_it_needs() {
+    let inner = keyspace(&MemFs::new()).txn().backend().clone();
+    let counted = Arc::new(Counted { inner, bytes: AtomicUsize::new(0) });
+    // A transient keyspace starts no thread that reads too.
+    let mut keys = Keyspace::transient(counted.clone(), std::array::from_fn(|space| space as u8), 1..100);
+    keys.allow_packing().expect("a commit");
+    let mut bench = in_database_1(Bench::on(keys));
+    bench.run(&format!("SETRANGE s 0 {}", text(200_000)));
+    for (command, chunks) in [
+        ("APPEND s more", 2),
+        ("SETRANGE s 5000 new", 2),
+        ("SETBIT s 80000 1", 3),
+        ("SETBIT s 4294967295 1", 1),
+        ("BITFIELD s INCRBY u8 #9000 1", 3),
+        ("GETRANGE s 5000 5010", 1),
+        ("GETBIT s 80000", 1),
+        ("STRLEN s", 0),
+        ("EXPIRE s 100", 0),
+        ("TTL s", 0),
+        ("PERSIST s", 0),
+        ("RENAME s t", 0),
+    ] {
+        counted.bytes.store(0, Ordering::Relaxed);
+        assert!(!bench.run(command).starts_with('-'), "{command}");
+        let bytes = counted.bytes.load(Ordering::Relaxed);
+        assert!(bytes <= chunks * 2048 + 256, "{command}: {bytes} bytes");
+    }
+}
+
+#[test]
+fn chunks_survive_a_crash_count_as_their_string_and_expire_with_it() {
+    let fs = MemFs::new();
+    let mut bench = in_database_1(optimized(&fs));
+    bench.wait_for_size();
+    // More than one piece of a build.
+    let value = text(1_200_000);
+    bench.run(&format!("SET s {value} PX 1000000"));
+    assert_eq!(bench.run("PEXPIRE s 2000000"), ":1");
+    assert!(is_chunked(&mut bench, 1, "s"));
+    bench.run("APPEND s x");
+    let size = bench.server.keys.size().expect("a size");
+    assert!((1_200_000..1_201_000).contains(&size), "{size}");
+    let mut bench = in_database_1(Bench::on(keyspace(&fs.kill_clone())));
+    bench.wait_for_size();
+    assert_eq!(bench.server.keys.size(), Some(size));
+    assert!(bench.run("GET s") == value + "x");
+    bench.pass(3_000_000);
+    assert_eq!(bench.run("DEL s"), ":0");
+    assert_eq!((rows(&mut bench, Table::Elements, b""), bench.server.keys.size()), (0, Some(0)));
+}
+
+#[test]
+fn both_forms_give_the_same_replies() {
+    let (mut split, mut whole) = (in_database_1(optimized(&MemFs::new())), in_database_1(Bench::new()));
+    let mut state = 53_usize;
+    let mut below = move |bound: usize| {
+        state = (state * 75 + 74) % 65_537;
+        state % bound
+    };
+    let others = [
+        "TYPE s",
+        "BITCOUNT s",
+        "BITPOS s 1 2047",
+        "DUMP s",
+        "OBJECT ENCODING s",
+        "SCAN 0 TYPE string",
+        "INCR s",
+        "LPUSH s a",
+        "BF.ADD s a",
+        "COPY s t REPLACE",
+        "RENAME t s",
+        "RENAME s t",
+        "BITOP XOR t s t",
+        "MGET s t",
+        "GETEX s PXAT 99999999999999",
+        "PEXPIREAT s 88888888888888",
+        "PERSIST s",
+        "GETSET s short",
+        "GETDEL s",
+    ];
+    let mut chunked_steps = 0;
+    for step in 0..10 * others.len() {
+        // Offsets and lengths around the ends of chunks, and around the limit of a whole string.
+        let at = [1, 7, 8, 8, 9, 12][below(6)] * 2048 + below(3) - 1;
+        let len = [1, 2, 2047, 2048, 2049, 4097][below(6)];
+        let bit = 8 * at + below(8);
+        for command in [
+            format!("SETBIT s {bit} {}", below(2)),
+            format!("GETRANGE s {at} {}", at + len - 1),
+            format!("BITFIELD s INCRBY i33 {} 77 GET u16 {bit} SET u5 {} 9", bit - 20, bit + 3),
+            format!("SETRANGE s {} {}", at + 1 - below(3), text(len)),
+            format!("APPEND s {}", text(len)),
+            format!("BITFIELD_RO s GET i64 {bit} GET u8 4000000"),
+            format!("GETBIT s {bit}"),
+            others[step % others.len()].to_owned(),
+            "STRLEN s".to_owned(),
+            "PEXPIRETIME s".to_owned(),
+            "GET s".to_owned(),
+        ] {
+            assert!(split.run(&command) == whole.run(&command), "step {step}: {command:.60}");
+        }
+        chunked_steps += usize::from(is_chunked(&mut split, 1, "s"));
+        assert!(rdb_file(&mut split) == rdb_file(&mut whole), "step {step}");
+    }
+    assert!(chunked_steps > 50, "{chunked_steps}");
+    split.run("DEL s t");
+    assert_eq!((rows(&mut split, Table::Elements, b""), rows(&mut split, Table::Expiries, b"")), (0, 0));
+}
