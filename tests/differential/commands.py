@@ -259,7 +259,7 @@ def start(servers: Servers, targets: list[str]) -> list[list[Pair]]:
     pairs = []
     for target in targets:
         conf = servers.folder / f"{target}.conf"
-        conf.write_text(f"nokv-packed-collections {'no' if target == 'rows' else 'auto'}\n")
+        conf.write_text(f"nokv-optimized-format {'no' if target == 'rows' else 'auto'}\n")
         ours = servers.gateway(servers.cluster()) if target == "cluster" else servers.embedded("--config", conf)
         pairs.append([Pair(target, families, servers.real(name, *options), ours) for name, families in references])
         if target != "replicated":

@@ -10,7 +10,7 @@ use super::store::effects::Class;
 #[doc(inline)]
 pub use nokv_redis_data::encodings::{Encodings, Small};
 
-pub(crate) const PACKED_COLLECTIONS: &str = "nokv-packed-collections";
+pub(crate) const OPTIMIZED_FORMAT: &str = "nokv-optimized-format";
 pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
 pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
@@ -405,9 +405,9 @@ impl Config {
         self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
     }
 
-    /// Whether to allow packed collections in the database. `None` allows them only in a new one.
-    pub(crate) fn packs_collections(&self) -> Option<bool> {
-        self.noted.get(PACKED_COLLECTIONS).map(|value| value == "yes")
+    /// Whether to allow the optimized format in the database. `None` allows it only in a new one.
+    pub(crate) fn optimizes_format(&self) -> Option<bool> {
+        self.noted.get(OPTIMIZED_FORMAT).map(|value| value == "yes")
     }
 
     /// The effective output limits. A replica's hard limit is at least the backlog size, since a partial

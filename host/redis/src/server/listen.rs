@@ -224,7 +224,7 @@ impl Bound {
 
     async fn serve(self, backend: Arc<dyn Backend>, stop: oneshot::Receiver<()>) -> Result<(), ServeError> {
         let to_load = start::wanted(&*backend, &self.config.dir, &self.config.dump_file)?;
-        let packs = self.config.packs_collections().map_or_else(|| start::is_new(&*backend), Ok)?;
+        let packs = self.config.optimizes_format().map_or_else(|| start::is_new(&*backend), Ok)?;
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
         if packs {
             keys.allow_packing()?;

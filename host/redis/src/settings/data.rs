@@ -2,7 +2,7 @@
 
 use super::values::{count, keep_as_text, memory, number, one_of, only};
 use super::{Setting, also, at_start, fixed, live, shared};
-use crate::config::PACKED_COLLECTIONS;
+use crate::config::OPTIMIZED_FORMAT;
 use crate::eviction::Policy;
 use crate::notify;
 
@@ -113,13 +113,13 @@ pub(super) const SETTINGS: &[Setting] = &[
         },
     ),
     at_start(
-        PACKED_COLLECTIONS,
-        "Whether a database starts to store small collections in one row, which it then does for good: `yes`, `no`, \
+        OPTIMIZED_FORMAT,
+        "Whether a database switches to the optimized format of collections and strings, for good: `yes`, `no`, \
          or `auto` (if it is new); no effect on a cluster; not a setting of Redis",
-        |c| c.packs_collections().map_or("auto", |packs| if packs { "yes" } else { "no" }).into(),
+        |c| c.optimizes_format().map_or("auto", |is_on| if is_on { "yes" } else { "no" }).into(),
         |c, v| {
             let value = one_of(v, &[("auto", None), ("yes", Some("yes")), ("no", Some("no"))])?;
-            keep_as_text(c, PACKED_COLLECTIONS, value);
+            keep_as_text(c, OPTIMIZED_FORMAT, value);
             Ok(())
         },
     ),

@@ -194,7 +194,7 @@ pub trait Backend: Send + Sync {
         Ok(true)
     }
 
-    /// For a shared backend: whether all of its servers can read packed collections.
+    /// For a shared backend: whether all of its servers can read packed collections and chunked strings.
     #[doc(hidden)]
     fn takes_packed(&self) -> bool {
         false

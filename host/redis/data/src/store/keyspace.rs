@@ -107,7 +107,7 @@ pub struct Keyspace {
     counted: Counted,
     /// Other servers write to the backend too, and each read may take a round trip.
     is_remote: bool,
-    /// Whether the stored entry `spaces` allows packed collections.
+    /// Whether the stored entry `spaces` allows packed collections, stale rows and chunked strings.
     allows_packed: bool,
     /// Set in a fork: the state needed to merge it back into its parent.
     origin: Option<Box<fork::Origin>>,
