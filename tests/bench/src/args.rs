@@ -46,6 +46,12 @@ pub struct Args {
     /// Ranks of the scrambled distribution; 0: as many as there are records. YCSB has ten billion.
     #[arg(long, default_value_t = YCSB_ITEMS)]
     pub zipf_items: u64,
+    /// Request all records equally often, instead of by the scrambled zipfian distribution.
+    #[arg(long)]
+    pub uniform: bool,
+    /// Operations a second, all threads together, to compare latencies at equal load. LOAD runs at full speed.
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
+    pub rate: Option<u64>,
     /// Compare what is read with what was written; slow, and no figures to use.
     #[arg(long)]
     pub check: bool,

@@ -1,6 +1,6 @@
 //! One client thread: draws operations, does them, times each.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::check::Check;
 use crate::engines::Engine;
@@ -8,6 +8,9 @@ use crate::histogram::Histogram;
 use crate::workload::keys::Inserts;
 use crate::workload::record::{Key, Rng, fill_value, touch};
 use crate::workload::{Op, Source};
+
+/// A client with a fixed rate sleeps once it is this far ahead of its schedule.
+const AHEAD_MAX: Duration = Duration::from_millis(1);
 
 /// What a client saw, or several together.
 #[derive(Default)]
@@ -45,10 +48,17 @@ pub struct Client<'a> {
 
 impl Client<'_> {
     /// Each operation is timed from the end of the one before: making its key and value is in it, as in `null`.
-    pub fn run(&mut self, ops: u64) {
+    /// With an `interval`, operations start that far apart on average. Pauses are not timed.
+    pub fn run(&mut self, ops: u64, interval: Option<Duration>) {
         let started = Instant::now();
         let mut last = started;
-        for _ in 0..ops {
+        for done in 0..ops {
+            let ahead = interval
+                .map(|interval| (started + interval.mul_f64(done as f64)).saturating_duration_since(last));
+            if let Some(ahead) = ahead.filter(|ahead| *ahead > AHEAD_MAX) {
+                std::thread::sleep(ahead);
+                last = Instant::now();
+            }
             let op = self.source.next(&mut self.rng);
             let is_write = match op {
                 Op::Read(n) => self.read(n),

@@ -6,7 +6,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::args::Args;
 use crate::check::Check;
@@ -97,9 +97,12 @@ impl Stage<'_> {
                     };
                     let ops = ops / self.threads + u64::from(thread < ops % self.threads);
                     let barrier = &barrier;
+                    let rate = self.args.rate.filter(|_| workload != Workload::Load);
+                    let interval =
+                        rate.map(|rate| Duration::from_secs_f64(self.threads as f64 / rate as f64));
                     scope.spawn(move || {
                         barrier.wait();
-                        client.run(ops);
+                        client.run(ops, interval);
                         client.seen
                     })
                 })
@@ -118,8 +121,9 @@ impl Stage<'_> {
         // As YCSB: requests go also to what will be inserted, and are drawn again while it is not there.
         let to_come = ((ops + warm_up) as f64 * workload.insert_share() * 2.0) as u64;
         let items = if args.zipf_items == 0 { records + to_come } else { args.zipf_items };
+        let space = (records + to_come).max(1);
         let shapes = Shapes {
-            scrambled: Scrambled::new(items, (records + to_come).max(1)),
+            scrambled: if args.uniform { Scrambled::uniform(space) } else { Scrambled::new(items, space) },
             latest: Latest::new(if workload == Workload::D { records } else { 1 }),
         };
         if warm_up > 0 {

@@ -62,22 +62,29 @@ impl Zipf {
     }
 }
 
-/// Zipfian, the popular ones spread over the whole space: hash of the rank, modulo the space.
+/// Zipfian, the popular ones spread over the whole space: hash of the rank, modulo the space. Or uniform.
 #[derive(Debug, Clone)]
 pub struct Scrambled {
-    zipf: Zipf,
+    zipf: Option<Zipf>,
     space: u64,
 }
 
 impl Scrambled {
     /// `space` is the number of records that requests are spread over: those there are, and those to come.
     pub fn new(items: u64, space: u64) -> Self {
-        Self { zipf: Zipf::new(items), space }
+        Self { zipf: Some(Zipf::new(items)), space }
+    }
+
+    pub const fn uniform(space: u64) -> Self {
+        Self { zipf: None, space }
     }
 
     #[inline]
     pub fn next(&self, rng: &mut Rng) -> u64 {
-        fnv(self.zipf.next(rng)) % self.space
+        match &self.zipf {
+            Some(zipf) => fnv(zipf.next(rng)) % self.space,
+            None => rng.below(self.space),
+        }
     }
 }
 
