@@ -37,6 +37,7 @@ COMMANDS = {
     "script": ["eval", RATE_LIMITER, "1", f"l:{RANDOM}", RANDOM],
 }
 PLAYERS = 20_000
+QUEUE_BACKLOG = 10_000
 TIMEOUT_SECONDS = 300
 
 
@@ -70,6 +71,8 @@ def benchmark(target: Target, load: Load, words: Sequence[str], count: int, pipe
 
 def fill(target: Target, load: Load) -> None:
     benchmark(target, load, ["--sequential", *COMMANDS["set"]], load.keys, 32, load.keys)
+    # Without a backlog, a push and a pop cancel out and nothing is stored.
+    benchmark(target, load, ["lpush", "q", VALUE], QUEUE_BACKLOG, 32, load.keys)
 
 
 def repeat(target: Target, load: Load, words: Sequence[str], keys: int) -> Sample:
