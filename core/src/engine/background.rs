@@ -109,7 +109,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the step's error.
     pub fn run_work(&self, work: Work<I>) -> Result<()> {
         let result = match work {
-            Work::Flush(memtable) => self.run_flush(&memtable),
+            Work::Flush(memtable) => return self.run_flush(memtable),
             Work::Compact(claim) => self.run_compaction(claim, &|| false),
             Work::Collect(step) => self.run_collect(step),
             Work::RemoveRetired => {
@@ -162,12 +162,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.view.load().sealed.iter().any(|m| m.first_seq() <= seq)
     }
 
-    /// Whether the flushes of all sealed memtables with a seq up to `seq` have ended. A flush still deletes WAL
-    /// segments after its memtable has left the view, so this waits for that.
+    /// Whether the flushes of all sealed memtables with a seq up to `seq` have ended. After its memtable has left the
+    /// view, a flush still deletes WAL segments, unpins tables, and records its statistics and result.
     #[doc(hidden)]
     pub fn is_flushed_up_to(&self, seq: Seq) -> bool {
-        let _install = self.install.lock();
-        !self.has_sealed_up_to(seq)
+        let install = self.install.lock();
+        install.flushing.is_none_or(|first| first > seq) && !self.has_sealed_up_to(seq)
     }
 
     /// Is anything sealed?

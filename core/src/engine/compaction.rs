@@ -211,10 +211,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Choice::Move { tables, to, .. } => self.move_tables(tables, *to),
             Choice::Merge { inputs, to, .. } => self.merge_tables(inputs, *to, &mut Stay, is_cancelled),
         };
-        self.install.lock().busy.release(claim.token);
         let took = self.clock.monotonic_ns().saturating_sub(started);
         self.counters.compacted(took);
         self.compaction_counters.ended(&claim.choice, took, result.is_ok());
+        // ORDER: after the counters, because this ends the wait of a manual compaction.
+        self.install.lock().busy.release(claim.token);
         self.signals.work_ready();
         result
     }

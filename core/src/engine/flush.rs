@@ -57,25 +57,32 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Claims the oldest sealed memtable once all its batches are fully inserted.
     pub(crate) fn claim_flush(&self) -> Option<Work<I>> {
         let mut install = self.install.lock();
-        if install.flushing {
+        if install.flushing.is_some() {
             return None;
         }
         let memtable = self.view.load().sealed.last()?.clone();
         if !self.schedule.poll_flush(&self.publisher, memtable.last_seq()) {
             return None;
         }
-        install.flushing = true;
+        install.flushing = Some(memtable.first_seq());
         Some(Work::Flush(memtable))
     }
 
-    pub(crate) fn run_flush(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
+    /// Runs a claimed flush and records its result.
+    pub(crate) fn run_flush(&self, memtable: Arc<Memtable<I>>) -> Result<()> {
         self.schedule.flushing.set();
-        let mut result = self.flush_memtable(memtable);
+        let mut result = self.flush_memtable(&memtable);
         if planted::is(Bug::FailedFlushForgotten) && result.is_err() {
-            result = planted::wrong::failed_flush_forgotten(self, memtable);
+            result = planted::wrong::failed_flush_forgotten(self, &memtable);
         }
+        drop(memtable);
+        let result = self.finish_work(result);
         self.schedule.flushing.clear();
-        self.install.lock().flushing = false;
+        // ORDER: last, because this ends the wait for the flush. See `Engine::is_flushed_up_to`.
+        self.install.lock().flushing = None;
+        if result.is_ok() {
+            self.signals.work_ready();
+        }
         result
     }
 
@@ -115,11 +122,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let installed = watch.lap();
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(&install)?;
+        drop(install);
         let times = FlushTimes { wait, value_sync, build, install: installed, release: watch.lap() };
         self.counters.flushed(bytes, times);
-        // ORDER: hold the lock from retiring the memtable until here. See `Engine::is_flushed_up_to`.
-        drop(install);
-        self.signals.work_ready();
         Ok(())
     }
 

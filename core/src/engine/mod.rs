@@ -143,7 +143,8 @@ pub struct Engine<V: Vfs, I: MemIndex> {
 pub(crate) struct Install<V: Vfs> {
     pub(crate) manifest: Manifest<V>,
     pub(crate) busy: BusySet,
-    pub(crate) flushing: bool,
+    /// The first seq of the memtable whose flush is claimed.
+    pub(crate) flushing: Option<Seq>,
 }
 
 /// The right to append to the WAL.

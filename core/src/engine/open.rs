@@ -220,7 +220,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             signals: environment.signals,
             wal: Wal::new(batch_log, wal_floor, (replay.tally, replay.end)),
             vlog,
-            install: Mutex::new(Install { manifest, busy: BusySet::default(), flushing: false }),
+            install: Mutex::new(Install { manifest, busy: BusySet::default(), flushing: None }),
             appending: Mutex::new(super::Appending),
             commit: Mutex::new(Commit { next_seq: Seq(last.0 + 1), next_ticket: 0, active, paused: false }),
             view: CurrentView::new(view),
