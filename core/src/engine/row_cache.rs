@@ -63,7 +63,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some(rows) = self.rows.get().filter(|_| bounds.version == Version::MAX) else {
             return point::get_within(view, key, hash, bounds, now_ms, budget);
         };
-        if let Some(hit) = rows.get(key, hash, bounds.seq, || self.now_ms().max(now_ms())) {
+        // An entry that a merge has dropped stays gone if the clock goes back.
+        let latest_ms = || self.now_ms().max(now_ms()).max(self.snapshots.highest_cut_ms());
+        if let Some(hit) = rows.get(key, hash, bounds.seq, latest_ms) {
             spend_rows(budget, 1)?;
             spend_value(budget, hit.as_ref().map_or(0, |hit| hit.value.len()))?;
             return Ok(hit);
