@@ -110,7 +110,8 @@ pub(super) async fn serve_requests(
     static MODE: std::sync::LazyLock<u8> =
         std::sync::LazyLock::new(|| std::env::var("PHASES").map_or(3, |v| v.parse().unwrap()));
     loop {
-        let in_phases = shared.has_many_local_clients();
+        // A client that has left must stop waiting before another one's push can serve it.
+        let in_phases = !link.is_at_end && shared.has_many_local_clients();
         if in_phases && *MODE & 1 != 0 {
             after_ready_tasks().await;
         }
