@@ -2,6 +2,44 @@
 //!
 //! [`store::Store`] is a state machine without threads, clocks or sockets: it takes events and returns messages and
 //! replies. The `server` module drives one with real I/O; the simulator drives many in one thread.
+//!
+//! | Stage | Threads | Work | File |
+//! |---|---|---|---|
+//! | Network | `nokv-net` | sockets, TLS, decoding and encoding | `server/calls.rs` |
+//! | Coordinator | `nokv-store` | routes inputs to groups; ticks, heartbeats, splits, merges and snapshots | `store/routing.rs`, `store/housekeeping.rs` |
+//! | Raft and apply | `nokv-raft` | evaluates commands, steps Raft, encodes log records, writes committed entries | `store/ready.rs`, `store/apply.rs` |
+//! | Log | `nokv-wal` | appends and syncs one batch for all groups | `store/log.rs` |
+//! | Cold reads | `nokv-read` | scans, and reads and commands that miss the cache | `server/calls.rs`, `group/cold_reads.rs` |
+//!
+//! Stores flush at 75 to 100 % of the memtable size, by store id, so that replicas do not load their disks at the same time.
+//! The event loop still makes some file system calls itself: it appends large values to the value log, asks for the free space,
+//! opens SSTables to measure regions, and flushes when it first meets a store. Clients inside a node put their requests
+//! straight into the event loop's queue, under the quotas of a connection.
+//!
+//! These files explain the protocols:
+//!
+//! | Topic | Approach | File |
+//! |---|---|---|
+//! | Scheduling | A pure function maps a region's current state to its next operator. | `scheduler/plan.rs` |
+//! | Merge | The right region freezes; one log entry of the left region commits the merge. | `group/merge.rs` |
+//! | Writes without lookups | A leader keeps its region's locked keys, and upper bounds of the timestamps written, in memory. | `group/coprocessor/cache.rs`, `group/coprocessor/recent.rs` |
+//! | Cache misses | A command that needs the disk is parked while a pool thread reads its rows. A leader answers small cached reads itself. | `group/cold_reads.rs` |
+//! | Shared ReadIndex | A question lists regions and terms. Each region counts its own voters, and asks only the fastest quorum. | `group/confirm.rs`, `store/confirm.rs` |
+//! | Failover | Two connection failures in a row, or a restart, start pre-votes at once. Voters that still hear the leader ignore them. | `store/failover.rs`, `group/contact.rs` |
+//! | Idle regions | One heartbeat per pair of stores replaces the regions' Raft heartbeats. | `store/idle.rs` |
+//! | MVCC GC | A region rejects reads below the safe point before it deletes old versions. It deletes faster when it falls behind. | `group/gc.rs` |
+//! | Finding garbage | Background scans read only the SSTables with recent versions; all of a region after a leader change, split or merge, and up to five times per GC lifetime for expired values. | `garbage.rs` |
+//! | Freeing space | Disk pressure shortens the GC lifetime. A store compacts a region once much of it is deleted. | `scheduler/gc.rs`, `store/reclaim.rs` |
+//! | Deleted keys | A leader remembers the tombstones at the start of repeated scans, and skips them. | `group/dead_ranges.rs` |
+//! | Timestamps | No timestamp is issued ahead of cluster time. | `group/control/tso.rs` |
+//! | Untimed reads | A rarely written region serves Redis reads while their timestamp is still being fetched. Its next write needs a fresh one. | `group/untimed_reads.rs` |
+//! | Cluster time | Raft messages carry a clock estimate, from which a new leader continues. | `store/clock.rs` |
+//! | Upgrades | A feature activates once every store supports its cluster version. | `store/cluster_version.rs` |
+//! | Leader transfer | The leader holds new requests and redirects them afterwards. A stopping store transfers all its regions. | `group/transfer.rs`, `store/shutdown.rs` |
+//! | Partial transactions | Each part of a two-phase commit records a key of the others, for `nokv cluster recover`. | `links.rs` |
+//! | Hanging disks | A watchdog transfers the store's leaders, and then stops its heartbeats. | `store/watchdog.rs` |
+//! | Stale disks | Stores track each other's sync counts to detect a rolled-back disk. | `store/sync_counters.rs` |
+//! | Copies of nodes | Recorded addresses decide between two processes with one id: see decision 12. | `store/copies.rs` |
 #![forbid(unsafe_code)]
 
 mod affinity;

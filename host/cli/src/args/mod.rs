@@ -112,7 +112,7 @@ pub enum Command {
     /// Set the value of a key
     ///
     /// The write is synced to disk before the command exits. Without VALUE, the value is read from standard input,
-    /// byte for byte.
+    /// byte for byte, from one byte to 256 MiB.
     #[command(after_help = "\
 Examples:
   nokv set --workdir db --ttl 30m session:7 Ada
@@ -142,6 +142,12 @@ Examples:
     ///
     /// Text must be UTF-8 or UTF-16, with or without a byte order mark. Line endings (LF or CR LF) are not part of the
     /// value.
+    ///
+    /// Lines that start with # are comments, unless they have the cells of a record. A table row may omit empty last
+    /// cells. A misplaced quote stops the import. If a header has blanks after a separator, as in "name, id", the
+    /// blanks around cells are dropped, except inside quotes. In other tables they are kept, and a key that starts or
+    /// ends with a blank must be in quotes. In tsv, a first line of key, TAB, value is a header, unless you pass
+    /// --escapes yes.
     #[command(after_help = "\
 Examples:
   nokv import --workdir db --key id customers.csv
@@ -156,6 +162,10 @@ Examples:
     /// Records are printed in key order, and importing jsonl or tsv restores the same bytes. Only the default column family is
     /// exported. This omits the data that `nokv redis` keeps in other column families: hashes, lists, sets, expiry
     /// times and databases other than 0. Use `nokv checkpoint` to copy everything.
+    ///
+    /// In csv, text that a spreadsheet could take for a formula gets a leading apostrophe, also after a separator or
+    /// line break inside a cell, and binary data is escaped as by scan. `import` does not undo this. The command
+    /// reports how many cells it changed.
     Export(Export),
 
     /// Serve the database to Redis clients
@@ -208,6 +218,10 @@ Example:
     ///
     /// Prints the token, and appends its hash and permissions to the file that `nokv serve --tokens` reads. To revoke
     /// the token, delete its line from that file.
+    ///
+    /// Write spaces, backslashes, asterisks and two dots inside a key as \xNN. A range never covers the elements or
+    /// expiry entries of Redis keys. `Txn::check` needs write. A client that finds a lock, and may not write both its
+    /// key and its primary key, waits until that transaction ends, even to read.
     Token(crate::commands::cluster::TokenArgs),
 
     /// Query a NoKV 0.7 topology file

@@ -7,7 +7,8 @@
 //! | a pipeline of single commands that jumps between regions | one transaction for up to [`SHARED_MAX`] | as above |
 //! | `INFO`, `TIME` and others that show the cluster's state | inline, after a short wait for fresh state | timestamp |
 //!
-//! For reads of a rarely written region, the timestamp and leader rounds run concurrently.
+//! For reads of a rarely written region, the timestamp and leader rounds run concurrently. A script is also a transaction while
+//! `rename-command` is in use, or if it publishes while the names of the gateway's subscriptions exceed 2 KiB.
 //!
 //! [transaction]: super::transaction
 

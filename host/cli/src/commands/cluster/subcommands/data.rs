@@ -16,6 +16,20 @@ pub enum DataCommand {
     ///
     /// The backup is a consistent snapshot at one timestamp and does not block writes. The first backup in a directory
     /// is full; later ones are incremental. If the command is interrupted, run it again: it keeps what it has stored.
+    ///
+    /// With tokens, a backup needs read for all keys, and a restore needs write. With --json, both print number,
+    /// timestamp (a string), unix_ms, date, full, keys (stored rows), changes and bytes.
+    ///
+    /// S3 credentials come from AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_SESSION_TOKEN, or from the role that
+    /// EKS or ECS sets. The files in ~/.aws are not read, and the EC2 metadata service only with
+    /// AWS_EC2_METADATA_DISABLED=false. AWS_REGION defaults to us-east-1. AWS_ENDPOINT_URL selects another server.
+    /// AWS_CA_BUNDLE replaces the system's CA certificates; the server's own must not have CA:TRUE.
+    /// AWS_CONDITIONAL_PUT=disabled suits a server that refuses conditional writes; never run two commands on one
+    /// prefix then. Transient errors are retried for three minutes, up to AWS_MAX_ATTEMPTS (16) times.
+    ///
+    /// On S3, an incremental backup downloads the backups that it depends on, and a restore downloads everything twice.
+    /// --follow writes one uncompressed file per --interval. During a storage outage it holds back garbage collection,
+    /// and stopping it can take minutes; a second signal ends it at once.
     #[command(after_help = "\
 Examples:
   nokv cluster backup /backups/orders --cluster 10.0.0.1:20160
@@ -25,6 +39,9 @@ Examples:
     /// List the completed backups, and the periods that the stored changes cover
     ///
     /// Does not need a running cluster.
+    ///
+    /// With --json, prints backups, periods and verified. The exit code is 2 while the newest file of changes is
+    /// corrupt.
     Backups {
         /// Backup directory, or s3://BUCKET/PREFIX
         dir: String,
@@ -36,6 +53,9 @@ Examples:
     /// Restore a backup into an empty running cluster
     ///
     /// The cluster may have any number of nodes. If the command is interrupted, run it again.
+    ///
+    /// Until the restore completes, `nokv cluster status` fails and backups are refused. Afterwards, only nodes with a
+    /// replica of the last region reject reads at earlier timestamps.
     Restore {
         /// Backup directory, or s3://BUCKET/PREFIX
         dir: String,
@@ -56,6 +76,16 @@ Examples:
     /// Use it when a majority of a region's disks is gone for good. Stop all remaining nodes and pass all their
     /// directories, which stay unchanged. The report lists what the backup is known to lack. Then restore the backup
     /// into a new cluster.
+    ///
+    /// With --json, the lists are missing_ranges, locks, partial, unchecked_ranges and unchecked_transactions. Each is
+    /// cut at 32 MiB; locks_omitted and partial_omitted count the rest. In locks, value is null for a delete, and
+    /// committed says that another key shows a commit. was_restoring is true if a restore into the lost cluster was
+    /// unfinished.
+    ///
+    /// A range is unchecked if its copy is older than the GC lifetime or a split, or if the cluster version is below 5.
+    /// A transaction is unchecked if one key of each of its regions exceeds 96 KiB in all. Redis data is named by its
+    /// key, with the database number before any SWAPDB; elements of a renamed collection may have its former name.
+    /// Without a replica of the control region, expiry times are not corrected for past steps of the wall clocks.
     #[command(after_help = "\
 Example:
   nokv cluster recover /var/lib/nokv --backup /backups/recovered")]
@@ -71,6 +101,10 @@ Example:
     /// Print the committed changes of a key range, in commit order
     ///
     /// Each line starts with a position. To resume the change feed, pass the last position to --since.
+    ///
+    /// With --json, each object has position and op. Changes add commit and key, and puts add value, meta and
+    /// expires_at. Binary data appears as key_hex or value_hex. A bare timestamp does not identify its cluster, so it
+    /// is rejected only if it is too old or predates a restore.
     #[command(after_help = "\
 Example:
   nokv cluster changes --prefix user: --follow --json --cluster 10.0.0.1:20160")]
@@ -80,6 +114,10 @@ Example:
     ///
     /// The copy is a consistent snapshot at one timestamp. Without a range, it includes all column families and all
     /// Redis data.
+    ///
+    /// A Redis collection is included whole if its key is in the range. With tokens, even a partial export needs read
+    /// for all keys. Column families from 3 on are named family-N. The directory is created by a rename, so it cannot
+    /// be a mount point.
     Export {
         /// Directory of the new database; must be empty or not exist
         dir: PathBuf,
@@ -111,6 +149,9 @@ Example:
     ///
     /// Stop the old gateway first. Each key gets the expiry time stored in its TTL key, and the TTL key is deleted.
     /// Keys that have already expired are deleted too. If the command is interrupted, run it again.
+    ///
+    /// TTL keys are counted as converted, expired (both keys are deleted), unused (deleted without effect) or malformed
+    /// (kept).
     ConvertTtl,
 }
 

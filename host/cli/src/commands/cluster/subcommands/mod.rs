@@ -19,6 +19,14 @@ pub enum ClusterCommand {
     /// Like the other subcommands, queries the cluster at --cluster or, without that flag, the local cluster that `nokv
     /// cluster` runs in --workdir. Asks every node, and says how many more nodes may fail and which may be stopped
     /// now. The exit code is 1 if the cluster is degraded, and 2 if the control region has no leader.
+    ///
+    /// A node is down if it does not answer within two seconds. A voter has caught up if, within about a second, it
+    /// applies all that its leader had committed. Sizes lack up to one memtable of recent writes.
+    ///
+    /// The keys of --json are stable: well (overall health), troubles, warnings, notes, wrong_clocks, available (every
+    /// key can be written), tolerated_failures, stores, regions, replicas (the target), voters (the minimum over all
+    /// regions), bytes, free_bytes_min, and the lists of store ids may_stop (any one of them), down, behind, sick and
+    /// no_data.
     #[command(after_help = "\
 Examples:
   nokv cluster status --cluster 10.0.0.1:20160
@@ -28,12 +36,21 @@ Examples:
     /// List the stores of a running cluster with their replica counts and sizes
     ///
     /// A store is a node with its data directory. Every node is asked, so the list also works without a majority.
+    ///
+    /// The keys of --json are stable: id, address, zone, state, up, why_down, stopping, may_stop, replicas, leads,
+    /// behind (replicas), lag (log entries), commands_per_second, bytes, silent_ms, free_bytes, sick (the degraded
+    /// state, or null), no_data, and recent (window_ms, latency, events).
     Stores(DeadlineArgs),
 
     /// List the regions of a running cluster with their key ranges, leaders and stores
     ///
     /// A region covers the keys from START (inclusive) to END (exclusive). Keys are escaped as in `nokv scan`. STORES
     /// lists the leader first. CMD/S is the region's load, and LAG the log entries that its slowest replica lacks.
+    ///
+    /// The keys of --json are stable: id, start, end (null for the last region), bytes, leader (null if there is none),
+    /// commands_per_second, lag, and the lists of store ids stores, down, behind and, if there are any, learners.
+    /// Boundaries start with "family N: " in other column families, and with "redis: " in the Redis server's own
+    /// tables.
     Regions(DeadlineArgs),
 
     /// Bootstrap a cluster from new nodes
@@ -54,6 +71,13 @@ Example:
     ///
     /// Running the command again is safe. It never replaces the certificate authority (CA) or a key. It reissues a
     /// certificate only if that has expired, lacks a HOST or has lost its key, or with --renew.
+    ///
+    /// Files from other tools may hold P-256, P-384, Ed25519 or RSA keys of 2048 to 4096 bits (a peer's or CA's up to
+    /// 8192), as PKCS#8, PKCS#1 or SEC1, in PEM or DER. Signatures may use SHA-256 or SHA-384, and with RSA also
+    /// SHA-512 and PSS. A chain may be in any order, and one self-signed certificate may be CA, server and client at
+    /// once. A certificate with CA:TRUE or of X.509 version 1 (not for a node) must be signed directly by a trusted CA
+    /// without name constraints. Refused are P-521, Ed448, keys restricted to RSA-PSS, SHA-1, MD5, passphrases, PKCS#7,
+    /// PKCS#12, and a key usage without digitalSignature.
     #[command(after_help = "\
 Examples:
   nokv cluster certs certs db1.example.com 10.0.0.1 10.0.0.2 10.0.0.3
@@ -122,6 +146,9 @@ Examples:
     Set(SetArgs),
 
     /// List the settings of a running cluster, and where each value comes from
+    ///
+    /// With --json, each entry has name, value (milliseconds for a time, bytes for a size), text and source (set, init,
+    /// flag or default).
     Settings(DeadlineArgs),
 
     /// Backups, the change feed, export and promotion.
