@@ -212,6 +212,13 @@ class Db(_nokv.Db, _Mutable):
     survives a crash of the process. It survives a power failure after `sync` or `close`, or with `sync_writes=True`.
 
     A read-only database shows the data as of its open. A forked child can use it, and unpickling opens it again.
+    It keeps its data files open, up to half of `ulimit -n`; reading a deleted file beyond that raises StorageError. A
+    writable database raises ForkError in a forked child.
+
+    Reads of up to 64 KiB from memory, writes to a batch or transaction, and most steps of an iterator keep the GIL. So
+    beside a computing thread, one batch is much faster than many single writes. `pop`, `popitem` and `setdefault` are
+    atomic among threads; `update` is not. After Ctrl-C, a write has written nothing, and a checkpoint or `close`
+    continues in the background.
     """
 
     __slots__ = ("__weakref__",)
@@ -270,6 +277,14 @@ class Db(_nokv.Db, _Mutable):
 
         After three conflicts, the writes of other threads wait until the transaction has committed.
         Raises TypeError if `function` is async or a generator, whose code would run after the commit.
+
+        A scan that stops early has read up to a third more rows than it returned, and conflicts with writes to those
+        too.
+
+        With gevent, greenlets of the same thread do not wait, so a function that sleeps or does network I/O can fail
+        all its attempts. Move the wait out of it, hold one `gevent.lock.RLock` around `transact` and the competing
+        writes, or run it in the hub's thread pool, where a write that waits for it blocks all greenlets for up to 200
+        ms at a time.
         """
         attempts, conflicts = _nokv.Attempts(self), 0
         try:

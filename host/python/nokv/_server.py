@@ -63,6 +63,17 @@ def serve(path: str | os.PathLike[str], *, timeout: float = 60, **settings: _Set
 
     Keyword arguments are `redis.conf` settings, with `_` for `-`. A caller that joins must pass the settings of the
     running server, or none. Raises ServerError if the server fails to start, or does not answer in `timeout` seconds.
+
+    Values are `bool`, numbers, `str` or paths. `port=7000` adds a TCP port, which other local users can reach, and
+    `config=` reads a file. The last `close` kills a server that hangs for `timeout` seconds (at least 2, at most 60). A
+    directory cannot be served while a `Db` has it open for writing.
+
+    Changes by `CONFIG SET` survive a restart while any handle is open; those by `ACL SETUSER` do not. After eight
+    failed starts in a row, after `SHUTDOWN`, or if the watchdog was killed too, the next `serve` starts the server.
+
+    The socket and the log are in `path/.serve`. If that path is too long for a socket, the address leads through
+    `/proc` and is valid only while its handle is open. After renaming the directory, read `url` again. If its files are
+    deleted, the server refuses writes and may return deleted data, until the next `serve` restarts it empty.
     """
     return Server(path, timeout=timeout, **settings)
 
