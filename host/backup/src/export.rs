@@ -16,7 +16,7 @@ use nokv_core::formats::batch::Op;
 use nokv_core::formats::redis::{self, FAMILY_SYSTEM, SYSTEM_SPACES};
 use nokv_core::vfs::{IoError, IoErrorKind};
 use nokv_db::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
-use nokv_redis_cluster::rows::is_packed;
+use nokv_redis_cluster::rows::is_optimized;
 
 use super::families::{REDIS, is_server_metadata, numbered};
 use super::restore::check_not_restoring;
@@ -144,7 +144,7 @@ impl Export<'_, '_> {
         self.apply()
     }
 
-    /// Records that the database has packed Redis collections, so that earlier releases refuse to serve it.
+    /// Records that the database has the optimized Redis format, so that earlier releases refuse to serve it.
     fn allow_packed(&mut self) -> Result<()> {
         let cf = self.db.cf(FAMILY_SYSTEM).map_or_else(|| self.db.create_cf(FAMILY_SYSTEM), Ok)?;
         let spaces = match self.db.get_cf(cf, SYSTEM_SPACES)? {
@@ -196,7 +196,7 @@ impl Export<'_, '_> {
     fn put(&mut self, pair: Pair) -> Result<()> {
         let Some(Pair { key, value: Some(value) }) = separated(pair) else { return Ok(()) };
         let (key, value) = shift_expiry(key, value, self.offset);
-        self.has_packed |= is_packed(&key, value.meta, &value.value);
+        self.has_packed |= is_optimized(&key, value.meta, &value.value);
         let target = self.families.iter().find_map(|(space, cf)| Some(KeyRef::new(*cf, space.strip(&key)?)));
         let Some(key) = target.filter(|_| !is_server_metadata(&key)) else { return Ok(()) };
         let (meta, expires_at, value) = (value.meta as u8, value.expires_at, &value.value[..]);

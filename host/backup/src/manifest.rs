@@ -21,7 +21,7 @@ const FORMAT: u64 = 1;
 /// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases must not
 /// restore it.
 pub(super) const FORMAT_COLOCATED: u64 = 2;
-/// As [`FORMAT_COLOCATED`], for a backup that may also hold packed Redis collections.
+/// As [`FORMAT_COLOCATED`], for a backup that may also hold packed Redis collections or chunked strings.
 pub(super) const FORMAT_PACKED: u64 = 3;
 /// Added to the format of a backup whose tables form several layers. Earlier releases must not restore it.
 const LAYERED: u64 = 10;

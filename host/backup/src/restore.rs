@@ -21,7 +21,7 @@ use nokv_client::{
     put,
 };
 use nokv_core::vfs::Vfs;
-use nokv_redis_cluster::rows::{PACKED_VERSION, is_packed};
+use nokv_redis_cluster::rows::{PACKED_VERSION, is_optimized};
 
 use super::archive::Point;
 use super::families::is_server_metadata;
@@ -208,7 +208,7 @@ impl<V: Vfs> Backups<V> {
         self.verify(Some(backup.number), verified)?;
         let mut has_packed = backup.format == FORMAT_PACKED;
         let has_colocated_changes = self.replay(point, |change| {
-            has_packed |= is_packed(&change.key, change.meta, &change.value);
+            has_packed |= is_optimized(&change.key, change.meta, &change.value);
             changes += 1;
             verified(backup.keys + changes);
             Ok(())

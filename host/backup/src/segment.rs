@@ -12,11 +12,11 @@ use nokv_client::{Bytes, Change, ClockOffset, Position, unix_ms};
 use nokv_core::formats::cluster::Version;
 use nokv_core::formats::crc::crc32c;
 use nokv_db::{Error, Result};
-use nokv_redis_cluster::rows::is_packed;
+use nokv_redis_cluster::rows::is_optimized;
 use serde::{Deserialize, Serialize};
 
 const FORMAT: u64 = 1;
-/// The format of a segment with packed Redis collections. Earlier releases must not restore it.
+/// The format of a segment with packed Redis collections or chunked strings. Earlier releases must not restore it.
 const FORMAT_PACKED: u64 = 2;
 
 /// What the name of a segment says, so that a directory listing is enough to find a point in time.
@@ -88,7 +88,7 @@ impl Segment {
     }
 
     pub(super) fn push(&mut self, change: &Change) {
-        if is_packed(&change.key, change.meta, &change.value) {
+        if is_optimized(&change.key, change.meta, &change.value) {
             self.format = FORMAT_PACKED;
         }
         let mut row = Vec::new();

@@ -16,7 +16,7 @@ use nokv_core::table::is_available;
 use nokv_core::table::{CursorOptions, Table, TableCursor, TableShared};
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::{CfId, Compression, Error, TableWriter, Version};
-use nokv_redis_cluster::rows::is_packed;
+use nokv_redis_cluster::rows::is_optimized;
 
 use super::manifest::{FORMAT_PACKED, table_name};
 use super::{Backup, Backups, Result, sync_dir};
@@ -61,7 +61,7 @@ impl<'a, V: Vfs> Writer<'a, V> {
             }
             None => (cluster::Version::Deleted, self.backup.timestamp, 0),
         };
-        if value.is_some_and(|value| is_packed(key, value.meta, &value.value)) {
+        if value.is_some_and(|value| is_optimized(key, value.meta, &value.value)) {
             self.backup.format = FORMAT_PACKED;
         }
         let mut row = Vec::new();

@@ -348,15 +348,49 @@ fn collections_are_packed_from_level_6() {
 }
 
 #[test]
+fn strings_are_chunked_from_level_6() {
+    let mut world = World::at_level(1, Some(5));
+    let server = world.attaching_server();
+    assert_eq!(server.connect().all("SELECT 1;SETRANGE s 20000 x"), "+OK :20001");
+    assert_eq!(world.rows().len(), 1);
+    drop(server);
+    world.restart_first();
+    world.await_colocated();
+    let server = world.packing_server();
+    let mut redis = server.connect();
+    assert_eq!(redis.all("SELECT 1;SETRANGE s 2047 ab;APPEND s y"), "+OK :20001 :20002");
+    until("a head and ten chunks are left", || (world.rows().len() == 11).then_some(()));
+    assert_eq!(redis.all("EXPIRE s 999;RENAME s t;PERSIST t;TYPE t"), ":1 +OK :1 +string");
+    assert_eq!(redis.all("GETRANGE t 2047 2048;GETRANGE t -2 -1;BITCOUNT t"), "ab xy :15");
+    // More chunks than a command deletes by itself.
+    let more = "z".repeat(40_000);
+    assert_eq!(redis.all(&format!("APPEND t {more};APPEND t {more};COPY t u")), ":60002 :100002 :1");
+    assert!(redis.all("GET t") == redis.all("GET u"));
+    assert_eq!(redis.all("SET t short;GET t;DEL t u"), "+OK short :2");
+    until("no row is left", || world.rows().is_empty().then_some(()));
+}
+
+#[test]
 fn copies_of_packed_collections_are_refused_where_they_cannot_be_read() {
+    assert_copies_need_level_6("HSET h b 1 a 2", "HKEYS h", "[b a]");
+}
+
+#[test]
+fn copies_of_chunked_strings_are_refused_where_they_cannot_be_read() {
+    let write = "SELECT 1;SETRANGE s 20479 ab;RENAME s t";
+    assert_copies_need_level_6(write, "SELECT 1;GETRANGE t -2 -1", "+OK ab");
+}
+
+fn assert_copies_need_level_6(write: &str, read: &str, replies: &str) {
     let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
     let path = |name: &str| dir.path().join(name).display().to_string();
     let (feed, backups) = (Backups::new(&path("feed")), Backups::new(&path("backups")));
-    let mut follower = feed.follow(&world.client, false, &mut |_| {}).expect("a follower");
+    // The feed starts after the server's probe, which is packed.
     let server = world.packing_server();
-    server.connect().all("HSET h b 1 a 2");
+    let mut follower = feed.follow(&world.client, false, &mut |_| {}).expect("a follower");
+    server.connect().all(write);
     let at = follower.catch_up().expect("the changes");
-    // The second backup only inherits the hash.
+    // The second backup only inherits the key.
     for number in 1..=2 {
         backups.take(&world.client, &mut |_| {}).expect("a backup");
         let manifest = std::fs::read_to_string(path(&format!("backups/backup-00000{number}.manifest")));
@@ -374,12 +408,13 @@ fn copies_of_packed_collections_are_refused_where_they_cannot_be_read() {
     assert_eq!(target.rows(), before);
     target.restart_first();
     backups.restore(&target.client, None, &mut |_| {}).expect("a restore");
-    assert_eq!(target.server().connect().all("HKEYS h"), "[b a]");
+    assert_eq!(target.server().connect().all(read), replies);
 
     export(&world.client, &Span::default(), path("export").as_ref(), &mut |_| {}).expect("an export");
     // Only a database that is marked as packed packs a new hash.
     let exported = Server::start("--workdir", &path("export"));
-    assert_eq!(exported.connect().all("HKEYS h;HSET new b 1 a 2;HKEYS new"), "[b a] :2 [b a]");
+    assert_eq!(exported.connect().all(read), replies);
+    assert_eq!(exported.connect().all("HSET new b 1 a 2;HKEYS new"), ":2 [b a]");
 }
 
 #[test]
