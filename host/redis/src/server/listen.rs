@@ -453,13 +453,7 @@ impl Server {
         } else if self.keys.has_leftovers() && !self.is_busy() {
             self.begin();
         }
-        if !self.is_busy()
-            && !self.state.excludes_writers()
-            && let Err(fail) = self.keys.sweep_stale_rows(self.clock.unix_ms())
-            && self.state.cleanup_log.admit_warning()
-        {
-            tracing::warn!(error = %fail.line(), "cannot delete popped elements; they stay hidden");
-        }
+        self.sweep_stale_rows();
         let is_done = self.evict_in_background() && is_done;
         self.serve_waiting();
         is_done

@@ -1,5 +1,6 @@
 //! Pops and trims that leave their rows for a later range delete.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use nokv_core::formats::redis::SYSTEM_STALE;
@@ -7,7 +8,9 @@ use nokv_vfs_mem::MemFs;
 
 use crate::rdb::dump::{Source, write};
 use crate::store::backend::Table;
-use crate::testing::{Bench, keyspace};
+use crate::store::embedded::Embedded;
+use crate::store::keyspace::Keyspace;
+use crate::testing::{Bench, database, keyspace, keyspace_with};
 
 pub(super) fn optimized(fs: &MemFs) -> Bench {
     let mut keys = keyspace(fs);
@@ -85,6 +88,31 @@ fn an_idle_list_is_swept_without_aborting_a_watch_and_after_a_crash() {
         bench.run("LPOP l");
         assert_eq!(bench.run("EXEC"), "[300]");
     }
+}
+
+#[test]
+fn a_cold_head_is_swept_elsewhere_and_keeps_what_was_pushed_meanwhile() {
+    let fs = MemFs::new();
+    let db = database(&fs);
+    let mut keys = keyspace_with(db.clone());
+    keys.allow_packing().expect("a commit");
+    let mut bench = queue(Bench::on(keys), 400);
+    // With stored counts and sizes, the next start reads no head.
+    bench.wait_for_size();
+    bench.server.finish();
+    db.flush().expect("a flush");
+    let backend = Embedded::new(database(&fs.kill_clone())).expect("the families");
+    let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
+    assert!(keys.set_blocking(false));
+    keys.sweep_stale_rows(10_000).expect("a sweep");
+    keys.set_blocking(true);
+    let sweep = keys.take_cold_sweep().expect("work for another thread");
+    let mut bench = Bench::on(keys);
+    bench.run("LPUSH l a");
+    assert_eq!(elements(&mut bench), 144);
+    sweep().expect("a sweep");
+    assert_eq!((elements(&mut bench), rows(&mut bench, Table::System, SYSTEM_STALE)), (101, 0));
+    assert_eq!(bench.run("LRANGE l 0 1"), "[a 300]");
 }
 
 #[test]

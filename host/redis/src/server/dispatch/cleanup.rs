@@ -34,6 +34,34 @@ impl Server {
         }
     }
 
+    /// Deletes the rows of popped elements: on this thread if their heads are cached, and otherwise on a worker.
+    pub(in crate::server) fn sweep_stale_rows(&mut self) {
+        if self.is_busy() || self.state.excludes_writers() || self.state.is_routed() {
+            return;
+        }
+        let now = self.clock.unix_ms();
+        if let Err(fail) = self.without_blocking(|server| server.keys.sweep_stale_rows(now)) {
+            self.warn_of_sweep(&fail);
+        }
+        if let Some(scheduler) = &self.state.scheduler
+            && let Some(sweep) = self.keys.take_cold_sweep()
+        {
+            scheduler.spawn(|task| async move {
+                let Some(worker) = task.scheduler.worker(false).await else { return };
+                let swept = worker.run(sweep).await;
+                if let Some(Err(fail)) = swept {
+                    task.server().warn_of_sweep(&fail);
+                }
+            });
+        }
+    }
+
+    fn warn_of_sweep(&mut self, fail: &Fail) {
+        if self.state.cleanup_log.admit_warning() {
+            tracing::warn!(error = %fail.line(), "cannot delete popped elements; they stay hidden");
+        }
+    }
+
     /// The earliest expiry time, if keys may be due and active expiry is on.
     #[doc(hidden)]
     pub fn overdue_since(&self) -> Option<u64> {

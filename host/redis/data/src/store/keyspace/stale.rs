@@ -19,11 +19,12 @@
 
 use std::collections::BTreeMap;
 
+use nokv_core::Error;
 use nokv_core::formats::redis::stream::{Id, entry_part, group_part};
 use nokv_core::formats::redis::{self, Head, Kind};
 
 use super::{Collection, Found, Keyspace, found};
-use crate::fail::Answer;
+use crate::fail::{Answer, Fail};
 use crate::store::backend::{CommitError, Table};
 
 /// Removals from a collection that write tombstones before it counts as busy.
@@ -37,12 +38,16 @@ const COLLECTIONS_MAX: usize = 1024;
 const SWEEP_EVERY_MS: u64 = 5000;
 /// Maximum collections that one call sweeps.
 const SWEPT_MAX: usize = 16;
+/// Attempts of a worker to sweep a collection that is written meanwhile.
+const TRIES_MAX: usize = 8;
 
 /// Removals from the ends of collections since the last sweep.
 #[derive(Default)]
 pub(super) struct Removals {
     /// By space and collection number.
     of: BTreeMap<(u8, u64), Removed>,
+    /// Collections whose sweep needs the disk, with their keys.
+    cold: Vec<((u8, u64), Vec<u8>)>,
     swept_at: u64,
 }
 
@@ -181,7 +186,8 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Deletes all stale rows, every few seconds. Call it regularly, outside a transaction.
+    /// Deletes all stale rows, every few seconds. Call it regularly, outside a transaction. If reads may not
+    /// wait, call [`Keyspace::take_cold_sweep`] afterwards.
     ///
     /// # Errors
     /// A storage operation failed. That collection's rows stay until its next pop, or the next start.
@@ -199,11 +205,36 @@ impl Keyspace {
             self.txn.begin();
             let swept = self.sweep_one(name, removed.key.as_deref().unwrap_or_default());
             self.txn.begin();
-            if !swept? {
+            if matches!(swept, Err(Fail::Store(Error::WouldBlock))) {
+                self.removals.cold.push((name, removed.key.unwrap_or_default()));
+            } else if !swept? {
                 self.removals.of.insert(name, removed);
             }
         }
         Ok(())
+    }
+
+    /// The part of a sweep that needs the disk, for any thread to run. Its commits require unchanged heads and change
+    /// no element, so they need no order among commands. What it leaves stays until the next pop, or the next start.
+    /// Call it while reads may wait.
+    #[doc(hidden)]
+    pub fn take_cold_sweep(&mut self) -> Option<impl FnOnce() -> Answer<()> + Send + use<>> {
+        if self.removals.cold.is_empty() {
+            return None;
+        }
+        let cold = std::mem::take(&mut self.removals.cold);
+        let mut keys = Self::transient(self.txn.backend().clone(), self.spaces, 0..0);
+        Some(move || -> Answer<()> {
+            for (name, key) in cold {
+                for _ in 0..TRIES_MAX {
+                    keys.txn.begin();
+                    if keys.sweep_one(name, &key)? {
+                        break;
+                    }
+                }
+            }
+            Ok(())
+        })
     }
 
     /// Returns false if the key was written in the meantime.
