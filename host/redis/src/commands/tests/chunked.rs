@@ -224,3 +224,16 @@ fn both_forms_give_the_same_replies() {
     split.run("DEL s t");
     assert_eq!((rows(&mut split, Table::Elements, b""), rows(&mut split, Table::Expiries, b"")), (0, 0));
 }
+
+#[test]
+fn swapping_databases_keeps_chunks_out_of_the_default_family() {
+    let mut bench = in_database_1(optimized(&MemFs::new()));
+    bench.run("SETRANGE s 20000 x");
+    assert_eq!(bench.run("SWAPDB 0 1"), "+OK");
+    bench.run("SETRANGE s 20000 y");
+    bench.run("SELECT 0");
+    assert_eq!(bench.run("GETRANGE s -1 -1"), "x");
+    assert_eq!((is_chunked(&mut bench, 0, "s"), is_chunked(&mut bench, 1, "s")), (false, true));
+    bench.run("FLUSHDB");
+    assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
+}
