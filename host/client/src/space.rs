@@ -12,7 +12,7 @@
 
 use nokv_formats::CfId;
 use nokv_formats::key::KEY_BYTES_MAX;
-use nokv_formats::redis::{Head, Kind};
+use nokv_formats::redis::{Head, Kind, chunked};
 use nokv_formats::shown::Shown;
 use nokv_proto::v1::Value;
 use nokv_proto::{Bytes, attached};
@@ -140,6 +140,7 @@ pub fn redis_collection(key: &[u8], value: &Value) -> Option<&'static str> {
         Kind::Set => "a set",
         Kind::SortedSet => "a sorted set",
         Kind::Hash => "a hash",
+        Kind::Bloom if chunked::head_of(kind, head).is_some() => "a chunked string",
         Kind::Bloom => "a Bloom filter",
         Kind::Stream => "a stream",
     };

@@ -179,7 +179,7 @@ fn usage(call: &mut Call<'_>) -> Answer<Reply> {
     if collection.is_packed() {
         return Ok(Reply::count(own));
     }
-    let (lower, upper) = (collection.element(b""), collection.end());
+    let (lower, upper) = collection.bounds(Table::Elements);
     let mut cursor = call.keys.txn().scan(Table::Elements, &lower, Some(&upper), false)?;
     let (mut seen, mut bytes) = (0u64, 0u64);
     while seen < samples && cursor.advance()? {
