@@ -151,7 +151,8 @@ impl Server {
         if pipeline.is_empty() {
             return true;
         }
-        if self.held_by_others(Mode { yields: !client.borrow().is_master, ..Mode::default() }).is_some() {
+        let mode = Mode { yields: !client.borrow().is_master, ..Mode::default() };
+        if self.has_torn_reads() || self.held_by_others(mode).is_some() {
             return false;
         }
         let seq = match self.keys.commit_as_is() {

@@ -183,6 +183,10 @@ impl Server {
         if self.state.scripts.paused.is_some() {
             return Ok(Some(result));
         }
+        if mode.is_tentative && self.has_torn_reads() {
+            self.libraries_as_stored();
+            return Err(Deferral::Slow);
+        }
         let reply = match result {
             Ok(reply) => reply,
             Err(fail) => {
@@ -217,6 +221,12 @@ impl Server {
             }
             CommitError::Store(error) => Ok(Some(Err(commit_failure(&self.keys, error)))),
         }
+    }
+
+    /// Returns whether a worker's commit may have landed between two reads of the open transaction, such as those of a
+    /// head and its rows. A transaction without writes has no commit to detect that.
+    pub(in crate::server) fn has_torn_reads(&self) -> bool {
+        self.state.is_committing() && !self.keys.reads_are_current().unwrap_or(false)
     }
 
     /// If the open transaction must not commit now, returns the keys that it writes and other units own.
