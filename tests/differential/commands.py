@@ -5,7 +5,8 @@ The reference is Redis 8.8, and Valkey 9.1 for what only Valkey has. Commands go
 packed collections, and to a cluster, in RESP2 and RESP3: alone, pipelined, in MULTI and from scripts. Meanwhile Redis
 7.4 and Valkey replicate the embedded server, and NoKV replicates the references.
 
-A run consists of rounds that start with no keys, or with collections near the limits of the packed form.
+A run consists of rounds that start with no keys, with collections near the limits of the packed form, or with busy
+queues. Some write strings near the limits of chunks in database 1.
 `--seed S --round N` repeats one. Exits with 1 after a difference.
 """
 
@@ -21,7 +22,7 @@ from typing import Any
 
 from replies import agree, pairs_of, plain
 from servers import Client, Error, Process, Servers, Status, wait_for
-from templates import EXPIRING, REDIS, VALKEY, Command, Generator
+from templates import CHUNKS, EXPIRING, QUEUES, REDIS, VALKEY, Command, Generator
 
 ROUND_COMMANDS = 250
 # A cluster takes its time from timestamps, which may be ahead of the clock.
@@ -55,7 +56,8 @@ class Pair:
 
 
 def shown(command: Command) -> str:
-    return " ".join(repr(word)[2:-1] if word and b" " not in word else repr(word)[1:] for word in command)
+    words = [word if len(word) <= 300 else b"<%d-bytes>" % len(word) for word in command]
+    return " ".join(repr(word)[2:-1] if word and b" " not in word else repr(word)[1:] for word in words)
 
 
 def as_script(command: Command, protocol: int, declares_key: bool) -> Command:
@@ -136,14 +138,22 @@ def catch_up(master: Process, replica: Process) -> None:
 
 def run_round(pair: Pair, rng: random.Random, history: list[Command], counts: collections.Counter[str]) -> None:
     protocol = rng.choice([2, 3])
-    generator = Generator(rng, rng.choices(list(pair.families.values()), k=rng.choice([1, 1, 2, 4])))
+    families = rng.choices(list(pair.families.values()), k=rng.choice([1, 1, 2, 4]))
+    start = rng.choices(["empty", "limits", "chunks", "queues"], [5, 3, 1, 1])[0]
+    if start == "chunks" and pair.families is REDIS:
+        families = [CHUNKS]
+    elif start == "queues" and pair.families is REDIS:
+        families = [QUEUES] * 6 + [REDIS[rng.choice(["lists", "streams", "groups", "keys"])]]
+    generator = Generator(rng, families)
     with Client(pair.real.port, protocol) as theirs, Client(pair.ours.port, protocol) as ours:
         for client in theirs, ours:
             client.must("FLUSHALL")
-        if rng.random() < 0.3:
-            for command in generator.near_limits():
-                if (a := theirs.call(*command)) != (b := ours.call(*command)):
-                    raise Difference(command, a, b, "filling")
+            # Strings of database 0 are never split.
+            client.must("SELECT", int(start == "chunks"))
+        filling = {"limits": generator.near_limits, "queues": generator.busy_queues}.get(start, list)()
+        for command, a, b in zip(filling, theirs.pipeline(filling), ours.pipeline(filling), strict=True):
+            if a != b:
+                raise Difference(command, a, b, "filling")
         while len(history) < ROUND_COMMANDS:
             mode = rng.choice(MODES)
             commands = [command for _ in range(rng.randint(1, 20)) for command in generator.draw()]

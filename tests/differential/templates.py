@@ -236,6 +236,30 @@ VALKEY = {
     """,
 }
 
+# For rounds in database 1, where large strings are stored in chunks.
+CHUNKS = f"""
+    SET {{s}} ({{long}}|{{long}}|{{v}}) [GET] [{EXPIRY}|KEEPTTL]
+    SETRANGE {{s}} {{edge}} ({{v}}|{{long}})
+    APPEND {{s}} ({{v}}|{{long}})
+    SETBIT {{s}} {{edgebit}} (0|1)
+    BITFIELD {{s}} +(GET {{type}} {{edgebit}}|SET {{type}} {{edgebit}} {{by}}|INCRBY {{type}} {{edgebit}} {{by}})
+    (GETRANGE {{s}} {{edge}} ({{edge}}|-1)|GETBIT {{s}} {{edgebit}}|BITFIELD_RO {{s}} GET {{type}} {{edgebit}})
+    (BITCOUNT {{s}} [{{edge}} {{edge}}]|BITPOS {{s}} (0|1) [{{edge}}]|BITOP (AND|XOR) {{s}} {{s}} {{s}})
+    (GET|STRLEN|TYPE|DIGEST|INCR|LLEN|EXISTS|PERSIST|PEXPIRETIME|DEL|GETDEL) {{s}}
+    (PEXPIREAT {{s}} {{atms}}|GETEX {{s}} [PXAT {{atms}}|PERSIST])
+    (RENAME {{s}} {{s}}|COPY {{s}} {{s}} [DB 0] REPLACE|MOVE {{s}} 0|EVAL {{restore}} 2 {{s}} {{s}})
+    (SCAN 0 COUNT 1000 TYPE string|DBSIZE)
+"""
+
+# For rounds that start with `Generator.busy_queues`.
+QUEUES = """
+    (LPOP|RPOP) l0 [{n}]
+    (LPUSH|RPUSH) l0 +{m}
+    LMOVE l0 l0 (LEFT|RIGHT) (LEFT|RIGHT)
+    XADD x0 {next} f v ; XTRIM x0 MAXLEN 40
+    (LRANGE l0 0 -1|XRANGE x0 - {plus}|COPY l0 l1 REPLACE|COPY x0 x1 REPLACE|EVAL {restore} 2 l0 l2)
+"""
+
 # For `check_expiry`, which does not compare replies. The keys `a` to `d` expire within milliseconds.
 EXPIRING = """
     (RPUSH {l} a|SADD {t} a|HSET {h} a 1|ZADD {z} 1 a|SET {s} {v})
@@ -316,6 +340,16 @@ class Generator:
             [b"RPUSH", b"l0", *names(39, 0)],
         ]
 
+    def busy_queues(self) -> list[Command]:
+        """Creates a list and a stream, and removes so much that the first stale row, or range delete, is near."""
+        removed = self.rng.choice([256, 300, 256 + 512]) + self.rng.randint(-8, 2)
+        self.last_id = removed + 40
+        return [
+            [b"RPUSH", b"l0", *(b"m%d" % n for n in range(removed + 100))],
+            *([self.rng.choice([b"LPOP", b"LPOP", b"RPOP"]), b"l0"] for _ in range(removed)),
+            *([b"XADD", b"x0", b"MAXLEN", b"40", b"%d-0" % (n + 1), b"f", b"v"] for n in range(self.last_id)),
+        ]
+
     def expand(self, words: list[Any], commands: list[Command]) -> None:
         for word in words:
             match word:
@@ -375,6 +409,13 @@ class Generator:
                 return rng.choice(["-", "+", f"[m{rng.randrange(10)}", f"(m{rng.randrange(10)}"])
             case "bit":
                 return f"#{rng.randrange(4)}" if rare else rng.randrange(100)
+            case "edge":
+                # Chunks have 2 KiB, and strings above 16 KiB are split.
+                return 2048 * rng.choice([1, 7, 8, 8, 9, 40]) + rng.randint(-2, 2)
+            case "edgebit":
+                return 2048 * 8 * rng.choice([1, 8, 8, 9, 40]) + rng.randint(-40, 8)
+            case "long":
+                return rng.randbytes(2048 * rng.choice([1, 2, 8, 8]) + rng.randint(-1, 1))
             case "type":
                 return f"{rng.choice('iu')}{rng.randint(1, 65)}"
             case "seconds":
