@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use nokv::{CfId, Db, Options};
+use nokv_core::formats::redis::{FAMILY_KEYS, Head};
 use serde_json::{Value as Json, json};
 
 use crate::fixture::{Nodes, Server, files, ok, start_alone};
@@ -197,4 +199,21 @@ fn a_cluster_with_two_voters_ends_with_one_and_survives_the_other_node() {
     nodes.kill(2);
     nodes.ok("set --pd-addr @1 b b");
     assert_eq!(nodes.ok("scan --pd-addr @1"), "a\ta\nb\tb\ni\ti\nq\tq\nz\tz\n");
+}
+
+#[test]
+fn the_optimized_directory_has_chunked_strings_and_stale_rows() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("packed/redis", dir.path());
+    let db = Db::open(Options::new(dir.path().join("db"))).expect("a database");
+    let keys = db.cf(FAMILY_KEYS).expect("a family");
+    for (cf, key, flag) in [
+        (CfId::DEFAULT, "stale:list", Head::STALE_ROWS),
+        (CfId::DEFAULT, "stale:stream", Head::STALE_ROWS),
+        (keys, "\x01chunked:text", Head::CHUNKED_STRING),
+        (keys, "\x01chunked:sparse", Head::CHUNKED_STRING),
+    ] {
+        let head = db.get_cf(cf, key.as_bytes()).expect("a read").expect("a key");
+        assert!(Head::decode(&head).expect("a head").has(flag), "{key}");
+    }
 }

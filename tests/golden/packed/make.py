@@ -47,6 +47,15 @@ def fill(redis):
         f"PEXPIREAT shrunk {base.FAR_MS}",
         "ZREMRANGEBYRANK shrunk 3 -1",
         "ZADD shrunk -1 first",
+        "SELECT 1",
+        f"SET chunked:text {'0123456789' * 2000}",
+        f"PEXPIREAT chunked:text {base.FAR_MS}",
+        "SETRANGE chunked:text 2046 across",
+        # Most of its chunks are missing, and the last one is short.
+        "SETRANGE chunked:old 40000 end",
+        "SETRANGE chunked:old 4095 middle",
+        "RENAME chunked:old chunked:sparse",
+        "SELECT 0",
     ]:
         redis(line)
 
@@ -55,6 +64,30 @@ def change(redis):
     base.change(redis)
     redis("HDEL packed:hash field7")
     redis("SADD packed:set b")
+    for line in ["SELECT 1", "APPEND chunked:text more", "SELECT 0"]:
+        redis(line)
+
+
+def busy_queues(redis):
+    """An embedded server leaves stale rows at both ends of the list and before the stream, for up to five seconds."""
+    redis(f"RPUSH stale:list {base.words('item{}', 400)}")
+    redis("XGROUP CREATE stale:stream workers 0 MKSTREAM")
+    for n in range(1, 321):
+        redis(f"XADD stale:stream {n}-1 reading {n}")
+    # No sweep comes between the removals of one transaction.
+    redis("MULTI")
+    for n in range(1, 16):
+        redis("LPOP stale:list 20")
+        redis(f"XTRIM stale:stream MAXLEN {320 - 20 * n}")
+    redis("RPOP stale:list 5")
+    redis("EXEC")
+    for name in "ann", "bob":
+        redis(f"XREADGROUP GROUP workers {name} COUNT 2 STREAMS stale:stream >")
+
+
+def stale_records(path):
+    """How often the log has put the record of a collection with stale rows, or deleted it."""
+    return sum(log.read_bytes().count(b"stale\0\0\0\0") for log in Path(path).rglob("*.wal"))
 
 
 def record(redis, path):
@@ -73,9 +106,11 @@ def directory():
     base.start(6380, "redis", "--workdir", "redis/db", "--sync", "always")
     redis = base.Redis(6380)
     change(redis)
+    busy_queues(redis)
     record(redis, "redis/expected.txt")
     base.expire_while_down(redis)
     base.kill_all()
+    assert stale_records("redis/db") == 2, "a sweep came before the kill: run this again"
 
 
 def cluster():
