@@ -6,6 +6,7 @@ use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Order, Region};
 use nokv_raftstore::group::raft::{Raft, Start};
 use nokv_raftstore::group::{Group, StoreContext};
+use nokv_raftstore::store::CLUSTER_VERSION;
 
 use nokv_db::core::vfs::{OpenMode, Vfs, VfsFile};
 
@@ -250,7 +251,7 @@ fn history_shrinks_only_after_the_clients_of_an_old_leader_have_reported() {
         clients.world.upgrade(3);
         clients.world.start(3);
         until(&mut clients, 10, |world| {
-            that(world.running().all(|store| store.cluster_version() == 5), "old")
+            that(world.running().all(|store| store.cluster_version() == CLUSTER_VERSION), "old")
         });
         // A new leader of the control region must know of the upgrade too.
         (1..=3).for_each(|store| clients.world.kill(store));

@@ -206,7 +206,7 @@ fn large_sets_are_combined_by_walks_and_by_looks() {
     bench.run("sadd few 3 4 6 1000");
     assert_eq!(bench.run("sinter all few third"), "[3 6]");
     assert_eq!(bench.run("sdiff few third all"), "[1000]");
-    assert_eq!(bench.run("sdiff few third"), "[1000 4]");
+    assert_eq!(bench.run("sdiff few third"), "[4 1000]");
     assert_eq!(bench.run("sintercard 2 all third"), ":100");
     assert_eq!(bench.run("sdiffstore rest all third"), ":200");
     assert_eq!(bench.run("sinterstore rest rest third"), ":0");

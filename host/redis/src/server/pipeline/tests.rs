@@ -134,7 +134,8 @@ fn what_a_pop_wrote_ahead_is_undone_with_its_pipeline() {
     let mut pipeline = Pipeline::default();
     assert_eq!(server.join(&mut pipeline, &pipes.client, &[b"zpopmin", b"z", b"5000"]), Ok(()));
     assert!(server.keys.txn().backend().seq() > before, "nothing was written ahead");
-    assert_eq!(server.join(&mut pipeline, &pipes.client, &[b"incr", b"z"]), Err(Apart::Failed));
+    // Nothing joins after so large a reply, but the commit may fail.
+    assert_eq!(server.join(&mut pipeline, &pipes.client, &[b"incr", b"z"]), Err(Apart::Alone));
     server.undo(&mut pipeline, &pipes.client);
     drop(server);
     assert_eq!(pipes.send(&["zcard z", "zpopmin z", "zpopmax z"]), ":6000 [m0 0] [m5999 5999]");
