@@ -108,6 +108,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "tests/firmware/examples/firmware/memory.rs",
     "tests/tests/budget/counting.rs",
     "tests/tests/hostile/meter.rs",
+    "vfs-std/src/exclusive.rs",
     "vfs-std/src/map.rs",
     "vfs-std/src/sys/windows/api.rs",
     "vfs-std/src/write_back.rs",

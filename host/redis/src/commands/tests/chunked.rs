@@ -149,6 +149,7 @@ fn a_command_reads_and_writes_only_the_chunk_that_it_needs() {
 fn chunks_survive_a_crash_count_as_their_string_and_expire_with_it() {
     let fs = MemFs::new();
     let mut bench = in_database_1(optimized(&fs));
+    bench.server.keys.need_size().expect("a thread");
     bench.wait_for_size();
     // More than one piece of a build.
     let value = text(1_200_000);
@@ -159,6 +160,7 @@ fn chunks_survive_a_crash_count_as_their_string_and_expire_with_it() {
     let size = bench.server.keys.size().expect("a size");
     assert!((1_200_000..1_201_000).contains(&size), "{size}");
     let mut bench = in_database_1(Bench::on(keyspace(&fs.kill_clone())));
+    bench.server.keys.need_size().expect("a thread");
     bench.wait_for_size();
     assert_eq!(bench.server.keys.size(), Some(size));
     assert!(bench.run("GET s") == value + "x");

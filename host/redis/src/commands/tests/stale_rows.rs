@@ -98,6 +98,7 @@ fn a_cold_head_is_swept_elsewhere_and_keeps_what_was_pushed_meanwhile() {
     keys.allow_packing().expect("a commit");
     let mut bench = queue(Bench::on(keys), 400);
     // With stored counts and sizes, the next start reads no head.
+    bench.server.keys.need_size().expect("a thread");
     bench.wait_for_size();
     bench.server.finish();
     db.flush().expect("a flush");
