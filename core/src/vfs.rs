@@ -15,6 +15,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::panic::{RefUnwindSafe, UnwindSafe};
 
+use crate::store::internal::{Limits, RawStore};
+
 /// What kind of failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
@@ -134,6 +136,21 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     type File: VfsFile;
     /// A file lock guard, released on drop.
     type Lock: Send + Sync + 'static;
+
+    /// Does [`Store`](crate::Store) use `open_raw_store` in place of files?
+    #[doc(hidden)]
+    const HAS_RAW_STORE: bool = false;
+
+    /// Opens or creates the store named `dir`. With `has_files` it is not created empty: it will import their keys.
+    #[doc(hidden)]
+    fn open_raw_store(
+        &self,
+        dir: &str,
+        _limits: Limits,
+        _has_files: bool,
+    ) -> crate::Result<Box<dyn RawStore>> {
+        Err(crate::Error::io("open", dir, IoError::new(IoErrorKind::Unsupported)))
+    }
 
     /// The features that the file system supports.
     fn capabilities(&self) -> Capabilities;
@@ -311,6 +328,7 @@ pub trait VfsMap: Send + Sync + 'static {
 /// Splits a path into its directory and its last name. The directory of a plain name is empty, and a root has none.
 ///
 /// On Windows the host's part of a path may also have backslashes, and a drive or a share as its root.
+#[cfg(target_has_atomic = "ptr")]
 pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
     let is_separator = |c: char| c == '/' || (cfg!(windows) && c == '\\');
     let path = path.trim_end_matches(is_separator);
@@ -323,6 +341,7 @@ pub(crate) fn split(path: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns whether `path`, which has no closing separator, is a root.
+#[cfg(target_has_atomic = "ptr")]
 fn is_root(path: &str) -> bool {
     #[cfg(all(windows, feature = "std"))]
     return std::path::Path::new(path).parent().is_none()

@@ -27,6 +27,7 @@ pub mod envelope;
 pub mod filter;
 pub mod journal;
 pub mod key;
+#[cfg(target_has_atomic = "ptr")]
 pub mod manifest;
 pub mod names;
 #[cfg(feature = "planted")]

@@ -34,6 +34,9 @@ pub const CURRENT: u16 = 1;
 pub const VALUE_LOG: u32 = 1;
 /// Record of the operation journal.
 pub const JOURNAL: u8 = 1;
+/// Blocks of a store on raw flash: see `core/flash/src/store/block.rs`. The flash file system has number 1. An exception to
+/// rules 3 and 4: firmware has no room for two writers, so the first write converts a store.
+pub const FLASH_STORE: u8 = 2;
 /// Head of a Redis collection.
 pub const REDIS_HEAD: u8 = 1;
 /// Head of a small Redis collection, followed by its elements.

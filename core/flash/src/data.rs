@@ -11,7 +11,7 @@ use nokv_core::vfs::IoResult;
 use crate::chip::{CHUNK_BYTES, Chip};
 use crate::entry::{Entry, HEAD_BYTES, Head, changed};
 use crate::format::{ESCAPED, MAGIC};
-use crate::pool::{Prefer, USED};
+use crate::pool::Prefer;
 use crate::volume::Volume;
 
 /// Reads from a member of a block list.
@@ -228,11 +228,7 @@ impl Volume {
     pub fn level_wear(&mut self) -> IoResult<()> {
         while self.moves_allowed > 0 {
             self.moves_allowed -= 1;
-            let pool = &self.pool;
-            // A quarter keeps the most worn block within 1.3 times the mean, and makes moves rarer as the chip ages.
-            let lead = (pool.wear_min / 4).clamp(4, 64) as u8;
-            let free = pool.blocks().filter(|block| !pool.has(*block, USED));
-            let limit = free.map(|block| pool.excess(block)).min().and_then(|least| least.checked_sub(lead));
+            let (pool, limit) = (&self.pool, self.pool.cold_excess());
             let is_cold = |block: &u16| Some(pool.excess(block & !ESCAPED)) <= limit;
             let mut files = self.entries.iter().enumerate();
             match files.find_map(|(slot, entry)| Some((slot, entry.blocks.iter().position(is_cold)?))) {

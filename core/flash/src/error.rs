@@ -14,7 +14,7 @@ pub enum MountError {
     /// The driver's sizes are outside the limits. Names the limit.
     #[error("unsupported flash: {0}")]
     UnsupportedChip(&'static str),
-    /// The chip is not blank and holds no file system of this crate.
+    /// The chip, or the part by which it has grown, is not blank and was not written by this crate.
     #[error("the flash holds other data; format it to discard that data")]
     Foreign,
     /// The journal is damaged in a way that no power cut explains.
@@ -26,7 +26,7 @@ pub enum MountError {
     /// The chip was formatted with a format version that this build cannot read.
     #[error("the flash has format version {0}, which this build cannot read")]
     UnsupportedVersion(u8),
-    /// The chip was formatted with another capacity, erase size or write size.
+    /// The chip was formatted with a larger capacity, or with another size of blocks or write units.
     #[error("the flash was formatted with another capacity, erase size or write size")]
     GeometryChanged,
     /// The driver failed. The code is 1 for `NotAligned`, 2 for `OutOfBounds` and 3 for any other error.

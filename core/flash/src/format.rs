@@ -1,4 +1,4 @@
-//! The bytes on the chip, format version 1. Numbers are little-endian, and checksums are CRC-32C.
+//! The bytes of the file system, format version 1. Numbers are little-endian, and checksums are CRC-32C.
 //!
 //! ```text
 //! block   := data | first journal block | later journal block | anything, if it is free
@@ -19,17 +19,18 @@
 //! version and the checksum of the header where they are.
 
 use nokv_core::formats::crc::{crc32c, extend};
+use nokv_core::formats::versions::FLASH_STORE;
 
 use crate::MountError;
 use crate::chip::{CHUNK_BYTES, ERASED, Geometry};
 
 pub(crate) const MAGIC: [u8; 4] = *b"\0NKF";
-const VERSION: u8 = 1;
+pub(crate) const VERSION: u8 = 1;
 pub(crate) const HEADER_BYTES: usize = 54;
 pub(crate) const JOURNAL_BLOCKS_MAX: usize = 16;
 const CRC_BYTES: usize = 4;
 const LIST_AT: usize = 18;
-const HEADER_CRC_AT: usize = HEADER_BYTES - CRC_BYTES;
+pub(crate) const HEADER_CRC_AT: usize = HEADER_BYTES - CRC_BYTES;
 
 /// Length and checksum of a record.
 pub(crate) const FRAME_BYTES: usize = 1 + CRC_BYTES;
@@ -107,7 +108,7 @@ impl Header {
         if bytes[..4] != MAGIC || crc32c(&bytes[..HEADER_CRC_AT]) != number(&bytes[HEADER_CRC_AT..]) {
             return Ok(None);
         }
-        if bytes[4] != VERSION {
+        if ![VERSION, FLASH_STORE].contains(&bytes[4]) {
             return Err(MountError::UnsupportedVersion(bytes[4]));
         }
         let geometry = Geometry {
@@ -118,16 +119,8 @@ impl Header {
         Ok(Some((geometry, number(&bytes[LIST_AT..LIST_AT + 2]) as usize)))
     }
 
-    /// Decodes the start of `block`. `None` if it is no intact header.
-    pub fn decode(
-        bytes: &[u8; HEADER_BYTES],
-        block: u16,
-        geometry: Geometry,
-    ) -> Result<Option<Self>, MountError> {
-        let Some((stored, _)) = Self::parse_location(bytes)? else { return Ok(None) };
-        if stored != geometry {
-            return Err(MountError::GeometryChanged);
-        }
+    /// Decodes the intact header of a journal at the start of `block`.
+    pub fn decode(bytes: &[u8; HEADER_BYTES], block: u16, geometry: Geometry) -> Result<Self, MountError> {
         let mut header =
             Self { generation: number(&bytes[14..LIST_AT]), count: bytes[5].into(), ..Self::default() };
         for (block, stored) in header.list.iter_mut().zip(bytes[LIST_AT..].chunks_exact(2)) {
@@ -137,7 +130,7 @@ impl Header {
             && header.list[0] == block
             && header.blocks().iter().all(|block| usize::from(*block) < geometry.blocks);
         let offset = (usize::from(block) * geometry.block_bytes) as u32;
-        if is_valid { Ok(Some(header)) } else { Err(MountError::Damaged { offset }) }
+        if is_valid { Ok(header) } else { Err(MountError::Damaged { offset }) }
     }
 }
 

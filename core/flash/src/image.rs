@@ -5,17 +5,18 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::fmt;
 
-use nokv_core::sync::{Arc, Mutex};
 use nokv_core::vfs::IoResult;
 
 use crate::chip::{Chip, Driver, ERASED, Geometry};
 use crate::format::{HEADER_BYTES, Header, MAGIC};
+use crate::shared::Shared;
+use crate::survey::{repair_header, resembles_header};
 use crate::volume::Volume;
 use crate::{FlashVfs, MountError};
 
 /// Holds all blocks of the geometry, so no access is out of bounds.
 #[derive(Clone)]
-struct Memory(Arc<Mutex<Vec<u8>>>);
+struct Memory(Shared<Vec<u8>>);
 
 impl Driver for Memory {
     fn read(&mut self, address: u32, buf: &mut [u8]) -> IoResult<()> {
@@ -64,17 +65,18 @@ impl Image {
         Self::mount(vec![ERASED; capacity], geometry)
     }
 
-    /// Mounts the contents of a whole chip. The geometry is taken from the header of the journal.
+    /// Mounts the contents of a whole chip. The geometry is taken from the header of a block.
     ///
     /// # Errors
     /// As [`FlashVfs::mount`]. A blank chip is [`MountError::Foreign`]. An image that is shorter or longer than the chip, or
     /// starts elsewhere, is [`MountError::GeometryChanged`].
     pub fn from_bytes(bytes: Vec<u8>) -> Result<Self, MountError> {
         let mut refusal = None;
-        for at in (0..bytes.len()).filter(|at| bytes[*at..].starts_with(&MAGIC)) {
-            let Some(header) = bytes[at..].first_chunk::<HEADER_BYTES>() else { break };
+        for at in (0..bytes.len()).filter(|at| resembles_header(&bytes[*at..])) {
+            let Some(mut header) = bytes[at..].first_chunk::<HEADER_BYTES>().copied() else { break };
+            repair_header(&mut header);
             // A file may contain a header too, so the search goes on after one that does not fit.
-            match Header::parse_location(header) {
+            match Header::parse_location(&header) {
                 Ok(Some((geometry, block))) => {
                     let Geometry { block_bytes, unit_bytes, .. } = geometry;
                     if Geometry::new(bytes.len(), block_bytes, unit_bytes) == Ok(geometry)
@@ -84,6 +86,7 @@ impl Image {
                     }
                     refusal = Some(MountError::GeometryChanged);
                 }
+                Ok(None) if !header.starts_with(&MAGIC) => {}
                 Ok(None) => refusal = refusal.or(Some(MountError::Damaged { offset: at as u32 })),
                 Err(error) => refusal = Some(error),
             }
@@ -92,14 +95,19 @@ impl Image {
     }
 
     fn mount(bytes: Vec<u8>, geometry: Geometry) -> Result<Self, MountError> {
-        let memory = Memory(Arc::new(Mutex::new(bytes)));
-        let volume = Volume::mount(Chip::with_geometry(Box::new(memory.clone()), geometry, 1))?;
+        let memory = Memory(Shared::new(bytes));
+        let volume = Volume::mount(Box::new(Chip { geometry, read_bytes: 1, driver: memory.clone() }))?;
         Ok(Self { memory, vfs: FlashVfs::new(volume), write_bytes: geometry.unit_bytes })
     }
 
     /// The file system. Changes to it change the image.
     pub fn vfs(&self) -> FlashVfs {
         self.vfs.clone()
+    }
+
+    /// Does the image hold a store named `dir`? One that an earlier release wrote as files does not count.
+    pub fn has_store(&self, dir: &str) -> bool {
+        crate::store::exists_on_volume(&self.vfs.shared, dir)
     }
 
     /// The `WRITE_SIZE` of the driver that the image is for.

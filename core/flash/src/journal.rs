@@ -98,10 +98,28 @@ fn encode_holds(pool: &Pool, flags: u8, emit: &mut Emit<'_>) -> IoResult<()> {
 impl Volume {
     /// Makes everything durable, and frees the blocks that were released.
     pub fn commit(&mut self) -> IoResult<()> {
+        if !self.has_files() {
+            return Ok(());
+        }
+        if self.journal.header.count == 0 {
+            // ORDER: a mount ignores the first generation, and takes an incomplete journal without it for damage.
+            self.checkpoint()?;
+            return self.checkpoint();
+        }
         match self.append_change() {
             Err(FULL) => self.checkpoint(),
             done => done,
         }
+    }
+
+    /// Settles the journal that the mount found, for a store that writes no files. The record after the checkpoint proves that
+    /// it is not torn; without one, each checkpoint would inherit the blocks that the one before had to avoid.
+    pub fn settle(&mut self) -> IoResult<()> {
+        if !self.has_files() || self.journal.is_writable() {
+            return Ok(());
+        }
+        self.commit()?;
+        self.journal.append(&mut self.chip, &mut single_record(&|emit| emit(format::WEAR, 0, &[]))?)
     }
 
     fn append_change(&mut self) -> IoResult<()> {
@@ -127,7 +145,7 @@ impl Volume {
     }
 
     /// Replaces the journal by one that starts with the whole state.
-    pub fn checkpoint(&mut self) -> IoResult<()> {
+    fn checkpoint(&mut self) -> IoResult<()> {
         // ORDER: before any of the blocks that they refer to.
         self.pool.erase_all(&mut self.chip, NEWER)?;
         let old = self.journal.header;
@@ -138,14 +156,14 @@ impl Volume {
         }
         self.moves_allowed += count;
         old.blocks().iter().for_each(|block| self.pool.release(*block));
-        self.pool.set(old.list[0], OLDER);
+        old.blocks().iter().take(1).for_each(|block| self.pool.set(*block, OLDER));
         self.write_journal(header)?;
         // ORDER: after the last record of the checkpoint.
         self.pool.erase_all(&mut self.chip, OLDER)
     }
 
     /// Writes a header and a checkpoint to the erased blocks of `header`.
-    pub fn write_journal(&mut self, header: Header) -> IoResult<()> {
+    fn write_journal(&mut self, header: Header) -> IoResult<()> {
         let Self { chip, pool, journal, entries, .. } = self;
         let geometry = chip.geometry;
         // ORDER: a checkpoint that can ever be read has a header that can always be read.

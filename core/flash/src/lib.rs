@@ -1,11 +1,23 @@
-//! A file system for the NoKV engine on raw NOR flash.
+//! A key-value store and a file system on raw NOR flash, for any [`embedded_storage::nor_flash::NorFlash`] driver.
 //!
-//! [`FlashVfs`] implements [`nokv_core::Vfs`] over any [`embedded_storage::nor_flash::NorFlash`] driver. It keeps
-//! everything on the chip, programs no write unit twice, survives a power cut during any program or erase, and levels
-//! wear. [`Image`] is a chip in memory, for tools on a PC. `docs/flash.md` is the manual.
+//! - [`FlashVfs`] is a chip for [`nokv_core::Store`], and for files.
+//! - [`FlashStore`] is the same store without files. It is much smaller, and its driver need not be `Send` or `'static`.
+//! - [`Image`] is a chip in memory, for tools on a PC.
 //!
-//! Each block of the chip is free, holds the bytes of one file, or belongs to the journal. The journal holds names, lengths
-//! and block lists, all of which are also in RAM. `format.rs` defines the stored bytes, and `journal.rs` the order of writes.
+//! They survive a power cut during any program or erase, and level wear. `docs/microcontroller.md` is the manual.
+//!
+//! # What the driver must do
+//! - It covers only the partition: at least 32 KiB and 8 erase blocks of one size, and at most 1 GiB.
+//! - `READ_SIZE` and `WRITE_SIZE` are powers of two up to 256 that divide `ERASE_SIZE`. Erased bytes read as `FF`.
+//! - `write` and `erase` return when the chip has finished. A read of a word with an ECC error returns an error.
+//!
+//! It gets buffers in RAM that are aligned to 32 bytes, with at most 256 bytes. A write can cross a page boundary of an SPI
+//! chip, where the driver must split it. A write unit is programmed once between erases, unless a power cut left no readable
+//! trace of the first program. Nothing is read back after a program, and bad blocks are not replaced.
+//!
+//! # Blocks
+//! A block is the smallest multiple of the erase size that has at least 4 KiB and leaves at most 1,024 blocks. It is free, or
+//! belongs to a store (`store/`), to a file, or to the journal of the files (`format.rs`, `journal.rs`).
 #![no_std]
 #![forbid(unsafe_code)]
 
@@ -21,10 +33,14 @@ mod journal;
 mod mount;
 mod names;
 mod pool;
+mod shared;
+mod store;
+mod survey;
 mod vfs;
 mod volume;
 
 pub use embedded_storage;
 pub use error::MountError;
 pub use image::Image;
+pub use store::{FlashScan, FlashStore, Refused};
 pub use vfs::{FlashFile, FlashLock, FlashVfs};

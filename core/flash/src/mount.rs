@@ -1,11 +1,9 @@
-//! Finding and replaying the journal, and formatting. Mounting a formatted chip only reads.
+//! Finding and replaying the journal.
 //!
 //! The newest journal with a complete checkpoint counts. Its first invalid record is a torn program if nothing follows it,
-//! and damage otherwise.
-//!
-//! Formatting writes an empty journal of generation 1 to the middle block, and then an ordinary checkpoint. A power cut
-//! can leave anything in the middle block, so a chip counts as blank if all other blocks are.
+//! and damage otherwise. The first generation is never replayed: it only shows that the second may be incomplete.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use nokv_core::vfs::IoResult;
@@ -13,30 +11,19 @@ use nokv_core::vfs::IoResult;
 use crate::MountError;
 use crate::chip::{CHUNK_BYTES, Chip};
 use crate::entry::Entry;
-use crate::format::{self, ESCAPED, HEADER_BYTES, Header, MAGIC, Op, Record};
+use crate::format::{self, ESCAPED, Header, Op, Record};
 use crate::journal::Cursor;
 use crate::pool::{AVOIDED, NEWER, OLDER, Pool, USED};
+use crate::survey::Survey;
 use crate::volume::{ENTRIES_MAX, Volume};
-
-const FIRST_GENERATION: u32 = 1;
-
-/// The first bytes of a block, if they start with the magic.
-fn read_header(chip: &mut Chip, block: u16) -> IoResult<Option<[u8; HEADER_BYTES]>> {
-    let mut bytes = [0; HEADER_BYTES];
-    chip.read(block, 0, &mut bytes[..1])?;
-    if bytes[0] == MAGIC[0] {
-        chip.read(block, 1, &mut bytes[1..])?;
-    }
-    Ok(bytes.starts_with(&MAGIC).then_some(bytes))
-}
 
 /// Reads the record at `at` once, since its bits may be unstable. Returns its length if it is intact.
 fn read_record(chip: &mut Chip, header: &Header, at: Cursor, record: &mut Record) -> IoResult<Option<usize>> {
     let Some(&block) = header.blocks().get(at.index) else { return Ok(None) };
-    chip.read(block, at.offset, &mut record.bytes[..1])?;
-    let Some(len) = record.framed_len() else { return Ok(None) };
-    chip.read(block, at.offset + 1, &mut record.bytes[1..len])?;
-    Ok(record.is_intact(header.generation, chip.address(block, at.offset)).then_some(len))
+    let is_read = chip.try_read(block, at.offset, &mut record.bytes[..1])?;
+    let Some(len) = record.framed_len().filter(|_| is_read) else { return Ok(None) };
+    let is_read = chip.try_read(block, at.offset + 1, &mut record.bytes[1..len])?;
+    Ok((is_read && record.is_intact(header.generation, chip.address(block, at.offset))).then_some(len))
 }
 
 /// Was anything written after the invalid record at `at`?
@@ -56,76 +43,47 @@ fn continues_after(chip: &mut Chip, header: &Header, at: Cursor, record: &mut Re
 impl Volume {
     // Inlined, its buffers would stay on the stack of `main` for good.
     #[inline(never)]
-    pub fn mount(chip: Chip) -> Result<Self, MountError> {
+    pub fn mount(chip: Box<Chip>) -> Result<Self, MountError> {
         let mut volume = Self::new(chip);
-        let (mut headers, mut refusal) = (Vec::new(), MountError::Foreign);
-        for block in volume.pool.blocks() {
-            if let Some(bytes) = read_header(&mut volume.chip, block)? {
-                refusal = MountError::Damaged { offset: volume.chip.address(block, 0) };
-                headers.extend(Header::decode(&bytes, block, volume.chip.geometry)?);
-            }
-        }
-        let generation_max = headers.iter().map(|header| header.generation).max().unwrap_or(0);
-        if generation_max <= FIRST_GENERATION && volume.is_blank()? {
-            return volume.initialize();
-        }
+        volume.load().map(|()| volume)
+    }
+
+    /// Reads the chip into a new volume.
+    pub fn load(&mut self) -> Result<(), MountError> {
+        let mut survey = Survey::of(&mut self.chip)?;
+        self.open_journal(core::mem::take(&mut survey.journals), survey.journal_floor)?;
+        Ok(survey.finish(&mut self.chip, &mut self.pool)?)
+    }
+
+    /// All `headers` have generations above `floor`.
+    fn open_journal(&mut self, mut headers: Vec<Header>, floor: u32) -> Result<(), MountError> {
+        let generation_max = headers.iter().map(|header| header.generation).max().unwrap_or(floor);
         let mut newer = Vec::new();
         while let Some(newest) = (0..headers.len()).max_by_key(|index| headers[*index].generation) {
             let header = headers.swap_remove(newest);
-            if volume.replay(&header)? {
-                headers.iter().for_each(|older| volume.pool.set(older.list[0], OLDER));
-                newer.iter().for_each(|block| volume.pool.set(*block, NEWER));
+            if header.generation - floor == 1 {
+                headers.push(header);
+                break;
+            }
+            if self.replay(&header)? {
+                headers.iter().for_each(|older| self.pool.set(older.list[0], OLDER));
+                newer.iter().for_each(|block| self.pool.set(*block, NEWER));
                 // A header whose erase was torn may be unreadable now and readable later. If a running mount wrote it, it
                 // has the generation that is skipped here. If it was a mount's first, the next checkpoint takes its block.
-                volume.journal.header = Header { generation: generation_max.saturating_add(1), ..header };
-                let damaged = MountError::Damaged { offset: volume.chip.address(header.list[0], 0) };
-                return volume.claim_blocks().map(|()| volume).ok_or(damaged);
+                self.journal.header = Header { generation: generation_max.saturating_add(1), ..header };
+                let damaged = MountError::Damaged { offset: self.chip.address(header.list[0], 0) };
+                return self.claim_blocks().ok_or(damaged);
             }
             newer.push(header.list[0]);
         }
-        Err(refusal)
-    }
-
-    pub fn format(chip: Chip) -> Result<Self, MountError> {
-        let mut volume = Self::new(chip);
-        let chip = &mut volume.chip;
-        // ORDER: journals first, so that no power cut leaves one whose files are erased.
-        for block in volume.pool.blocks() {
-            if read_header(chip, block)?.is_some() {
-                chip.erase(block)?;
-            }
+        if let Some(block) = newer.first().filter(|_| headers.is_empty()) {
+            return Err(MountError::Damaged { offset: self.chip.address(*block, 0) });
         }
-        for block in volume.pool.blocks() {
-            if !chip.is_blank(block, 0, chip.geometry.block_bytes)? {
-                chip.erase(block)?;
-            }
-        }
-        volume.initialize()
-    }
-
-    fn middle_block(&self) -> u16 {
-        self.pool.blocks().end / 2
-    }
-
-    fn is_blank(&mut self) -> IoResult<bool> {
-        for block in self.pool.blocks() {
-            if block != self.middle_block()
-                && !self.chip.is_blank(block, 0, self.chip.geometry.block_bytes)?
-            {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
-    fn initialize(mut self) -> Result<Self, MountError> {
-        let block = self.middle_block();
-        self.pool.erase(&mut self.chip, block)?;
-        self.pool.flags[usize::from(block)] = USED;
-        self.write_journal(Header { generation: FIRST_GENERATION, count: 1, list: [block; 16] })?;
-        // ORDER: the first generation is complete before another block is touched.
-        self.checkpoint()?;
-        Ok(self)
+        (self.pool, self.entries) = (Pool::new(self.chip.geometry.blocks), Vec::new());
+        newer.iter().for_each(|block| self.pool.set(*block, NEWER));
+        headers.iter().for_each(|first| self.pool.set(first.list[0], OLDER | AVOIDED));
+        self.journal.header.generation = floor;
+        Ok(())
     }
 
     /// Replaces the state by that of a journal. False if its checkpoint is incomplete.

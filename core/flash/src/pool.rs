@@ -5,9 +5,9 @@ use alloc::vec;
 
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
 
-use crate::chip::Chip;
+use crate::chip::{Chip, Driver};
 
-/// Belongs to a file or to the journal.
+/// Belongs to a file, the journal or a store.
 pub(crate) const USED: u8 = 1;
 /// Released since the last commit. The durable state still needs it.
 pub(crate) const HELD: u8 = 2;
@@ -17,10 +17,12 @@ pub(crate) const AVOIDED: u8 = 4;
 pub(crate) const TOUCHED: u8 = 8;
 /// Erased by this mount and not programmed since.
 const CLEAN: u8 = 16;
-/// Starts with the header of an older journal.
+/// Starts with a claim, or the header of an older journal.
 pub(crate) const OLDER: u8 = 32;
 /// Starts with the header of a newer journal whose checkpoint is incomplete.
 pub(crate) const NEWER: u8 = 64;
+/// Belongs to a store.
+pub(crate) const STORE: u8 = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Prefer {
@@ -35,11 +37,22 @@ pub(crate) struct Pool {
     pub wear: Box<[u8]>,
     /// The lowest erase count.
     pub wear_min: u32,
+    /// Blocks of equal wear are taken in turn, from this one on.
+    pub turn: u16,
+    /// An open has erased it. It is taken first, so that a write after a reset needs no more erases than before.
+    pub next: Option<u16>,
+    /// Journals up to this generation are void. Every block of a store records it.
+    pub journal_floor: u32,
+    /// The address of the last flipped bit that a store has corrected.
+    pub corrected: Option<u32>,
+    /// The first block of the segment with that bit, until it is rewritten.
+    pub weak: Option<u16>,
 }
 
 impl Pool {
     pub fn new(blocks: usize) -> Self {
-        Self { flags: vec![0; blocks].into(), wear: vec![0; blocks].into(), wear_min: 0 }
+        let (flags, wear) = (vec![0; blocks].into(), vec![0; blocks].into());
+        Self { flags, wear, wear_min: 0, turn: 0, next: None, journal_floor: 0, corrected: None, weak: None }
     }
 
     pub fn blocks(&self) -> core::ops::Range<u16> {
@@ -55,6 +68,14 @@ impl Pool {
         self.flags[usize::from(block)] |= flags;
     }
 
+    pub fn clear(&mut self, block: u16, flags: u8) {
+        self.flags[usize::from(block)] &= !flags;
+    }
+
+    pub fn count(&self, flags: u8) -> usize {
+        self.blocks().filter(|block| self.has(*block, flags)).count()
+    }
+
     pub fn clear_all(&mut self, flags: u8) {
         self.flags.iter_mut().for_each(|state| *state &= !flags);
     }
@@ -66,12 +87,24 @@ impl Pool {
 
     /// Blocks that [`Pool::take`] can return now.
     pub fn free(&self) -> usize {
-        self.blocks().filter(|block| !self.has(*block, USED | HELD)).count()
+        self.flags.len() - self.count(USED | HELD)
     }
 
     /// Erases of the block above the lowest count.
     pub fn excess(&self, block: u16) -> u8 {
         self.wear[usize::from(block)].wrapping_sub(self.wear_min as u8)
+    }
+
+    pub fn erase_count(&self, block: u16) -> u32 {
+        self.wear_min.saturating_add(self.excess(block).into())
+    }
+
+    /// Data that does not change should leave blocks with at most this excess: all free blocks are well ahead of them.
+    pub fn cold_excess(&self) -> Option<u8> {
+        // A quarter keeps the most worn block within 1.3 times the mean, and makes moves rarer as the chip ages.
+        let lead = (self.wear_min / 4).clamp(4, 64) as u8;
+        let free = self.blocks().filter(|block| !self.has(*block, USED));
+        free.map(|block| self.excess(block)).min()?.checked_sub(lead)
     }
 
     pub fn update_wear_min(&mut self) {
@@ -80,7 +113,7 @@ impl Pool {
         }
     }
 
-    pub fn erase(&mut self, chip: &mut Chip, block: u16) -> IoResult<()> {
+    pub fn erase(&mut self, chip: &mut Chip<impl Driver + ?Sized>, block: u16) -> IoResult<()> {
         chip.erase(block)?;
         let index = usize::from(block);
         self.flags[index] = self.flags[index] & !(OLDER | NEWER) | CLEAN | TOUCHED;
@@ -89,24 +122,27 @@ impl Pool {
         Ok(())
     }
 
-    pub fn erase_all(&mut self, chip: &mut Chip, flags: u8) -> IoResult<()> {
+    pub fn erase_all(&mut self, chip: &mut Chip<impl Driver + ?Sized>, flags: u8) -> IoResult<()> {
         self.blocks()
             .try_for_each(|block| if self.has(block, flags) { self.erase(chip, block) } else { Ok(()) })
     }
 
     /// Returns an erased block. One that only reads as erased may hold a torn program or erase, so it is erased again.
-    pub fn take(&mut self, chip: &mut Chip, prefer: Prefer) -> IoResult<u16> {
+    pub fn take(&mut self, chip: &mut Chip<impl Driver + ?Sized>, prefer: Prefer) -> IoResult<u16> {
         let cost = |block: &u16| {
             let wear = i32::from(self.excess(*block)) - i32::from(self.has(*block, CLEAN));
             i32::from(self.has(*block, AVOIDED)) * 1024
                 + if prefer == Prefer::LeastWorn { wear } else { -wear }
         };
-        let best = self.blocks().filter(|block| !self.has(*block, USED | HELD)).min_by_key(cost);
-        let block = best.ok_or(IoError::new(IoErrorKind::NoSpace))?;
+        let in_turn = (self.turn..self.blocks().end).chain(0..self.turn);
+        let best = in_turn.filter(|block| !self.has(*block, USED | HELD)).min_by_key(cost);
+        let next = self.next.take().filter(|block| !self.has(*block, USED | HELD));
+        let block = next.or(best).ok_or(IoError::new(IoErrorKind::NoSpace))?;
         if !self.has(block, CLEAN) {
             self.erase(chip, block)?;
         }
         self.flags[usize::from(block)] = USED | TOUCHED;
+        self.turn = block;
         Ok(block)
     }
 }

@@ -5,22 +5,25 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use embedded_storage::nor_flash::NorFlash;
-use nokv_core::sync::{Arc, Mutex};
+use nokv_core::store::internal::{Limits, RawStore};
 use nokv_core::vfs::{Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode, Vfs, VfsFile, VfsMap};
 
 use crate::MountError;
-use crate::chip::Chip;
+use crate::chip::{Chip, Geometry};
 use crate::entry::{FILE_BYTES_MAX, Kind};
 use crate::names::{Found, fail, normalize};
+use crate::shared::Shared;
+use crate::survey::erase_chip;
 use crate::volume::Volume;
 
-#[derive(Clone)]
-struct Shared(Arc<Mutex<Volume>>);
+fn boxed<F: NorFlash + Send + 'static>(driver: F) -> Result<Box<Chip>, MountError> {
+    Ok(Box::new(Chip { geometry: Geometry::of(&driver)?, read_bytes: F::READ_SIZE, driver }))
+}
 
-impl Shared {
+impl Shared<Volume> {
     /// Runs a change, unless the driver failed during an earlier one.
-    fn change(&self, change: &mut dyn FnMut(&mut Volume) -> IoResult<()>) -> IoResult<()> {
-        let volume = &mut *self.0.lock();
+    pub(crate) fn change(&self, change: &mut dyn FnMut(&mut Volume) -> IoResult<()>) -> IoResult<()> {
+        let volume = &mut *self.lock();
         volume.failure.map_or(Ok(()), Err)?;
         change(volume)
             .inspect_err(|error| volume.failure = (error.kind == IoErrorKind::Other).then_some(*error))
@@ -50,23 +53,26 @@ impl Shared {
     }
 }
 
-/// A file system on a NOR flash chip. Clones share the chip.
+/// A NOR flash chip for [`Store`](nokv_core::Store)s and files. Clones share the chip.
+///
+/// A store takes erase blocks directly, so its directory is only a name. Files are optional: the first one costs four blocks
+/// or more for a journal.
 ///
 /// It uses the driver's whole capacity. Paths are relative to the root of the chip, and have up to 96 bytes. A sync of any
 /// file or directory makes all changes durable; dropping the value does not. After a driver error during a change, all
 /// changes fail with that error until the chip is mounted again.
 #[derive(Clone)]
 pub struct FlashVfs {
-    shared: Shared,
+    pub(crate) shared: Shared<Volume>,
 }
 
 impl FlashVfs {
-    /// Opens the file system on the chip. A blank chip is formatted; any other chip is only read.
+    /// Opens the chip. A blank chip is formatted, and so are blank blocks by which a partition has grown at its end.
     ///
     /// # Errors
     /// [`MountError::Foreign`] and [`MountError::Damaged`] leave the chip as it is. [`FlashVfs::format`] discards its contents.
     pub fn mount(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
-        Volume::mount(Chip::new(flash)?).map(Self::new)
+        Volume::mount(boxed(flash)?).map(Self::new)
     }
 
     /// Erases everything on the chip and makes an empty file system. Repeat it if a power cut interrupts it.
@@ -74,17 +80,44 @@ impl FlashVfs {
     /// # Errors
     /// [`MountError::UnsupportedChip`] or [`MountError::Driver`].
     pub fn format(flash: impl NorFlash + Send + 'static) -> Result<Self, MountError> {
-        Volume::format(Chip::new(flash)?).map(Self::new)
+        Self::format_chip(boxed(flash)?)
+    }
+
+    /// Mounts the chip, or else formats it if `may_discard` agrees. [`FlashStore`](crate::FlashStore) gives the driver back
+    /// instead.
+    ///
+    /// # Errors
+    /// The error that `may_discard` has declined, or one of [`FlashVfs::format`].
+    pub fn mount_or_format(
+        flash: impl NorFlash + Send + 'static,
+        may_discard: impl FnOnce(MountError) -> bool,
+    ) -> Result<Self, MountError> {
+        let mut volume = Volume::new(boxed(flash)?);
+        match volume.load() {
+            Err(error) if may_discard(error) => Self::format_chip(volume.chip),
+            loaded => loaded.map(|()| Self::new(volume)),
+        }
+    }
+
+    fn format_chip(mut chip: Box<Chip>) -> Result<Self, MountError> {
+        erase_chip(&mut chip)?;
+        Volume::mount(chip).map(Self::new)
     }
 
     /// How often each block was erased since the chip was formatted. Erases just before a power cut may be missing.
     pub fn erase_counts(&self) -> Vec<u32> {
-        let pool = &self.shared.0.lock().pool;
-        pool.blocks().map(|block| pool.wear_min.saturating_add(pool.excess(block).into())).collect()
+        let pool = &self.shared.lock().pool;
+        pool.blocks().map(|block| pool.erase_count(block)).collect()
+    }
+
+    /// The address of the last flipped bit that a store has corrected since the mount. Later writes and `maintain` replace
+    /// the block.
+    pub fn corrected_bit(&self) -> Option<u32> {
+        self.shared.lock().pool.corrected
     }
 
     pub(crate) fn new(volume: Volume) -> Self {
-        Self { shared: Shared(Arc::new(Mutex::new(volume))) }
+        Self { shared: Shared::new(volume) }
     }
 }
 
@@ -98,6 +131,17 @@ impl Vfs for FlashVfs {
     type File = FlashFile;
     type Lock = FlashLock;
 
+    const HAS_RAW_STORE: bool = true;
+
+    fn open_raw_store(
+        &self,
+        dir: &str,
+        limits: Limits,
+        has_files: bool,
+    ) -> nokv_core::Result<Box<dyn RawStore>> {
+        crate::store::open_on_volume(self.shared.clone(), dir, limits, has_files)
+    }
+
     fn capabilities(&self) -> Capabilities {
         Capabilities { maps: false, atomic_rename: true, directory_sync: true, hard_links: false }
     }
@@ -110,7 +154,7 @@ impl Vfs for FlashVfs {
     }
 
     fn open(&self, path: &str, mode: OpenMode) -> IoResult<FlashFile> {
-        let mut volume = self.shared.0.lock();
+        let mut volume = self.shared.lock();
         let slot = volume.find_file(&normalize(path)?)?;
         volume.entries[slot].handles += 1;
         Ok(FlashFile { shared: self.shared.clone(), slot, mode })
@@ -137,16 +181,16 @@ impl Vfs for FlashVfs {
     }
 
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
-        self.shared.0.lock().list(&normalize(dir)?)
+        self.shared.lock().list(&normalize(dir)?)
     }
 
     fn size(&self, path: &str) -> IoResult<u64> {
-        let volume = self.shared.0.lock();
+        let volume = self.shared.lock();
         Ok(volume.entries[volume.find_file(&normalize(path)?)?].len as u64)
     }
 
     fn sync_dir(&self, dir: &str) -> IoResult<()> {
-        self.shared.0.lock().find_directory(&normalize(dir)?)?;
+        self.shared.lock().find_directory(&normalize(dir)?)?;
         self.shared.sync()
     }
 
@@ -163,18 +207,18 @@ impl Vfs for FlashVfs {
     }
 
     fn free_space(&self, _dir: &str) -> IoResult<u64> {
-        let volume = self.shared.0.lock();
+        let volume = self.shared.lock();
         Ok((volume.available() * volume.chip.geometry.block_bytes) as u64)
     }
 
     fn allocation_bytes(&self) -> u64 {
-        self.shared.0.lock().chip.geometry.block_bytes as u64
+        self.shared.lock().chip.geometry.block_bytes as u64
     }
 }
 
 /// An open file of a [`FlashVfs`]. Files have less than 2 GiB.
 pub struct FlashFile {
-    shared: Shared,
+    shared: Shared<Volume>,
     slot: usize,
     mode: OpenMode,
 }
@@ -192,7 +236,7 @@ impl FlashFile {
 
 impl VfsFile for FlashFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
-        let mut volume = self.shared.0.lock();
+        let mut volume = self.shared.lock();
         let file_len = volume.entries[self.slot].len;
         let offset = offset.min(file_len as u64) as usize;
         let len = buf.len().min(file_len - offset);
@@ -225,7 +269,7 @@ impl VfsFile for FlashFile {
     }
 
     fn size(&self) -> IoResult<u64> {
-        Ok(self.shared.0.lock().entries[self.slot].len as u64)
+        Ok(self.shared.lock().entries[self.slot].len as u64)
     }
 
     fn map(&self, _len: u64) -> IoResult<Box<dyn VfsMap>> {
@@ -235,7 +279,7 @@ impl VfsFile for FlashFile {
 
 impl Drop for FlashFile {
     fn drop(&mut self) {
-        let mut volume = self.shared.0.lock();
+        let mut volume = self.shared.lock();
         volume.entries[self.slot].handles -= 1;
         volume.tidy(self.slot);
     }
@@ -246,6 +290,6 @@ pub struct FlashLock(FlashFile);
 
 impl Drop for FlashLock {
     fn drop(&mut self) {
-        self.0.shared.0.lock().entries[self.0.slot].is_locked = false;
+        self.0.shared.lock().entries[self.0.slot].is_locked = false;
     }
 }

@@ -2,8 +2,9 @@
 //!
 //! Files never get the last blocks. Those are kept for the journal, for two more journals (the next checkpoint, and the
 //! one after a power cut in it), and for one block that is being copied. So syncing, overwriting and unlinking never run
-//! out of space.
+//! out of space. A chip that never had a file has no journal, and its stores get all blocks.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
@@ -12,13 +13,13 @@ use crate::chip::{CHUNK_BYTES, Chip};
 use crate::entry::Entry;
 use crate::format::{FRAME_BYTES, FULL_RECORD_OPS_BYTES_MIN, JOURNAL_BLOCKS_MAX};
 use crate::journal::{Journal, first_record_at};
-use crate::pool::{Pool, Prefer};
+use crate::pool::{Pool, Prefer, STORE};
 
 /// Bounds the memory that a journal can ask for.
 pub(crate) const ENTRIES_MAX: usize = 1024;
 
 pub(crate) struct Volume {
-    pub chip: Chip,
+    pub chip: Box<Chip>,
     pub pool: Pool,
     pub journal: Journal,
     /// The journal and open files refer to entries by their index, the slot.
@@ -27,13 +28,23 @@ pub(crate) struct Volume {
     pub moves_allowed: usize,
     /// A driver error that interrupted a change. Nothing is changed any more.
     pub failure: Option<IoError>,
+    /// The ids of the open stores.
+    pub stores: Vec<u32>,
 }
 
 impl Volume {
-    pub fn new(chip: Chip) -> Self {
+    pub fn new(chip: Box<Chip>) -> Self {
         let pool = Pool::new(chip.geometry.blocks);
         // A device that restarts often must level wear too.
-        Self { chip, pool, journal: Journal::default(), entries: Vec::new(), moves_allowed: 2, failure: None }
+        Self {
+            chip,
+            pool,
+            journal: Journal::default(),
+            entries: Vec::new(),
+            moves_allowed: 2,
+            failure: None,
+            stores: Vec::new(),
+        }
     }
 
     /// Blocks that certainly hold a checkpoint with `extra_bytes` more. A usual one fills under half of them.
@@ -51,9 +62,13 @@ impl Volume {
 
     /// Blocks that files can still claim beside a journal of this size. `None` if that journal does not fit.
     fn available_beside(&self, journal_blocks: usize) -> Option<usize> {
-        let claimed: usize = self.entries.iter().map(Entry::claimed).sum();
+        let claimed: usize = self.entries.iter().map(Entry::claimed).sum::<usize>() + self.pool.count(STORE);
         let kept = self.journal.header.count.max(journal_blocks) + 2 * journal_blocks + 1;
         self.chip.geometry.blocks.checked_sub(claimed + kept).filter(|_| journal_blocks <= JOURNAL_BLOCKS_MAX)
+    }
+
+    pub fn has_files(&self) -> bool {
+        self.journal.header.count > 0 || !self.entries.is_empty()
     }
 
     pub fn available(&self) -> usize {

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::batch::{Op, Ops};
+use nokv_formats::batch::Op;
 use nokv_formats::{CfId, KeyRef, Kind, NEVER, Version};
 
 /// Sets and deletes for [`Store::batch`](super::Store::batch). The last operation on a key decides.
@@ -52,7 +52,8 @@ impl Batch {
     }
 
     /// The operations of a batch that is within the limits; those always decode.
+    #[cfg(target_has_atomic = "ptr")]
     pub(super) fn ops(&self) -> impl Iterator<Item = Op<'_>> {
-        Ops::new(&self.encoded).map_while(Result::ok)
+        nokv_formats::batch::Ops::new(&self.encoded).map_while(Result::ok)
     }
 }

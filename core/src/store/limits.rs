@@ -1,94 +1,65 @@
-//! Every size of a store, derived from its RAM and its storage.
-//!
-//! | RAM | between merges | during a merge |
-//! |---|---|---|
-//! | 1/2 | memtable | a block and the index of each input |
-//! | 1/3 | cached indexes and filters, or the cursors of a scan | block, index and filter of the output |
-//! | 1/6 | the list of tables, and the block or log record in use | the list of tables |
+//! What the two numbers of [`Store::open`](super::Store::open) allow.
 
 use alloc::format;
 
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 use super::Batch;
-use super::memtable::ENTRY_OVERHEAD_BYTES;
 use crate::error::{Error, ErrorKind, Result};
 
-/// So many runs are merged. It bounds the cursors of a scan or merge, and the tables that a read searches.
-pub(super) const RUNS_MAX: usize = 6;
-/// The usual unit of allocation, for which tables and manifests are sized: a page of a file system, or an erase block.
-pub(super) const UNIT_BYTES: u64 = 4096;
-
+/// Charged for each operation of a batch: its slot in a list, and what an allocator adds.
+pub(super) const ENTRY_OVERHEAD_BYTES: usize = 16;
 const RAM_BYTES_MIN: u64 = 16 << 10;
-const STORAGE_BYTES_MIN: u64 = 128 << 10;
-/// Smaller blocks would spend more than a tenth on their header, trailer and index entry.
-const BLOCK_BYTES_MIN: u64 = 512;
 
+/// The checked numbers of a store.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
-    ram_bytes: usize,
+pub struct Limits {
+    /// The RAM number.
+    pub heap_bytes: usize,
+    /// The part of it from which the limits of keys, values and batches follow.
+    pub ram_bytes: usize,
+    /// The storage number.
     pub storage_bytes: u64,
-    /// Tables of the base are cut at this size.
-    pub table_bytes: u64,
 }
 
 impl Limits {
-    pub fn new(ram_bytes: usize, storage_bytes: u64) -> Result<Self> {
-        if storage_bytes < STORAGE_BYTES_MIN {
-            return Err(Error::InvalidArgument("a store needs at least 128 KiB of storage".into()));
+    /// Checks the numbers of a raw store, or of one on files.
+    pub fn new(heap_bytes: usize, storage_bytes: u64, is_raw: bool) -> Result<Self> {
+        let storage_kib_min = if is_raw { 32 } else { 128 };
+        if storage_bytes < storage_kib_min << 10 {
+            return Err(Error::InvalidArgument(format!(
+                "a store needs at least {storage_kib_min} KiB of storage"
+            )));
         }
-        // The reserve holds one table and a unit for each table. Their sum is smallest for tables of about
-        // sqrt(storage * unit) bytes, so the number of tables, and their RAM, grows with the root of the storage.
-        let root = storage_bytes.isqrt();
-        let needed = RAM_BYTES_MIN.max(12 * root);
-        if (ram_bytes as u64) < needed {
+        let needed = RAM_BYTES_MIN.max(12 * storage_bytes.isqrt());
+        if (heap_bytes as u64) < needed {
             let text = format!("a store of {storage_bytes} bytes needs at least {needed} bytes of RAM");
             return Err(Error::InvalidArgument(text));
         }
-        // The memtable must be small beside the storage, which keeps space for its flush.
-        let ram_bytes = (ram_bytes as u64).min(storage_bytes / 8).min(VALUE_BYTES_MAX as u64) as usize;
-        Ok(Self { ram_bytes, storage_bytes, table_bytes: root * UNIT_BYTES.isqrt() * 5 / 4 })
+        // A batch must be small beside the storage, which keeps space for it.
+        let ram_bytes = (heap_bytes as u64).min(storage_bytes / 8).min(VALUE_BYTES_MAX as u64) as usize;
+        Ok(Self { heap_bytes, ram_bytes, storage_bytes })
     }
 
-    pub const fn memtable_bytes(&self) -> usize {
-        self.ram_bytes / 2
+    /// The longest key.
+    pub fn key_bytes(&self) -> usize {
+        (self.ram_bytes / 128).min(KEY_BYTES_MAX)
     }
 
-    pub const fn cache_bytes(&self) -> usize {
-        self.ram_bytes / 3
-    }
-
-    /// The longest value: a block holds at least one, and a scan holds [`RUNS_MAX`] blocks.
+    /// The longest value.
     pub const fn value_bytes(&self) -> usize {
         self.ram_bytes / 16
     }
 
-    /// The log is replaced at this size, which bounds what an open reads.
-    pub fn log_bytes(&self) -> u64 {
-        (self.ram_bytes as u64 * 2).min(self.storage_bytes / 8)
+    /// The largest batch.
+    pub const fn batch_bytes(&self) -> usize {
+        self.ram_bytes / 4
     }
 
-    /// The runs are merged into the base at this size. Larger ones would need larger blocks than the RAM holds.
-    pub fn runs_bytes(&self) -> u64 {
-        (self.ram_bytes as u64 * 8).min(self.storage_bytes / 8)
-    }
-
-    /// The block size at which the index of a table of `table_bytes` is built within a sixth of the RAM.
-    pub fn block_bytes(&self, table_bytes: u64, key_bytes: usize) -> usize {
-        // The builder's vectors double, so aim just below a power of two.
-        let blocks = 1u64 << (self.ram_bytes / 6 / (key_bytes + 20)).max(16).ilog2();
-        (table_bytes / 8 * 9 / blocks).max(BLOCK_BYTES_MIN).min(self.ram_bytes as u64) as usize
-    }
-
-    /// Filter bits for each key of a run, so that its filter takes at most a twelfth of the RAM.
-    pub fn filter_bits(&self, keys: u64) -> u32 {
-        (self.ram_bytes as u64 / 12 * 8 / keys.max(1)).min(10) as u32
-    }
-
+    /// Checks the lengths of a key and a value.
     pub fn check_entry(&self, key_bytes: usize, value_bytes: usize) -> Result<()> {
-        let key_bytes_max = (self.ram_bytes / 128).min(KEY_BYTES_MAX);
         for (what, bytes, limit) in
-            [("key", key_bytes, key_bytes_max), ("value", value_bytes, self.value_bytes())]
+            [("key", key_bytes, self.key_bytes()), ("value", value_bytes, self.value_bytes())]
         {
             if bytes > limit {
                 let message = format!("the {what} of {bytes} bytes is above the limit of {limit}");
@@ -98,10 +69,10 @@ impl Limits {
         Ok(())
     }
 
-    /// Gives an upper bound of what `batch` adds to the memtable, in bytes.
+    /// Checks `batch`, and gives an upper bound of the memory that its entries take.
     pub fn check_batch(&self, batch: &Batch) -> Result<usize> {
         self.check_entry(batch.longest.0, batch.longest.1)?;
-        let (count, limit) = (batch.len() as u64, self.ram_bytes as u64 / 4);
+        let (count, limit) = (batch.len() as u64, self.batch_bytes() as u64);
         let bytes = batch.encoded.len() as u64 + count * ENTRY_OVERHEAD_BYTES as u64;
         if bytes > limit { Err(Error::BatchTooLarge { bytes, count, limit }) } else { Ok(bytes as usize) }
     }

@@ -1,46 +1,36 @@
 //! [`Store`]: a key-value store for one thread and a few dozen KiB of RAM.
 //!
-//! It writes the files of the [`Engine`](crate::engine::Engine), with the same codecs, table builder and recovery rules, so
-//! the engine opens and checks what it wrote. It has none of the engine's concurrency, snapshots, value log or statistics,
-//! and a program that uses only `Store` does not link them.
+//! On the `FlashVfs` of the crate `nokv-flash` it keeps its keys directly in erase blocks. On any other file system it
+//! writes the files of the engine, which opens and checks them. It has none of the engine's concurrency, snapshots, value
+//! log or statistics, and a program that uses only `Store` does not link them.
 //!
-//! ```text
-//! memtable -> runs (level 0: fewer than RUNS_MAX tables, newest first) -> base (last level: disjoint tables)
-//! ```
-//! 1. Every write is one synced log record.
-//! 2. Opening an existing store changes no data file. The first write removes what a crash left.
-//! 3. Merges run only while the memtable is empty, and use its memory.
-//! 4. A full storage leaves nothing half done. After any other failure of a write the store is read-only until it is reopened.
+//! Earlier releases wrote files on flash too. Such a store is read as it is, and imported before the first write, one key
+//! range at a time. The raw store has the keys below its import position, and the files have the others.
+//!
+//! | step of an import | a power cut after it leaves |
+//! |---|---|
+//! | a. unlink the tables below the position | a manifest whose missing tables no read needs |
+//! | b. write the next key range, and repeat | a later position |
+//! | c. unlink all files, atomically | a raw store |
 
 mod batch;
-mod files;
+#[doc(hidden)]
+pub mod internal;
 mod limits;
-mod log;
-mod manifest;
-mod memtable;
-mod merge;
-mod space;
-mod table;
-mod work;
+#[cfg_attr(not(target_has_atomic = "ptr"), path = "no_files.rs")]
+mod on_files;
 
-use alloc::string::{String, ToString};
+use alloc::boxed::Box;
+use alloc::string::String;
 use alloc::vec::Vec;
-use core::cell::RefCell;
-
-use nokv_formats::Seq;
 
 pub use batch::Batch;
-pub use merge::Scan;
 
-use self::files::Files;
+use self::internal::{Cursor, RawStore};
 use self::limits::Limits;
-use self::log::Log;
-use self::manifest::Manifest;
-use self::memtable::Memtable;
-use self::table::Cache;
-use crate::engine::{open_dir, take_lock};
-use crate::error::{Error, Result};
-use crate::vfs::{Anchor, IoError, IoErrorKind, Vfs};
+use self::on_files::FileStore;
+use crate::error::Result;
+use crate::vfs::Vfs;
 
 /// An open store. Writes are durable when they return, so there is nothing to close.
 ///
@@ -55,71 +45,51 @@ use crate::vfs::{Anchor, IoError, IoErrorKind, Vfs};
 /// }
 /// ```
 pub struct Store<V: Vfs> {
-    files: Files<V>,
     limits: Limits,
-    manifest: Manifest<V>,
-    log: Log<V>,
-    memtable: Memtable,
-    cache: RefCell<Cache>,
-    /// The seq of the last operation.
-    last_seq: Seq,
-    /// False after opening and after a step ran out of space: there may be files that nothing names.
-    is_swept: bool,
-    /// Why writes are refused.
-    failure: Option<String>,
-    _lock: V::Lock,
-    _anchor: Anchor,
+    /// Has the keys below `split`, or all keys if there are no `files`.
+    raw: Option<Box<dyn RawStore>>,
+    files: Option<FileStore<V>>,
+    split: Vec<u8>,
+    /// The place of the files, until their import is finished.
+    import: Option<(V, String)>,
 }
 
 impl<V: Vfs> Store<V> {
     /// Opens the store in `dir`, or creates it.
     ///
-    /// `ram_bytes` is the heap that the store plans with, at least 16 KiB; the stack and the heap of `fs` come on top.
-    /// `storage_bytes` is the space that it may fill, at least 128 KiB. Storage above 1 MiB needs more RAM: 12 times the
-    /// square root of its size, which is 24 KiB for 4 MiB. Both numbers may differ at the next open.
+    /// `ram_bytes` is at least 16 KiB. On flash it bounds the heap of the store and of its `FlashVfs`; on files it is what
+    /// the store plans with. `storage_bytes` is the space that it may fill: at least 32 KiB on flash and 128 KiB on files.
+    /// Storage above 1 MiB needs more RAM: 12 times the square root of its size, which is 24 KiB for 4 MiB. Both numbers may
+    /// differ at the next open.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] for numbers that are too small, [`Error::Corrupt`], [`Error::Locked`], [`Error::Io`].
-    /// [`Error::Unsupported`] if the engine has stored more than plain keys and values in the database.
+    /// [`InvalidArgument`](crate::Error::InvalidArgument) for numbers that are too small,
+    /// [`Corrupt`](crate::Error::Corrupt), [`Locked`](crate::Error::Locked), [`Io`](crate::Error::Io).
+    /// [`Unsupported`](crate::Error::Unsupported) if the engine has stored more than plain keys and values in the database.
     pub fn open(fs: V, dir: &str, ram_bytes: usize, storage_bytes: u64) -> Result<Self> {
-        let limits = Limits::new(ram_bytes, storage_bytes)?;
-        let (fs, anchor) = open_dir(&fs, dir, true)?;
-        let lock = take_lock(&fs, dir)?;
-        let files = Files { fs, dir: dir.to_string() };
-        let manifest = Manifest::open(&files)?;
-        let mut memtable = Memtable::default();
-        let (log, last_seq) = Log::replay(&files, &manifest, &mut memtable)?;
-        Ok(Self {
-            files,
-            limits,
-            manifest,
-            log,
-            memtable,
-            cache: RefCell::new(Cache::new(limits.cache_bytes())),
-            last_seq,
-            is_swept: false,
-            failure: None,
-            _lock: lock,
-            _anchor: anchor,
-        })
+        let limits = Limits::new(ram_bytes, storage_bytes, V::HAS_RAW_STORE)?;
+        let has_files = !V::HAS_RAW_STORE || on_files::exists(&fs, dir)?;
+        let raw = V::HAS_RAW_STORE.then(|| fs.open_raw_store(dir, limits, has_files)).transpose()?;
+        let split = match &raw {
+            Some(raw) => raw.import_position()?,
+            None => Some(Vec::new()),
+        };
+        let files = split.as_ref().map(|start| FileStore::open(&fs, dir, limits, start)).transpose()?;
+        let import = (V::HAS_RAW_STORE && has_files).then(|| (fs, dir.into()));
+        Ok(Self { limits, raw, files, split: split.unwrap_or_default(), import })
     }
 
     /// The value of `key`.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] or [`Error::Io`] if a table cannot be read.
+    /// [`Corrupt`](crate::Error::Corrupt) or [`Io`](crate::Error::Io) if it cannot be read.
+    /// [`TooLarge`](crate::ErrorKind::TooLarge) on flash if the heap is exhausted, or if a neighbouring entry was written with
+    /// a larger RAM number and does not fit this one.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        if let Some(entry) = self.memtable.get(key) {
-            return Ok(entry.value().map(<[u8]>::to_vec));
+        match &self.files {
+            Some(files) if key >= &self.split[..] => files.get(key),
+            _ => self.raw.as_ref().map_or(Ok(None), |raw| raw.get(key)),
         }
-        let tree = &self.manifest.tree;
-        let runs = tree.runs.iter().filter(|run| key <= &run.largest[..]);
-        for table in runs.chain(tree.base_from(key).first()) {
-            if let Some(found) = self.cache.borrow_mut().get(&self.files, table.id, key)? {
-                return Ok(found);
-            }
-        }
-        Ok(None)
     }
 
     /// Sets `key` to `value`.
@@ -144,29 +114,22 @@ impl<V: Vfs> Store<V> {
     /// Applies all operations of `batch`, or none. Background work that cannot wait any longer is done first.
     ///
     /// # Errors
-    /// - [`Error::is_no_space`]: the storage is full and nothing was written. Batches that only delete are still accepted.
+    /// - [`is_no_space`](crate::Error::is_no_space): the storage is full and nothing was written. Deletes are still accepted,
+    ///   and on flash also overwrites with values that are no longer.
     /// - [`TooLarge`](crate::ErrorKind::TooLarge) for a key above 1/128 or a value above 1/16 of the RAM, and for a
     ///   batch above 1/4, counting 20 bytes more for each operation. RAM above 1/8 of the storage does not count.
-    /// - [`Error::OutcomeUnknown`] if the log could not be written. After that, or any other I/O error or corruption, writes
-    ///   give [`Error::ReadOnly`] until the store is reopened.
+    /// - [`OutcomeUnknown`](crate::Error::OutcomeUnknown) if the batch could not be written. After that or any other I/O
+    ///   error, and on files after corruption, writes give [`ReadOnly`](crate::Error::ReadOnly) until the store is reopened.
     pub fn batch(&mut self, batch: &Batch) -> Result<()> {
         let bytes = self.limits.check_batch(batch)?;
         if batch.is_empty() {
             return Ok(());
         }
-        let adds_data = batch.ops().any(|op| op.kind.has_value());
-        let has_space = self.change(&mut |store| store.prepare_write(bytes, adds_data))?;
-        if adds_data && !has_space {
-            return Err(Error::io("write", &self.files.dir, IoError::new(IoErrorKind::NoSpace)));
+        while self.import_step()? {}
+        match &mut self.files {
+            Some(files) if !V::HAS_RAW_STORE => files.batch(batch, bytes),
+            _ => self.raw.as_mut().map_or(Ok(()), |raw| raw.batch(batch)),
         }
-        if bytes > self.limits.value_bytes() {
-            // The log record is a copy of the batch.
-            self.cache.get_mut().clear();
-        }
-        self.change(&mut |store| store.log.append(store.last_seq, batch).map(|()| true))?;
-        batch.ops().for_each(|op| self.memtable.apply(&op));
-        self.last_seq.0 += batch.len() as u64;
-        Ok(())
     }
 
     /// The keys from `start` up to, but not including, `end`, in ascending order with their values. `scan(b"", None)` gives
@@ -175,33 +138,67 @@ impl<V: Vfs> Store<V> {
     /// # Errors
     /// As [`Store::get`]. The iterator ends after it has given an error.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>) -> Result<Scan<'_, V>> {
-        // The cursors use the cache's memory.
-        self.cache.borrow_mut().clear();
-        Scan::new(&self.files, &self.memtable, &self.manifest.tree, start, end)
+        let split = &self.split[..];
+        let files = self.files.as_ref().map(|files| files.scan(start.max(split), end)).transpose()?;
+        let end = if files.is_some() { Some(end.map_or(split, |end| end.min(split))) } else { end };
+        Ok(Scan { raw: self.raw.as_deref().map(|raw| (raw, Cursor::new(start, end))), files })
     }
 
-    /// Does the flushes and merges that are nearly due, so that the next writes only append to the log. Returns whether
-    /// there were any. Calling it is optional.
+    /// Does work that is nearly due, so that the next write only appends. Returns whether there was any. On flash one call
+    /// rewrites one key range, so call it until it returns false. Calling it is optional.
     ///
     /// # Errors
     /// As [`Store::batch`].
     pub fn maintain(&mut self) -> Result<bool> {
-        self.change(&mut |store| {
-            store.begin_writes()?;
-            let is_due = store.memtable.bytes() > store.limits.memtable_bytes() / 4 * 3
-                || store.log.bytes() > store.limits.log_bytes() / 4 * 3;
-            store.work(is_due, false)
-        })
+        if self.import_step()? {
+            return Ok(true);
+        }
+        match &mut self.files {
+            Some(files) if !V::HAS_RAW_STORE => files.maintain(),
+            _ => self.raw.as_mut().map_or(Ok(false), |raw| raw.maintain()),
+        }
     }
 
-    /// Runs a step that writes, and keeps rule 4 of the module.
-    fn change(&mut self, step: &mut dyn FnMut(&mut Self) -> Result<bool>) -> Result<bool> {
-        if let Some(cause) = &self.failure {
-            return Err(Error::ReadOnly(cause.clone()));
+    /// Does steps a and b, or c, of an import. False if there is none.
+    fn import_step(&mut self) -> Result<bool> {
+        let (Some(raw), Some((fs, dir))) = (&mut self.raw, &self.import) else { return Ok(false) };
+        let Some(files) = &mut self.files else {
+            on_files::remove(fs, dir)?;
+            raw.finish_import()?;
+            self.import = None;
+            return Ok(true);
+        };
+        files.forget_before(&self.split)?;
+        raw.import(&|start, visit| {
+            for pair in files.scan(start, None)? {
+                let (key, value) = pair?;
+                if !visit(&key, &value) {
+                    break;
+                }
+            }
+            Ok(())
+        })?;
+        match raw.import_position()? {
+            Some(split) => self.split = split,
+            None => self.files = None,
         }
-        step(self).inspect_err(|error| match error.is_no_space() {
-            true => self.is_swept = false,
-            false => self.failure = Some(error.to_string()),
-        })
+        Ok(true)
+    }
+}
+
+/// The keys and values of [`Store::scan`].
+pub struct Scan<'a, V: Vfs> {
+    raw: Option<(&'a dyn RawStore, Cursor)>,
+    files: Option<on_files::Scan<'a, V>>,
+}
+
+impl<V: Vfs> Iterator for Scan<'_, V> {
+    type Item = Result<(Vec<u8>, Vec<u8>)>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        match self.raw.as_mut().and_then(|(raw, cursor)| raw.next(cursor).transpose()) {
+            Some(pair) => Some(pair.inspect_err(|_| self.files = None)),
+            None => self.files.as_mut()?.next(),
+        }
     }
 }

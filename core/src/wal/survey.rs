@@ -80,7 +80,15 @@ pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str, ext: &str) -> Result<Vec<
             })
         })
         .collect();
-    found.sort_by_key(|f| f.number);
+    if cfg!(target_os = "none") {
+        // Firmware has few segments, and the standard sort is 4 KiB of its code.
+        for end in 1..found.len() {
+            let at = found[..end].partition_point(|f| f.number <= found[end].number);
+            (at..end).for_each(|at| found.swap(at, end));
+        }
+    } else {
+        found.sort_by_key(|f| f.number);
+    }
     Ok(found)
 }
 

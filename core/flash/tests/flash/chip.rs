@@ -2,7 +2,7 @@
 //!
 //! It panics on a misaligned access, and on a program of a unit that was programmed, even in part, since its last complete
 //! erase. A power cut leaves the interrupted operation in one of [`TEARS`] states, some with bits that read differently
-//! each time.
+//! each time, and one with words that cannot be read, as on flash with ECC.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -11,9 +11,12 @@ use embedded_storage::nor_flash::{
 };
 
 /// The number of ways in which an operation can be torn.
-pub const TEARS: usize = 7;
+pub const TEARS: usize = 8;
 /// The tear that leaves a program complete but for one unstable bit.
 pub const FLICKER: usize = 0;
+/// The tear that leaves random bytes.
+pub const NOISE: usize = 5;
+const UNREADABLE: usize = 7;
 
 /// SplitMix64.
 #[derive(Clone)]
@@ -57,9 +60,15 @@ pub struct State {
     spent: Vec<bool>,
     /// Address and mask of the bits that read at random.
     unstable: Vec<(usize, u8)>,
+    /// Bytes whose read is an error.
+    pub unreadable: Vec<usize>,
+    /// A torn program that changes no bit spends nothing. A store must assume that to go on in a block after a reset.
+    pub forgives_traceless: bool,
     /// For each erase block.
     pub erases: Vec<u32>,
     pub traffic: Traffic,
+    /// Calls whose buffer is not aligned to 32 bytes.
+    pub odd_buffers: usize,
     /// All operations, while it is `Some`.
     pub trace: Option<Vec<Operation>>,
     /// The number of operations that still complete, and the tear of the one after them.
@@ -93,7 +102,7 @@ impl State {
         assert!(!self.spent[range.clone()].contains(&true), "{range:?} is programmed twice");
         self.spent[range.clone()].fill(true);
         self.traffic.programmed += bytes.len() as u64;
-        let (cells, rng) = (&mut self.bytes[range], &mut self.rng);
+        let (cells, rng) = (&mut self.bytes[range.clone()], &mut self.rng);
         cells.copy_from_slice(bytes);
         let Some(tear) = tear else { return };
         let point = rng.below(bytes.len());
@@ -103,8 +112,15 @@ impl State {
             2 => cells[point..].fill(0xff),
             3 => cells.iter_mut().for_each(|cell| *cell |= rng.byte()),
             4 => self.unstable.extend((point..bytes.len()).map(|i| (at + i, !bytes[i]))),
-            5 => cells.fill_with(|| rng.byte()),
+            NOISE => cells.fill_with(|| rng.byte()),
+            UNREADABLE => {
+                cells[point..].fill(0xff);
+                return self.unreadable.push(at + point);
+            }
             _ => {}
+        }
+        if self.forgives_traceless && cells.iter().all(|cell| *cell == 0xff) {
+            self.spent[range].fill(false);
         }
     }
 
@@ -116,6 +132,7 @@ impl State {
         let (cells, rng) = (&mut self.bytes[from..to], &mut self.rng);
         let Some(tear) = tear else {
             cells.fill(0xff);
+            self.unreadable.retain(|at| !(from..to).contains(at));
             return self.unstable.retain(|(at, _)| !(from..to).contains(at));
         };
         // Mostly near the start, where headers are.
@@ -127,7 +144,8 @@ impl State {
             3 => cells.iter_mut().for_each(|cell| *cell |= rng.byte()),
             // Many chips program all cells before they erase them.
             4 => cells[point..].fill(0),
-            5 => cells.fill_with(|| rng.byte()),
+            NOISE => cells.fill_with(|| rng.byte()),
+            UNREADABLE => self.unreadable.extend([from + point, from + rng.below(to - from)]),
             _ => {}
         }
     }
@@ -152,8 +170,11 @@ impl<const WRITE: usize, const READ: usize, const ERASE: usize> Chip<WRITE, READ
         Self(Arc::new(Mutex::new(State {
             spent: bytes.iter().map(|byte| *byte != 0xff).collect(),
             unstable: Vec::new(),
+            unreadable: Vec::new(),
+            forgives_traceless: false,
             erases: vec![0; bytes.len() / ERASE],
             traffic: Traffic::default(),
+            odd_buffers: 0,
             trace: None,
             cut: None,
             is_off: false,
@@ -182,7 +203,8 @@ impl<const WRITE: usize, const READ: usize, const ERASE: usize> ReadNorFlash for
     fn read(&mut self, offset: u32, buf: &mut [u8]) -> Result<(), Self::Error> {
         check_read(self, offset, buf.len()).expect("a valid read");
         let (state, range) = (&mut *self.state(), offset as usize..offset as usize + buf.len());
-        if state.is_off {
+        state.odd_buffers += usize::from(!buf.as_ptr().addr().is_multiple_of(32));
+        if state.is_off || state.unreadable.iter().any(|at| range.contains(at)) {
             return Err(NorFlashErrorKind::Other);
         }
         state.traffic.read += buf.len() as u64;
@@ -209,6 +231,7 @@ impl<const WRITE: usize, const READ: usize, const ERASE: usize> NorFlash for Chi
 
     fn write(&mut self, offset: u32, bytes: &[u8]) -> Result<(), Self::Error> {
         check_write(self, offset, bytes.len()).expect("a valid program");
+        self.state().odd_buffers += usize::from(!bytes.as_ptr().addr().is_multiple_of(32));
         self.state().run(&Operation::Program(offset as usize, bytes.to_vec()))
     }
 }

@@ -6,7 +6,7 @@ use nokv_core::vfs::{IoErrorKind, IoResult, OpenMode, Vfs, VfsFile};
 use nokv_flash::{FlashVfs, MountError};
 
 use crate::chip::{Chip, FLICKER, Rng, TEARS};
-use crate::{KIB, contents, is_full_run};
+use crate::{KIB, contents, formatted, is_full_run};
 
 type Files = BTreeMap<String, Vec<u8>>;
 
@@ -98,7 +98,7 @@ fn run_until_cut(vfs: &impl Vfs, model: &mut Model, rng: &mut Rng) {
 
 fn survive_power_cuts<const WRITE: usize, const READ: usize, const ERASE: usize>() {
     for seed in 0..if is_full_run() { 60 } else { 4 } {
-        let mut chip = Chip::<WRITE, READ, ERASE>::blank(64 * KIB);
+        let mut chip = formatted::<WRITE, READ, ERASE>(64 * KIB);
         let (mut model, mut rng) = (Model::default(), Rng(seed));
         for cut in 0..200 {
             chip = chip.restarted();

@@ -1,9 +1,13 @@
-//! `FlashVfs` on a strict simulated chip. `NOKV_FLASH_FULL=1` runs the power-cut tests at full volume.
+//! Stores and files on a strict simulated chip. `NOKV_FLASH_FULL=1` runs the power-cut tests at full volume.
 
 mod chip;
+mod damage;
 mod files;
+mod import;
 #[path = "../../../../tests/harness/src/laws/vfs.rs"]
 mod laws;
+mod limits;
+mod model;
 mod mounting;
 mod space;
 mod store;
@@ -17,6 +21,13 @@ const KIB: usize = 1024;
 
 fn is_full_run() -> bool {
     std::env::var_os("NOKV_FLASH_FULL").is_some()
+}
+
+/// A chip with all its claims.
+fn formatted<const W: usize, const R: usize, const E: usize>(capacity: usize) -> Chip<W, R, E> {
+    let chip = Chip::blank(capacity);
+    (0..2).for_each(|_| drop(FlashVfs::mount(chip.clone()).unwrap()));
+    chip
 }
 
 fn put(vfs: &impl Vfs, path: &str, bytes: &[u8]) {

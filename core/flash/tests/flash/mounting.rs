@@ -4,7 +4,7 @@ use nokv_core::formats::crc::crc32c;
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_flash::{FlashVfs, Image, MountError};
 
-use crate::chip::{Chip, Operation, Rng, TEARS};
+use crate::chip::{Chip, NOISE, Operation, Rng, TEARS};
 use crate::{KIB, contents, put};
 
 const BLOCK: usize = 4096;
@@ -63,19 +63,25 @@ fn the_golden_image_is_read() {
 }
 
 #[test]
-fn the_golden_image_is_written() {
-    assert!(sample() == GOLDEN);
+fn files_alone_are_still_written_in_format_1() {
+    let image = sample();
+    let headers: Vec<_> = image.chunks(BLOCK).filter(|block| block.starts_with(b"\0NKF")).collect();
+    assert!(headers.len() == 1 && headers[0][..14] == GOLDEN[journal_at(GOLDEN)..][..14]);
 }
 
 #[test]
 fn foreign_contents_are_refused_until_a_format() {
-    for at in [0, 5000, 64 * KIB - 1] {
+    for at in [0, 5000, 32 * KIB, 32 * KIB + 100, 64 * KIB - 1] {
         let mut image = vec![0xff; 64 * KIB];
         image[at] = 0x7f;
         assert_eq!(refusal(image), Some(MountError::Foreign));
     }
     let noise = Rng(1).bytes(64 * KIB);
     assert_eq!(refusal(noise.clone()), Some(MountError::Foreign));
+    let chip: Chip = Chip::with_image(noise.clone());
+    assert_eq!(FlashVfs::mount_or_format(chip.clone(), |_| false).err(), Some(MountError::Foreign));
+    put(&FlashVfs::mount_or_format(chip.clone(), |error| error == MountError::Foreign).unwrap(), "a", b"a");
+    assert_eq!(contents(&FlashVfs::mount_or_format(chip, |_| true).unwrap(), "a"), b"a");
     for image in [noise, sample()] {
         let chip: Chip = Chip::with_image(image);
         assert!(FlashVfs::format(chip.clone()).unwrap().list("").unwrap().is_empty());
@@ -139,13 +145,14 @@ fn other_versions_and_geometries_are_refused() {
         FlashVfs::mount(Chip::<8>::with_image(image.clone())).err(),
         Some(MountError::GeometryChanged)
     );
-    assert_eq!(refusal([&image[..], &[0xff; BLOCK]].concat()), Some(MountError::GeometryChanged));
+    assert_eq!(refusal([&image[..], &[0x7f; BLOCK]].concat()), Some(MountError::Foreign));
+    assert_eq!(refusal(image[..60 * KIB].to_vec()), Some(MountError::GeometryChanged));
     let start = journal_at(&image);
-    image[start + 4] = 2;
+    image[start + 4] = 3;
     let crc = crc32c(&image[start..start + 50]);
     image[start + 50..][..4].copy_from_slice(&crc.to_le_bytes());
-    assert_eq!(refusal(image), Some(MountError::UnsupportedVersion(2)));
-    assert!(matches!(refusal(vec![0xff; 60 * KIB]), Some(MountError::UnsupportedChip(_))));
+    assert_eq!(refusal(image), Some(MountError::UnsupportedVersion(3)));
+    assert!(matches!(refusal(vec![0xff; 28 * KIB]), Some(MountError::UnsupportedChip(_))));
     assert!(matches!(FlashVfs::mount(Chip::<512>::blank(64 * KIB)), Err(MountError::UnsupportedChip(_))));
 }
 
@@ -159,18 +166,25 @@ fn a_file_that_holds_a_journal_is_not_mistaken_for_one() {
 
 #[test]
 fn two_power_cuts_while_a_blank_chip_is_formatted() {
-    let cuts = || (0..7).flat_map(|operations| (0..TEARS).map(move |tear| (operations, tear)));
+    // A claim that is torn into noise cannot be told from foreign data.
+    let cuts = || {
+        let all = (0..10).flat_map(|operations| (0..TEARS).map(move |tear| (operations, tear)));
+        all.filter(|cut| *cut != (0, NOISE))
+    };
     for (seed, (first, second)) in
         cuts().flat_map(|first| cuts().map(move |second| (first, second))).enumerate()
     {
         let mut chip: Chip = Chip::blank(64 * KIB);
         chip.state().rng = Rng(seed as u64);
+        chip.state().forgives_traceless = true;
         for cut in [first, second] {
             chip.state().cut = Some(cut);
-            let error = FlashVfs::mount(chip.clone()).map(|vfs| vfs.sync_dir("")).err();
+            let error =
+                FlashVfs::mount(chip.clone()).map(|vfs| vfs.create_dir_all("d").and(vfs.sync_dir(""))).err();
             assert!(matches!(error, None | Some(MountError::Driver(_))), "{first:?}, {second:?}: {error:?}");
             chip = chip.restarted();
         }
+        crate::model::open(&chip.restarted()).unwrap().set(b"a", b"a").unwrap();
         put(&FlashVfs::mount(chip.clone()).unwrap(), "a", b"a");
         assert_eq!(contents(&FlashVfs::mount(chip).unwrap(), "a"), b"a");
     }
@@ -210,7 +224,7 @@ fn a_journal_that_becomes_readable_again_does_not_replace_a_later_one() {
             put(&vfs, "tmp", &vec![1; file_bytes]);
             let trace = chip.state().trace.take().unwrap();
             let new = journal_at(&chip.state().bytes);
-            if new == old {
+            if round == 0 || new == old {
                 continue;
             }
             let until_old_is_erased =

@@ -1,54 +1,11 @@
-//! `Store` on the chip: a power cut at every program and erase, a full chip, and wear.
+//! `Store` on the chip: a power cut at every program and erase, repeated cuts, and wear.
 
-use std::collections::BTreeMap;
-
-use nokv_core::store::Batch;
-use nokv_core::{Result, Store, Vfs};
-use nokv_flash::FlashVfs;
+use nokv_core::{Error, Store};
+use nokv_flash::{FlashStore, FlashVfs, MountError};
 
 use crate::chip::{Chip, Rng, TEARS};
-use crate::{KIB, is_full_run};
-
-type Model = BTreeMap<Vec<u8>, Vec<u8>>;
-/// Keys with their new values; `None` deletes.
-type Change = Vec<(Vec<u8>, Option<Vec<u8>>)>;
-
-fn open<const W: usize, const R: usize, const E: usize>(chip: &Chip<W, R, E>) -> Result<Store<FlashVfs>> {
-    let capacity = chip.state().bytes.len() as u64;
-    let ram_bytes = (12 * capacity.isqrt() as usize).max(20 * KIB);
-    Store::open(FlashVfs::mount(chip.clone())?, "db", ram_bytes, capacity)
-}
-
-/// Eight bytes, in another order than their numbers.
-fn key(number: usize) -> Vec<u8> {
-    (number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes().to_vec()
-}
-
-fn write(store: &mut Store<FlashVfs>, change: &Change) -> Result<()> {
-    let mut batch = Batch::new();
-    for (key, value) in change {
-        match value {
-            Some(value) => batch.set(key, value),
-            None => batch.delete(key),
-        };
-    }
-    store.batch(&batch)
-}
-
-fn changed(model: &Model, change: &Change) -> Model {
-    let mut model = model.clone();
-    for (key, value) in change {
-        match value {
-            Some(value) => model.insert(key.clone(), value.clone()),
-            None => model.remove(key),
-        };
-    }
-    model
-}
-
-fn contents(store: &Store<FlashVfs>) -> Model {
-    store.scan(b"", None).unwrap().map(Result::unwrap).collect()
-}
+use crate::model::{Change, Model, blank, changed, contents, key, open, write};
+use crate::{KIB, is_full_run, put};
 
 /// Restarts after a power cut between the states `before` and `after`, and cuts the power again during the recovery.
 fn check_recovery<const W: usize, const R: usize, const E: usize>(
@@ -57,7 +14,7 @@ fn check_recovery<const W: usize, const R: usize, const E: usize>(
     rng: &mut Rng,
 ) {
     let chip = cut.restarted();
-    chip.state().cut = Some((rng.below(40) >> rng.below(3), rng.below(TEARS)));
+    chip.state().cut = Some((rng.below(20) >> rng.below(3), rng.below(TEARS)));
     let second_cut = open(&chip).and_then(|mut store| store.delete(b"absent"));
     assert!(second_cut.is_ok() || chip.state().is_off, "{second_cut:?}");
 
@@ -78,7 +35,8 @@ fn cut_everywhere<const W: usize, const R: usize, const E: usize>(
     batches: usize,
     workload: &mut dyn FnMut(usize, &Model, &mut Rng) -> Change,
 ) -> (Chip<W, R, E>, usize) {
-    let (chip, behind) = (Chip::<W, R, E>::blank(capacity), Chip::<W, R, E>::blank(capacity));
+    let chip = blank::<W, R, E>(capacity);
+    let behind = chip.restarted();
     let (mut store, mut model, mut data, mut rng) = (None, Model::new(), Rng(1), Rng(2));
     let (mut operations, mut cuts, mut refused) = (0, 0, 0);
     for number in 0..batches {
@@ -98,7 +56,7 @@ fn cut_everywhere<const W: usize, const R: usize, const E: usize>(
         let trace = chip.state().trace.take().unwrap();
         for operation in trace {
             for tear in 0..TEARS {
-                if is_full_run() || rng.below(100) == 0 {
+                if is_full_run() || rng.below(50) == 0 {
                     let cut = behind.restarted();
                     cut.state().cut = Some((0, tear));
                     cut.state().rng = Rng(cuts);
@@ -122,7 +80,7 @@ fn power_cuts_while_a_few_counters_are_updated() {
     let count = &mut |number: usize, _: &Model, rng: &mut Rng| {
         vec![(key(rng.below(20)), Some((number as u64).to_le_bytes().to_vec()))]
     };
-    assert_eq!(cut_everywhere::<4, 1, 4096>(128 * KIB, 1200, count).1, 0);
+    assert_eq!(cut_everywhere::<4, 1, 4096>(32 * KIB, 1200, count).1, 0);
 }
 
 #[test]
@@ -133,55 +91,189 @@ fn power_cuts_during_random_batches_and_merges() {
     };
     let batch = &mut |_, _: &Model, rng: &mut Rng| (0..=rng.below(3)).map(|_| operation(rng)).collect();
     let (chip, refused) = cut_everywhere::<8, 8, 2048>(256 * KIB, 250, batch);
-    let tables = FlashVfs::mount(chip).unwrap().list("db/tables").unwrap();
-    assert!(refused == 0 && tables.iter().filter(|table| table.size > 16 << 10).count() > 1, "{tables:?}");
+    assert!(refused == 0 && chip.state().traffic.erased > 256 * KIB as u64);
 }
 
 #[test]
 fn power_cuts_while_the_chip_fills_and_is_emptied() {
     let queue = &mut |number: usize, model: &Model, rng: &mut Rng| match model.keys().next() {
         Some(oldest) if number % 150 >= 100 => vec![(oldest.clone(), None)],
-        _ => vec![((number as u64).to_be_bytes().to_vec(), Some(rng.bytes(500)))],
+        _ => vec![((number as u64).to_be_bytes().to_vec(), Some(rng.bytes(400)))],
     };
-    let (_, refused) = cut_everywhere::<32, 4, 4096>(128 * KIB, 400, queue);
+    let (_, refused) = cut_everywhere::<32, 4, 4096>(64 * KIB, 400, queue);
     assert!((10..200).contains(&refused), "{refused}");
 }
 
-/// Fills the chip three times, and returns the number of keys that fitted at first.
-fn fill_and_cure<const W: usize, const E: usize>(capacity: usize, value_bytes: usize) -> usize {
-    let chip = Chip::<W, 1, E>::blank(capacity);
-    let (mut store, mut model, mut next, mut fitted) = (open(&chip).unwrap(), Model::new(), 0, Vec::new());
-    for round in 0..3 {
-        let error = loop {
-            next += 1;
-            match store.set(&key(next), &vec![round; value_bytes]) {
-                Ok(()) => model.insert(key(next), vec![round; value_bytes]),
-                Err(error) => break error,
+/// Cuts the power again and again, mostly within the rewrite that the cut before has interrupted.
+fn survive_repeated_cuts<const W: usize, const R: usize, const E: usize>(
+    capacity: usize,
+    ram_bytes: usize,
+    has_files: bool,
+) {
+    for seed in 0..if is_full_run() { 10 } else { 1 } {
+        let (chip, mut rng, mut acknowledged) = (blank::<W, R, E>(capacity), Rng(seed), 0);
+        if has_files {
+            put(&FlashVfs::mount(chip.clone()).unwrap(), "file", &[7; 5000]);
+        }
+        let value_bytes = ram_bytes.min(capacity / 8) / 16;
+        // The last acknowledged state, and those of the batches that were interrupted since.
+        let mut allowed = vec![Model::new()];
+        for cut in 0..300 {
+            let operations = [3, 10, 30, 300][rng.below(4)];
+            chip.state().is_off = false;
+            chip.state().cut = Some((rng.below(operations), rng.below(TEARS)));
+            let opened = FlashVfs::mount(chip.clone()).map_err(Error::from);
+            let mut store = match opened.and_then(|vfs| Store::open(vfs, "db", ram_bytes, capacity as u64)) {
+                Err(_) if chip.state().is_off => continue,
+                opened => opened.unwrap_or_else(|error| panic!("seed {seed}, cut {cut}: {error}")),
             };
-        };
-        assert!(error.is_no_space(), "{error}");
-        fitted.push(model.len());
-        store = open(&chip).unwrap();
-        assert!(contents(&store) == model);
-        for key in model.keys().step_by(2).cloned().collect::<Vec<_>>() {
-            store.delete(&key).unwrap();
-            model.remove(&key);
+            let mut model = contents(&store);
+            assert!(allowed.contains(&model), "seed {seed}, cut {cut}");
+            // An open settles the outcome.
+            allowed = vec![model.clone()];
+            while !chip.state().is_off {
+                let (count, keys) = ([1, 1, 3][rng.below(3)], 3 * capacity / value_bytes);
+                let operation = |_| {
+                    let len = rng.below(value_bytes + 1);
+                    (key(rng.below(keys)), (rng.below(4) > 0).then(|| rng.bytes(len)))
+                };
+                let change: Change = (0..count).map(operation).collect();
+                match write(&mut store, &change) {
+                    Ok(()) => (model, acknowledged) = (changed(&model, &change), acknowledged + 1),
+                    Err(_) if chip.state().is_off => {
+                        allowed = vec![changed(&model, &change)];
+                        break;
+                    }
+                    Err(error) => {
+                        assert!(error.is_no_space() && change.iter().any(|op| op.1.is_some()), "{error}")
+                    }
+                }
+                if rng.below(10) == 0 {
+                    assert!(store.maintain().is_ok() || chip.state().is_off);
+                }
+            }
+            allowed.push(model);
+        }
+        assert!(acknowledged > 100 && chip.state().odd_buffers == 0, "{acknowledged}");
+        if has_files {
+            assert!(crate::contents(&FlashVfs::mount(chip.restarted()).unwrap(), "file") == [7; 5000]);
         }
     }
-    println!("{capacity} bytes in blocks of {E}: {fitted:?} values of {value_bytes} bytes fit");
-    assert!(fitted[0] > 0 && fitted.iter().all(|count| *count >= fitted[0] / 4 * 3), "{fitted:?}");
-    fitted[0]
 }
 
 #[test]
-fn a_full_chip_is_an_error_that_deletes_cure() {
-    assert!(fill_and_cure::<4, 4096>(256 * KIB, 24) > 3000);
-    fill_and_cure::<256, 4096>(256 * KIB, 300);
-    fill_and_cure::<16, 8192>(256 * KIB, 300);
-    fill_and_cure::<32, { 32 * KIB }>(1024 * KIB, 1000);
-    fill_and_cure::<1, { 64 * KIB }>(2048 * KIB, 1000);
-    if is_full_run() {
-        assert!(fill_and_cure::<4, 4096>(1024 * KIB, 24) > 20_000);
+fn repeated_power_cuts_on_small_chips() {
+    survive_repeated_cuts::<1, 1, 4096>(32 * KIB, 16 * KIB, false);
+    survive_repeated_cuts::<8, 8, 2048>(64 * KIB, 16 * KIB, false);
+    survive_repeated_cuts::<256, 1, 4096>(128 * KIB, 16 * KIB, false);
+}
+
+#[test]
+fn repeated_power_cuts_beside_files() {
+    survive_repeated_cuts::<4, 4, 4096>(96 * KIB, 16 * KIB, true);
+}
+
+#[test]
+fn repeated_power_cuts_with_values_larger_than_a_block() {
+    survive_repeated_cuts::<16, 1, 4096>(640 * KIB, 80 * KIB, false);
+}
+
+#[test]
+fn a_watchdog_that_allows_one_leaf_lets_every_write_through() {
+    let (chip, mut rng) = (blank::<4, 1, 4096>(128 * KIB), Rng(5));
+    let (mut store, mut resets_max) = (open(&chip).unwrap(), 0);
+    for number in 0..6000 {
+        for resets in 0.. {
+            chip.state().cut = Some((25, rng.below(TEARS)));
+            match store.set(&key(rng.below(2000)), &[number as u8; 24]) {
+                Err(_) if chip.state().is_off => assert!(resets < 8),
+                Err(error) => panic!("{error}"),
+                Ok(()) => break,
+            }
+            resets_max = resets_max.max(resets + 1);
+            chip.state().is_off = false;
+            store = open(&chip).unwrap();
+        }
+    }
+    assert!(resets_max > 0 && contents(&store).len() > 1800);
+}
+
+#[test]
+fn stores_and_files_share_a_chip() {
+    let chip = blank::<4, 1, 4096>(256 * KIB);
+    for round in 0..20 {
+        let vfs = FlashVfs::mount(chip.clone()).unwrap();
+        let open = |dir| Store::open(vfs.clone(), dir, 16 * KIB, 96 << 10);
+        let mut stores = [open("a").unwrap(), open("b").unwrap()];
+        assert!(matches!(open("./a/"), Err(Error::Locked { .. })));
+        for (number, store) in stores.iter_mut().enumerate() {
+            let value = |round: usize| vec![(2 * round + number) as u8; 100];
+            for index in 0..200 {
+                assert_eq!(store.get(&key(index)).unwrap(), (round > 0).then(|| value(round - 1)));
+                store.set(&key(index), &value(round)).unwrap();
+            }
+        }
+        put(&vfs, &round.to_string(), &[round as u8; 100]);
+        assert!((0..=round).all(|round| crate::contents(&vfs, &round.to_string()) == [round as u8; 100]));
+    }
+    assert_eq!(
+        FlashStore::mount(chip, 16 * KIB).err().unwrap().chip,
+        Some(MountError::UnsupportedVersion(1))
+    );
+}
+
+#[test]
+fn a_borrowed_driver_is_given_back_and_holds_the_same_store() {
+    let mut chip: Chip = Chip::with_image(Rng(1).bytes(64 * KIB));
+    let refused = FlashStore::mount(&mut chip, 16 * KIB).err().unwrap();
+    assert_eq!(refused.chip, Some(MountError::Foreign));
+    let mut store = FlashStore::format(refused.driver, 16 * KIB).unwrap();
+    (0..500).for_each(|number| store.set(&key(number), &[1; 24]).unwrap());
+    store.delete(&key(0)).unwrap();
+    while store.maintain().unwrap() {}
+    assert_eq!((store.get(&key(0)).unwrap(), store.get(&key(1)).unwrap()), (None, Some(vec![1; 24])));
+    let model: Model = store.scan(b"", None).map(Result::unwrap).collect();
+    assert!(model.len() == 499 && contents(&open(store.into_driver()).unwrap()) == model);
+}
+
+#[test]
+fn scans_give_exactly_their_range() {
+    let (mut store, mut model, mut rng) =
+        (open(&blank::<4, 1, 4096>(128 * KIB)).unwrap(), Model::new(), Rng(6));
+    // Short keys of few letters: many are prefixes of others, and one is empty.
+    let word = |rng: &mut Rng| (0..rng.below(7)).map(|_| [0, 1, 0xff][rng.below(3)]).collect::<Vec<u8>>();
+    for _ in 0..300 {
+        let change: Change =
+            (0..10).map(|len| (word(&mut rng), (rng.below(4) > 0).then(|| rng.bytes(len * len)))).collect();
+        write(&mut store, &change).unwrap();
+        model = changed(&model, &change);
+        let (start, end) = (word(&mut rng), word(&mut rng));
+        let expected = model.clone().into_iter().filter(|(key, _)| (&start..&end).contains(&key));
+        assert!(store.scan(&start, Some(&end)).unwrap().map(Result::unwrap).eq(expected));
+        assert_eq!(store.get(&start).unwrap().as_ref(), model.get(&start));
+    }
+}
+
+#[test]
+fn a_partition_grows_through_power_cuts() {
+    let fill = |chip: &Chip, from: usize| {
+        let mut store = open(chip).unwrap();
+        (from..).find(|number| store.set(&key(*number), &[1; 100]).is_err()).unwrap()
+    };
+    let small = blank(64 * KIB);
+    let keys = fill(&small, 0);
+    for (operations, tear) in (0..12).flat_map(|operations| [0, 2, 3, 4, 7].map(|tear| (operations, tear))) {
+        let chip: Chip = Chip::with_image([&small.state().bytes[..], &[0xff; 64 * KIB]].concat());
+        chip.state().forgives_traceless = true;
+        chip.state().cut = Some((operations, tear));
+        assert!(
+            open(&chip)
+                .and_then(|mut store| (0..100).try_for_each(|_| store.set(&key(0), &[1; 100])))
+                .is_err()
+        );
+        let chip = chip.restarted();
+        assert_eq!(contents(&open(&chip).unwrap()).len(), keys);
+        assert!(operations % 4 > 0 || fill(&chip, keys) > 2 * keys);
     }
 }
 

@@ -18,7 +18,7 @@ use nokv_formats::filter::Filter;
 use nokv_formats::manifest::Edit;
 use nokv_formats::{CfId, EntryRef, KeyRef, Kind, NEVER, Seq, TableId, TableMeta, Version, vlog};
 
-use super::Store;
+use super::FileStore;
 use super::files::Files;
 use super::limits::{Limits, RUNS_MAX};
 use super::manifest::{BASE_LEVEL, Manifest, RUN_LEVEL, Table, bytes_of};
@@ -50,7 +50,7 @@ impl Output<'_> {
     }
 }
 
-impl<V: Vfs> Store<V> {
+impl<V: Vfs> FileStore<V> {
     /// Does the work that must precede a batch of `bytes`, and tells whether it leaves the reserve free.
     pub(super) fn prepare_write(&mut self, bytes: usize, adds_data: bool) -> Result<bool> {
         self.begin_writes()?;
@@ -100,7 +100,7 @@ impl<V: Vfs> Store<V> {
         Ok(())
     }
 
-    fn sweep(&self) -> Result<()> {
+    pub(super) fn sweep(&self) -> Result<()> {
         self.manifest.sweep(&self.files)?;
         self.log.sweep(&self.files, self.manifest.tree.wal_floor)
     }

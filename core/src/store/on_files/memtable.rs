@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use nokv_formats::batch::Op;
 
-/// Charged for each entry: its slot, and what an allocator adds.
-pub(super) const ENTRY_OVERHEAD_BYTES: usize = 16;
+use crate::store::limits::ENTRY_OVERHEAD_BYTES;
+
 const HEAD_BYTES: usize = 3;
 
 /// `has_value u8, key_len u16, key, value`

@@ -3,12 +3,12 @@
 //! A delete frees nothing until it is merged into the base, and each step of that writes before it unlinks. So a write that
 //! would touch the reserve first merges everything into the base. If that does not help, only deletes are accepted.
 
-use super::Store;
+use super::FileStore;
 use super::manifest::bytes_of;
 use crate::error::{IoContext, Result};
 use crate::vfs::Vfs;
 
-impl<V: Vfs> Store<V> {
+impl<V: Vfs> FileStore<V> {
     /// Would the reserve still be free after a batch of `bytes`?
     pub(super) fn has_space(&self, bytes: usize, adds_data: bool) -> Result<bool> {
         let (tree, unit) = (&self.manifest.tree, self.files.fs.allocation_bytes().max(1));

@@ -71,6 +71,10 @@ impl Tree {
         &self.base[self.base.partition_point(|table| &table.largest[..] < key)..]
     }
 
+    pub fn forget_before(&mut self, key: &[u8]) {
+        self.base.retain(|table| &table.largest[..] >= key);
+    }
+
     pub fn tables(&self) -> impl Iterator<Item = &Table> {
         self.runs.iter().chain(&self.base)
     }
@@ -134,8 +138,8 @@ pub(super) struct Manifest<V: Vfs> {
 }
 
 impl<V: Vfs> Manifest<V> {
-    /// Reads the manifest and checks that its tables exist, or creates an empty database.
-    pub fn open(files: &Files<V>) -> Result<Self> {
+    /// Reads the manifest and checks that its tables from `start` on exist, or creates an empty database.
+    pub fn open(files: &Files<V>, start: &[u8]) -> Result<Self> {
         let entries = list_or_empty(&files.fs, &files.dir)?;
         // The directories of the log and the tables are created after CURRENT. Without them nothing was ever stored.
         let is_used =
@@ -152,13 +156,15 @@ impl<V: Vfs> Manifest<V> {
         let current = found.unwrap_or(Current { generation: 0, db_id: DB_ID, manifest: 0, clean: None });
         let tree = Tree { next_table: 1, ..Tree::default() };
         let mut manifest = Self { tree, current, file: None, bytes: 0, first_bytes: 0, next_group: 0 };
-        if is_new {
+        // A file system with a raw store gets no new database, and its firmware does not link the code for one.
+        if is_new && !V::HAS_RAW_STORE {
             sync_parents(&files.fs, &files.dir)?;
             manifest.rewrite(files)?;
         } else {
             let name = manifest_name(manifest.current.manifest);
             let is_shared = entries.iter().any(|entry| entry.name == name && entry.links > 1);
             manifest.read(files, is_shared)?;
+            manifest.tree.forget_before(start);
             manifest.check_tables(files)?;
         }
         Ok(manifest)

@@ -99,8 +99,8 @@ impl<'a, V: Vfs> Merge<'a, V> {
     }
 }
 
-/// The keys and values of [`Store::scan`](super::Store::scan).
-pub struct Scan<'a, V: Vfs> {
+/// The keys and values of a range.
+pub(crate) struct Scan<'a, V: Vfs> {
     /// `None` after the end or an error.
     merge: Option<Merge<'a, V>>,
     end: Option<Vec<u8>>,

@@ -72,7 +72,7 @@ impl<V: Vfs> Log<V> {
         let ends_there = list_or_empty(&files.fs, &dir)?
             .iter()
             .any(|entry| entry.name == *name && entry.size == log.end.offset && entry.links == 1);
-        if ends_there && report.cut.is_none() && log.end.segment == tree.wal_floor {
+        if !V::HAS_RAW_STORE && ends_there && report.cut.is_none() && log.end.segment == tree.wal_floor {
             let file = files.fs.open(&log.path, OpenMode::ReadWrite).at("open", &log.path)?;
             let mut header = [0; HEADER_BYTES];
             file.read_exact_at(&mut header, 0).at("read", &log.path)?;

@@ -1,0 +1,133 @@
+//! The store on raw flash: a B-tree of two levels, whose root is in RAM and whose leaves are small logs.
+//!
+//! A *leaf* holds one key range, usually in one block: a sorted base, and then the writes since. A write appends a frame to its
+//! leaf. A full leaf is merged into a new block, or split into two. Nothing else is written, so the work of a call does not
+//! depend on the size of the store, and each finished leaf is saved progress.
+//!
+//! 1. A leaf records its key range and a sequence number. A key belongs to the newest complete leaf that covers it.
+//! 2. Leaves are replaced from left to right, so a newer leaf hides all of an older one, or its start.
+//! 3. A batch that is not one frame goes to the *log* first. An open finishes a batch that the log does not show as applied.
+//! 4. The reserve of free blocks suffices to rewrite any leaf and to replace the log.
+//!
+//! A full leaf whose live keys fill the share f of a block costs one erase for 1 - f blocks of appends. Leaves are split at
+//! f = 3/4 while there is space, and grow to 7/8 after that.
+
+pub(crate) mod block;
+mod direct;
+mod mounted;
+mod open;
+mod ops;
+mod pack;
+mod page;
+mod read;
+mod segment;
+mod tidy;
+mod write;
+
+use alloc::vec::Vec;
+
+use nokv_core::store::internal::Limits;
+use nokv_core::vfs::{IoError, IoErrorKind};
+use nokv_core::{Error, ErrorKind};
+
+pub use direct::{FlashScan, FlashStore, Refused};
+pub(crate) use mounted::{exists_on_volume, open_on_volume};
+
+use self::segment::{Flash, Segment, Tail};
+
+#[derive(Clone, Copy)]
+enum Fault {
+    Io(IoError),
+    /// At this address, beyond correction.
+    Damaged(u32),
+    NoSpace,
+    NoMemory,
+}
+
+type Outcome<T> = Result<T, Fault>;
+
+impl From<IoError> for Fault {
+    fn from(error: IoError) -> Self {
+        if error.kind == IoErrorKind::NoSpace { Self::NoSpace } else { Self::Io(error) }
+    }
+}
+
+impl From<Fault> for Error {
+    fn from(fault: Fault) -> Self {
+        match fault {
+            Fault::Io(error) => Self::io("access", "flash", error),
+            Fault::Damaged(address) => Self::corrupt("flash", address.into(), "a key range is damaged"),
+            Fault::NoSpace => Self::io("write", "flash", IoError::new(IoErrorKind::NoSpace)),
+            Fault::NoMemory => {
+                Self::Other { kind: ErrorKind::TooLarge, message: "the stored data needs more RAM".into() }
+            }
+        }
+    }
+}
+
+/// Empties `vector`, and gives it a capacity of `len`, which may be at most `len_max`.
+fn reserve<T>(vector: &mut Vec<T>, len: usize, len_max: usize) -> Outcome<()> {
+    vector.clear();
+    if vector.capacity() < len {
+        // Frees the old allocation first.
+        *vector = Vec::new();
+    }
+    if len > len_max || vector.try_reserve_exact(len).is_err() { Err(Fault::NoMemory) } else { Ok(()) }
+}
+
+fn copy(bytes: &[u8]) -> Outcome<Vec<u8>> {
+    let mut vector = Vec::new();
+    reserve(&mut vector, bytes.len(), usize::MAX)?;
+    vector.extend_from_slice(bytes);
+    Ok(vector)
+}
+
+/// The keys from `low` up to, but not including, `high`.
+struct Range {
+    low: Vec<u8>,
+    high: Option<Vec<u8>>,
+}
+
+#[derive(Clone, Copy)]
+struct Leaf {
+    segment: Segment,
+    /// The share of a block that its live entries need, in 256ths, or [`UNMEASURED`].
+    live: u16,
+    tail: Tail,
+    /// Background work cannot improve it, until the next append.
+    is_left_alone: bool,
+}
+
+const UNMEASURED: u16 = u16::MAX;
+
+/// The sizes of the buffers, which together with the list of leaves stay within the RAM number.
+#[derive(Clone, Copy)]
+struct Buffers {
+    key_bytes: usize,
+    frame_bytes: usize,
+    page_bytes: usize,
+}
+
+struct Tree<D> {
+    flash: Flash<D>,
+    id: u32,
+    limits: Limits,
+    buffers: Buffers,
+    /// In key order. Their ranges are read from the chip, so the RAM does not depend on the length of keys.
+    leaves: Vec<Leaf>,
+    log: Option<Segment>,
+    /// That of the newest segment.
+    seq: u32,
+    is_importing: bool,
+    /// The longest append to a leaf since the open, and the last one to the log. `maintain` makes room for them.
+    append_bytes: usize,
+    log_bytes: usize,
+    /// Where the search for sparse leaves goes on.
+    probe: usize,
+    /// Blocks taken by the current call.
+    taken: usize,
+    /// The current write is durable in part.
+    is_half_done: bool,
+    /// Why writes are refused.
+    failure: Option<Fault>,
+}

@@ -1,0 +1,260 @@
+//! Writes, and the space that they may use.
+//!
+//! | step of a batch that is not one frame | a power cut in it leaves |
+//! |---|---|
+//! | 1. join leaves until all splits that it needs have blocks | the old contents |
+//! | 2. append it to the log | either; an open applies it if its mark is not blank |
+//! | 3. apply it to each leaf | a batch that an open finishes |
+//! | 4. append an empty frame to the log | the same, or the new contents |
+
+use alloc::string::ToString;
+
+use nokv_core::Error;
+
+use super::block::{BODY_BYTES_MAX, FRAME_BYTES, Kind};
+use super::ops::{Ops, store, stored_len};
+use super::pack::{BODY_BYTES, Shape};
+use super::segment::{Device, Tail, Writer};
+use super::{Fault, Outcome, Range, Tree, UNMEASURED};
+use crate::pool::Prefer;
+
+/// The longest body with several appended operations. Every RAM number can read it.
+pub(super) const GROUP_BYTES_MAX: usize = 2 * BODY_BYTES;
+
+/// How a leaf can be rewritten.
+pub(super) struct Plan {
+    pub range: Range,
+    /// Its size as one leaf.
+    pub bytes: usize,
+    /// A shape with more room, if it needs that, and the blocks that it adds.
+    pub split: Option<(Shape, usize)>,
+    /// It gets more data and is too full for that.
+    must_split: bool,
+}
+
+impl Plan {
+    fn blocks_needed(&self) -> usize {
+        self.split.filter(|_| self.must_split).map_or(0, |(_, blocks)| blocks)
+    }
+}
+
+impl<D: Device> Tree<D> {
+    /// Runs a step that writes. After a driver error, or an error that leaves it half done, there are no more steps.
+    pub(super) fn change<T>(&mut self, step: impl FnOnce(&mut Self) -> Outcome<T>) -> Result<T, Error> {
+        if let Some(cause) = self.failure {
+            return Err(Error::ReadOnly(Error::from(cause).to_string()));
+        }
+        self.taken = 0;
+        step(self).map_err(|fault| self.fail(fault))
+    }
+
+    fn fail(&mut self, fault: Fault) -> Error {
+        if matches!(fault, Fault::Io(_)) || self.is_half_done || self.failure.is_some() {
+            self.failure = Some(fault);
+            return Error::OutcomeUnknown(Error::from(fault).to_string());
+        }
+        fault.into()
+    }
+
+    /// The blocks of the largest batch in the log.
+    fn log_blocks_max(&self) -> usize {
+        let layout = self.flash.layout;
+        layout.blocks_for(layout.marked(self.limits.batch_bytes()) + layout.marked(FRAME_BYTES))
+    }
+
+    /// The free blocks that are kept for a rewrite or a new log, and for the log to grow.
+    pub(super) fn reserve_blocks(&self) -> usize {
+        let layout = self.flash.layout;
+        let entry_bytes = 3 * self.limits.key_bytes() + self.limits.value_bytes();
+        let sizes = self.leaves.iter().map(|leaf| usize::from(leaf.segment.blocks));
+        // One more, since other frame boundaries can make a leaf a few bytes longer.
+        let leaf = sizes.fold(layout.blocks_for(layout.data_bytes / 2 + entry_bytes), usize::max) + 1;
+        let log = self.log_blocks_max();
+        leaf.max(log) + log.saturating_sub(self.log.map_or(0, |log| log.blocks.into()))
+    }
+
+    pub(super) fn quota_blocks(&self) -> usize {
+        let geometry = self.flash.geometry;
+        (self.limits.storage_bytes / geometry.block_bytes as u64).min(geometry.blocks as u64) as usize
+    }
+
+    /// The free blocks beyond the reserve.
+    pub(super) fn spare_blocks(&self) -> usize {
+        let segments = self.leaves.iter().map(|leaf| leaf.segment).chain(self.log);
+        let used: usize = segments.map(|segment| usize::from(segment.blocks)).sum();
+        let free = self.flash.device.available().min(self.quota_blocks().saturating_sub(used));
+        free.saturating_sub(self.reserve_blocks())
+    }
+
+    pub(super) fn write(&mut self, encoded: &[u8]) -> Outcome<()> {
+        if encoded.len() > BODY_BYTES_MAX {
+            return Err(Fault::NoMemory);
+        }
+        let order = Ops::sort(encoded)?;
+        let (ops, leaves) = (Ops { encoded, order: &order }, self.leaves.len());
+        match self.first_group(ops)? {
+            None => return Ok(()),
+            Some((index, group, rest)) if rest.order.is_empty() && self.append(index, group)? => {
+                return Ok(());
+            }
+            Some(_) => {}
+        }
+        let is_logged = order.len() > 1;
+        // One operation cannot need more blocks than the reserve has, twice over.
+        let is_roomy = !is_logged && self.spare_blocks() >= 2 * self.reserve_blocks();
+        let promised = if is_roomy { 0 } else { self.admit(ops)? };
+        if is_logged {
+            self.log_bytes = self.flash.layout.marked(encoded.len() + FRAME_BYTES);
+            self.append_to_log(encoded)?;
+            self.is_half_done = true;
+        }
+        self.apply(ops, promised)?;
+        if is_logged {
+            self.append_to_log(&[])?;
+        }
+        self.is_half_done = false;
+        self.tidy(self.leaves.len() > leaves, order.len())
+    }
+
+    /// The leaf of the first operation, the operations for it, and the others.
+    fn first_group<'a>(&self, ops: Ops<'a>) -> Outcome<Option<(usize, Ops<'a>, Ops<'a>)>> {
+        let Some((key, _)) = ops.iter().next() else { return Ok(None) };
+        let (index, high) = self.find(key)?;
+        let (group, rest) = ops.split(high.as_deref());
+        Ok(Some((index, group, rest)))
+    }
+
+    /// The length of the body, if `ops` can be appended to a leaf.
+    fn appendable(&self, index: usize, ops: Ops<'_>) -> Outcome<Option<usize>> {
+        let (leaf, len) = (self.leaves[index], ops.iter().map(|op| stored_len(0, op)).sum::<usize>());
+        let (at, bytes) = (leaf.segment.end as usize, self.flash.layout.marked(len + FRAME_BYTES));
+        let fits = leaf.tail == Tail::Blank
+            && (ops.order.len() == 1 || len <= GROUP_BYTES_MAX)
+            && bytes <= self.flash.room(leaf.segment)
+            && self.flash.is_blank(leaf.segment.head, at, at + bytes)?;
+        Ok(fits.then_some(len))
+    }
+
+    /// False if the leaf has no room.
+    fn append(&mut self, index: usize, ops: Ops<'_>) -> Outcome<bool> {
+        let Some(len) = self.appendable(index, ops)? else { return Ok(false) };
+        let leaf = &mut self.leaves[index];
+        let (at, bytes) = (leaf.segment.end as usize, self.flash.layout.marked(len + FRAME_BYTES));
+        let mut writer = self.flash.writer(leaf.segment.head, at, at + bytes);
+        writer.begin_frame(len);
+        ops.iter().for_each(|op| store(0, op, &mut |bytes| writer.put(bytes)));
+        writer.end_frame();
+        writer.commit().inspect_err(|fault| self.failure = Some(*fault))?;
+        (leaf.segment.end, leaf.live, leaf.is_left_alone) = ((at + bytes) as u32, UNMEASURED, false);
+        self.append_bytes = self.append_bytes.max(bytes);
+        if ops.iter().any(|(_, value)| value.is_none()) {
+            self.probe = index.saturating_sub(2);
+        }
+        Ok(true)
+    }
+
+    /// A split is planned if one leaf would have less than `room`, or less than a quarter of a block.
+    pub(super) fn plan(&self, index: usize, ops: Ops<'_>, room: usize) -> Outcome<Plan> {
+        let (range, layout) = (self.range(index)?, self.flash.layout);
+        let (whole, blocks) = (self.measure(&range, ops)?, usize::from(self.leaves[index].segment.blocks));
+        let (bytes, comfortable) = (layout.marked(whole.bytes), layout.data_bytes / 4 * 3);
+        if bytes <= comfortable && bytes + room <= layout.data_bytes {
+            return Ok(Plan { range, bytes, split: None, must_split: false });
+        }
+        let parts = bytes.div_ceil(comfortable).max(2);
+        // Ascending keys will not come back to the first part.
+        let is_ascending = ops.iter().next_back().is_some_and(|(key, _)| key == whole.last_key);
+        let part_bytes = if is_ascending { comfortable } else { bytes / parts };
+        let shape = Shape { cuts: parts - 1, bytes: part_bytes, eighths: 4, is_join: false };
+        let split = Some((shape, self.count_blocks(&range, ops, shape)?.saturating_sub(blocks)));
+        let must_split = bytes > blocks * layout.data_bytes / 8 * 7
+            && !ops.order.is_empty()
+            && whole.data_bytes > self.measure(&range, Ops::default())?.data_bytes;
+        Ok(Plan { range, bytes, split, must_split })
+    }
+
+    /// The blocks that `ops` cannot do without.
+    pub(super) fn blocks_needed(&self, mut ops: Ops<'_>) -> Outcome<usize> {
+        let mut needed = 0;
+        while let Some((index, group, rest)) = self.first_group(ops)? {
+            if self.appendable(index, group)?.is_none() {
+                needed += self.plan(index, group, 0)?.blocks_needed();
+            }
+            ops = rest;
+        }
+        Ok(needed)
+    }
+
+    /// Makes the blocks that `ops` need spare, and gives their number.
+    fn admit(&mut self, ops: Ops<'_>) -> Outcome<usize> {
+        loop {
+            let needed = self.blocks_needed(ops)?;
+            if needed <= self.spare_blocks() {
+                return Ok(needed);
+            }
+            if !self.reclaim()? {
+                return Err(Fault::NoSpace);
+            }
+        }
+    }
+
+    /// Splits that can wait leave the `promised` blocks to those that cannot.
+    pub(super) fn apply(&mut self, mut ops: Ops<'_>, mut promised: usize) -> Outcome<()> {
+        while let Some((index, group, rest)) = self.first_group(ops)? {
+            if !self.append(index, group)? {
+                let plan = self.plan(index, group, 0)?;
+                promised = promised.saturating_sub(plan.blocks_needed());
+                let spare = self.spare_blocks().saturating_sub(promised);
+                let split = plan.split.filter(|(_, blocks)| plan.must_split || *blocks <= spare);
+                self.rewrite(
+                    &plan.range,
+                    group,
+                    split.map_or(Shape::WHOLE, |split| split.0),
+                    Prefer::LeastWorn,
+                )?;
+            }
+            ops = rest;
+        }
+        Ok(())
+    }
+
+    /// The bytes that the log needs after a frame with `body`: a batch is followed by an empty frame.
+    fn room_after(&self, body: &[u8]) -> usize {
+        if body.is_empty() { 0 } else { self.flash.layout.marked(FRAME_BYTES) }
+    }
+
+    pub(super) fn append_to_log(&mut self, body: &[u8]) -> Outcome<()> {
+        let (bytes, room) = (self.flash.layout.marked(body.len() + FRAME_BYTES), self.room_after(body));
+        if let Some(log) = &mut self.log
+            && let (at, true) = (log.end as usize, bytes + room <= self.flash.room(*log))
+            && self.flash.is_blank(log.head, at, at + bytes + room)?
+        {
+            let mut writer = self.flash.writer(log.head, at, at + bytes);
+            put_frame(&mut writer, body);
+            log.end += bytes as u32;
+            return writer.commit().inspect_err(|fault| self.failure = Some(*fault));
+        }
+        self.replace_log(body, Prefer::LeastWorn)
+    }
+
+    /// Starts a new log with one frame.
+    pub(super) fn replace_log(&mut self, body: &[u8], prefer: Prefer) -> Outcome<()> {
+        let (bytes, room) = (body.len() + FRAME_BYTES, self.room_after(body));
+        let log = self.write_segment(Kind::Log, bytes, room, prefer, &mut |writer| {
+            put_frame(writer, body);
+            Ok(())
+        });
+        self.seq = self.seq.saturating_add(1);
+        let log = log?;
+        self.taken += usize::from(log.blocks);
+        // ORDER: only now. A torn erase of the newest log could make an old batch look unapplied.
+        let old = self.log.replace(log);
+        old.map_or(Ok(()), |old| self.flash.retire(old)).inspect_err(|fault| self.failure = Some(*fault))
+    }
+}
+
+fn put_frame(writer: &mut Writer<'_, impl Device>, body: &[u8]) {
+    writer.begin_frame(body.len());
+    writer.put(body);
+    writer.end_frame();
+}

@@ -1,0 +1,192 @@
+//! The first step of a mount: what the header of each block says, and whether the chip is ours to erase.
+//!
+//! Every header records the size of the chip. Blocks beyond all recorded sizes are new, and must be blank. A torn erase can
+//! leave anything, so before the first erase a mount programs a *claim*, a header without data, into the last new block that is
+//! blank. A torn claim has no zero bit that a whole one lacks, which tells it from foreign data. Claims are erased once
+//! another header is durable.
+
+use alloc::vec;
+use alloc::vec::Vec;
+
+use nokv_core::formats::versions::FLASH_STORE;
+use nokv_core::vfs::IoResult;
+
+use crate::MountError;
+use crate::chip::{Chip, Driver};
+use crate::format::{HEADER_BYTES, HEADER_CRC_AT, Header, MAGIC, number};
+use crate::pool::{AVOIDED, OLDER, Pool, STORE, USED};
+use crate::store::block::{BlockHeader, Kind, Layout, Mark, correct};
+
+/// A claim that was torn may read as whole at times, so the next mount adds another.
+const CLAIMS_MAX: usize = 2;
+
+/// Do `bytes` start with the magic, but for one bit?
+pub(crate) fn resembles_header(bytes: &[u8]) -> bool {
+    bytes.get(..4).is_some_and(|start| (number(start) ^ number(&MAGIC)).count_ones() <= 1)
+}
+
+/// Corrects one flipped bit. `None` if there is more damage; otherwise the place of the bit, if any.
+pub(crate) fn repair_header(bytes: &mut [u8; HEADER_BYTES]) -> Option<Option<usize>> {
+    const _: () = assert!(HEADER_CRC_AT + 4 == HEADER_BYTES);
+    correct(0, bytes)
+}
+
+/// The first bytes of a block, if they resemble a header.
+pub(crate) fn read_header(
+    chip: &mut Chip<impl Driver + ?Sized>,
+    block: u16,
+) -> IoResult<Option<[u8; HEADER_BYTES]>> {
+    let mut bytes = [0; HEADER_BYTES];
+    let is_header = chip.try_read(block, 0, &mut bytes[..4])?
+        && resembles_header(&bytes)
+        && chip.try_read(block, 4, &mut bytes[4..])?;
+    Ok(is_header.then_some(bytes))
+}
+
+/// Erases all that is on the chip.
+pub(crate) fn erase_chip(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<()> {
+    let last = chip.geometry.blocks as u16 - 1;
+    // ORDER: headers first, so that no power cut leaves a journal whose files are erased.
+    for block in 0..last {
+        if read_header(chip, block)?.is_some() {
+            chip.erase(block)?;
+        }
+    }
+    // The claim goes here, so an earlier, torn erase must not count.
+    chip.erase(last)?;
+    for block in 0..last {
+        if !chip.is_blank(block, 0, chip.geometry.block_bytes)? {
+            chip.erase(block)?;
+        }
+    }
+    Ok(())
+}
+
+#[derive(Default)]
+pub(crate) struct Survey {
+    /// Those above the floor.
+    pub journals: Vec<Header>,
+    pub journal_floor: u32,
+    /// For each block: flags for the pool, and the recorded erase count.
+    flags: Vec<u8>,
+    erases: Vec<u32>,
+    erases_min: u32,
+    /// The highest seq of a store's block, and that block.
+    newest: (u32, u16),
+    /// The largest recorded size, without that in the claims of this size.
+    known_blocks: usize,
+    claims: usize,
+}
+
+impl Survey {
+    /// Only reads.
+    pub fn of(chip: &mut Chip<impl Driver + ?Sized>) -> Result<Self, MountError> {
+        let geometry = chip.geometry;
+        let mut survey =
+            Self { flags: vec![0; geometry.blocks], erases: vec![0; geometry.blocks], ..Self::default() };
+        let (mut refusal, mut repaired) = (MountError::Foreign, Vec::new());
+        for block in 0..geometry.blocks as u16 {
+            let Some(mut bytes) = read_header(chip, block)? else { continue };
+            if bytes.starts_with(&MAGIC) {
+                refusal = MountError::Damaged { offset: chip.address(block, 0) };
+            }
+            let flipped = repair_header(&mut bytes).flatten();
+            let Some((stored, _)) = Header::parse_location(&bytes)? else { continue };
+            if !geometry.extends(stored) {
+                return Err(MountError::GeometryChanged);
+            }
+            if bytes[4] == FLASH_STORE {
+                survey.add(chip, block, &BlockHeader::decode(&bytes), stored.blocks)?;
+            } else if flipped.is_some() {
+                repaired.push(Header::decode(&bytes, block, geometry)?);
+            } else {
+                survey.journals.push(Header::decode(&bytes, block, geometry)?);
+                survey.known_blocks = survey.known_blocks.max(stored.blocks);
+            }
+        }
+        // Beside a store, a journal with a damaged header would go unnoticed. Alone, it is refused.
+        if survey.newest.0 > 0 {
+            survey.journals.append(&mut repaired);
+        }
+        for void in survey.journals.iter().filter(|header| header.generation <= survey.journal_floor) {
+            void.blocks().iter().for_each(|block| survey.flags[usize::from(*block)] |= AVOIDED);
+        }
+        survey.journals.retain(|header| header.generation > survey.journal_floor);
+        if survey.claims == 0 && !survey.are_new_blocks_blank(chip)? {
+            return Err(if survey.known_blocks == 0 { refusal } else { MountError::Foreign });
+        }
+        Ok(survey)
+    }
+
+    fn add(
+        &mut self,
+        chip: &mut Chip<impl Driver + ?Sized>,
+        block: u16,
+        header: &BlockHeader,
+        blocks: usize,
+    ) -> IoResult<()> {
+        let index = usize::from(block);
+        if header.kind == Kind::Claim && blocks == chip.geometry.blocks {
+            self.claims += 1;
+            self.flags[index] = OLDER | AVOIDED;
+            return Ok(());
+        }
+        self.known_blocks = self.known_blocks.max(blocks);
+        self.erases[index] = header.erases;
+        self.erases_min = self.erases_min.max(header.erases_min);
+        self.journal_floor = self.journal_floor.max(header.journal_floor);
+        self.newest = self.newest.max((header.seq, block));
+        if header.kind != Kind::Claim
+            && Mark::read(chip, block, Layout::of(chip.geometry).retired_at())? != Mark::Whole
+        {
+            self.flags[index] = USED | STORE;
+        }
+        Ok(())
+    }
+
+    fn are_new_blocks_blank(&self, chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<bool> {
+        let (geometry, mut may_be_claim) = (chip.geometry, true);
+        let header_bytes = Layout::of(geometry).data_at;
+        for block in (self.known_blocks as u16..geometry.blocks as u16).rev() {
+            if chip.is_blank(block, 0, header_bytes)? {
+                may_be_claim = false;
+            } else {
+                let (claim, mut found) = (BlockHeader::default().encode(geometry, block), [0; HEADER_BYTES]);
+                let is_read = chip.try_read(block, 0, &mut found)?;
+                if !may_be_claim
+                    || (is_read && found.iter().zip(claim).any(|(found, whole)| !found & whole != 0))
+                {
+                    return Ok(false);
+                }
+            }
+            if !chip.is_blank(block, header_bytes, geometry.block_bytes)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Claims the new blocks, and adds what was found to `pool`, which knows the files.
+    pub fn finish(mut self, chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool) -> IoResult<()> {
+        let (geometry, header_bytes) = (chip.geometry, Layout::of(chip.geometry).data_at);
+        for block in (self.known_blocks as u16..geometry.blocks as u16).rev() {
+            if self.claims < CLAIMS_MAX && chip.is_blank(block, 0, header_bytes)? {
+                chip.program(block, 0, &BlockHeader::default().encode(geometry, block)[..header_bytes])?;
+                self.flags[usize::from(block)] = OLDER | AVOIDED;
+                break;
+            }
+        }
+        let floor = pool.wear_min.max(self.erases_min);
+        for block in pool.blocks() {
+            let index = usize::from(block);
+            let excess = pool.erase_count(block).max(self.erases[index]).saturating_sub(floor).min(255);
+            pool.wear[index] = floor.wrapping_add(excess) as u8;
+            if !pool.has(block, USED) {
+                pool.set(block, self.flags[index]);
+            }
+        }
+        (pool.wear_min, pool.turn, pool.journal_floor) = (floor, self.newest.1, self.journal_floor);
+        pool.update_wear_min();
+        Ok(())
+    }
+}

@@ -1,0 +1,58 @@
+//! How `nokv-flash` puts its own store behind [`Store`](super::Store). Not part of the public API.
+
+use alloc::vec::Vec;
+use core::panic::{RefUnwindSafe, UnwindSafe};
+
+use super::Batch;
+pub use super::limits::Limits;
+use crate::error::Result;
+
+/// A key and its value.
+pub type Pair = (Vec<u8>, Vec<u8>);
+/// Receives keys in ascending order with their values, and tells whether it wants more.
+pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
+/// Gives a visitor the entries from a key on.
+pub type Source<'a> = dyn Fn(&[u8], &mut Visit<'_>) -> Result<()> + 'a;
+
+/// The position of a scan.
+#[derive(Default)]
+pub struct Cursor {
+    /// Entries that were read ahead, in the store's own encoding.
+    pub page: Vec<u8>,
+    /// Where the next of them starts.
+    pub at: usize,
+    /// The first key after the page; `None` at the end.
+    pub next: Option<Vec<u8>>,
+    /// The key before which the scan ends.
+    pub end: Option<Vec<u8>>,
+}
+
+impl Cursor {
+    /// A cursor before `start`.
+    pub fn new(start: &[u8], end: Option<&[u8]>) -> Self {
+        Self { next: Some(start.to_vec()), end: end.map(<[u8]>::to_vec), ..Self::default() }
+    }
+}
+
+/// A store that works on its medium without files.
+pub trait RawStore: Send + Sync + UnwindSafe + RefUnwindSafe {
+    /// As `Store::get`.
+    fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>>;
+    /// The next entry of a scan. There is none after an error.
+    fn next(&self, cursor: &mut Cursor) -> Result<Option<Pair>>;
+    /// As `Store::batch`, for a batch within the limits.
+    fn batch(&mut self, batch: &Batch) -> Result<()>;
+    /// As `Store::maintain`.
+    fn maintain(&mut self) -> Result<bool>;
+    /// The first key that it has not imported; `None` if it has all.
+    fn import_position(&self) -> Result<Option<Vec<u8>>>;
+    /// Durably imports one more key range.
+    fn import(&mut self, source: &Source<'_>) -> Result<()>;
+    /// Makes the removal of the imported files durable.
+    fn finish_import(&mut self) -> Result<()>;
+}
+
+/// The operations of `batch`, as [`nokv_formats::batch::Ops`] reads them.
+pub fn encoded(batch: &Batch) -> &[u8] {
+    &batch.encoded
+}
