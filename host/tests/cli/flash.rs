@@ -96,6 +96,33 @@ fn a_built_image_has_the_records_and_takes_writes() {
 }
 
 #[test]
+fn an_image_is_read_during_and_after_its_import() {
+    let expected = ok(with_image(FIRMWARE).path(), "flash scan a.img");
+    let image = Image::from_bytes(FIRMWARE.to_vec()).unwrap();
+    let mut store = Store::open(image.vfs(), "db", 20 << 10, 256 << 10).unwrap();
+    for steps in [12, 100] {
+        (0..steps).for_each(|_| _ = store.maintain().unwrap());
+        let dir = with_image(&image.to_bytes());
+        ok(dir.path(), "flash extract a.img --workdir copy");
+        assert!(ok(dir.path(), "scan --workdir copy") == expected);
+    }
+}
+
+#[test]
+fn damage_in_format_2_is_reported() {
+    let image = Image::blank(64 << 10, 4096, 4).unwrap();
+    Store::open(image.vfs(), "db", 16 << 10, 64 << 10).unwrap().set(b"mode", b"standby").unwrap();
+    let mut bytes = image.to_bytes();
+    let at = bytes.windows(7).position(|window| window == b"standby").unwrap();
+    bytes[at] ^= 1;
+    assert_eq!(ok(with_image(&bytes).path(), "flash get a.img mode"), "standby\n");
+    fails(with_image(&bytes).path(), "flash check a.img", 1, &format!("a bit is flipped: a.img byte {at}"));
+    bytes[at] ^= 2;
+    fails(with_image(&bytes).path(), "flash check a.img", 1, "a key range of the image is damaged");
+    fails(with_image(&bytes).path(), "flash get a.img mode", 2, "a key range of the image is damaged");
+}
+
+#[test]
 fn a_build_that_fails_leaves_no_image() {
     let (many, long) = (with_database(400, 1000), with_database(1, 2000));
     fails(many.path(), BUILD, 2, "the records do not fit");

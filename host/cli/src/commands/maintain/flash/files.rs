@@ -4,7 +4,9 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
 
+use nokv_core::Store;
 use nokv_core::formats::current;
+use nokv_core::store::Batch;
 use nokv_core::vfs::{DirEntry, IoError, OpenMode, Vfs, VfsFile, join};
 use nokv_db::Error;
 use nokv_flash::{FlashVfs, Image, MountError};
@@ -13,9 +15,12 @@ use nokv_vfs_std::StdFs;
 use super::args::Source;
 use crate::store::{Failure, Result, db};
 
+/// The RAM number for reading an image, of which little is allocated.
+const RAM_BYTES: usize = 256 << 20;
 /// The largest chip.
 const IMAGE_BYTES_MAX: u64 = 1 << 30;
 pub(super) const DAMAGED: &str = "the file system of the image is damaged";
+pub(super) const DAMAGED_KEYS: &str = "a key range of the image is damaged";
 const READ_AGAIN: &str = "read the chip again, while the firmware is stopped";
 
 /// Mounts a copy of the image in memory.
@@ -57,7 +62,7 @@ pub(super) fn unreadable(image: &Path, name: &str, error: IoError) -> Failure {
 }
 
 /// Everything below `dir`, with paths from there. A directory precedes its entries.
-pub(super) fn list(vfs: &FlashVfs, dir: &str, image: &Path) -> Result<Vec<(String, DirEntry)>> {
+pub(super) fn list(vfs: &impl Vfs, dir: &str, image: &Path) -> Result<Vec<(String, DirEntry)>> {
     let (mut found, mut prefixes) = (Vec::new(), vec![String::new()]);
     while let Some(prefix) = prefixes.pop() {
         for entry in vfs.list(&format!("{dir}/{prefix}")).map_err(|error| unreadable(image, dir, error))? {
@@ -80,19 +85,76 @@ pub(super) fn list(vfs: &FlashVfs, dir: &str, image: &Path) -> Result<Vec<(Strin
     Ok(found)
 }
 
-/// Copies the database to `to`, durably. Returns the number of files and their bytes.
-pub(super) fn extract(source: &Source, to: &Path) -> Result<(usize, u64)> {
-    let (vfs, to) = (read(&source.image)?.vfs(), db::text_of(to)?);
-    let place = || format!("{}:{}", source.image.display(), source.dir);
+/// What [`extract`] has copied.
+pub(super) struct Extracted {
+    pub files: usize,
+    pub bytes: u64,
+    /// The address of a flipped bit that was corrected.
+    pub corrected_bit: Option<u32>,
+}
+
+/// Copies the database to `to`, durably.
+pub(super) fn extract(source: &Source, to: &Path) -> Result<Extracted> {
+    let (image, to) = (read(&source.image)?, db::text_of(to)?);
+    let (vfs, place) = (image.vfs(), format!("{}:{}", source.image.display(), source.dir));
+    let capacity = vfs.erase_counts().len() as u64 * vfs.allocation_bytes();
+    if image.has_store(&source.dir) {
+        let converted = temporary_dir()?;
+        let dir = db::text_of(converted.path())?;
+        convert(&vfs, &source.dir, capacity, dir).map_err(|error| match error {
+            Error::Corrupt { offset, .. } => {
+                Failure::new(DAMAGED_KEYS, format!("{place} byte {offset}"), READ_AGAIN)
+            }
+            error => Failure::new(error.to_string(), place, "check TMPDIR"),
+        })?;
+        let (files, bytes) = copy(&StdFs::new(), dir, list(&StdFs::new(), dir, &source.image)?, source, to)?;
+        return Ok(Extracted { files, bytes, corrected_bit: vfs.corrected_bit() });
+    }
     if vfs.size(&format!("{}/{}", source.dir, current::NAME)).is_err() {
-        let next = "nokv flash info lists the files, and --dir names the directory of the database";
-        return Err(Failure::new("there is no database here", place(), next));
+        let next = "--dir names the directory that the firmware passes to Store::open";
+        return Err(Failure::new("there is no database here", place, next));
     }
-    let mut entries = list(&vfs, &source.dir, &source.image)?;
-    let bytes: u64 = entries.iter().map(|(_, entry)| entry.size).sum();
-    if bytes > vfs.erase_counts().len() as u64 * vfs.allocation_bytes() {
-        return Err(Failure::new("the files are larger than the image", place(), READ_AGAIN));
+    let entries = list(&vfs, &source.dir, &source.image)?;
+    if entries.iter().map(|(_, entry)| entry.size).sum::<u64>() > capacity {
+        return Err(Failure::new("the files are larger than the image", place, READ_AGAIN));
     }
+    let (files, bytes) = copy(&vfs, &source.dir, entries, source, to)?;
+    Ok(Extracted { files, bytes, corrected_bit: None })
+}
+
+pub(super) fn temporary_dir() -> Result<tempfile::TempDir> {
+    tempfile::tempdir().map_err(|error| {
+        let place = std::env::temp_dir().display().to_string();
+        Failure::new(format!("cannot create a temporary directory ({error})"), place, "check TMPDIR")
+    })
+}
+
+/// Writes the keys of a store of flash format 2 as a database in the directory `to`.
+fn convert(vfs: &FlashVfs, dir: &str, capacity: u64, to: &str) -> nokv_core::Result<()> {
+    let store = Store::open(vfs.clone(), dir, RAM_BYTES, capacity)?;
+    let mut target = Store::open(StdFs::new(), to, RAM_BYTES, 2 << 30)?;
+    let (mut batch, mut bytes) = (Batch::new(), 0);
+    for pair in store.scan(b"", None)? {
+        let (key, value) = pair?;
+        batch.set(&key, &value);
+        bytes += key.len() + value.len() + 20;
+        if bytes >= 1 << 20 {
+            target.batch(&batch)?;
+            (batch, bytes) = (Batch::new(), 0);
+        }
+    }
+    target.batch(&batch)
+}
+
+/// Copies `entries` from `dir` to the directory `to`. Returns the number of files and their bytes.
+fn copy(
+    vfs: &impl Vfs,
+    dir: &str,
+    mut entries: Vec<(String, DirEntry)>,
+    source: &Source,
+    to: &str,
+) -> Result<(usize, u64)> {
+    let bytes = entries.iter().map(|(_, entry)| entry.size).sum();
     if fs::read_dir(to).is_ok_and(|mut entries| entries.next().is_some()) {
         return Err(Failure::new("the directory is not empty", to, "name a new directory"));
     }
@@ -101,7 +163,7 @@ pub(super) fn extract(source: &Source, to: &Path) -> Result<(usize, u64)> {
     let failure = |path: &str, error| db::failure(to, &Error::io("write", path, error));
     StdFs::new().create_dir_all(to).map_err(|error| failure(to, error))?;
     for (path, entry) in &entries {
-        let (from, target) = (format!("{}/{path}", source.dir), join(to, path));
+        let (from, target) = (format!("{dir}/{path}"), join(to, path));
         let mut contents = vec![0; entry.size as usize];
         if !entry.is_dir {
             let read = vfs.open(&from, OpenMode::Read).and_then(|file| file.read_exact_at(&mut contents, 0));

@@ -1,7 +1,7 @@
 //! `nokv flash`: builds, reads and checks images of a microcontroller's flash.
 //!
-//! No command changes an image. Those that read the database copy its files to a temporary directory and run the ordinary
-//! command there, so they have the same flags and output, and the engine checks what `Store` wrote.
+//! No command changes an image. Those that read the database copy it to a temporary directory and run the ordinary command
+//! there, so they have the same flags and output. Flash format 1 has the engine's files; format 2 is converted to them.
 
 use std::path::Path;
 
@@ -42,11 +42,11 @@ impl<B: Backend> Session<'_, B> {
             Flash::Build(args) => self.build_image(workdir.ok_or_else(unnamed)?, args),
             Flash::Info { image } => self.answer(&describe(&files::read(image)?, image)?),
             Flash::Check(source) => self.check_image(source),
-            Flash::Get { source, key } => in_copy(source, &mut |dir| self.get(dir, key)),
-            Flash::Scan { source, listing } => in_copy(source, &mut |dir| self.scan(dir, listing)),
+            Flash::Get { source, key } => in_copy(source, &mut |dir, _| self.get(dir, key)),
+            Flash::Scan { source, listing } => in_copy(source, &mut |dir, _| self.scan(dir, listing)),
             Flash::Extract(source) => {
-                let (count, bytes) = files::extract(source, workdir.ok_or_else(unnamed)?)?;
-                self.answer(&json!({ "files": count, "bytes": bytes }))
+                let copied = files::extract(source, workdir.ok_or_else(unnamed)?)?;
+                self.answer(&json!({ "files": copied.files, "bytes": copied.bytes }))
             }
         }
     }
@@ -87,7 +87,12 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn check_image(&mut self, source: &Source) -> Result<()> {
-        in_copy(source, &mut |dir| {
+        in_copy(source, &mut |dir, corrected_bit| {
+            if let Some(address) = corrected_bit {
+                let place = format!("{} byte {address}", source.image.display());
+                let next = "no record is lost; Store::maintain replaces the block after a read of it";
+                return Err(Failure::new("a bit is flipped", place, next).with_exit(Exit::Negative));
+            }
             let mut report = self.backend.check(dir, &Progress::on_stderr("check", Unit::Bytes))?;
             let findings =
                 report.damage.iter_mut().flat_map(|finding| [&mut finding.file, &mut finding.what]);
@@ -100,23 +105,22 @@ impl<B: Backend> Session<'_, B> {
             let what = format!("there is damage in {}", output::plural(report.damage.len() as u64, "place"));
             Err(Failure::new(what, source.image.display().to_string(), REPAIR).with_exit(Exit::Negative))
         })
-        .map_err(|failure| match failure.what == files::DAMAGED {
-            true => failure.with_exit(Exit::Negative),
-            false => failure,
+        .map_err(|failure| {
+            match [files::DAMAGED, files::DAMAGED_KEYS].contains(&&failure.what[..]) {
+                true => failure.with_exit(Exit::Negative),
+                false => failure,
+            }
         })
     }
 }
 
 const REPAIR: &str = "nokv flash extract copies the files, and nokv repair shows what can be saved of them";
 
-/// Runs `command` on a temporary copy of the database in an image.
-fn in_copy(source: &Source, command: &mut dyn FnMut(&Path) -> Result<()>) -> Result<()> {
-    let copy = tempfile::tempdir().map_err(|error| {
-        let place = std::env::temp_dir().display().to_string();
-        Failure::new(format!("cannot create a temporary directory ({error})"), place, "check TMPDIR")
-    })?;
-    files::extract(source, copy.path())?;
-    command(copy.path()).map_err(|mut failure| {
+/// Runs `command` on a temporary copy of the database in an image, and tells it of a corrected bit.
+fn in_copy(source: &Source, command: &mut dyn FnMut(&Path, Option<u32>) -> Result<()>) -> Result<()> {
+    let copy = files::temporary_dir()?;
+    let copied = files::extract(source, copy.path())?;
+    command(copy.path(), copied.corrected_bit).map_err(|mut failure| {
         rename(&mut failure.what, copy.path(), source);
         rename(&mut failure.place, copy.path(), source);
         // The advice for a directory does not apply to an image.
