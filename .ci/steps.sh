@@ -28,6 +28,7 @@ add_target() { have_target "$1" || rustup target add "$1"; }
 add_clippy() { cargo clippy --version >/dev/null 2>&1 || rustup component add clippy; }
 
 bare_metal() { add_target "$1" && cargo build --locked --no-default-features --target "$1" "${no_std_packages[@]}"; }
+without_atomics() { add_target thumbv6m-none-eabi && cargo check --locked --target thumbv6m-none-eabi -p nokv-flash; }
 
 summary() {
   printf '\nAll checks passed in %d s.\n\nelapsed    CPU\n' $SECONDS

@@ -6,11 +6,12 @@
 #![no_main]
 
 #[path = "../../../firmware/examples/firmware/chip.rs"]
+#[expect(dead_code, reason = "the watchdog is not used here")]
 mod chip;
 #[path = "../../../firmware/examples/firmware/memory.rs"]
 mod memory;
 
-use nokv_bench_flash::{Ekv, Nokv, Sequential, Subject, key, value};
+use nokv_bench_flash::{Direct, Ekv, Nokv, Sequential, Subject, key, value};
 use semihosting::fs::File;
 use semihosting::{println, process};
 
@@ -40,6 +41,8 @@ fn main() -> ! {
     let Ok(file) = File::options().read(true).write(true).open(c"flash.img") else { panic!("no flash.img") };
     if cfg!(feature = "link-nokv") {
         measure::<Nokv>(Chip(file));
+    } else if cfg!(feature = "link-nokv-direct") {
+        measure::<Direct<Chip>>(Chip(file));
     } else if cfg!(feature = "link-ekv") {
         measure::<Ekv<Chip>>(Chip(file));
     } else if cfg!(feature = "link-sequential-storage") {

@@ -6,7 +6,7 @@ use embassy_sync::blocking_mutex::raw::NoopRawMutex;
 use embedded_storage::nor_flash::{ErrorType, NorFlash};
 use embedded_storage_async::nor_flash as asynchronous;
 use nokv_core::Store;
-use nokv_flash::FlashVfs;
+use nokv_flash::{FlashStore, FlashVfs};
 use sequential_storage::cache::Cache;
 use sequential_storage::cache::key_pointers::ArrayKeyPointers;
 use sequential_storage::cache::page_pointers::ArrayPagePointers;
@@ -48,6 +48,22 @@ pub struct Nokv(Store<FlashVfs>);
 impl<F: NorFlash + Send + 'static> Subject<F> for Nokv {
     fn open(flash: F) -> Self {
         Self(ok(Store::open(ok(FlashVfs::mount(flash)), "db", 20 << 10, CAPACITY as u64)))
+    }
+
+    fn set(&mut self, key: &Key, value: &Value) {
+        ok(self.0.set(key, value));
+    }
+
+    fn get(&mut self, key: &Key) -> Value {
+        ok(ok(self.0.get(key)).unwrap_or_default().try_into())
+    }
+}
+
+pub struct Direct<F>(FlashStore<F>);
+
+impl<F: NorFlash> Subject<F> for Direct<F> {
+    fn open(flash: F) -> Self {
+        Self(ok(FlashStore::mount(flash, 20 << 10)))
     }
 
     fn set(&mut self, key: &Key, value: &Value) {

@@ -1,4 +1,5 @@
 //! Firmware for a Cortex-M4 that keeps 10,000 keys in a [`Store`] on NOR flash. `.ci/firmware` runs it and kills it at random.
+//! A watchdog resets it too.
 //!
 //! It writes a fixed sequence of numbered batches. After each reset it checks that the store holds exactly the result of some
 //! prefix of them, prints the length of that prefix, and continues. It prints each length again once it is acknowledged.
@@ -16,7 +17,6 @@ use nokv_flash::embedded_storage::nor_flash::ReadNorFlash;
 use semihosting::fs::File;
 use semihosting::{println, process};
 
-/// The store's part of the heap.
 const RAM_BYTES: usize = 20 << 10;
 const COUNT: &[u8] = b"count";
 const SCRATCH: &[u8] = b"scratch";
@@ -36,6 +36,9 @@ fn run() -> Result<()> {
     let Ok(file) = File::options().read(true).write(true).open(c"flash.img") else { panic!("no flash.img") };
     let chip = chip::Chip(file);
     let bytes = chip.capacity() as u64;
+    // The shorter period is too short for some calls. They must still get through.
+    let watchdog_millis = if bytes < 1 << 20 { 190 } else { 1000 };
+    chip::feed_watchdog(watchdog_millis);
     let mut store = Store::open(FlashVfs::mount(chip)?, "db", RAM_BYTES, bytes)?;
 
     // A chip below 1 MiB gets fewer keys.
@@ -44,9 +47,11 @@ fn run() -> Result<()> {
     println!("found {found}");
     for number in found..3 * keys {
         let count = number + 1;
+        chip::feed_watchdog(watchdog_millis);
         store
             .batch(Batch::new().set(&key(number % keys), &value(number)).set(COUNT, &count.to_le_bytes()))?;
         println!("acknowledged {count}");
+        chip::feed_watchdog(watchdog_millis);
         match number % 1000 {
             0 => store.set(SCRATCH, b"deleted soon")?,
             500 => store.delete(SCRATCH)?,
