@@ -25,9 +25,6 @@ const WORDS_PER_READ: usize = 64;
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Starts the row cache if it is due. Called by background steps.
     pub(super) fn start_row_cache_if_due(&self) {
-        if std::env::var_os("NO_ROWS").is_some() {
-            return;
-        }
         let Some(words) = RowCache::ring_words(self.options.block_cache_bytes) else { return };
         if self.rows.get().is_some() || self.counters.point_reads() < (words / WORDS_PER_READ) as u64 {
             return;
