@@ -30,7 +30,7 @@ pub(crate) fn normalize(path: &str) -> IoResult<String> {
 }
 
 /// Directory and name.
-fn split(path: &str) -> (&str, &str) {
+pub(crate) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 

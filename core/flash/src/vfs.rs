@@ -11,8 +11,9 @@ use nokv_core::vfs::{Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode, Vf
 use crate::MountError;
 use crate::chip::{Chip, Geometry};
 use crate::entry::{FILE_BYTES_MAX, Kind};
-use crate::names::{Found, fail, normalize};
+use crate::names::{Found, fail, normalize, split};
 use crate::shared::Shared;
+use crate::store::{LOCK_NAME, check_unclaimed, exists_on_volume};
 use crate::survey::erase_chip;
 use crate::volume::Volume;
 
@@ -56,7 +57,8 @@ impl Shared<Volume> {
 /// A NOR flash chip for [`Store`](nokv_core::Store)s and files. Clones share the chip.
 ///
 /// A store takes erase blocks directly, so its directory is only a name. Files are optional: the first one costs four blocks
-/// or more for a journal.
+/// or more for a journal. The engine, and a `Store` on a `Vfs` that wraps this one, see only files. They fail to lock the
+/// directory of such a store, with [`IoErrorKind::Unsupported`].
 ///
 /// It uses the driver's whole capacity. Paths are relative to the root of the chip, and have up to 96 bytes. A sync of any
 /// file or directory makes all changes durable; dropping the value does not. After a driver error during a change, all
@@ -147,6 +149,13 @@ impl Vfs for FlashVfs {
     }
 
     fn create(&self, path: &str) -> IoResult<FlashFile> {
+        let normal = normalize(path)?;
+        let dir = split(&normal).0;
+        // A store has no directory until a file needs it.
+        let is_missing = self.shared.lock().find_directory(dir).is_err();
+        if is_missing && exists_on_volume(&self.shared, dir) {
+            self.create_dir_all(dir)?;
+        }
         self.shared.open_with(path, |volume, path| match volume.find(path)? {
             Found::Nothing => volume.insert(path, Kind::File),
             _ => fail(IoErrorKind::AlreadyExists),
@@ -195,6 +204,9 @@ impl Vfs for FlashVfs {
     }
 
     fn lock(&self, path: &str) -> IoResult<FlashLock> {
+        if let (dir, LOCK_NAME) = split(&normalize(path)?) {
+            check_unclaimed(&self.shared, dir)?;
+        }
         let file = self.shared.open_with(path, |volume, path| {
             let slot = match volume.find(path)? {
                 Found::Nothing => volume.insert(path, Kind::File)?,

@@ -31,7 +31,7 @@ use nokv_core::vfs::{IoError, IoErrorKind};
 use nokv_core::{Error, ErrorKind};
 
 pub use direct::{FlashScan, FlashStore, Refused};
-pub(crate) use mounted::{exists_on_volume, open_on_volume};
+pub(crate) use mounted::{LOCK_NAME, check_unclaimed, exists_on_volume, open_on_volume};
 
 use self::segment::{Flash, Segment, Tail};
 

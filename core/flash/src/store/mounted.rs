@@ -9,7 +9,7 @@ use core::panic::AssertUnwindSafe;
 use nokv_core::error::IoContext;
 use nokv_core::store::Batch;
 use nokv_core::store::internal::{Cursor, Limits, Pair, RawStore, Source, encoded};
-use nokv_core::vfs::IoResult;
+use nokv_core::vfs::{IoErrorKind, IoResult, join};
 use nokv_core::{Error, Result};
 
 use super::open::store_id;
@@ -18,10 +18,13 @@ use super::{Fault, Tree};
 use crate::chip::{Chip, Driver};
 use crate::entry::Kind;
 use crate::journal::Journal;
-use crate::names::normalize;
+use crate::names::{fail, normalize};
 use crate::pool::{AVOIDED, HELD, NEWER, Pool, Prefer, STORE, USED};
 use crate::shared::Shared;
 use crate::volume::Volume;
+
+/// The file by which a database on files locks its directory.
+pub(crate) const LOCK_NAME: &str = "LOCK";
 
 impl Device for Shared<Volume> {
     type Driver = dyn Driver + Send;
@@ -65,11 +68,12 @@ pub(crate) fn open_on_volume(
     let name = normalize(dir).at("open", dir)?;
     let id = store_id(&name);
     {
-        let stores = &mut volume.lock().stores;
-        if stores.contains(&id) {
+        let volume = &mut *volume.lock();
+        let lock = normalize(&join(&name, LOCK_NAME)).and_then(|path| volume.find_file(&path));
+        if volume.stores.contains(&id) || lock.is_ok_and(|slot| volume.entries[slot].is_locked) {
             return Err(Error::Locked { file: dir.into(), pid: None });
         }
-        stores.push(id);
+        volume.stores.push(id);
     }
     let mut store = Box::new(Mounted { tree: AssertUnwindSafe(Tree::new(volume, id, limits)), name });
     store.tree.open(has_files)?;
@@ -80,6 +84,14 @@ pub(crate) fn exists_on_volume(volume: &Shared<Volume>, dir: &str) -> bool {
     let (flash, id) = (Flash::new(volume.clone()), normalize(dir).ok().map(|name| store_id(&name)));
     (0..flash.geometry.blocks as u16)
         .any(|block| flash.header(block).is_ok_and(|header| Some(header.store_id) == id))
+}
+
+/// Fails if a store has the normalized name `dir`. A database on files would miss its keys, or write beside its import.
+pub(crate) fn check_unclaimed(volume: &Shared<Volume>, dir: &str) -> IoResult<()> {
+    if volume.lock().stores.contains(&store_id(dir)) {
+        return fail(IoErrorKind::WouldBlock);
+    }
+    if exists_on_volume(volume, dir) { fail(IoErrorKind::Unsupported) } else { Ok(()) }
 }
 
 impl Drop for Mounted {
