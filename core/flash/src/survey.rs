@@ -132,13 +132,14 @@ impl Survey {
             return Ok(());
         }
         self.known_blocks = self.known_blocks.max(blocks);
+        if header.kind == Kind::Claim {
+            return Ok(());
+        }
         self.erases[index] = header.erases;
         self.erases_min = self.erases_min.max(header.erases_min);
         self.journal_floor = self.journal_floor.max(header.journal_floor);
         self.newest = self.newest.max((header.seq, block));
-        if header.kind != Kind::Claim
-            && Mark::read(chip, block, Layout::of(chip.geometry).retired_at())? != Mark::Whole
-        {
+        if Mark::read(chip, block, Layout::of(chip.geometry).retired_at())? != Mark::Whole {
             self.flags[index] = USED | STORE;
         }
         Ok(())
@@ -151,7 +152,7 @@ impl Survey {
             if chip.is_blank(block, 0, header_bytes)? {
                 may_be_claim = false;
             } else {
-                let (claim, mut found) = (BlockHeader::default().encode(geometry, block), [0; HEADER_BYTES]);
+                let (claim, mut found) = (BlockHeader::CLAIM.encode(geometry, block), [0; HEADER_BYTES]);
                 let is_read = chip.try_read(block, 0, &mut found)?;
                 if !may_be_claim
                     || (is_read && found.iter().zip(claim).any(|(found, whole)| !found & whole != 0))
@@ -171,7 +172,7 @@ impl Survey {
         let (geometry, header_bytes) = (chip.geometry, Layout::of(chip.geometry).data_at);
         for block in (self.known_blocks as u16..geometry.blocks as u16).rev() {
             if self.claims < CLAIMS_MAX && chip.is_blank(block, 0, header_bytes)? {
-                chip.program(block, 0, &BlockHeader::default().encode(geometry, block)[..header_bytes])?;
+                chip.program(block, 0, &BlockHeader::CLAIM.encode(geometry, block)[..header_bytes])?;
                 self.flags[usize::from(block)] = OLDER | AVOIDED;
                 break;
             }

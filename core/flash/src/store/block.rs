@@ -94,6 +94,20 @@ pub(crate) struct BlockHeader {
 }
 
 impl BlockHeader {
+    /// Its unused fields stay erased, so that little foreign data resembles a torn claim.
+    pub const CLAIM: Self = Self {
+        kind: Kind::Claim,
+        seq: u32::MAX,
+        next: u16::MAX,
+        segment_blocks: u16::MAX,
+        store_id: u32::MAX,
+        base_bytes: u32::MAX,
+        erases: u32::MAX,
+        erases_min: u32::MAX,
+        journal_floor: u32::MAX,
+        is_importing: false,
+    };
+
     /// The header, followed by erased bytes.
     pub fn encode(&self, geometry: Geometry, block: u16) -> [u8; CHUNK_BYTES] {
         let fields = [
