@@ -3,6 +3,9 @@
 //! It panics on a misaligned access, and on a program of a unit that was programmed, even in part, since its last complete
 //! erase. A power cut leaves the interrupted operation in one of [`TEARS`] states, some with bits that read differently
 //! each time, and one with words that cannot be read, as on flash with ECC.
+//!
+//! There is one exception. If the first program after a mount is torn without a trace, the next mount sees the same bytes and
+//! must repeat it. So the start of an append, and a claim, may be programmed again then. That leaves an unstable bit.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
@@ -62,8 +65,8 @@ pub struct State {
     unstable: Vec<(usize, u8)>,
     /// Bytes whose read is an error.
     pub unreadable: Vec<usize>,
-    /// A torn program that changes no bit spends nothing. A store must assume that to go on in a block after a reset.
-    pub forgives_traceless: bool,
+    /// Address and mask of a bit that a torn program has charged too little to be read, until the next program.
+    weak: Option<(usize, u8)>,
     /// For each erase block.
     pub erases: Vec<u32>,
     pub traffic: Traffic,
@@ -102,9 +105,12 @@ impl State {
         assert!(!self.spent[range.clone()].contains(&true), "{range:?} is programmed twice");
         self.spent[range.clone()].fill(true);
         self.traffic.programmed += bytes.len() as u64;
+        let may_repeat = tear.is_some() && self.may_be_first(at, bytes);
+        let weak = self.weak.take_if(|(weak, _)| range.contains(weak));
         let (cells, rng) = (&mut self.bytes[range.clone()], &mut self.rng);
         cells.copy_from_slice(bytes);
-        let Some(tear) = tear else { return };
+        let weak = weak.map(|(weak, mask)| (weak, mask & bytes[weak - at]));
+        let Some(tear) = tear else { return self.unstable.extend(weak) };
         let point = rng.below(bytes.len());
         match tear {
             FLICKER => self.unstable.push((at + point, !bytes[point] & bytes[point].wrapping_add(1))),
@@ -119,15 +125,26 @@ impl State {
             }
             _ => {}
         }
-        if self.forgives_traceless && cells.iter().all(|cell| *cell == 0xff) {
+        if may_repeat && cells.iter().all(|cell| *cell == 0xff) {
             self.spent[range].fill(false);
+            self.weak = Some((at + point, !bytes[point] & bytes[point].wrapping_add(1)));
         }
+    }
+
+    /// Is this a claim, or the start of an append: after a mark, or after the header of a later block of a segment?
+    fn may_be_first(&self, at: usize, bytes: &[u8]) -> bool {
+        let before = &self.bytes[at.saturating_sub(256)..at];
+        let end = before.iter().rposition(|byte| *byte != 0xff).map_or(0, |last| last + 1);
+        bytes.starts_with(b"\0NKF\x02\x00")
+            || before[..end].ends_with(&[0x00, 0x5a, 0x00, 0xa5])
+            || (50..=54).any(|len| before[end.saturating_sub(len)..].starts_with(b"\0NKF\x02\x03"))
     }
 
     fn erase(&mut self, from: usize, to: usize, tear: Option<usize>) {
         let block_bytes = self.bytes.len() / self.erases.len();
         self.erases[from / block_bytes..to / block_bytes].iter_mut().for_each(|count| *count += 1);
         self.traffic.erased += (to - from) as u64;
+        self.weak.take_if(|(at, _)| (from..to).contains(at));
         self.spent[from..to].fill(tear.is_some());
         let (cells, rng) = (&mut self.bytes[from..to], &mut self.rng);
         let Some(tear) = tear else {
@@ -171,7 +188,7 @@ impl<const WRITE: usize, const READ: usize, const ERASE: usize> Chip<WRITE, READ
             spent: bytes.iter().map(|byte| *byte != 0xff).collect(),
             unstable: Vec::new(),
             unreadable: Vec::new(),
-            forgives_traceless: false,
+            weak: None,
             erases: vec![0; bytes.len() / ERASE],
             traffic: Traffic::default(),
             odd_buffers: 0,

@@ -1,7 +1,7 @@
 //! Stores of flash format 1, which are files: they are read as they are, and imported by the first write.
 
-use nokv_core::vfs::{Capabilities, DirEntry, IoResult, OpenMode};
-use nokv_core::{Store, Vfs};
+use nokv_core::vfs::{Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode};
+use nokv_core::{Error, Store, Vfs};
 use nokv_flash::{FlashFile, FlashLock, FlashStore, FlashVfs};
 
 use crate::chip::{Chip, Rng, TEARS};
@@ -43,14 +43,13 @@ impl Vfs for Files {
     }
 }
 
-fn open_files<const W: usize>(chip: &Chip<W>) -> Store<Files> {
+fn open_files<const W: usize, const E: usize>(chip: &Chip<W, 1, E>) -> Store<Files> {
     let capacity = chip.state().bytes.len() as u64;
     Store::open(Files(FlashVfs::mount(chip.clone()).unwrap()), "db", 20 * KIB, capacity).unwrap()
 }
 
 fn firmware() -> (Chip, Model) {
     let chip = Chip::with_image(FIRMWARE.to_vec());
-    chip.state().forgives_traceless = true;
     let model = contents(&open_files(&chip));
     assert_eq!(model.len(), 2622);
     (chip, model)
@@ -103,23 +102,76 @@ fn an_import_goes_on_through_power_cuts() {
     }
 }
 
-fn import_when_full<const W: usize>(capacity: usize, value_bytes: usize, key: fn(usize) -> Vec<u8>) {
-    let chip = blank::<W, 1, 4096>(capacity);
+/// Fills a store of format 1, and imports it through power cuts.
+fn import_when_full<const W: usize, const E: usize>(
+    capacity: usize,
+    value_bytes: usize,
+    key: fn(usize) -> Vec<u8>,
+) {
+    let (mut chip, mut rng) = (blank::<W, 1, E>(capacity), Rng(value_bytes as u64));
     let mut old = open_files(&chip);
     let count =
         (0..).find(|number| old.set(&key(*number), &vec![*number as u8; value_bytes]).is_err()).unwrap();
-    let (mut model, mut store) = (contents(&old), open(&chip).unwrap());
-    store.delete(&model.pop_first().unwrap().0).unwrap();
-    assert!(model.len() == count - 1 && contents(&open(&chip).unwrap()) == model);
+    let mut model = contents(&old);
+    assert_eq!(model.len(), count);
+    let first = model.pop_first().unwrap().0;
+    for cuts in 0.. {
+        chip.state().cut = (cuts < 20).then(|| (rng.below(E / 64) >> rng.below(3), rng.below(TEARS)));
+        let written = open(&chip).and_then(|mut store| store.delete(&first));
+        assert!(written.is_ok() || chip.state().is_off, "{capacity}, {E}, {value_bytes}: {written:?}");
+        chip = chip.restarted();
+        if written.is_ok() {
+            break;
+        }
+    }
+    assert!(contents(&open(&chip).unwrap()) == model);
 }
 
 #[test]
 fn a_full_store_is_imported() {
     let capacity = if is_full_run() { 1024 * KIB } else { 192 * KIB };
-    import_when_full::<4>(capacity, 24, key);
-    import_when_full::<4>(capacity, 4, |number| format!("{number:0100}").into_bytes());
-    import_when_full::<4>(capacity, 1030, key);
-    import_when_full::<256>(capacity, 1280, key);
+    import_when_full::<4, 4096>(capacity, 24, key);
+    import_when_full::<4, 4096>(capacity, 4, |number| format!("{number:0100}").into_bytes());
+    import_when_full::<4, 4096>(capacity, 1030, key);
+    import_when_full::<256, 4096>(capacity, 1280, key);
+}
+
+#[test]
+fn the_smallest_full_stores_are_imported() {
+    for value_bytes in [0, 24, 1024] {
+        import_when_full::<1, 4096>(128 * KIB, value_bytes, key);
+        import_when_full::<256, 4096>(128 * KIB, value_bytes, key);
+        import_when_full::<16, 8192>(256 * KIB, value_bytes, key);
+    }
+    import_when_full::<1, { 64 * KIB }>(2048 * KIB, 1000, key);
+}
+
+#[test]
+fn a_database_on_files_and_a_store_exclude_each_other() {
+    let (chip, _) = firmware();
+    let vfs = FlashVfs::mount(chip).unwrap();
+    let on_files = || Store::open(Files(vfs.clone()), "db", 20 * KIB, 256 << 10);
+    let raw = || Store::open(vfs.clone(), "db", 20 * KIB, 256 << 10);
+    let old = on_files().unwrap();
+    assert!(matches!(raw(), Err(Error::Locked { .. })));
+    drop(old);
+    let mut store = raw().unwrap();
+    assert!(matches!(on_files(), Err(Error::Locked { .. })));
+    store.set(b"new", b"1").unwrap();
+    drop(store);
+    assert!(on_files().is_err());
+    assert_eq!(vfs.lock("db/LOCK").err().unwrap().kind, IoErrorKind::Unsupported);
+    assert_eq!(raw().unwrap().get(b"new").unwrap().unwrap(), b"1");
+}
+
+#[test]
+fn files_can_still_be_created_in_the_directory_of_a_store() {
+    let chip: Chip = blank(128 * KIB);
+    open(&chip).unwrap().set(b"a", b"b").unwrap();
+    let vfs = FlashVfs::mount(chip.clone()).unwrap();
+    put(&vfs, "db/mine", b"calibration");
+    assert_eq!(vfs.create("other/mine").err().unwrap().kind, IoErrorKind::NotFound);
+    assert_eq!(contents(&open(&chip).unwrap()).len(), 1);
 }
 
 #[test]

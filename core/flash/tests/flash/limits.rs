@@ -162,3 +162,55 @@ fn every_geometry_holds_its_share_and_a_full_store_takes_what_adds_no_data() {
         "{results:?}"
     );
 }
+
+/// Entries of all sizes come and go in a store that is always nearly full.
+fn churn<const W: usize, const E: usize>(capacity: usize, seed: u64) {
+    let (chip, mut rng) = (blank::<W, 1, E>(capacity), Rng(seed));
+    let (mut store, mut model, mut refused) = (open(&chip).unwrap(), Model::new(), 0);
+    let ram_bytes = (20 * KIB).min(capacity / 8);
+    for step in 0..2500 {
+        let size = |rng: &mut Rng, max: usize| {
+            [max, rng.below(max + 1), rng.below(max / 8)][(seed as usize + rng.below(2)) % 3]
+        };
+        let (kind, mut change) = (rng.below(8), Change::new());
+        for _ in 0..[1, 1, 2][rng.below(3)] {
+            let (key_bytes, value_bytes) = (size(&mut rng, ram_bytes / 128), size(&mut rng, ram_bytes / 16));
+            let key = rng.bytes(key_bytes);
+            change.push(match (kind, model.range(key.clone()..).next()) {
+                (0, Some((key, _))) => (key.clone(), None),
+                (1..=3, Some((key, old))) => (key.clone(), Some(rng.bytes(old.len()))),
+                _ => (key, Some(rng.bytes(value_bytes))),
+            });
+        }
+        let adds = |(key, value): &(Vec<u8>, Option<Vec<u8>>)| {
+            value.as_ref().map(Vec::len) > model.get(key).map(Vec::len)
+        };
+        match write(&mut store, &change) {
+            Ok(()) => change.into_iter().for_each(|(key, value)| match value {
+                Some(value) => _ = model.insert(key, value),
+                None => _ = model.remove(&key),
+            }),
+            Err(error) => {
+                assert!(
+                    error.is_no_space() && change.iter().any(adds),
+                    "{capacity}, {W}, {seed}, {step}: {error}"
+                );
+                refused += 1;
+            }
+        }
+        if step % 500 == 499 {
+            store = open(&chip).unwrap();
+            assert!(contents(&store) == model);
+        }
+    }
+    assert!(refused > 0);
+}
+
+#[test]
+fn a_full_store_with_mixed_sizes_takes_what_adds_no_data() {
+    for seed in 0..if is_full_run() { 12 } else { 3 } {
+        churn::<1, 4096>(32 * KIB, seed);
+        churn::<32, 4096>(64 * KIB, seed);
+        churn::<4, 4096>(160 * KIB, seed);
+    }
+}

@@ -15,9 +15,7 @@ pub type Change = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 /// A formatted chip for a store.
 pub fn blank<const W: usize, const R: usize, const E: usize>(capacity: usize) -> Chip<W, R, E> {
-    let chip = crate::formatted(capacity);
-    chip.state().forgives_traceless = true;
-    chip
+    crate::formatted(capacity)
 }
 
 pub fn open<const W: usize, const R: usize, const E: usize>(chip: &Chip<W, R, E>) -> Result<Store<FlashVfs>> {

@@ -71,7 +71,7 @@ fn files_alone_are_still_written_in_format_1() {
 
 #[test]
 fn foreign_contents_are_refused_until_a_format() {
-    for at in [0, 5000, 32 * KIB, 32 * KIB + 100, 64 * KIB - 1] {
+    for at in [0, 5000, 32 * KIB, 32 * KIB + 100, 60 * KIB + 16, 60 * KIB + 32, 64 * KIB - 1] {
         let mut image = vec![0xff; 64 * KIB];
         image[at] = 0x7f;
         assert_eq!(refusal(image), Some(MountError::Foreign));
@@ -176,7 +176,6 @@ fn two_power_cuts_while_a_blank_chip_is_formatted() {
     {
         let mut chip: Chip = Chip::blank(64 * KIB);
         chip.state().rng = Rng(seed as u64);
-        chip.state().forgives_traceless = true;
         for cut in [first, second] {
             chip.state().cut = Some(cut);
             let error =

@@ -264,7 +264,6 @@ fn a_partition_grows_through_power_cuts() {
     let keys = fill(&small, 0);
     for (operations, tear) in (0..12).flat_map(|operations| [0, 2, 3, 4, 7].map(|tear| (operations, tear))) {
         let chip: Chip = Chip::with_image([&small.state().bytes[..], &[0xff; 64 * KIB]].concat());
-        chip.state().forgives_traceless = true;
         chip.state().cut = Some((operations, tear));
         assert!(
             open(&chip)
