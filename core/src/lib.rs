@@ -38,8 +38,6 @@ pub mod hotring;
 #[cfg(target_has_atomic = "ptr")]
 pub mod index;
 #[cfg(target_has_atomic = "ptr")]
-mod lazy;
-#[cfg(target_has_atomic = "ptr")]
 pub mod level;
 #[cfg(target_has_atomic = "ptr")]
 pub mod limits;

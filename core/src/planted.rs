@@ -114,8 +114,6 @@ pub enum Bug {
     /// A recycled WAL segment gets only a new header, and recovery trusts any record with a valid checksum. Records of
     /// the file's earlier use are replayed.
     OldRecordsReplayed,
-    /// A delete does not invalidate the row cache. Reads return the deleted value.
-    StaleRowServed,
 }
 
 /// All planted bugs.
@@ -161,7 +159,6 @@ pub const ALL: &[Bug] = &[
     Bug::CutBytesStay,
     Bug::PhantomAfterLastKey,
     Bug::OldRecordsReplayed,
-    Bug::StaleRowServed,
 ];
 
 // The numbers ascend without a hole, so none is missing in the list.
@@ -171,7 +168,7 @@ const _: () = {
         assert!(ALL[i] as usize == i + 1);
         i += 1;
     }
-    assert!(ALL.len() == Bug::StaleRowServed as usize);
+    assert!(ALL.len() == Bug::OldRecordsReplayed as usize);
 };
 
 #[cfg(feature = "planted")]

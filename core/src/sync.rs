@@ -11,14 +11,10 @@ pub mod model;
 mod real;
 
 #[cfg(any(loom, shuttle))]
-pub(crate) use model::fence;
-#[cfg(any(loom, shuttle))]
 pub use model::{
     ArcCell, ArcGuard, ArcSlot, AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64,
     AtomicUsize, Fixed, Held, Mutex, MutexGuard, Ordering, RwLock, spin_loop, thread_number,
 };
-#[cfg(not(any(loom, shuttle)))]
-pub(crate) use real::fence;
 #[cfg(not(any(loom, shuttle)))]
 pub use real::{
     ArcCell, ArcGuard, ArcSlot, AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64,

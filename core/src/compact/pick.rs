@@ -41,8 +41,8 @@ const LAST: u8 = LEVELS as u8 - 1;
 /// Minimum number of dead keys that scans must skip in a table to trigger its compaction: about a millisecond of
 /// work.
 const SKIPPED_MIN: u64 = 16 << 10;
-/// A scan's seek in one more table costs about as much as compacting this many bytes.
-const SEEK_BYTES: u64 = 2 << 10;
+/// A scan's seek in one more cached table costs about as much as compacting this many bytes.
+const SEEK_BYTES: u64 = 256;
 /// Minimum number of such seeks to trigger a compaction, which also has a fixed cost.
 const EXTRA_SEEKS_MIN: u64 = 16 << 10;
 

@@ -60,7 +60,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next step of background work, claimed for the caller; `None` when there is nothing to do now.
     /// `small_only` asks for short steps (flush, log) and leaves compactions to other threads.
     pub fn next_work(&self, small_only: bool) -> Option<Work<I>> {
-        self.start_row_cache_if_due();
         if self.health.check_writable().is_err() {
             return None;
         }

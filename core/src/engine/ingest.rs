@@ -176,7 +176,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         commit.active = fresh.clone();
         self.view.replace(|old| View { active: fresh, ..old.with_tables(next) });
         commit.next_seq = Seq(last.0 + 1);
-        self.invalidate_rows(&commit);
         commit.next_ticket = ticket + 1;
         drop(commit);
         drop(install);

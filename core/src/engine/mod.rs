@@ -27,10 +27,8 @@ use crate::engine::state::{
 use crate::error::{Error, Result};
 use crate::heat::{Heat, Signals};
 use crate::index::MemIndex;
-use crate::lazy::Lazy;
 use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
-use crate::read::row_cache::RowCache;
 use crate::read::view::View;
 use crate::sync::{Arc, Mutex};
 use crate::vfs::Vfs;
@@ -61,7 +59,6 @@ mod reads;
 mod regions;
 mod repair;
 mod replay;
-mod row_cache;
 mod sizes;
 mod snapshots;
 mod space;
@@ -133,7 +130,6 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     counters: stats::Counters,
     pins: stats::PinList<V, I>,
     scan_buffers: ScanBuffers,
-    rows: Lazy<RowCache>,
     open_report: OpenReport,
     /// Last, so that the file lock and the anchor outlive all open files.
     directory: Directory<V>,

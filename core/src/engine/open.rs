@@ -239,7 +239,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             counters: stats::Counters::default(),
             pins: stats::PinList::default(),
             scan_buffers: ScanBuffers::default(),
-            rows: crate::lazy::Lazy::new(),
             open_report: report,
             directory: Directory::new(fs, dir, anchor, lock, state.db_id, next_table, shared),
             options,

@@ -85,7 +85,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_open()?;
         self.counters.read(key.cf);
         let (view, seq) = self.pin_for(mode);
-        self.find(&view, key, Bounds { version, seq }, &|| 0, mode.budget(), false)
+        point::get_within(&view, key, key_hash(key), Bounds { version, seq }, &|| 0, mode.budget())
     }
 
     /// As [`Engine::get_with_expired`], in `mode`.
@@ -116,7 +116,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return self.get_timed(mode, key, version, now_ms);
         }
         let (view, seq) = self.pin_for(mode);
-        self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget(), false)
+        self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget())
     }
 
     #[cold]
@@ -129,7 +129,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ) -> Result<Option<Hit>> {
         let started = self.clock.monotonic_ns();
         let (view, seq) = self.pin_for(mode);
-        let hit = self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget(), true);
+        let hit = self.get_in(&view, key, Bounds { version, seq }, now_ms, mode.budget());
         // An abandoned attempt would make cold reads look fast.
         if !matches!(hit, Err(Error::WouldBlock)) {
             self.counters.get.record(self.clock.monotonic_ns().saturating_sub(started));
@@ -148,10 +148,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         version: Version,
     ) -> Result<Option<Hit>> {
         self.health.check_open()?;
-        let is_sampled = self.counters.read(key.cf);
+        self.counters.read(key.cf);
         let view = self.view.load();
         let bounds = Bounds { version, seq: snapshot.seq() };
-        self.get_in(&view, key, bounds, &|| snapshot.time_ms(), None, is_sampled)
+        self.get_in(&view, key, bounds, &|| snapshot.time_ms(), None)
     }
 
     #[inline]
@@ -162,9 +162,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         bounds: Bounds,
         now_ms: &dyn Fn() -> u64,
         budget: Option<&ReadBudget>,
-        is_sampled: bool,
     ) -> Result<Option<Hit>> {
-        let Some(mut hit) = self.find(view, key, bounds, now_ms, budget, is_sampled)? else {
+        let hash = key_hash(key);
+        let Some(mut hit) = point::get_within(view, key, hash, bounds, now_ms, budget)? else {
             return Ok(None);
         };
         if hit.kind == Kind::Pointer {
@@ -188,7 +188,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Prefetches in-memory data for the first [`KEYS_MAX`] of `keys` into the CPU cache. Affects neither results
     /// nor statistics.
     pub fn prefetch<'k>(&self, keys: impl Iterator<Item = KeyRef<'k>>) {
-        ahead::prefetch(&self.view.load(), self.rows.get(), ahead::Few::of(keys).keys());
+        ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
     }
 
     /// Several point reads at one seq, in the order of `keys`.
@@ -211,9 +211,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .enumerate()
             .map(|(at, key)| {
                 if at % KEYS_MAX == 0 && at + 1 < keys.len() {
-                    ahead::prefetch(&view, self.rows.get(), &keys[at..]);
+                    ahead::prefetch(&view, &keys[at..]);
                 }
-                self.get_in(&view, *key, bounds, &now_ms, None, self.counters.read(key.cf))
+                self.counters.read(key.cf);
+                self.get_in(&view, *key, bounds, &now_ms, None)
             })
             .collect()
     }

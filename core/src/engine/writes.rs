@@ -409,16 +409,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let mut seq = ticket.first;
         let mut tally = self.counters.tally();
-        let rows = self.rows.get();
         let mut coming = batch.iter().map(|op| op.key);
         for (at, op) in batch.iter().enumerate() {
             if prefetch::WORKS && at % KEYS_MAX == 0 && at + 1 < batch.len() {
                 ticket.memtable.prefetch(Few::of(&mut coming).keys());
             }
             tally.op(op.key.cf);
-            if let Some(rows) = rows {
-                rows.note_write(&op, seq);
-            }
             ticket.memtable.apply(&op, seq);
             seq = Seq(seq.0 + 1);
         }

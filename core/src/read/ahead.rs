@@ -8,7 +8,6 @@ use nokv_formats::{CfId, KeyRef};
 
 use crate::index::MemIndex;
 use crate::prefetch::{KEYS_MAX, WORKS};
-use crate::read::row_cache::RowCache;
 use crate::read::view::View;
 use crate::table::Part;
 use crate::vfs::Vfs;
@@ -36,19 +35,14 @@ impl<'a> Few<'a> {
 }
 
 /// Prefetches the first source that may hold each key. Ignores keys beyond [`KEYS_MAX`].
-pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, rows: Option<&RowCache>, keys: &[KeyRef<'_>]) {
+pub(crate) fn prefetch<V: Vfs, I: MemIndex>(view: &View<V, I>, keys: &[KeyRef<'_>]) {
     if !WORKS {
         return;
     }
-    // The hash of each key for which no source has been found yet.
+    // The hash of each key that no memtable seems to hold.
     let mut hashes = [None; KEYS_MAX];
-    keys.iter().zip(&mut hashes).for_each(|(key, slot)| *slot = Some(key_hash(*key)));
-    if let Some(rows) = rows {
-        hashes.iter().flatten().for_each(|hash| rows.prefetch_bucket(*hash));
-        hashes.iter_mut().for_each(|hash| _ = hash.take_if(|hash| rows.prefetch_row(*hash)));
-    }
-    for (key, hash) in keys.iter().zip(hashes) {
-        hash.into_iter().for_each(|hash| view.prefetch_filters(*key, hash));
+    for (key, slot) in keys.iter().zip(&mut hashes) {
+        view.prefetch_filters(*key, *slot.insert(key_hash(*key)));
     }
     for memtable in view.memtables() {
         let held = keys.iter().zip(&mut hashes);

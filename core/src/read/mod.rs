@@ -9,7 +9,6 @@ pub mod merge;
 pub mod point;
 pub mod range_set;
 pub mod resolve;
-pub(crate) mod row_cache;
 pub mod scan;
 pub mod view;
 

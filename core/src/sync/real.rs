@@ -5,7 +5,7 @@ use super::Arc;
 
 pub use core::hint::spin_loop;
 pub use portable_atomic::{
-    AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering, fence,
+    AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };
 
 #[cfg(all(feature = "std", not(miri)))]

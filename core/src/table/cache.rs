@@ -147,17 +147,6 @@ impl BlockCache {
         self.capacity
     }
 
-    /// Leaves `bytes` of the capacity to the row cache, for good.
-    pub(crate) fn give_up(&self, bytes: usize) {
-        for Padded(shard) in &self.shards.0 {
-            let mut freed = Vec::new();
-            let mut shard = shard.lock();
-            let share = bytes.div_ceil(self.shards.0.len()).min(shard.capacity);
-            shard.evict_for(share, &mut freed);
-            shard.capacity -= share;
-        }
-    }
-
     /// Empty slots for a table of `blocks` blocks. No other table ever has the number `table`.
     pub(super) fn slots(&self, table: u64, blocks: usize) -> Arc<BlockSlots> {
         BlockSlots::new(self.shards.clone(), table, if self.capacity == 0 { 0 } else { blocks })

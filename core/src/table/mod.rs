@@ -19,6 +19,7 @@ mod fetch;
 mod files;
 mod filters;
 mod iter;
+mod lazy;
 mod lookups;
 mod open;
 mod probe;

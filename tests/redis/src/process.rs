@@ -16,16 +16,12 @@ use nokv_harness::real::process::Process;
 
 /// How long a start may take, with the replay of a log.
 const START: Duration = Duration::from_secs(60);
-/// Stands for [`Shape::Uncached`] in place of a seed.
-const UNCACHED: &str = "uncached";
 
 /// Options of the database.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     /// The usual ones.
     Usual,
-    /// The usual ones without caches. The row cache takes its memory at a moment that a test cannot wait for.
-    Uncached,
     /// Small ones, drawn from a seed, for this number of an open.
     Drawn(u64, u64),
 }
@@ -46,7 +42,6 @@ impl ServerProcess {
         let _ = std::fs::remove_file(&address);
         let (seed, open) = match shape {
             Shape::Usual => ("-".to_owned(), "-".to_owned()),
-            Shape::Uncached => (UNCACHED.to_owned(), "-".to_owned()),
             Shape::Drawn(seed, open) => (seed.to_string(), open.to_string()),
         };
         let path = |path: &Path| path.display().to_string();
@@ -109,7 +104,6 @@ fn served(args: &[String]) -> Result<(), String> {
     let with_context = |what: &'static str| move |error: nokv_db::Error| format!("{what}: {error}");
     let db = match (seed.parse(), open.parse()) {
         (Ok(seed), Ok(open)) => Db::open_on(file_system(seed, open), options(Path::new(dir), seed, open)),
-        _ if seed == UNCACHED => Db::open(Options { block_cache_bytes: 0, ..Options::new(dir) }),
         _ => Db::open(Options::new(dir)),
     };
     let db = db.map_err(with_context("open"))?;

@@ -30,7 +30,6 @@ mod priority;
 mod read_modes;
 mod reference_api;
 mod repair;
-mod row_cache;
 mod scan_compaction;
 mod serializable;
 mod short_runs;

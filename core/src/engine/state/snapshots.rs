@@ -19,8 +19,6 @@ pub(crate) struct Snapshots {
     list: Mutex<SnapshotList>,
     /// The highest expiry cutoff among running merges; 0 if none runs.
     expiry_cut: AtomicU64,
-    /// The highest expiry cutoff of any merge since the open.
-    highest_cut: AtomicU64,
     /// Merges keep entries that expire at or after this time.
     expired_kept_from: AtomicU64,
 }
@@ -45,7 +43,6 @@ impl Snapshots {
             clock,
             list: Mutex::default(),
             expiry_cut: AtomicU64::new(0),
-            highest_cut: AtomicU64::new(0),
             expired_kept_from: AtomicU64::new(u64::MAX),
         }
     }
@@ -54,12 +51,6 @@ impl Snapshots {
     #[inline]
     pub(crate) fn now_ms(&self) -> u64 {
         self.clock.unix_ms().max(self.expiry_cut.load(Ordering::Acquire))
-    }
-
-    /// No merge since the open has dropped an entry for an expiry later than this.
-    #[inline]
-    pub(crate) fn highest_cut_ms(&self) -> u64 {
-        self.highest_cut.load(Ordering::Acquire)
     }
 
     /// Registers a snapshot at the published seq. Returns its id, seq and time.
@@ -121,7 +112,6 @@ impl Snapshots {
         let cut_ms = self.cut_ms(oldest);
         // Under the lock: no snapshot that is made from now on has an earlier time.
         self.expiry_cut.fetch_max(cut_ms, Ordering::AcqRel);
-        self.highest_cut.fetch_max(cut_ms, Ordering::AcqRel);
         let id = list.next;
         list.next += 1;
         list.cuts.insert(id, cut_ms);

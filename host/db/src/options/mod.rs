@@ -241,7 +241,7 @@ options! {
     bloom_bits_per_key: u32 = 10, "";
     /// Block compression: `none`, `lz4` or `zstd`, if compiled in.
     compression: Compression = if cfg!(feature = "lz4") { Compression::Lz4 } else { Compression::None }, "";
-    /// Block cache capacity in bytes. Once there are many point reads, the row cache takes up to 7 % of it.
+    /// Block cache capacity in bytes.
     block_cache_bytes: usize = 256 << 20, "BlockCacheSize";
     /// Memory limit for Bloom filters in bytes. Evicted filters are reloaded on demand. 0 = no limit.
     bloom_cache_bytes: usize = 64 << 20, "BloomCacheSize";

@@ -7,9 +7,6 @@ use super::history::{Put, Read};
 use super::run::{Past, Run};
 use super::writes::short;
 
-/// One of this many consecutive reads fills the row cache.
-const READS_TO_FILL: usize = 16;
-
 /// An iterator that is kept over many operations, and what it is to show.
 pub(super) struct Held<I: MemIndex> {
     cf: CfId,
@@ -40,31 +37,14 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
 
     pub(super) fn get(&mut self) {
         let (cf, key) = (self.family(), self.key());
-        self.check_get(cf, &key);
-    }
-
-    fn check_get(&self, cf: CfId, key: &[u8]) {
         let got = match cf {
-            CfId::DEFAULT => self.db().get(key),
-            cf => self.db().get_cf(cf, key),
+            CfId::DEFAULT => self.db().get(&key),
+            cf => self.db().get_cf(cf, &key),
         }
         .expect("get");
-        let want = self.model.get(cf, key, self.now(), Version::MAX);
+        let want = self.model.get(cf, &key, self.now(), Version::MAX);
         let equal = got.as_deref() == want.map(|put| &*put.value);
-        assert!(equal, "get, want {want:?}\n{}", self.story(cf, key));
-    }
-
-    /// Runs a write to `key`. Some writes find the key in the row cache, and are read back: random reads would rarely
-    /// meet a stale row before another write invalidates it.
-    pub(super) fn write_between_reads(&mut self, cf: CfId, key: &[u8], write: impl FnOnce(&mut Self)) {
-        let is_read = self.number.is_multiple_of(4);
-        if is_read {
-            (0..READS_TO_FILL).for_each(|_| self.check_get(cf, key));
-        }
-        write(self);
-        if is_read {
-            self.check_get(cf, key);
-        }
+        assert!(equal, "get, want {want:?}\n{}", self.story(cf, &key));
     }
 
     pub(super) fn get_versioned(&mut self) {

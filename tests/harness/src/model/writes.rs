@@ -70,13 +70,11 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
     pub(super) fn delete(&mut self) {
         let (cf, key) = (self.family(), self.key());
         self.note(|_| format!("delete {cf} {}", short(&key)));
-        self.write_between_reads(cf, &key, |run| {
-            match cf {
-                CfId::DEFAULT => run.db().del(&key).expect("del"),
-                cf => run.db().del_cf(cf, &key).expect("del_cf"),
-            }
-            run.model.delete(cf, &key, Version::MAX);
-        });
+        match cf {
+            CfId::DEFAULT => self.db().del(&key).expect("del"),
+            cf => self.db().del_cf(cf, &key).expect("del_cf"),
+        }
+        self.model.delete(cf, &key, Version::MAX);
     }
 
     pub(super) fn delete_versioned(&mut self) {
@@ -90,10 +88,8 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
         let (cf, key) = (self.family(), self.key());
         let version = if self.one_in(3) { Version::MAX } else { self.version() };
         self.note(|_| format!("purge {version} of {cf} {}", short(&key)));
-        self.write_between_reads(cf, &key, |run| {
-            run.db().purge(cf, &key, version).expect("purge");
-            run.model.purge(cf, &key, version);
-        });
+        self.db().purge(cf, &key, version).expect("purge");
+        self.model.purge(cf, &key, version);
     }
 
     /// Two keys, mostly close to each other; the first is mostly the smaller one.

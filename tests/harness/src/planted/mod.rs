@@ -152,5 +152,4 @@ pub const PLANTED: &[(Bug, Probe)] = &[
     (Bug::CutBytesStay, Probe::RecordLog),
     (Bug::PhantomAfterLastKey, Probe::Serializable),
     (Bug::OldRecordsReplayed, Probe::RecycledLog),
-    (Bug::StaleRowServed, MODEL),
 ];

@@ -276,8 +276,7 @@ fn as_many_arguments_as_there_may_be() {
 fn a_pipeline_of_a_hundred_thousand_commands() {
     const COMMANDS: usize = 100_000;
     let place = place();
-    nokv_harness::real::process::child_is_test("child");
-    let server = ServerProcess::start(place.path(), "", Shape::Uncached).expect("a server");
+    let server = server(place.path(), "");
     others_are_served(server.at());
     let before = server.resident_bytes();
     let mut reader = client(server.at());

@@ -5,7 +5,7 @@
 //! 2. A collection that has any has [`Head::STALE_ROWS`], and is neither empty nor a list with gaps. So a list's stale
 //!    rows are whole strides from its ends, and a push overwrites the only one that it brings within them.
 //! 3. Only an embedded database's main keyspace leaves them. Forks and clusters write tombstones.
-//! 4. A range delete invalidates the row cache. So a collection gets [`TOMBSTONES_FIRST`] tombstones after each
+//! 4. A range delete slows the reads of its memtable. So a collection gets [`TOMBSTONES_FIRST`] tombstones after each
 //!    complete reclaim, before it leaves stale rows again.
 //! 5. [`Removals`] only decides when to delete. It may count aborted transactions without harm.
 //!

@@ -9,24 +9,24 @@ type Cell<T> = spin::Once<T>;
 type Cell<T> = std::sync::OnceLock<T>;
 
 /// Empty until a [`Lazy::get_or_try`] succeeds; afterwards a read is one load.
-pub(crate) struct Lazy<T> {
+pub(super) struct Lazy<T> {
     cell: Cell<T>,
     /// Held while the value is made, so that it is made once and nobody waits in a spin.
     making: Mutex<()>,
 }
 
 impl<T> Lazy<T> {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self { cell: Cell::new(), making: Mutex::new(()) }
     }
 
     #[inline]
-    pub(crate) fn get(&self) -> Option<&T> {
+    pub(super) fn get(&self) -> Option<&T> {
         self.cell.get()
     }
 
     #[inline]
-    pub(crate) fn get_or_try(&self, make: impl FnOnce() -> Result<T>) -> Result<&T> {
+    pub(super) fn get_or_try(&self, make: impl FnOnce() -> Result<T>) -> Result<&T> {
         match self.cell.get() {
             Some(value) => Ok(value),
             None => self.make(make),
