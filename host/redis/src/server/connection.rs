@@ -107,16 +107,14 @@ pub(super) async fn serve_requests(
     let mut durable = shared.sync.watch();
     let wake = client.borrow().wake.clone();
     shared.server.borrow_mut().state.notify_remote(Event::Connected(client));
-    static MODE: std::sync::LazyLock<u8> =
-        std::sync::LazyLock::new(|| std::env::var("PHASES").map_or(3, |v| v.parse().unwrap()));
     loop {
         // A client that has left must stop waiting before another one's push can serve it.
         let in_phases = !link.is_at_end && shared.has_many_local_clients();
-        if in_phases && *MODE & 1 != 0 {
+        if in_phases {
             after_ready_tasks().await;
         }
         link.is_more = link.take_requests();
-        if in_phases && *MODE & 2 != 0 {
+        if in_phases {
             after_ready_tasks().await;
         }
         // May wait for writes to become durable.
