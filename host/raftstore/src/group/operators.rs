@@ -19,6 +19,7 @@ use nokv_proto::v1::{
 };
 use nokv_proto::{Bytes, Message};
 
+use super::proposals::Barrier;
 use super::raft::Change;
 use super::{Group, StoreContext};
 use crate::affinity;
@@ -104,7 +105,9 @@ impl Group {
         set_change_position(&mut change, position.term, position.index);
         let is_appended = self.raft.propose(change.into()).is_ok();
         if is_appended {
-            self.proposals.set_barrier(self.raft.last_index());
+            // A read is checked against the safe point when it runs, like one that arrived before this entry.
+            let admits_reads = matches!(step.step, Some(Step::Forget(_)));
+            self.proposals.set_barrier(Barrier { index: self.raft.last_index(), admits_reads });
         }
         is_appended
     }

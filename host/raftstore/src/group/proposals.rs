@@ -2,7 +2,7 @@
 //!
 //! 1. The writes of all commands since the last proposal form one pending entry.
 //! 2. An answer is released only when its entry is applied, in the order of the log.
-//! 3. While a barrier is set, the leader evaluates no command.
+//! 3. While a barrier is set, the leader evaluates no command. A barrier that only moves the safe point admits reads.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,13 @@ pub(super) struct Proposals {
     /// Answers of proposed entries, each with the log index that must be applied first.
     proposed: VecDeque<(u64, Ticket, Answer)>,
     /// Set after a dropped proposal or a change to the region's metadata: the log index that must be applied.
-    barrier: Option<u64>,
+    barrier: Option<Barrier>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Barrier {
+    pub index: u64,
+    pub admits_reads: bool,
 }
 
 impl Proposals {
@@ -90,13 +96,17 @@ impl Proposals {
         self.barrier.is_some()
     }
 
-    pub const fn set_barrier(&mut self, index: u64) {
-        self.barrier = Some(index);
+    pub fn blocks_reads(&self) -> bool {
+        self.barrier.is_some_and(|barrier| !barrier.admits_reads)
+    }
+
+    pub const fn set_barrier(&mut self, barrier: Barrier) {
+        self.barrier = Some(barrier);
     }
 
     /// Lifts the barrier if its index is applied, and returns whether it did.
     pub fn lift_barrier(&mut self, applied: u64) -> bool {
-        self.barrier.take_if(|index| applied >= *index).is_some()
+        self.barrier.take_if(|barrier| applied >= barrier.index).is_some()
     }
 
     /// Forgets everything after a change of leadership. Returns the requests that were proposed, and those that were

@@ -10,6 +10,7 @@ use nokv_proto::v1::{self, RaftMessage};
 use super::confirm::ReadIndexBy;
 use super::control::{self, Control};
 use super::gc::GcState;
+use super::proposals::Barrier;
 use super::raft::{AfterPersist, LogProgress, Work};
 use super::{AfterReadIndex, Group, Now, Permit, Reply, StoreContext, Ticket};
 use crate::planted::{self, Bug};
@@ -98,7 +99,7 @@ impl Group {
                 self.mailbox
                     .replies
                     .extend(open.into_iter().map(|ticket| (ticket, Reply::Answer(refused(Why::Busy(10))))));
-                self.proposals.set_barrier(self.raft.last_index());
+                self.proposals.set_barrier(Barrier { index: self.raft.last_index(), admits_reads: false });
                 // Restart MVCC garbage collection, because the dropped proposal may have contained its deletes.
                 self.gc = GcState::default();
                 self.leader.overlay.cache.clear();

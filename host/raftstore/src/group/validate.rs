@@ -45,7 +45,9 @@ impl Group {
         if !leads && !follows {
             return Err(self.not_leader());
         }
-        if leads && !self.serves() || self.is_overloaded() {
+        let is_open =
+            if is_read { self.raft.serves() && !self.proposals.blocks_reads() } else { self.serves() };
+        if leads && !is_open || self.is_overloaded() {
             return Err(Why::Busy(2));
         }
         if self.is_frozen() && !planted::is(Bug::FrozenRegionsAnswer) {

@@ -97,6 +97,23 @@ pub fn a_long_sync_delays_no_reader_of_a_recent_write() -> Outcome {
     }
 }
 
+/// A leader takes no writes until its new safe point is applied, but it serves reads.
+pub fn a_new_safe_point_delays_no_read() -> Outcome {
+    let mut lab = Lab::with(WorldOptions { history_ms: 4_000, ..WorldOptions::default() });
+    let leader = lab.leader(DATA);
+    lab.write("1");
+    (1..=3).for_each(|id| lab.0.world.set_disk(id, Disk::Slow(SLOW_MS)));
+    let is_waiting = (0..4_000).any(|_| {
+        lab.0.run(50);
+        lab.group(leader, DATA).is_some_and(|group| group.raft().serves() && !group.serves())
+    });
+    match lab.read(leader, 0) {
+        _ if !is_waiting => Err("no safe point was proposed".to_owned()),
+        Some(Answer::Values(values)) if values.values[0].value == "1" => Ok(()),
+        other => Err(format!("before the safe point was applied: {other:?}")),
+    }
+}
+
 /// The store hands its leaders over before it falls silent, and catches up when its disk responds again.
 pub fn a_hanging_disk_loses_its_leaders_and_then_falls_silent() -> Outcome {
     let mut lab = Lab::new();

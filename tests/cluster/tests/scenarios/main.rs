@@ -31,6 +31,7 @@ scenarios! {
     an_entry_is_applied_only_after_the_local_sync
     a_sync_delays_no_read
     a_long_sync_delays_no_reader_of_a_recent_write
+    a_new_safe_point_delays_no_read
     a_transfer_completes_the_writes_that_wait_for_the_log
     a_hanging_disk_loses_its_leaders_and_then_falls_silent
     a_hanging_store_that_cannot_hand_over_stops_its_heartbeats

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use nokv_core::formats::redis::SYSTEM_STALE;
-use nokv_vfs_mem::MemFs;
+use nokv_db::Options;
+use nokv_testkit::open_db;
+use nokv_vfs_mem::{FaultFs, MemFs};
 
 use crate::rdb::dump::{Source, write};
 use crate::store::backend::Table;
@@ -102,7 +104,10 @@ fn a_cold_head_is_swept_elsewhere_and_keeps_what_was_pushed_meanwhile() {
     bench.wait_for_size();
     bench.server.finish();
     db.flush().expect("a flush");
-    let backend = Embedded::new(database(&fs.kill_clone())).expect("the families");
+    // Without a block cache, and on a file system that declines reads from memory, every head is cold.
+    let options = Options { block_cache_bytes: 0, ..Options::new("db") };
+    let db = open_db(FaultFs::new(fs.kill_clone()), options).expect("the database");
+    let backend = Embedded::new(db).expect("the families");
     let mut keys = Keyspace::open(Arc::new(backend), 1_000).expect("the keys");
     assert!(keys.set_blocking(false));
     keys.sweep_stale_rows(10_000).expect("a sweep");
