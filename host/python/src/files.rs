@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use nokv_db::core::store::internal::{Limits, RawStore};
 use nokv_db::core::vfs::{
     Anchor, Capabilities, DirEntry, IoError, IoErrorKind, IoResult, OpenMode, VfsFile, VfsMap,
 };
@@ -81,6 +82,15 @@ macro_rules! forward {
 impl Vfs for Files {
     type File = File;
     type Lock = <StdFs as Vfs>::Lock;
+
+    fn open_raw_store(
+        &self,
+        dir: &str,
+        limits: Limits,
+        has_files: bool,
+    ) -> nokv_db::Result<Box<dyn RawStore>> {
+        self.fs.open_raw_store(dir, limits, has_files)
+    }
 
     fn create(&self, path: &str) -> IoResult<File> {
         self.fs.create(path).map(File::new)
