@@ -214,10 +214,10 @@ impl<V: Vfs> Backups<V> {
             Ok(())
         })?;
         if has_packed {
-            client.wait(client.cluster().await_version(PACKED_VERSION))?;
+            client.wait(client.cluster().await_version(PACKED_VERSION)).map_err(with_version_cap)?;
         }
         if backup.format >= FORMAT_COLOCATED || has_colocated_changes {
-            client.wait(client.cluster().allow_attached())?;
+            client.wait(client.cluster().allow_attached()).map_err(with_version_cap)?;
         }
         let (run, shift) = claim(client, point)?;
         let (mut content, mut rows) = (self.content(backup)?, 0);
@@ -250,5 +250,15 @@ impl<V: Vfs> Backups<V> {
         // ORDER: delete the marker only after every batch has been acknowledged.
         write(client, run, vec![vec![delete(RESTORE_MARK)]])?;
         Ok(changes)
+    }
+}
+
+/// Adds the second cause to the error for a cluster version that is too low: a node may cap the version.
+fn with_version_cap(error: ClusterError) -> ClusterError {
+    match error {
+        ClusterError::Invalid(why) if why.contains("needs cluster version") => {
+            ClusterError::Invalid(format!("{why}, and restart any that have --level without it"))
+        }
+        other => other,
     }
 }
