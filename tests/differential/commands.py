@@ -6,7 +6,8 @@ packed collections, and to a cluster, in RESP2 and RESP3: alone, pipelined, in M
 7.4 and Valkey replicate the embedded server, and NoKV replicates the references.
 
 A run consists of rounds that start with no keys, with collections near the limits of the packed form, or with busy
-queues. Some write strings near the limits of chunks in database 1.
+queues. Some write strings near the limits of chunks in database 1. Before the first round, every target is taken
+across each of these limits.
 `--seed S --round N` repeats one. Exits with 1 after a difference.
 """
 
@@ -20,6 +21,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
+from limits import across_limits
 from replies import agree, pairs_of, plain
 from servers import Client, Error, Process, Servers, Status, wait_for
 from templates import CHUNKS, EXPIRING, QUEUES, REDIS, VALKEY, Command, Generator
@@ -198,12 +200,29 @@ def check_expiry(pair: Pair, rng: random.Random) -> None:
     compare_keys(pair.real, pair.ours, "after expiry", False)
 
 
+def await_packing(ours: Client) -> None:
+    """A gateway packs collections only once it has heard from the others."""
+    probe = [["FLUSHALL"], ["HSET", "k", "b", 1, "a", 1], ["HKEYS", "k"]]
+    wait_for(lambda: ours.pipeline(probe)[2] == [b"b", b"a"], "packed collections")
+
+
+def check_limits(pair: Pair) -> None:
+    """Values have the same contents just below, at and just above each limit at which their stored form changes."""
+    with Client(pair.real.port) as theirs, Client(pair.ours.port) as ours:
+        if pair.name != "rows":
+            await_packing(ours)
+        for client in theirs, ours:
+            client.must("FLUSHALL")
+            client.must("SELECT", 1)
+        for command in across_limits():
+            if not agree(command, a := theirs.must(*command), b := ours.call(*command), True):
+                raise Difference(command, a, b, "at a limit")
+
+
 def check_order(pair: Pair, rng: random.Random) -> None:
     """Hashes and sets around Redis's limits have its order for as long as it uses a listpack or an intset."""
     with Client(pair.real.port) as theirs, Client(pair.ours.port) as ours:
-        # A gateway packs collections only once it has heard from the others.
-        probe = [["FLUSHALL"], ["HSET", "k", "b", 1, "a", 1], ["HKEYS", "k"]]
-        wait_for(lambda: ours.pipeline(probe)[2] == [b"b", b"a"], "packed collections")
+        await_packing(ours)
         for client in theirs, ours:
             client.must("FLUSHALL")
         for key, limit, width in (b"hash", 512, rng.choice([8, 64])), (b"set", 128, 64), (b"integers", 512, 0):
@@ -311,6 +330,9 @@ def main() -> int:
         pairs = start(servers, args.target or TARGETS)
         with reported("before the first round", []):
             check_table(pairs[0][0])
+        for pair, _ in pairs:
+            with reported(f"before the first round, {pair.name}", []):
+                check_limits(pair)
         for number in range(-(-args.commands // ROUND_COMMANDS)) if args.round is None else [args.round]:
             if differences and not args.keep_going:
                 break

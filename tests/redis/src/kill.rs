@@ -451,22 +451,20 @@ fn verify(client: Client, writers: &mut [Writer]) -> Result<(u64, u64), String> 
     Ok((keys, more))
 }
 
-/// Kills a server `kills` times under load, with this `appendfsync`.
+/// Kills a server `kills` times under load, with these lines of `redis.conf`.
 ///
 /// # Panics
 /// When something acknowledged is gone, or anything else does not hold.
-pub fn run(seed: u64, sync: &str, kills: u64) -> Done {
+pub fn run(seed: u64, conf: &str, kills: u64) -> Done {
     let temp_dir = temp_dir("nokv-redis-kill-");
     let mut writers: Vec<Writer> = (0..CLIENTS).map(|thread| Writer::new(seed, thread)).collect();
     let mut rng = Rng::new(mix(seed, 77));
     let mut done = Done::default();
-    let conf = format!("appendfsync {sync}");
     for open in 0..=kills {
         let result =
-            one(temp_dir.path(), &conf, Shape::Drawn(seed, open), &mut writers, &mut rng, open < kills);
-        let (keys, more) = result.unwrap_or_else(|error| {
-            panic!("appendfsync {sync}, after {open} kills, NOKV_REDIS_SEED={seed}: {error}")
-        });
+            one(temp_dir.path(), conf, Shape::Drawn(seed, open), &mut writers, &mut rng, open < kills);
+        let (keys, more) = result
+            .unwrap_or_else(|error| panic!("{conf:?}, after {open} kills, NOKV_REDIS_SEED={seed}: {error}"));
         done.keys = keys;
         done.more += more;
     }

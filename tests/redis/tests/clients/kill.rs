@@ -9,12 +9,12 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-fn killed(sync: &str, seed: u64) {
+fn killed(conf: &str, seed: u64) {
     nokv_harness::real::process::child_is_test("child");
     let kills = number("NOKV_REDIS_KILLS").unwrap_or(KILLS);
-    let done = kill::run(number("NOKV_REDIS_SEED").unwrap_or(seed), sync, kills);
+    let done = kill::run(number("NOKV_REDIS_SEED").unwrap_or(seed), conf, kills);
     eprintln!(
-        "appendfsync {sync}: {} kills, {} steps acknowledged, {} more were there, {} keys at the end",
+        "{conf:?}: {} kills, {} steps acknowledged, {} more were there, {} keys at the end",
         done.kills, done.acknowledged, done.more, done.keys
     );
     assert!(done.acknowledged > 0, "nothing was done");
@@ -22,17 +22,23 @@ fn killed(sync: &str, seed: u64) {
 
 #[test]
 fn with_sync_always_nothing_acknowledged_is_lost_by_sigkill() {
-    killed("always", 11);
+    killed("appendfsync always", 11);
 }
 
 #[test]
 fn with_a_sync_each_second_nothing_acknowledged_is_lost_by_sigkill() {
-    killed("everysec", 12);
+    killed("appendfsync everysec", 12);
 }
 
 #[test]
 fn without_syncs_nothing_acknowledged_is_lost_by_sigkill() {
-    killed("no", 13);
+    killed("appendfsync no", 13);
+}
+
+/// The others start a new database, which has the optimized format.
+#[test]
+fn without_the_optimized_format_nothing_acknowledged_is_lost_by_sigkill() {
+    killed("nokv-optimized-format no", 15);
 }
 
 #[test]

@@ -19,6 +19,7 @@ mod json_arrays;
 mod json_values;
 mod keys;
 mod lcs;
+mod limits;
 mod lists;
 mod numbers;
 mod object;
