@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use nokv_core::formats::CfId;
+use nokv_core::formats::redis::Kind;
 use nokv_core::write::WriteBatch;
 use nokv_vfs_mem::MemFs;
 

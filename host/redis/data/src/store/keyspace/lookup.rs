@@ -1,0 +1,101 @@
+//! Key lookups, which hide expired keys and decode the stored entry.
+
+use nokv_core::Error;
+use nokv_core::formats::redis::{Head, Kind, NAME_BYTES_MAX};
+
+use super::{Found, Keyspace, Slot, weight_of_head};
+use crate::fail::{Answer, Fail};
+use crate::store::backend::{Stored, Table};
+
+impl Keyspace {
+    /// Looks a key up.
+    ///
+    /// # Errors
+    /// A storage operation failed, or the key is too long.
+    pub fn slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
+        Ok(Slot { db, key, found: self.find(db, key)? })
+    }
+
+    /// Returns the value of a key, unless it is missing or expired.
+    ///
+    /// # Errors
+    /// As [`Keyspace::slot`].
+    pub fn find(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        self.find_stored(db, key)?.map(|found| self.joined(db, key, found)).transpose()
+    }
+
+    /// As [`Keyspace::slot`], by [`Keyspace::find_stored`].
+    pub(crate) fn stored_slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
+        Ok(Slot { db, key, found: self.find_stored(db, key)? })
+    }
+
+    /// As [`Keyspace::find`], but a chunked string appears as the collection that stores it. For commands that need
+    /// neither type nor value.
+    pub(crate) fn find_stored(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        if key.len() > NAME_BYTES_MAX {
+            return Err(Error::KeyTooLarge(key.len()).into());
+        }
+        let table = Table::Keys(self.space(db));
+        let Some(stored) = self.txn.get(table, key)? else { return Ok(None) };
+        if self.is_over(stored.expires_at) {
+            if self.takes_expired {
+                self.take_expired(self.space(db), key, stored.expires_at)?;
+            } else {
+                self.meet(db, key);
+            }
+            return Ok(None);
+        }
+        let Some(found) = self.without_expired_fields(db, key, found(stored)?)? else { return Ok(None) };
+        self.used(self.space(db), key);
+        Ok(Some(found))
+    }
+
+    /// Returns the stored value of a key even if it has expired, for `DEBUG`.
+    ///
+    /// # Errors
+    /// As [`Keyspace::find`].
+    pub fn stored(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        if key.len() > NAME_BYTES_MAX {
+            return Err(Error::KeyTooLarge(key.len()).into());
+        }
+        let stored = self.txn.get(Table::Keys(self.space(db)), key)?;
+        stored.map(|stored| self.joined(db, key, found(stored)?)).transpose()
+    }
+
+    /// Returns whether an expiry time has been reached. 0 means never.
+    pub(super) const fn is_over(&self, expires_at: u64) -> bool {
+        expires_at != 0 && expires_at <= self.now
+    }
+
+    /// Returns whether a key exists. Neither reads the value nor deletes an expired key.
+    ///
+    /// # Errors
+    /// Returns an error if a storage operation fails.
+    pub fn holds(&mut self, db: u8, key: &[u8]) -> Answer<bool> {
+        Ok(self.expiry_of(db, key)?.is_some())
+    }
+
+    /// Looks up a key that must be a string or missing.
+    ///
+    /// # Errors
+    /// As [`Keyspace::slot`]; [`Fail::WRONG_TYPE`].
+    pub fn string<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
+        let slot = self.slot(db, key)?;
+        match &slot.found {
+            Some(found) if found.kind != Kind::String => Err(Fail::WRONG_TYPE),
+            _ => Ok(slot),
+        }
+    }
+}
+
+/// Decodes the entry of a key.
+pub(super) fn found(stored: Stored) -> Answer<Found> {
+    let kind = Kind::from_byte(stored.kind)
+        .ok_or_else(|| Fail::text(format!("ERR storage: a key of unknown type {}", stored.kind)))?;
+    let weight = match kind {
+        kind if kind.is_single() => stored.value.len() as u64,
+        // A corrupt head is reported later, when it is used.
+        _ => Head::decode(&stored.value).map_or(0, |head| weight_of_head(&head)),
+    };
+    Ok(Found { kind, expires_at: stored.expires_at, value: stored.value, weight })
+}

@@ -1,0 +1,100 @@
+//! The start and the commit of a transaction, and of each command in it.
+
+use nokv_core::formats::redis;
+
+use super::Keyspace;
+use crate::store::backend::{CommitError, Table};
+
+impl Keyspace {
+    /// Starts a transaction at `now`, or at the backend's time if it has a clock. Discards uncommitted changes.
+    pub fn begin(&mut self, now: u64) {
+        self.effects.clear();
+        self.spaces_now = self.spaces;
+        self.starts(false);
+        self.met.clear();
+        self.due.not_committed();
+        self.builds.abandoned();
+        // The next transaction retries a failed sweep.
+        if self.has_leftovers() && self.origin.is_none() && self.txn.is_blocking() {
+            let _ = self.sweep();
+        }
+        self.ranks.begin();
+        self.txn.begin();
+        self.now = self.txn.backend().snapshot_ms().unwrap_or(now);
+        // Clear an earlier allocation failure. Nothing was written under the invalid number.
+        let _ = self.numbers.check();
+    }
+
+    /// Sets the replication position that non-empty commits store along with their writes. `None` stores none.
+    pub fn follow(&mut self, place: Option<Vec<u8>>) {
+        self.followed = place;
+    }
+
+    /// Starts a command within the transaction.
+    pub fn starts(&mut self, writes: bool) {
+        self.takes_expired = writes;
+        self.budget.start_command();
+        self.replaced = None;
+        self.spares_uses = false;
+    }
+
+    /// As [`Keyspace::starts`], but also sets the time against which expiries are checked.
+    pub fn starts_at(&mut self, now: u64, writes: bool) {
+        self.now = now;
+        self.starts(writes);
+    }
+
+    /// Commits the transaction. The caller then publishes the effects.
+    ///
+    /// # Errors
+    /// [`CommitError`]: nothing was written, and the effects are discarded.
+    pub fn commit(&mut self) -> std::result::Result<u64, CommitError> {
+        self.commit_by(Self::commit_rebuilt)
+    }
+
+    /// As [`Keyspace::commit`], but fails if the changes exceed one batch. For callers that can split them instead.
+    ///
+    /// # Errors
+    /// As [`Keyspace::commit`].
+    pub fn commit_as_is(&mut self) -> std::result::Result<u64, CommitError> {
+        self.commit_by(|keys| keys.txn.commit())
+    }
+
+    fn commit_by(
+        &mut self,
+        commit: fn(&mut Self) -> std::result::Result<u64, CommitError>,
+    ) -> std::result::Result<u64, CommitError> {
+        if let Some(place) = self.followed.as_ref().filter(|_| !self.txn.changes().is_empty()) {
+            self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
+        }
+        let checked = self.numbers.check().and_then(|()| self.bring_home()).map_err(CommitError::Store);
+        let ranked = self.ranks.prepare(&mut self.txn);
+        match checked.and_then(|()| commit(self)) {
+            Ok(seq) => {
+                self.ranks.committed(&ranked, self.txn.changes(), seq);
+                self.spaces = self.spaces_now;
+                self.counts.apply(&self.effects.counts);
+                self.sizes.apply(&self.effects.counts);
+                let counts = std::mem::take(&mut self.effects.counts);
+                if let Some(origin) = &mut self.origin {
+                    origin.committed.push(counts);
+                }
+                self.builds.committed();
+                // A fork knows only its own expiries, so only the main keyspace may tell the engine which expired
+                // entries to retain.
+                if let Some(unix_ms) = self.due.committed().filter(|_| self.origin.is_none()) {
+                    self.txn.backend().keep_expired_from(unix_ms);
+                }
+                Ok(seq)
+            }
+            Err(error) => {
+                self.builds.abandoned();
+                self.ranks.not_committed(&ranked);
+                self.effects.clear();
+                self.spaces_now = self.spaces;
+                self.due.not_committed();
+                Err(error)
+            }
+        }
+    }
+}
