@@ -193,7 +193,9 @@ impl<N: Net> Cluster<N> {
     pub async fn await_version(&self, version: u32) -> Result<()> {
         let mut backoff = self.backoff();
         while self.post(Post::default()).await?.level < version {
-            let why = format!("this Redis data needs cluster version {version}: upgrade all nodes");
+            let why = format!(
+                "this Redis data needs cluster version {version}: upgrade all nodes, and remove any --level"
+            );
             backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
         }
         Ok(())
