@@ -130,11 +130,7 @@ impl<V: Vfs> Backups<V> {
     /// missing or corrupt file.
     pub fn verify(&self, number: Option<u64>, progress: Progress<'_>) -> Result<Backup> {
         let backup = self.get(number)?;
-        let (mut content, mut keys) = (self.content(&backup)?, 0);
-        while content.next()?.is_some() {
-            keys += 1;
-            progress(keys);
-        }
+        self.verify_content(&backup, progress)?;
         Ok(backup)
     }
 }

@@ -25,7 +25,7 @@ use nokv_redis_cluster::rows::{PACKED_VERSION, is_optimized};
 
 use super::archive::Point;
 use super::families::is_server_metadata;
-use super::manifest::{FORMAT_COLOCATED, FORMAT_PACKED};
+use super::manifest::FORMAT_COLOCATED;
 use super::shift_expiry::shift_expiry;
 use super::tables::Content;
 use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
@@ -205,8 +205,7 @@ impl<V: Vfs> Backups<V> {
         written: Progress<'_>,
     ) -> Result<u64> {
         let (backup, mut changes) = (&point.backup, 0);
-        self.verify(Some(backup.number), verified)?;
-        let mut has_packed = backup.format == FORMAT_PACKED;
+        let mut has_packed = self.verify_content(backup, verified)?;
         let has_colocated_changes = self.replay(point, |change| {
             has_packed |= is_optimized(&change.key, change.meta, &change.value);
             changes += 1;

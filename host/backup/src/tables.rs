@@ -19,7 +19,7 @@ use nokv_db::{CfId, Compression, Error, TableWriter, Version};
 use nokv_redis_cluster::rows::is_optimized;
 
 use super::manifest::{FORMAT_PACKED, table_name};
-use super::{Backup, Backups, Result, sync_dir};
+use super::{Backup, Backups, Progress, Result, sync_dir};
 
 /// A table is finished once it holds this many bytes of keys and values.
 const TABLE_BYTES: usize = 64 << 20;
@@ -158,11 +158,13 @@ pub(super) struct Content<'a, V: Vfs> {
     keys: u64,
     /// False for an unfinished backup, whose number of keys is unknown.
     is_counted: bool,
+    /// A row read so far needs [`FORMAT_PACKED`]. The manifest may not say so: earlier releases copy such rows too.
+    pub(super) has_packed: bool,
 }
 
 impl<V: Vfs> Content<'_, V> {
     pub(super) const fn empty() -> Self {
-        Self { readers: Vec::new(), keys: 0, is_counted: false }
+        Self { readers: Vec::new(), keys: 0, is_counted: false, has_packed: false }
     }
 
     pub(super) fn next(&mut self) -> nokv_db::Result<Option<(Bytes, Value)>> {
@@ -176,6 +178,7 @@ impl<V: Vfs> Content<'_, V> {
             }
             if let Some(value) = value {
                 self.keys += 1;
+                self.has_packed |= is_optimized(&key, value.meta, &value.value);
                 return Ok(Some((key, value)));
             }
         }
@@ -204,7 +207,16 @@ impl<V: Vfs> Backups<V> {
             readers.extend(backup.layers().into_iter().map(reader));
         }
         readers.iter_mut().try_for_each(Reader::advance)?;
-        Ok(Content { readers, keys: 0, is_counted: true })
+        Ok(Content { readers, keys: 0, is_counted: true, has_packed: false })
+    }
+
+    /// Reads and verifies all rows of a backup. Returns [`Content::has_packed`].
+    pub(super) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<bool> {
+        let mut content = self.content(backup)?;
+        while content.next()?.is_some() {
+            progress(content.keys);
+        }
+        Ok(content.has_packed)
     }
 
     /// The tables of an unfinished backup, on top of the backups that it depends on.

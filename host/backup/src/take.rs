@@ -114,11 +114,7 @@ impl<V: Vfs> Backups<V> {
         let (cluster, base) = (client.cluster().id(), last.filter(|_| layers < CHAIN_MAX));
         let number = this.numbers()?.last().map_or(1, |last| last + 1);
         let backup = Backup::empty(number, cluster, at, base.as_ref().map(|base| base.timestamp));
-        let mut backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
-        // An incremental backup does not read the values that it inherits.
-        if base.as_ref().is_some_and(|base| base.format == FORMAT_PACKED) {
-            backup.format = FORMAT_PACKED;
-        }
+        let backup = Backup { clock_offset_ms: client.cluster().clock_offset().0, ..backup };
         let backup = match this.resume(client, &backup, progress) {
             Ok(Some(resumed)) => resumed,
             Err(error) if !is_damage(&error) => return Err(error),
@@ -153,7 +149,6 @@ impl<V: Vfs> Backups<V> {
         self.remove_unfinished(backup.number, partial.tables.len())?;
         let before = self.partial_content(&partial)?;
         let Backup { format, changes, bytes, tables, mut layers, .. } = partial;
-        let format = format.max(backup.format);
         layers.push(tables.len());
         let backup = Backup { format, changes, bytes, tables, layers, ..backup.clone() };
         self.write_difference(client, backup, before, progress).map(Some)
@@ -207,6 +202,9 @@ impl<V: Vfs> Backups<V> {
         }
         let mut backup = tables.finish()?;
         backup.keys = keys;
+        if before.has_packed {
+            backup.format = FORMAT_PACKED;
+        }
         if has_fence(client, at)? {
             backup.format = backup.format.max(FORMAT_COLOCATED);
         }

@@ -390,11 +390,15 @@ fn assert_copies_need_level_6(write: &str, read: &str, replies: &str) {
     let mut follower = feed.follow(&world.client, false, &mut |_| {}).expect("a follower");
     server.connect().all(write);
     let at = follower.catch_up().expect("the changes");
-    // The second backup only inherits the key.
+    // The second backup only inherits the key. Each then gets the format with which earlier releases write these rows.
     for number in 1..=2 {
         backups.take(&world.client, &mut |_| {}).expect("a backup");
-        let manifest = std::fs::read_to_string(path(&format!("backups/backup-00000{number}.manifest")));
-        assert!(manifest.expect("a manifest").contains("\"format\":3"));
+        let file = path(&format!("backups/backup-00000{number}.manifest"));
+        let manifest = std::fs::read_to_string(&file).expect("a manifest");
+        assert!(manifest.contains("\"format\":3"));
+        let json = manifest.lines().next().expect("a line").replace("\"format\":3", "\"format\":2");
+        let crc = nokv::core::formats::crc::crc32c(json.as_bytes());
+        std::fs::write(&file, format!("{json}\n{crc:08x}\n")).expect("a write");
     }
 
     let mut target = World::at_level(1, Some(5));
