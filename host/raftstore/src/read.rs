@@ -24,8 +24,6 @@ mod changes;
 mod origin;
 pub(crate) mod point;
 
-pub(crate) use self::point::try_run;
-
 /// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is cheaper than
 /// stepping.
 const ATTACHED_STEPS: usize = 4;

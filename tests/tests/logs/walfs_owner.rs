@@ -3,7 +3,7 @@
 
 use nokv_core::wal::{BatchLog, BatchLogConfig, Log, LogOptions, RecordLog, Section, SegmentFile};
 use nokv_core::wal::{Next, dump};
-use nokv_db::{Db, Error, Vfs};
+use nokv_db::{Error, Vfs};
 use nokv_harness::small_db::{files, options};
 use nokv_testkit::open_db;
 use nokv_vfs_mem::MemFs;
@@ -103,7 +103,7 @@ fn the_log_of_a_database_without_atomic_rename_is_refused() {
 fn a_link_or_a_relative_path_to_a_database_s_log_is_no_way_around() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_string();
-    let db = Db::open(nokv_db::Options::new(path("db"))).unwrap();
+    let db = nokv_db::Db::open(nokv_db::Options::new(path("db"))).unwrap();
     std::os::unix::fs::symlink(path("db/wal"), path("link")).unwrap();
     for name in ["link", "link/", "db/wal/.", "db/tables/../wal", "db/wal/../wal"] {
         refused(Log::open(nokv_db::StdFs::new(), &path(name), LogOptions::default()), name);

@@ -10,7 +10,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
 use super::calls::ReplyTo;
 use super::health::{Health, Phase};
-use crate::store::{Event, LogBatch};
+use crate::store::Event;
+use crate::store::log::LogBatch;
 
 /// A semaphore permit for bytes or slots of a [`Pool`]. Dropping it returns them.
 pub(super) type Quota = OwnedSemaphorePermit;

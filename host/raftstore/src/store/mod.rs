@@ -122,12 +122,10 @@ pub(crate) mod workers;
 
 pub use self::cluster_version::CLUSTER_VERSION;
 pub use self::event::Event;
-pub(crate) use self::log::LogBatch;
 pub use self::options::StoreOptions;
 pub use self::outbox::Outbox;
 pub use self::reclaim::Reclaim;
 pub use self::sync_counters::trust_disks;
-pub(crate) use self::workers::{Job, Workers};
 pub use crate::compat::store::*;
 
 /// All replicas of one process, as a state machine. The [module documentation](self) describes how to drive it.

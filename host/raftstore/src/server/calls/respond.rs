@@ -190,7 +190,7 @@ fn keys_of(permit: &Permit) -> usize {
 /// Executes a point read, unless it would wait for the disk or take long.
 fn read_cached<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Option<Answer> {
     let Read::Get(_) = &permit.read else { return None };
-    read::try_run(db, permit).unwrap_or_else(|error| Some(failed(&error)))
+    read::point::try_run(db, permit).unwrap_or_else(|error| Some(failed(&error)))
 }
 
 /// Replaces the reads that hit memory by their answers. It stops at the limits of one turn, and returns the other reads
