@@ -310,7 +310,6 @@ def run_pods(site: Site, objects: dict[tuple[str, str], Any]) -> None:
     lost.wait_until_ready()
     (new,) = stores().keys() - first.keys()
     (old,) = (id for id, store in first.items() if store["address"].startswith(lost.host))
-    nodes[0].execute("nokv", "cluster", "remove", str(old), "--wait", "--timeout=4m")
     nodes[0].execute("nokv", "cluster", "status", "--wait", "--timeout=4m")
     # The remaining majority needs the new node.
     nodes[0].stop()
