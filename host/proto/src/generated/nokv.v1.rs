@@ -69,7 +69,7 @@ pub struct StoreInfo {
     /// 1. Timestamps carry the shared-state version, and regions refuse commands that depend on an older one. Cluster
     ///    settings can be changed, and the control region allocates store ids. Stores confirm the leaders of many regions
     ///    in one message.
-    /// 6. Small Redis collections are packed into the row of their key.
+    /// 1. Small Redis collections are packed into the row of their key.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// True if the store holds no data regions, only a replica of the control region.
