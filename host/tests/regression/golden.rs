@@ -191,6 +191,18 @@ fn a_killed_redis_server_has_every_type() {
 }
 
 #[test]
+fn a_recycled_wal_segment_is_replayed_without_its_stale_records() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("b132dbb3/recycled-wal", dir.path());
+    let db = dir.path().join("db").display().to_string();
+    ok(&["check", "--workdir", &db]);
+    compare(&Server::start("--workdir", &db), &dir.path().join("expected.txt"));
+    // `compare` ends with a write, which must survive the next recovery.
+    let server = Server::start("--workdir", &db);
+    assert_eq!(server.connect().pipeline("LINDEX list:large -1\nKEYS deleted:*"), ["last", "[]"]);
+}
+
+#[test]
 fn a_cluster_with_two_voters_ends_with_one_and_survives_the_other_node() {
     let mut nodes = Nodes::new("127.0.0.93");
     unpack("2c43f6e2/two-voters", nodes.dir.path());
