@@ -101,9 +101,15 @@ class RedisServer(Process):
 
 
 class Cluster:
-    """Three initialized nodes, with their data and logs in `folder`."""
+    """Three initialized nodes, with their data and logs in `folder`. `wrap` may change each node's command."""
 
-    def __init__(self, stack: contextlib.ExitStack, nokv: str, folder: Path) -> None:
+    def __init__(
+        self,
+        stack: contextlib.ExitStack,
+        nokv: str,
+        folder: Path,
+        wrap: Callable[[Sequence[object]], Sequence[object]] = list,
+    ) -> None:
         self.stack, self.nokv, self.folder = stack, nokv, folder
         addresses = {store: f"127.0.0.1:{free_port()}" for store in (1, 2, 3)}
         self.addresses = ",".join(addresses.values())
@@ -111,7 +117,7 @@ class Cluster:
         for store, address in addresses.items():
             peers = [f"--peer={other}={at}" for other, at in addresses.items() if other != store]
             command = [nokv, "serve", "--workdir", folder / f"node{store}", "--store-id", store, "--addr", address]
-            self.nodes[store] = Process(stack, command + peers, folder / f"node{store}.log")
+            self.nodes[store] = Process(stack, wrap(command + peers), folder / f"node{store}.log")
         for node in self.nodes.values():
             time.sleep(0.1)
             node.check_running()

@@ -20,6 +20,13 @@ DAY_MS = 86_400_000
 BRIEF_MS = 300
 LIBRARY = "#!lua name=moved\nredis.register_function('version', function() return %d end)"
 SCRIPT = "redis.call('incr', KEYS[1]) return redis.call('lpush', KEYS[2], redis.call('time')[2])"
+READS: dict[bytes, Command] = {
+    b"string": ["GET"],
+    b"list": ["LRANGE", 0, -1],
+    b"set": ["SMEMBERS"],
+    b"hash": ["HGETALL"],
+    b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
+}
 
 
 def change(rng: random.Random, number: int) -> list[Command]:
@@ -148,15 +155,17 @@ def stream(info: list[Any]) -> Any:
     return of[b"entries"], of[b"last-generated-id"], of[b"entries-added"], groups
 
 
+def read_command(key: bytes, kind: bytes) -> Command:
+    """The command that returns the whole value of a key of this type."""
+    return [READS[kind][0], key, *READS[kind][1:]] if kind in READS else ["XINFO", "STREAM", key, "FULL", "COUNT", 0]
+
+
+def functions(client: Client) -> list[bytes]:
+    return sorted(library[-1] for library in client.must("FUNCTION", "LIST", "WITHCODE"))
+
+
 def contents(port: int) -> Contents:
     """The type, expiry time and value of every key, and the function libraries."""
-    reads: dict[bytes, Command] = {
-        b"string": ["GET"],
-        b"list": ["LRANGE", 0, -1],
-        b"set": ["SMEMBERS"],
-        b"hash": ["HGETALL"],
-        b"zset": ["ZRANGE", 0, -1, "WITHSCORES"],
-    }
     found: Contents = {}
     with Client(port) as client:
         for db in range(16):
@@ -166,18 +175,12 @@ def contents(port: int) -> Contents:
                 keys = names[start : start + 200]
                 kinds = [kind.text for kind in client.pipeline([["TYPE", key] for key in keys])]
                 expiries = client.pipeline([["PEXPIRETIME", key] for key in keys])
-                commands = [
-                    [reads[kind][0], key, *reads[kind][1:]]
-                    if kind in reads
-                    else ["XINFO", "STREAM", key, "FULL", "COUNT", 0]
-                    for key, kind in zip(keys, kinds, strict=True)
-                ]
+                commands = [read_command(key, kind) for key, kind in zip(keys, kinds, strict=True)]
                 for key, kind, expiry, value in zip(keys, kinds, expiries, client.pipeline(commands), strict=True):
                     # A hash whose last field has expired may still have been listed.
                     if kind != b"none" and value != []:
                         found[db, key] = (kind, expiry, normalized(client, key, kind, value))
-        libraries = client.must("FUNCTION", "LIST", "WITHCODE")
-        found[-1, b"functions"] = sorted(library[-1] for library in libraries)
+        found[-1, b"functions"] = functions(client)
     return found
 
 
