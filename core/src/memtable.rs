@@ -13,8 +13,11 @@ use crate::read::dead_spans::DeadSpans;
 use crate::read::range_set::RangeSet;
 
 mod filter;
+mod sample;
 
 use filter::KeyFilter;
+use sample::WriteSample;
+pub(crate) use sample::{SampledWrite, separated_bytes};
 
 /// Entries not yet in a table. Shared: writers insert, readers read, both at once.
 pub struct Memtable<I> {
@@ -51,6 +54,9 @@ pub struct Memtable<I> {
     sealed_at_ns: AtomicU64,
     /// Referenced value-log bytes per segment.
     live: Mutex<BTreeMap<(u16, u32), u64>>,
+    /// Their sum.
+    value_bytes: AtomicU64,
+    sample: WriteSample,
 }
 
 impl<I: MemIndex> Memtable<I> {
@@ -77,6 +83,8 @@ impl<I: MemIndex> Memtable<I> {
             last_seq: AtomicU64::new(0),
             sealed_at_ns: AtomicU64::new(0),
             live: Mutex::new(BTreeMap::new()),
+            value_bytes: AtomicU64::new(0),
+            sample: WriteSample::default(),
         }
     }
 
@@ -99,8 +107,9 @@ impl<I: MemIndex> Memtable<I> {
         if op.version != Version::MAX && !self.has_versions.load(Ordering::Relaxed) {
             self.has_versions.store(true, Ordering::Release);
         }
+        let mut earlier = seq.0.saturating_sub(self.first_seq.0);
         if op.kind == Kind::Delete {
-            self.deletes.fetch_add(1, Ordering::Relaxed);
+            earlier = self.deletes.fetch_add(1, Ordering::Relaxed);
             if self.keys.may_hold(hash) {
                 self.gone.fetch_add(1, Ordering::Relaxed);
             }
@@ -110,6 +119,7 @@ impl<I: MemIndex> Memtable<I> {
         {
             let bytes = record_len(op.key.user_key.len(), ptr.value_len);
             *self.live.lock().entry((ptr.bucket, ptr.segment)).or_default() += bytes;
+            self.value_bytes.fetch_add(bytes, Ordering::Relaxed);
             if op.version == Version::MAX && self.keys.may_hold(hash) {
                 self.replaced_values.fetch_add(bytes, Ordering::Relaxed);
             }
@@ -122,6 +132,7 @@ impl<I: MemIndex> Memtable<I> {
             expires_at: op.expires_at,
             value: op.value,
         };
+        self.sample.offer(op.key, &entry, earlier);
         // ORDER: update the filter before the index, so that it has no false negatives.
         self.keys.add(hash);
         self.index.insert(op.key, &entry);
@@ -191,6 +202,15 @@ impl<I: MemIndex> Memtable<I> {
     /// Bytes of value-log records that overwrote a key in this memtable: an estimate of the garbage created.
     pub fn replaced_values(&self) -> u64 {
         self.replaced_values.load(Ordering::Relaxed)
+    }
+
+    /// Bytes of the value-log records that it references.
+    pub(crate) fn value_bytes(&self) -> u64 {
+        self.value_bytes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) const fn sample(&self) -> &WriteSample {
+        &self.sample
     }
 
     /// Does it hold range deletes?

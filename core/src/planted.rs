@@ -114,6 +114,8 @@ pub enum Bug {
     /// A recycled WAL segment gets only a new header, and recovery trusts any record with a valid checksum. Records of
     /// the file's earlier use are replayed.
     OldRecordsReplayed,
+    /// A table below a range delete is removed although a snapshot is older than that delete. The snapshot loses keys.
+    DeadTableIgnoresSnapshots,
 }
 
 /// All planted bugs.
@@ -159,6 +161,7 @@ pub const ALL: &[Bug] = &[
     Bug::CutBytesStay,
     Bug::PhantomAfterLastKey,
     Bug::OldRecordsReplayed,
+    Bug::DeadTableIgnoresSnapshots,
 ];
 
 // The numbers ascend without a hole, so none is missing in the list.
@@ -168,7 +171,7 @@ const _: () = {
         assert!(ALL[i] as usize == i + 1);
         i += 1;
     }
-    assert!(ALL.len() == Bug::OldRecordsReplayed as usize);
+    assert!(ALL.len() == Bug::DeadTableIgnoresSnapshots as usize);
 };
 
 #[cfg(feature = "planted")]

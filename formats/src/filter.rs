@@ -63,7 +63,7 @@ impl Filter {
 
     #[inline]
     fn line_of(&self, hash: u64) -> usize {
-        (((hash >> 32) * self.lines.len() as u64) >> 32) as usize
+        line_of(hash, self.lines.len() as u64) as usize
     }
 
     /// The words that [`Filter::may_contain`] reads for this hash.
@@ -76,14 +76,7 @@ impl Filter {
     #[inline]
     pub fn may_contain(&self, hash: u64) -> bool {
         let Some(Line(words)) = self.lines.get(self.line_of(hash)) else { return true };
-        let mut bits = hash.wrapping_mul(MIX);
-        for _ in 0..self.probes {
-            if words[(bits >> 61) as usize] & 1 << (bits >> 55 & 63) == 0 {
-                return false;
-            }
-            bits <<= 9;
-        }
-        true
+        has_bits(words, self.probes, hash)
     }
 
     /// Bytes of memory it holds.
@@ -103,19 +96,72 @@ impl Filter {
 
     /// Reads the stored form; `bytes` must be exactly that long.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (body, tail) = bytes.split_last_chunk::<5>().ok_or(Malformed::new(0, "filter"))?;
+        let (body, tail) =
+            bytes.split_last_chunk::<{ FilterShape::BYTES }>().ok_or(Malformed::new(0, "filter"))?;
+        let FilterShape { probes, .. } = FilterShape::decode(tail, body.len() as u64)?;
+        let (lines, _) = body.as_chunks::<LINE_BYTES>();
+        Ok(Self { lines: lines.iter().map(|line| Line(words_of(line))).collect(), probes })
+    }
+}
+
+#[inline]
+const fn line_of(hash: u64, lines: u64) -> u64 {
+    ((hash >> 32) * lines) >> 32
+}
+
+#[inline]
+fn words_of(line: &[u8; LINE_BYTES]) -> [u64; 8] {
+    bytemuck::cast::<_, [u64; 8]>(*line).map(u64::from_le)
+}
+
+#[inline]
+fn has_bits(words: &[u64; 8], probes: u8, hash: u64) -> bool {
+    let mut bits = hash.wrapping_mul(MIX);
+    for _ in 0..probes {
+        if words[(bits >> 61) as usize] & 1 << (bits >> 55 & 63) == 0 {
+            return false;
+        }
+        bits <<= 9;
+    }
+    true
+}
+
+/// The parameters of a stored filter, for probing it without holding all of its lines.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub struct FilterShape {
+    lines: u32,
+    probes: u8,
+}
+
+impl FilterShape {
+    /// The stored size. It follows the lines.
+    pub const BYTES: usize = 5;
+
+    /// Reads the end of a filter whose lines take `line_bytes`.
+    pub fn decode(tail: &[u8], line_bytes: u64) -> Result<Self, Malformed> {
         let mut r = Reader::new(tail);
         let (probes, lines) = (r.u8("probes of a filter")?, r.u32("lines of a filter")?);
-        let wrong = |what| Malformed::new(body.len(), what);
+        let wrong = |what| Malformed::new(line_bytes as usize, what);
         if probes == 0 || probes > PROBES_MAX {
             return Err(wrong("1 to 7 probes of a filter"));
         }
-        if lines == 0 || body.len() as u64 != u64::from(lines) * LINE_BYTES as u64 {
+        if lines == 0 || line_bytes != u64::from(lines) * LINE_BYTES as u64 {
             return Err(wrong("lines of a filter"));
         }
-        let (lines, _) = body.as_chunks::<LINE_BYTES>();
-        let words = |line: &[u8; LINE_BYTES]| Line(bytemuck::cast::<_, [u64; 8]>(*line).map(u64::from_le));
-        Ok(Self { lines: lines.iter().map(words).collect(), probes })
+        Ok(Self { lines, probes })
+    }
+
+    /// The offset of a key's line in the stored filter.
+    #[inline]
+    pub const fn offset_of(self, hash: u64) -> u64 {
+        line_of(hash, self.lines as u64) * LINE_BYTES as u64
+    }
+
+    /// As [`Filter::may_contain`], given the stored bytes from [`FilterShape::offset_of`] on.
+    #[inline]
+    pub fn may_contain(self, line: &[u8], hash: u64) -> bool {
+        line.first_chunk().is_none_or(|line| has_bits(&words_of(line), self.probes, hash))
     }
 }
 

@@ -183,6 +183,8 @@ struct State {
     fail_call: Option<(u64, bool, IoErrorKind)>,
     calls: u64,
     failures: u64,
+    bytes_read: u64,
+    bytes_written: u64,
     observer: Option<Observer>,
 }
 
@@ -193,6 +195,11 @@ impl State {
     fn decide(&mut self, op: Op, paths: [&str; 2], bytes: &Range<u64>) -> Option<Verdict> {
         let number = self.calls;
         self.calls += 1;
+        match op {
+            Op::Read => self.bytes_read += bytes.end - bytes.start,
+            Op::Write => self.bytes_written += bytes.end - bytes.start,
+            _ => {}
+        }
         let global = self.fail_call.filter(|&(n, sticky, _)| number == n || sticky && number > n);
         let mut verdict =
             global.map(|(_, _, kind)| Verdict { error: IoError::new(kind), short: None, after: false });
@@ -289,6 +296,18 @@ impl<V: Vfs> FaultFs<V> {
     /// Calls so far.
     pub fn calls(&self) -> u64 {
         self.faults.0.lock().calls
+    }
+
+    /// The bytes that all reads have asked for.
+    #[doc(hidden)]
+    pub fn bytes_read(&self) -> u64 {
+        self.faults.0.lock().bytes_read
+    }
+
+    /// The bytes of all writes, without stores to a memory map.
+    #[doc(hidden)]
+    pub fn bytes_written(&self) -> u64 {
+        self.faults.0.lock().bytes_written
     }
 
     /// Calls that were made to fail.

@@ -40,11 +40,8 @@ impl BusySet {
 
     /// Claims the tables and the output range of `choice`; `None` for [`Choice::Idle`].
     pub fn claim<T: TableInfo>(&mut self, version: &Version<T>, choice: &Choice) -> Option<Ticket> {
-        let (tables, to) = match choice {
-            Choice::Idle => return None,
-            Choice::Move { tables, to, .. } => (tables.clone(), *to),
-            Choice::Merge { inputs, to, .. } => (inputs.iter().map(|input| input.id).collect(), *to),
-        };
+        let (Choice::Move { to, .. } | Choice::Merge { to, .. }) = *choice else { return None };
+        let tables = choice.tables();
         let metas = || tables.iter().filter_map(|id| version.find(*id)).map(|source| source.table.meta());
         let smallest = metas().map(|meta| &meta.props.smallest).min()?.clone();
         let largest = metas().map(|meta| &meta.props.largest).max()?.clone();
@@ -86,7 +83,7 @@ impl BusySet {
 
     /// Whether `smallest..=largest` may move from `from` to `to`. False if a running compaction writes an
     /// overlapping range between the two, which would put older data above newer, or into the same sorted level.
-    pub(super) fn allows_move(
+    pub(crate) fn allows_move(
         &self,
         from: LevelSet,
         to: LevelSet,

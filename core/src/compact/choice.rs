@@ -55,7 +55,7 @@ pub enum Reason {
     IngestMerge,
     /// A table has expired entries.
     Expired,
-    /// A table has many deletes.
+    /// A table hides much deleted or replaced data.
     Dead,
     /// The caller asked for a range.
     Manual,
@@ -86,6 +86,17 @@ pub enum Choice {
     },
 }
 
+impl Choice {
+    /// The tables that it takes, newest source first.
+    pub(crate) fn tables(&self) -> Vec<TableId> {
+        match self {
+            Self::Idle => Vec::new(),
+            Self::Move { tables, .. } => tables.clone(),
+            Self::Merge { inputs, .. } => inputs.iter().map(|input| input.id).collect(),
+        }
+    }
+}
+
 /// Options of the picker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PickOptions {
@@ -101,7 +112,7 @@ pub struct PickOptions {
     pub use_ingest: bool,
     /// Inputs from level 0 or an ingest set are added until they have this many bytes.
     pub input_bytes: u64,
-    /// Percentage of deletes, purges and range deletes among the entries that makes a table worth rewriting.
+    /// A compaction runs for its garbage alone if that is at least this percentage of its input.
     pub dead_percent: u64,
     /// Tables of level 0 that move into an ingest set in one step at most; at least 1.
     pub ingest_batch: usize,
@@ -123,7 +134,7 @@ impl Default for PickOptions {
             ingest_tables: 4,
             use_ingest: true,
             input_bytes: 1 << 30,
-            dead_percent: 30,
+            dead_percent: 20,
             ingest_batch: 4,
             ingest_merge_score: 2000,
             ingest_parallel: 2,

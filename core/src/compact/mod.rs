@@ -5,7 +5,9 @@
 
 mod busy;
 mod choice;
+pub(crate) mod cuts;
 mod filter;
+pub(crate) mod garbage;
 mod heat;
 mod pick;
 pub mod run;
@@ -17,8 +19,10 @@ mod tiers;
 pub use busy::{BusySet, Ticket};
 pub use choice::{Choice, Input, LevelSet, PickOptions, Reason};
 pub use filter::{Fate, Filter, Older};
+pub(crate) use garbage::{Survey, stored_bytes};
 pub use heat::LevelHeat;
-pub(crate) use pick::at_close::{AtClose, is_wasteful, stored_bytes};
+pub(crate) use pick::Picker;
+pub(crate) use pick::at_close::{AtClose, is_wasteful};
 pub use pick::{Pressure, pick, pick_range};
 pub use score::{Scores, density_of, scores, suggested_weight, value_score};
 pub(crate) use tiers::neighbours_to_merge;

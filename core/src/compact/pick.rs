@@ -19,9 +19,9 @@
 //! key range grows only through tables at `to`, and anything above them in the added part is newer.
 //!
 //! # Termination
-//! Each choice moves data deeper, merges several tables of an ingest set into one, or rewrites a table to drop
-//! expired entries or tombstones that no lower level or snapshot needs. A rewrite resets the table's scan skip
-//! count.
+//! Each choice moves data deeper, merges several tables of level 0 or an ingest set into one, splits a table into pieces
+//! that need no split, or rewrites a table to drop entries that no lower level or snapshot needs. A rewrite resets the
+//! table's scan skip count.
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -30,21 +30,20 @@ use nokv_formats::{KeyRef, Seq, TableMeta};
 
 use super::busy::BusySet;
 use super::choice::{Choice, Input, LevelSet, PickOptions, Reason};
+use super::cuts::is_too_wide;
+use super::garbage::{Garbage, sum};
 use super::heat::LevelHeat;
 use super::score::{Scores, scores};
-use crate::level::{Source, TableInfo, Version};
+use super::tiers::neighbours_to_merge;
+use crate::level::{Source, TableInfo, Version, range_of};
 use crate::limits::LEVELS;
 
 pub(super) mod at_close;
+mod reclaim;
 
 const LAST: u8 = LEVELS as u8 - 1;
-/// Minimum number of dead keys that scans must skip in a table to trigger its compaction: about a millisecond of
-/// work.
-const SKIPPED_MIN: u64 = 16 << 10;
-/// A scan's seek in one more cached table costs about as much as compacting this many bytes.
-const SEEK_BYTES: u64 = 256;
-/// Minimum number of such seeks to trigger a compaction, which also has a fixed cost.
-const EXTRA_SEEKS_MIN: u64 = 16 << 10;
+/// Level 0 is merged with itself while its compaction would read this many times its size from below.
+const LEVEL0_OVERLAP_MAX: u64 = 8;
 
 /// Runtime inputs to the picker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,16 +58,20 @@ pub struct Pressure {
     pub heat: LevelHeat,
 }
 
-/// Chooses the next compaction.
+/// Chooses the next compaction from metadata alone. The engine also samples tables, and splits the wide ones.
 pub fn pick<T: TableInfo>(
     version: &Version<T>,
     busy: &BusySet,
     pressure: &Pressure,
     opts: &PickOptions,
 ) -> Choice {
-    let scores = scores(version, busy, opts).heated(&pressure.heat);
-    let picker = Picker { version, busy, opts, scores };
-    picker.most_urgent(pressure).or_else(|| picker.reclaim(pressure)).unwrap_or(Choice::Idle)
+    let picker = Picker { splits: false, ..Picker::new(version, busy, opts).heated(&pressure.heat) };
+    let reclaim = || picker.reclaim(pressure, opts.dead_percent, &Garbage::guess(version, pressure.now_ms));
+    picker
+        .most_urgent(pressure)
+        .or_else(reclaim)
+        .or_else(|| picker.for_scans(pressure))
+        .unwrap_or(Choice::Idle)
 }
 
 /// Picks the next step of a manual compaction of `range` down to the deepest level in use. Returns [`Choice::Idle`]
@@ -81,37 +84,16 @@ pub fn pick_range<T: TableInfo>(
     up_to: Seq,
     opts: &PickOptions,
 ) -> Choice {
-    let picker = Picker { version, busy, opts, scores: scores(version, busy, opts) };
-    let in_use = |n: &u8| version.levels()[usize::from(*n)].file_bytes() > 0;
-    let bottom = (1..=LAST).rev().find(in_use).unwrap_or(picker.scores.base_level);
-    let hits = |meta: &TableMeta| meta.props.seq_min <= up_to && overlap(meta, *range.start(), *range.end());
-    for n in 0..=bottom {
-        let level = &version.levels()[usize::from(n)];
-        for ingest in [true, false] {
-            let level_set = LevelSet { level: n, ingest };
-            let set = if ingest { &level.ingest } else { &level.tables };
-            if !set.iter().any(|table| hits(table.meta())) || (n == bottom && !ingest) {
-                continue;
-            }
-            let choice = match (n, ingest) {
-                (0, _) | (_, true) => picker.drain(level_set, Reason::Manual, hits),
-                _ => set
-                    .iter()
-                    .filter(|table| hits(table.meta()))
-                    .find_map(|table| picker.push_down(n, table.meta(), Reason::Manual)),
-            };
-            // Finish upper levels first, or the lower ones would need a second compaction.
-            return choice.unwrap_or(Choice::Idle);
-        }
-    }
-    Choice::Idle
+    Picker { splits: false, ..Picker::new(version, busy, opts) }.range(range, up_to)
 }
 
-struct Picker<'a, T> {
+pub(crate) struct Picker<'a, T> {
     version: &'a Version<T>,
     busy: &'a BusySet,
     opts: &'a PickOptions,
     scores: Scores,
+    /// Whether the caller cuts its outputs at [`super::cuts::overlap_cuts`], so that a rewrite splits a wide table.
+    splits: bool,
 }
 
 fn overlap(meta: &TableMeta, smallest: KeyRef<'_>, largest: KeyRef<'_>) -> bool {
@@ -144,8 +126,44 @@ fn close<'a>(set: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
 }
 
 impl<'a, T: TableInfo> Picker<'a, T> {
+    pub(crate) fn new(version: &'a Version<T>, busy: &'a BusySet, opts: &'a PickOptions) -> Self {
+        Self { version, busy, opts, scores: scores(version, busy, opts), splits: true }
+    }
+
+    pub(crate) fn heated(self, heat: &LevelHeat) -> Self {
+        Self { scores: self.scores.heated(heat), ..self }
+    }
+
+    /// See [`pick_range`].
+    pub(crate) fn range(&self, range: &RangeInclusive<KeyRef<'_>>, up_to: Seq) -> Choice {
+        let in_use = |n: &u8| self.version.levels()[usize::from(*n)].file_bytes() > 0;
+        let bottom = (1..=LAST).rev().find(in_use).unwrap_or(self.scores.base_level);
+        let hits =
+            |meta: &TableMeta| meta.props.seq_min <= up_to && overlap(meta, *range.start(), *range.end());
+        for n in 0..=bottom {
+            let level = &self.version.levels()[usize::from(n)];
+            for ingest in [true, false] {
+                let level_set = LevelSet { level: n, ingest };
+                let set = if ingest { &level.ingest } else { &level.tables };
+                if !set.iter().any(|table| hits(table.meta())) || (n == bottom && !ingest) {
+                    continue;
+                }
+                let choice = match (n, ingest) {
+                    (0, _) | (_, true) => self.drain(level_set, Reason::Manual, hits),
+                    _ => set
+                        .iter()
+                        .filter(|table| hits(table.meta()))
+                        .find_map(|table| self.push_down(n, table.meta(), Reason::Manual)),
+                };
+                // Finish upper levels first, or the lower ones would need a second compaction.
+                return choice.unwrap_or(Choice::Idle);
+            }
+        }
+        Choice::Idle
+    }
+
     /// A compaction for the level or ingest set that is furthest over its limit.
-    fn most_urgent(&self, pressure: &Pressure) -> Option<Choice> {
+    pub(crate) fn most_urgent(&self, pressure: &Pressure) -> Option<Choice> {
         let mut wants: Vec<(u64, LevelSet)> = Vec::new();
         for n in 0..=LAST {
             let at = usize::from(n);
@@ -173,7 +191,7 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                 if pressure.writers_wait {
                     self.move_to_ingest().or_else(merge)
                 } else {
-                    merge().or_else(|| self.move_to_ingest())
+                    self.merge_level0().or_else(merge).or_else(|| self.move_to_ingest())
                 }
             }
             LevelSet { ingest: true, .. } => {
@@ -184,12 +202,32 @@ impl<'a, T: TableInfo> Picker<'a, T> {
             LevelSet { level, .. } => {
                 let mut seeds = self.set(level_set);
                 seeds.retain(|meta| !self.busy.holds(meta.id));
-                seeds.sort_by_key(|meta| (self.overlap_per_mille(level + 1, meta), meta.id));
+                seeds.sort_by_cached_key(|meta| (self.overlap_per_mille(level + 1, meta), meta.id));
                 let push = seeds.iter().find_map(|meta| self.push_down(level, meta, Reason::LevelFull));
                 // The excess may be entirely in the ingest set.
                 push.or_else(|| self.drain(LevelSet { level, ingest: true }, Reason::LevelFull, |_| true))
             }
         }
+    }
+
+    /// Merges small tables of level 0 with each other. Early flushes leave such tables, and each few of them would
+    /// otherwise rewrite the whole base level. The inputs are neighbours by age, so the output takes their place.
+    fn merge_level0(&self) -> Option<Choice> {
+        let level0 = LevelSet { level: 0, ingest: false };
+        let set = self.set(level0);
+        // Ingested tables can share a seq, and a merged table may not.
+        let is_free = set.iter().all(|meta| !self.busy.holds(meta.id) && meta.global_seq.is_none());
+        let (smallest, largest) = key_span(&set).filter(|_| is_free && set.len() >= self.opts.l0_tables)?;
+        let target = self.level0_target(smallest, largest);
+        let below = self.version.levels()[usize::from(target)].overlapping(target, &(smallest..=largest));
+        let limit =
+            sum(below.map(|table| table.meta().file_bytes)).min(self.opts.base_bytes) / LEVEL0_OVERLAP_MAX;
+        if self.scores.level_bytes[0].saturating_add(self.scores.value_bytes[0]) > limit {
+            return None;
+        }
+        let sizes: Vec<u64> = set.iter().map(|meta| meta.file_bytes).collect();
+        let inputs = set.get(neighbours_to_merge(&sizes, limit)?)?;
+        Some(merge(inputs.iter().map(|meta| (level0, *meta)).collect(), level0, Reason::LevelZero))
     }
 
     /// Bytes of level `n` that a merge of `meta` into it rewrites, in thousandths of its own.
@@ -258,12 +296,16 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         Some(taken)
     }
 
-    /// Picks a compaction of a table from level `n` >= 1 into level `n + 1`.
+    /// Picks a compaction of a table from level `n` >= 1 into level `n + 1`, or the split that must come first.
     fn push_down(&self, n: u8, meta: &'a TableMeta, reason: Reason) -> Option<Choice> {
         if n >= LAST || self.busy.holds(meta.id) {
             return None;
         }
-        self.merge_into(LevelSet { level: n, ingest: false }, Vec::from([meta]), n + 1, reason)
+        let from = LevelSet { level: n, ingest: false };
+        if self.splits && is_too_wide(self.version, n, range_of(meta), self.opts) {
+            return self.rewrite(from, meta, reason);
+        }
+        self.merge_into(from, Vec::from([meta]), n + 1, reason)
     }
 
     /// Builds a compaction of `taken` from `from` into level `to`, adding the overlapping tables there.
@@ -367,19 +409,6 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         Some(merge(inputs, level_set, Reason::IngestMerge))
     }
 
-    /// Picks a compaction to reclaim expired and deleted entries, even in tables that no score selects.
-    fn reclaim(&self, pressure: &Pressure) -> Option<Choice> {
-        for source in self.version.sources() {
-            let reason = self.reclaim_reason(source.level, source.table, pressure);
-            let Some(reason) = reason.or_else(|| self.scan_reason(&source)) else { continue };
-            let choice = self.push_down_or_rewrite(&source, reason);
-            if choice.is_some() {
-                return choice;
-            }
-        }
-        None
-    }
-
     /// Takes a table one step down, or rewrites it if nothing is below it.
     fn push_down_or_rewrite(&self, source: &Source<'a, T>, reason: Reason) -> Option<Choice> {
         let meta = source.table.meta();
@@ -393,64 +422,9 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         }
     }
 
-    fn reclaim_reason(&self, level: u8, table: &T, pressure: &Pressure) -> Option<Reason> {
-        let meta = table.meta();
-        let props = &meta.props;
-        // What a snapshot still sees would be written out again, and chosen again.
-        if self.busy.holds(meta.id) || props.seq_max > pressure.oldest_snapshot {
-            return None;
-        }
-        // Halfway through the expiry span, about half of evenly spread entries have expired. Each rewrite shortens
-        // the span, which bounds the number of rewrites.
-        let half = props.expiry_min + (props.expiry_max.saturating_sub(props.expiry_min)) / 2;
-        if props.expiry_min != 0 && half <= pressure.now_ms {
-            return Some(Reason::Expired);
-        }
-        // Ignore purges: one is kept while an expiring value needs it, so its table would be picked forever.
-        let dead = props.deletes + props.range_deletes;
-        let all = props.entries().saturating_add(props.range_deletes).max(1);
-        let share = dead.saturating_mul(100) / all;
-        if dead > 0 && share >= self.opts.dead_percent {
-            return Some(Reason::Dead);
-        }
-        // Even a few clustered tombstones slow scans. Compact once scans have skipped as many entries as the
-        // compaction would read.
-        let expired = props.expiry_min != 0 && props.expiry_min <= pressure.now_ms;
-        let steps = table.skipped();
-        if steps < SKIPPED_MIN || (dead == 0 && !expired) {
-            return None;
-        }
-        let reason = if dead > 0 { Reason::Dead } else { Reason::Expired };
-        (u128::from(steps) >= self.with_those_below(all, level + 1, meta)).then_some(reason)
-    }
-
-    /// Takes a table down once scans have spent as much on seeks in it as its compaction would cost. A range that is
-    /// scanned often thus becomes one sorted run, for at most twice the cost of the best choice.
-    fn scan_reason(&self, source: &Source<'a, T>) -> Option<Reason> {
-        let (meta, seeks) = (source.table.meta(), source.table.extra_seeks());
-        if seeks < EXTRA_SEEKS_MIN || self.busy.holds(meta.id) {
-            return None;
-        }
-        let (reason, below) = match (source.level, source.ingest) {
-            (0, _) => (Reason::LevelZero, 1),
-            (level, true) => (Reason::IngestFull, level),
-            (level, false) if self.is_lowest(level, meta) => return None,
-            (level, false) => (Reason::LevelFull, level + 1),
-        };
-        let spent = u128::from(seeks) * u128::from(SEEK_BYTES);
-        (spent >= self.with_those_below(meta.file_bytes, below, meta)).then_some(reason)
-    }
-
-    /// Scales an `amount` of a table up to a merge with the first level from `level` on that overlaps it.
-    fn with_those_below(&self, amount: u64, level: u8, meta: &TableMeta) -> u128 {
-        let below = (level..=LAST).map(|n| self.overlap_per_mille(n, meta)).find(|overlap| *overlap > 0);
-        u128::from(amount) * u128::from(below.unwrap_or(0).saturating_add(1000)) / 1000
-    }
-
     /// Whether no deeper level overlaps the table.
     fn is_lowest(&self, level: u8, meta: &TableMeta) -> bool {
-        let below = self.version.levels().iter().skip(usize::from(level) + 1);
-        below.flat_map(|l| l.ingest.iter().chain(&*l.tables)).all(|other| !tables_overlap(other.meta(), meta))
+        self.version.sources_in(range_of(meta)).all(|source| source.level <= level)
     }
 
     fn rewrite(&self, level_set: LevelSet, meta: &TableMeta, reason: Reason) -> Option<Choice> {

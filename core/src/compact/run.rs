@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableMeta, ValuePtr, Version};
 
+use super::cuts::{Cut, Cuts};
 use super::filter::{Fate, Filter, Older};
 use crate::cursor::Cursor;
 use crate::engine::Entries;
@@ -64,19 +65,44 @@ pub trait Outputs {
     fn wrote(&mut self, bytes: u64) {
         let _ = bytes;
     }
+    /// Reports that each value of the output that is about to finish has an expiry time.
+    #[doc(hidden)]
+    fn all_values_expire(&mut self) {}
     /// A finished output; the number and file are those of the last `create`.
     fn finished(&mut self, meta: TableMeta) -> Result<()>;
 }
 
 /// Tables that are not inputs and may be older than them.
 pub struct OlderTables<V: Vfs> {
+    /// By their smallest keys, once `is_sorted`.
     tables: Vec<Arc<Table<V>>>,
+    is_sorted: bool,
+    /// The number of tables that start at or before the last key, and those of them that may reach it.
+    started: usize,
+    near: Vec<usize>,
 }
 
 impl<V: Vfs> OlderTables<V> {
     /// Wraps `tables`.
     pub const fn new(tables: Vec<Arc<Table<V>>>) -> Self {
-        Self { tables }
+        Self { tables, is_sorted: false, started: 0, near: Vec::new() }
+    }
+
+    /// Makes `near` include every table whose range holds `key`. For ascending keys, each table is passed once.
+    fn sweep_to(&mut self, key: KeyRef<'_>) {
+        if !core::mem::replace(&mut self.is_sorted, true) {
+            self.tables.sort_by(|a, b| a.meta().props.smallest.cmp(&b.meta().props.smallest));
+        }
+        let props = |n: usize| &self.tables[n].meta().props;
+        if self.started > 0 && key < props(self.started - 1).smallest.as_ref() {
+            self.started = 0;
+            self.near.clear();
+        }
+        while self.started < self.tables.len() && props(self.started).smallest.as_ref() <= key {
+            self.near.retain(|n| props(*n).largest >= props(self.started).smallest);
+            self.near.push(self.started);
+            self.started += 1;
+        }
     }
 
     /// May anything with a seq below `seq` lie in `start..end`?
@@ -92,11 +118,11 @@ impl<V: Vfs> OlderTables<V> {
 impl<V: Vfs> Older for OlderTables<V> {
     fn may_hold(&mut self, key: KeyRef<'_>, version: Version, seq: Seq) -> bool {
         let mut hash = None;
-        self.tables.iter().any(|t| {
+        self.sweep_to(key);
+        self.near.iter().map(|n| &self.tables[*n]).any(|t| {
             let props = &t.meta().props;
             props.seq_min < seq
                 && props.version_min <= version
-                && props.smallest.as_ref() <= key
                 && key <= props.largest.as_ref()
                 // The filter rules out nearly all absent keys, so a short-lived key leaves no tombstone.
                 && t.may_hold(*hash.get_or_insert_with(|| key_hash(key)))
@@ -124,6 +150,19 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
     relocate: &mut impl Relocate,
     outputs: &mut impl Outputs<File = F>,
 ) -> Result<RunStats> {
+    run_with_cuts(job, &Cuts::default(), sources, ranges, older, relocate, outputs)
+}
+
+/// As [`run`], with further limits on the outputs.
+pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
+    job: &Job<'_>,
+    cuts: &Cuts,
+    sources: Vec<C>,
+    ranges: &RangeSet,
+    older: &mut OlderTables<V>,
+    relocate: &mut impl Relocate,
+    outputs: &mut impl Outputs<File = F>,
+) -> Result<RunStats> {
     let ranges = &surviving_ranges(job, ranges, older);
     let mut stats = RunStats::default();
     let mut filter = Filter::new(job.horizon, job.cut_ms, job.version_min);
@@ -135,6 +174,8 @@ pub fn run<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         ranges: &ranges.kept,
         lower: None,
         split: job.split_bytes,
+        cuts: &cuts.keys,
+        metadata_bytes_max: cuts.metadata_bytes_max.unwrap_or(usize::MAX),
     };
     entries.seek_first()?;
     let mut new_key = true;
@@ -232,12 +273,17 @@ struct Writer<'a, O: Outputs> {
     /// Where the open output starts; `None`: at the very beginning.
     lower: Option<KeyBuf>,
     split: u64,
+    /// Those that are still ahead.
+    cuts: &'a [Cut],
+    metadata_bytes_max: usize,
 }
 
 impl<O: Outputs> Writer<'_, O> {
     fn add(&mut self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<()> {
+        self.cut_up_to(Some(key))?;
         if let Some(builder) = &self.builder
-            && builder.estimated_bytes() >= self.split
+            && (builder.estimated_bytes() >= self.split
+                || builder.metadata_bytes() >= self.metadata_bytes_max)
             && builder.last_key().is_some_and(|last| last < key)
         {
             self.close(Some(key))?;
@@ -256,6 +302,21 @@ impl<O: Outputs> Writer<'_, O> {
         Ok(())
     }
 
+    /// Applies the cuts at or before `key`, or all. They also divide range deletes where there are no entries.
+    #[inline]
+    fn cut_up_to(&mut self, key: Option<KeyRef<'_>>) -> Result<()> {
+        while let Some((cut, rest)) = self.cuts.split_first()
+            && key.is_none_or(|key| cut.key.as_ref() <= key)
+        {
+            self.cuts = rest;
+            if self.builder.as_ref().map_or(0, TableBuilder::estimated_bytes) >= cut.bytes_min {
+                self.close(Some(cut.key.as_ref()))?;
+                self.lower = Some(cut.key.clone());
+            }
+        }
+        Ok(())
+    }
+
     /// Ends the open output; the next one starts at `upper`.
     fn close(&mut self, upper: Option<KeyRef<'_>>) -> Result<()> {
         let lower = self.lower.as_ref().map(KeyBuf::as_ref);
@@ -267,12 +328,16 @@ impl<O: Outputs> Writer<'_, O> {
         for delete in &clipped {
             builder.add_range_delete(delete);
         }
+        if builder.all_values_expire() {
+            self.outputs.all_values_expire();
+        }
         let meta = builder.finish()?;
         self.outputs.wrote(meta.file_bytes.saturating_sub(core::mem::take(&mut self.reported_bytes)));
         self.outputs.finished(meta)
     }
 
     fn finish(mut self) -> Result<()> {
+        self.cut_up_to(None)?;
         self.close(None)
     }
 }

@@ -12,99 +12,42 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 pub use nokv_formats::names::table as table_name;
-use nokv_formats::{CfId, KeyRef, Seq, TableId, TableMeta};
+use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
-use crate::compact::run::{self, Job, OlderTables, Outputs, Relocate, Stay};
-use crate::compact::{
-    Choice, Input, LevelHeat, LevelSet, Pressure, Reason, Scores, Ticket, pick, pick_range, scores,
-};
+use crate::compact::run::{self, Job, OlderTables, Relocate, Stay};
+use crate::compact::{Choice, Input, LevelHeat, LevelSet, Picker, Pressure, Reason, Scores, Ticket, scores};
+use crate::engine::Engine;
+use crate::engine::outputs::NewTables;
 use crate::engine::tree::TreeChange;
-use crate::engine::{Engine, TABLE_DIR};
-use crate::error::{Error, IoContext, Result};
+use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::planted::{self, Bug};
 use crate::read::level_cursor::LevelCursor;
 use crate::read::range_set::RangeSet;
 use crate::read::scan::SourceCursor;
 use crate::read::view::{Tables, View};
 use crate::sync::Arc;
-use crate::table::{CursorOptions, Table, TableBuilder};
+use crate::table::{CursorOptions, Table};
 use crate::vfs::Vfs;
 
 /// A claimed compaction. Its tables stay reserved until it has run.
 #[derive(Debug)]
 pub struct Claim {
-    pub(crate) choice: Choice,
-    pub(crate) token: Ticket,
+    choice: Choice,
+    token: Option<Ticket>,
+    task: Task,
 }
 
-/// Output tables under construction. Assigns file numbers, and deletes uncommitted files on drop.
-pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
-    engine: &'e Engine<V, I>,
-    seqs: (Seq, Seq),
-    made: Vec<TableId>,
-    done: Vec<TableMeta>,
-    /// Whether to offer the CPU after each write. Only compactions that delay no writer do.
-    pauses: bool,
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Task {
+    Compact,
+    /// Only sample this input, to learn whether the compaction is worthwhile.
+    Survey(TableId),
+    RemoveDeadTables,
 }
 
-impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
-    pub(crate) const fn new(engine: &'e Engine<V, I>, seqs: (Seq, Seq)) -> Self {
-        Self { engine, seqs, made: Vec::new(), done: Vec::new(), pauses: false }
-    }
-
-    /// Syncs the table directory and returns the finished tables.
-    pub(crate) fn commit(mut self) -> Result<Vec<Arc<TableMeta>>> {
-        let done = core::mem::take(&mut self.done);
-        if !done.is_empty() && !planted::is(Bug::TableNameNotSynced) {
-            let dir = self.engine.directory.path(TABLE_DIR);
-            // ORDER: sync the directory entries before the manifest references them.
-            self.engine.fs().sync_dir(&dir).at("sync", &dir)?;
-        }
-        self.made.clear();
-        Ok(done.into_iter().map(Arc::new).collect())
-    }
-}
-
-impl<V: Vfs, I: MemIndex> Drop for NewTables<'_, V, I> {
-    fn drop(&mut self) {
-        // The job failed, so these files are orphans. The next open deletes any that remain.
-        for id in &self.made {
-            let _ = self.engine.fs().unlink(&self.engine.directory.table_path(*id));
-        }
-    }
-}
-
-impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
-    type File = V::File;
-
-    fn create(&mut self) -> Result<TableBuilder<V::File>> {
-        let id = self.engine.directory.take_table_id();
-        let path = self.engine.directory.table_path(id);
-        let file = self.engine.fs().create(&path).at("create", &path)?;
-        self.made.push(id);
-        let uid = u128::from(self.engine.database_id()) << 64 | u128::from(id.0);
-        let options = crate::table::TableOptions {
-            seqs: self.seqs,
-            write_bytes: self.engine.options.io_buffer_bytes,
-            ..self.engine.options.table.clone()
-        };
-        TableBuilder::new(file, &path, options, uid)
-    }
-
-    fn wrote(&mut self, bytes: u64) {
-        self.engine.signals.background_io(bytes);
-        if self.pauses {
-            self.engine.signals.compaction_pause();
-        }
-    }
-
-    fn finished(&mut self, mut meta: TableMeta) -> Result<()> {
-        if let Some(id) = self.made.last() {
-            meta.id = *id;
-        }
-        self.done.push(meta);
-        Ok(())
+impl Claim {
+    pub(super) const fn new(choice: Choice, token: Ticket) -> Self {
+        Self { choice, token: Some(token), task: Task::Compact }
     }
 }
 
@@ -117,12 +60,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(crate) fn claim_compaction(&self) -> Option<Claim> {
         let mut install = self.install.lock();
         let view = self.view.load();
-        let choice = pick(&view.tables, &install.busy, &self.pressure(&view), &self.options.pick);
-        if matches!(choice, Choice::Idle) {
-            return None;
+        let pressure = self.pressure(&view);
+        if self.may_have_dead_tables(&view.tables, &install.busy, &pressure) {
+            let claim = Claim { choice: Choice::Idle, token: None, task: Task::RemoveDeadTables };
+            return self.schedule.dropping_tables.try_set().then_some(claim);
         }
+        let picker = Picker::new(&view.tables, &install.busy, &self.options.pick).heated(&pressure.heat);
+        let (choice, task) = match picker.most_urgent(&pressure).or_else(|| picker.for_scans(&pressure)) {
+            Some(choice) => (choice, Task::Compact),
+            None => self.pick_reclaim(&view.tables, &picker, &pressure)?,
+        };
         let token = install.busy.claim(&view.tables, &choice)?;
-        Some(Claim { choice, token })
+        Some(Claim { choice, token: Some(token), task })
     }
 
     pub(super) fn pressure(&self, view: &View<V, I>) -> Pressure {
@@ -183,11 +132,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_writable()?;
         let mut install = self.install.lock();
         let view = self.view.load();
-        let choice = pick_range(&view.tables, &install.busy, range, up_to, &self.options.pick);
+        let choice = Picker::new(&view.tables, &install.busy, &self.options.pick).range(range, up_to);
         if matches!(choice, Choice::Idle) && install.busy.running() > 0 {
             return Err(Error::Busy("compactions run"));
         }
-        Ok(install.busy.claim(&view.tables, &choice).map(|token| Claim { choice, token }))
+        Ok(install.busy.claim(&view.tables, &choice).map(|token| Claim::new(choice, token)))
     }
 
     /// Claims a table for a rewrite within its level. Returns `None` if it is busy or has since moved.
@@ -205,18 +154,30 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     pub(crate) fn run_compaction(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        let result = match claim.task {
+            Task::Compact => self.compact(&claim.choice, is_cancelled),
+            Task::Survey(table) => self.survey_table(table),
+            Task::RemoveDeadTables => self.remove_dead_tables(),
+        };
+        // ORDER: after the counters, because this ends the wait of a manual compaction.
+        match claim.token {
+            Some(token) => self.install.lock().busy.release(token),
+            None => self.schedule.dropping_tables.clear(),
+        }
+        self.signals.work_ready();
+        result
+    }
+
+    fn compact(&self, choice: &Choice, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
         let started = self.clock.monotonic_ns();
-        let result = match &claim.choice {
+        let result = match choice {
             Choice::Idle => Ok(()),
             Choice::Move { tables, to, .. } => self.move_tables(tables, *to),
             Choice::Merge { inputs, to, .. } => self.merge_tables(inputs, *to, &mut Stay, is_cancelled),
         };
         let took = self.clock.monotonic_ns().saturating_sub(started);
         self.counters.compacted(took);
-        self.compaction_counters.ended(&claim.choice, took, result.is_ok());
-        // ORDER: after the counters, because this ends the wait of a manual compaction.
-        self.install.lock().busy.release(claim.token);
-        self.signals.work_ready();
+        self.compaction_counters.ended(choice, took, result.is_ok());
         result
     }
 
@@ -257,21 +218,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let mut outputs = NewTables::new(self, (low, high));
         outputs.pauses = view.tables.levels()[0].tables.len() < self.options.level0_slowdown_tables;
         let ranges = range_deletes_of(&taken)?;
-        let stats = run::run::<_, V, _>(
-            &job,
-            self.sources_of(&view.tables, inputs)?,
-            &ranges,
-            &mut older,
-            relocate,
-            &mut outputs,
-        )?;
+        let (cuts, sources) =
+            (self.cuts_of_merge(&view.tables, inputs, &taken, to), self.sources_of(&view.tables, inputs)?);
+        // The view would keep its memtables in memory after their flush.
+        drop(view);
+        let stats =
+            run::run_with_cuts::<_, V, _>(&job, &cuts, sources, &ranges, &mut older, relocate, &mut outputs)?;
         self.watermarks.note_dropped(stats.dropped);
         let read: u64 = taken.iter().map(|t| t.meta().file_bytes).sum();
         // ORDER: sync relocated values before the manifest references the tables that point to them.
         let segments = self.value_segments().sync()?;
-        let tables = outputs.commit()?;
+        let (tables, opened) = outputs.commit_and_open()?;
         let written: u64 = tables.iter().map(|t| t.file_bytes).sum();
-        let opened: Vec<_> = tables.iter().map(|meta| self.directory.table(meta.clone())).collect();
         if !self.health.is_stopping() {
             opened.iter().for_each(|table| table.warm_after_merge(&taken));
         }

@@ -10,6 +10,8 @@
 //! | scans often switch between it and the tables | a switch for each entry that the merge would rewrite |
 //! | range tombstones are numerous enough to slow inserts | [`RANGE_FRAGMENTS_MAX`] fragments per flush |
 //! | writes paused after a burst of deletes | one flush per burst |
+//! | its writes hide much data in tables | the gain that a compaction needs |
+//! | it references many large values, all of which a recovery reads | [`VALUES_PER_MEMTABLE`] times its limit; half of it in a pause |
 //!
 //! Flushing one entry costs about as much as scanning a few, so the cost is proportional to the saving.
 
@@ -31,6 +33,10 @@ const RANGE_FRAGMENTS_MAX: usize = 8 << 10;
 const IDLE_DELETES_MIN: u64 = 4 << 10;
 /// An idle flush also needs one delete per this many table entries, since compaction must merge the two.
 const IDLE_ENTRIES_PER_DELETE: u64 = 256;
+
+/// A memtable may reference this many times its size limit in the value log, and at least [`VALUE_BYTES_MIN`].
+const VALUES_PER_MEMTABLE: u64 = 4;
+const VALUE_BYTES_MIN: u64 = 16 << 20;
 
 /// Memtable statistics that drive the early flush triggers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -79,7 +85,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let active = &commit.active;
         let is_mostly_deleted =
             active.gone() >= CHURN_MIN && triggers_of(active, commit.next_seq.0).is_mostly_deleted();
-        (is_mostly_deleted || active.range_fragments() >= RANGE_FRAGMENTS_MAX)
+        let has_many_values = active.value_bytes() >= self.memtable_value_bytes_max();
+        (is_mostly_deleted || has_many_values || active.range_fragments() >= RANGE_FRAGMENTS_MAX)
             && self.view.load().sealed.is_empty()
     }
 
@@ -104,24 +111,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
-    /// The host calls this periodically when idle. If nothing was written since the last call and the memtable
-    /// holds many deletes, seals it so that compaction can reclaim the space soon.
+    fn memtable_value_bytes_max(&self) -> u64 {
+        (self.options.memtable_bytes as u64).saturating_mul(VALUES_PER_MEMTABLE).max(VALUE_BYTES_MIN)
+    }
+
+    /// The host calls this about once a second while no flush is due. Seals the memtable if it keeps much space from
+    /// being reclaimed.
     pub fn look_when_idle(&self) {
-        if self.check_directory().is_err() {
+        if self.check_directory().is_err() || self.health.check_writable().is_err() {
             return;
         }
-        let last = self.publisher.published().0;
-        if !self.schedule.check_idle(last) {
-            return;
-        }
-        let view = self.view.load();
-        if view.active.deletes() < IDLE_DELETES_MIN {
-            return;
-        }
-        let table_entries = view.tables.tables().map(|table| table.meta().props.entries()).sum();
-        let is_worth_it = triggers_of(&view.active, last + 1).wants_idle_flush(table_entries);
-        drop(view);
-        if is_worth_it {
+        self.measure_free_bytes();
+        let (last, view) = (self.publisher.published().0, self.view());
+        let table_entries = || view.tables.tables().map(|table| table.meta().props.entries()).sum();
+        let uses_pause = self.schedule.check_idle(last)
+            && (view.active.value_bytes() >= self.memtable_value_bytes_max() / (2 * VALUES_PER_MEMTABLE)
+                || triggers_of(&view.active, last + 1).wants_idle_flush(table_entries()));
+        // After a read error, the survey of the flushed table repeats the lookups and reports it.
+        if uses_pause || (view.sealed.is_empty() && self.memtable_hides_much(&view).unwrap_or(true)) {
+            drop(view);
             let _ = self.rotate_memtable();
         }
     }

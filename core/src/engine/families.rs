@@ -1,10 +1,10 @@
-//! Column families. Ids are never reused. A drop is one manifest edit; later compactions remove the entries.
+//! Column families. Ids are never reused. A drop is one manifest edit; background work then frees the space.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::{String, ToString};
 
 use nokv_formats::manifest::Edit;
-use nokv_formats::{CfId, Seq};
+use nokv_formats::{CfId, Seq, TableProps};
 
 use crate::engine::Engine;
 use crate::error::{Error, Result};
@@ -64,6 +64,11 @@ impl Families {
     pub(crate) const fn dropped(&self) -> &BTreeMap<CfId, Seq> {
         &self.dropped
     }
+
+    /// The dropped families in a table's key range.
+    pub(crate) fn dropped_within(&self, props: &TableProps) -> impl Iterator<Item = CfId> {
+        self.dropped.range(props.smallest.cf..=props.largest.cf).map(|(cf, _)| *cf)
+    }
 }
 
 /// Is `name` fit for a family: a letter, digit, `_` or `-`, then up to 127 of those or `.`?
@@ -115,6 +120,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let at_seq = self.published();
         self.record(&mut install, &[Edit::DropFamily { id, at_seq }], true)?;
         self.catalog.refresh_families(install.manifest.state());
+        drop(install);
+        self.signals.work_ready();
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! Flush: the oldest sealed memtable becomes a table of level 0.
+//! Flush: the oldest sealed memtable becomes a table of level 0. A load in key order may yield a second table, which
+//! goes to the last level.
 //!
 //! Each step is durable before the next:
 //!
@@ -14,12 +15,13 @@
 use alloc::vec::Vec;
 
 use nokv_formats::manifest::Edit;
-use nokv_formats::{Seq, TableMeta, Version};
+use nokv_formats::{Seq, Version};
 
 use crate::clock::Clock;
+use crate::compact::cuts::Cuts;
 use crate::compact::run::{self, Job, OlderTables, Stay};
 use crate::engine::background::Work;
-use crate::engine::compaction::NewTables;
+use crate::engine::outputs::{Finished, NewTables, bottom_for};
 use crate::engine::state::Horizon;
 use crate::engine::stats::FlushTimes;
 use crate::engine::tree::TreeChange;
@@ -95,9 +97,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let ranges = memtable.ranges().unwrap_or_default();
-        let tables = self.build_from_memtable(memtable, &ranges, &horizon, &view)?;
+        let (tables, opened) = self.build_from_memtable(memtable, &ranges, &horizon, &view)?;
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
-        let opened: Vec<_> = tables.iter().map(|meta| self.directory.table(meta.clone())).collect();
         let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
         if !self.health.is_stopping() {
             opened.iter().for_each(|table| table.warm_after_flush(reads));
@@ -113,7 +114,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             planted::wrong::log_removed_before_edit(self.wal.log(), floor)?;
         }
         // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
-        let added = opened.into_iter().map(|table| (0, false, table)).collect();
+        let mut added: Vec<_> = opened.into_iter().map(|table| (0, false, table)).collect();
+        if let [(level, ingest, before_cut), _] = &mut added[..] {
+            let bottom = bottom_for(&self.view().tables, &install.busy, before_cut.meta());
+            (*level, *ingest) = (bottom.level, bottom.ingest);
+        }
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.retire_memtable(memtable, next);
@@ -134,9 +139,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         ranges: &RangeSet,
         horizon: &Horizon<'_>,
         view: &View<V, I>,
-    ) -> Result<Vec<Arc<TableMeta>>> {
+    ) -> Result<Finished<V>> {
         if memtable.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Finished::default());
         }
         let families = self.families();
         let job = Job {
@@ -152,9 +157,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let seqs = (memtable.first_seq(), memtable.last_seq());
         let mut outputs = NewTables::new(self, seqs);
         let sources = Vec::from([memtable.index().cursor()]);
-        let stats = run::run(&job, sources, ranges, &mut older, &mut Stay, &mut outputs)?;
+        let cuts =
+            Cuts { keys: Vec::from_iter(self.cut_of_flush(&view.tables, memtable)?), ..Cuts::default() };
+        let stats = run::run_with_cuts(&job, &cuts, sources, ranges, &mut older, &mut Stay, &mut outputs)?;
         self.watermarks.note_dropped(stats.dropped);
-        outputs.commit()
+        outputs.commit_and_open()
     }
 
     /// Replaces the memtable by its tables, which are in `tables`, in the view. The caller holds `install`.

@@ -78,10 +78,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let input = Input { level: old.level, ingest: old.ingest, id: old.table.meta().id };
         let token = self.claim_rewrite(input).ok_or(Error::Busy("compactions run"))?;
         let to = LevelSet { level: old.level, ingest: old.ingest };
-        Ok(Some(Claim {
-            choice: Choice::Merge { inputs: Vec::from([input]), to, reason: Reason::Manual },
-            token,
-        }))
+        Ok(Some(Claim::new(Choice::Merge { inputs: Vec::from([input]), to, reason: Reason::Manual }, token)))
     }
 
     /// Keeps the cheapest victims, at least one, whose live values fit in half of the free space.

@@ -15,7 +15,7 @@ use nokv_formats::manifest::Edit;
 use nokv_formats::{CfId, KeyRef, RangeDelete, Seq, TableMeta};
 
 use crate::engine::checkpoint::copy_file;
-use crate::engine::compaction::NewTables;
+use crate::engine::outputs::NewTables;
 use crate::engine::tree::TreeChange;
 use crate::engine::writes::check_seqs;
 use crate::engine::{Engine, TABLE_DIR};

@@ -6,21 +6,14 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{KeyRef, Seq, TableMeta};
-
 use crate::compact::{AtClose, is_wasteful, neighbours_to_merge, stored_bytes};
 use crate::engine::Engine;
 use crate::engine::compaction::Claim;
 use crate::engine::state::is_transient;
-use crate::engine::tree::TreeChange;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
-use crate::sync::Arc;
-use crate::table::Table;
 use crate::vfs::Vfs;
 use crate::vlog::{SegmentUse, pick_automatic};
-
-mod garbage;
 
 /// A compaction cannot be divided, and one into the last level reads about eleven tables. So the first step may exceed
 /// the budget up to this many times, or a large database would never get one.
@@ -84,7 +77,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.install.lock().busy.running() > 0 {
             return Ok(budget);
         }
-        self.remove_covered_tables()?;
+        self.remove_dead_tables()?;
+        self.remove_retired()?;
         let mut first_step = Some(budget.saturating_mul(FIRST_STEP_FACTOR).min(FIRST_STEP_BYTES_MAX));
         while budget > 0 {
             let view = self.view();
@@ -94,8 +88,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 pressure,
                 options: &self.options.pick,
                 table_bytes: self.options.table_bytes,
-                found: &garbage::GarbageEstimator::new(&self.view, &self.catalog)
-                    .estimate(pressure.now_ms)?,
+                found: &self.garbage_at_close(&view.tables, pressure.now_ms)?,
                 first_new,
                 budget: first_step.unwrap_or(budget),
             };
@@ -104,7 +97,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             budget = budget.saturating_sub(picker.cost(&choice).max(STEP_BYTES));
             let Some(token) = self.install.lock().busy.claim(&view.tables, &choice) else { break };
             drop(view);
-            self.compact_now(Claim { choice, token }, &|| false)?;
+            self.compact_now(Claim::new(choice, token), &|| false)?;
         }
         Ok(budget)
     }
@@ -168,40 +161,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             victims = merged.unwrap_or(victims);
         }
         victims
-    }
-
-    /// Removes, without reading them, the tables that lie wholly below one newer range delete. That delete also hides
-    /// whatever their tombstones hid. No compaction may be running.
-    fn remove_covered_tables(&self) -> Result<()> {
-        let (view, (oldest_snapshot, _)) = (self.view(), self.snapshots.oldest());
-        let mut covered: Vec<Arc<Table<V>>> = Vec::new();
-        for table in view.tables.tables().filter(|table| table.meta().props.range_deletes > 0) {
-            let ranges = table.range_set()?;
-            let is_covered = |TableMeta { props, .. }: &TableMeta| {
-                let ranges = ranges.fragments();
-                let at = ranges
-                    .partition_point(|range| KeyRef::new(range.cf, &range.end) <= props.largest.as_ref());
-                let hides = |seq: &Seq| props.seq_max < *seq && *seq <= oldest_snapshot;
-                ranges.get(at).is_some_and(|range| {
-                    KeyRef::new(range.cf, &range.start) <= props.smallest.as_ref()
-                        && range.seqs.iter().any(hides)
-                })
-            };
-            covered.extend(view.tables.tables().filter(|other| is_covered(other.meta())).cloned());
-        }
-        if covered.is_empty() {
-            return Ok(());
-        }
-        covered.sort_by_key(|table| table.meta().id);
-        covered.dedup_by_key(|table| table.meta().id);
-        let removed: Vec<_> = covered.iter().map(|table| table.meta().id).collect();
-        let mut install = self.install.lock();
-        let change = TreeChange { removed: &removed, added: Vec::new() };
-        let next = self.record_tree(&mut install, change, Vec::new(), true)?;
-        self.view.replace(|old| old.with_tables(next));
-        self.retired.add_tables(covered);
-        drop((install, view));
-        self.remove_retired()
     }
 }
 

@@ -34,6 +34,14 @@ pub(crate) struct Space {
     is_short: AtomicBool,
     /// No WAL segment can be preallocated.
     log_is_short: AtomicBool,
+    /// The bitwise complement of the free bytes at the last check, so that the default is no limit.
+    not_free_bytes: AtomicU64,
+}
+
+impl Space {
+    pub(super) fn last_free_bytes(&self) -> u64 {
+        !self.not_free_bytes.load(Ordering::Relaxed)
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -57,10 +65,16 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
+    pub(super) fn measure_free_bytes(&self) -> u64 {
+        let free_bytes = self.directory.free_bytes();
+        self.space.not_free_bytes.store(!free_bytes, Ordering::Relaxed);
+        free_bytes
+    }
+
     #[cold]
     fn refresh_free_space(&self, bytes: u64) -> Result<()> {
         // If free space is unknown, rely on the write itself failing.
-        let measure = || self.directory.free_bytes().checked_sub(self.reserve_bytes())?.checked_sub(bytes);
+        let measure = || self.measure_free_bytes().checked_sub(self.reserve_bytes())?.checked_sub(bytes);
         let mut left = measure();
         if left.is_none() && self.drop_spare_segments() {
             left = measure();

@@ -12,3 +12,4 @@ pub use version::{Level, Source, TableInfo, Version};
 mod tests;
 #[cfg(test)]
 pub(crate) mod testtree;
+pub(crate) use version::range_of;

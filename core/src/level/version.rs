@@ -71,6 +71,14 @@ pub struct Source<'a, T> {
     pub table: &'a T,
 }
 
+impl<T: TableInfo> Source<'_, T> {
+    /// Whether this table may hold an older entry for a key of `other`, which may be the same table.
+    pub(crate) fn may_be_older_than(&self, other: &Source<'_, T>) -> bool {
+        (self.level, !self.ingest) >= (other.level, !other.ingest)
+            && self.table.meta().props.seq_min < other.table.meta().props.seq_max
+    }
+}
+
 /// One state of the tree.
 #[derive(Debug, Clone)]
 pub struct Version<T> {
@@ -147,6 +155,20 @@ impl<T: TableInfo> Version<T> {
         })
     }
 
+    /// The tables that overlap `range`, newest source first.
+    pub(crate) fn sources_in<'a>(
+        &'a self,
+        range: RangeInclusive<KeyRef<'a>>,
+    ) -> impl Iterator<Item = Source<'a, T>> {
+        self.levels.iter().zip(0u8..).flat_map(move |(level, n)| {
+            let source = move |ingest| move |table| Source { level: n, ingest, table };
+            level
+                .overlapping_ingest(&range)
+                .map(source(true))
+                .chain(level.overlapping(n, &range).map(source(false)))
+        })
+    }
+
     /// The table with this number.
     pub fn find(&self, id: TableId) -> Option<Source<'_, T>> {
         self.sources().find(|source| source.table.meta().id == id)
@@ -219,6 +241,11 @@ impl<T: TableInfo> Level<T> {
     pub fn file_bytes(&self) -> u64 {
         self.ingest.iter().chain(&*self.tables).map(|table| table.meta().file_bytes).sum()
     }
+}
+
+/// The key range of a table.
+pub(crate) fn range_of(meta: &TableMeta) -> RangeInclusive<KeyRef<'_>> {
+    meta.props.smallest.as_ref()..=meta.props.largest.as_ref()
 }
 
 /// Does the key range of the table hold `key`?

@@ -120,6 +120,21 @@ impl RangeSet {
         self.fragments.partition_point(|f| KeyRef::new(f.cf, &f.end) <= key)
     }
 
+    /// The first key from `key` on that no range delete with a `wanted` seq covers.
+    pub(crate) fn covered_until<'a>(
+        &'a self,
+        mut key: KeyRef<'a>,
+        wanted: impl Fn(Seq) -> bool,
+    ) -> KeyRef<'a> {
+        for f in &self.fragments[self.reaching(key)..] {
+            if KeyRef::new(f.cf, &f.start) > key || !f.seqs.iter().any(|seq| wanted(*seq)) {
+                break;
+            }
+            key = KeyRef::new(f.cf, &f.end);
+        }
+        key
+    }
+
     /// Is any key of `lower..upper` covered?
     pub(crate) fn overlaps(&self, lower: KeyRef<'_>, upper: Option<KeyRef<'_>>) -> bool {
         let first = self.fragments.get(self.reaching(lower));

@@ -86,6 +86,7 @@ pub struct TableBuilder<F: VfsFile> {
     ranges: Vec<RangeDelete>,
     live: BTreeMap<(u16, u32), u64>,
     props: TableProps,
+    all_values_expire: bool,
     failed: Option<Error>,
 }
 
@@ -133,6 +134,7 @@ impl<F: VfsFile> TableBuilder<F> {
             ranges: Vec::new(),
             live: BTreeMap::new(),
             props,
+            all_values_expire: true,
             failed: None,
             options,
         })
@@ -238,6 +240,8 @@ impl<F: VfsFile> TableBuilder<F> {
         if entry.expires_at != NEVER {
             props.expiry_min = props.expiry_min.min(entry.expires_at);
             props.expiry_max = props.expiry_max.max(entry.expires_at);
+        } else if entry.kind.has_value() {
+            self.all_values_expire = false;
         }
         Ok(())
     }
@@ -324,6 +328,15 @@ impl<F: VfsFile> TableBuilder<F> {
     pub fn estimated_bytes(&self) -> u64 {
         let filter = self.hashes.len() as u64 * u64::from(self.options.bloom_bits_per_key) / 8;
         self.written + self.out.len() as u64 + filter + self.index.bytes() as u64 + 512
+    }
+
+    pub(crate) const fn all_values_expire(&self) -> bool {
+        self.all_values_expire
+    }
+
+    /// About the most memory that the index and the filter need until the table is finished.
+    pub(crate) fn metadata_bytes(&self) -> usize {
+        2 * size_of_val(&*self.hashes) + 4 * self.index.bytes()
     }
 
     fn section(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> u64 {

@@ -1,6 +1,6 @@
 //! Block cache: bounded in bytes, in shards, resistant to scans.
 //!
-//! Lookups go through each table's [`BlockSlots`]. The cache itself handles only admission and eviction.
+//! Lookups go through the [`BlockSlots`] of an index partition. The cache itself handles only admission and eviction.
 //!
 //! A shard with free space admits every block. A full shard rejects a block on its first miss, since most are never
 //! read again and an eviction costs about as much as a read. A scan therefore evicts nothing. A block that misses
@@ -8,7 +8,7 @@
 //! reinsertion: each hit, up to a cap, earns another pass through the queue.
 //!
 //! 1. A shard's `bytes` are those of its blocks, and at most its share of the capacity after each insert.
-//! 2. Every occupied slot is in its shard's queue. Dropping a table frees its slots and their charge; the queue
+//! 2. Every occupied slot is in its shard's queue. Dropping a partition frees its slots and their charge; the queue
 //!    holds only weak references.
 //! 3. The hash is fixed, so the cache is deterministic.
 
@@ -147,7 +147,18 @@ impl BlockCache {
         self.capacity
     }
 
-    /// Empty slots for a table of `blocks` blocks. No other table ever has the number `table`.
+    /// Leaves `bytes` of the capacity to indexes, and evicts the blocks that no longer fit.
+    pub(super) fn reserve(&self, bytes: usize) {
+        for Padded(shard) in &self.shards.0 {
+            // Declared first, so that it is dropped after the lock is released.
+            let mut freed = Vec::new();
+            let mut shard = shard.lock();
+            shard.capacity = self.capacity.saturating_sub(bytes) / self.shards.0.len();
+            shard.evict_for(0, &mut freed);
+        }
+    }
+
+    /// Empty slots for `blocks` blocks. No other slots ever have the number `table`.
     pub(super) fn slots(&self, table: u64, blocks: usize) -> Arc<BlockSlots> {
         BlockSlots::new(self.shards.clone(), table, if self.capacity == 0 { 0 } else { blocks })
     }
@@ -235,7 +246,7 @@ impl BlockCache {
 
 impl Shard {
     const fn has_space(&self, bytes: usize) -> bool {
-        bytes <= self.capacity - self.bytes
+        self.bytes.saturating_add(bytes) <= self.capacity
     }
 
     /// Decides whether to admit a block of `bytes`, evicting as needed. Records a rejection in the slot.

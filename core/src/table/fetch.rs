@@ -4,13 +4,13 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use nokv_formats::KeyRef;
+use nokv_formats::Malformed;
 use nokv_formats::block::Layout;
 
 use super::block::{Block, reserve_block};
 use super::cache::Eviction;
-use super::open::{Loaded, Table};
-use super::slots::Part;
+use super::index::Partition;
+use super::open::Table;
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
 use crate::read::budget::ReadTier;
@@ -26,98 +26,92 @@ pub(super) struct Run {
     stored: Vec<u8>,
 }
 
-impl Loaded {
-    /// The first block that may hold `key` or a later key. Prefetches its cache slot.
-    #[inline]
-    pub(super) fn block_of(&self, key: KeyRef<'_>) -> usize {
-        self.index.find_with_prefetch(key, |near| self.cached.prefetch(near))
-    }
-
-    /// Prefetches part of block `i`, if it is cached.
-    #[inline]
-    pub(super) fn prefetch(&self, i: usize, part: Part) {
-        if let Some(slot) = self.cached.of(i) {
-            slot.prefetch(part);
-        }
-    }
+#[inline]
+fn slot_number(partition: &Partition, block: usize) -> usize {
+    (block - partition.first) & !usize::from(planted::is(Bug::CacheKeysCollide))
 }
 
 impl<V: Vfs> Table<V> {
     /// Where block `i` lies, and how long it is as stored.
-    pub(super) fn block_extent(&self, loaded: &Loaded, i: usize) -> Result<(u64, usize)> {
-        let extent = loaded.index.block(i).and_then(|(at, len)| Some((at, usize::try_from(len).ok()?)));
+    pub(super) fn block_extent(&self, partition: &Partition, i: usize) -> Result<(u64, usize)> {
+        let extent = partition.extent(i).and_then(|(at, len)| Some((at, usize::try_from(len).ok()?)));
         extent.ok_or_else(|| Error::corrupt(self.path(), 0, "the block number is out of range"))
+    }
+
+    /// The error for malformed bytes in block `i`.
+    #[cold]
+    pub(super) fn damaged(&self, partition: &Partition, i: usize, malformed: Malformed) -> Error {
+        self.block_extent(partition, i)
+            .map_or_else(|e| e, |(offset, _)| self.origin(offset).malformed(malformed))
     }
 
     /// Checks that the block and the index agree on whether its first key continues from the previous block.
     pub(super) fn check_continuation(
         &self,
-        loaded: &Loaded,
+        partition: &Partition,
         i: usize,
         offset: u64,
         layout: &Layout,
     ) -> Result<()> {
-        if layout.continues() == loaded.index.continues(i) {
+        if layout.continues() == partition.continues(i) {
             return Ok(());
         }
         Err(Error::corrupt(self.path(), offset, "block and index disagree on the first key"))
     }
 
     #[inline]
-    pub(super) fn cached(&self, loaded: &Loaded, mut i: usize) -> Option<Held<Block>> {
-        if planted::is(Bug::CacheKeysCollide) {
-            i &= !1;
-        }
-        self.shared.cache.get(&loaded.cached, i, self.level() == 0)
+    pub(super) fn cached(&self, partition: &Partition, i: usize) -> Option<Held<Block>> {
+        self.shared.cache.get(&partition.cached, slot_number(partition, i), self.level() == 0)
     }
 
-    pub(super) fn cache(&self, loaded: &Loaded, mut i: usize, block: Arc<Block>) -> Arc<Block> {
-        if planted::is(Bug::CacheKeysCollide) {
-            i &= !1;
-        }
-        self.shared.cache.offer(&loaded.cached, i, block)
+    pub(super) fn cache(&self, partition: &Partition, i: usize, block: Arc<Block>) -> Arc<Block> {
+        self.shared.cache.offer(&partition.cached, slot_number(partition, i), block)
     }
 
     /// Block `i`, from the cache or else from the file.
     #[inline]
-    pub(super) fn block(&self, loaded: &Loaded, i: usize, tier: ReadTier) -> Result<Held<Block>> {
-        match self.cached(loaded, i) {
+    pub(super) fn block(&self, partition: &Partition, i: usize, tier: ReadTier) -> Result<Held<Block>> {
+        match self.cached(partition, i) {
             Some(block) => Ok(block),
-            None => self.read_block(loaded, i, tier).map(Held::from),
+            None => self.read_block(partition, i, tier).map(Held::from),
         }
     }
 
     #[cold]
-    fn read_block(&self, loaded: &Loaded, i: usize, tier: ReadTier) -> Result<Arc<Block>> {
-        if let Some(block) = self.read_with_neighbours(loaded, i, tier)? {
+    fn read_block(&self, partition: &Partition, i: usize, tier: ReadTier) -> Result<Arc<Block>> {
+        if let Some(block) = self.read_with_neighbours(partition, i, tier)? {
             return Ok(block);
         }
-        let (offset, len) = self.block_extent(loaded, i)?;
+        let (offset, len) = self.block_extent(partition, i)?;
         let block = Block::load(self.read_stored(offset, len, tier)?, self.origin(offset))?;
-        self.check_continuation(loaded, i, offset, block.layout())?;
-        Ok(self.cache(loaded, i, Arc::new(block)))
+        self.check_continuation(partition, i, offset, block.layout())?;
+        Ok(self.cache(partition, i, Arc::new(block)))
     }
 
     /// Reads block `i` with its neighbours if the cache has space for them. A corrupt neighbour is ignored until a
     /// read needs it.
     pub(super) fn read_with_neighbours(
         &self,
-        loaded: &Loaded,
+        partition: &Partition,
         i: usize,
         tier: ReadTier,
     ) -> Result<Option<Arc<Block>>> {
-        let numbers = self.shared.cache.readahead_range(&loaded.cached, i);
+        // An index is partitioned when the data far exceeds the cache, so any free space is needed soon.
+        if !partition.is_pinned {
+            return Ok(None);
+        }
+        let numbers = self.shared.cache.readahead_range(&partition.cached, i);
         if numbers.len() == 1 {
             return Ok(None);
         }
         // The read may fail, or have to wait, because of a neighbour alone.
-        let Ok(Some(run)) = self.read_run(loaded, numbers.clone(), tier) else { return Ok(None) };
-        let block = self.cache(loaded, i, Arc::new(self.decode_from(loaded, &run, i)?));
+        let Ok(Some(run)) = self.read_run(partition, numbers.clone(), tier) else { return Ok(None) };
+        let block = self.cache(partition, i, Arc::new(self.decode_from(partition, &run, i)?));
         let is_missing =
-            |n: &usize| *n != i && loaded.cached.of(*n).is_some_and(|slot| !slot.seems_occupied());
+            |n: &usize| *n != i && partition.cached.of(*n).is_some_and(|slot| !slot.seems_occupied());
         for n in numbers.filter(is_missing) {
-            let add = |spare| self.shared.cache.add(&loaded.cached, n, spare, Eviction::Forbidden);
-            if self.decode_from(loaded, &run, n).is_ok_and(|spare| !add(spare)) {
+            let add = |spare| self.shared.cache.add(&partition.cached, n, spare, Eviction::Forbidden);
+            if self.decode_from(partition, &run, n).is_ok_and(|spare| !add(spare)) {
                 break;
             }
         }
@@ -127,12 +121,12 @@ impl<V: Vfs> Table<V> {
     /// Reads the blocks `numbers`, which must not be empty, with one call. `None` if they are too large for that.
     pub(super) fn read_run(
         &self,
-        loaded: &Loaded,
+        partition: &Partition,
         numbers: Range<usize>,
         tier: ReadTier,
     ) -> Result<Option<Run>> {
-        let (offset, _) = self.block_extent(loaded, numbers.start)?;
-        let (last, last_len) = self.block_extent(loaded, numbers.end - 1)?;
+        let (offset, _) = self.block_extent(partition, numbers.start)?;
+        let (last, last_len) = self.block_extent(partition, numbers.end - 1)?;
         let bytes = last - offset + last_len as u64;
         if bytes > COALESCED_READ_BYTES_MAX {
             return Ok(None);
@@ -141,16 +135,16 @@ impl<V: Vfs> Table<V> {
     }
 
     /// Verifies and decodes block `i` of `run`.
-    pub(super) fn decode_from(&self, loaded: &Loaded, run: &Run, i: usize) -> Result<Block> {
-        let (offset, len) = self.block_extent(loaded, i)?;
+    pub(super) fn decode_from(&self, partition: &Partition, run: &Run, i: usize) -> Result<Block> {
+        let (offset, len) = self.block_extent(partition, i)?;
         let at = (offset - run.offset) as usize;
         let block =
             Block::copy(run.stored.get(at..at + len).unwrap_or_default(), Vec::new(), self.origin(offset))?;
-        self.check_continuation(loaded, i, offset, block.layout()).map(|()| block)
+        self.check_continuation(partition, i, offset, block.layout()).map(|()| block)
     }
 
     /// The index was checked against the length of the file, and so is `len`.
-    fn read_stored(&self, offset: u64, len: usize, tier: ReadTier) -> Result<Vec<u8>> {
+    pub(super) fn read_stored(&self, offset: u64, len: usize, tier: ReadTier) -> Result<Vec<u8>> {
         tier.check_len(len)?;
         let mut stored = Vec::new();
         reserve_block(&mut stored, len);

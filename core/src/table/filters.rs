@@ -1,163 +1,132 @@
-//! A bounded cache of table filters.
+//! The filters of tables, and the cache that bounds their memory.
 //!
-//! A table registers its filter on load and removes it on drop.
+//! Up to half of the capacity, filters are *pinned* whole while their table is open, and probing one is a plain read.
+//! Further filters are divided into partitions, which are read on demand and evicted. A probe needs one partition.
+//! With no capacity limit, all filters are pinned.
 //!
-//! Up to half of the capacity, filters are *pinned* while their table is open, and probing one is a plain read.
-//! Further filters are evicted by the CLOCK algorithm and reloaded on demand. With no capacity limit, all are
-//! pinned.
-//!
-//! 1. The total size is within the capacity after every call. A filter that does not fit beside the pinned ones is
-//!    dropped, and its table is searched without it.
-//! 2. A probe writes to a shared cache line only if `used` is clear: once per clock sweep.
-//! 3. An evicted filter is reloaded once lookups without it have cost about as much as the reload. An undersized
-//!    cache thus costs at most about twice as much as having no filters.
-//! 4. The lock is a leaf. No file is read under it and no memory freed.
+//! 1. The total size is within the capacity after every call.
+//! 2. A full cache reads a partition only after searches for absent keys have cost about as much as that. An undersized
+//!    cache thus costs at most about twice as much as having no filters, and holds the filters that exclude keys.
+//! 3. The first probe verifies the whole filter, a partition at a time, and keeps a checksum for each.
+//! 4. The lock is a leaf. No file is read under it.
 
+use alloc::boxed::Box;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::ops::Range;
 
-use nokv_formats::filter::Filter;
+use nokv_formats::block::{self, TRAILER_BYTES};
+use nokv_formats::filter::{Filter, FilterShape};
+use nokv_formats::{Malformed, crc};
 
-use crate::sync::{Arc, ArcCell, AtomicBool, AtomicU64, AtomicUsize, Mutex, Ordering};
+use super::compress::Compression;
+use super::lookups::Lookups;
+use super::open::Table;
+use super::ring::{Cached, Ring, Slots};
+use crate::error::{Error, Result};
+use crate::read::budget::ReadTier;
+use crate::sync::{AtomicU32, Mutex, Ordering};
+use crate::vfs::Vfs;
 
+/// A multiple of the size of a filter's line.
+const PARTITION_BYTES: u64 = if cfg!(test) { 128 } else { 16 << 10 };
 /// About what one search without a filter reads, in bytes.
-const SEARCH_BYTES: u64 = 4 << 10;
+const SEARCH_BYTES: u32 = 4 << 10;
+/// What follows the lines in a filter's section.
+const TAIL_BYTES: usize = FilterShape::BYTES + TRAILER_BYTES;
 
 /// Filter cache statistics. Counters reset on open.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FilterStats {
-    /// Filters in memory.
+    /// Whole filters and partitions in memory.
     pub filters: usize,
     /// Bytes they hold.
     pub bytes: usize,
-    /// Filters evicted.
+    /// Partitions evicted.
     pub evictions: u64,
-    /// Evicted filters that were reloaded.
+    /// Partitions that were read on demand.
     pub reloads: u64,
 }
 
-/// Where the filter of a table is.
-pub(super) enum Residency {
-    /// The table has none, or it is too large to be kept.
+/// The filter of one table.
+pub(super) enum TableFilter {
     None,
-    /// Pinned while the table is open.
-    Stays(Filter),
-    /// Evictable.
-    Clock(Arc<Slot>),
+    Pinned(Filter),
+    Partitioned(Partitioned),
 }
 
-/// The cache slot of an evictable filter.
-pub(super) struct Slot {
-    filter: ArcCell<Option<Filter>>,
-    used: AtomicBool,
-    /// Estimated bytes read by unfiltered lookups since the eviction.
-    unfiltered_bytes: AtomicU64,
-    is_loading: AtomicBool,
-    /// Index in the ring; `usize::MAX` when it is not there. Changed under the ring's lock only.
-    at: AtomicUsize,
-    /// Memory of the filter.
-    pub(super) bytes: usize,
+pub(super) struct Partitioned {
+    shape: FilterShape,
+    /// Where the lines lie in the file.
+    extent: Range<u64>,
+    /// The section's running checksum before each partition, and after the last.
+    checksums: Box<[u32]>,
+    /// For each partition, the bytes that searches for absent keys have read without it.
+    wasted_bytes: Box<[AtomicU32]>,
+    slots: Arc<Slots<Vec<u8>>>,
 }
 
-const EVICTED: usize = usize::MAX;
+impl Partitioned {
+    fn pinned_bytes(&self) -> usize {
+        size_of_val(&*self.checksums) + size_of_val(&*self.wasted_bytes) + self.slots.memory_bytes()
+    }
+}
 
-impl Slot {
-    /// Probes the filter; `None` if it was evicted.
-    #[inline]
-    pub(super) fn probe(&self, key_hash: u64) -> Option<bool> {
-        let held = self.filter.load();
-        let filter: &Option<Filter> = &held;
-        let filter = filter.as_ref()?;
-        if !self.used.load(Ordering::Relaxed) {
-            self.used.store(true, Ordering::Relaxed);
+impl TableFilter {
+    pub(super) fn memory_bytes(&self) -> usize {
+        match self {
+            Self::None => 0,
+            Self::Pinned(filter) => filter.memory_bytes(),
+            Self::Partitioned(parts) => parts.pinned_bytes() + parts.slots.resident_bytes(),
         }
-        Some(filter.may_contain(key_hash))
+    }
+}
+
+/// A filter's answer.
+pub(super) enum Probe<'t> {
+    Absent,
+    Maybe,
+    /// The key's partition is not in memory.
+    Unfiltered(&'t AtomicU32),
+}
+
+impl Probe<'_> {
+    #[inline]
+    const fn of(may_contain: bool) -> Self {
+        if may_contain { Self::Maybe } else { Self::Absent }
     }
 
-    /// Counts an unfiltered lookup and returns whether to reload the filter. Only one caller at a time gets true,
-    /// and must then call [`Slot::loaded`] or [`Slot::postpone`].
-    pub(super) fn is_due(&self) -> bool {
-        let unfiltered_bytes =
-            self.unfiltered_bytes.fetch_add(SEARCH_BYTES, Ordering::Relaxed).saturating_add(SEARCH_BYTES);
-        unfiltered_bytes >= self.bytes as u64 && !self.is_loading.swap(true, Ordering::Acquire)
-    }
-
-    /// Ends the reload that [`Slot::is_due`] requested, whether or not it succeeded.
-    pub(super) fn loaded(&self) {
-        self.unfiltered_bytes.store(0, Ordering::Relaxed);
-        self.is_loading.store(false, Ordering::Release);
-    }
-
-    /// Leaves the read that [`Slot::is_due`] asked for to the next caller.
-    pub(super) fn postpone(&self) {
-        self.is_loading.store(false, Ordering::Release);
-    }
-
-    /// Is the filter in memory?
-    pub(super) fn is_resident(&self) -> bool {
-        self.filter.load().is_some()
+    /// Records that the filter would have been of use.
+    #[inline]
+    pub(super) fn note_wasted_search(&self) {
+        if let Self::Unfiltered(wasted_bytes) = self {
+            wasted_bytes.fetch_add(SEARCH_BYTES, Ordering::Relaxed);
+        }
     }
 }
 
 #[derive(Default)]
-struct Ring {
-    slots: Vec<Arc<Slot>>,
-    hand: usize,
-    /// Bytes of evictable filters.
-    bytes: usize,
-    /// Count and bytes of pinned filters.
+struct State {
+    partitions: Ring<Vec<u8>>,
     pinned: usize,
     pinned_bytes: usize,
+    reloads: u64,
 }
 
 /// The filters of a database. All methods may be called from any thread.
 pub struct FilterCache {
     bound: usize,
-    ring: Mutex<Ring>,
-    nothing: Arc<Option<Filter>>,
-    evictions: AtomicU64,
-    reloads: AtomicU64,
+    state: Mutex<State>,
 }
 
-impl Ring {
-    /// Takes the slot at `at` out.
-    fn take(&mut self, at: usize) -> Option<Arc<Slot>> {
-        if at >= self.slots.len() {
-            return None;
-        }
-        let slot = self.slots.swap_remove(at);
-        slot.at.store(EVICTED, Ordering::Relaxed);
-        if let Some(moved) = self.slots.get(at) {
-            moved.at.store(at, Ordering::Relaxed);
-        }
-        self.bytes -= slot.bytes;
-        Some(slot)
-    }
-
-    /// Evicts the first filter not probed since the clock hand last passed it.
-    fn evict(&mut self) -> Option<Arc<Slot>> {
-        // After one round all marks are clear, unless readers set them again meanwhile.
-        for _ in 0..=2 * self.slots.len() {
-            self.hand = if self.hand < self.slots.len() { self.hand } else { 0 };
-            if !self.slots.get(self.hand)?.used.swap(false, Ordering::Relaxed) {
-                return self.take(self.hand);
-            }
-            self.hand += 1;
-        }
-        self.take(self.hand.min(self.slots.len().checked_sub(1)?))
-    }
-}
+// Part of the public API.
+impl core::panic::UnwindSafe for FilterCache {}
 
 impl FilterCache {
     /// Keeps at most `bound` bytes of filters; 0 = no bound.
     pub(super) fn new(bound: usize) -> Self {
-        Self {
-            bound,
-            ring: Mutex::new(Ring::default()),
-            nothing: Arc::new(None),
-            evictions: AtomicU64::new(0),
-            reloads: AtomicU64::new(0),
-        }
+        Self { bound, state: Mutex::new(State::default()) }
     }
 
     /// The capacity in bytes; 0 = unlimited.
@@ -165,186 +134,189 @@ impl FilterCache {
         self.bound
     }
 
-    /// Pins, caches or drops a newly read filter.
-    pub(super) fn admit(&self, filter: Option<Filter>) -> Residency {
-        let Some(filter) = filter else { return Residency::None };
-        let bytes = filter.memory_bytes();
-        let mut ring = self.ring.lock();
-        let pinned = ring.pinned_bytes.saturating_add(bytes);
-        if self.bound == 0 || pinned <= self.bound / 2 {
-            ring.pinned += 1;
-            ring.pinned_bytes = pinned;
-            let evicted = self.evict_for(&mut ring, 0);
-            drop(ring);
-            drop(evicted);
-            return Residency::Stays(filter);
-        }
-        drop(ring);
-        if bytes > self.bound {
-            return Residency::None;
-        }
-        let slot = Arc::new(Slot {
-            filter: ArcCell::new(self.nothing.clone()),
-            used: AtomicBool::new(true),
-            unfiltered_bytes: AtomicU64::new(0),
-            is_loading: AtomicBool::new(false),
-            at: AtomicUsize::new(EVICTED),
-            bytes,
-        });
-        self.insert(&slot, filter);
-        Residency::Clock(slot)
-    }
-
-    /// Reinserts a reloaded filter.
-    pub(super) fn put_back(&self, slot: &Arc<Slot>, filter: Filter) {
-        self.reloads.fetch_add(1, Ordering::Relaxed);
-        self.insert(slot, filter);
-    }
-
-    fn insert(&self, slot: &Arc<Slot>, filter: Filter) {
-        let filter = Arc::new(Some(filter));
-        let mut ring = self.ring.lock();
-        if slot.at.load(Ordering::Relaxed) != EVICTED {
-            return;
-        }
-        let evicted = self.evict_for(&mut ring, slot.bytes);
-        if ring.pinned_bytes + ring.bytes + slot.bytes > self.bound {
-            // Pinned filters leave too little space.
-            return;
-        }
-        slot.at.store(ring.slots.len(), Ordering::Relaxed);
-        slot.used.store(true, Ordering::Relaxed);
-        ring.slots.push(slot.clone());
-        ring.bytes += slot.bytes;
-        // Store under the lock, so that an eviction cannot clear the slot first.
-        slot.filter.store(filter);
-        drop(ring);
-        drop(evicted);
-    }
-
-    /// Evicts until `more` bytes fit. The caller drops what it gets outside the lock.
-    fn evict_for(&self, ring: &mut Ring, more: usize) -> Vec<Arc<Option<Filter>>> {
-        let mut evicted = Vec::new();
-        while self.bound != 0 && ring.pinned_bytes + ring.bytes + more > self.bound {
-            let Some(slot) = ring.evict() else { break };
-            evicted.push(slot.filter.load_full());
-            slot.filter.store(self.nothing.clone());
-            self.evictions.fetch_add(1, Ordering::Relaxed);
-        }
-        evicted
-    }
-
-    /// Removes the filter of a dropped table.
-    pub(super) fn remove(&self, home: &Residency) {
-        let mut ring = self.ring.lock();
-        let gone = match home {
-            Residency::None => None,
-            Residency::Stays(filter) => {
-                ring.pinned -= 1;
-                ring.pinned_bytes -= filter.memory_bytes();
-                None
-            }
-            Residency::Clock(slot) => match slot.at.load(Ordering::Relaxed) {
-                EVICTED => None,
-                at => ring.take(at),
-            },
-        };
-        drop(ring);
-        drop(gone);
-    }
-
     /// Returns current statistics.
     pub fn stats(&self) -> FilterStats {
-        let ring = self.ring.lock();
+        let state = self.state.lock();
         FilterStats {
-            filters: ring.pinned + ring.slots.len(),
-            bytes: ring.pinned_bytes + ring.bytes,
-            evictions: self.evictions.load(Ordering::Relaxed),
-            reloads: self.reloads.load(Ordering::Relaxed),
+            filters: state.pinned + state.partitions.count,
+            bytes: state.pinned_bytes + state.partitions.bytes,
+            evictions: state.partitions.evictions,
+            reloads: state.reloads,
         }
+    }
+
+    fn try_pin(&self, bytes: usize) -> bool {
+        let mut state = self.state.lock();
+        let pinned_bytes = state.pinned_bytes.saturating_add(bytes);
+        if self.bound != 0 && pinned_bytes > self.bound / 2 {
+            return false;
+        }
+        (state.pinned, state.pinned_bytes) = (state.pinned + 1, pinned_bytes);
+        let _evicted = state.partitions.shrink_to(self.bound.saturating_sub(pinned_bytes));
+        drop(state);
+        true
+    }
+
+    fn unpin(&self, bytes: usize) {
+        let mut state = self.state.lock();
+        (state.pinned, state.pinned_bytes) = (state.pinned - 1, state.pinned_bytes - bytes);
+    }
+
+    fn admits(&self, bytes: usize, may_evict: bool) -> bool {
+        let state = self.state.lock();
+        state.pinned_bytes + bytes + if may_evict { 0 } else { state.partitions.bytes } <= self.bound
+    }
+
+    fn insert(&self, slots: &Arc<Slots<Vec<u8>>>, n: usize, lines: Vec<u8>) {
+        let bytes = lines.len();
+        let (cached, mut state) = (Cached::new(lines, bytes), self.state.lock());
+        let limit = self.bound - state.pinned_bytes;
+        let _evicted = state.partitions.insert(slots, n, &cached, limit);
+        state.reloads += 1;
+        drop(state);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A filter of 64 bytes for each eight keys or so.
-    fn filter(keys: u64) -> Filter {
-        let hashes: Vec<u64> = (0..keys).map(|k| k.wrapping_mul(0x9e37_79b9_7f4a_7c15)).collect();
-        Filter::build(&hashes, 8)
+impl<V: Vfs> Table<V> {
+    /// False if no entry of a key with this hash is in the table. A filter that cannot be read excludes
+    /// nothing and is an error.
+    ///
+    /// # Errors
+    /// Fails if the table cannot be loaded.
+    #[inline]
+    pub fn may_contain(&self, key_hash: u64) -> Result<bool> {
+        let mut counts = Lookups::default();
+        let may = self.probe_without_search(key_hash, &mut counts);
+        self.shared.lookups.add(&counts);
+        may
     }
 
-    fn slot(home: &Residency) -> &Arc<Slot> {
-        match home {
-            Residency::Clock(slot) => slot,
-            _ => panic!("not on the clock"),
+    /// Like [`Table::may_contain`], for compaction: does not count as a lookup, and returns true on error.
+    pub(crate) fn may_hold(&self, key_hash: u64) -> bool {
+        self.probe_without_search(key_hash, &mut Lookups::default()).unwrap_or(true)
+    }
+
+    fn probe_without_search(&self, key_hash: u64, counts: &mut Lookups) -> Result<bool> {
+        let probe = self.probe_filter(key_hash, counts, ReadTier::Disk)?;
+        probe.note_wasted_search();
+        Ok(!matches!(probe, Probe::Absent))
+    }
+
+    #[inline]
+    pub(super) fn probe_filter(
+        &self,
+        key_hash: u64,
+        counts: &mut Lookups,
+        tier: ReadTier,
+    ) -> Result<Probe<'_>> {
+        let probe = match self.filter_from(tier)? {
+            TableFilter::None => return Ok(Probe::Maybe),
+            TableFilter::Pinned(filter) => Probe::of(filter.may_contain(key_hash)),
+            TableFilter::Partitioned(parts) => self.probe_partition(parts, key_hash, counts, tier)?,
+        };
+        counts.filters += 1;
+        counts.filter_excluded += u64::from(matches!(probe, Probe::Absent));
+        Ok(probe)
+    }
+
+    fn probe_partition<'t>(
+        &self,
+        parts: &'t Partitioned,
+        key_hash: u64,
+        counts: &mut Lookups,
+        tier: ReadTier,
+    ) -> Result<Probe<'t>> {
+        let line = parts.shape.offset_of(key_hash);
+        let (n, within) = ((line / PARTITION_BYTES) as usize, line % PARTITION_BYTES);
+        let probe = |lines: &[u8]| Probe::of(parts.shape.may_contain(&lines[within as usize..], key_hash));
+        if let Some(cached) = parts.slots.get(n) {
+            return Ok(probe(&cached.value));
         }
-    }
-
-    #[test]
-    fn without_a_bound_all_stay() {
-        let cache = FilterCache::new(0);
-        let homes: Vec<Residency> = (0..100).map(|_| cache.admit(Some(filter(1000)))).collect();
-        assert!(homes.iter().all(|home| matches!(home, Residency::Stays(_))));
-        assert_eq!(cache.stats().filters, 100);
-        homes.iter().for_each(|home| cache.remove(home));
-        assert_eq!(cache.stats(), FilterStats::default());
-    }
-
-    #[test]
-    fn the_bound_holds_after_every_call_and_half_of_it_stays() {
-        let one = filter(1000).memory_bytes();
-        for bound in [1, one - 1, one, 2 * one, 5 * one, 10 * one + 7] {
-            let cache = FilterCache::new(bound);
-            let mut homes = Vec::new();
-            for _ in 0..30 {
-                homes.push(cache.admit(Some(filter(1000))));
-                assert!(cache.stats().bytes <= bound, "{:?}", cache.stats());
+        let (offset, wasted_bytes) = (parts.extent.start + line - within, &parts.wasted_bytes[n]);
+        let len = PARTITION_BYTES.min(parts.extent.end - offset) as usize;
+        let mut answer = Probe::Unfiltered(wasted_bytes);
+        if self.shared.filters.admits(len, wasted_bytes.load(Ordering::Relaxed) as usize >= len) {
+            let lines = self.read_stored(offset, len, tier)?;
+            if crc::extend(parts.checksums[n], &lines) != parts.checksums[n + 1] {
+                return Err(Error::corrupt(self.path(), offset, "the filter changed since it was last read"));
             }
-            let pinned = homes.iter().filter(|home| matches!(home, Residency::Stays(_))).count();
-            assert_eq!(pinned, bound / 2 / one);
-            for home in &homes {
-                cache.remove(home);
+            answer = probe(&lines);
+            wasted_bytes.store(0, Ordering::Relaxed);
+            self.shared.filters.insert(&parts.slots, n, lines);
+        }
+        counts.filter_misses += 1;
+        Ok(answer)
+    }
+
+    /// Only a read that may wait does the first load.
+    #[inline]
+    pub(super) fn filter_from(&self, tier: ReadTier) -> Result<&TableFilter> {
+        match self.filter.get() {
+            Some(filter) => Ok(filter),
+            None => tier.check_may_wait().and_then(|()| self.filter.get_or_try(|| self.load_filter())),
+        }
+    }
+
+    fn load_filter(&self) -> Result<TableFilter> {
+        let section = self.loaded()?.filter_at.clone();
+        if section.is_empty() {
+            return Ok(TableFilter::None);
+        }
+        let line_bytes = (section.end - section.start).saturating_sub(TAIL_BYTES as u64);
+        if let Ok(bytes) = usize::try_from(line_bytes)
+            && self.shared.filters.try_pin(bytes)
+        {
+            let filter = self.read_filter(section).inspect_err(|_| self.shared.filters.unpin(bytes));
+            return filter.map(TableFilter::Pinned);
+        }
+        let parts = self.partition_filter(section.start..section.start + line_bytes)?;
+        self.shared.pin(parts.pinned_bytes());
+        Ok(TableFilter::Partitioned(parts))
+    }
+
+    pub(super) fn read_filter(&self, section: Range<u64>) -> Result<Filter> {
+        let origin = self.origin(section.start);
+        Filter::decode(&self.read_section(section)?).map_err(|m| origin.malformed(m))
+    }
+
+    /// Verifies the filter whose lines lie at `extent`.
+    fn partition_filter(&self, extent: Range<u64>) -> Result<Partitioned> {
+        let origin = self.origin(extent.start);
+        let mut sum = block::checksum(origin.uid, origin.offset, &[]);
+        let mut checksums = Vec::from([sum]);
+        for offset in extent.clone().step_by(PARTITION_BYTES as usize) {
+            let len = PARTITION_BYTES.min(extent.end - offset) as usize;
+            sum = crc::extend(sum, &self.read_stored(offset, len, ReadTier::Disk)?);
+            checksums.push(sum);
+        }
+        let tail = self.read_stored(extent.end, TAIL_BYTES, ReadTier::Disk)?;
+        let (covered, stored_sum) = tail.split_at(TAIL_BYTES - size_of::<u32>());
+        if crc::extend(sum, covered).to_le_bytes() != stored_sum {
+            return Err(origin.malformed(Malformed::new(0, "block checksum")));
+        }
+        if origin.codec(covered[FilterShape::BYTES])? != Compression::None {
+            return Err(origin.malformed(Malformed::new(0, "uncompressed section")));
+        }
+        let count = checksums.len() - 1;
+        Ok(Partitioned {
+            shape: FilterShape::decode(covered, extent.end - extent.start)
+                .map_err(|m| origin.malformed(m))?,
+            extent,
+            checksums: checksums.into(),
+            wasted_bytes: (0..count).map(|_| AtomicU32::new(0)).collect(),
+            slots: Slots::new(count),
+        })
+    }
+
+    /// Releases the filter's charges when the table is dropped.
+    pub(super) fn release_filter(&self) {
+        match self.filter.get() {
+            None | Some(TableFilter::None) => {}
+            Some(TableFilter::Pinned(filter)) => self.shared.filters.unpin(filter.memory_bytes()),
+            Some(TableFilter::Partitioned(parts)) => {
+                let _evicted = self.shared.filters.state.lock().partitions.remove(&parts.slots);
+                self.shared.unpin(parts.pinned_bytes(), None);
             }
-            let stats = cache.stats();
-            assert_eq!((stats.filters, stats.bytes), (0, 0));
         }
-    }
-
-    #[test]
-    fn a_filter_that_is_asked_outlives_those_that_are_not() {
-        let one = filter(1000).memory_bytes();
-        let cache = FilterCache::new(10 * one);
-        let homes: Vec<Residency> = (0..10).map(|_| cache.admit(Some(filter(1000)))).collect();
-        let hot = slot(&homes[9]);
-        let mut rest = Vec::new();
-        for _ in 0..50 {
-            assert_eq!(hot.probe(0), Some(true));
-            rest.push(cache.admit(Some(filter(1000))));
-        }
-        assert!(hot.is_resident());
-        assert!(rest[..40].iter().all(|home| !slot(home).is_resident()));
-        assert!(cache.stats().evictions >= 40);
-    }
-
-    #[test]
-    fn a_filter_that_left_is_due_once_searches_have_cost_as_much() {
-        let cache = FilterCache::new(1 << 20);
-        let big = filter(60_000);
-        let bytes = big.memory_bytes() as u64;
-        let mut homes: Vec<Residency> = (0..40).map(|_| cache.admit(Some(big.clone()))).collect();
-        let gone = homes.remove(20);
-        let gone = slot(&gone);
-        assert_eq!(gone.probe(7), None);
-        let searches = bytes.div_ceil(SEARCH_BYTES);
-        assert!((1..searches).all(|_| !gone.is_due()));
-        assert!(gone.is_due());
-        assert!(!gone.is_due(), "another thread reads it already");
-        cache.put_back(gone, big);
-        gone.loaded();
-        assert_eq!(gone.probe(0), Some(true));
-        assert_eq!(cache.stats().reloads, 1);
-        assert!(cache.stats().bytes <= 1 << 20);
     }
 }

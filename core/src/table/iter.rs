@@ -8,7 +8,8 @@ use nokv_formats::key::KEY_BYTES_MAX;
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Malformed};
 
 use super::block::Block;
-use super::open::{Loaded, Table};
+use super::index::{IndexReader, Open};
+use super::open::Table;
 use super::slots::Part;
 use crate::cursor::Cursor;
 use crate::error::Result;
@@ -50,16 +51,10 @@ pub struct TableCursor<V: Vfs> {
     walk: Walk,
 }
 
-/// A table with its index, lent for one move.
-struct Open<'t, V: Vfs> {
-    table: &'t Table<V>,
-    loaded: &'t Loaded,
-}
-
 /// The cursor's position. Separate from the table so that a move need not clone its contended `Arc`.
 struct Walk {
     options: CursorOptions,
-    tier: ReadTier,
+    index: IndexReader,
     /// The block with the number `number`; only meaningful while there is one.
     block: Option<Arc<Block>>,
     number: usize,
@@ -94,7 +89,7 @@ impl<V: Vfs> Table<V> {
     pub(crate) fn cursor_from(self: &Arc<Self>, options: CursorOptions, tier: ReadTier) -> TableCursor<V> {
         let walk = Walk {
             options,
-            tier,
+            index: IndexReader::new(tier, options.fill_cache),
             block: None,
             number: 0,
             entry: None,
@@ -130,12 +125,35 @@ impl<V: Vfs> TableCursor<V> {
         (self.walk.head_number, self.walk.head_at)
     }
 
+    /// Visits the entries of block `i`, and leaves the cursor invalid.
+    pub(crate) fn visit_block(
+        &mut self,
+        i: usize,
+        visit: &mut dyn FnMut(KeyRef<'_>, EntryRef<'_>),
+    ) -> Result<()> {
+        self.moved(|this, open| {
+            this.load(open, i)?;
+            let Some(block) = this.block.clone() else { return Ok(()) };
+            let (view, mut at) = (block.view(), HEADER_BYTES);
+            while at < block.layout().entries_end() {
+                if at == HEADER_BYTES || !view.is_older(at) {
+                    this.enter_or(open, at)?;
+                }
+                let entry = view.entry(at).map_err(|m| this.damaged(open, m))?;
+                visit(this.key.as_ref(), open.table.stamped(view.view(&entry)));
+                at = entry.next();
+            }
+            this.valid = false;
+            Ok(())
+        })
+    }
+
     /// Runs a move; after an error the cursor is invalid.
     #[inline]
     fn moved(&mut self, step: impl FnOnce(&mut Walk, &Open<'_, V>) -> Result<()>) -> Result<()> {
         let (table, walk) = (&*self.table, &mut self.walk);
         walk.valid = false;
-        let done = table.loaded_from(walk.tier).and_then(|loaded| step(walk, &Open { table, loaded }));
+        let done = table.open(walk.index.tier).and_then(|open| step(walk, &open));
         if done.is_err() {
             walk.valid = false;
             walk.block = None;
@@ -152,8 +170,9 @@ impl Walk {
         }
         let old = self.block.take();
         self.number = i;
+        let partition = self.index.of_block(open, i)?;
         if self.options.fill_cache
-            && let Some(block) = open.table.cached(open.loaded, i)
+            && let Some(block) = open.table.cached(&partition, i)
         {
             self.block = Some(Arc::clone(&block));
             self.fetched = 0;
@@ -161,12 +180,12 @@ impl Walk {
         }
         self.fetched = usize::MAX;
         if self.options.fill_cache
-            && let Some(block) = open.table.read_with_neighbours(open.loaded, i, self.tier)?
+            && let Some(block) = open.table.read_with_neighbours(&partition, i, self.index.tier)?
         {
             self.block = Some(block);
             return Ok(());
         }
-        let (offset, len) = open.table.block_extent(open.loaded, i)?;
+        let (offset, len) = open.table.block_extent(&partition, i)?;
         // Reuse the previous block's buffer unless it is pinned or cached.
         let bytes = old.and_then(Arc::into_inner).map_or_else(Vec::new, Block::into_bytes);
         let sequential = offset == self.read_end;
@@ -175,10 +194,10 @@ impl Walk {
         let start = (offset - self.ahead_at) as usize;
         let stored = self.ahead.get(start..start + len).unwrap_or(&[]);
         let block = Block::copy(stored, bytes, open.table.origin(offset))?;
-        open.table.check_continuation(open.loaded, i, offset, block.layout())?;
+        open.table.check_continuation(&partition, i, offset, block.layout())?;
         let block = Arc::new(block);
         self.block =
-            Some(if self.options.fill_cache { open.table.cache(open.loaded, i, block) } else { block });
+            Some(if self.options.fill_cache { open.table.cache(&partition, i, block) } else { block });
         Ok(())
     }
 
@@ -188,7 +207,7 @@ impl Walk {
         if offset >= self.ahead_at && end <= self.ahead_at + self.ahead_len as u64 {
             return Ok(());
         }
-        self.tier.check_len(len)?;
+        self.index.tier.check_len(len)?;
         let mut want = len;
         if sequential {
             // Clamp to the file length, which was verified when the index was loaded.
@@ -204,15 +223,15 @@ impl Walk {
         }
         (self.ahead_at, self.ahead_len) = (offset, 0);
         let bytes = self.ahead.get_mut(..want).unwrap_or_default();
-        table.read_at(offset, bytes, self.tier)?;
+        table.read_at(offset, bytes, self.index.tier)?;
         self.ahead_len = want;
         Ok(())
     }
 
     #[cold]
-    fn damaged<V: Vfs>(&self, open: &Open<'_, V>, m: Malformed) -> crate::error::Error {
-        match open.table.block_extent(open.loaded, self.number) {
-            Ok((offset, _)) => open.table.origin(offset).malformed(m),
+    fn damaged<V: Vfs>(&mut self, open: &Open<'_, V>, m: Malformed) -> crate::error::Error {
+        match self.index.of_block(open, self.number) {
+            Ok(partition) => open.table.damaged(&partition, self.number, m),
             Err(e) => e,
         }
     }
@@ -220,15 +239,15 @@ impl Walk {
     /// Moves to the key at offset `at` of the current block. The key buffer must hold the previous key, unless `at`
     /// is a restart point.
     #[inline]
-    fn enter(&mut self, loaded: Option<&Loaded>, at: usize) -> core::result::Result<(), Malformed> {
+    fn enter<V: Vfs>(&mut self, table: &Table<V>, at: usize) -> core::result::Result<(), Malformed> {
         let block = self.block.as_ref().ok_or(Malformed::new(at, "block"))?;
         if self.fetched < block.len().min(at + FETCHED_BYTES / 2) {
             let from = core::mem::replace(&mut self.fetched, block.len().min(at + FETCHED_BYTES)).max(at);
             prefetch::bytes(block.get(from..self.fetched).unwrap_or_default());
             if self.fetched == block.len()
-                && let Some(loaded) = loaded
+                && let Some(whole) = table.whole_index()
             {
-                loaded.prefetch(self.number + 1, Part::Start);
+                whole.prefetch(self.number + 1, Part::Start);
             }
         }
         let view = block.view();
@@ -255,7 +274,7 @@ impl Walk {
     }
 
     fn enter_or<V: Vfs>(&mut self, open: &Open<'_, V>, at: usize) -> Result<()> {
-        self.enter(Some(open.loaded), at).map_err(|m| self.damaged(open, m))
+        self.enter(open.table, at).map_err(|m| self.damaged(open, m))
     }
 
     /// Returns the offset of the next key in this block and the end of its entries; equal if there is no next key.
@@ -273,15 +292,15 @@ impl Walk {
                 return self.enter_or(open, at);
             }
             let mut i = self.number + 1;
-            if i >= open.loaded.index.blocks() {
+            if i >= open.index.blocks() {
                 return Ok(());
             }
-            if open.loaded.index.continues(i) && open.loaded.index.continues(i + 1) {
-                i = self.last_block_of_key(open).max(i);
+            if self.index.continues(open, i)? && self.index.continues(open, i + 1)? {
+                i = self.last_block_of_key(open)?.max(i);
             }
             self.load(open, i)?;
             at = HEADER_BYTES;
-            if !open.loaded.index.continues(i) {
+            if !self.index.continues(open, i)? {
                 return self.enter_or(open, at);
             }
             // The block begins with older versions of the current key.
@@ -297,9 +316,9 @@ impl Walk {
     /// The last block that holds no key above the current one. The blocks up to it, which a frequently written key can
     /// fill by the thousand, need not be read.
     #[cold]
-    fn last_block_of_key<V: Vfs>(&self, open: &Open<'_, V>) -> usize {
+    fn last_block_of_key<V: Vfs>(&mut self, open: &Open<'_, V>) -> Result<usize> {
         let successor = [&self.key.user_key[..], &[0]].concat();
-        open.loaded.index.find(KeyRef::new(self.key.cf, &successor)).saturating_sub(1)
+        Ok(self.index.find(open, KeyRef::new(self.key.cf, &successor))?.saturating_sub(1))
     }
 
     /// Moves to the last key that starts before offset `before` of the current block.
@@ -325,12 +344,12 @@ impl Walk {
             if before > HEADER_BYTES {
                 self.load(open, i)?;
                 self.last_before(open, before)?;
-                if self.head_at > HEADER_BYTES || !open.loaded.index.continues(i) {
+                if self.head_at > HEADER_BYTES || !self.index.continues(open, i)? {
                     return Ok(());
                 }
-                if i > 1 && open.loaded.index.continues(i - 1) {
+                if i > 1 && self.index.continues(open, i - 1)? {
                     // The key starts in the block that the index finds, or in the next. Skip those behind them.
-                    i = i.min(open.loaded.index.find(self.key.as_ref()) + 2);
+                    i = i.min(self.index.find(open, self.key.as_ref())? + 2);
                 }
             }
             // The block's first key started in the block before.
@@ -351,7 +370,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
 
     fn seek_first(&mut self) -> Result<()> {
         self.moved(|this, open| {
-            if open.loaded.index.blocks() == 0 {
+            if open.index.blocks() == 0 {
                 return Ok(());
             }
             this.load(open, 0)?;
@@ -360,7 +379,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
     }
 
     fn seek_last(&mut self) -> Result<()> {
-        self.moved(|this, open| match open.loaded.index.blocks().checked_sub(1) {
+        self.moved(|this, open| match open.index.blocks().checked_sub(1) {
             Some(last) => this.last_of(open, last, usize::MAX),
             None => Ok(()),
         })
@@ -368,8 +387,8 @@ impl<V: Vfs> Cursor for TableCursor<V> {
 
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
         self.moved(|this, open| {
-            let i = open.loaded.index.find(key);
-            if i >= open.loaded.index.blocks() {
+            let i = this.index.find(open, key)?;
+            if i >= open.index.blocks() {
                 return Ok(());
             }
             this.load(open, i)?;
@@ -385,8 +404,8 @@ impl<V: Vfs> Cursor for TableCursor<V> {
     }
 
     fn prepare_seek(&mut self, key: KeyRef<'_>) {
-        if let Some(loaded) = self.table.loaded.get() {
-            loaded.prefetch(loaded.block_of(key), Part::All);
+        if let Some(whole) = self.table.whole_index() {
+            whole.prefetch(whole.find(key), Part::All);
         }
     }
 
@@ -405,7 +424,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
         if let Some(block) = &self.walk.block
             && self.walk.next < block.layout().entries_end()
             && !block.view().is_older(self.walk.next)
-            && self.walk.enter(self.table.loaded.get(), self.walk.next).is_ok()
+            && self.walk.enter(&self.table, self.walk.next).is_ok()
         {
             return Ok(());
         }
@@ -449,7 +468,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
             let Some(block) = &this.block else { return Ok(()) };
             let mut at = this.next;
             if at == block.layout().entries_end() {
-                if !open.loaded.index.continues(this.number + 1) {
+                if !this.index.continues(open, this.number + 1)? {
                     this.valid = true;
                     return Ok(());
                 }

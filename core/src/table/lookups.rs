@@ -12,7 +12,7 @@ const SHARDS: usize = 16;
 /// - *Filter hit rate*: the fraction of filter probes that found the filter in memory,
 ///   [`Lookups::filter_hit_rate`].
 /// - *Index hit rate*: the same for indexes, [`Lookups::index_hit_rate`]. An index is probed unless the filter
-///   excludes the key. It is loaded on the table's first use and then pinned.
+///   excludes the key. It is loaded on the table's first use and then pinned, or read again in partitions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Lookups {
     /// Filter probes.

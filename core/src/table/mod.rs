@@ -7,9 +7,9 @@
 //! 2. [`Table::new`] does no I/O. Index and filter are read and verified on first use, each block's checksum
 //!    when it is read; a failed load is not remembered.
 //! 3. A read that finds its block in the cache touches no file handle.
-//! 4. No lock of this module is held across a sync; a lock is held across reads only while one table's index
-//!    is loaded, and non-blocking reads never take that one.
-//! 5. Filters may be evicted and reloaded (`filters`). Indexes are pinned while their table is open.
+//! 4. No lock of this module is held across a sync; a lock is held across reads only while one table's index or
+//!    filter is first loaded, and non-blocking reads never take that one.
+//! 5. Indexes (`index_cache`) and filters (`filters`) that exceed their caches are evicted and reloaded in partitions.
 
 mod block;
 mod build;
@@ -18,12 +18,16 @@ mod compress;
 mod fetch;
 mod files;
 mod filters;
+mod index;
+mod index_cache;
 mod iter;
 mod lazy;
 mod lookups;
 mod open;
 mod probe;
+mod ring;
 mod salvage;
+mod sizes;
 mod slots;
 mod verify;
 mod warm;
@@ -45,7 +49,7 @@ pub(crate) use open::{read, read_footer, section_body};
 pub(crate) use salvage::{Salvaged, salvage};
 pub(crate) use slots::Part;
 
-use crate::sync::{AtomicU64, AtomicUsize, Ordering};
+use crate::sync::{AtomicU64, Mutex, Ordering};
 
 /// What the tables of a database share: cache, file handles, counters.
 pub struct TableShared {
@@ -53,7 +57,7 @@ pub struct TableShared {
     pub(crate) files: FileCache,
     pub(crate) filters: FilterCache,
     lookups: lookups::LookupCounters,
-    pinned_bytes: AtomicUsize,
+    indexes: Mutex<index_cache::IndexCache>,
     next_key: AtomicU64,
 }
 
@@ -65,7 +69,7 @@ impl TableShared {
             files: FileCache::new(max_open_files),
             filters: FilterCache::new(0),
             lookups: lookups::LookupCounters::default(),
-            pinned_bytes: AtomicUsize::new(0),
+            indexes: Mutex::new(index_cache::IndexCache::default()),
             next_key: AtomicU64::new(1),
         }
     }
@@ -97,20 +101,13 @@ impl TableShared {
         &self.files
     }
 
-    /// Bytes that indexes and range deletes of loaded tables hold; filters are counted by [`FilterCache::stats`].
+    /// Bytes that indexes and range deletes of loaded tables hold, out of the block cache's capacity. Filters are
+    /// counted by [`FilterCache::stats`].
     pub fn pinned_bytes(&self) -> usize {
-        self.pinned_bytes.load(Ordering::Relaxed)
+        self.indexes.lock().bytes()
     }
 
-    pub(crate) fn pin(&self, bytes: usize) {
-        self.pinned_bytes.fetch_add(bytes, Ordering::Relaxed);
-    }
-
-    pub(crate) fn unpin(&self, bytes: usize) {
-        self.pinned_bytes.fetch_sub(bytes, Ordering::Relaxed);
-    }
-
-    /// A unique cache key for an open table. Table numbers will not do: databases may share a cache, and repair may
+    /// A unique cache key for an open table or an index partition. Table numbers will not do: databases may share a cache, and repair may
     /// reuse a number.
     pub(crate) fn new_key(&self) -> u64 {
         self.next_key.fetch_add(1, Ordering::Relaxed)

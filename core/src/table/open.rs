@@ -1,4 +1,4 @@
-//! An open table: its index, filter and range deletes in memory, its blocks on demand.
+//! An open table: its metadata, and the sections that its first use loads.
 
 use alloc::string::{String, ToString};
 use alloc::sync::Arc;
@@ -7,21 +7,22 @@ use core::ops::Range;
 
 use nokv_formats::block::unseal;
 use nokv_formats::bytes::Reader;
-use nokv_formats::filter::Filter;
-use nokv_formats::table::{FOOTER_BYTES, Footer, FooterError, Index, decode_range_deletes};
-use nokv_formats::{CfId, EntryRef, KeyRef, Malformed, RangeDelete, TableMeta, TableProps, crc};
+use nokv_formats::table::{FOOTER_BYTES, Footer, FooterError, decode_range_deletes};
+use nokv_formats::{EntryRef, Malformed, RangeDelete, TableMeta, TableProps, crc};
 
 use super::TableShared;
 use super::block::BlockOrigin;
 use super::compress::Compression;
-use super::filters::{Residency, Slot};
+use super::filters::TableFilter;
+use super::index::{Open, TableIndex};
 use super::lazy::Lazy;
 use super::lookups::Lookups;
-use super::slots::BlockSlots;
+use super::ring::Slots;
+use crate::compact::Survey;
 use crate::error::{Error, IoContext, Result};
 use crate::read::budget::{ReadTier, read_from_memory};
 use crate::read::range_set::RangeSet;
-use crate::sync::{AtomicU32, AtomicU64, Ordering};
+use crate::sync::{ArcSlot, AtomicBool, AtomicU32, AtomicU64, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
 /// Bytes of one read when a whole file is read.
@@ -41,23 +42,25 @@ pub struct Table<V: Vfs> {
     skipped: AtomicU64,
     /// Scans that had to seek in this table besides an older one.
     extra_seeks: AtomicU64,
+    /// The latest estimate of its garbage.
+    pub(crate) survey: ArcSlot<Survey>,
+    /// Whether each value is known to have an expiry time. The file does not record that, so only its writer knows.
+    pub(crate) all_values_expire: AtomicBool,
     pub(super) loaded: Lazy<Loaded>,
+    pub(super) filter: Lazy<TableFilter>,
 }
 
 /// What is read on first use and kept.
 pub(super) struct Loaded {
-    pub(super) index: Index,
-    /// Its blocks that are in the cache.
-    pub(super) cached: Arc<BlockSlots>,
-    pub(super) filter: Residency,
+    pub(super) index: TableIndex,
     pub(super) filter_at: Range<u64>,
     pub(super) ranges: Arc<[RangeDelete]>,
     range_set: Arc<RangeSet>,
-    /// Memory usage, excluding the filter.
-    memory_bytes: usize,
+    /// The memory that cannot be evicted.
+    pinned_bytes: usize,
 }
 
-/// Parts of the file's end, verified.
+/// The sections after the filter.
 struct Tail {
     footer: Footer,
     bytes: Vec<u8>,
@@ -67,8 +70,8 @@ impl Tail {
     /// The body of the section at `range` of the file.
     fn section(&self, path: &str, range: Range<u64>) -> Result<&[u8]> {
         let origin = BlockOrigin { file: path, uid: self.footer.uid, offset: range.start };
-        let base = self.footer.blocks_end;
-        // The footer's parts ascend from `blocks_end`, and `bytes` reaches to its end.
+        let base = self.footer.filter_end;
+        // The footer's parts ascend from `filter_end`, and `bytes` reaches to its end.
         let (start, end) = ((range.start - base) as usize, (range.end - base) as usize);
         section_body(self.bytes.get(start..end).unwrap_or(&[]), origin)
     }
@@ -125,10 +128,10 @@ pub(crate) fn read_footer(file: &dyn VfsFile, path: &str) -> Result<Footer> {
 fn read_tail(file: &dyn VfsFile, path: &str) -> Result<Tail> {
     let footer = read_footer(file, path)?;
     // At most as long as the file is.
-    let len = usize::try_from(footer.index_end - footer.blocks_end)
+    let len = usize::try_from(footer.index_end - footer.filter_end)
         .map_err(|_| Error::corrupt(path, footer.index_end, "the table index does not fit in memory"))?;
     let mut bytes = alloc::vec![0; len];
-    read(file, path, footer.blocks_end, &mut bytes)?;
+    read(file, path, footer.filter_end, &mut bytes)?;
     Ok(Tail { footer, bytes })
 }
 
@@ -148,7 +151,10 @@ impl<V: Vfs> Table<V> {
             level: AtomicU32::new(0),
             skipped: AtomicU64::new(0),
             extra_seeks: AtomicU64::new(0),
+            survey: ArcSlot::default(),
+            all_values_expire: AtomicBool::new(false),
             loaded: Lazy::new(),
+            filter: Lazy::new(),
         }
     }
 
@@ -214,98 +220,6 @@ impl<V: Vfs> Table<V> {
         self.level.load(Ordering::Relaxed)
     }
 
-    /// False if no entry of a key with this hash is in the table. A filter that cannot be read excludes
-    /// nothing and is an error.
-    ///
-    /// # Errors
-    /// Fails if the table cannot be loaded.
-    #[inline]
-    pub fn may_contain(&self, key_hash: u64) -> Result<bool> {
-        let loaded = self.loaded()?;
-        let mut counts = Lookups::default();
-        let may = self.filter_allows(loaded, key_hash, &mut counts, ReadTier::Disk);
-        self.shared.lookups.add(&counts);
-        may
-    }
-
-    /// Like [`Table::may_contain`], for compaction: does not count as a lookup, and returns true on error.
-    pub(crate) fn may_hold(&self, key_hash: u64) -> bool {
-        let answer = self
-            .loaded()
-            .and_then(|loaded| self.filter_allows(loaded, key_hash, &mut Lookups::default(), ReadTier::Disk));
-        answer.unwrap_or(true)
-    }
-
-    /// As [`Table::may_contain`]; adds to `counts`.
-    #[inline]
-    pub(super) fn filter_allows(
-        &self,
-        loaded: &Loaded,
-        key_hash: u64,
-        counts: &mut Lookups,
-        tier: ReadTier,
-    ) -> Result<bool> {
-        let answer = match &loaded.filter {
-            Residency::None => {
-                // Too large to be kept, or there is none.
-                let missed = u64::from(!loaded.filter_at.is_empty());
-                counts.filters += missed;
-                counts.filter_misses += missed;
-                return Ok(true);
-            }
-            Residency::Stays(filter) => Some(filter.may_contain(key_hash)),
-            Residency::Clock(slot) => slot.probe(key_hash),
-        };
-        counts.filters += 1;
-        let may = match answer {
-            Some(may) => may,
-            None => {
-                counts.filter_misses += 1;
-                self.reload_and_probe(loaded, key_hash, tier)?
-            }
-        };
-        counts.filter_excluded += u64::from(!may);
-        Ok(may)
-    }
-
-    /// Reloads and probes an evicted filter if a reload is due. Otherwise returns true.
-    #[cold]
-    fn reload_and_probe(&self, loaded: &Loaded, key_hash: u64, tier: ReadTier) -> Result<bool> {
-        let Residency::Clock(slot) = &loaded.filter else { return Ok(true) };
-        if !slot.is_due() {
-            return Ok(true);
-        }
-        let filter = self.read_filter(slot, loaded.filter_at.clone(), tier);
-        if matches!(filter, Err(Error::WouldBlock)) {
-            // The filter stays due, so the blocking retry loads it.
-            slot.postpone();
-            return Err(Error::WouldBlock);
-        }
-        let may = filter.map(|filter| {
-            let may = filter.may_contain(key_hash);
-            self.shared.filters.put_back(slot, filter);
-            may
-        });
-        slot.loaded();
-        may
-    }
-
-    fn read_filter(&self, slot: &Slot, at: Range<u64>, tier: ReadTier) -> Result<Filter> {
-        let origin = self.origin(at.start);
-        // The footer was checked against the length of the file.
-        let len = usize::try_from(at.end - at.start)
-            .map_err(|_| origin.malformed(Malformed::new(0, "length of the filter")))?;
-        tier.check_len(len)?;
-        let mut stored = alloc::vec![0; len];
-        self.read_at(at.start, &mut stored, tier)?;
-        let body = section_body(&stored, origin)?;
-        let filter = Filter::decode(body).map_err(|m| self.origin(at.start).malformed(m))?;
-        if filter.memory_bytes() != slot.bytes {
-            return Err(Error::corrupt(&self.path, at.start, "the filter changed since it was last read"));
-        }
-        Ok(filter)
-    }
-
     /// The range deletes, ascending by family, start, end, seq.
     ///
     /// # Errors
@@ -329,88 +243,29 @@ impl<V: Vfs> Table<V> {
         Ok(&self.loaded_from(tier)?.range_set)
     }
 
-    /// The fraction of the table's blocks in `lower..upper`; 1 if unknown.
-    pub fn share_of(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> f64 {
-        match (self.blocks_in(lower, upper), self.loaded.get()) {
-            (Ok(within), _) if within.is_empty() => 0.0,
-            (Ok(within), Some(loaded)) => within.len() as f64 / loaded.index.blocks() as f64,
-            _ => 1.0,
-        }
-    }
-
-    /// Numbers of the blocks that may hold keys of `lower..upper`.
-    ///
-    /// # Errors
-    /// Fails if the table cannot be loaded. A table outside the range is not loaded.
-    pub(crate) fn blocks_in(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<Range<usize>> {
-        let props = &self.meta.props;
-        let end = upper.map(|upper| KeyRef::new(lower.cf, upper));
-        let is_behind = end.map_or(props.smallest.cf > lower.cf, |end| props.smallest.as_ref() >= end);
-        if is_behind || props.largest.as_ref() < lower {
-            return Ok(0..0);
-        }
-        let index = &self.loaded()?.index;
-        let to = match end {
-            Some(end) => index.find(end) + 1,
-            None => {
-                lower.cf.0.checked_add(1).map_or(usize::MAX, |cf| index.find(KeyRef::new(CfId(cf), b"")) + 1)
-            }
-        };
-        let to = to.min(index.blocks());
-        Ok(index.find(lower).min(to)..to)
-    }
-
-    /// Visits the blocks of `lower..upper` in groups of `stride`, with each group's upper separator key and size.
-    ///
-    /// # Errors
-    /// As [`Table::blocks_in`].
-    pub(crate) fn pieces(
-        &self,
-        lower: KeyRef<'_>,
-        upper: Option<&[u8]>,
-        stride: usize,
-        visit: &mut dyn FnMut(Vec<u8>, u64),
-    ) -> Result<()> {
-        let blocks = self.blocks_in(lower, upper)?;
-        if blocks.is_empty() {
-            return Ok(());
-        }
-        let index = &self.loaded()?.index;
-        for first in blocks.clone().step_by(stride) {
-            let last = (first + stride).min(blocks.end) - 1;
-            let (Some((start, _)), Some((at, len))) = (index.block(first), index.block(last)) else {
-                continue;
-            };
-            if let Some(key) = index.key_behind(last).filter(|key| key.cf == lower.cf) {
-                visit(key.user_key, at + len - start);
-            }
-        }
-        Ok(())
-    }
-
     /// Closes its file handle: the file is about to be unlinked.
     pub(crate) fn forget(&self) {
         self.shared.files.remove(self.key);
     }
 
-    /// Bytes of memory that index, range deletes and filter hold, the filter only while it is in memory; 0 before the
-    /// first use.
+    /// Bytes of memory that index, range deletes and filter now hold; 0 before the first use.
     pub fn memory_bytes(&self) -> usize {
         let Some(loaded) = self.loaded.get() else { return 0 };
-        let filter = match &loaded.filter {
-            Residency::Stays(filter) => filter.memory_bytes(),
-            Residency::Clock(slot) if slot.is_resident() => slot.bytes,
-            Residency::Clock(_) | Residency::None => 0,
-        };
-        loaded.memory_bytes + filter
+        loaded.pinned_bytes
+            + loaded.index.slots().map_or(0, Slots::resident_bytes)
+            + self.filter.get().map_or(0, TableFilter::memory_bytes)
+    }
+
+    #[inline]
+    pub(super) fn open(&self, tier: ReadTier) -> Result<Open<'_, V>> {
+        Ok(Open { table: self, index: &self.loaded_from(tier)?.index })
     }
 
     #[inline]
     pub(super) fn loaded(&self) -> Result<&Loaded> {
         self.loaded.get_or_try(|| {
-            let (mut loaded, filter) = self.load()?;
-            loaded.filter = self.shared.filters.admit(filter);
-            self.shared.pin(loaded.memory_bytes);
+            let loaded = self.load()?;
+            self.shared.pin(loaded.pinned_bytes);
             self.shared.lookups.add(&Lookups { index_misses: 1, ..Lookups::default() });
             Ok(loaded)
         })
@@ -425,8 +280,8 @@ impl<V: Vfs> Table<V> {
         }
     }
 
-    /// Reads and verifies everything but the data blocks. The caller adds the filter to the cache.
-    pub(super) fn load(&self) -> Result<(Loaded, Option<Filter>)> {
+    /// Reads and verifies everything but the data blocks and the filter.
+    pub(super) fn load(&self) -> Result<Loaded> {
         let path = &self.path;
         let file = self.file()?;
         let file_bytes = file.size().at("size", path)?;
@@ -449,12 +304,7 @@ impl<V: Vfs> Table<V> {
         }
         let at = |range: Range<u64>| move |m| Error::malformed(path, range.start, m);
         let body = tail.section(path, footer.index())?;
-        let index = Index::decode(body, footer.blocks_end).map_err(at(footer.index()))?;
-        let mut filter = None;
-        if !footer.filter().is_empty() {
-            let body = tail.section(path, footer.filter())?;
-            filter = Some(Filter::decode(body).map_err(at(footer.filter()))?);
-        }
+        let index = TableIndex::new(body, &footer, &self.shared).map_err(at(footer.index()))?;
         let mut ranges = Vec::new();
         if !footer.ranges().is_empty() {
             let body = tail.section(path, footer.ranges())?;
@@ -472,20 +322,19 @@ impl<V: Vfs> Table<V> {
         }
         let ranges_bytes =
             ranges.iter().map(|r| size_of::<RangeDelete>() + r.start.len() + r.end.len()).sum::<usize>();
-        let cached = self.shared.cache.slots(self.key, index.blocks());
-        let memory_bytes = index.memory_bytes() + cached.memory_bytes() + ranges_bytes;
         let range_set = Arc::new(RangeSet::of(&ranges));
-        let filter_at = footer.filter();
-        let loaded = Loaded {
-            index,
-            cached,
-            filter: Residency::None,
-            filter_at,
-            ranges: ranges.into(),
-            range_set,
-            memory_bytes,
-        };
-        Ok((loaded, filter))
+        let pinned_bytes = index.pinned_bytes() + ranges_bytes + range_set.memory_bytes();
+        Ok(Loaded { index, filter_at: footer.filter(), ranges: ranges.into(), range_set, pinned_bytes })
+    }
+
+    /// The verified body of the section at `range`, which the footer gave.
+    pub(super) fn read_section(&self, range: Range<u64>) -> Result<Vec<u8>> {
+        let origin = self.origin(range.start);
+        let len = usize::try_from(range.end - range.start)
+            .map_err(|_| origin.malformed(Malformed::new(0, "section that fits in memory")))?;
+        let mut stored = self.read_stored(range.start, len, ReadTier::Disk)?;
+        stored.truncate(section_body(&stored, origin)?.len());
+        Ok(stored)
     }
 
     pub(super) fn file(&self) -> Result<Arc<dyn VfsFile>> {
@@ -522,9 +371,9 @@ impl<V: Vfs> Drop for Table<V> {
     fn drop(&mut self) {
         self.shared.files.remove(self.key);
         if let Some(loaded) = self.loaded.get() {
-            self.shared.unpin(loaded.memory_bytes);
-            self.shared.filters.remove(&loaded.filter);
+            self.shared.unpin(loaded.pinned_bytes, loaded.index.slots());
         }
+        self.release_filter();
     }
 }
 

@@ -7,7 +7,8 @@ use nokv_formats::block::HEADER_BYTES;
 use nokv_formats::{EntryRef, KeyRef};
 
 use super::block::Block;
-use super::filters::Residency;
+use super::filters::{Probe, TableFilter};
+use super::index::{IndexReader, Partition};
 use super::lookups::Lookups;
 use super::open::Table;
 use super::slots::{BlockSlot, Part};
@@ -26,19 +27,24 @@ impl<V: Vfs> Table<V> {
     /// Prefetches the filter's cache line for a lookup.
     #[inline]
     pub(crate) fn prefetch_filter(&self, key_hash: u64) {
-        if let Some(Residency::Stays(filter)) = self.loaded.get().map(|loaded| &loaded.filter) {
+        if let Some(TableFilter::Pinned(filter)) = self.filter.get() {
             prefetch::start_of(filter.words_of(key_hash));
         }
+    }
+
+    #[inline]
+    pub(super) fn whole_index(&self) -> Option<&Partition> {
+        self.loaded.get()?.index.whole()
     }
 
     /// The cache slot for the block of `key`, unless a pinned filter excludes the key.
     #[inline]
     pub(crate) fn likely_slot(&self, key: KeyRef<'_>, key_hash: u64) -> Option<&BlockSlot> {
-        let loaded = self.loaded.get()?;
-        if matches!(&loaded.filter, Residency::Stays(filter) if !filter.may_contain(key_hash)) {
+        let whole = self.whole_index()?;
+        if matches!(self.filter.get(), Some(TableFilter::Pinned(filter)) if !filter.may_contain(key_hash)) {
             return None;
         }
-        loaded.cached.of(loaded.index.find(key)).inspect(|slot| prefetch::start_of(*slot))
+        whole.slot(whole.find(key)).inspect(|slot| prefetch::start_of(*slot))
     }
 
     /// Visits the entries of `key`, newest first, until `visit` breaks. Each comes with its block, so that the
@@ -80,23 +86,23 @@ impl<V: Vfs> Table<V> {
         tier: ReadTier,
         visit: &mut dyn FnMut(EntryRef<'_>, &Arc<Block>) -> ControlFlow<()>,
     ) -> Result<()> {
-        let loaded = self.loaded_from(tier)?;
-        if !self.filter_allows(loaded, key_hash, counts, tier)? {
+        let probe = self.probe_filter(key_hash, counts, tier)?;
+        if matches!(probe, Probe::Absent) {
             return Ok(());
         }
         counts.indexes += 1;
-        let mut i = loaded.block_of(key);
-        if i >= loaded.index.blocks() {
+        let (open, mut reader) = (self.open(tier)?, IndexReader::new(tier, true));
+        let mut partition = reader.of_key(&open, key)?;
+        let mut i = partition.find(key);
+        if i >= partition.blocks().end {
             return Ok(());
         }
-        loaded.prefetch(i, Part::End);
-        let mut block = self.block(loaded, i, tier)?;
-        let damaged = |i, m| match self.block_extent(loaded, i) {
-            Ok((offset, _)) => self.origin(offset).malformed(m),
-            Err(e) => e,
+        partition.prefetch(i, Part::End);
+        let mut block = self.block(&partition, i, tier)?;
+        let Some(mut entry) = block.find(key, key_hash).map_err(|m| self.damaged(&partition, i, m))? else {
+            probe.note_wasted_search();
+            return Ok(());
         };
-        let found = block.find(key, key_hash).map_err(|m| damaged(i, m))?;
-        let Some(mut entry) = found else { return Ok(()) };
         loop {
             if visit(self.stamped(block.view().view(&entry)), &block).is_break() {
                 return Ok(());
@@ -105,15 +111,16 @@ impl<V: Vfs> Table<V> {
             if at == block.layout().entries_end() {
                 // More versions of the key may follow in the next block.
                 i += 1;
-                if !loaded.index.continues(i) {
+                if !partition.continues(i) {
                     return Ok(());
                 }
-                block = self.block(loaded, i, tier)?;
+                partition = reader.of_block(&open, i)?;
+                block = self.block(&partition, i, tier)?;
                 at = HEADER_BYTES;
             } else if !block.view().is_older(at) {
                 return Ok(());
             }
-            entry = block.view().entry(at).map_err(|m| damaged(i, m))?;
+            entry = block.view().entry(at).map_err(|m| self.damaged(&partition, i, m))?;
         }
     }
 }

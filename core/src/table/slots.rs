@@ -1,4 +1,4 @@
-//! Per-table block cache slots, one for each block.
+//! Block cache slots, one for each block.
 //!
 //! A hit takes one load and writes nothing that threads share. Which slots are full is decided by [`super::cache`], under
 //! the lock of the block's shard.
@@ -15,9 +15,9 @@ use super::cache::Shards;
 use crate::prefetch::{self, LINE_BYTES};
 use crate::sync::{ArcSlot, AtomicU32, AtomicUsize, Held, Ordering};
 
-/// The cached blocks of one open table, each in the slot of its number.
+/// The cached blocks of one index partition, each in the slot of its number.
 pub(super) struct BlockSlots {
-    /// The table's unique cache key.
+    /// The partition's unique cache key.
     pub(super) table: u64,
     blocks: Box<[BlockSlot]>,
     /// Where they are charged.
@@ -132,14 +132,14 @@ impl BlockSlots {
 
     /// Bytes of memory that the slots take, without the blocks.
     pub(super) fn memory_bytes(&self) -> usize {
-        size_of_val(&*self.blocks)
+        size_of::<Self>() + size_of_val(&*self.blocks)
     }
 }
 
 impl Drop for BlockSlots {
     fn drop(&mut self) {
         for (number, slot) in core::mem::take(&mut self.blocks).into_iter().enumerate() {
-            match slot.get() {
+            match slot.seems_occupied().then(|| slot.get()).flatten() {
                 Some(block) => self.shards.release(self.table, number, &block),
                 None => core::mem::forget(slot),
             }

@@ -7,10 +7,12 @@ use nokv_formats::filter::Filter;
 use nokv_formats::key::key_hash;
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, TableProps, ValuePtr, Version};
 
+use super::index::{IndexReader, Open};
 use super::iter::{CursorOptions, TableCursor};
 use super::open::{Loaded, Table, checksum};
 use crate::cursor::Cursor;
 use crate::error::{Error, Result};
+use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
 
 impl<V: Vfs> Table<V> {
@@ -21,7 +23,10 @@ impl<V: Vfs> Table<V> {
     /// # Errors
     /// [`Error::Corrupt`] names the first damage found; [`Error::Io`], [`Error::Unsupported`].
     pub fn verify(self: &Arc<Self>) -> Result<()> {
-        let (loaded, filter) = self.load()?;
+        let loaded = self.load()?;
+        let filter =
+            (!loaded.filter_at.is_empty()).then(|| self.read_filter(loaded.filter_at.clone())).transpose()?;
+        let mut reader = IndexReader::new(ReadTier::Disk, false);
         let mut cursor = self.cursor(CursorOptions::COMPACTION);
         let mut seen = TableProps {
             uid: self.meta().props.uid,
@@ -39,7 +44,7 @@ impl<V: Vfs> Table<V> {
                 return Err(self.corrupt_at(&loaded, &cursor, "keys in order"));
             }
             last.set(cursor.key());
-            self.verify_key(&loaded, filter.as_ref(), &cursor)?;
+            self.verify_key(&loaded, &mut reader, filter.as_ref(), &cursor)?;
             let mut newer: Option<(Version, Seq)> = None;
             while let Some(entry) = cursor.entry() {
                 let stamp = (entry.version, entry.seq);
@@ -67,18 +72,28 @@ impl<V: Vfs> Table<V> {
 
     fn corrupt_at(&self, loaded: &Loaded, cursor: &TableCursor<V>, what: &'static str) -> Error {
         let (number, at) = cursor.head();
-        let offset = loaded.index.block(number).map_or(0, |(offset, _)| offset + at as u64);
+        let open = Open { table: self, index: &loaded.index };
+        let partition = IndexReader::new(ReadTier::Disk, false).of_block(&open, number).ok();
+        let offset = partition
+            .and_then(|partition| partition.extent(number))
+            .map_or(0, |(offset, _)| offset + at as u64);
         Error::corrupt(self.path(), offset, alloc::format!("expected {what}"))
     }
 
     /// Checks that the filter, the index and the hash index all lead to the current key.
-    fn verify_key(&self, loaded: &Loaded, filter: Option<&Filter>, cursor: &TableCursor<V>) -> Result<()> {
+    fn verify_key(
+        &self,
+        loaded: &Loaded,
+        reader: &mut IndexReader,
+        filter: Option<&Filter>,
+        cursor: &TableCursor<V>,
+    ) -> Result<()> {
         let (key, hash) = (cursor.key(), key_hash(cursor.key()));
         let (number, at) = cursor.head();
         if filter.is_some_and(|filter| !filter.may_contain(hash)) {
             return Err(self.corrupt_at(loaded, cursor, "key in the filter"));
         }
-        if loaded.index.find(key) != number {
+        if reader.find(&Open { table: self, index: &loaded.index }, key)? != number {
             return Err(self.corrupt_at(loaded, cursor, "key in the block that the index names"));
         }
         let Some(block) = cursor.block() else { return Ok(()) };
@@ -152,8 +167,7 @@ impl<V: Vfs> Table<V> {
         // above.
         seen.live = self.meta().props.live.clone();
         if seen != self.meta().props {
-            let at =
-                loaded.index.block(loaded.index.blocks().saturating_sub(1)).map_or(0, |(at, len)| at + len);
+            let at = loaded.filter_at.start;
             return Err(Error::corrupt(self.path(), at, "the table properties do not match its content"));
         }
         Ok(())

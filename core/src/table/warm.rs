@@ -11,7 +11,8 @@ use core::ops::Range;
 use nokv_formats::KeyBuf;
 
 use super::cache::Eviction;
-use super::open::{Loaded, Table};
+use super::index::IndexReader;
+use super::open::Table;
 use crate::error::Result;
 use crate::read::budget::ReadTier;
 use crate::vfs::Vfs;
@@ -31,10 +32,11 @@ impl<V: Vfs> Table<V> {
     pub(crate) fn warm_after_flush(&self, reads: u64) {
         if reads >= FLUSH_READS_MIN
             && self.shared.cache.capacity() > 0
-            && let Ok(loaded) = self.loaded()
-            && reads > loaded.index.blocks() as u64
+            && self.filter_from(ReadTier::Disk).is_ok()
+            && let Ok(blocks) = self.blocks()
+            && reads > blocks as u64
         {
-            let _ = self.warm(loaded, core::iter::once(0..loaded.index.blocks()), Eviction::Forbidden);
+            let _ = self.warm(core::iter::once(0..blocks), Eviction::Forbidden);
         }
     }
 
@@ -46,10 +48,13 @@ impl<V: Vfs> Table<V> {
         if hot.peek().is_none() {
             return;
         }
-        let Ok(loaded) = self.loaded() else { return };
-        let index = &loaded.index;
+        let Ok(open) = self.filter_from(ReadTier::Disk).and_then(|_| self.open(ReadTier::Disk)) else {
+            return;
+        };
+        let mut reader = IndexReader::new(ReadTier::Disk, false);
+        let mut find = |key: KeyBuf| reader.find(&open, key.as_ref()).ok();
         let mut spans: Vec<Range<usize>> = hot
-            .map(|(low, high)| index.find(low.as_ref())..(index.find(high.as_ref()) + 1).min(index.blocks()))
+            .map_while(|(low, high)| Some(find(low)?..(find(high)? + 1).min(open.index.blocks())))
             .filter(|span| (1..=SPREAD_BLOCKS_MAX).contains(&span.len()))
             .collect();
         spans.sort_unstable_by_key(|span| span.start);
@@ -60,43 +65,51 @@ impl<V: Vfs> Table<V> {
             }
             touches
         });
-        let _ = self.warm(loaded, spans.into_iter(), Eviction::Allowed);
+        let _ = self.warm(spans.into_iter(), Eviction::Allowed);
     }
 
     /// The key bounds of each cached block that has had a hit and may hold keys of `low..=high`.
     fn hot_ranges(&self, low: &KeyBuf, high: &KeyBuf) -> Vec<(KeyBuf, KeyBuf)> {
         let Some(loaded) = self.loaded.get() else { return Vec::new() };
-        let (index, props) = (&loaded.index, &self.meta().props);
+        let props = &self.meta().props;
         if props.largest < *low || props.smallest > *high {
             return Vec::new();
         }
-        let is_hot =
-            |i: &usize| loaded.cached.of(*i).and_then(|slot| slot.get()).is_some_and(|b| b.is_used());
-        let bounds = |i: usize| {
-            let low = if i == 0 { props.smallest.clone() } else { index.key_behind(i - 1)? };
-            Some((low, index.key_behind(i)?))
-        };
-        (index.find(low.as_ref())..=index.find(high.as_ref())).filter(is_hot).filter_map(bounds).collect()
+        let mut hot = Vec::new();
+        for (before, partition) in loaded.index.resident() {
+            let is_hot =
+                |i: &usize| partition.slot(*i).and_then(|slot| slot.get()).is_some_and(|b| b.is_used());
+            let bounds = |i: usize| {
+                let low = match i {
+                    0 => props.smallest.clone(),
+                    _ if i == partition.first => before.clone()?,
+                    _ => partition.key_behind(i - 1)?,
+                };
+                Some((low, partition.key_behind(i)?)).filter(|(low, _)| low <= high)
+            };
+            let blocks = partition.find(low.as_ref())..=partition.find(high.as_ref());
+            hot.extend(blocks.filter(is_hot).filter_map(bounds));
+        }
+        hot
     }
 
-    fn warm(
-        &self,
-        loaded: &Loaded,
-        spans: impl Iterator<Item = Range<usize>>,
-        eviction: Eviction,
-    ) -> Result<()> {
+    fn warm(&self, spans: impl Iterator<Item = Range<usize>>, eviction: Eviction) -> Result<()> {
+        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, true));
         let mut bytes_left = self.shared.cache.capacity() / CACHE_SHARE;
-        for span in spans {
-            for first in span.clone().step_by(READ_BLOCKS_MAX) {
-                let numbers = first..span.end.min(first + READ_BLOCKS_MAX);
-                let Some(run) = self.read_run(loaded, numbers.clone(), ReadTier::Disk)? else {
+        for mut span in spans {
+            while !span.is_empty() {
+                let partition = reader.of_block(&open, span.start)?;
+                let numbers =
+                    span.start..span.end.min(span.start + READ_BLOCKS_MAX).min(partition.blocks().end);
+                span.start = numbers.end;
+                let Some(run) = self.read_run(&partition, numbers.clone(), ReadTier::Disk)? else {
                     continue;
                 };
                 for number in numbers {
-                    let block = self.decode_from(loaded, &run, number)?;
+                    let block = self.decode_from(&partition, &run, number)?;
                     let Some(left) = bytes_left.checked_sub(block.memory_bytes()) else { return Ok(()) };
                     bytes_left = left;
-                    if !self.shared.cache.add(&loaded.cached, number, block, eviction) {
+                    if !self.shared.cache.add(&partition.cached, number - partition.first, block, eviction) {
                         return Ok(());
                     }
                 }

@@ -15,8 +15,9 @@ use crate::error::{IoContext, Result};
 use crate::read::budget::ReadTier;
 use crate::vfs::{Vfs, VfsFile};
 
-/// Read buffer size.
-const CHUNK_BYTES: usize = 128 << 10;
+/// Bounds on the read buffer, which otherwise has the size of the sample.
+const CHUNK_BYTES_MIN: u64 = 4 << 10;
+const CHUNK_BYTES_MAX: u64 = 128 << 10;
 /// Maximum number of records skipped to vary the start offset in a segment without marks.
 const STEP_OVER_MAX: u64 = 1024;
 
@@ -58,7 +59,9 @@ impl<V: Vfs> ValueLog<V> {
     ) -> Result<Sampled> {
         let source = self.reader(bucket, segment, ReadTier::Disk)?;
         let (file, path, segment_bytes) = source.parts();
-        let mut scan = Scan { file, path, size: segment_bytes, bucket, segment, at: 0, buf: Vec::new() };
+        let chunk_bytes = limit.bytes.clamp(CHUNK_BYTES_MIN, CHUNK_BYTES_MAX) as usize;
+        let mut scan =
+            Scan { chunk_bytes, file, path, size: segment_bytes, bucket, segment, at: 0, buf: Vec::new() };
         let from = match limit.turn {
             None => SEGMENT_HEADER_BYTES,
             Some(turn) => match self.mark(bucket, segment, turn) {
@@ -91,6 +94,7 @@ struct Scan<'a, F> {
     /// Offset of the first byte of `buf`.
     at: u64,
     buf: Vec<u8>,
+    chunk_bytes: usize,
 }
 
 impl<F: VfsFile> Scan<'_, F> {
@@ -101,7 +105,7 @@ impl<F: VfsFile> Scan<'_, F> {
         };
         if !within(self.at, self.buf.len()) {
             let left = usize::try_from(self.size.saturating_sub(offset)).unwrap_or(usize::MAX);
-            crate::buffer::resize_zeroed(&mut self.buf, len.max(CHUNK_BYTES).min(left));
+            crate::buffer::resize_zeroed(&mut self.buf, len.max(self.chunk_bytes).min(left));
             self.at = offset;
             let mut have = 0;
             while let Some(rest) = self.buf.get_mut(have..).filter(|rest| !rest.is_empty()) {

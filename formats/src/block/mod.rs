@@ -92,7 +92,9 @@ impl Codec {
 }
 
 /// The checksum that a block's trailer holds: `body` is everything before the trailer's CRC.
-fn checksum(uid: u128, offset: u64, body: &[u8]) -> u32 {
+/// The checksum of a block that starts with `body`. [`crc::extend`] adds further bytes.
+#[doc(hidden)]
+pub fn checksum(uid: u128, offset: u64, body: &[u8]) -> u32 {
     let mut origin = [0; 24];
     origin[..16].copy_from_slice(&uid.to_le_bytes());
     origin[16..].copy_from_slice(&offset.to_le_bytes());

@@ -195,49 +195,82 @@ struct Run {
 impl Index {
     /// Reads the stored form; `bytes` must be exactly that long, and the blocks end at `blocks_end`.
     pub fn decode(bytes: &[u8], blocks_end: u64) -> Result<Self, Malformed> {
+        Ok(Self::decode_grouped(bytes, blocks_end, 1, &mut |_| ())?.0)
+    }
+
+    /// Decodes an index in which each `group` consecutive blocks count as one, and returns it with the real number of
+    /// blocks. `starts` gets the offset in `bytes` of each group's first entry.
+    pub(super) fn decode_grouped(
+        bytes: &[u8],
+        blocks_end: u64,
+        group: usize,
+        starts: &mut dyn FnMut(usize),
+    ) -> Result<(Self, usize), Malformed> {
         let mut r = Reader::new(bytes);
         let blocks = r.varint("count of blocks")?;
-        let common = r.prefixed("common prefix")?.to_vec();
+        let common = r.prefixed("common prefix")?;
         if blocks > r.remaining() as u64 / 2 || bytes.len() as u64 > u64::from(u32::MAX) {
             return Err(r.malformed("count of blocks"));
         }
         let blocks = blocks as usize;
+        Ok((Self::decode_entries(r, common, blocks, 0..blocks_end, group, starts)?, blocks))
+    }
+
+    /// Decodes the `blocks` entries of group `n` of this grouped index.
+    pub(super) fn decode_group(&self, n: usize, bytes: &[u8], blocks: usize) -> Result<Self, Malformed> {
+        let (start, len) = self.block(n).ok_or(Malformed::new(0, "partition of the index"))?;
+        Self::decode_entries(Reader::new(bytes), &self.common, blocks, start..start + len, 1, &mut |_| ())
+    }
+
+    /// Decodes the entries of `blocks` blocks that fill `extent` of the file.
+    fn decode_entries(
+        mut r: Reader<'_>,
+        common: &[u8],
+        blocks: usize,
+        extent: Range<u64>,
+        group: usize,
+        starts: &mut dyn FnMut(usize),
+    ) -> Result<Self, Malformed> {
+        let groups = blocks.div_ceil(group);
         let mut index = Self {
-            common,
+            common: common.to_vec(),
             runs: Vec::new(),
-            ends: Vec::with_capacity(blocks),
-            rests: Vec::with_capacity(r.remaining().saturating_sub(2 * blocks)),
-            offsets: Vec::with_capacity(blocks + 1),
-            continues: alloc::vec![0; blocks.div_ceil(64)],
+            ends: Vec::with_capacity(groups),
+            rests: Vec::with_capacity(r.remaining().saturating_sub(2 * blocks) / group),
+            offsets: Vec::with_capacity(groups + 1),
+            continues: alloc::vec![0; groups.div_ceil(64)],
         };
-        let mut offset = 0u64;
-        index.offsets.push(0);
-        for i in 0..blocks {
-            let at = r.offset();
-            let len = r.varint("length of a block")?;
-            let rest = r.prefixed("separator")?;
-            offset = offset.checked_add(len >> 1).ok_or(Malformed::new(at, "length of a block"))?;
-            if len >> 1 <= TRAILER_BYTES as u64 || offset > blocks_end {
-                return Err(Malformed::new(at, "length of a block"));
-            }
-            if index.common.len() + rest.len() > 4 + KEY_BYTES_MAX {
-                return Err(Malformed::new(at, "separator of at most the longest key"));
-            }
-            if i > 0 && index.rest(i - 1) > rest {
-                return Err(Malformed::new(at, "separators in order"));
-            }
-            index.rests.extend_from_slice(rest);
-            index.ends.push(index.rests.len() as u32);
-            index.offsets.push(offset);
-            if len & 1 != 0 {
-                if i == 0 {
+        let (mut offset, mut last): (u64, &[u8]) = (extent.start, &[]);
+        index.offsets.push(offset);
+        for n in 0..groups {
+            starts(r.offset());
+            for i in 0..group.min(blocks - n * group) {
+                let at = r.offset();
+                let len = r.varint("length of a block")?;
+                let rest = r.prefixed("separator")?;
+                if len >> 1 <= TRAILER_BYTES as u64 || len >> 1 > extent.end - offset {
+                    return Err(Malformed::new(at, "length of a block"));
+                }
+                if common.len() + rest.len() > 4 + KEY_BYTES_MAX {
+                    return Err(Malformed::new(at, "separator of at most the longest key"));
+                }
+                if last > rest {
+                    return Err(Malformed::new(at, "separators in order"));
+                }
+                if len & 1 != 0 && offset == 0 {
                     return Err(Malformed::new(at, "first block without a key before it"));
                 }
-                index.continues[i / 64] |= 1 << (i % 64);
+                if i == 0 {
+                    index.continues[n / 64] |= (len & 1) << (n % 64);
+                }
+                (offset, last) = (offset + (len >> 1), rest);
             }
+            index.rests.extend_from_slice(last);
+            index.ends.push(index.rests.len() as u32);
+            index.offsets.push(offset);
         }
         r.finish("end of the index")?;
-        if offset != blocks_end {
+        if offset != extent.end {
             return Err(r.malformed("blocks up to the filter"));
         }
         index.rests.shrink_to_fit();
@@ -246,7 +279,7 @@ impl Index {
     }
 
     fn runs(&self) -> Vec<Run> {
-        let mut runs = Vec::new();
+        let mut runs = Vec::with_capacity(1);
         let mut start = 0;
         while start < self.blocks() {
             let first = self.separator(start);

@@ -13,10 +13,13 @@
 //! covers all bytes of the footer before it. Magic, CRC and their offsets are the same in every version.
 
 mod index;
+mod partitions;
 mod ranges;
 mod words;
 
 pub use index::{Index, IndexBuilder, IndexWalk};
+#[doc(hidden)]
+pub use partitions::IndexPartitions;
 pub use ranges::{decode_range_deletes, encode_range_deletes};
 
 use alloc::vec::Vec;

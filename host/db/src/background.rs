@@ -17,7 +17,7 @@ use crate::sync::thread::{self, JoinHandle};
 use crate::sync::{Mutex, now};
 
 /// How often an idle thread polls for work that no event announces, such as compacting expired data.
-const IDLE_POLL: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_POLL: Duration = Duration::from_secs(1);
 /// How often a blocked value-log GC checks whether it can continue.
 const GC_POLL: Duration = Duration::from_millis(10);
 /// Delay before a failed background step is retried, for example after a full disk.
@@ -158,6 +158,7 @@ fn work_loop<V: Vfs, I: MemIndex>(
 ) {
     // If a background step panics, the guard makes the database read-only: no other thread would finish that step.
     let _guard = OnPanic { engine, signals };
+    let mut next_look = now() + IDLE_POLL;
     while let Some(epoch) = signals.epoch_unless(stop) {
         let work = match takes {
             Takes::Log => engine.next_log_work(),
@@ -165,10 +166,12 @@ fn work_loop<V: Vfs, I: MemIndex>(
         };
         let Some(work) = work else {
             *idle_at.lock() = Some(epoch);
-            if !signals.wait_change(epoch, Some(now() + IDLE_POLL)) && takes == Takes::Short {
-                engine.look_when_idle();
-            }
+            signals.wait_change(epoch, Some(now() + IDLE_POLL));
             *idle_at.lock() = None;
+            if takes == Takes::Short && next_look <= now() && !engine.has_flush_work() {
+                engine.look_when_idle();
+                next_look = now() + IDLE_POLL;
+            }
             continue;
         };
         // Throttle value-log GC while a flush runs.

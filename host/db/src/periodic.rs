@@ -1,5 +1,5 @@
-//! Periodic tasks of a database without background threads: the WAL watchdog, value-log GC selection and hot-key
-//! maintenance.
+//! Periodic tasks of a database without background threads: the WAL watchdog, value-log GC selection, early flushes
+//! and hot-key maintenance.
 //!
 //! Called by [`crate::Db::run_background_work`] on any thread. Intervals are measured with the database's clock.
 
@@ -9,7 +9,7 @@ use std::time::Duration;
 use nokv_core::engine::{Engine, GcTick};
 use nokv_core::{MemIndex, Result, Vfs};
 
-use super::background::look_for_collections;
+use super::background::{IDLE_POLL, look_for_collections};
 use super::events::EventListener;
 use super::hot::HotRings;
 use super::options::Options;
@@ -31,6 +31,7 @@ struct Due {
     /// The watchdog's warning has been logged and its condition still holds.
     warned: bool,
     collections: Timer,
+    idle: Timer,
     hot: Timer,
 }
 
@@ -63,6 +64,7 @@ impl PeriodicTasks {
             watchdog: Timer::new(options.watchdog_interval(), now_ns),
             warned: false,
             collections: Timer::new((!interval.is_zero()).then_some(interval), now_ns),
+            idle: Timer::new(Some(IDLE_POLL), now_ns),
             hot: Timer::new(hot.step_interval(), now_ns),
         };
         Self { listener: options.listener.clone(), idle_waits: AtomicU64::new(0), hot, due: Mutex::new(due) }
@@ -83,6 +85,10 @@ impl PeriodicTasks {
             // Check again as soon as this GC pass ends: more segments may qualify.
             due.collections.next = now;
             is_more = true;
+        }
+        if due.idle.is_due(now) {
+            engine.look_when_idle();
+            is_more |= engine.has_flush_work();
         }
         if due.hot.is_due(now) {
             self.hot.step(engine);

@@ -2,6 +2,7 @@
 //! damaged file decides how much is allocated.
 #![allow(missing_docs)]
 
+mod costs;
 mod counting;
 mod lies;
 mod logs;

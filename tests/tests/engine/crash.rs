@@ -33,6 +33,7 @@ workloads! {
     writes_on_a_hostile_disk_with_maps "writes-hostile-maps",
     writes_without_maps "writes-without-maps",
     levels "levels",
+    reclaim "reclaim",
     collection "collection",
     collection_on_a_plain_hostile_disk "collection-hostile",
     numbers "numbers",

@@ -149,8 +149,9 @@ fn an_evicted_filter_is_left_to_the_blocking_read() {
     let db = flushed(fs.clone(), Options { bloom_cache_bytes: 2000, ..options() });
     (KEYS..2 * KEYS).for_each(|n| db.set(&key(n), b"").unwrap());
     db.flush().unwrap();
-    for n in [0, KEYS, 0, KEYS] {
-        db.get(&key(n)).unwrap();
+    // A search in vain makes the next one read the filter.
+    for n in [0, KEYS, KEYS, 0] {
+        db.get(&[&key(n)[..], b"x"].concat()).unwrap();
     }
     let calls = fs.calls();
     assert_eq!(get(&db, &unlimited(), &key(0)), Err(Error::WouldBlock));

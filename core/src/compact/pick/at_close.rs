@@ -10,34 +10,20 @@ use core::cmp::Reverse;
 use nokv_formats::TableId;
 
 use super::{LAST, Picker, Pressure, merge};
-use crate::compact::{BusySet, Choice, LevelSet, PickOptions, Reason, neighbours_to_merge, scores};
+use crate::compact::cuts::is_too_wide;
+use crate::compact::garbage::{share, stored_bytes, sum};
+use crate::compact::{BusySet, Choice, LevelSet, PickOptions, Reason, neighbours_to_merge};
 use crate::level::{Source, TableInfo, Version};
 
 /// The number of small tables that a sorted level may keep.
 const SMALL_TABLES_MAX: usize = 4;
 /// The bytes of tables that one written key pays to have rewritten, on the chance that it replaced a large value.
 const REWRITE_BYTES_PER_KEY: u64 = 64 << 10;
-/// A table of this size is rewritten in a few milliseconds.
-const CHEAP_TABLE_BYTES: u64 = 1 << 20;
 
 /// Whether this much garbage in a database of `total` bytes is worth reclaiming. The limit applies to the tree and to the
 /// value log separately, so a database stays below 5/3 of its live data, or within 4 MiB of it.
 pub(crate) fn is_wasteful(garbage: u64, total: u64) -> bool {
     garbage > (total / 5).max(2 << 20)
-}
-
-/// The size of a table together with the values that it references.
-pub(crate) fn stored_bytes(table: &impl TableInfo) -> u64 {
-    table.meta().file_bytes.saturating_add(table.value_bytes())
-}
-
-fn sum(numbers: impl Iterator<Item = u64>) -> u64 {
-    numbers.fold(0, u64::saturating_add)
-}
-
-/// `part / whole` of `bytes`, and at most all of them.
-fn share(bytes: u64, part: u64, whole: u64) -> u64 {
-    (u128::from(bytes) * u128::from(part.min(whole)) / u128::from(whole.max(1))) as u64
 }
 
 /// The picker's input. No compaction may be running.
@@ -47,7 +33,7 @@ pub(crate) struct AtClose<'a, T> {
     pub(crate) options: &'a PickOptions,
     /// The size at which a compaction splits its output.
     pub(crate) table_bytes: u64,
-    /// For each table in source order, the garbage that its metadata does not show, such as that below range deletes.
+    /// For each table in source order, the garbage that its survey found.
     pub(crate) found: &'a [u64],
     /// Tables from this one on were written by this close. Rewriting one alone again would free nothing.
     pub(crate) first_new: TableId,
@@ -59,7 +45,7 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
     pub(crate) fn pick(&self) -> Option<Choice> {
         // `garbage` accounts for values instead.
         let (opts, busy) = (&PickOptions { value_weight: 0, ..*self.options }, &BusySet::new());
-        let picker = Picker { version: self.version, busy, opts, scores: scores(self.version, busy, opts) };
+        let picker = Picker::new(self.version, busy, opts);
         let fits = |choice: &Choice| self.cost(choice) <= self.budget;
         (self
             .wasteful_tables()
@@ -107,21 +93,7 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
             replaced =
                 replaced.max(share(of_older(T::value_bytes), keys, of_older(|t| t.meta().props.pointers)));
         }
-        let tombstones = share(meta.file_bytes, meta.props.deletes, keys);
-        sum([replaced, tombstones, self.expired(table), found].into_iter())
-    }
-
-    /// Only the first and the last expiry time of a table are known.
-    fn expired(&self, table: &T) -> u64 {
-        let (meta, now) = (table.meta(), self.pressure.now_ms);
-        let (first, last) = (meta.props.expiry_min, meta.props.expiry_max);
-        if first == 0 || now < first {
-            0
-        } else if last <= now || meta.file_bytes <= CHEAP_TABLE_BYTES {
-            stored_bytes(table)
-        } else {
-            share(stored_bytes(table), now - first, last - first)
-        }
+        replaced.saturating_add(found)
     }
 
     /// The tables after `source` in read order that overlap it.
@@ -157,6 +129,11 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
             sizes.iter().filter(|size| **size < self.table_bytes / 2).count() > SMALL_TABLES_MAX
         };
         let inputs = tables.get(neighbours_to_merge(&sizes, limit).filter(|_| is_due)?)?;
+        let span =
+            inputs.first()?.meta().props.smallest.as_ref()..=inputs.last()?.meta().props.largest.as_ref();
+        if is_too_wide(self.version, level, span, self.options) {
+            return None;
+        }
         let set = LevelSet { level, ingest: false };
         let reason = if level == 0 { Reason::LevelZero } else { Reason::LevelFull };
         Some(merge(inputs.iter().map(|table| (set, table.meta())).collect(), set, reason))

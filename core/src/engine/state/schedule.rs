@@ -1,6 +1,6 @@
 //! Lock-free scheduling state of background work. Flushes and compactions are claimed under the install lock instead.
 //!
-//! 1. At most one file removal and one WAL preallocation run at a time.
+//! 1. At most one file removal, one removal of dead tables and one WAL preallocation run at a time.
 //! 2. A flush that waits for a batch to be published is woken by that batch's writer.
 
 use nokv_formats::Seq;
@@ -37,6 +37,7 @@ impl RunFlag {
 /// Which steps run, and what the next flush waits for.
 pub(crate) struct Schedule {
     pub(crate) removing: RunFlag,
+    pub(crate) dropping_tables: RunFlag,
     pub(crate) preallocating: RunFlag,
     /// Whether the claimed WAL step is to make a segment. Otherwise it only populates pages.
     pub(crate) segment_due: AtomicBool,
@@ -56,6 +57,7 @@ impl Schedule {
     pub(crate) fn new() -> Self {
         Self {
             removing: RunFlag::new(),
+            dropping_tables: RunFlag::new(),
             preallocating: RunFlag::new(),
             segment_due: AtomicBool::new(false),
             pages_due: RunFlag::new(),

@@ -107,7 +107,7 @@ fn swapped_blocks_and_blocks_of_another_table() {
     let meta = build(&disk, "t", &model, &[], options(160, Compression::None));
     let whole = disk.bytes("t");
     let table = open(&disk, "t", &meta, 0);
-    let origin = |i| table.loaded().unwrap().index.block(i).unwrap();
+    let origin = |i| index_of(&table).block(i).unwrap();
     let (a, a_len) = origin(1);
     let same_len = (2..8).map(origin).find(|(_, len)| *len == a_len);
     let (b, _) = same_len.expect("two blocks of one length");

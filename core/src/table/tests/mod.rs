@@ -106,6 +106,13 @@ fn open(disk: &Disk, path: &str, meta: &TableMeta, cache_bytes: usize) -> Arc<Ta
     Arc::new(Table::new(disk.clone(), path, meta.clone(), shared))
 }
 
+/// Reads a table's whole index.
+fn index_of(table: &Table<Disk>) -> nokv_formats::table::Index {
+    let footer = read_footer(&*table.file().unwrap(), table.path()).unwrap();
+    nokv_formats::table::Index::decode(&table.read_section(footer.index()).unwrap(), footer.blocks_end)
+        .unwrap()
+}
+
 fn find(table: &Table<Disk>, key: KeyRef<'_>) -> Result<Seen, Error> {
     let mut seen = Vec::new();
     table.find(key, key_hash(key), &mut |entry, block| {

@@ -70,7 +70,7 @@ fn a_cached_block_needs_no_file() {
 fn a_damaged_neighbour_fails_only_the_reads_that_need_it() {
     let (disk, tables) = tables(1, 3, 1 << 20);
     let (table, mut bytes) = (&tables[0], disk.bytes("t0"));
-    let index = &table.loaded().unwrap().index;
+    let index = index_of(table);
     let (offset, _) = index.block(3).unwrap();
     bytes[offset as usize + 10] ^= 1;
     disk.set("t0", &bytes);
@@ -119,7 +119,7 @@ fn filters_stay_below_their_bound_and_answers_are_right() {
     read_all(&unbounded[0]);
     let one = unbounded[0].shared.filters().stats().bytes;
     for bound in [1, one, 2 * one, 6 * one] {
-        let (_, tables) = tables_with(30, 3, 0, bound);
+        let (_, tables) = tables_with(30, 3, 1 << 20, bound);
         let shared = tables[0].shared.clone();
         for _ in 0..3 {
             for table in &tables {
@@ -167,13 +167,14 @@ fn a_filter_that_is_damaged_when_it_is_read_again_is_an_error() {
     let one = unbounded[0].shared.filters().stats().bytes;
     let (disk, tables) = tables_with(20, 3, 0, 2 * one);
     tables.iter().for_each(|table| read_all(table));
-    // The first stays, the last is on the clock, the second was there and left.
-    let at = tables[1].loaded().unwrap().filter_at.start;
-    let mut bytes = disk.bytes(tables[1].path());
+    // The first stays, the second fills the cache, and the third is read after a search in vain.
+    let at = tables[2].loaded().unwrap().filter_at.start;
+    let mut bytes = disk.bytes(tables[2].path());
     bytes[at as usize] ^= 1;
-    disk.set(tables[1].path(), &bytes);
-    tables[1].shared.files().close_all();
-    let found = find(&tables[1], KeyRef::new(CfId(0), b"key000"));
+    disk.set(tables[2].path(), &bytes);
+    tables[2].shared.files().close_all();
+    assert_eq!(find(&tables[2], KeyRef::new(CfId(0), absent(0).as_bytes())), Ok(Vec::new()));
+    let found = find(&tables[2], KeyRef::new(CfId(0), b"key000"));
     assert!(matches!(found, Err(Error::Corrupt { offset, .. }) if offset == at), "{found:?}");
     // Without the filter the block tells.
     assert_eq!(find(&tables[0], KeyRef::new(CfId(0), b"key000")).unwrap().len(), 1);
@@ -189,4 +190,33 @@ fn nothing_is_read_before_first_use() {
     assert_eq!(disk.opens(), before);
     cursor.seek_first().unwrap();
     assert_eq!(disk.opens(), before + 1);
+}
+
+#[test]
+fn reading_many_tables_keeps_indexes_and_blocks_within_the_cache() {
+    let capacity = 300 << 10;
+    let (_, tables) = tables(200, 3, capacity);
+    let shared = tables[0].shared.clone();
+    for table in tables.iter().chain(&tables) {
+        read_all(table);
+        assert!(shared.pinned_bytes() + shared.cache().stats().bytes <= capacity);
+    }
+    let indexes: usize = tables.iter().map(|table| table.memory_bytes()).sum();
+    assert_eq!(indexes, shared.pinned_bytes() + shared.filters().stats().bytes);
+    assert_eq!(tables[100].loaded().unwrap().index.resident().len(), 0);
+    drop(tables);
+    assert_eq!((shared.pinned_bytes(), shared.cache().stats().bytes), (0, 0));
+}
+
+#[test]
+fn reading_an_index_partition_that_was_damaged_after_the_first_load_fails() {
+    let (disk, tables) = tables(1, 3, 0);
+    assert_eq!(find(&tables[0], KeyRef::new(CfId(0), b"key000")).unwrap().len(), 1);
+    let mut bytes = disk.bytes("t0");
+    let last_separator =
+        bytes.len() - nokv_formats::table::FOOTER_BYTES - nokv_formats::block::TRAILER_BYTES - 1;
+    bytes[last_separator] ^= 1;
+    disk.set("t0", &bytes);
+    tables[0].shared.files().close_all();
+    assert!(matches!(find(&tables[0], KeyRef::new(CfId(0), b"key099")), Err(Error::Corrupt { .. })));
 }

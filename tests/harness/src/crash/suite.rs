@@ -43,6 +43,7 @@ pub fn all() -> Vec<Workload> {
         hostile_with_maps("writes-hostile-maps", workloads::writes),
         Workload { capabilities: WITHOUT_MAPS, ..usual("writes-without-maps", workloads::writes) },
         usual("levels", workloads::levels),
+        usual("reclaim", workloads::reclaim),
         usual("collection", workloads::collection),
         hostile("collection-hostile", workloads::collection),
         usual("numbers", workloads::numbers),

@@ -89,6 +89,30 @@ pub fn levels(mut d: Drive) {
     d.close();
 }
 
+/// Flushes that go to the last level, the split of a wide table, and tables that are removed unread.
+pub fn reclaim(mut d: Drive) {
+    let bottom = |d: &Drive| d.engine().view().tables.levels()[6].tables.len();
+    for round in 0..6 {
+        let mut ops: Vec<_> = (0..18).map(|n| d.put(0, &key(round * 18 + n), 2000)).collect();
+        ops.push(d.put(1, "count", 8));
+        d.write(ops);
+        d.flush();
+    }
+    assert_eq!(bottom(&d), 6);
+    let snapshot = d.engine().snapshot();
+    d.write(vec![Op::DeleteRange(0, key(90).into(), key(200).into())]);
+    d.flush();
+    d.work();
+    assert_eq!(bottom(&d), 6, "the snapshot needs every table");
+    drop(snapshot);
+    d.work();
+    assert_eq!(bottom(&d), 5);
+    d.write(vec![del(0, 0), Op::DeleteRange(0, key(30).into(), key(40).into()), del(0, 89)]);
+    d.flush();
+    d.compact(0);
+    d.close();
+}
+
 /// Large values, overwritten, collected; deaths and clean closes between.
 pub fn collection(mut d: Drive) {
     for round in 0..3 {

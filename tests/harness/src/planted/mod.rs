@@ -152,4 +152,5 @@ pub const PLANTED: &[(Bug, Probe)] = &[
     (Bug::CutBytesStay, Probe::RecordLog),
     (Bug::PhantomAfterLastKey, Probe::Serializable),
     (Bug::OldRecordsReplayed, Probe::RecycledLog),
+    (Bug::DeadTableIgnoresSnapshots, MODEL),
 ];

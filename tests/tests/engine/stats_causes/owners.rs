@@ -232,6 +232,7 @@ fn filters_and_indexes_in_memory_are_hits() {
         assert_eq!((slow.stats().cache.bloom_hit_rate, slow.stats().cache.index_hit_rate), (0.0, 0.0));
         for k in (0..400).chain(0..400) {
             slow.db.get(format!("key{k:05}").as_bytes()).unwrap().unwrap();
+            assert!(slow.db.get(format!("key{k:05}x").as_bytes()).unwrap().is_none());
         }
         let cache = slow.stats().cache;
         (cache.bloom_hit_rate, cache.index_hit_rate)

@@ -1,0 +1,153 @@
+//! Finds garbage, so that its space comes back without further writes. `compact::pick::reclaim` decides what is worth a
+//! compaction.
+
+use alloc::vec::Vec;
+
+use nokv_formats::{Kind, TableId, Version};
+
+use crate::compact::garbage::{EntryBytes, Garbage, shrinkage, stored_bytes, sum};
+use crate::compact::{BusySet, Choice, Picker, Pressure};
+use crate::engine::compaction::Task;
+use crate::engine::{Engine, Families};
+use crate::error::Result;
+use crate::index::MemIndex;
+use crate::read::view::{Tables, View};
+use crate::sync::Arc;
+use crate::table::Table;
+use crate::vfs::Vfs;
+
+mod dead;
+mod sample;
+
+use dead::DeadTables;
+use sample::Sampler;
+
+/// The disk is short of space if less than this fraction of the tables' size is free.
+const SHORT_FREE_SHARE: u64 = 4;
+/// A compaction then needs only this fraction of the usual gain.
+const SHORT_GAIN_SHARE: u64 = 4;
+/// The tables that one step of a close may survey.
+const SURVEYS_AT_CLOSE: usize = 32;
+/// A flush costs at least as much as writing this fraction of a full memtable.
+const FLUSH_SHARE: u64 = 4;
+
+/// The best known garbage of each table.
+struct Estimates {
+    families: Arc<Families>,
+    entry_bytes_max: EntryBytes,
+    now_ms: u64,
+    may_wait: bool,
+}
+
+impl Estimates {
+    fn surveyed<V: Vfs>(&self, table: &Table<V>) -> Option<Garbage> {
+        let survey = table.survey.get()?;
+        let is_current =
+            survey.families_dropped == self.families.dropped().len() || !self.may_have_dropped(table);
+        is_current.then(|| survey.at(self.now_ms, self.may_wait))
+    }
+
+    fn may_have_dropped<V: Vfs>(&self, table: &Table<V>) -> bool {
+        self.families.dropped_within(&table.meta().props).next().is_some()
+    }
+
+    /// The survey's result, or an upper bound.
+    fn of<V: Vfs>(&self, table: &Arc<Table<V>>) -> Garbage {
+        self.surveyed(table).unwrap_or_else(|| Garbage {
+            dropped: if self.may_have_dropped(table) { stored_bytes(table) } else { 0 },
+            ..Garbage::upper_bound(table, self.entry_bytes_max, self.now_ms)
+        })
+    }
+
+    fn needs_survey<V: Vfs>(&self, table: &Arc<Table<V>>) -> bool {
+        self.surveyed(table).is_none() && self.of(table).total() > 0
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    fn estimates(&self, tables: &Tables<V>, now_ms: u64, may_wait: bool) -> Estimates {
+        let entry_bytes_max = EntryBytes::max_of(tables, self.options.separate_from());
+        Estimates { families: self.families(), entry_bytes_max, now_ms, may_wait }
+    }
+
+    fn is_disk_short(&self, tables: &Tables<V>) -> bool {
+        self.space.last_free_bytes() < tables.file_bytes() / SHORT_FREE_SHARE
+    }
+
+    /// The share of its cost that a compaction or an early flush must gain.
+    fn gain_percent(&self, tables: &Tables<V>) -> u64 {
+        self.options.pick.dead_percent / if self.is_disk_short(tables) { SHORT_GAIN_SHARE } else { 1 }
+    }
+
+    /// Whether [`Engine::remove_dead_tables`] has work to do.
+    pub(super) fn may_have_dead_tables(
+        &self,
+        tables: &Tables<V>,
+        busy: &BusySet,
+        pressure: &Pressure,
+    ) -> bool {
+        let oldest = pressure.oldest_snapshot.min(self.published());
+        DeadTables::find(tables, busy, &self.families(), oldest, pressure.now_ms).needs_work()
+    }
+
+    /// A compaction that is worth its cost. If that rests on upper bounds, the task is to survey its inputs instead.
+    pub(super) fn pick_reclaim(
+        &self,
+        tables: &Tables<V>,
+        picker: &Picker<'_, Arc<Table<V>>>,
+        pressure: &Pressure,
+    ) -> Option<(Choice, Task)> {
+        let estimates = self.estimates(tables, pressure.now_ms, !self.is_disk_short(tables));
+        let choice = picker.reclaim(pressure, self.gain_percent(tables), &|table| estimates.of(table))?;
+        let mut inputs = choice.tables().into_iter().filter_map(|id| tables.find(id));
+        let unknown = inputs.find(|source| estimates.needs_survey(source.table));
+        Some((choice, unknown.map_or(Task::Compact, |source| Task::Survey(source.table.meta().id))))
+    }
+
+    pub(super) fn survey_table(&self, id: TableId) -> Result<()> {
+        let tables = self.view().tables.clone();
+        if let Some(source) = tables.find(id) {
+            let entry_bytes_max = EntryBytes::max_of(&tables, 0).mean;
+            let survey = sample::survey(&tables, &source, &self.families(), entry_bytes_max)?;
+            source.table.survey.replace(Some(Arc::new(survey)));
+        }
+        Ok(())
+    }
+
+    /// The garbage of each table in source order, as far as a bounded number of surveys shows it.
+    pub(super) fn garbage_at_close(&self, tables: &Tables<V>, now_ms: u64) -> Result<Vec<u64>> {
+        let estimates = self.estimates(tables, now_ms, false);
+        for table in tables.tables().filter(|table| estimates.needs_survey(table)).take(SURVEYS_AT_CLOSE) {
+            self.survey_table(table.meta().id)?;
+        }
+        Ok(tables.tables().map(|table| estimates.surveyed(table).map_or(0, Garbage::total)).collect())
+    }
+
+    /// Whether the active memtable hides enough in the tables to pay for its flush. Looks up each sampled write once.
+    pub(super) fn memtable_hides_much(&self, view: &View<V, I>) -> Result<bool> {
+        let (tables, sample) = (&*view.tables, view.active.sample());
+        let cost = (view.active.memory_bytes() as u64).max(self.options.memtable_bytes as u64 / FLUSH_SHARE);
+        let needed = (cost / 100).saturating_mul(self.gain_percent(tables)).max(1);
+        if sum(tables.tables().map(stored_bytes)) < needed {
+            return Ok(false);
+        }
+        let (sampler, largest) = (Sampler { tables, source: None }, EntryBytes::max_of(tables, 0).mean);
+        let (writes, since) = sample.take(self.published());
+        let new_ranges: Vec<_> = view.active.with_ranges(|ranges| {
+            ranges
+                .fragments()
+                .iter()
+                .filter(|range| range.seqs.iter().all(|seq| *seq > since))
+                .cloned()
+                .collect()
+        });
+        let mut hidden = sample.add_hidden(sampler.hidden_by_ranges(&new_ranges)?);
+        for write in &writes {
+            let may_shrink = write.version == Version::MAX && shrinkage(largest, write.bytes) > 0;
+            if hidden < needed && (may_shrink || matches!(write.kind, Kind::Delete | Kind::Purge)) {
+                hidden = sample.add_hidden(sampler.hidden_by_write(write)?);
+            }
+        }
+        Ok(hidden >= needed)
+    }
+}

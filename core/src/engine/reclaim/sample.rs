@@ -1,0 +1,199 @@
+//! Measures garbage by sampling: reads a few blocks of a table, and looks up what their entries hide in older tables.
+//!
+//! The work for one table is bounded, whatever its size and that of the tree. The block cache is left alone.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use nokv_formats::{EntryRef, KeyRef, Kind, Seq, Version};
+
+use crate::compact::garbage::{ENTRY_BYTES, Expiries, Survey, raw_bytes, share, shrinkage, stored_bytes};
+use crate::cursor::Cursor;
+use crate::engine::Families;
+use crate::error::Result;
+use crate::level::Source;
+use crate::memtable::{SampledWrite, separated_bytes};
+use crate::read::budget::ReadTier;
+use crate::read::range_set::Fragment;
+use crate::read::view::Tables;
+use crate::splitmix::mix;
+use crate::sync::Arc;
+use crate::table::{CursorOptions, Table};
+use crate::vfs::Vfs;
+
+/// The blocks that are read of a table, and of its part below a range delete.
+const TABLE_BLOCKS: usize = 24;
+const RANGE_BLOCKS: usize = 4;
+/// The deletes, and the puts, that are looked up. Sizes vary far more if there is a value log.
+const LOOKUPS: usize = 24;
+const LOOKUPS_WITH_VALUE_LOG: usize = 256;
+/// The range deletes for which the partly covered tables are read.
+const RANGES: usize = 16;
+/// The versions of one key that are read in one table.
+const VERSIONS_MAX: usize = 1024;
+
+const UNCACHED: CursorOptions = CursorOptions { fill_cache: false, read_ahead: 0 };
+
+pub(super) type TableSource<'a, V> = Source<'a, Arc<Table<V>>>;
+
+/// Divides `all` into at most `count` strata, and returns one number of each with the stratum's size. The numbers are
+/// irregular, so that periodic data does not bias them.
+fn strata(all: Range<usize>, count: usize) -> impl Iterator<Item = (usize, u64)> {
+    all.clone().step_by(all.len().div_ceil(count).max(1)).map(move |start| {
+        let len = all.len().div_ceil(count).min(all.end - start) as u64;
+        (start + (mix(start as u64) % len) as usize, len)
+    })
+}
+
+/// The bytes that an entry takes on disk.
+fn entry_bytes<V: Vfs>(table: &Table<V>, key: KeyRef<'_>, entry: &EntryRef<'_>) -> u64 {
+    let inline = if entry.kind == Kind::Put { entry.value.len() } else { 0 };
+    let raw = (key.user_key.len() + inline) as u64 + ENTRY_BYTES;
+    share(table.meta().file_bytes, raw, raw_bytes(&table.meta().props)).max(1) + separated_bytes(entry)
+}
+
+/// The bytes of a table in `start..end` that were written before `seq`.
+fn bytes_before<V: Vfs>(
+    table: &Arc<Table<V>>,
+    start: KeyRef<'_>,
+    end: Option<&[u8]>,
+    seq: Seq,
+) -> Result<u64> {
+    let (mut cursor, mut bytes) = (table.cursor(UNCACHED), 0u64);
+    for (block, weight) in strata(table.blocks_in(start, end)?, RANGE_BLOCKS) {
+        cursor.visit_block(block, &mut |key, entry| {
+            if entry.seq < seq
+                && start <= key
+                && key.cf == start.cf
+                && end.is_none_or(|end| key.user_key < end)
+            {
+                bytes = bytes.saturating_add(weight.saturating_mul(entry_bytes(table, key, &entry)));
+            }
+        })?;
+    }
+    Ok(bytes.min(stored_bytes(table)))
+}
+
+/// Measures what the writes of one source hide.
+pub(super) struct Sampler<'a, V: Vfs> {
+    pub(super) tables: &'a Tables<V>,
+    /// `None` for a memtable.
+    pub(super) source: Option<&'a TableSource<'a, V>>,
+}
+
+impl<V: Vfs> Sampler<'_, V> {
+    fn is_older(&self, other: &TableSource<'_, V>) -> bool {
+        self.source.is_none_or(|source| other.may_be_older_than(source))
+    }
+
+    /// The bytes that `write` hides, times its weight.
+    pub(super) fn hidden_by_write(&self, write: &SampledWrite) -> Result<u64> {
+        let (key, mut old) = (write.key.as_ref(), 0u64);
+        'tables: for Source { table, .. } in self.tables.sources_for_key(key).filter(|s| self.is_older(s)) {
+            let mut cursor = table.cursor(UNCACHED);
+            cursor.seek(key)?;
+            if !cursor.valid() || cursor.key() != key {
+                continue;
+            }
+            for _ in 0..VERSIONS_MAX {
+                let Some(entry) = cursor.entry() else { break };
+                let is_below = write.kind == Kind::Delete && entry.version < write.version;
+                if entry.seq < write.seq && (is_below || entry.version == write.version) {
+                    // The rest counts for that older delete.
+                    if entry.kind == Kind::Delete {
+                        break 'tables;
+                    }
+                    old = old.saturating_add(entry_bytes(table, key, &entry));
+                }
+                cursor.next_entry()?;
+            }
+        }
+        Ok(if write.kind.has_value() { shrinkage(old, write.bytes) } else { old }
+            .saturating_mul(write.weight))
+    }
+
+    /// The bytes that range deletes hide.
+    pub(super) fn hidden_by_ranges(&self, ranges: &[Fragment]) -> Result<u64> {
+        let (mut sampled, mut bytes) = (strata(0..ranges.len(), RANGES).peekable(), 0u64);
+        for (n, range) in ranges.iter().enumerate() {
+            let weight = sampled.next_if(|(at, _)| *at == n).map(|(_, weight)| weight);
+            bytes = bytes.saturating_add(self.hidden_by_range(range, weight)?);
+        }
+        Ok(bytes)
+    }
+
+    /// Tables that are only partly covered count `weight` times, or not at all.
+    fn hidden_by_range(&self, range: &Fragment, weight: Option<u64>) -> Result<u64> {
+        let (seq, end) = (range.seqs.first().copied().unwrap_or_default(), KeyRef::new(range.cf, &range.end));
+        let (mut start, mut bytes) = (KeyRef::new(range.cf, &range.start), 0u64);
+        for Source { table, .. } in self.tables.sources_in(start..=end).filter(|s| self.is_older(s)) {
+            let props = &table.meta().props;
+            if props.seq_max < seq && table.lies_in(start, Some(&range.end)) {
+                bytes = bytes.saturating_add(stored_bytes(table));
+            } else if let Some(weight) = weight.filter(|_| props.seq_min < seq && start < end) {
+                let covered = bytes_before(table, start, Some(&range.end), seq)?;
+                bytes = bytes.saturating_add(covered.saturating_mul(weight));
+            }
+            // A queue is trimmed from the same start each time. What an older range delete hides counts for that one.
+            if props.range_deletes > 0 && props.seq_max < seq {
+                start = table.range_set_from(ReadTier::Disk)?.covered_until(start, |_| true);
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+/// Samples one table. A put is looked up only if an entry of `entry_bytes_max` would be much larger.
+pub(super) fn survey<V: Vfs>(
+    tables: &Tables<V>,
+    source: &TableSource<'_, V>,
+    families: &Families,
+    entry_bytes_max: u64,
+) -> Result<Survey> {
+    let (table, sampler) = (source.table, Sampler { tables, source: Some(source) });
+    let (mut expiries, mut deletes, mut puts) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut cursor, mut hidden) = (table.cursor(UNCACHED), 0u64);
+    for (block, weight) in strata(0..table.blocks()?, TABLE_BLOCKS) {
+        cursor.visit_block(block, &mut |key, entry| {
+            let bytes = entry_bytes(table, key, &entry);
+            let write = || SampledWrite { bytes, ..SampledWrite::new(key, &entry, weight) };
+            if !entry.kind.has_value() {
+                hidden = hidden.saturating_add(bytes.saturating_mul(weight));
+                deletes.push(write());
+                return;
+            }
+            if entry.expires_at != 0 {
+                expiries.push((entry.expires_at, bytes.saturating_mul(weight)));
+            }
+            if entry.version == Version::MAX && shrinkage(entry_bytes_max, bytes) > 0 {
+                puts.push(write());
+            }
+        })?;
+    }
+    let props = &table.meta().props;
+    let has_values = tables.tables().any(|table| table.value_bytes() > 0);
+    let is_small = props.entries() <= LOOKUPS_WITH_VALUE_LOG as u64;
+    for writes in [deletes, puts] {
+        for (n, weight) in
+            strata(0..writes.len(), if has_values && is_small { LOOKUPS_WITH_VALUE_LOG } else { LOOKUPS })
+        {
+            hidden = hidden.saturating_add(sampler.hidden_by_write(&writes[n])?.saturating_mul(weight));
+        }
+    }
+    if props.range_deletes > 0 {
+        let own = share(table.meta().file_bytes, props.range_deletes, props.range_deletes + props.entries());
+        hidden = hidden
+            .saturating_add(own)
+            .saturating_add(sampler.hidden_by_ranges(table.range_set()?.fragments())?);
+    }
+    let mut dropped = 0u64;
+    for cf in families.dropped_within(props) {
+        dropped = dropped.saturating_add(bytes_before(table, KeyRef::new(cf, &[]), None, Seq::MAX)?);
+    }
+    Ok(Survey {
+        dropped,
+        families_dropped: families.dropped().len(),
+        hidden,
+        expiries: Expiries::new(expiries),
+    })
+}

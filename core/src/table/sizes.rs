@@ -1,0 +1,92 @@
+//! Estimates of how much of a table lies in a key range, from its index.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use nokv_formats::{CfId, KeyRef};
+
+use super::index::IndexReader;
+use super::open::Table;
+use crate::error::Result;
+use crate::read::budget::ReadTier;
+use crate::vfs::Vfs;
+
+/// The end of `lower..upper`. An open range ends with its column family.
+fn end_of<'k>(lower: KeyRef<'_>, upper: Option<&'k [u8]>) -> Option<KeyRef<'k>> {
+    let next_family = || Some(KeyRef::new(CfId(lower.cf.0.checked_add(1)?), b""));
+    upper.map(|upper| KeyRef::new(lower.cf, upper)).or_else(next_family)
+}
+
+impl<V: Vfs> Table<V> {
+    /// The fraction of the table's blocks in `lower..upper`; 1 if unknown. Only a table that crosses a bound is read.
+    pub fn share_of(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> f64 {
+        if self.lies_in(lower, upper) {
+            return f64::from(self.meta().props.entries() > 0);
+        }
+        match (self.blocks_in(lower, upper), self.loaded.get()) {
+            (Ok(within), _) if within.is_empty() => 0.0,
+            (Ok(within), Some(loaded)) => within.len() as f64 / loaded.index.blocks() as f64,
+            _ => 1.0,
+        }
+    }
+
+    /// Whether all of its keys are in `lower..upper`.
+    pub(crate) fn lies_in(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> bool {
+        let props = &self.meta().props;
+        lower <= props.smallest.as_ref()
+            && end_of(lower, upper).is_none_or(|end| props.largest.as_ref() < end)
+    }
+
+    /// The number of data blocks.
+    pub(crate) fn blocks(&self) -> Result<usize> {
+        Ok(self.loaded()?.index.blocks())
+    }
+
+    /// Numbers of the blocks that may hold keys of `lower..upper`.
+    ///
+    /// # Errors
+    /// Fails if the table cannot be loaded. A table outside the range is not loaded.
+    pub(crate) fn blocks_in(&self, lower: KeyRef<'_>, upper: Option<&[u8]>) -> Result<Range<usize>> {
+        let (props, end) = (&self.meta().props, end_of(lower, upper));
+        if end.is_some_and(|end| props.smallest.as_ref() >= end) || props.largest.as_ref() < lower {
+            return Ok(0..0);
+        }
+        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, true));
+        let from = if lower <= props.smallest.as_ref() { 0 } else { reader.find(&open, lower)? };
+        let to = match end.filter(|end| *end <= props.largest.as_ref()) {
+            Some(end) => open.index.blocks().min(reader.find(&open, end)? + 1),
+            None => open.index.blocks(),
+        };
+        Ok(from.min(to)..to)
+    }
+
+    /// Visits the blocks of `lower..upper` in groups of `stride`, with each group's upper separator key and size.
+    ///
+    /// # Errors
+    /// As [`Table::blocks_in`].
+    pub(crate) fn pieces(
+        &self,
+        lower: KeyRef<'_>,
+        upper: Option<&[u8]>,
+        stride: usize,
+        visit: &mut dyn FnMut(Vec<u8>, u64),
+    ) -> Result<()> {
+        let blocks = self.blocks_in(lower, upper)?;
+        if blocks.is_empty() {
+            return Ok(());
+        }
+        let (open, mut reader) = (self.open(ReadTier::Disk)?, IndexReader::new(ReadTier::Disk, false));
+        let (mut start, _) = self.block_extent(&*reader.of_block(&open, blocks.start)?, blocks.start)?;
+        for first in blocks.clone().step_by(stride) {
+            let last = (first + stride).min(blocks.end) - 1;
+            let partition = reader.of_block(&open, last)?;
+            let (at, len) = self.block_extent(&partition, last)?;
+            let end = at + len as u64;
+            if let Some(key) = partition.key_behind(last).filter(|key| key.cf == lower.cf) {
+                visit(key.user_key, end - start);
+            }
+            start = end;
+        }
+        Ok(())
+    }
+}
