@@ -180,12 +180,25 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// memtables, and value-log garbage that is not collected yet. The delay is 64 us per KiB times the square of that
     /// fraction. With the defaults, 18 level-0 tables (halfway from 12 to 24) limit each writing thread to 61 MiB/s.
     pub fn stall(&self) -> Stall {
+        self.stall_with(false)
+    }
+
+    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them.
+    #[doc(hidden)]
+    pub fn stall_after_flushes(&self) -> Stall {
+        self.stall_with(true)
+    }
+
+    fn stall_with(&self, counts_flushes: bool) -> Stall {
         let view = self.view.load();
         let sealed = view.sealed.len();
         let level0 = view.tables.levels()[0].tables.len();
         let options = &self.options;
         let active_full = view.active.memory_bytes() >= options.memtable_bytes;
-        if (sealed >= options.sealed_memtables_max && active_full) || level0 >= options.level0_stop_tables {
+        let coming = if counts_flushes { sealed } else { 0 };
+        if (sealed >= options.sealed_memtables_max && active_full)
+            || level0 + coming >= options.level0_stop_tables
+        {
             return Stall::Stop;
         }
         // 0 at the slowdown mark, 1 at the stop mark.

@@ -12,7 +12,6 @@
 //! | `session`, `store` | the state of an invocation; databases and backup locations |
 //! | `records`, `output` | record formats; text, JSON and progress bars |
 //! | `process` | logging, metrics, signals, memory budget |
-#![forbid(unsafe_code)]
 
 mod args;
 mod commands;
@@ -55,6 +54,8 @@ pub mod internal {
 
 /// Runs the command in the process's arguments, with the real file system and the standard streams.
 pub fn main() -> ExitCode {
+    #[cfg(any(feature = "redis", feature = "cluster"))]
+    process::memory::heap::own_process();
     // The main thread has 1 or 2 MiB of stack on Windows, and 8 MiB elsewhere.
     if cfg!(windows)
         && let Ok(thread) =

@@ -29,6 +29,7 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::group_sync::GroupSync;
 use super::mailbox::Mailbox;
+use super::pacing::{DELAY_NS_MAX, Debt};
 use super::waiting::WaitContext;
 use super::write_counters::{LeaderCounts, WriteCounters, WriteSnapshot};
 use crate::sync::atomic::Ordering;
@@ -132,6 +133,8 @@ pub(crate) struct CommitParams {
     pub(crate) scale: u32,
     /// Return [`Error::Busy`] instead of waiting for background work.
     pub(crate) no_wait: bool,
+    /// Leave a delay as a [`Debt`] instead of sleeping.
+    pub(crate) is_paced: bool,
 }
 
 /// The error that a `no_wait` writer gets during a write stall.
@@ -148,6 +151,7 @@ pub(crate) struct CommitQueue<I> {
     /// Notified when a batch is queued while the leader is waiting for followers.
     arrived: Condvar,
     syncs: GroupSync,
+    pub(crate) debt: Debt,
     counters: WriteCounters,
 }
 
@@ -166,6 +170,7 @@ impl<I: MemIndex> CommitQueue<I> {
             state: Mutex::new(state),
             arrived: Condvar::new(),
             syncs: GroupSync::default(),
+            debt: Debt::default(),
             counters: WriteCounters::default(),
         }
     }
@@ -208,7 +213,8 @@ impl<I: MemIndex> CommitQueue<I> {
             return Ok(target.engine.published());
         }
         if !params.no_wait {
-            slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline)?;
+            let debt = (params.is_paced && target.periodic.is_none()).then_some(&self.debt);
+            slow_down(target, batch.bytes() + batch.value_bytes_max(), options.deadline, debt)?;
         } else if target.engine.stall() == Stall::Stop
             // Fail early: logging would also fail, but only after the batch's large values had become garbage in the
             // value log.
@@ -251,7 +257,7 @@ impl<I: MemIndex> CommitQueue<I> {
         deadline: Option<Instant>,
         params: CommitParams,
     ) -> Result<(Seq, Position)> {
-        slow_down(target, batch.bytes() + batch.value_bytes_max(), deadline)?;
+        slow_down(target, batch.bytes() + batch.value_bytes_max(), deadline, None)?;
         let (prepared, _separated) = self.prepare(target, batch)?;
         let request = Request {
             batch: prepared.into_owned(),
@@ -597,9 +603,15 @@ fn slow_down<V: Vfs, I: MemIndex>(
     target: &WaitContext<'_, V, I>,
     bytes: usize,
     deadline: Option<Instant>,
+    debt: Option<&Debt>,
 ) -> Result<()> {
     match target.engine.stall() {
         Stall::None => Ok(()),
+        Stall::Slow { ns_per_kib }
+            if debt.is_some_and(|debt| debt.try_add(ns_per_kib * (bytes as u64).div_ceil(1024))) =>
+        {
+            Ok(())
+        }
         stall => wait_for_debt(target, bytes, deadline, stall),
     }
 }
@@ -631,7 +643,7 @@ fn wait_for_debt<V: Vfs, I: MemIndex>(
                     return Ok(());
                 }
                 OWED.set(0);
-                let until = now() + Duration::from_nanos(owed.min(100_000_000));
+                let until = now() + Duration::from_nanos(owed.min(DELAY_NS_MAX));
                 if deadline.is_some_and(|d| d < until) {
                     return Err(Error::DeadlineExceeded);
                 }

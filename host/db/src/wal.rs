@@ -107,7 +107,7 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         let sync = options.sync.unwrap_or(inner.options.sync_writes);
         // Do not apply the per-key write rate limit for hot keys: Raft has already committed this batch, so it must be
         // applied.
-        let params = CommitParams { sync, scale: 1, no_wait: false };
+        let params = CommitParams { sync, scale: 1, no_wait: false, is_paced: false };
         let _admitted = inner.admission.admit(options.deadline)?;
         inner.queue.commit_with_sections(&self.db.target(), batch, sections, options.deadline, params)
     }

@@ -134,7 +134,22 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ///
     /// # Errors
     /// As [`Db::write`].
-    pub fn write_for_more(&self, mut batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
+    pub fn write_for_more(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
+        self.write_batch(batch, options, false)
+    }
+
+    /// Like [`Db::write_for_more`], for a caller that follows [`Db::write_pace`].
+    #[doc(hidden)]
+    pub fn write_paced(&self, batch: WriteBatch, options: &WriteOptions) -> Result<(Seq, WriteBatch)> {
+        self.write_batch(batch, options, true)
+    }
+
+    fn write_batch(
+        &self,
+        mut batch: WriteBatch,
+        options: &WriteOptions,
+        is_paced: bool,
+    ) -> Result<(Seq, WriteBatch)> {
         self.check(CfId::DEFAULT)?;
         let mut checked = CfId::DEFAULT;
         for op in batch.iter() {
@@ -147,7 +162,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             self.check_conflicts_are_detected()?;
             self.inner.engine.precheck_ranges(&mut batch)?;
         }
-        let seq = self.commit(&batch, options)?;
+        let seq = self.commit(&batch, options, is_paced)?;
         batch.clear();
         Ok((seq, batch))
     }
@@ -157,7 +172,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let mut batch = SCRATCH.take();
         batch.clear();
         fill(&mut batch)?;
-        self.commit(&batch, &WriteOptions::default())?;
+        self.commit(&batch, &WriteOptions::default(), false)?;
         // Keep only small batches for reuse, or every thread that once wrote a large value would retain its buffer.
         if batch.bytes() <= 64 << 10 {
             batch.clear();
@@ -202,12 +217,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             &self.target(),
             batch,
             &options,
-            CommitParams { sync: false, scale: 1, no_wait },
+            CommitParams { sync: false, scale: 1, no_wait, is_paced: false },
         )
     }
 
     #[inline]
-    fn commit(&self, batch: &WriteBatch, options: &WriteOptions) -> Result<Seq> {
+    fn commit(&self, batch: &WriteBatch, options: &WriteOptions, is_paced: bool) -> Result<Seq> {
         let _admitted = self.inner.admission.admit(options.deadline)?;
         let _entered = self.enter()?;
         if options.disable_wal && options.sync == Some(true) {
@@ -216,7 +231,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         }
         let sync = options.sync.unwrap_or(self.inner.options.sync_writes) && !options.disable_wal;
         let inner = &*self.inner;
-        let params = CommitParams { sync, scale: inner.hot.admit(batch)?, no_wait: false };
+        let params = CommitParams { sync, scale: inner.hot.admit(batch)?, no_wait: false, is_paced };
         inner.queue.check(batch)?;
         if !inner.engine.times_next_write() {
             return inner.queue.commit(&self.target(), batch, options, params);

@@ -28,6 +28,17 @@ pub fn render(text: &mut String, stats: &Json) {
     }
 }
 
+/// Appends the budget and the heap of the process, if the program has registered them.
+pub(crate) fn render_process_memory(out: &mut String) {
+    let Some(memory) = nokv_db::internal::PROCESS_MEMORY.get() else { return };
+    let help = "Memory budget of the process, for the engine and all buffers.";
+    gauge(out, "nokv_process_memory_budget_bytes", help, "", &[(0, memory.budget_bytes as f64)]);
+    if let Some(heap) = (memory.heap_bytes)() {
+        let help = "Resident memory of the process that no file backs.";
+        gauge(out, "nokv_process_heap_bytes", help, "", &[(0, heap as f64)]);
+    }
+}
+
 /// Appends `nokv_build_info` and `nokv_healthy` to `text`.
 pub fn render_process(text: &mut String, process: &Json, is_healthy: bool) {
     head(text, "nokv_build_info", Kind::Gauge, "Always 1; the label is the NoKV version.");

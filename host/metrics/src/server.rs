@@ -292,6 +292,7 @@ impl State {
         let mut text = String::with_capacity(32 << 10);
         prometheus::render(&mut text, &stats);
         prometheus::render_process(&mut text, &self.source.process(), condition.is_healthy);
+        prometheus::render_process_memory(&mut text);
         self.source.add_metrics(&mut text);
         answer(StatusCode::OK, prometheus::CONTENT_TYPE, text)
     }

@@ -224,7 +224,7 @@ pub struct MemorySnapshot {
     ///   * (sealed_mem_tables_max + 1)`.
     /// - `block_cache`: cached blocks, limited by `block_cache_bytes`.
     /// - `filters`: Bloom filters of open SSTables, limited by `bloom_cache_bytes`.
-    /// - `indexes`: indexes and range tombstones of open SSTables.
+    /// - `indexes`: indexes and range tombstones of open SSTables. They share the limit of `block_cache`.
     /// - `open_files`: SSTable file handles at about 1 KiB each, limited by `open_files_max`.
     /// - `iterators`: about one block per source of each open iterator.
     /// - `commit_queue`: batches waiting in the commit queue.

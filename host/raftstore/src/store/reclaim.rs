@@ -1,7 +1,7 @@
 //! The store's part in garbage collection: paces the leaders' scans, and gives the space of deleted rows back.
 //!
-//! One delete can cover any number of versions, so the engine cannot tell from its tombstones that a compaction is
-//! worthwhile. Leaders therefore report through the Raft log how many bytes they have deleted, and each store compacts
+//! One delete can cover any number of versions, so the engine's samples can miss the garbage of a few hot
+//! keys. Leaders therefore report through the Raft log how many bytes they have deleted, and each store compacts
 //! a region once those are a large share of it. The counts are hints: after a crash, regular compactions free the space.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const PROBES_MAX: usize = 8;
 /// Ticks between two looks for a region to compact.
 const COMPACT_TICKS: u64 = 16;
 /// A region is compacted when its garbage has at least this many bytes, and is one part in so many of the region.
-const WORTH: (u64, u64) = (8 << 20, 2);
+const WORTH: (u64, u64) = (8 << 20, 4);
 const WORTH_WHEN_SHORT: (u64, u64) = (256 << 10, 16);
 /// On a disk that is short of space, value-log segments with this share of dead bytes are collected at once.
 const DISCARD_RATIO: f64 = 0.2;

@@ -1,5 +1,7 @@
 //! `INFO` fields about the process, memory and files.
 
+use nokv_db::internal::PROCESS_MEMORY;
+
 use super::connection::REDIS_VERSION;
 use super::info::line;
 use super::{Answer, Call};
@@ -148,7 +150,28 @@ pub(super) fn memory(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("active_defrag_running:0"));
     line(out, format_args!("lazyfree_pending_objects:0"));
     line(out, format_args!("lazyfreed_objects:{}", call.state.counters.freed_lazily));
+    budget(call, out);
     Ok(())
+}
+
+/// Where the memory budget goes.
+fn budget(call: &mut Call<'_>, out: &mut String) {
+    if let Some(process) = PROCESS_MEMORY.get() {
+        line(out, format_args!("nokv_memory_budget:{}", process.budget_bytes));
+        if let Some(heap) = (process.heap_bytes)() {
+            line(out, format_args!("nokv_memory_heap:{heap}"));
+        }
+    }
+    let mut part = |name: &str, used: u64, limit: u64| {
+        line(out, format_args!("nokv_memory_{name}:{used}"));
+        if limit != 0 {
+            line(out, format_args!("nokv_memory_{name}_limit:{limit}"));
+        }
+    };
+    part("clients", call.state.clients_bytes as u64, call.state.config.clients_limit() as u64);
+    for (name, memory) in call.keys.txn().backend().memory().unwrap_or_default().consumers {
+        part(&name, memory.used_bytes, memory.budget_bytes);
+    }
 }
 
 /// Sampled memory usage, in bytes.

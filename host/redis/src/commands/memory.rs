@@ -1,6 +1,7 @@
 //! The `MEMORY` command. Data lives on disk, so a key's memory usage is an estimate of its stored size.
 
 use nokv_core::formats::redis::{Kind, SPACES};
+use nokv_db::internal::PROCESS_MEMORY;
 use nokv_redis_data::commands::databases::counted;
 
 use super::args::{integer, is};
@@ -50,8 +51,11 @@ pub const COMMANDS: &[Command] = &[Command {
             name: "purge",
             arity: 2,
             flags: SUB.flags.and(Flags::KEYLESS),
-            handler: |_| Ok(Reply::Ok),
-            summary: "Asks the allocator to release memory: it does so by itself.",
+            handler: |_| {
+                PROCESS_MEMORY.get().inspect(|memory| (memory.release)());
+                Ok(Reply::Ok)
+            },
+            summary: "Asks the allocator to release memory.",
             ..SUB
         },
         Command {

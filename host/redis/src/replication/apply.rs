@@ -98,7 +98,8 @@ impl Master {
         let mut done = 0;
         while result.is_ok() {
             let rest = bytes.get(at..).unwrap_or_default();
-            let is_enough = done >= AT_ONCE && self.client.borrow().queue.is_none();
+            let is_enough = (done >= AT_ONCE || (pipeline.is_empty() && server.are_writes_stopped()))
+                && self.client.borrow().queue.is_none();
             let request = if is_enough { Ok(None) } else { parser.parse(rest, &Limits::USUAL) };
             let Ok(Some(request)) = request else {
                 if !pipeline.is_empty() {

@@ -21,6 +21,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use nokv_db::internal::WritePace;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -344,7 +345,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
     loop {
         let bytes = wire.input.get(taken..).unwrap_or_default();
         let is_paused = shared.server.borrow().state.pause.is_some();
-        let applied = match is_paused {
+        let is_stalled = shared.server.borrow().keys.txn_ref().backend().write_pace() != WritePace::Free;
+        let applied = match is_paused || is_stalled {
             true => Applied { taken: 0, is_more: false },
             false => master.apply(&mut shared.server.borrow_mut(), bytes).map_err(rejected)?,
         };
@@ -369,8 +371,8 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             tokio::task::yield_now().await;
             continue;
         }
-        if shared.server.borrow().is_busy() {
-            // Neither apply nor read while a script is paused.
+        if is_stalled || shared.server.borrow().is_busy() {
+            // Neither apply nor read during a write stall, or while a script is paused.
             tokio::time::sleep(BUSY_PAUSE).await;
             heard = Instant::now();
             continue;

@@ -217,6 +217,8 @@ pub(super) struct Link<'s> {
     ahead: Ahead,
     /// The bytes of `input` that `ahead` has covered.
     seen: Range<usize>,
+    /// The keys of the requests before this offset have been read from the disk.
+    warm_to: usize,
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
     batch_bytes: usize,
@@ -244,6 +246,7 @@ impl<'s> Link<'s> {
             alone_to: 0,
             ahead: Ahead::default(),
             seen: 0..0,
+            warm_to: 0,
             batch: Vec::new(),
             batch_bytes: 0,
             fresh_bytes: 0,

@@ -56,7 +56,10 @@ impl Server {
     /// # Errors
     /// A storage error.
     pub fn expire_due(&mut self, limit: usize) -> Answer<bool> {
-        if self.keys.next_own().is_some_and(|time| time <= self.clock.unix_ms()) && self.may_expire_own() {
+        if self.keys.next_own().is_some_and(|time| time <= self.clock.unix_ms())
+            && self.may_expire_own()
+            && !self.are_writes_stopped()
+        {
             self.begin();
             let taken = self.keys.expire_own(limit)?;
             return Ok(self.commit_deletions()? && taken < limit);
@@ -122,7 +125,7 @@ impl Server {
     /// Deletes already expired keys before `WATCH`, so that their later deletion does not abort the
     /// transaction.
     pub(super) fn expire_watched(&mut self, db: u8, args: &[&[u8]]) -> Answer<()> {
-        if !self.may_expire() || self.state.is_committing() {
+        if !self.may_expire() || self.state.is_committing() || self.are_writes_stopped() {
             return Ok(());
         }
         self.begin();

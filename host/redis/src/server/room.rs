@@ -139,8 +139,8 @@ impl Server {
             if eviction.policy == Policy::NoEviction {
                 return Evicted::NoCandidate;
             }
-            // A unit holds the commit lock. Eviction resumes at the next tick.
-            if self.state.excludes_writers() {
+            // A unit holds the commit lock, or nobody can write. Eviction resumes at the next tick.
+            if self.state.excludes_writers() || self.are_writes_stopped() {
                 return Evicted::Enough;
             }
             // Free some slack, so that not every command has to evict.

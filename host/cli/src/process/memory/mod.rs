@@ -15,6 +15,9 @@ use nokv_db::Options;
 use crate::args::quantity::show;
 use crate::store::{Failure, Result};
 
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod glibc;
+pub(crate) mod heap;
 mod limit;
 #[cfg(feature = "cluster")]
 pub(crate) mod node;
@@ -54,7 +57,7 @@ impl Budget {
         }
     }
 
-    /// A quarter is left for the page cache, and for what no limit covers: table indexes, iterators and replicas.
+    /// A quarter is left for the page cache, and for what no limit covers: iterators and replicas.
     fn of_system(root: &Path) -> Self {
         let machine = limit::of_machine(root).unwrap_or(u64::MAX);
         match limit::of_cgroup(root).filter(|limit| *limit < machine) {
@@ -132,6 +135,21 @@ fn fraction(bytes: u64, numerator: u64, denominator: u64) -> u64 {
 #[cfg(feature = "redis")]
 pub(crate) fn redis_defaults() -> nokv_redis::Config {
     nokv_redis::Config { clients_bytes_max: UNSET, ..Default::default() }
+}
+
+/// Shrinks the default memtables and caches of a command that has no `--memory`, if they exceed its container. Half of the
+/// budget is left for the command's own buffers.
+#[cfg(feature = "redis")]
+pub(crate) fn fit_to_cgroup(options: &mut Options) {
+    let Budget::Cgroup(bytes) = Budget::new(None) else { return };
+    let changed = nokv_db::OPTION_FIELDS.iter().filter(|field| field.value(options) != field.default_value());
+    let parts = Parts::default().database(options, changed.map(|field| field.name.to_owned()).collect());
+    let budget = (bytes / 2).max(parts.min());
+    if budget < parts.default_bytes()
+        && let Ok(shares) = parts.divide(Budget::Cgroup(budget))
+    {
+        shares.size_engine(options);
+    }
 }
 
 impl Parts {
@@ -222,6 +240,7 @@ impl Parts {
             parts = parts.join(" "),
             "divided the memory budget"
         );
+        heap::keep_within(total);
         Ok(Shares { parts: self, bytes })
     }
 }

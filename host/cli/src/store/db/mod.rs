@@ -84,6 +84,8 @@ pub(crate) fn open_read_only(dir: &str) -> std::result::Result<Db, Error> {
     let mut options = Options::new(dir);
     options.read_only = true;
     options.create_if_missing = false;
+    #[cfg(feature = "redis")]
+    crate::process::memory::fit_to_cgroup(&mut options);
     Db::open(options)
 }
 
@@ -114,6 +116,8 @@ impl Backend for Files {
             if access != Access::Serve {
                 // A one-off command is too short for background value-log GC; `compact` runs GC explicitly.
                 options.value_log_gc_interval = Duration::ZERO;
+                #[cfg(feature = "redis")]
+                crate::process::memory::fit_to_cgroup(&mut options);
             }
             Db::open(options).and_then(|db| {
                 if !follows_a_master(&db)? {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
-use nokv_db::stats::RedisMetrics;
+use nokv_db::internal::WritePace;
+use nokv_db::stats::{MemorySnapshot, RedisMetrics};
 
 use super::changes::Changes;
 use super::ranks::RankIndex;
@@ -254,7 +255,7 @@ pub trait Backend: Send + Sync {
     /// Returns an error if a storage operation fails.
     fn expiry_of(&self, table: Table, key: &[u8]) -> Result<Option<u64>>;
 
-    /// Hints that [`Backend::expiry_of`] will be called for these keys, so that a remote backend can batch the reads.
+    /// Hints that [`Backend::expiry_of`] will be called for these keys, so that the backend can overlap the reads.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -374,9 +375,26 @@ pub trait Backend: Send + Sync {
 
     /// A non-blocking handle to the live store, for one thread that must not wait. Its reads and cursors fail with
     /// [`Error::WouldBlock`] instead of waiting for the disk, and once they have done a small amount of work since its
-    /// last [`Backend::begin`]. [`Backend::commit`] is not limited. `None` if the store cannot tell whether a read
+    /// last [`Backend::begin`]. So does [`Backend::commit`] while writes are stopped.
+    /// `None` if the store cannot tell whether a read
     /// would wait.
     fn nonblocking(&self) -> Option<Arc<dyn Backend>> {
+        None
+    }
+
+    /// Whether commits should wait for the store's background work.
+    #[doc(hidden)]
+    fn write_pace(&self) -> WritePace {
+        WritePace::Free
+    }
+
+    /// Blocks until [`Backend::write_pace`] may have changed.
+    #[doc(hidden)]
+    fn wait_for_write_pace(&self) {}
+
+    /// The memory of each of the store's components in this process.
+    #[doc(hidden)]
+    fn memory(&self) -> Option<MemorySnapshot> {
         None
     }
 

@@ -17,7 +17,8 @@ use super::backend::{
 };
 use super::changes::Changes;
 use super::prefetch::with_prefix;
-use nokv_db::stats::RedisMetrics;
+use nokv_db::internal::WritePace;
+use nokv_db::stats::{MemorySnapshot, RedisMetrics};
 use nokv_db::{Db, IterOptions, Snapshot, WriteOptions};
 
 mod cursor;
@@ -146,6 +147,23 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.read(|mode| self.db.expiry_of_in(mode, location.cf, location.key(key, &mut Vec::new())))
     }
 
+    /// On Linux, a non-blocking read that misses the page cache starts the disk read that it does not wait for.
+    fn read_expiries_ahead(&self, table: Table, keys: &mut dyn Iterator<Item = &[u8]>) -> Result<()> {
+        if matches!(self.reads, Reads::NonBlocking(_)) {
+            return Ok(());
+        }
+        let (location, mut scratch) = (self.location_of(table), Vec::new());
+        let unlimited = Arc::new(ReadBudget::new(u64::MAX, u64::MAX));
+        for key in keys {
+            let key = location.key(key, &mut scratch);
+            match self.db.expiry_of_in(ReadMode::NonBlocking(&unlimited), location.cf, key) {
+                Ok(_) | Err(Error::WouldBlock) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     fn lacks(&self, table: Table, key: &[u8]) -> bool {
         // A key missing from a snapshot may have been written since. For an element, the precondition on its head
         // detects that.
@@ -174,6 +192,9 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {
+        if matches!(self.reads, Reads::NonBlocking(_)) && self.write_pace() == WritePace::Stopped {
+            return Err(CommitError::Store(Error::WouldBlock));
+        }
         let mut batch = std::mem::take(&mut *self.batch.lock());
         self.places.fill(&mut batch, changes).map_err(CommitError::Store)?;
         batch.use_reserve(changes.uses_reserve());
@@ -183,7 +204,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             batch.require_unchanged(location.cf, location.key(key, &mut scratch), Seq(since));
         }
         let options = WriteOptions { sync: Some(false), ..WriteOptions::default() };
-        match self.db.write_for_more(batch, &options) {
+        match self.db.write_paced(batch, &options) {
             Ok((seq, batch)) => {
                 if changes.bytes() <= KEPT_BYTES_MAX {
                     *self.batch.lock() = batch;
@@ -235,6 +256,18 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
 
     fn snapshot(&self) -> Result<Option<Arc<dyn Backend>>> {
         Ok(Some(self.with_reads(Reads::At(RwLock::new(self.db.snapshot()?)))))
+    }
+
+    fn write_pace(&self) -> WritePace {
+        self.db.write_pace()
+    }
+
+    fn wait_for_write_pace(&self) {
+        self.db.wait_for_write_pace();
+    }
+
+    fn memory(&self) -> Option<MemorySnapshot> {
+        Some(self.db.stats().engine.memory)
     }
 
     fn checkpoint(&self, target: &str) -> Result<u64> {

@@ -5,6 +5,7 @@ use crate::resp::request::Limits;
 use crate::server::dispatch::Pending;
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
+use crate::server::prefetch::Ahead;
 use crate::server::remote::Event;
 
 /// Maximum requests run before yielding to other clients.
@@ -74,6 +75,7 @@ impl Link<'_> {
     fn drop_taken(&mut self) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
+            self.warm_to = self.warm_to.saturating_sub(self.taken);
             // The next requests are probably as large as these.
             let kept = std::mem::take(&mut self.taken).clamp(READ_BYTES, KEPT_BYTES_MAX);
             if self.input.is_empty() && self.input.capacity() > 2 * kept {
@@ -187,8 +189,18 @@ impl Link<'_> {
         };
         if joined == Err(Apart::Alone)
             && is_first
-            && let Some(unit) = server.submit(self.client, args, true)
+            && let Some(mut unit) = server.submit(self.client, args, true)
         {
+            if self.taken >= self.warm_to
+                && (request.len < bytes.len() || unit.keys.len() > 1)
+                && unit.is_cold()
+            {
+                let (keys, covered) = Ahead::cold_keys(server, unit.db, bytes);
+                self.warm_to = self.taken + covered;
+                if keys.len() > 1 {
+                    unit.keys_ahead = keys;
+                }
+            }
             self.batch.push(unit);
             return self.seek(end, Step::End { is_more: false });
         }

@@ -30,13 +30,18 @@ impl Server {
                     None => task.clean().await,
                 }
                 task.scheduler.is_cleaning.set(false);
+                task.scheduler.backpressure.note_cleanup(0, 0);
             });
         }
     }
 
     /// Deletes the rows of popped elements: on this thread if their heads are cached, and otherwise on a worker.
     pub(in crate::server) fn sweep_stale_rows(&mut self) {
-        if self.is_busy() || self.state.excludes_writers() || self.state.is_routed() {
+        if self.is_busy()
+            || self.state.excludes_writers()
+            || self.state.is_routed()
+            || self.are_writes_stopped()
+        {
             return;
         }
         let now = self.clock.unix_ms();
@@ -99,7 +104,12 @@ impl Task {
                 Err(error) => Some(Err(error.into())),
             };
             match result {
-                Some(Ok(true)) => {}
+                Some(Ok(true)) => {
+                    let server = self.server();
+                    let lag_ms =
+                        server.overdue_since().map_or(0, |due| server.clock.unix_ms().saturating_sub(due));
+                    self.scheduler.backpressure.note_cleanup(KEYS_MAX, lag_ms);
+                }
                 Some(Err(fail)) => return self.server().warn_of_cleanup(&fail),
                 // Nothing else is urgent. The next tick continues, when more keys have accumulated for one batch.
                 _ => return,
@@ -129,7 +139,7 @@ impl Task {
             (keys, deleted, committed)
         };
         let (mut keys, deleted, committed) = self.scheduler.worker(false).await?.run(work).await?;
-        let turn = if is_remote { None } else { self.scheduler.turn().await };
+        let turn = if is_remote { None } else { self.turn_to_write().await };
         self.until_resumed(false).await;
         let server = &mut *self.server();
         let is_valid = server.may_expire()

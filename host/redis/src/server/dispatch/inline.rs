@@ -33,7 +33,8 @@ const TENTATIVE_ARGS: usize = 2048;
 pub struct Mode<'m> {
     /// A cache miss or a spent budget abandons the attempt.
     pub is_tentative: bool,
-    /// The attempt is abandoned if it writes a key that another unit owns, or while another unit excludes all writers.
+    /// The attempt is abandoned if it writes a key that another unit owns, while another unit excludes all writers, or
+    /// under backpressure.
     pub yields: bool,
     /// The unit's ticket for the keys that it owns. A writer with a ticket also holds the commit lock.
     pub ticket: Option<&'m Ticket>,
@@ -231,10 +232,11 @@ impl Server {
 
     /// If the open transaction must not commit now, returns the keys that it writes and other units own.
     pub(in crate::server) fn held_by_others(&self, mode: Mode<'_>) -> Option<Vec<SpaceKey>> {
-        let scheduler = self.state.scheduler.as_ref().filter(|_| mode.yields)?;
-        let is_excluded = mode.ticket.is_none() && scheduler.excludes_writers();
-        let is_free = !is_excluded && scheduler.owners.is_empty() && scheduler.served.is_empty();
-        if is_free || self.keys.txn_ref().changes().is_empty() {
+        let writes = !self.keys.txn_ref().changes().is_empty();
+        let scheduler = self.state.scheduler.as_ref().filter(|_| mode.yields && writes)?;
+        let is_excluded = mode.ticket.is_none()
+            && (scheduler.excludes_writers() || scheduler.backpressure.parks(&self.keys));
+        if !is_excluded && scheduler.owners.is_empty() && scheduler.served.is_empty() {
             return None;
         }
         let mut owned = scheduler.owners.owned_by_others(self.keys.written_keys(), mode.ticket);

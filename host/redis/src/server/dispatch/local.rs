@@ -15,6 +15,7 @@ use std::time::Instant;
 use nokv_redis_data::unit::SpaceKey;
 
 use super::owners::KEYS_MAX;
+use super::scheduler::Turn;
 use super::{CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Ticket, commit_failure};
 use crate::commands::Flags;
 use crate::executor::{borrowed, would_block};
@@ -73,7 +74,14 @@ impl Task {
         if let Deferral::Queued(keys) = &unit.deferral {
             attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
+        if !unit.keys_ahead.is_empty() {
+            self.warm_cache(std::mem::take(&mut unit.keys_ahead)).await?;
+            attempts.is_slow = false;
+        }
         for _ in 0..TRIES {
+            if attempts.writes {
+                self.until_admitted().await?;
+            }
             self.until_resumed(attempts.writes).await;
             if attempts.writes && !unit.is_retry {
                 self.until_served(&attempts.keys).await;
@@ -87,7 +95,7 @@ impl Task {
                 return Some(());
             }
             if unit.needs_server && !std::mem::replace(&mut attempts.is_warm, true) {
-                self.warm_cache(&attempts.keys).await?;
+                self.warm_cache(attempts.keys.clone()).await?;
             }
             if !attempts.is_slow || unit.needs_server {
                 match self.retry_inline(client, &unit, &ticket, attempts.is_exclusive).await {
@@ -118,13 +126,23 @@ impl Task {
         }
     }
 
-    /// Reads keys on a worker, so that a server command finds them in the cache.
-    async fn warm_cache(&self, keys: &[SpaceKey]) -> Option<()> {
-        let (backend, keys) = (self.server().keys.txn().backend().clone(), keys.to_vec());
-        // The command reports any error itself.
-        let read =
-            move || keys.iter().for_each(|(space, key)| drop(backend.measure(Table::Keys(*space), key)));
+    /// Reads keys on a worker, all at once, so that the connection thread finds them in a cache.
+    async fn warm_cache(&self, keys: Vec<SpaceKey>) -> Option<()> {
+        let backend = self.server().keys.txn().backend().clone();
+        // The commands report any error themselves.
+        let read = move || {
+            for same in keys.chunk_by(|a, b| a.0 == b.0) {
+                let (table, names) = (Table::Keys(same[0].0), same.iter().map(|(_, key)| &key[..]));
+                if backend.read_expiries_ahead(table, &mut names.clone()).is_ok() {
+                    names.for_each(|key| drop(backend.expiry_of(table, key)));
+                }
+            }
+        };
         self.scheduler.worker(false).await?.run(read).await
+    }
+
+    async fn turn_for(&self, writes: bool) -> Option<Turn<'_>> {
+        if writes { self.turn_to_write().await } else { self.scheduler.turn().await }
     }
 
     async fn retry_inline(
@@ -136,7 +154,7 @@ impl Task {
     ) -> Result<(), Deferral> {
         let only_reads =
             !unit.writes() && !unit.needs_server && !unit.is_compound() && !unit.flags.has(Flags::SCANS_KEYS);
-        let _turn = if only_reads { None } else { self.scheduler.turn().await };
+        let _turn = if only_reads { None } else { self.turn_for(unit.writes()).await };
         self.until_resumed(false).await;
         {
             let mut server = self.server();
@@ -180,7 +198,7 @@ impl Task {
         // ORDER: get a worker before taking the commit lock. Long scripts may occupy all workers, and other writers
         // must not wait for them.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
-        let mut turn = if attempts.is_exclusive { scheduler.turn().await } else { None };
+        let mut turn = if attempts.is_exclusive { self.turn_for(attempts.writes).await } else { None };
         self.until_resumed(false).await;
         let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
         let (job, fork, at) = {
@@ -204,7 +222,7 @@ impl Task {
         let has_changes = ran.responses.is_ok() && !ran.keys.txn().changes().is_empty();
         // Messages are part of the replication stream too.
         if turn.is_none() && (has_changes || !ran.keys.effects().stream.said.is_empty()) {
-            turn = scheduler.turn().await;
+            turn = self.turn_for(has_changes).await;
         }
         attempts.writes |= has_changes;
         self.until_resumed(false).await;

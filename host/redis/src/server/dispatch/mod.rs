@@ -10,6 +10,7 @@
 //! owners      queues of units per key, so that a slow unit does not starve
 //! publish     effects, statistics and the reply
 //! cleanup     expiry and garbage in the background
+//! backpressure  parks writers while compaction or expiry is behind
 //! ```
 //! A [remote store](super::remote) brings its own routes.
 //!
@@ -38,6 +39,7 @@ pub use self::publish::Response;
 pub use self::scheduler::Work;
 pub use self::scheduler::{Flight, Scheduler, Task};
 
+mod backpressure;
 mod cleanup;
 mod inline;
 mod job;

@@ -157,6 +157,9 @@ impl State {
     #[doc(hidden)]
     pub fn committed(&mut self, keys: &mut Keyspace, client: &ClientRef, seq: u64) {
         self.wait_until_durable(client, seq);
+        if let Some(scheduler) = &self.scheduler {
+            scheduler.backpressure.note_commit(keys.txn().changes());
+        }
         if !self.rewatched.is_empty() {
             self.rewatch(keys.txn().changes(), seq);
         }

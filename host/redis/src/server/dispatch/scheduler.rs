@@ -11,6 +11,7 @@ use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 
 use super::Pending;
+use super::backpressure::Backpressure;
 use super::owners::Owners;
 use crate::executor::ScriptControl;
 use crate::server::client::{ClientRef, Close};
@@ -56,6 +57,7 @@ pub struct Scheduler {
     slow_scripts: Arc<AtomicUsize>,
     /// Keys whose blocked clients a task is serving, and whether they were written again meanwhile.
     pub(crate) waking: RefCell<BTreeMap<(u8, Vec<u8>), bool>>,
+    pub(super) backpressure: Backpressure,
     pub(crate) is_cleaning: Cell<bool>,
     /// Expired keys that reads have found, for the next cleanup.
     pub met: RefCell<Vec<SpaceKey>>,
@@ -86,6 +88,7 @@ impl Scheduler {
             controls: RefCell::default(),
             slow_scripts: Arc::default(),
             waking: RefCell::default(),
+            backpressure: Backpressure::new(),
             is_cleaning: Cell::new(false),
             met: RefCell::default(),
         }));
@@ -130,8 +133,8 @@ impl Scheduler {
         Some(Worker { scheduler: self, _permits: (script, Some(self.workers.acquire().await.ok()?)) })
     }
 
-    /// A worker outside the pool, for the holder of the commit lock. Waiting for a pooled worker would stall all
-    /// writers.
+    /// A worker outside the pool, for the holder of the commit lock or the first parked writer. Waiting for a pooled worker
+    /// would stall all writers.
     pub(super) const fn committer(&self) -> Worker<'_> {
         Worker { scheduler: self, _permits: (None, None) }
     }

@@ -1,0 +1,20 @@
+//! What the program knows about its memory, for `INFO`, `MEMORY PURGE` and the metrics. A library does not touch the
+//! allocator, so nothing is registered there.
+
+use std::sync::OnceLock;
+
+/// The memory of the whole process.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct ProcessMemory {
+    /// The budget for all caches and buffers.
+    pub budget_bytes: u64,
+    /// The resident memory that no file backs, if the system tells.
+    pub heap_bytes: fn() -> Option<u64>,
+    /// Returns freed memory to the system.
+    pub release: fn(),
+}
+
+/// Set once by the program.
+#[doc(hidden)]
+pub static PROCESS_MEMORY: OnceLock<ProcessMemory> = OnceLock::new();
