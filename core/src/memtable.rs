@@ -12,9 +12,12 @@ use crate::index::MemIndex;
 use crate::read::dead_spans::DeadSpans;
 use crate::read::range_set::RangeSet;
 
+mod fences;
 mod filter;
 mod sample;
 
+pub(crate) use fences::FENCE_STRIDE;
+use fences::Fences;
 use filter::KeyFilter;
 use sample::WriteSample;
 pub(crate) use sample::{SampledWrite, separated_bytes};
@@ -34,6 +37,9 @@ pub struct Memtable<I> {
     version_max: AtomicU64,
     /// Holds an entry of a version below MAX.
     has_versions: AtomicBool,
+    /// Number of bookkeeping rows; see [`WriteBatch::put_bookkeeping`](crate::write::WriteBatch::put_bookkeeping).
+    bookkeeping: AtomicU64,
+    fences: Mutex<Fences>,
     /// Number of point deletes.
     deletes: AtomicU64,
     /// Deletes of keys probably written to this memtable too. A flush may drop both entries.
@@ -73,6 +79,8 @@ impl<I: MemIndex> Memtable<I> {
             dead_spans: Mutex::new(DeadSpans::default()),
             version_max: AtomicU64::new(0),
             has_versions: AtomicBool::new(false),
+            bookkeeping: AtomicU64::new(0),
+            fences: Mutex::new(Fences::default()),
             deletes: AtomicU64::new(0),
             gone: AtomicU64::new(0),
             skipped: AtomicU64::new(0),
@@ -136,6 +144,14 @@ impl<I: MemIndex> Memtable<I> {
         // ORDER: update the filter before the index, so that it has no false negatives.
         self.keys.add(hash);
         self.index.insert(op.key, &entry);
+    }
+
+    pub(crate) fn note_bookkeeping(&self, rows: u64) {
+        self.bookkeeping.fetch_add(rows, Ordering::Relaxed);
+    }
+
+    pub(crate) fn bookkeeping(&self) -> u64 {
+        self.bookkeeping.load(Ordering::Relaxed)
     }
 
     /// False only if it holds no entry of the key whose `key_hash` is `hash`.

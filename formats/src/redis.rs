@@ -22,6 +22,7 @@
 //!                              collections, and makes releases without them refuse the database
 //! counts := seq u64, 16 x u64  system "counts": keys of each space, valid if `seq` is the last write before it
 //! sizes  := as counts          system "sizes": bytes of each space, written before the counts
+//! counters                     system "#" + number u8: see `redis/counters.rs`; they replace counts and sizes
 //! next   := u64                system "next": no collection has this number or a higher one
 //! building := space u8         system "building" + collection u64: elements of a collection that has no head yet
 //! stale  := space u8, key      system "stale" + collection u64: a key whose popped elements may still have rows
@@ -43,6 +44,8 @@ use crate::bytes::{Malformed, Reader};
 
 #[doc(hidden)]
 pub mod chunked;
+#[doc(hidden)]
+pub mod counters;
 #[doc(hidden)]
 pub mod packed;
 pub mod stream;
@@ -450,6 +453,7 @@ mod tests {
             let _ = split_building(&bytes, &bytes);
             let _ = split_stale(&bytes, &bytes);
             let _ = decode_next(&bytes);
+            let _ = counters::Row::decode(&bytes);
             let _ = Followed::decode(&bytes);
         }
 

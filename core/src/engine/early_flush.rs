@@ -71,7 +71,7 @@ impl FlushTriggers {
 
 fn triggers_of<I: MemIndex>(memtable: &Memtable<I>, next_seq: u64) -> FlushTriggers {
     FlushTriggers {
-        ops: next_seq.saturating_sub(memtable.first_seq().0),
+        ops: next_seq.saturating_sub(memtable.first_seq().0 + memtable.bookkeeping()),
         deletes: memtable.deletes(),
         gone: memtable.gone(),
         skipped: memtable.skipped(),

@@ -61,6 +61,7 @@ mod reclaim;
 mod regions;
 mod repair;
 mod replay;
+mod sample;
 mod sizes;
 mod snapshots;
 mod space;

@@ -78,7 +78,8 @@ impl<I: MemIndex> Replay<'_, I> {
         if self.filling.as_ref().is_some_and(|m| m.memory_bytes() >= self.options.memtable_bytes)
             && let Some(full) = self.filling.take()
         {
-            full.seal(self.last);
+            // Not `self.last`: after a repair, that is above the records that follow.
+            full.seal(Seq(seq.0 - 1));
             self.done.push(Arc::new(full));
         }
         Ok(())

@@ -419,6 +419,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             seq = Seq(seq.0 + 1);
         }
         debug_assert_eq!(seq.0, ticket.last.0 + 1);
+        if batch.bookkeeping != 0 {
+            ticket.memtable.note_bookkeeping(batch.bookkeeping.into());
+        }
         tally.done(batch.bytes());
         let moved =
             planted::is(Bug::PublishedBeforeApplied) || self.publisher.done(ticket.number, ticket.last);

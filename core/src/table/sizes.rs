@@ -60,6 +60,12 @@ impl<V: Vfs> Table<V> {
         Ok(from.min(to)..to)
     }
 
+    /// The separator between data block `block` and the next one.
+    pub(crate) fn key_behind(&self, block: usize) -> Result<Option<nokv_formats::KeyBuf>> {
+        let open = self.open(ReadTier::Disk)?;
+        Ok(IndexReader::new(ReadTier::Disk, true).of_block(&open, block)?.key_behind(block))
+    }
+
     /// Visits the blocks of `lower..upper` in groups of `stride`, with each group's upper separator key and size.
     ///
     /// # Errors

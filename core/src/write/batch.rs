@@ -54,6 +54,8 @@ pub struct WriteBatch {
     pub(crate) scans: Option<Box<ScanConditions>>,
     /// See [`WriteBatch::use_reserve`].
     pub(crate) uses_reserve: bool,
+    /// The number of operations from [`WriteBatch::put_bookkeeping`].
+    pub(crate) bookkeeping: u16,
 }
 
 impl WriteBatch {
@@ -68,6 +70,7 @@ impl WriteBatch {
             condition_keys: Vec::new(),
             scans: None,
             uses_reserve: false,
+            bookkeeping: 0,
         }
     }
 
@@ -114,6 +117,25 @@ impl WriteBatch {
     /// [`Error::KeyTooLarge`], [`Error::ValueTooLarge`].
     pub fn put(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         self.push(&plain(Kind::Put, cf, key, value))
+    }
+
+    /// Appends a small row that describes the other operations, which must all precede it. It does not count for the
+    /// limit on operations, for hot keys or for early flushes, and alone it causes no write to the value log.
+    ///
+    /// # Errors
+    /// As [`WriteBatch::put`].
+    #[doc(hidden)]
+    pub fn put_bookkeeping(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
+        let value_bytes_max = self.value_bytes_max;
+        self.put(cf, key, value)?;
+        (self.value_bytes_max, self.bookkeeping) = (value_bytes_max, self.bookkeeping.saturating_add(1));
+        Ok(())
+    }
+
+    /// The number of operations before those from [`WriteBatch::put_bookkeeping`].
+    #[doc(hidden)]
+    pub const fn data_len(&self) -> usize {
+        self.len() - self.bookkeeping as usize
     }
 
     /// Sets `key` to `value` until `expires_at` (Unix milliseconds, 0 = forever).
@@ -260,6 +282,7 @@ impl WriteBatch {
         self.condition_keys.clear();
         self.scans = None;
         self.uses_reserve = false;
+        self.bookkeeping = 0;
         self.count = 0;
         self.value_bytes_max = 0;
         self.family_max = CfId::DEFAULT;
@@ -276,6 +299,7 @@ impl WriteBatch {
             condition_keys: self.condition_keys.clone(),
             scans: self.scans.clone(),
             uses_reserve: self.uses_reserve,
+            bookkeeping: self.bookkeeping,
         }
     }
 }

@@ -30,5 +30,8 @@ pub(super) fn space_of(name: &str, family: CfId) -> nokv_client::Result<Space> {
 /// Returns whether this is a bookkeeping row that a Redis server writes on its own and recreates if it is missing.
 pub(super) fn is_server_metadata(key: &[u8]) -> bool {
     let notes = [redis::SYSTEM_COUNTS, redis::SYSTEM_SIZES, redis::SYSTEM_STARTED];
-    NOTES.strip(key).is_some() || SYSTEM.strip(key).is_some_and(|name| notes.contains(&name))
+    NOTES.strip(key).is_some()
+        || SYSTEM
+            .strip(key)
+            .is_some_and(|name| notes.contains(&name) || matches!(name, [redis::counters::PREFIX, _]))
 }

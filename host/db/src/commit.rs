@@ -115,7 +115,7 @@ impl QueueOptions {
     /// Rejects a batch that exceeds the operation or size limit.
     #[inline]
     fn check(&self, batch: &WriteBatch) -> Result<()> {
-        let (count, bytes) = (batch.len() as u64, batch.bytes() as u64);
+        let (count, bytes) = (batch.data_len() as u64, batch.bytes() as u64);
         if count <= self.batch_count_max && bytes <= self.batch_bytes_max {
             return Ok(());
         }

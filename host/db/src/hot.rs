@@ -150,7 +150,7 @@ impl HotRings {
         let limit = u64::from(self.options.write_limit);
         let counts_are_used = limit > 0 || self.options.burst_threshold > 0;
         let mut hottest = 0;
-        for (n, op) in batch.iter().enumerate() {
+        for (n, op) in batch.iter().take(batch.data_len()).enumerate() {
             // Hot-key tracking skips range deletes, which have no single key to count.
             if op.kind == Kind::RangeDelete {
                 continue;

@@ -12,6 +12,7 @@ use super::resp::reply::Protocol;
 use super::server::client::{Client, ClientRef};
 use super::server::exec::{Clock, Server, now_ms};
 use super::server::state::State;
+use super::store::counts::Counts;
 use super::store::embedded::Embedded;
 use super::store::keyspace::Keyspace;
 use nokv_db::Options;
@@ -143,6 +144,18 @@ impl Bench {
             }
         }
         assert_eq!(got, wanted);
+        self.check_counters();
+    }
+
+    /// Asserts that the server's counters equal a recount.
+    #[track_caller]
+    pub fn check_counters(&mut self) {
+        let keys = &mut self.server.keys;
+        keys.begin(self.unix_ms);
+        let counted = Counts::scan(keys.txn().backend()).expect("a scan");
+        for (db, space) in (0..).zip(keys.spaces()) {
+            assert_eq!(keys.totals(db).expect("totals"), Some(counted[usize::from(space)]), "database {db}");
+        }
     }
 
     /// Runs [`Bench::script`] on a new server that stores collections as rows, and on one that packs them.

@@ -71,7 +71,16 @@ impl<V: Vfs> Repair<'_, V> {
             state.levels[0].tables.insert(meta.id, Arc::new(meta));
         }
         state.next_file_id = self.next_table;
-        state.last_seq = state.last_seq.max(state.flushed_seq);
+        let mut last_seq = state.last_seq.max(state.flushed_seq);
+        if work.fold.is_none() {
+            let bounds = LogBounds { floor: state.wal_floor, clean: None };
+            read_log(fs, dir, state.db_id, &bounds, &mut |_, _, seq| {
+                last_seq = last_seq.max(seq);
+                Ok(())
+            })?;
+        }
+        // A repair changes the data, so it takes a seq like any write. That invalidates stored counters.
+        state.last_seq = Seq(last_seq.0.saturating_add(1)).min(Seq::BATCH_START_MAX).max(last_seq);
         // ORDER: new tables and their directory entries are durable before the manifest references them.
         self.sync_dir(&table_dir)?;
         self.sync_dir(dir)?;

@@ -5,11 +5,10 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use nokv_core::formats::redis::SPACES;
-use nokv_redis_data::commands::databases::counted;
 
-use super::{Answer, Call, Command, Flags, Reply, expiring, figures};
+use super::{Answer, Call, Command, Flags, Reply, figures};
 use crate::replication::LinkState;
-use crate::server::remote::{Topic, queries};
+use crate::server::remote::{KeyCount, Topic, queries};
 use crate::server::state::State;
 
 /// The commands.
@@ -147,6 +146,7 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 }
 
 fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
+    let expired_fields = call.keys.counts().expired_fields;
     let (state, counters) = (&call.state, &call.state.counters);
     line(out, format_args!("total_connections_received:{}", counters.connections));
     line(out, format_args!("total_commands_processed:{}", counters.commands));
@@ -158,6 +158,9 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("total_net_input_bytes:{}", counters.bytes_in));
     line(out, format_args!("total_net_output_bytes:{}", counters.bytes_out));
     line(out, format_args!("rejected_connections:{}", counters.refused));
+    // The names of Redis and of Valkey.
+    line(out, format_args!("expired_subkeys:{expired_fields}"));
+    line(out, format_args!("expired_fields:{expired_fields}"));
     line(out, format_args!("expired_keys:{}", counters.expired));
     line(out, format_args!("evicted_keys:{}", counters.evicted));
     line(out, format_args!("evicted_clients:{}", counters.evicted_clients));
@@ -283,19 +286,20 @@ fn latency_stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
 fn keyspace(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     for db in 0..SPACES as u8 {
-        let (keys, (expires, ttl)) = match call.state.remote_statistics() {
-            Some(remote) => {
-                let count = remote.keys[usize::from(call.keys.space(db))];
-                (count.keys, (count.expiring, count.mean_ttl_ms))
-            }
-            // After a crash the keys are recounted; the database's line is omitted until the count is known.
-            None => match counted(call.keys, db)? {
-                Some(keys @ 1..) => (keys, expiring::of(call, db)?),
-                _ => continue,
-            },
+        let count = match call.state.remote_statistics() {
+            Some(remote) => remote.keys[usize::from(call.keys.space(db))],
+            // The line is omitted while the keys are recounted.
+            None => KeyCount::of(&call.keys.totals(db)?.unwrap_or_default(), call.keys.now()),
         };
+        let KeyCount { keys, expiring, mean_ttl_ms, volatile_hashes } = count;
         if keys > 0 {
-            line(out, format_args!("db{db}:keys={keys},expires={},avg_ttl={ttl}", expires.min(keys)));
+            let expires = expiring.min(keys);
+            line(
+                out,
+                format_args!(
+                    "db{db}:keys={keys},expires={expires},avg_ttl={mean_ttl_ms},subexpiry={volatile_hashes}"
+                ),
+            );
         }
     }
     if let Some(remote) = call.state.remote_statistics().filter(|remote| remote.are_keys_estimated) {

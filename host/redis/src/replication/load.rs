@@ -184,7 +184,8 @@ impl Server {
 
     /// Serves `keys`, which replaced all data.
     fn finish_loading(&mut self, keys: Keyspace) -> Answer<()> {
-        self.keys = keys;
+        let mut old = std::mem::replace(&mut self.keys, keys);
+        self.keys.counts().expired_fields = old.counts().expired_fields;
         self.keys.uses().ignore_reads(self.state.config.evicts_by_modification());
         room::follow(&mut self.keys, &self.state.config.eviction)?;
         let backend = self.keys.txn().backend().clone();

@@ -454,6 +454,7 @@ impl Server {
             self.begin();
         }
         self.sweep_stale_rows();
+        self.recount_if_inexact();
         let is_done = self.evict_in_background() && is_done;
         self.serve_waiting();
         is_done
@@ -488,12 +489,10 @@ impl Server {
         if let Some(remote) = &self.state.remote {
             remote.close();
         }
-        // The counts do not include a commit whose effects are not published. The next start counts the keys then.
+        // The counts do not include a commit whose effects are not published. So they are not stored then.
         if self.state.is_routed() || self.state.is_committing() {
             return;
         }
-        // ORDER: write the data size immediately before the key counts, which must be the last write.
-        self.note_size();
         if self.keys.close(now_ms()).is_err() {
             tracing::warn!("the numbers of keys were not stored: the next start counts them");
         }

@@ -244,6 +244,16 @@ pub struct KeyCount {
     pub expiring: u64,
     /// The mean TTL of the expiring keys.
     pub mean_ttl_ms: u64,
+    /// The hashes that have a field with an expiry.
+    pub volatile_hashes: u64,
+}
+
+impl KeyCount {
+    pub fn of(totals: &nokv_core::formats::redis::counters::Totals, now_ms: u64) -> Self {
+        let [keys, expiring, volatile_hashes] = [totals.keys, totals.expiring, totals.volatile_hashes]
+            .map(|count| u64::try_from(count).unwrap_or(0));
+        Self { keys, expiring, mean_ttl_ms: totals.mean_ttl_ms(now_ms), volatile_hashes }
+    }
 }
 
 impl Call<'_> {

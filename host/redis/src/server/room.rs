@@ -3,15 +3,13 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_core::formats::redis::SYSTEM_SIZES;
-
 use super::client::ClientRef;
-use super::exec::{Server, now_ms};
+use super::exec::Server;
 use crate::commands::{Command, Flags};
 use crate::config::Config;
 use crate::eviction::{Eviction, Policy};
 use crate::fail::{Answer, Fail};
-use crate::store::backend::{Backend, CommitError, Table};
+use crate::store::backend::{Backend, CommitError};
 use crate::store::keyspace::Keyspace;
 use crate::store::uses::Noted;
 
@@ -110,15 +108,12 @@ impl Server {
         is_quiet || self.evict_to_limit(Some(Duration::ZERO)) != Evicted::OutOfTime
     }
 
-    /// Persists the data size for the next start.
-    pub(super) fn note_size(&mut self) {
-        self.keys.begin(now_ms());
-        let seq = self.keys.txn().backend().seq();
-        if let Some(sizes) = self.keys.size_to_store(seq) {
-            self.keys.txn().set(Table::System, SYSTEM_SIZES, sizes);
-            if self.keys.commit().is_err() {
-                tracing::warn!("the size of the data was not stored: the next start measures it");
-            }
+    /// Corrects the data size if keys of unknown size have been removed.
+    pub(super) fn recount_if_inexact(&mut self) {
+        if !self.state.is_committing()
+            && let Err(fail) = self.keys.recount_if_inexact()
+        {
+            tracing::warn!(error = %fail.line(), "the size of the data is too high until the next start");
         }
     }
 

@@ -131,7 +131,7 @@ pub struct State {
     pub memory: Memory,
     /// The tick counter that paces memory sampling.
     pub memory_ticks: u8,
-    /// Keys with an expiry.
+    /// Unused.
     pub expiring: Expiring,
     /// Metrics published to other threads.
     pub shared: Arc<Shared>,

@@ -1,21 +1,12 @@
-use nokv_vfs_mem::MemFs;
-
-use crate::store::sizes::Sizes;
-use crate::testing::{Bench, database, keyspace_with};
+use crate::store::counts::Counts;
+use crate::testing::Bench;
 
 /// Bytes as they were added up, and as they are measured anew.
 fn both(bench: &mut Bench) -> (u64, u64) {
     let keys = &mut bench.server.keys;
     keys.begin(1_000);
     let backend = keys.txn().backend().clone();
-    let mut again = Sizes::open(keys.txn()).expect("sums");
-    again.need(&backend).expect("a thread");
-    let measured = loop {
-        match again.total() {
-            Some(total) => break total,
-            None => std::thread::yield_now(),
-        }
-    };
+    let measured = Counts::scan(&backend).expect("a scan").iter().map(|totals| totals.bytes as u64).sum();
     (keys.size().expect("known bytes"), measured)
 }
 
@@ -69,21 +60,4 @@ fn strings_and_elements_count_their_bytes_and_32() {
     assert_eq!(both(&mut bench).0, 4 + 32 + (5 + 1 + 32) + (1 + 2 + 32));
     bench.run("HDEL hash f field");
     assert_eq!(both(&mut bench).0, 0);
-}
-
-#[test]
-fn a_clean_stop_hands_the_sums_on() {
-    let fs = MemFs::new();
-    let database = database(&fs);
-    let mut bench = Bench::on(keyspace_with(database.clone()));
-    bench.server.keys.need_size().expect("a thread");
-    bench.wait_for_size();
-    bench.run("SET key value");
-    bench.server.finish();
-    let mut again = keyspace_with(database.clone());
-    assert_eq!(again.size(), Some(40), "known at once");
-    drop(again);
-    // Somebody else wrote since.
-    database.set(b"other", b"1").expect("a write");
-    assert_eq!(keyspace_with(database).size(), None);
 }

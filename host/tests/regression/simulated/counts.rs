@@ -52,7 +52,10 @@ fn info_marks_counts_that_were_not_taken_for_it() {
     gateway.set_scan_lag(0);
     lab.clients.run(5_000);
     let info = keyspace(&mut lab, &redis);
-    assert!(info.contains("db0:keys=1,expires=0,avg_ttl=0\r\n") && !info.contains(ESTIMATED), "{info}");
+    assert!(
+        info.contains("db0:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\n") && !info.contains(ESTIMATED),
+        "{info}"
+    );
 
     lab.ask(&redis, "SET second 1").expect("a write");
     gateway.set_scan_lag(800);

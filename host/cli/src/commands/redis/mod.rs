@@ -365,7 +365,10 @@ impl<B: Backend> Session<'_, B> {
         let pid_file = process::PidFile::write(pid_file.as_deref());
         process::notify_ready();
         let is_cluster = backend.is_shared();
-        let served = signals::until_stop(&mut signals, |stopped| bound.run(backend, stopped));
+        let served = signals::until_stop(&mut signals, |stopped| bound.run(backend.clone(), stopped));
+        // The last flush must not drop expired keys that the stored counters include.
+        backend.keep_expired_from(0);
+        drop(backend);
         drop(metrics);
         store.close()?;
         drop(pid_file);

@@ -120,7 +120,8 @@ impl Backend for Files {
                 crate::process::memory::fit_to_cgroup(&mut options);
             }
             Db::open(options).and_then(|db| {
-                if !follows_a_master(&db)? {
+                // A Redis server deletes expired keys itself, because it has to subtract their sizes.
+                if access != Access::Serve && !follows_a_master(&db)? {
                     db.keep_expired_from(u64::MAX);
                 }
                 Ok(db)

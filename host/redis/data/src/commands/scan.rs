@@ -172,12 +172,18 @@ fn keys(call: &mut Call<'_>) -> Answer<Reply> {
 
 /// With up to this many keys, a random one is picked by scanning from the start.
 const WALKED_MAX: u64 = 256;
+/// With up to this many keys, a survey of all of them guides the pick.
+const SURVEYED_MAX: u64 = 4096;
 
 fn randomkey(call: &mut Call<'_>) -> Answer<Reply> {
     let key = match databases::size(call.keys, call.db, WALKED_MAX + 1)? {
         Some(0) => None,
         Some(size) if size <= WALKED_MAX => call.keys.key_after(call.db, b"", random::below(size))?,
-        _ => call.keys.random_key(call.db)?,
+        Some(size) if size <= SURVEYED_MAX => call.keys.random_key(call.db)?,
+        _ => match call.keys.sampled_key(call.db)? {
+            None => call.keys.random_key(call.db)?,
+            key => key,
+        },
     };
     Ok(key.map_or(Reply::Nil, Reply::Bulk))
 }

@@ -11,6 +11,7 @@ use nokv_db::internal::WritePace;
 use nokv_db::stats::{MemorySnapshot, RedisMetrics};
 
 use super::changes::Changes;
+use super::counts::CounterStore;
 use super::ranks::RankIndex;
 use crate::compat::cluster::Cluster;
 
@@ -313,6 +314,21 @@ pub trait Backend: Send + Sync {
     /// Returns an error if a storage operation fails.
     #[doc(hidden)]
     fn count_keys(&self, _table: Table, _now: u64) -> Result<Option<u64>> {
+        Ok(None)
+    }
+
+    /// Returns the backend's stored counters, if it commits them with the data.
+    #[doc(hidden)]
+    fn counter_store(&self) -> Option<&dyn CounterStore> {
+        None
+    }
+
+    /// Draws a random stored key without a scan. `None` if this draw has failed, or the backend cannot sample.
+    ///
+    /// # Errors
+    /// Returns an error if a storage operation fails.
+    #[doc(hidden)]
+    fn sample_key(&self, _table: Table, _seed: u64) -> Result<Option<Vec<u8>>> {
         Ok(None)
     }
 

@@ -1,48 +1,70 @@
-//! Exact key counts.
+//! The exact counters of a single-writer backend: keys, expiries and data size by space.
 //!
-//! A clean shutdown stores the counts with the sequence number of the preceding write. They are valid if nothing
-//! was written afterwards. Otherwise a background thread counts the keys as of startup, while later changes
-//! accumulate here.
+//! An embedded database commits them with the data (`embedded/ledger.rs`). If another program has written to it, a
+//! background thread counts the keys as of startup, while later changes accumulate here.
 //!
-//! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. The engine
-//! may drop an expired entry at any time; the row then shows that the key has not yet been subtracted.
+//! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. While no server
+//! runs, the engine may drop an expired entry. The row then shows that the key has not yet been subtracted, but its size
+//! is lost, so finding such a row also causes a recount.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError, channel};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use nokv_core::Error;
-use nokv_core::formats::redis::{self, SPACES, SYSTEM_COUNTS};
+use nokv_core::formats::redis::counters::Totals;
+use nokv_core::formats::redis::{self, SPACES, SYSTEM_COUNTS, SYSTEM_SIZES};
 
-use super::backend::{Backend, Cursor, Table};
+use self::recount::Recount;
+use super::backend::{Backend, Table};
 use super::effects::CountChanges;
-use super::field_expiry::INDEX_VALUE;
 use super::txn::Txn;
 use crate::fail::{Answer, Fail};
+
+mod deltas;
+mod recount;
+
+pub(crate) use deltas::{Baseline, Deltas};
+pub use recount::Counted;
 
 /// Maximum time that startup waits for the count.
 const BEFORE_SERVING: Duration = Duration::from_millis(100);
 
-/// The result of the background count.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Counted {
-    /// Keys by space.
-    keys: [i64; SPACES],
-    /// Whether space 0 has keys with an expiry but no expiry index row, written by another program.
-    has_strays: bool,
+/// A backend that commits the counters with the data.
+#[doc(hidden)]
+pub trait CounterStore {
+    /// The stored counters, if they account for every write to the database.
+    fn load(&self) -> nokv_core::Result<Option<[Totals; SPACES]>>;
+
+    /// Calls `open` between two commits, to take the state that will be counted. Returns a ticket for the result, unless
+    /// the backend is read-only.
+    fn begin_recount(&self, open: &mut dyn FnMut()) -> Option<u64>;
+
+    /// Stores the result, unless a later recount has begun.
+    fn finish_recount(&self, ticket: u64, counted: &[Totals; SPACES]) -> nokv_core::Result<()>;
+}
+
+/// Which totals are available. The others hold only the changes since startup.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Known {
+    Nothing,
+    Keys,
+    KeysAndBytes,
+    All,
 }
 
 /// Key counts by space.
 pub struct Counts {
-    /// The key counts or, while the background count runs, the deltas since it began.
-    keys: [i64; SPACES],
-    /// Receives the background count. It applies only to spaces that were not flushed since startup.
-    counting: Option<Receiver<Answer<Counted>>>,
-    adds_count: [bool; SPACES],
-    has_strays: bool,
+    totals: [Totals; SPACES],
+    known: Known,
+    counting: Option<Box<(Receiver<Answer<Counted>>, Baseline)>>,
+    /// Whether the totals come from an earlier process, and so may include entries that the engine has dropped.
+    is_inherited: bool,
+    is_inexact: bool,
+    may_have_strays: bool,
     failed: Option<Fail>,
-    /// Whether this is a copy taken before the background count finished.
-    is_pending: bool,
+    /// The hash fields that have expired since the start, or since the statistics were reset.
+    #[doc(hidden)]
+    pub expired_fields: u64,
 }
 
 impl Counts {
@@ -54,100 +76,123 @@ impl Counts {
         if txn.backend().is_shared() {
             return Ok(Self::unkept());
         }
-        let stored = txn.get(Table::System, SYSTEM_COUNTS)?;
-        if let Some(stored) = stored {
-            let counts = redis::Counts::decode(&stored.value)?;
-            // Storing the counts consumed one more sequence number.
-            if counts.seq + 1 == txn.backend().seq() {
-                let keys = counts.keys.map(|n| i64::try_from(n).unwrap_or(i64::MAX));
-                return Ok(Self {
-                    keys,
-                    counting: None,
-                    adds_count: [false; SPACES],
-                    has_strays: false,
-                    failed: None,
-                    is_pending: false,
-                });
-            }
+        let mut counts = Self::load(txn)?;
+        if counts.known != Known::All {
+            counts.recount(txn.backend())?;
+            counts.wait_briefly();
         }
-        let backend = txn.backend();
-        let mut keys = Vec::with_capacity(SPACES);
-        for space in 0..SPACES as u8 {
-            keys.push(backend.scan_keys(Table::Keys(space), &[], None)?);
-        }
-        let rows = backend.scan(Table::Expiries, &[], None, false)?;
-        // Hold a weak reference, so that the backend can be closed before the count ends.
-        let backend = Arc::downgrade(backend);
-        let (sender, counting) = channel();
-        let count = move || {
-            // The receiver may have been dropped.
-            let _ = sender.send(count(keys, rows, &backend));
-        };
-        std::thread::Builder::new()
-            .name("nokv-redis-count".to_owned())
-            .spawn(count)
-            .map_err(|error| Fail::text(format!("ERR the keys cannot be counted: {error}")))?;
-        let mut counts = Self::counting(counting);
-        // Let the count of a small database finish before the first request.
-        counts.wait(BEFORE_SERVING);
         Ok(counts)
+    }
+
+    /// Loads what is stored and valid.
+    pub(super) fn load(txn: &mut Txn) -> Answer<Self> {
+        if let Some(totals) = txn.backend().counter_store().map(CounterStore::load).transpose()?.flatten() {
+            return Ok(Self { totals, known: Known::All, is_inherited: true, ..Self::unknown(None) });
+        }
+        // Earlier releases, and other backends, store the sizes and the counts as the last writes of a clean shutdown.
+        let (mut counts, last) = (Self::unknown(None), txn.backend().seq());
+        let mut stored = |name, later_writes| -> Answer<Option<[i64; SPACES]>> {
+            let row =
+                txn.get(Table::System, name)?.map(|row| redis::Counts::decode(&row.value)).transpose()?;
+            let row = row.filter(|row| last.checked_sub(later_writes) == Some(row.seq));
+            Ok(row.map(|row| row.keys.map(|n| i64::try_from(n).unwrap_or(i64::MAX))))
+        };
+        if let Some(keys) = stored(SYSTEM_COUNTS, 1)? {
+            let bytes = stored(SYSTEM_SIZES, 2)?;
+            counts.known = if bytes.is_some() { Known::KeysAndBytes } else { Known::Keys };
+            let bytes = bytes.unwrap_or_default();
+            counts.totals =
+                std::array::from_fn(|at| Totals { keys: keys[at], bytes: bytes[at], ..Totals::ZERO });
+        }
+        Ok(counts)
+    }
+
+    pub(super) const fn unknown(failed: Option<Fail>) -> Self {
+        Self {
+            totals: [Totals::ZERO; SPACES],
+            known: Known::Nothing,
+            counting: None,
+            is_inherited: false,
+            is_inexact: false,
+            may_have_strays: false,
+            failed,
+            expired_fields: 0,
+        }
     }
 
     /// Disabled counts for a shared backend, where no single server sees all writes.
     pub(super) const fn unkept() -> Self {
-        let failed = Some(Fail::of("ERR the keys of a shared store are not counted here"));
-        Self {
-            keys: [0; SPACES],
-            counting: None,
-            adds_count: [false; SPACES],
-            has_strays: false,
-            failed,
-            is_pending: false,
+        Self::unknown(Some(Fail::of("ERR the keys of a shared store are not counted here")))
+    }
+
+    /// Starts a background count. The totals must include all commits so far; those that are known stay available.
+    pub(super) fn recount(&mut self, backend: &Arc<dyn Backend>) -> Answer<()> {
+        (self.is_inherited, self.is_inexact) = (false, false);
+        let mut recount = None;
+        let open = &mut || recount = Some(Recount::open(backend));
+        let ticket = backend.counter_store().and_then(|store| store.begin_recount(open));
+        self.expect(recount.unwrap_or_else(|| Recount::open(backend))?.spawn(ticket)?);
+        Ok(())
+    }
+
+    fn expect(&mut self, result: Receiver<Answer<Counted>>) {
+        self.counting = Some(Box::new((result, Baseline::new(self.totals))));
+        (self.may_have_strays, self.failed) = (true, None);
+    }
+
+    /// Lets the count of a small database finish before the next request.
+    fn wait_briefly(&mut self) {
+        if let Some(Ok(counted)) =
+            self.counting.as_ref().map(|counting| counting.0.recv_timeout(BEFORE_SERVING))
+        {
+            self.adopt(counted);
         }
     }
 
-    /// Waits up to `most` for the count. An error is saved for later callers.
-    fn wait(&mut self, most: Duration) {
-        let counted = self.counting.as_ref().and_then(|counting| counting.recv_timeout(most).ok());
-        if let Some(counted) = counted {
-            let _ = self.count_is(counted);
+    /// Starts a count, unless the data size is known or one is running.
+    pub(super) fn need_bytes(&mut self, backend: &Arc<dyn Backend>) -> Answer<()> {
+        if self.bytes().is_none() && self.counting.is_none() {
+            self.recount(backend)?;
+            self.wait_briefly();
         }
-    }
-
-    const fn counting(counting: Receiver<Answer<Counted>>) -> Self {
-        Self {
-            keys: [0; SPACES],
-            counting: Some(counting),
-            adds_count: [true; SPACES],
-            has_strays: false,
-            failed: None,
-            is_pending: false,
-        }
+        Ok(())
     }
 
     /// For tests: counts that stay pending until a result is sent.
     #[doc(hidden)]
     pub fn known_later() -> (Self, std::sync::mpsc::Sender<Answer<Counted>>) {
-        let (sender, counting) = channel();
-        (Self::counting(counting), sender)
+        let ((sender, result), mut counts) = (channel(), Self::unknown(None));
+        counts.expect(result);
+        (counts, sender)
+    }
+
+    /// For tests: the totals according to a scan on this thread.
+    #[doc(hidden)]
+    pub fn scan(backend: &Arc<dyn Backend>) -> Answer<[Totals; SPACES]> {
+        Ok(Recount::open(backend)?.run()?.totals)
     }
 
     /// Copies the counts for a forked keyspace. If the background count is still running, the copy never gets its
     /// result.
     pub(super) fn copy(&mut self) -> Self {
-        let is_pending = matches!(self.are_known(), Ok(false));
-        Self { counting: None, failed: self.failed.clone(), is_pending, ..*self }
+        self.poll();
+        Self { counting: None, failed: self.failed.clone(), ..*self }
     }
 
     /// Applies the deltas of a commit.
     pub fn apply(&mut self, changes: &CountChanges) {
-        for space in 0..SPACES {
-            if changes.zeroed[space] {
-                self.keys[space] = 0;
-                self.adds_count[space] = false;
-            }
-            self.keys[space] += changes.by[space];
+        let mut deltas = Deltas::default();
+        deltas.complete(changes);
+        self.add(&deltas);
+    }
+
+    pub(super) fn add(&mut self, deltas: &Deltas) {
+        for delta in &deltas.spaces {
+            delta.apply_to(&mut self.totals[usize::from(delta.space)]);
+            self.counting.iter_mut().for_each(|counting| counting.1.note(delta));
         }
+        self.expired_fields += deltas.expired_fields;
+        self.is_inexact |= deltas.is_inexact;
     }
 
     /// The number of keys in a space, or `None` while the background count runs.
@@ -155,12 +200,38 @@ impl Counts {
     /// # Errors
     /// The background count failed, or the backend is shared.
     pub fn of(&mut self, space: u8) -> Answer<Option<i64>> {
-        Ok(self.are_known()?.then(|| self.keys[usize::from(space) % SPACES]))
+        Ok(self.are_known()?.then(|| self.totals[usize::from(space) % SPACES].keys))
+    }
+
+    /// As [`Counts::of`], for all totals.
+    pub(super) fn totals(&mut self, space: u8) -> Answer<Option<Totals>> {
+        Ok(self.knows(Known::All)?.then(|| self.totals[usize::from(space) % SPACES]))
+    }
+
+    /// The data size of all spaces, if it is known by now.
+    pub(super) fn bytes(&mut self) -> Option<u64> {
+        self.poll();
+        let sum = || self.totals.iter().fold(0_i64, |sum, totals| sum.saturating_add(totals.bytes));
+        (self.known >= Known::KeysAndBytes).then(|| u64::try_from(sum()).unwrap_or(0))
+    }
+
+    /// Returns whether the data size is known or being measured.
+    pub(super) const fn tracks_bytes(&self) -> bool {
+        matches!(self.known, Known::KeysAndBytes | Known::All) || self.counting.is_some()
+    }
+
+    pub(super) const fn is_inherited(&self) -> bool {
+        self.is_inherited
+    }
+
+    pub(super) const fn needs_recount(&self) -> bool {
+        self.is_inexact && self.counting.is_none()
     }
 
     /// Returns whether space 0 may have keys with an expiry but no expiry index row.
     pub fn may_have_strays(&mut self) -> bool {
-        self.has_strays || matches!(self.are_known(), Ok(false))
+        self.poll();
+        self.may_have_strays
     }
 
     /// Returns whether the counts are available.
@@ -168,32 +239,36 @@ impl Counts {
     /// # Errors
     /// As [`Counts::of`].
     pub fn are_known(&mut self) -> Answer<bool> {
-        let Some(counting) = &self.counting else {
-            return self.failed.clone().map_or(Ok(!self.is_pending), Err);
-        };
-        let counted = match counting.try_recv() {
-            Ok(counted) => counted,
-            Err(TryRecvError::Empty) => return Ok(false),
-            Err(TryRecvError::Disconnected) => Err(Fail::of("ERR the count of keys ended early")),
-        };
-        self.count_is(counted)
+        self.knows(Known::Keys)
     }
 
-    fn count_is(&mut self, counted: Answer<Counted>) -> Answer<bool> {
-        self.counting = None;
+    fn knows(&mut self, wanted: Known) -> Answer<bool> {
+        self.poll();
+        if self.known >= wanted { Ok(true) } else { self.failed.clone().map_or(Ok(false), Err) }
+    }
+
+    fn poll(&mut self) {
+        match self.counting.as_ref().map(|counting| counting.0.try_recv()) {
+            Some(Ok(counted)) => self.adopt(counted),
+            Some(Err(TryRecvError::Disconnected)) => {
+                self.adopt(Err(Fail::of("ERR the count of keys ended early")))
+            }
+            Some(Err(TryRecvError::Empty)) | None => {}
+        }
+    }
+
+    fn adopt(&mut self, counted: Answer<Counted>) {
+        let Some(counting) = self.counting.take() else { return };
         match counted {
             Ok(counted) => {
-                for ((keys, counted), adds) in self.keys.iter_mut().zip(counted.keys).zip(self.adds_count) {
-                    if adds {
-                        *keys += counted;
-                    }
+                for (space, totals) in self.totals.iter_mut().enumerate() {
+                    counting.1.correct(space, totals, counted.totals[space]);
                 }
-                self.has_strays = counted.has_strays;
-                Ok(true)
+                (self.known, self.may_have_strays) = (Known::All, counted.has_strays);
             }
             Err(fail) => {
-                self.failed = Some(fail.clone());
-                Err(fail)
+                tracing::warn!(error = %fail.line(), "the keys were not counted: DBSIZE and maxmemory may not work");
+                self.failed = Some(fail);
             }
         }
     }
@@ -201,40 +276,24 @@ impl Counts {
     /// Encodes the counts for a clean shutdown. Returns `None`, forcing a recount, if they are unknown or another
     /// program wrote keys with an expiry.
     pub fn to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
-        if self.has_strays || !matches!(self.are_known(), Ok(true)) {
+        if self.may_have_strays() || self.known == Known::Nothing {
             return None;
         }
+        self.encode(seq, |totals| totals.keys)
+    }
+
+    /// As [`Counts::to_store`], for the data sizes.
+    pub(super) fn bytes_to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
+        self.bytes()?;
+        self.encode(seq, |totals| totals.bytes)
+    }
+
+    fn encode(&self, seq: u64, field: fn(&Totals) -> i64) -> Option<Vec<u8>> {
         let mut keys = [0; SPACES];
-        for (to, from) in keys.iter_mut().zip(self.keys) {
+        for (to, from) in keys.iter_mut().zip(&self.totals) {
             // Do not persist a negative total: it is wrong.
-            *to = u64::try_from(from).ok()?;
+            *to = u64::try_from(field(from)).ok()?;
         }
         Some(redis::Counts { seq, keys }.to_bytes())
     }
-}
-
-fn count(
-    keys: Vec<Box<dyn Cursor>>,
-    mut rows: Box<dyn Cursor>,
-    backend: &Weak<dyn Backend>,
-) -> Answer<Counted> {
-    let mut counted = Counted::default();
-    for (space, mut cursor) in keys.into_iter().enumerate() {
-        while cursor.advance()? {
-            let expires_at = cursor.expires_at()?;
-            if expires_at == 0 {
-                counted.keys[space] += 1;
-            } else if space == 0 && !counted.has_strays {
-                let row = redis::expiry_key(0, expires_at, cursor.key());
-                let backend = backend.upgrade().ok_or(Fail::Store(Error::Closed))?;
-                // A row deleted since startup gives a false positive, which only costs time.
-                counted.has_strays = backend.expiry_of(Table::Expiries, &row)?.is_none();
-            }
-        }
-    }
-    while rows.advance()? {
-        let space = rows.key().first().copied().unwrap_or_default();
-        counted.keys[usize::from(space) % SPACES] += i64::from(rows.entry()?.value[..] != *INDEX_VALUE);
-    }
-    Ok(counted)
 }

@@ -16,6 +16,7 @@ use super::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Measure, Space, Stored, Table, Unchanged, View,
 };
 use super::changes::Changes;
+use super::counts::CounterStore;
 use super::prefetch::with_prefix;
 use nokv_db::internal::WritePace;
 use nokv_db::stats::{MemorySnapshot, RedisMetrics};
@@ -23,11 +24,13 @@ use nokv_db::{Db, IterOptions, Snapshot, WriteOptions};
 
 mod cursor;
 mod layout;
+mod ledger;
 #[cfg(test)]
 mod tests;
 
 use cursor::Walk;
 use layout::{ColumnFamilies, TableLocation};
+use ledger::Ledger;
 
 /// A write batch buffer larger than this is not kept for reuse.
 const KEPT_BYTES_MAX: usize = 64 << 10;
@@ -35,11 +38,13 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Reading either amount from memory takes under a millisecond.
 const NONBLOCKING_ROWS_MAX: u64 = 2000;
 const NONBLOCKING_VALUE_BYTES_MAX: u64 = 1 << 20;
+const UNSYNCED: WriteOptions = WriteOptions { sync: Some(false), disable_wal: false, deadline: None };
 
 /// An embedded database with the column families of the Redis layer.
 pub struct Embedded<V: Vfs, I: MemIndex> {
     db: Db<V, I>,
     places: ColumnFamilies,
+    ledger: Arc<Ledger>,
     /// Buffer reused by the next commit.
     batch: Mutex<WriteBatch>,
     reads: Reads<V, I>,
@@ -62,12 +67,18 @@ impl<V: Vfs, I: MemIndex> Embedded<V, I> {
     /// A column family could not be created.
     pub fn new(db: Db<V, I>) -> Result<Self> {
         let places = ColumnFamilies::open(&db)?;
-        Ok(Self { db, places, batch: Mutex::default(), reads: Reads::Blocking })
+        Ok(Self { db, places, ledger: Arc::default(), batch: Mutex::default(), reads: Reads::Blocking })
     }
 
     /// Another backend over the same database.
     fn with_reads(&self, reads: Reads<V, I>) -> Arc<dyn Backend> {
-        Arc::new(Self { db: self.db.clone(), places: self.places, batch: Mutex::default(), reads })
+        Arc::new(Self {
+            db: self.db.clone(),
+            places: self.places,
+            ledger: self.ledger.clone(),
+            batch: Mutex::default(),
+            reads,
+        })
     }
 
     /// Runs `read` in this backend's mode.
@@ -203,8 +214,8 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             let location = self.location_of(table);
             batch.require_unchanged(location.cf, location.key(key, &mut scratch), Seq(since));
         }
-        let options = WriteOptions { sync: Some(false), ..WriteOptions::default() };
-        match self.db.write_paced(batch, &options) {
+        let write = |batch| self.db.write_paced(batch, &UNSYNCED);
+        match self.ledger.commit(self.location_of(Table::System).cf, changes, batch, write) {
             Ok((seq, batch)) => {
                 if changes.bytes() <= KEPT_BYTES_MAX {
                     *self.batch.lock() = batch;
@@ -215,6 +226,20 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             Err(Error::Conflict) => Err(CommitError::Conflict),
             Err(error) => Err(CommitError::Store(error)),
         }
+    }
+
+    fn counter_store(&self) -> Option<&dyn CounterStore> {
+        Some(self)
+    }
+
+    fn sample_key(&self, table: Table, seed: u64) -> Result<Option<Vec<u8>>> {
+        let location = self.location_of(table);
+        let IterOptions { cf, upper, .. } = location.range(&[], None);
+        let prefix = location.prefix.as_slice();
+        let key = self.read(|mode| {
+            self.db.engine().sample_key(mode, KeyRef::new(cf, prefix), upper.as_deref(), seed)
+        })?;
+        Ok(key.map(|key| key[prefix.len()..].to_vec()))
     }
 
     fn is_unchanged(&self, condition: &Unchanged) -> Result<bool> {

@@ -26,7 +26,6 @@ use super::effects::{Class, Effects};
 use super::in_place::InPlace;
 use super::numbers::Numbers;
 use super::ranks::Ranks;
-use super::sizes::Sizes;
 use super::txn::Txn;
 use super::uses::Uses;
 use crate::budget::Budget;
@@ -34,6 +33,7 @@ use crate::fail::Answer;
 
 mod charges;
 mod collections;
+mod counters;
 mod databases;
 mod entries;
 mod expiry;
@@ -71,7 +71,6 @@ pub struct Keyspace {
     spaces_now: [u8; SPACES],
     numbers: Numbers,
     counts: Counts,
-    sizes: Sizes,
     uses: Uses,
     /// Strings that commands changed in place.
     in_place: InPlace,
@@ -125,9 +124,8 @@ impl Keyspace {
             Some(stored) => redis::decode_spaces(&stored.value)?,
             None => std::array::from_fn(|i| i as u8),
         };
-        let sizes = Sizes::open(&mut txn)?;
         let counts = Counts::open(&mut txn)?;
-        let mut keyspace = Self { now, sizes, counts, allows_packed, ..Self::new(txn, spaces) };
+        let mut keyspace = Self { now, counts, allows_packed, ..Self::new(txn, spaces) };
         keyspace.remove_unfinished()?;
         keyspace.load_stale_records()?;
         Ok(keyspace)
@@ -164,7 +162,6 @@ impl Keyspace {
             spaces_now: spaces,
             numbers: Numbers::default(),
             counts: Counts::unkept(),
-            sizes: Sizes::UNKNOWN,
             uses: Uses::default(),
             in_place: InPlace::default(),
             spares_uses: false,
@@ -252,15 +249,17 @@ impl Keyspace {
         self.spaces
     }
 
-    /// Persists the key counts for the next open, and lets the engine drop expired entries unless a master
-    /// controls expiry. Nothing may be written afterwards.
+    /// Persists the key counts if the backend does not commit them, and lets the engine drop expired entries unless a
+    /// master controls expiry. Nothing may be written afterwards.
     ///
     /// # Errors
     /// The commit failed. The next open recounts the keys.
     pub fn close(&mut self, now: u64) -> std::result::Result<(), CommitError> {
         let seq = self.txn.backend().seq();
         let mut result = Ok(());
-        if let Some(counts) = self.counts.to_store(seq) {
+        if self.txn.backend().counter_store().is_none()
+            && let Some(counts) = self.counts.to_store(seq)
+        {
             self.begin(now);
             self.txn.set(Table::System, redis::SYSTEM_COUNTS, counts);
             result = self.commit().map(drop);

@@ -12,6 +12,7 @@ use nokv_core::{Error, Result};
 
 use super::backend::{Backend, CommitError, Conditions, Cursor, Measure, Stored, Table, Unchanged};
 use super::changes::{Changes, Put};
+use super::counts::Deltas;
 use super::writes::Walk;
 
 /// A transaction. It can be used again after [`Txn::begin`].
@@ -90,6 +91,11 @@ impl Txn {
     /// The buffered writes.
     pub const fn changes(&self) -> &Changes {
         &self.changes
+    }
+
+    /// What the writes change in the counters.
+    pub(super) const fn deltas(&mut self) -> &mut Deltas {
+        &mut self.changes.deltas
     }
 
     /// Approximate memory usage of the writes and preconditions.

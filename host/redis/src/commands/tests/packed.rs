@@ -48,7 +48,7 @@ fn a_small_collection_is_one_row() {
     for command in ["HSET h a 1 b 2 c 3 d 4", "SADD s a b", "ZADD z 1 a 2 b", "RPUSH l a b", "HSET h a 5"] {
         let before = seq(&mut bench);
         bench.run(command);
-        assert_eq!(seq(&mut bench), before + 1, "{command}");
+        assert_eq!(seq(&mut bench), before + 2, "{command}: its row and the counter row");
     }
     assert_eq!(rows(&mut bench), 0);
 }

@@ -61,7 +61,8 @@ fn a_busy_queue_writes_one_range_delete_for_hundreds_of_pops() {
         let mut bench = queue(bench, 1500);
         let before = bench.server.keys.txn().backend().seq();
         repeat(&mut bench, 1024, "LPOP l");
-        assert_eq!(bench.server.keys.txn().backend().seq() - before, writes);
+        // Each commit has a counter row too.
+        assert_eq!(bench.server.keys.txn().backend().seq() - before, writes + 1024);
         assert!(elements(&mut bench) <= 176 + 44);
     }
 }

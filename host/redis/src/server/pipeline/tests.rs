@@ -58,13 +58,16 @@ fn counters(server: &super::Server) -> [u64; 4] {
     [counters.commands, counters.hits, counters.misses, counters.errors]
 }
 
+/// The row of the key counts.
+const ROWS_PER_COMMIT: u64 = 1;
+
 #[test]
 fn a_pipeline_is_one_commit() {
     let pipes = Pipes::new();
     let before = pipes.seq();
     assert_eq!(pipes.send(&["incr a"; 20]), (1..=20).map(|n| format!(":{n}")).collect::<Vec<_>>().join(" "));
     // One write is left of twenty.
-    assert_eq!(pipes.seq(), before + 1);
+    assert_eq!(pipes.seq(), before + 1 + ROWS_PER_COMMIT);
     assert_eq!(pipes.send(&["set a 1", "get a", "del a", "get a", "exists a"]), "+OK 1 :1 nil :0");
     assert_eq!(pipes.send(&["dbsize"]), ":0");
 }
@@ -78,7 +81,7 @@ fn reads_of_small_collections_and_xadd_share_the_commit() {
     let commands = [&["incr a", "xadd x 1-1 f v"][..], &reads, &["xadd x 2-1 f v", "incr a"]].concat();
     assert_eq!(pipes.send(&commands), ":1 1-1 [f v] [f] [v] [m] [e] [m] 2-1 :2");
     // The counter, the stream's head and its two entries.
-    assert_eq!(pipes.seq(), before + 4);
+    assert_eq!(pipes.seq(), before + 4 + ROWS_PER_COMMIT);
 }
 
 #[test]
@@ -120,7 +123,7 @@ fn pops_of_a_sorted_set_share_a_commit() {
     let before = pipes.seq();
     assert_eq!(pipes.send(&["zpopmin z", "zpopmax z", "zpopmin z"]), "[m0 0] [m4 4] [m1 1]");
     // Two deletes for each, and the head once.
-    assert_eq!(pipes.seq(), before + 7);
+    assert_eq!(pipes.seq(), before + 7 + ROWS_PER_COMMIT);
 }
 
 /// A pop of most members writes the others ahead, as a new collection.

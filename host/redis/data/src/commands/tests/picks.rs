@@ -70,6 +70,21 @@ fn random_keys_are_uniform_also_after_writes() {
 }
 
 #[test]
+fn random_keys_are_spread_over_tables_and_memtable_despite_old_versions() {
+    random::seed(4);
+    let db = crate::testing::database(&nokv_vfs_mem::MemFs::new());
+    let keys = &mut crate::testing::keyspace_with(db.clone());
+    let names: Vec<String> = (0..12_000).map(|n| format!("{}:{n:06}", ["a", "k", "k", "z"][n % 4])).collect();
+    for part in [&names[..8000], &names[2000..4000], &names[2000..4000]] {
+        for_each(keys, "set # v", part);
+        db.flush().unwrap();
+    }
+    for_each(keys, "set # v", &names[7000..]);
+    for_each(keys, "del #", &names[..2000]);
+    assert_uniform(&names[2000..], || String::from_utf8(keys.sampled_key(0).unwrap().unwrap()).unwrap());
+}
+
+#[test]
 fn a_random_key_takes_few_rows() {
     random::seed(2);
     let keys = &mut open();

@@ -52,6 +52,13 @@ impl ColumnFamilies {
         TableLocation { cf, prefix }
     }
 
+    pub(super) fn sum_of_ids(&self) -> u64 {
+        [self.keys, self.elements, self.scores, self.expiries, self.system]
+            .iter()
+            .map(|cf| u64::from(cf.0))
+            .sum()
+    }
+
     /// Adds `changes` to `batch`.
     pub(super) fn fill(&self, batch: &mut WriteBatch, changes: &Changes) -> Result<()> {
         let (mut low, mut high) = (Vec::new(), Vec::new());

@@ -109,6 +109,7 @@ impl Keyspace {
         let weight = weight_of_head(&head);
         let before = elements.weight.replace(weight);
         let first = field_expiry::first(&head);
+        self.count_volatile_hash(*space, elements.first_expiry.get(), first);
         let [old, new] = [elements.first_expiry.replace(first), first]
             .map(|first| field_expiry::index_time(first, *expires_at));
         self.move_field_row(*space, key, old, new);

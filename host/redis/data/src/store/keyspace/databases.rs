@@ -18,7 +18,7 @@ impl Keyspace {
         for table in [Table::Elements, Table::Scores, Table::Expiries] {
             self.txn.delete_range(table, &[space], Some(&[space + 1]));
         }
-        self.effects.counts.zero(space);
+        self.count_flush(space);
         self.effects.is_flushed = true;
         self.effects.swapped.push((db, db));
         Ok(())
@@ -29,7 +29,7 @@ impl Keyspace {
         self.effects.is_flushed = true;
         for space in 0..SPACES as u8 {
             self.txn.delete_range(Table::Keys(space), &[], None);
-            self.effects.counts.zero(space);
+            self.count_flush(space);
             self.effects.swapped.push((space, space));
         }
         for table in [Table::Elements, Table::Scores, Table::Expiries] {

@@ -4,7 +4,7 @@ use nokv_core::formats::redis::packed::is_packed;
 use nokv_core::formats::redis::{Head, Kind};
 use nokv_core::read::point::Value;
 
-use super::{Found, Keyspace, Slot, fields, has_scores};
+use super::{Found, Keyspace, Slot, has_scores};
 use crate::fail::Answer;
 use crate::store::backend::Table;
 use crate::store::changes::Put;
@@ -145,6 +145,7 @@ impl Keyspace {
             self.add_row(space, key, of, expires_at);
         }
         let first = field_expiry::first_of(of.0 as u8, &value);
+        self.count_volatile_hash(space, None, first);
         self.move_field_row(space, key, None, field_expiry::index_time(first, expires_at));
         self.txn.put(Table::Keys(space), key, Put { value, kind: of.0 as u8, expires_at });
         self.effects.touch(db, key);
@@ -157,7 +158,9 @@ impl Keyspace {
         if found.expires_at != 0 {
             self.delete_row(space, key, found.expires_at)?;
         }
-        self.move_field_row(space, key, fields::index_time_of(found), None);
+        let first = field_expiry::first_of(found.kind as u8, &found.value);
+        self.count_volatile_hash(space, first, None);
+        self.move_field_row(space, key, field_expiry::index_time(first, found.expires_at), None);
         if with_elements && !found.kind.is_single() && !is_packed(&found.value) {
             let head = Head::decode(&found.value)?;
             self.drop_elements(space, has_scores(found.kind, &head), head.collection)?;

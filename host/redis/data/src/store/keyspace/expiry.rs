@@ -18,6 +18,7 @@
 
 use std::collections::BTreeSet;
 
+use nokv_core::formats::redis::counters::Totals;
 use nokv_core::formats::redis::{self, Kind, SPACES};
 
 use super::super::backend::Table;
@@ -254,11 +255,15 @@ impl Keyspace {
         if stored == Some(time) {
             self.unweigh(space, key)?;
             self.txn.delete(table, key);
+        } else if self.counts.is_inherited() {
+            // The engine dropped the entry while no server ran, and the totals still include its size.
+            self.txn.deltas().is_inexact = true;
         }
         if !kind.is_single() && collection != redis::packed::NUMBER {
             self.drop_elements(space, has_scores, collection)?;
         }
         self.effects.counts[usize::from(space)] -= 1;
+        *self.expiry_totals(space) -= Totals::of_expiry(time);
         self.effects.expired += 1;
         // A different expiry means that the key was recreated.
         if stored.is_none_or(|stored| stored == time) {
@@ -308,6 +313,7 @@ impl Keyspace {
     pub(super) fn add_row(&mut self, space: u8, key: &[u8], (kind, collection): (Kind, u64), time: u64) {
         let at = redis::expiry_key(space, time, key);
         self.txn.set(Table::Expiries, &at, redis::expiry_value(kind, collection).to_vec());
+        *self.expiry_totals(space) += Totals::of_expiry(time);
         self.due.add(space, time, key);
         if let Some(own) = self.own.as_mut().filter(|own| self.now != 0 && own.len() < OWN_MAX) {
             own.insert((time, space, key.to_vec()));
@@ -320,6 +326,8 @@ impl Keyspace {
         if space == 0 && self.counts.may_have_strays() && self.txn.get(Table::Expiries, &at)?.is_none() {
             // Another program wrote this key, so it has not been counted yet.
             self.effects.counts[0] += 1;
+        } else {
+            *self.expiry_totals(space) -= Totals::of_expiry(time);
         }
         self.txn.delete(Table::Expiries, &at);
         Ok(())

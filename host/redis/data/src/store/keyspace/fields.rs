@@ -298,8 +298,9 @@ impl Keyspace {
     pub(crate) fn report_expired_fields(
         &mut self,
         of: &Collection<'_>,
-        fields: impl Iterator<Item = Vec<u8>>,
+        fields: impl ExactSizeIterator<Item = Vec<u8>>,
     ) {
+        self.txn.deltas().expired_fields += fields.len() as u64;
         self.effects.expire(of.db, of.key);
         if self.effects.stream.is_on {
             let args = [b"HDEL".to_vec(), of.key.to_vec()].into_iter().chain(fields);
@@ -310,6 +311,7 @@ impl Keyspace {
 
     fn remove_expired_hash(&mut self, of: &Collection<'_>, found: &Found) -> Answer<()> {
         let writes = self.effects.stream.writes;
+        self.txn.deltas().expired_fields += of.head.count;
         self.effects.gone(of.db, of.key);
         self.remove_found(of.db, of.key, found)?;
         self.effects.stream.writes = writes;
@@ -341,6 +343,6 @@ impl Keyspace {
 }
 
 /// The time of a value's field expiry index row, if it has one.
-pub(super) fn index_time_of(found: &Found) -> Option<u64> {
+fn index_time_of(found: &Found) -> Option<u64> {
     field_expiry::index_time(field_expiry::first_of(found.kind as u8, &found.value), found.expires_at)
 }

@@ -12,7 +12,7 @@ use super::Keyspace;
 use super::expiry::{Due, OWN_MAX, Own};
 use crate::fail::Answer;
 use crate::store::backend::{Backend, Table, Unchanged};
-use crate::store::effects::CountChanges;
+use crate::store::counts::Deltas;
 use crate::store::txn::Txn;
 use crate::unit::SpaceKey;
 
@@ -22,7 +22,7 @@ pub(super) struct Origin {
     /// The key spaces of the databases when the fork was made.
     spaces: [u8; SPACES],
     /// The key count and data size deltas of the fork's commits.
-    pub(super) committed: Vec<CountChanges>,
+    pub(super) committed: Vec<Deltas>,
     /// Whether the fork owns the expiry scan and the orphans to sweep; see [`Keyspace::fork_for_cleanup`].
     is_for_cleanup: bool,
 }
@@ -36,7 +36,6 @@ impl Keyspace {
         fork.due = Due::from(u64::MAX);
         fork.numbers = self.numbers.lend();
         fork.counts = self.counts.copy();
-        fork.sizes = self.sizes.for_fork();
         fork.uses = self.uses.excerpt(&keys);
         fork.in_place = self.in_place.clone();
         fork.ranks = self.ranks.lend(&keys);
@@ -77,10 +76,7 @@ impl Keyspace {
         if origin.committed.is_empty() {
             return;
         }
-        for changes in &origin.committed {
-            self.counts.apply(changes);
-            self.sizes.apply(changes);
-        }
+        origin.committed.iter().for_each(|deltas| self.counts.add(deltas));
         if fork.spaces != origin.spaces {
             self.set_spaces(fork.spaces);
         }

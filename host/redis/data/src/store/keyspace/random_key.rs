@@ -1,4 +1,7 @@
-//! Uniform random key selection over an ordered store.
+//! Random key selection over an ordered store.
+//!
+//! In a large database the backend draws a key from its indexes. Surveys serve small databases, where they are cheap and
+//! exactly uniform, and those in which the backend's draws find only garbage.
 //!
 //! A *survey* walks the keys of a space and keeps every `stride`-th as a fence. A pick draws a fence and an
 //! offset below twice the stride, and draws again if the next fence comes first. So it is uniform while no run
@@ -33,6 +36,8 @@ const SURVEYED_MAX: u64 = 1 << 16;
 const SURVEYED_PER_WRITE: u64 = 16;
 /// Maximum draws per pick. About half of all draws succeed.
 const DRAWS_MAX: usize = 24;
+/// Maximum draws of the backend per pick.
+const SAMPLES_MAX: usize = 64;
 /// Maximum keys skipped after seeking to a random name.
 const STEPS_MAX: u64 = 1024;
 
@@ -92,7 +97,20 @@ struct Space {
 pub(super) struct Surveys([Space; SPACES]);
 
 impl Keyspace {
-    /// Picks a random key from a large database.
+    /// Lets the backend draw a live key. Returns `None` if all draws fail.
+    pub(crate) fn sampled_key(&mut self, db: u8) -> Result<Option<Vec<u8>>> {
+        let table = Table::Keys(self.space(db));
+        for _ in 0..SAMPLES_MAX {
+            if let Some(key) = self.txn.backend().sample_key(table, below(u64::MAX))?
+                && self.txn.expiry_of(table, &key)?.is_some_and(|expires_at| !self.is_over(expires_at))
+            {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Picks a random key with the help of a survey.
     pub(crate) fn random_key(&mut self, db: u8) -> Result<Option<Vec<u8>>> {
         let table = Table::Keys(self.space(db));
         let surveys = Arc::clone(self.surveys.get_or_insert_default());

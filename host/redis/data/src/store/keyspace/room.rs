@@ -11,7 +11,7 @@ use nokv_core::read::point::Value;
 
 use super::super::backend::Table;
 use super::super::effects::Class;
-use super::super::field_expiry::INDEX_VALUE;
+use super::super::field_expiry::{INDEX_VALUE, first_of};
 use super::super::sizes;
 use super::super::uses::Uses;
 use super::{Found, Keyspace};
@@ -51,19 +51,19 @@ impl Keyspace {
     /// # Errors
     /// Returns an error if a storage operation fails.
     pub fn need_size(&mut self) -> Answer<()> {
-        self.sizes.need(self.txn.backend())
+        self.counts.need_bytes(self.txn.backend())
     }
 
     /// The data size in bytes, including uncommitted changes, or `None` until it is measured. See
     /// [`super::super::sizes`].
     pub fn size(&mut self) -> Option<u64> {
         let pending: i64 = self.effects.counts.bytes.iter().sum();
-        self.sizes.total().map(|total| total.saturating_add_signed(pending))
+        self.counts.bytes().map(|total| total.saturating_add_signed(pending))
     }
 
     /// Encodes the data sizes for a clean shutdown, if they are known.
     pub fn size_to_store(&mut self, seq: u64) -> Option<Vec<u8>> {
-        self.sizes.to_store(seq)
+        self.counts.bytes_to_store(seq)
     }
 
     /// The LRU/LFU statistics.
@@ -85,10 +85,11 @@ impl Keyspace {
 
     /// Subtracts the size of a key that is about to be deleted without having been read.
     pub(super) fn unweigh(&mut self, space: u8, key: &[u8]) -> Answer<()> {
-        if self.sizes.are_needed()
+        if !self.is_remote
             && let Some(found) = self.found_unread(space, key)?
         {
             self.effects.counts.weigh(space, 0, sizes::of_key(key) + found.weight);
+            self.count_volatile_hash(space, first_of(found.kind as u8, &found.value), None);
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use nokv_core::formats::redis;
 
 use super::Keyspace;
 use crate::store::backend::{CommitError, Table};
+use crate::store::effects::CountChanges;
 
 impl Keyspace {
     /// Starts a transaction at `now`, or at the backend's time if it has a clock. Discards uncommitted changes.
@@ -68,17 +69,20 @@ impl Keyspace {
             self.txn.set(Table::System, redis::SYSTEM_MASTER, place.clone());
         }
         let checked = self.numbers.check().and_then(|()| self.bring_home()).map_err(CommitError::Store);
+        if !self.is_remote {
+            self.txn.deltas().complete(&self.effects.counts);
+        }
         let ranked = self.ranks.prepare(&mut self.txn);
         match checked.and_then(|()| commit(self)) {
             Ok(seq) => {
                 self.ranks.committed(&ranked, self.txn.changes(), seq);
                 self.spaces = self.spaces_now;
-                self.counts.apply(&self.effects.counts);
-                self.sizes.apply(&self.effects.counts);
-                let counts = std::mem::take(&mut self.effects.counts);
+                self.counts.add(self.txn.deltas());
                 if let Some(origin) = &mut self.origin {
-                    origin.committed.push(counts);
+                    origin.committed.push(self.txn.deltas().clone());
                 }
+                self.effects.counts = CountChanges::default();
+                self.txn.deltas().clear();
                 self.builds.committed();
                 // A fork knows only its own expiries, so only the main keyspace may tell the engine which expired
                 // entries to retain.
@@ -91,6 +95,7 @@ impl Keyspace {
                 self.builds.abandoned();
                 self.ranks.not_committed(&ranked);
                 self.effects.clear();
+                self.txn.deltas().clear();
                 self.spaces_now = self.spaces;
                 self.due.not_committed();
                 Err(error)

@@ -1,0 +1,121 @@
+//! Draws a random key of a range without scanning it.
+//!
+//! A draw chooses a memtable or table by its entries in the range, one *run* of it (a data block, or the keys between two
+//! fences), and one key of the run. It fails unless that entry is the key's current one, so old versions and tombstones
+//! give a key no extra weight. Within one table, keys with large inline values are favored, since fewer share a block.
+
+use alloc::vec::Vec;
+use core::ops::Range;
+
+use nokv_formats::{CfId, KeyBuf, KeyRef, Seq, Version};
+
+use crate::cursor::Cursor;
+use crate::engine::{Engine, ReadMode};
+use crate::error::Result;
+use crate::index::MemIndex;
+use crate::memtable::FENCE_STRIDE;
+use crate::read::budget::ReadTier;
+use crate::splitmix;
+use crate::table::CursorOptions;
+use crate::vfs::Vfs;
+
+/// The numbers that follow from the caller's seed.
+struct Draws(u64);
+
+impl Draws {
+    fn within(&mut self, range: Range<usize>) -> usize {
+        range.start + (splitmix::next(&mut self.0) % range.len().max(1) as u64) as usize
+    }
+
+    /// Reservoir sampling: adds `weight` to `total`, and returns whether its item replaces the choice so far.
+    const fn prefers(&mut self, weight: u64, total: &mut u64) -> bool {
+        *total = total.saturating_add(weight);
+        weight > 0 && splitmix::next(&mut self.0) % *total < weight
+    }
+
+    /// One of the keys above `after` and up to `last`, with the seq of its newest entry.
+    fn key_of_run(
+        &mut self,
+        mut cursor: impl Cursor,
+        after: Option<&KeyBuf>,
+        last: Option<&KeyBuf>,
+    ) -> Result<Option<(KeyBuf, Seq)>> {
+        match after {
+            Some(after) => cursor.seek(KeyRef::new(after.cf, &[&after.user_key[..], &[0]].concat()))?,
+            None => cursor.seek_first()?,
+        }
+        let (mut chosen, mut keys) = (None, 0);
+        while cursor.valid() && last.is_none_or(|last| cursor.key() <= last.as_ref()) {
+            if self.prefers(1, &mut keys) {
+                let key = cursor.key().to_buf();
+                chosen = cursor.entry().map(|entry| (key, entry.seq));
+            }
+            cursor.next_key()?;
+        }
+        Ok(chosen)
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Draws a key of `lower..upper` that has a value, which may have expired. Returns `None` if the draw met garbage;
+    /// the caller then tries another `seed`.
+    ///
+    /// # Errors
+    /// As [`Engine::get_with_expired_in`].
+    #[doc(hidden)]
+    pub fn sample_key(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        lower: KeyRef<'_>,
+        upper: Option<&[u8]>,
+        seed: u64,
+    ) -> Result<Option<Vec<u8>>> {
+        self.health.check_open()?;
+        let (view, tier) = (self.view(), ReadTier::of(mode.budget()));
+        let next_family = KeyRef::new(CfId(lower.cf.0.saturating_add(1)), &[]);
+        let range = lower..upper.map_or(next_family, |upper| KeyRef::new(lower.cf, upper));
+        let (mut draws, mut total) = (Draws(seed), 0);
+        let (mut of_memtable, mut of_table) = (None, None);
+        for memtable in view.memtables().filter(|memtable| !memtable.index().is_empty()) {
+            let fences = memtable.fences(tier)?;
+            let run_of = |key| fences.partition_point(|fence| fence.as_ref() < key);
+            let runs = run_of(range.start)..run_of(range.end) + 1;
+            if draws.prefers((runs.len() * FENCE_STRIDE).min(memtable.index().len()) as u64, &mut total) {
+                of_memtable = Some((memtable, draws.within(runs), fences));
+            }
+        }
+        for table in view.tables.tables() {
+            let props = &table.meta().props;
+            let (smallest, largest) = (props.smallest.as_ref(), props.largest.as_ref());
+            if largest < range.start || range.end <= smallest {
+                continue;
+            }
+            tier.check_may_wait()?;
+            let is_inside = range.contains(&smallest) && range.contains(&largest);
+            let share = if is_inside { 1.0 } else { table.share_of(lower, upper) };
+            let entries = props.puts as f64 + props.pointers as f64 + props.deletes as f64;
+            if draws.prefers((entries * share) as u64, &mut total) {
+                of_table = Some(table);
+            }
+        }
+        let drawn = if let Some(table) = of_table {
+            let block = draws.within(table.blocks_in(lower, upper)?);
+            let after = if block == 0 { None } else { table.key_behind(block - 1)? };
+            draws.key_of_run(
+                table.cursor(CursorOptions { read_ahead: 0, ..CursorOptions::SCAN }),
+                after.as_ref(),
+                table.key_behind(block)?.as_ref(),
+            )?
+        } else if let Some((memtable, run, fences)) = of_memtable {
+            let after = run.checked_sub(1).and_then(|before| fences.get(before));
+            draws.key_of_run(memtable.index().cursor(), after, fences.get(run))?
+        } else {
+            None
+        };
+        let Some((key, seq)) = drawn.filter(|(key, _)| range.contains(&key.as_ref())) else {
+            return Ok(None);
+        };
+        let current = self.get_unread_in(mode, key.as_ref(), Version::MAX)?;
+        Ok(current.is_some_and(|hit| hit.seq == seq).then_some(key.user_key))
+    }
+}

@@ -1,0 +1,48 @@
+//! The [counters](crate::store::counts) as a transaction sees and changes them.
+
+use nokv_core::formats::redis::counters::Totals;
+
+use super::Keyspace;
+use crate::fail::Answer;
+
+impl Keyspace {
+    /// The totals of a database, including uncommitted changes; `None` while the background count runs.
+    ///
+    /// # Errors
+    /// The background count failed, or the backend is shared.
+    #[doc(hidden)]
+    pub fn totals(&mut self, db: u8) -> Answer<Option<Totals>> {
+        let (space, mut pending) = (self.space(db), self.txn.deltas().clone());
+        let Some(mut totals) = self.counts.totals(space)? else { return Ok(None) };
+        pending.complete(&self.effects.counts);
+        pending.of(space).apply_to(&mut totals);
+        Ok(Some(totals))
+    }
+
+    /// Starts a background count if the totals have turned out to be inexact. Every fork that has committed must have
+    /// been absorbed, and reads must be allowed to wait.
+    ///
+    /// # Errors
+    /// The count could not be started. The next start of the server counts.
+    #[doc(hidden)]
+    pub fn recount_if_inexact(&mut self) -> Answer<()> {
+        if self.counts.needs_recount() { self.counts.recount(self.txn.backend()) } else { Ok(()) }
+    }
+
+    /// The transaction's change of the expiry totals of a space. Keys and bytes are recorded in its effects.
+    pub(super) fn expiry_totals(&mut self, space: u8) -> &mut Totals {
+        &mut self.txn.deltas().of(space).by
+    }
+
+    /// Accounts for a key whose first field expiry changes from `old` to `new`.
+    pub(super) fn count_volatile_hash(&mut self, space: u8, old: Option<u64>, new: Option<u64>) {
+        if old.is_some() != new.is_some() {
+            self.expiry_totals(space).volatile_hashes += if new.is_some() { 1 } else { -1 };
+        }
+    }
+
+    pub(super) fn count_flush(&mut self, space: u8) {
+        self.effects.counts.zero(space);
+        *self.expiry_totals(space) = Totals::ZERO;
+    }
+}
