@@ -11,6 +11,7 @@ use super::block::{Block, reserve_block};
 use super::cache::Eviction;
 use super::index::Partition;
 use super::open::Table;
+use super::slots::BlockSlot;
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
 use crate::read::budget::ReadTier;
@@ -65,6 +66,9 @@ impl<V: Vfs> Table<V> {
     }
 
     pub(super) fn cache(&self, partition: &Partition, i: usize, block: Arc<Block>) -> Arc<Block> {
+        if partition.is_contended && partition.slot(i).is_some_and(BlockSlot::note_first_miss) {
+            return block;
+        }
         self.shared.cache.offer(&partition.cached, slot_number(partition, i), block)
     }
 

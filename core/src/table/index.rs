@@ -31,6 +31,8 @@ pub(super) struct Partition {
     is_continued: bool,
     /// Whether it stays in memory as long as its table.
     pub(super) is_pinned: bool,
+    /// Whether it displaced another partition. It will then probably be evicted before its blocks are read again.
+    pub(super) is_contended: bool,
     /// Numbered from `first`.
     pub(super) cached: Arc<BlockSlots>,
 }
@@ -109,7 +111,14 @@ impl TableIndex {
         }
         let index = Index::decode(body, footer.blocks_end)?;
         let cached = shared.cache.slots(shared.new_key(), index.blocks());
-        Ok(Self::Whole(Partition { first: 0, index, is_continued: false, is_pinned: true, cached }))
+        Ok(Self::Whole(Partition {
+            first: 0,
+            index,
+            is_continued: false,
+            is_pinned: true,
+            is_contended: false,
+            cached,
+        }))
     }
 
     /// The number of data blocks.
@@ -233,7 +242,7 @@ impl IndexReader {
     ) -> Result<PartitionRef<'static>> {
         let n = n.min(parts.layout.top().blocks() - 1);
         let last = self.last.take().filter(|last| last.value.first == parts.layout.blocks_of(n).start);
-        let cached = match last.or_else(|| parts.slots.get(n).map(|held| Arc::clone(&held))) {
+        let cached = match last.or_else(|| parts.slots.get(n)) {
             Some(cached) => cached,
             None => self.read(table, parts, n)?,
         };
@@ -256,6 +265,7 @@ impl IndexReader {
             index,
             is_continued: layout.top().continues(n + 1),
             is_pinned: false,
+            is_contended: shared.evicts_partitions(),
         };
         let bytes = partition.memory_bytes();
         let cached = Cached::new(partition, bytes);

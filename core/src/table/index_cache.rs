@@ -45,6 +45,12 @@ impl TableShared {
         self.indexes.lock().pinned_bytes.saturating_add(bytes) <= self.cache.capacity() / WHOLE_SHARE
     }
 
+    /// Whether the partitions have about reached their limit.
+    pub(super) fn evicts_partitions(&self) -> bool {
+        let indexes = self.indexes.lock();
+        indexes.partitions.bytes > indexes.partitions_limit(self.cache.capacity()) / 16 * 15
+    }
+
     pub(super) fn pin(&self, bytes: usize) {
         self.change_indexes(|indexes| {
             indexes.pinned_bytes += bytes;

@@ -1,17 +1,17 @@
 //! CLOCK eviction for the partitions of indexes and filters.
 //!
-//! A table owns one slot for each partition, so a hit takes no lock. A [`Ring`] decides which slots are full.
+//! A table owns one slot for each partition, and a hit locks only that. A [`Ring`] decides which slots are full. Cold
+//! reads replace partitions all the time, which would be slow with lock-free slots.
 //!
 //! 1. Slots change only through `&mut Ring`, and each full slot is in its queue once.
-//! 2. A hit writes to a shared cache line at most once per sweep.
-//! 3. Evicted partitions are returned to the caller, which drops them after it has released the ring's lock.
+//! 2. Evicted partitions are returned to the caller, which drops them after it has released the ring's lock.
 
 use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::sync::{Arc, Weak};
 use alloc::vec::Vec;
 
-use crate::sync::{ArcSlot, AtomicBool, Held, Ordering};
+use crate::sync::{AtomicBool, Mutex, Ordering};
 
 /// A partition in memory.
 pub(super) struct Cached<T> {
@@ -27,27 +27,27 @@ impl<T> Cached<T> {
     }
 }
 
+type Slot<T> = Mutex<Option<Arc<Cached<T>>>>;
+
 /// The slots of one index or filter.
-pub(super) struct Slots<T>(Box<[ArcSlot<Cached<T>>]>);
+pub(super) struct Slots<T>(Box<[Slot<T>]>);
 
 impl<T> Slots<T> {
     pub(super) fn new(count: usize) -> Arc<Self> {
-        Arc::new(Self((0..count).map(|_| ArcSlot::default()).collect()))
+        Arc::new(Self((0..count).map(|_| Mutex::new(None)).collect()))
     }
 
     /// Partition `n`, if it is cached. Counts as a use.
     #[inline]
-    pub(super) fn get(&self, n: usize) -> Option<Held<Cached<T>>> {
-        let cached = self.0.get(n)?.get()?;
-        if !cached.is_used.load(Ordering::Relaxed) {
-            cached.is_used.store(true, Ordering::Relaxed);
-        }
+    pub(super) fn get(&self, n: usize) -> Option<Arc<Cached<T>>> {
+        let cached = self.0.get(n)?.lock().clone()?;
+        cached.is_used.store(true, Ordering::Relaxed);
         Some(cached)
     }
 
     /// The cached partitions, in order.
     pub(super) fn resident(&self) -> impl Iterator<Item = Arc<Cached<T>>> {
-        self.0.iter().filter_map(|slot| slot.get().map(|held| Arc::clone(&held)))
+        self.0.iter().filter_map(|slot| slot.lock().clone())
     }
 
     pub(super) fn resident_bytes(&self) -> usize {
@@ -87,7 +87,7 @@ impl<T> Ring<T> {
         cached: &Arc<Cached<T>>,
         limit: usize,
     ) -> Evicted<T> {
-        let slot = slots.0.get(n).filter(|slot| slot.get().is_none());
+        let slot = slots.0.get(n).filter(|slot| slot.lock().is_none());
         let (Some(slot), Some(rest)) = (slot, limit.checked_sub(cached.bytes)) else { return Vec::new() };
         let evicted = self.shrink_to(rest);
         if self.queue.len() > 2 * self.count {
@@ -95,7 +95,7 @@ impl<T> Ring<T> {
         }
         self.queue.push_back((Arc::downgrade(slots), n));
         (self.count, self.bytes) = (self.count + 1, self.bytes + cached.bytes);
-        slot.replace(Some(cached.clone()));
+        *slot.lock() = Some(cached.clone());
         evicted
     }
 
@@ -108,7 +108,9 @@ impl<T> Ring<T> {
         {
             let Some(slots) = weak.upgrade() else { continue };
             let slot = &slots.0[n];
-            if chances > 0 && slot.get().is_some_and(|cached| cached.is_used.swap(false, Ordering::Relaxed)) {
+            if chances > 0
+                && slot.lock().as_ref().is_some_and(|cached| cached.is_used.swap(false, Ordering::Relaxed))
+            {
                 chances -= 1;
                 self.queue.push_back((weak, n));
             } else {
@@ -121,11 +123,11 @@ impl<T> Ring<T> {
 
     /// Empties the slots of a table that is being dropped.
     pub(super) fn remove(&mut self, slots: &Slots<T>) -> Evicted<T> {
-        slots.0.iter().filter(|slot| slot.get().is_some()).filter_map(|slot| self.take(slot)).collect()
+        slots.0.iter().filter_map(|slot| self.take(slot)).collect()
     }
 
-    fn take(&mut self, slot: &ArcSlot<Cached<T>>) -> Option<Arc<Cached<T>>> {
-        let cached = slot.replace(None)?;
+    fn take(&mut self, slot: &Slot<T>) -> Option<Arc<Cached<T>>> {
+        let cached = slot.lock().take()?;
         (self.count, self.bytes) = (self.count - 1, self.bytes - cached.bytes);
         Some(cached)
     }

@@ -51,6 +51,11 @@ impl BlockSlot {
         self.head.load(Ordering::Relaxed) != 0
     }
 
+    /// Records a refusal, and returns true, unless the block was refused before.
+    pub(super) fn note_first_miss(&self) -> bool {
+        self.refused_at.compare_exchange(0, 1, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
+
     /// Replaces the block and returns the previous one.
     pub(super) fn replace(&self, block: Option<Arc<Block>>) -> Option<Arc<Block>> {
         self.head.store(block.as_ref().map_or(0, |block| Arc::as_ptr(block).addr()), Ordering::Relaxed);

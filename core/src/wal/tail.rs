@@ -326,21 +326,21 @@ impl<V: Vfs> Tail<V> {
         let _one_at_a_time = self.flush.lock();
         let sealed = self.release_sealed_below(segment)?;
         let oldest = |state: &State<V>| state.rotated.front().map(Rotated::info);
-        Ok(sealed + self.release_oldest(segment, oldest, |state| drop(state.rotated.pop_front()))?)
+        Ok(sealed + self.release_oldest(segment, oldest, |state| state.rotated.pop_front())?)
     }
 
     /// Removes the sealed segments before `segment`, without blocking syncs. The caller excludes other removals and
     /// truncation.
     pub fn release_sealed_below(&self, segment: u32) -> Result<u64> {
         let oldest = |state: &State<V>| state.settled.front().cloned();
-        self.release_oldest(segment, oldest, |state| _ = state.settled.pop_front())
+        self.release_oldest(segment, oldest, |state| state.settled.pop_front())
     }
 
-    fn release_oldest(
+    fn release_oldest<T>(
         &self,
         below: u32,
         oldest: fn(&State<V>) -> Option<SegmentInfo>,
-        forget: fn(&mut State<V>),
+        forget: fn(&mut State<V>) -> T,
     ) -> Result<u64> {
         let mut removed = 0;
         loop {
@@ -350,7 +350,9 @@ impl<V: Vfs> Tail<V> {
             if !self.keep_as_spare(&info)? {
                 remove_segment(&self.fs, &self.config.dir, &self.config.ext, info.number)?;
             }
-            forget(&mut self.state.lock());
+            let segment = forget(&mut self.state.lock());
+            // Closing a deleted file frees all its pages, and appends must not wait for that.
+            drop(segment);
             removed += info.file_bytes;
         }
     }

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use nokv_core::formats::key::key_hash;
 use nokv_core::formats::{CfId, KeyRef};
 use nokv_core::splitmix::mix;
+use nokv_db::internal::within_budget;
 use parking_lot::Mutex;
 
 use crate::fail::{Answer, Fail};
@@ -144,7 +145,7 @@ impl Positions {
         self.bytes += POSITION_BYTES + name.len();
         self.order.insert(rank, cursor);
         self.by_cursor.insert(cursor, Entry { name, searched_in, rank });
-        while self.by_cursor.len() > POSITIONS_MAX || self.bytes > BYTES_MAX {
+        while self.by_cursor.len() > POSITIONS_MAX || self.bytes > within_budget(BYTES_MAX) {
             let Some((_, first)) = self.order.pop_first() else { break };
             self.remove(first);
         }

@@ -21,7 +21,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use nokv_db::internal::WritePace;
+use nokv_db::internal::{WritePace, within_budget};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -188,7 +188,7 @@ impl Wire {
         let mut work = std::pin::pin!(work);
         let mut life = tokio::time::interval(ACK_EVERY);
         loop {
-            let has_room = self.input.len() < AHEAD_BYTES;
+            let has_room = self.input.len() < within_budget(AHEAD_BYTES);
             self.input.reserve(READ_BYTES);
             tokio::select! {
                 done = &mut work => return Ok(done),
@@ -377,7 +377,7 @@ async fn take_stream(shared: &Rc<Shared>, wire: &mut Wire) -> Result<Infallible,
             heard = Instant::now();
             continue;
         }
-        let has_room = !is_paused || wire.input.len() < PAUSED_BYTES_MAX;
+        let has_room = !is_paused || wire.input.len() < within_budget(PAUSED_BYTES_MAX);
         if !has_room {
             heard = Instant::now();
         }

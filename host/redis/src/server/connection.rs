@@ -17,6 +17,7 @@ use std::rc::Rc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use nokv_db::internal::within_budget;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
@@ -121,6 +122,10 @@ pub(super) async fn serve_requests(
         if !link.flush(&mut reader, &mut writer, &mut durable).await {
             break;
         }
+        // The runtime polls the sockets only after dozens of turns while a task stays ready, as a bulk load's does.
+        if std::mem::take(&mut link.has_run_long) && in_phases && !link.is_more {
+            tokio::task::yield_now().await;
+        }
         if client.borrow().in_flight {
             wake.notified().await;
             continue;
@@ -219,6 +224,8 @@ pub(super) struct Link<'s> {
     seen: Range<usize>,
     /// The keys of the requests before this offset have been read from the disk.
     warm_to: usize,
+    /// The last call of [`Link::take_requests`] ran many requests.
+    has_run_long: bool,
     /// Units that wait to be dispatched together, and their size.
     batch: Vec<Pending>,
     batch_bytes: usize,
@@ -247,6 +254,7 @@ impl<'s> Link<'s> {
             ahead: Ahead::default(),
             seen: 0..0,
             warm_to: 0,
+            has_run_long: false,
             batch: Vec::new(),
             batch_bytes: 0,
             fresh_bytes: 0,
@@ -284,7 +292,8 @@ impl<'s> Link<'s> {
     /// Returns whether pending output is small enough to run more requests.
     fn may_run(&self, server: &Server) -> bool {
         let is_crowded = server.state.clients_bytes > CROWD_BYTES;
-        self.client.borrow().waiting_bytes() <= if is_crowded { OUT_PAUSE_IN_CROWD } else { OUT_PAUSE }
+        self.client.borrow().waiting_bytes()
+            <= if is_crowded { OUT_PAUSE_IN_CROWD } else { within_budget(OUT_PAUSE) }
     }
 
     /// Reserves capacity for the next read. New and idle clients get no buffer.
@@ -384,7 +393,7 @@ impl<'s> Link<'s> {
                 if client.close == Some(Close::Now) {
                     return false;
                 }
-                (client.rest.is_some() && client.waiting_bytes() <= UNREAD_BYTES_MAX)
+                (client.rest.is_some() && client.waiting_bytes() <= within_budget(UNREAD_BYTES_MAX))
                     || (client.close.is_none() && self.may_run(&self.shared.server.borrow()))
             };
             let room = if self.is_at_end { 0 } else { self.room() };

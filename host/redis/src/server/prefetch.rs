@@ -58,10 +58,10 @@ impl Ahead {
     /// The keys of the first requests in `bytes`, and the number of bytes covered.
     pub(super) fn cold_keys(server: &Server, db: u8, bytes: &[u8]) -> (Vec<SpaceKey>, usize) {
         let (mut ahead, mut at) = (Self { parsed: vec![Default::default()], ..Self::default() }, 0);
-        for _ in 0..NAMES_MAX {
+        for _ in 0..REQUESTS_MAX {
             let Some(len) = ahead.note(server, bytes, at, 0) else { break };
             at += len;
-            if ahead.keys.len() >= NAMES_MAX {
+            if ahead.keys.len() >= REQUESTS_MAX {
                 break;
             }
         }

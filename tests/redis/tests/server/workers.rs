@@ -4,6 +4,7 @@ use nokv_vfs_mem::Op;
 
 use self::harness::Server;
 
+mod backpressure;
 mod differential;
 mod harness;
 mod scripts;

@@ -40,7 +40,7 @@ mod allocator {
     use super::super::{LOG_TARGET, MIB, glibc};
     use super::heap_bytes;
 
-    const BUDGET_PER_ARENA: u64 = 128 * MIB;
+    const BUDGET_PER_ARENA: u64 = 48 * MIB;
     const CHECK_EVERY: Duration = Duration::from_millis(100);
     /// The heap is measured after this many page faults.
     const FAULTS_MIN: u64 = 256;

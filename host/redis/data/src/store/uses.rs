@@ -1,6 +1,7 @@
 //! Access recency and frequency of keys, for the `*-lru` and `*-lfu` eviction policies.
 //!
-//! The table is 8-way set-associative. It doubles when half full, up to 32 MiB for four million keys. Inserting
+//! The table is 8-way set-associative. It doubles when half full, up to 32 MiB for four million keys or less under a
+//! small memory budget. Inserting
 //! into a full set replaces its coldest key, so an untracked key counts as colder than any tracked one.
 //!
 //! ```text
@@ -11,6 +12,8 @@
 //! As in Redis, the counter is logarithmic and decays over time: 255 represents millions of accesses.
 
 use std::hash::{BuildHasher, RandomState};
+
+use nokv_db::internal::within_budget;
 
 /// Slots per set.
 const WAYS: usize = 8;
@@ -176,7 +179,9 @@ impl Uses {
             self.slots[at] = slot;
             return;
         }
-        if self.used * 2 > self.slots.len() && self.slots.len() < SETS_MAX * WAYS {
+        if self.used * 2 > self.slots.len()
+            && 2 * size_of_val(&*self.slots) <= within_budget(SETS_MAX * WAYS * size_of::<u64>())
+        {
             self.grow();
         }
         let set = self.first_slot(tag);

@@ -10,6 +10,8 @@ use crate::server::remote::Event;
 
 /// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
+/// After this many requests, the sockets of other clients are polled.
+const LONG_RUN_REQUESTS: usize = 24;
 /// The limits of the units that are dispatched together.
 const BATCH_MAX: usize = 256;
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -63,6 +65,7 @@ impl Link<'_> {
             self.batch_bytes = 0;
             scheduler.dispatch(self.client, std::mem::take(&mut self.batch));
         }
+        self.has_run_long = done >= LONG_RUN_REQUESTS;
         self.drop_taken();
         drop(server);
         if !self.holds_to_limits() {

@@ -75,7 +75,7 @@ impl Task {
             attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
         if !unit.keys_ahead.is_empty() {
-            self.warm_cache(std::mem::take(&mut unit.keys_ahead)).await?;
+            self.read_ahead(std::mem::take(&mut unit.keys_ahead)).await?;
             attempts.is_slow = false;
         }
         for _ in 0..TRIES {
@@ -95,7 +95,7 @@ impl Task {
                 return Some(());
             }
             if unit.needs_server && !std::mem::replace(&mut attempts.is_warm, true) {
-                self.warm_cache(attempts.keys.clone()).await?;
+                self.warm_cache(&attempts.keys).await?;
             }
             if !attempts.is_slow || unit.needs_server {
                 match self.retry_inline(client, &unit, &ticket, attempts.is_exclusive).await {
@@ -126,18 +126,28 @@ impl Task {
         }
     }
 
-    /// Reads keys on a worker, all at once, so that the connection thread finds them in a cache.
-    async fn warm_cache(&self, keys: Vec<SpaceKey>) -> Option<()> {
-        let backend = self.server().keys.txn().backend().clone();
+    /// Starts the disk reads of keys of one space together. Once the first and the last have ended, the connection thread
+    /// finds nearly all keys in the page cache.
+    async fn read_ahead(&self, keys: Vec<SpaceKey>) -> Option<()> {
+        let (backend, table) = (self.server().keys.txn().backend().clone(), Table::Keys(keys.first()?.0));
         // The commands report any error themselves.
         let read = move || {
-            for same in keys.chunk_by(|a, b| a.0 == b.0) {
-                let (table, names) = (Table::Keys(same[0].0), same.iter().map(|(_, key)| &key[..]));
-                if backend.read_expiries_ahead(table, &mut names.clone()).is_ok() {
-                    names.for_each(|key| drop(backend.expiry_of(table, key)));
-                }
+            if backend.read_expiries_ahead(table, &mut keys[1..].iter().map(|(_, key)| &key[..])).is_ok() {
+                keys.first()
+                    .into_iter()
+                    .chain(keys.last())
+                    .for_each(|(_, key)| drop(backend.expiry_of(table, key)));
             }
         };
+        self.scheduler.worker(false).await?.run(read).await
+    }
+
+    /// Reads keys on a worker, so that a server command finds them in the cache.
+    async fn warm_cache(&self, keys: &[SpaceKey]) -> Option<()> {
+        let (backend, keys) = (self.server().keys.txn().backend().clone(), keys.to_vec());
+        // The command reports any error itself.
+        let read =
+            move || keys.iter().for_each(|(space, key)| drop(backend.measure(Table::Keys(*space), key)));
         self.scheduler.worker(false).await?.run(read).await
     }
 

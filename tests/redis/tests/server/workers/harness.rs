@@ -16,6 +16,7 @@ use tracing::span::{Attributes, Id, Record};
 /// Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const WORKER: &str = "nokv-redis-work";
+const FLUSH_THREAD: &str = "nokv-flush";
 const CONNECTION_THREAD: &str = "connections";
 
 #[derive(Default)]
@@ -42,7 +43,7 @@ impl Gate {
     fn observe(&self, op: Op) {
         let (thread, mut state) = (std::thread::current(), self.state());
         state.connection_reads += usize::from(op == Op::Read && thread.name() == Some(CONNECTION_THREAD));
-        if thread.name() != Some(WORKER) {
+        if ![Some(WORKER), Some(FLUSH_THREAD)].contains(&thread.name()) {
             return;
         }
         state.worker_reads += usize::from(op == Op::Read);
@@ -88,12 +89,6 @@ pub struct Server {
 
 impl Server {
     pub fn start(conf: &str) -> Self {
-        let dir = tempfile::tempdir().expect("a directory");
-        let mut config = Config { port: 0, dir: dir.path().to_owned(), ..Config::default() };
-        conf_file::read(format!("busy-reply-threshold 0\n{conf}"), &mut config).expect("settings");
-        let (fs, gate, log) = (FaultFs::new(MemFs::new()), Arc::<Gate>::default(), Log::default());
-        let observer = gate.clone();
-        fs.observe(move |op, _| observer.observe(op));
         // Without background threads no compaction changes the number of reads.
         let options = Options {
             block_cache_bytes: 0,
@@ -102,6 +97,17 @@ impl Server {
             wal_segment_bytes: 16 << 20,
             ..Options::new("db")
         };
+        Self::start_with(conf, options)
+    }
+
+    /// With background threads, the flush thread is held like a worker.
+    pub fn start_with(conf: &str, options: Options) -> Self {
+        let dir = tempfile::tempdir().expect("a directory");
+        let mut config = Config { port: 0, dir: dir.path().to_owned(), ..Config::default() };
+        conf_file::read(format!("busy-reply-threshold 0\n{conf}"), &mut config).expect("settings");
+        let (fs, gate, log) = (FaultFs::new(MemFs::new()), Arc::<Gate>::default(), Log::default());
+        let observer = gate.clone();
+        fs.observe(move |op, _| observer.observe(op));
         let db = open_db(fs, options).expect("a database");
         let backend = Arc::new(Embedded::new(db.clone()).expect("families"));
         let bound = Bound::bind(config).expect("a port");

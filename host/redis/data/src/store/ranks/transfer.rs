@@ -1,5 +1,7 @@
 //! Moves rank indexes between the server's keyspace and its forks. An index checks its own validity when it is used.
 
+use nokv_db::internal::within_budget;
+
 use super::{Index, Name, Ranks};
 
 impl Ranks {
@@ -33,7 +35,7 @@ impl Ranks {
         self.bytes += index.fences.bytes;
         self.covered.insert((index.table, index.prefix));
         self.by_key.insert(name, index);
-        while self.bytes > self.sizes.bytes_max && self.by_key.len() > 1 {
+        while self.bytes > within_budget(self.sizes.bytes_max) && self.by_key.len() > 1 {
             let Some((oldest, _)) = self.by_key.iter().min_by_key(|(_, index)| index.used) else { break };
             self.remove(&oldest.clone());
         }

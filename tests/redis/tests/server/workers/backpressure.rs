@@ -1,0 +1,71 @@
+//! Writers wait for a stalled store, and readers do not.
+
+use nokv_db::Options;
+use nokv_db::internal::WritePace;
+use nokv_vfs_mem::Op;
+
+use super::harness::Server;
+use super::repeat;
+
+fn with_small_memtables(conf: &str) -> Server {
+    let options = Options {
+        mem_table_bytes: 256 << 10,
+        sealed_mem_tables_max: 1,
+        wal_segment_bytes: 4 << 20,
+        ..Options::new("db")
+    };
+    Server::start_with(conf, options)
+}
+
+#[test]
+fn a_write_stall_parks_every_kind_of_writer_and_no_reader() {
+    let server = with_small_memtables("enable-debug-command yes");
+    server.store(&["SET hot 0", "DEBUG SET-ACTIVE-EXPIRE 0", "SET gone x PX 1"]);
+    server.close(&[Op::Create]);
+    while server.db.write_pace() != WritePace::Stopped {
+        server.store(&[&format!("SET filler {}", "x".repeat(3000))]);
+    }
+    let writes = [
+        "INCR hot",
+        "INCR hot\r\nINCR hot",
+        "XADD stream * a b",
+        "EVAL \"return redis.call('INCR', 'hot')\" 0",
+    ];
+    let mut writers = writes.map(|command| server.pending(command));
+    server.store(&["DEBUG SET-ACTIVE-EXPIRE 1", "WATCH gone", "GET gone", "INFO", "DBSIZE"]);
+    assert_eq!(server.ask("GET hot"), "0");
+    server.release();
+    assert!(writers.iter_mut().all(|writer| !writer.reply().starts_with('-')));
+    server.until("GET hot", "4");
+}
+
+#[test]
+fn a_stalled_replica_serves_reads_and_then_catches_up() {
+    let master = Server::start("");
+    master.store(&["SET hot 0"]);
+    let replica = with_small_memtables(&format!("replicaof 127.0.0.1 {}", master.at.port()));
+    replica.until("INFO replication", "master_link_status:up");
+    replica.close(&[Op::Create]);
+    (0..300).for_each(|n| master.store(&[&format!("SET {n} {}", "x".repeat(3000))]));
+    while replica.db.write_pace() != WritePace::Stopped {
+        assert_eq!(replica.ask("GET hot"), "0");
+    }
+    assert_eq!(replica.ask("GET hot"), "0");
+    replica.release();
+    master.assert_equals_replica(&replica);
+}
+
+#[test]
+fn a_cold_pipeline_is_answered_in_order_and_sees_its_own_writes() {
+    let server = Server::start("");
+    server.store_cold(&[&repeat(100, "redis.call('SET', 'k' .. i, i)")]);
+    let requests: String = (1..=100)
+        .map(|n| format!("k{n}"))
+        .map(|key| format!("*2\r\n$4\r\nINCR\r\n${}\r\n{key}\r\n", key.len()).repeat(2))
+        .collect();
+    let mut client = server.hold(&format!("{requests}PING"));
+    server.open();
+    for n in 1..=100 {
+        assert_eq!([client.reply(), client.reply()], [n + 1, n + 2].map(|value| value.to_string()));
+    }
+}
