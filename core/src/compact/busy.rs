@@ -45,11 +45,29 @@ impl BusySet {
         let metas = || tables.iter().filter_map(|id| version.find(*id)).map(|source| source.table.meta());
         let smallest = metas().map(|meta| &meta.props.smallest).min()?.clone();
         let largest = metas().map(|meta| &meta.props.largest).max()?.clone();
+        Some(self.add(tables, to, smallest, largest))
+    }
+
+    /// Reserves a key range of a sorted level for a new table, unless a table or a compaction is in the way.
+    pub(crate) fn reserve<T: TableInfo>(
+        &mut self,
+        version: &Version<T>,
+        level: u8,
+        smallest: KeyRef<'_>,
+        largest: KeyRef<'_>,
+    ) -> Option<Ticket> {
+        let to = LevelSet { level, ingest: false };
+        let is_free = self.allows_move(to, to, smallest, largest)
+            && version.sources_in(smallest..=largest).all(|source| source.level != level);
+        is_free.then(|| self.add(Vec::new(), to, smallest.to_buf(), largest.to_buf()))
+    }
+
+    fn add(&mut self, tables: Vec<TableId>, to: LevelSet, smallest: KeyBuf, largest: KeyBuf) -> Ticket {
         let ticket = self.next;
         self.next += 1;
         self.tables.extend(&tables);
         self.claims.push(Claim { ticket, tables, to, smallest, largest });
-        Some(Ticket(ticket))
+        Ticket(ticket)
     }
 
     /// Releases the claim of a finished or aborted compaction.
@@ -83,7 +101,7 @@ impl BusySet {
 
     /// Whether `smallest..=largest` may move from `from` to `to`. False if a running compaction writes an
     /// overlapping range between the two, which would put older data above newer, or into the same sorted level.
-    pub(crate) fn allows_move(
+    pub(super) fn allows_move(
         &self,
         from: LevelSet,
         to: LevelSet,
@@ -92,7 +110,8 @@ impl BusySet {
     ) -> bool {
         self.claims.iter().all(|claim| {
             let overlaps = claim.smallest.as_ref() <= largest && smallest <= claim.largest.as_ref();
-            let between = claim.to > from && claim.to < to;
+            // A merge within level 0 yields one table, which also spans the gaps between its inputs.
+            let between = (claim.to > from || (claim.to == from && from.level == 0)) && claim.to < to;
             !overlaps || !(between || (claim.to == to && !to.ingest))
         })
     }

@@ -390,17 +390,20 @@ impl<'a, T: TableInfo> Picker<'a, T> {
     }
 
     /// Merges adjacent tables of an ingest set, oldest first. The run stops at a busy table, because the output's
-    /// seqs must not straddle those of an overlapping table.
+    /// seqs must not straddle those of an overlapping table. Nor may they straddle a table of level 0, which can still
+    /// join the set, and would be read after the output.
     fn merge_ingest(&self, level_set: LevelSet) -> Option<Choice> {
         if self.busy.running_in(self.version, level_set) >= self.opts.ingest_parallel.max(1) {
             return None;
         }
         let set = self.set(level_set);
+        let level0 =
+            self.version.levels()[0].tables.last().map_or(Seq::MAX, |oldest| oldest.meta().props.seq_max);
         let mut bytes = 0u64;
         let free = set.iter().rev().skip_while(|meta| self.busy.holds(meta.id));
         let within = free.take_while(|meta| {
             bytes = bytes.saturating_add(meta.file_bytes);
-            bytes <= self.opts.input_bytes && !self.busy.holds(meta.id)
+            bytes <= self.opts.input_bytes && !self.busy.holds(meta.id) && meta.props.seq_max < level0
         });
         let inputs: Vec<_> = within.map(|meta| (level_set, *meta)).collect();
         if inputs.len() < 2 {

@@ -553,3 +553,39 @@ fn deletes_that_scans_step_over_are_merged_before_they_are_many() {
     let version = level::Version::new([(6, false, Stepped(Arc::new(expiring), 1 << 20))]);
     assert_eq!(show(&pick(&version, &BusySet::new(), &CALM, &small())), "merge 1 -> L6 (Expired)");
 }
+
+fn busy_with(version: &Tree, level: u8, ids: &[u64]) -> BusySet {
+    let inputs = ids.iter().map(|id| Input { level, ingest: false, id: TableId(*id) }).collect();
+    let (mut busy, to) = (BusySet::new(), LevelSet { level, ingest: false });
+    assert!(busy.claim(version, &Choice::Merge { inputs, to, reason: Reason::Manual }).is_some());
+    busy
+}
+
+#[test]
+fn merging_an_ingest_set_leaves_out_tables_that_overtook_one_of_level_0() {
+    let version = tree("L0: 5:a..c@25\n L6 ingest: 4:x..z@40 3:x..z@30 2:a..z@20 1:a..z@10\n L6: 9:a..z@1");
+    let choice = pick(&version, &busy_with(&version, 6, &[9]), &CALM, &small());
+    assert_eq!(show(&choice), "merge 2 1 -> L6 ingest (IngestMerge)");
+}
+
+#[test]
+fn a_table_in_the_gap_of_a_running_level_0_merge_stays() {
+    let version = tree("L0: 4:o..p@40 3:m..n@30 2:x..z@20 1:a..c@10");
+    assert_eq!(show(&pick(&version, &busy_with(&version, 0, &[1, 2]), &CALM, &small())), "idle");
+}
+
+#[test]
+fn a_reserved_range_excludes_compactions_across_it() {
+    let version = tree("L0: 4:a..z@40 3:a..z@30\n L6: 1:a..c");
+    let mut busy = BusySet::new();
+    let mut reserve = |from, to| busy.reserve(&version, 6, key(from).as_ref(), key(to).as_ref()).is_some();
+    assert_eq!([reserve("c", "e"), reserve("d", "e"), reserve("e", "f")], [false, true, false]);
+    assert_eq!(show(&pick(&version, &busy, &CALM, &small())), "move 3 4 L0 -> L6 ingest");
+}
+
+#[test]
+fn small_tables_of_level_0_merge_with_each_other_above_a_large_level() {
+    let of = |text| show(&pick(&tree(text), &BusySet::new(), &CALM, &small()));
+    assert_eq!(of("L0: 3:a..z@30#50 2:a..z@20#50\n L6: 1:a..z#900"), "merge 3 2 -> L0 (LevelZero)");
+    assert_eq!(of("L0: 3:a..z@30#50 2:a..z@20#90\n L6: 1:a..z#900"), "merge 3 2 1 -> L6 (LevelZero)");
+}

@@ -18,10 +18,10 @@ use nokv_formats::manifest::Edit;
 use nokv_formats::{Seq, Version};
 
 use crate::clock::Clock;
-use crate::compact::cuts::Cuts;
+use crate::compact::cuts::{Cut, Cuts};
 use crate::compact::run::{self, Job, OlderTables, Stay};
 use crate::engine::background::Work;
-use crate::engine::outputs::{Finished, NewTables, bottom_for};
+use crate::engine::outputs::{Finished, LAST_LEVEL, NewTables};
 use crate::engine::state::Horizon;
 use crate::engine::stats::FlushTimes;
 use crate::engine::tree::TreeChange;
@@ -89,6 +89,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn flush_memtable(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
+        let (cut, reserved) = self.cut_of_flush(memtable)?.unzip();
+        let result = self.flush_with_cut(memtable, cut);
+        if let Some(ticket) = reserved {
+            self.install.lock().busy.release(ticket);
+        }
+        result
+    }
+
+    fn flush_with_cut(&self, memtable: &Arc<Memtable<I>>, cut: Option<Cut>) -> Result<()> {
         let mut watch = StopWatch::start(&*self.clock);
         let wait = watch.at.saturating_sub(memtable.sealed_at_ns());
         // ORDER: sync values before the table that points to them.
@@ -97,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let ranges = memtable.ranges().unwrap_or_default();
-        let (tables, opened) = self.build_from_memtable(memtable, &ranges, &horizon, &view)?;
+        let (tables, opened) = self.build_from_memtable(memtable, &ranges, &horizon, &view, cut)?;
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
         if !self.health.is_stopping() {
@@ -115,9 +124,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
         let mut added: Vec<_> = opened.into_iter().map(|table| (0, false, table)).collect();
-        if let [(level, ingest, before_cut), _] = &mut added[..] {
-            let bottom = bottom_for(&self.view().tables, &install.busy, before_cut.meta());
-            (*level, *ingest) = (bottom.level, bottom.ingest);
+        if let [(level_before_cut, ..), _] = &mut added[..] {
+            *level_before_cut = LAST_LEVEL;
         }
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
@@ -139,6 +147,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         ranges: &RangeSet,
         horizon: &Horizon<'_>,
         view: &View<V, I>,
+        cut: Option<Cut>,
     ) -> Result<Finished<V>> {
         if memtable.is_empty() {
             return Ok(Finished::default());
@@ -157,8 +166,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let seqs = (memtable.first_seq(), memtable.last_seq());
         let mut outputs = NewTables::new(self, seqs);
         let sources = Vec::from([memtable.index().cursor()]);
-        let cuts =
-            Cuts { keys: Vec::from_iter(self.cut_of_flush(&view.tables, memtable)?), ..Cuts::default() };
+        let cuts = Cuts { keys: Vec::from_iter(cut), ..Cuts::default() };
         let stats = run::run_with_cuts(&job, &cuts, sources, ranges, &mut older, &mut Stay, &mut outputs)?;
         self.watermarks.note_dropped(stats.dropped);
         outputs.commit_and_open()

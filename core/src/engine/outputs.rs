@@ -7,7 +7,7 @@ use nokv_formats::{CfId, KeyBuf, KeyRef, Seq, TableId, TableMeta};
 
 use crate::compact::cuts::{Cut, Cuts, overlap_cuts};
 use crate::compact::run::Outputs;
-use crate::compact::{BusySet, Input, LevelSet};
+use crate::compact::{Input, LevelSet, Ticket};
 use crate::cursor::Cursor;
 use crate::engine::{Engine, TABLE_DIR};
 use crate::error::{IoContext, Result};
@@ -21,6 +21,7 @@ use crate::sync::{Arc, Ordering};
 use crate::table::{CursorOptions, Table, TableBuilder};
 use crate::vfs::Vfs;
 
+pub(super) const LAST_LEVEL: u8 = LEVELS as u8 - 1;
 /// An output ends at an optional cut if it has this fraction of the usual size.
 const OPTIONAL_CUT_SHARE: u64 = 8;
 /// Building an output's index and filter may take half a memtable's memory, and at least this much.
@@ -146,8 +147,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Cuts a full memtable after its first column family, if no table has a key in the range of that part. This is a load
     /// in key order beside a few rows of bookkeeping, which would make all flushed tables overlap. The part shares no key
-    /// with anything older, so it may go to [`bottom_for`] at once.
-    pub(super) fn cut_of_flush(&self, tables: &Tables<V>, memtable: &Memtable<I>) -> Result<Option<Cut>> {
+    /// with anything older, so it may go to the last level at once. The ticket reserves its place there.
+    pub(super) fn cut_of_flush(&self, memtable: &Memtable<I>) -> Result<Option<(Cut, Ticket)>> {
         if memtable.has_range_deletes() || memtable.memory_bytes() < self.options.memtable_bytes / 2 {
             return Ok(None);
         }
@@ -168,9 +169,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 && !table.range_set()?.overlaps(first, Some(next_family)))
         };
         // A table that cannot be read may have such keys. The flush does not need it.
-        let is_new = tables.sources_in(first..=last).all(|Source { table, .. }| is_apart(table) == Ok(true));
-        let bytes_min = self.options.memtable_bytes as u64 / OPTIONAL_CUT_SHARE;
-        Ok(is_new.then(|| Cut { key: next_family.to_buf(), bytes_min }))
+        if !self
+            .view()
+            .tables
+            .sources_in(first..=last)
+            .all(|Source { table, .. }| is_apart(table) == Ok(true))
+        {
+            return Ok(None);
+        }
+        let cut = Cut {
+            key: next_family.to_buf(),
+            bytes_min: self.options.memtable_bytes as u64 / OPTIONAL_CUT_SHARE,
+        };
+        let mut install = self.install.lock();
+        Ok(install.busy.reserve(&self.view().tables, LAST_LEVEL, first, last).map(|ticket| (cut, ticket)))
     }
 }
 
@@ -186,12 +198,4 @@ fn cut_in_gap<V: Vfs>(inputs: &[Arc<Table<V>>], bytes_min: u64) -> Option<Cut> {
         && oldest.blocks_in(first, Some(last.user_key)).is_ok_and(|blocks| blocks.len() <= 2);
     fills_gap
         .then(|| Cut { key: KeyBuf { cf: last.cf, user_key: [last.user_key, &[0]].concat() }, bytes_min })
-}
-
-/// The place for a new table that shares no key with any other: the last level, or its ingest set if ranges overlap there.
-pub(super) fn bottom_for<V: Vfs>(tables: &Tables<V>, busy: &BusySet, meta: &TableMeta) -> LevelSet {
-    let (last, range) = (LevelSet { level: LEVELS as u8 - 1, ingest: false }, range_of(meta));
-    let is_free = busy.allows_move(last, last, *range.start(), *range.end())
-        && tables.sources_in(range).all(|source| source.level < last.level);
-    LevelSet { ingest: !is_free, ..last }
 }

@@ -375,3 +375,28 @@ fn a_manifest_without_its_end_loses_no_write_that_the_log_has() {
     }
     assert!(refused > 20 && repaired == refused, "{refused} refused, {repaired} repaired");
 }
+
+#[test]
+fn repair_after_a_crash_between_the_two_tables_of_a_flush_keeps_all_families() {
+    let fs = MemFs::new();
+    let options = || Options {
+        background_threads: false,
+        mem_table_bytes: 256 << 10,
+        wal_segment_bytes: 1 << 20,
+        compression: nokv_core::table::Compression::None,
+        ..Options::new(DIR)
+    };
+    let db = open(&fs, options()).unwrap();
+    let families = [nokv_db::CfId::DEFAULT, nokv_db::CfId::WRITE];
+    (0..80).for_each(|n| families.iter().for_each(|cf| db.set_cf(*cf, &[n], &[n; 1000]).unwrap()));
+    db.flush().unwrap();
+    let fs = fs.kill_clone();
+    let mut tables = named(&fs, ".sst");
+    tables.sort();
+    assert_eq!(tables.len(), 2);
+    cut(&fs, &tables[1], 1000);
+    named(&fs, "MANIFEST").iter().for_each(|path| fs.unlink(path).unwrap());
+    nokv_core::engine::apply_repair(&fs, DIR, &nokv_core::engine::plan_repair(&fs, DIR).unwrap()).unwrap();
+    let db = open(&fs, options()).unwrap();
+    assert!((0..80).all(|n| families.iter().all(|cf| db.get_cf(*cf, &[n]).unwrap().is_some())));
+}

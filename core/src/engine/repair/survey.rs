@@ -230,6 +230,18 @@ impl<V: Vfs> Survey<'_, V> {
             }
         }
         adopted.sort_by_key(|meta| meta.props.seq_min);
+        if let [older @ .., last] = &adopted[..]
+            && older
+                .iter()
+                .map(|meta| meta.props.seq_max)
+                .chain([newest, flushed])
+                .all(|seq| seq < last.props.seq_min)
+            && self.is_half_of_a_flush(&last.props)?
+        {
+            let path = table_path(self.dir, last.id);
+            self.plan.steps.retain(|step| step.file != path);
+            adopted.pop();
+        }
         let in_order = adopted.windows(2).all(|pair| match pair {
             [a, b] => a.props.seq_max < b.props.seq_min,
             _ => true,
@@ -253,6 +265,21 @@ impl<V: Vfs> Survey<'_, V> {
             set.insert(meta.id, meta);
         }
         Ok(())
+    }
+
+    /// A flush may write its first column family to a table of its own. Adopting that alone would make replay skip the
+    /// other families, so it is left out if the WAL has all writes of its time, and some of those are for later families.
+    fn is_half_of_a_flush(&self, props: &TableProps) -> Result<bool> {
+        let state = &self.plan.work.state;
+        let Some(first) = segments_of(self.fs, self.dir)?.first().copied() else { return Ok(false) };
+        let (mut logged, mut has_others) = (0, false);
+        let bounds = LogBounds { floor: first.max(state.wal_floor), clean: None };
+        read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, op, seq| {
+            logged += u64::from((props.seq_min..=props.seq_max).contains(&seq));
+            has_others |= seq <= props.seq_max && op.key.cf > props.largest.cf;
+            Ok(())
+        })?;
+        Ok(props.smallest.cf == props.largest.cf && has_others && logged > props.seq_max.0 - props.seq_min.0)
     }
 
     fn note_families(&mut self, meta: &TableMeta) -> Result<()> {

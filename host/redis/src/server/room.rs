@@ -111,6 +111,7 @@ impl Server {
     /// Corrects the data size if keys of unknown size have been removed.
     pub(super) fn recount_if_inexact(&mut self) {
         if !self.state.is_committing()
+            && !self.are_writes_stopped()
             && let Err(fail) = self.keys.recount_if_inexact()
         {
             tracing::warn!(error = %fail.line(), "the size of the data is too high until the next start");

@@ -17,6 +17,7 @@ use nokv_core::formats::redis::SPACES;
 use nokv_core::formats::redis::counters::{PREFIX, Row, Totals};
 use nokv_core::write::WriteBatch;
 use nokv_core::{MemIndex, Result, Vfs};
+use nokv_db::internal::WritePace;
 use parking_lot::{Mutex, RwLock};
 
 use super::{Embedded, UNSYNCED};
@@ -172,6 +173,10 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
     }
 
     fn finish_recount(&self, ticket: u64, counted: &[Totals; SPACES]) -> Result<()> {
+        // Other commits wait for the locks below, so wait out a write stall first.
+        while self.db.write_pace() == WritePace::Stopped {
+            self.db.wait_for_write_pace();
+        }
         let _shared = self.ledger.gate.read();
         let spaces = &mut *self.ledger.spaces.lock();
         let Some((baseline, mut gap)) = spaces.recount.take_if(|_| ticket == spaces.ticket) else {
@@ -186,7 +191,7 @@ impl<V: Vfs, I: MemIndex> CounterStore for Embedded<V, I> {
             }
         }
         batch.use_reserve(true);
-        self.db.write(batch, &UNSYNCED)?;
+        self.db.write_paced(batch, &UNSYNCED)?;
         spaces.rows = rows;
         Ok(())
     }
