@@ -184,6 +184,21 @@ impl Head {
         self.flags & flag != 0
     }
 
+    /// Total element bytes. For a head that lacks the total, such as an older one, estimates it from the longest element.
+    #[doc(hidden)]
+    pub const fn element_bytes(&self) -> u64 {
+        match self.bytes {
+            Some(bytes) => bytes,
+            None => self.count.saturating_mul(self.longest as u64),
+        }
+    }
+
+    /// The accounted size of the collection, excluding its key.
+    #[doc(hidden)]
+    pub const fn weight(&self) -> u64 {
+        self.element_bytes().saturating_add(self.count.saturating_mul(counters::ENTRY_BYTES))
+    }
+
     /// Appends the stored form.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&[form_of(self.flags), self.flags, 0, 0]);

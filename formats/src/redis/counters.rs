@@ -14,6 +14,8 @@ use crate::bytes::{Malformed, Reader};
 use crate::varint;
 use crate::versions::REDIS_COUNTERS;
 
+/// Accounted overhead per key or element.
+pub const ENTRY_BYTES: u64 = 32;
 /// The first byte of a row's name.
 pub const PREFIX: u8 = b'#';
 

@@ -15,6 +15,8 @@ pub use tonic;
 pub mod attached;
 #[doc(hidden)]
 pub mod internal;
+#[doc(hidden)]
+pub mod spaces;
 pub mod weight;
 
 /// Version 1 of the native protocol.

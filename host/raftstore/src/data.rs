@@ -13,6 +13,7 @@ use nokv_proto::v1::{OldLock, StoredLock};
 
 use crate::garbage::{Findings, GarbageScan};
 use crate::group::coprocessor::Applied;
+use crate::rows;
 
 mod cached;
 
@@ -93,6 +94,12 @@ pub trait Data {
     /// # Errors
     /// See [`Data::lock`].
     fn last_plain(&self, start: &[u8], end: &[u8]) -> Result<Option<Row>>;
+
+    /// Returns the encoded `RegionCounters` of a region.
+    #[doc(hidden)]
+    fn counters(&self, _region: u64) -> Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
 }
 
 /// One page of results from a range scan that does a bounded amount of work.
@@ -138,7 +145,7 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     ) -> Result<Page<(Vec<u8>, u64)>> {
         let scan =
             GarbageScan { family: CfId::DEFAULT, start, end, since, upto: from, budget: PAGE_ROWS, haste: 0 };
-        let mut findings = Findings { bytes: 0, expires_at: *expires_at };
+        let mut findings = Findings { drops_keys: false, bytes: 0, expires_at: *expires_at };
         scan.run(self, &mut findings).inspect(|_| *expires_at = findings.expires_at)
     }
 
@@ -146,7 +153,7 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         let upto = from.saturating_sub(1);
         let scan =
             GarbageScan { family: CfId::WRITE, start, end, since: 0, upto, budget: PAGE_ROWS, haste: 0 };
-        scan.run(self, &mut Findings { bytes: 0, expires_at: u64::MAX })
+        scan.run(self, &mut Findings { drops_keys: false, bytes: 0, expires_at: u64::MAX })
     }
 
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {
@@ -162,6 +169,11 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
             found.push(OldLock { key: key.into(), primary: lock.primary.into(), start: lock.start });
         }
         Ok(Page { found, work, next: None })
+    }
+
+    fn counters(&self, region: u64) -> Result<Option<Vec<u8>>> {
+        let row = self.engine().get(KeyRef::new(rows::FAMILY, &rows::counters_key(region)), Version::MAX)?;
+        Ok(row.map(|row| row.value.into_vec()))
     }
 
     fn plain(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {

@@ -50,6 +50,8 @@ pub(crate) struct Findings {
     pub bytes: u64,
     /// The earliest expiry time among the values that stay.
     pub expires_at: u64,
+    /// Whether the garbage includes an expired Redis key, which the region's counters include.
+    pub drops_keys: bool,
 }
 
 /// A cursor over the entries of all memtables and SSTables.
@@ -169,6 +171,9 @@ impl GarbageScan<'_> {
                 {
                     return Ok(());
                 }
+                findings.drops_keys |= is_newest
+                    && !matches!(cluster::Version::decode(&row), Ok(cluster::Version::Deleted))
+                    && nokv_proto::spaces::key_of(key.user_key).is_some();
             }
             highest.get_or_insert(entry.version.0);
             let pointer = (entry.kind == Kind::Pointer).then(|| ValuePtr::decode(entry.value).ok()).flatten();

@@ -1,5 +1,6 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
+pub use crate::counters::check_counters;
 pub use crate::group::cold_reads::{ColdRead, ColdReadId};
 pub use crate::memory;
 pub use crate::read::point::try_run;
@@ -8,6 +9,7 @@ pub use crate::read::value_of;
 pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::not_unary};
 pub use crate::store::log::LogBatch;
 pub use crate::store::workers::{Job, Workers};
+pub use crate::tombstones::Tombstones;
 
 pub mod links {
     pub use crate::links::*;

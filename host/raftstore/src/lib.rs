@@ -30,6 +30,8 @@
 //! | MVCC GC | A region rejects reads below the safe point before it deletes old versions. It deletes faster when it falls behind. | `group/gc.rs` |
 //! | Finding garbage | Background scans read only the SSTables with recent versions; all of a region after a leader change, split or merge, and up to five times per GC lifetime for expired values. | `garbage.rs` |
 //! | Freeing space | Disk pressure shortens the GC lifetime. A store compacts a region once much of it is deleted. | `scheduler/gc.rs`, `store/reclaim.rs` |
+//! | Counting Redis keys | The entry that changes a key also stores the region's totals. | `group/counting.rs` |
+//! | Flushing Redis keys | A range tombstone in the region's state hides them; range deletes follow at the safe point. | `tombstones.rs`, `group/clear.rs`, `group/purge.rs` |
 //! | Deleted keys | A leader remembers the tombstones at the start of repeated scans, and skips them. | `group/dead_ranges.rs` |
 //! | Timestamps | No timestamp is issued ahead of cluster time. | `group/control/tso.rs` |
 //! | Untimed reads | A rarely written region serves Redis reads while their timestamp is still being fetched. Its next write needs a fresh one. | `group/untimed_reads.rs` |
@@ -44,6 +46,7 @@
 
 mod affinity;
 mod compat;
+mod counters;
 pub mod data;
 mod garbage;
 pub mod group;
@@ -65,3 +68,4 @@ pub mod server;
 mod settings;
 pub mod snapshot;
 pub mod store;
+mod tombstones;

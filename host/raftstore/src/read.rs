@@ -10,7 +10,7 @@ use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Snapshot, V
 use nokv_percolator::{Reader, blocks_read};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{self, Pair, Pairs, PeerState, Region, RegionChanged};
+use nokv_proto::v1::{self, Pair, Pairs, PeerState, Region, RegionChanged, SpaceTombstone};
 use nokv_proto::{Bytes, attached};
 
 use crate::data::decode_lock;
@@ -19,18 +19,20 @@ use crate::limits;
 use crate::planted::{self, Bug};
 use crate::refusal::{lock_of, refused};
 use crate::rows;
+use crate::tombstones::Tombstones;
 
 mod changes;
 mod origin;
 pub(crate) mod point;
+mod sample;
 
 /// After this many consecutive co-located rows (elements of a Redis collection), seeking past the rest is cheaper than
 /// stepping.
-const ATTACHED_STEPS: usize = 4;
+pub(crate) const ATTACHED_STEPS: usize = 4;
 /// Copying a smaller value is cheaper than sharing its buffer.
 const SHARED_BYTES_MIN: usize = 512;
 /// The tag and the expiry time at the start of a stored version: all that a keys-only scan needs.
-const VERSION_HEAD_BYTES: usize = 9;
+pub(crate) const VERSION_HEAD_BYTES: usize = 9;
 /// In a keys-only scan, every `STEP_BYTES` of a value count as a step, up to the size of one read from the disk. So a
 /// page covers about 6 MiB of blocks, or 1,500 entries of the value log.
 const STEP_BYTES: u64 = 64;
@@ -42,25 +44,28 @@ const DISK_READ_BYTES: u64 = 4 << 10;
 /// Returns the engine's error if the read fails.
 pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer> {
     let snapshot = db.snapshot()?;
-    let region = match region_for(permit, rows::state_at(db, &snapshot, permit.peer)?) {
-        Ok(region) => region,
+    let (region, tombstones) = match region_for(permit, rows::state_at(db, &snapshot, permit.peer)?) {
+        Ok(found) => found,
         Err(why) => return Ok(refused(why)),
     };
-    let look = SnapshotReader { db, snapshot: &snapshot };
+    let look = SnapshotReader { db, snapshot: &snapshot, tombstones: Tombstones(&tombstones) };
     if look.is_foreign(&permit.read)? {
         return Ok(refused(Why::RolledBack(true)));
     }
     match &permit.read {
-        Read::Get(get) => {
-            point::get(get, permit.handed, |_| true, &|cf, key, at| db.get_at(&snapshot, cf, key, at))
-        }
+        Read::Get(get) => point::get(get, permit.handed, look.tombstones, |_| true, &|cf, key, at| {
+            db.get_at(&snapshot, cf, key, at)
+        }),
         Read::Scan(scan) => look.scan(scan, &region),
         Read::Changes(changes) => look.changes(changes, &region, permit.peer),
     }
 }
 
-/// Returns the region of the replica with this stored state, or the reason why it cannot serve the read any more.
-fn region_for(permit: &Permit, state: Option<PeerState>) -> std::result::Result<Region, Why> {
+/// Returns the region and tombstones of the replica with this stored state, or why it cannot serve the read any more.
+fn region_for(
+    permit: &Permit,
+    state: Option<PeerState>,
+) -> std::result::Result<(Region, Vec<SpaceTombstone>), Why> {
     let at = match &permit.read {
         Read::Get(get) => get.at,
         Read::Scan(scan) => scan.at,
@@ -74,9 +79,14 @@ fn region_for(permit: &Permit, state: Option<PeerState>) -> std::result::Result<
         return Err(Why::RolledBack(true));
     }
     // While a snapshot is being installed, the replica's data is incomplete and must not be read.
-    match state.filter(|state| state.installing == 0).and_then(|state| state.region) {
-        Some(region) if (region.id, region.version) == permit.region => Ok(region),
-        Some(region) => Err(Why::RegionChanged(RegionChanged { regions: vec![region] })),
+    match state
+        .filter(|state| state.installing == 0)
+        .and_then(|state| Some((state.region?, state.tombstones)))
+    {
+        Some((region, tombstones)) if (region.id, region.version) == permit.region => {
+            Ok((region, tombstones))
+        }
+        Some((region, _)) => Err(Why::RegionChanged(RegionChanged { regions: vec![region] })),
         None => Err(Why::UnknownRegion(permit.region.0)),
     }
 }
@@ -84,6 +94,7 @@ fn region_for(permit: &Permit, state: Option<PeerState>) -> std::result::Result<
 struct SnapshotReader<'a, V: Vfs, I: MemIndex> {
     db: &'a Db<V, I>,
     snapshot: &'a Snapshot<V, I>,
+    tombstones: Tombstones<'a>,
 }
 
 /// Decodes a row of the column family `default`.
@@ -202,6 +213,9 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         if scan.locks_of != 0 {
             return self.locked_keys(scan, options);
         }
+        if scan.sample_seed != 0 {
+            return self.sample(&lower, end.as_deref(), scan.sample_seed);
+        }
         let most = if scan.limit == 0 { limits::ANSWER_PAIRS_MAX } else { scan.limit as usize };
         let most = most.min(limits::ANSWER_PAIRS_MAX);
         let mut iter = self.db.iter_at_version(Some(self.snapshot), options.clone(), bound(scan.at))?;
@@ -223,11 +237,12 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
                 steps += 1;
                 continue;
             }
-            if hidden == 0 && scan.keys_only {
+            let version = iter.version().map_or(0, |version| version.0);
+            if self.tombstones.deleted_at(key, version, scan.at).is_some() {
+                steps += (iter.value_len()?.min(DISK_READ_BYTES) / STEP_BYTES) as usize;
+            } else if hidden == 0 && scan.keys_only {
                 let head = iter.value_head(VERSION_HEAD_BYTES)?;
-                let (version, meta) =
-                    (iter.version().map_or(0, |version| version.0), iter.meta().unwrap_or(0));
-                let value = decode_value(&head, version, meta, |_| Bytes::new())?;
+                let value = decode_value(&head, version, iter.meta().unwrap_or(0), |_| Bytes::new())?;
                 steps += (iter.value_len()?.min(DISK_READ_BYTES) / STEP_BYTES) as usize;
                 if !value.deleted {
                     bytes += key.len();

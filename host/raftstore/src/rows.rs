@@ -32,6 +32,14 @@ pub fn state_key(peer: u64) -> [u8; 9] {
     key(b'p', peer)
 }
 
+/// Returns the key of a region's `RegionCounters`.
+pub(crate) fn counters_key(region: u64) -> [u8; 9] {
+    key(b'c', region)
+}
+
+/// The region id under which an empty row tells the store that its regions need counters.
+pub(crate) const COUNTERS_WANTED: u64 = 0;
+
 /// Adds a replica's state row to `batch`.
 ///
 /// # Errors
@@ -106,6 +114,7 @@ pub fn addresses<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<BTreeMap<u64, Str
 pub fn remove_peer(batch: &mut WriteBatch, removed: RemovedPeer) -> Result<()> {
     batch.delete(FAMILY, &state_key(removed.peer))?;
     batch.delete(FAMILY, &key(b'a', removed.peer))?;
+    batch.delete(FAMILY, &counters_key(removed.region))?;
     batch.put(FAMILY, &key(b'r', removed.region), &removed.encode_to_vec())
 }
 
@@ -161,6 +170,7 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
             _ if key == IDENTITY => stored.identity = Some(decode(&row)?),
             _ if key == FOUNDER => {}
             Some(b'a') => applied.push(decode::<AppliedState>(&row)?),
+            Some(b'c') => {}
             Some(b'd') => stored.disks.push(decode(&row)?),
             Some(b'r') => stored.removed.push(decode(&row)?),
             Some(b'p') => stored.peers.push((decode(&row)?, AppliedState::default())),

@@ -99,6 +99,19 @@ impl<V: Vfs, I: MemIndex> Export<V, I> {
                 }
             }
         }
+        for key in [rows::COUNTERS_WANTED, region.id].map(rows::counters_key) {
+            if let Some(row) = self.db.get_at(&self.snapshot, rows::FAMILY, &key, Version::MAX)? {
+                let (key, value) = (key.to_vec().into(), row.value.into_vec().into());
+                let entry = SnapshotEntry {
+                    family: FAMILIES.len() as u32,
+                    key,
+                    version: Version::MAX.0,
+                    meta: 0,
+                    value,
+                };
+                list.extend(entry.encode_length_delimited_to_vec());
+            }
+        }
         if list.is_empty() { Ok(()) } else { take(frame(&list)) }
     }
 }
@@ -300,6 +313,7 @@ impl<V: Vfs, I: MemIndex> Install<V, I> {
         let region = state.region.clone().unwrap_or_default();
         self.write(|batch| clear(&self.db, batch, &region))?;
         let mut batch = WriteBatch::new();
+        batch.delete(rows::FAMILY, &rows::counters_key(region.id))?;
         while let Some(list) = frames.next()? {
             let mut list = &list[..];
             while !list.is_empty() {
@@ -359,7 +373,9 @@ pub fn clear<V: Vfs, I: MemIndex>(db: &Db<V, I>, batch: &mut WriteBatch, region:
 }
 
 fn push(batch: &mut WriteBatch, entry: &SnapshotEntry) -> Option<Result<()>> {
-    let cf = *FAMILIES.get(entry.family as usize)?;
+    let is_counters =
+        entry.family as usize == FAMILIES.len() && entry.key.first() == rows::counters_key(0).first();
+    let cf = if is_counters { rows::FAMILY } else { *FAMILIES.get(entry.family as usize)? };
     let (key, meta) = (KeyRef::new(cf, &entry.key), u8::try_from(entry.meta).ok()?);
     let version = Version(entry.version);
     Some(batch.push(&Op { kind: Kind::Put, key, version, meta, expires_at: NEVER, value: &entry.value }))

@@ -62,6 +62,8 @@ pub(crate) fn strip_request(request: &mut Request) {
             | Command::Crossing(_)
             | Command::LeaseRanges(_)
             | Command::DeferPushes(_)
+            | Command::CountKeys(_)
+            | Command::ClearSpaces(_)
             | Command::Configure(_)
             | Command::NewStoreId(_)
             | Command::Enlist(_),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use nokv_db::core::formats::cluster::Version;
 use nokv_db::{CfId, Db, Vfs};
 use nokv_proto::v1::Region;
+use nokv_raftstore::internal::check_counters;
 use nokv_raftstore::snapshot::Export;
 use nokv_raftstore::store::Store;
 use nokv_vfs_mem::MemFs;
@@ -83,7 +84,8 @@ pub(crate) fn describe(world: &World) -> String {
     lines
 }
 
-/// Checks that replicas of a region with the same applied index hold the same rows. This must hold at all times.
+/// Checks that replicas of a region with the same applied index hold the same rows, and that their counters match
+/// those rows. This must hold at all times.
 pub(crate) fn compare(world: &World) -> Result<(), String> {
     let mut first = BTreeMap::new();
     for store in world.running() {
@@ -96,6 +98,14 @@ pub(crate) fn compare(world: &World) -> Result<(), String> {
             let state = export.head().state.as_ref().filter(|state| state.installing == 0);
             let Some(region) = state.and_then(|state| state.region.as_ref()) else { continue };
             let (id, index) = (store.info().id, export.head().applied.unwrap_or_default().index);
+            if let Some(wrong) =
+                check_counters(store.db(), group.peer()).map_err(|error| error.to_string())?
+            {
+                return Err(format!(
+                    "region {} at {index}: store {id} has wrong counters: {wrong}",
+                    region.id
+                ));
+            }
             let rows = rows(store.db(), &FAMILIES, (&region.start, &region.end), usize::MAX)?;
             let Some((other, theirs)) = first.get(&(region.id, index)) else {
                 first.insert((region.id, index), (id, rows));

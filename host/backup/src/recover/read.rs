@@ -6,9 +6,10 @@ use nokv_client::{Bytes, Value};
 use nokv_db::{BuiltinIndex, CfId, Db, Iter, IterOptions, Result};
 use nokv_percolator::{FinalStatus, Lock, MutationKind};
 use nokv_raftstore::data::{Data, decode_lock};
-use nokv_raftstore::internal::value_of;
+use nokv_raftstore::internal::{Tombstones, value_of};
 
 use super::overlay::Overlay;
+use super::survivors::Replica;
 use super::{KeyRange, Survivors};
 
 type Cursor = Iter<Overlay, BuiltinIndex>;
@@ -17,10 +18,11 @@ type Cursor = Iter<Overlay, BuiltinIndex>;
 pub struct Pairs<'a> {
     survivors: &'a Survivors,
     /// The ranges that remain to be read, the next one last.
-    rest: Vec<(&'a Db<Overlay>, KeyRange)>,
+    rest: Vec<(&'a Replica, KeyRange)>,
     reverse: bool,
     /// The versions and the locks of the current range.
     cursors: Option<[Cursor; 2]>,
+    tombstones: Tombstones<'a>,
 }
 
 impl Survivors {
@@ -29,11 +31,11 @@ impl Survivors {
     pub fn pairs(&self, range: &KeyRange, reverse: bool) -> Pairs<'_> {
         let parts = self.parts.iter();
         let mut rest: Vec<_> =
-            parts.filter_map(|part| Some((&part.replica.as_ref()?.db, part.range.within(range)?))).collect();
+            parts.filter_map(|part| Some((part.replica.as_ref()?, part.range.within(range)?))).collect();
         if !reverse {
             rest.reverse();
         }
-        Pairs { survivors: self, rest, reverse, cursors: None }
+        Pairs { survivors: self, rest, reverse, cursors: None, tombstones: Tombstones(&[]) }
     }
 
     /// Returns the newest value of `key`, even if it has expired.
@@ -76,7 +78,8 @@ impl Pairs<'_> {
         loop {
             let Some([versions, locks]) = self.cursors.as_mut().filter(|both| both.iter().any(Iter::valid))
             else {
-                let Some((db, range)) = self.rest.pop() else { return Ok(None) };
+                let Some((Replica { db, tombstones, .. }, range)) = self.rest.pop() else { return Ok(None) };
+                self.tombstones = Tombstones(tombstones);
                 let both =
                     [cursor(db, CfId::DEFAULT, &range, reverse)?, cursor(db, CfId::LOCK, &range, reverse)?];
                 self.cursors.insert(both).iter_mut().try_for_each(Iter::rewind)?;
@@ -101,7 +104,11 @@ impl Pairs<'_> {
                 if value.is_none()
                     && let Some(entry) = versions.entry()?
                 {
-                    value = Some(value_of(&entry.value, entry.version.0, entry.meta)?);
+                    value = Some(self.tombstones.apply(
+                        &key,
+                        value_of(&entry.value, entry.version.0, entry.meta)?,
+                        0,
+                    ));
                 }
                 step(versions)?;
             }

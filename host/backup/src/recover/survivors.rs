@@ -47,6 +47,7 @@ pub(super) struct Replica {
     pub(super) range: KeyRange,
     /// The region version, and the term and index of the last entry.
     rank: (u64, u64, u64),
+    pub(super) tombstones: Vec<nokv_proto::v1::SpaceTombstone>,
     /// The GC safe point.
     pub(super) readable_from: u64,
     /// Status records of transactions that started below this timestamp may be gone.
@@ -117,6 +118,7 @@ impl Survivors {
                         db: store.db().clone(),
                         range: KeyRange { start: region.start.clone(), end: region.end.clone() },
                         rank: (region.version, last.term, last.index),
+                        tombstones: state.tombstones.clone(),
                         readable_from: state.readable_from,
                         outcomes_from: state.outcomes_from,
                     });

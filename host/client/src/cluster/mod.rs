@@ -61,6 +61,7 @@ mod scan;
 mod send;
 mod shared_version;
 mod snapshot_pins;
+pub(crate) mod spaces;
 mod tso;
 mod two_phase;
 mod txn;

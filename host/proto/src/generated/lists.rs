@@ -77,7 +77,9 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
             (121, Field::Items(0, &[
                 (1, Field::Numbers),])),
             (122, Field::Items(0, &[
-                (2, Field::Items(size_of::<crate::v1::StoreInfo>(), &[])),])),] },
+                (2, Field::Items(size_of::<crate::v1::StoreInfo>(), &[])),])),
+            (160, Field::Items(0, &[
+                (3, Field::Numbers),])),] },
         "/pb.TinyKv/KvGet" => const { &[] },
         "/pb.TinyKv/KvBatchGet" => const { &[
             (2, Field::Items(0, &[

@@ -70,6 +70,7 @@ pub struct StoreInfo {
     ///    settings can be changed, and the control region allocates store ids. Stores confirm the leaders of many regions
     ///    in one message.
     /// 1. Small Redis collections are packed into the row of their key.
+    /// 1. Regions count their Redis keys, and delete whole Redis spaces with range tombstones.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// True if the store holds no data regions, only a replica of the control region.
@@ -670,6 +671,56 @@ pub struct PeerState {
     /// Prefixes of keys that are used together, each after its length in one byte. Only a hint for automatic splits.
     #[prost(bytes = "bytes", tag = "130")]
     pub affinities: ::prost::bytes::Bytes,
+    /// The deletes of whole Redis spaces whose rows have not been removed yet.
+    #[prost(message, repeated, tag = "160")]
+    pub tombstones: ::prost::alloc::vec::Vec<SpaceTombstone>,
+}
+/// An MVCC range tombstone. From `commit` on, a version up to `up_to` of a row that it covers reads as deleted at `commit`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpaceTombstone {
+    /// `ClearSpaces.start`.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The covered key range, within that of the region; an empty end is the end of the key space.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub end: ::prost::bytes::Bytes,
+    /// A bit for each covered Redis space.
+    #[prost(uint32, tag = "4")]
+    pub spaces: u32,
+    /// True if it covers the Redis keys; false if it covers their elements and expiries.
+    #[prost(bool, tag = "5")]
+    pub of_keys: bool,
+    #[prost(uint64, tag = "6")]
+    pub up_to: u64,
+    #[prost(uint64, tag = "7")]
+    pub commit: u64,
+}
+/// Row "c" + region id: the counters of the region's Redis keys. It is replicated, in the entries that change the keys.
+/// An empty row for region 0 tells the store that its new regions need counters.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RegionCounters {
+    /// The row is valid only for this version of the region.
+    #[prost(uint64, tag = "1")]
+    pub region_version: u64,
+    /// If non-zero, the totals are only the changes since the entry with this index, and a scan has yet to add the rest.
+    #[prost(uint64, tag = "2")]
+    pub partial_since: u64,
+    /// See `KeyTotals`. Trailing empty spaces are omitted.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub totals: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The highest commit timestamp that the totals include.
+    #[prost(uint64, tag = "4")]
+    pub newest: u64,
+}
+/// Replaces `PeerState.tombstones`, and the region's counters if they are given.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetTombstones {
+    #[prost(message, repeated, tag = "1")]
+    pub tombstones: ::prost::alloc::vec::Vec<SpaceTombstone>,
+    #[prost(message, optional, tag = "2")]
+    pub counters: ::core::option::Option<RegionCounters>,
 }
 /// Row "a" + peer id: the apply state, written atomically with each applied batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -733,7 +784,7 @@ pub struct RegionStep {
     /// With `forget`: if not empty, replaces `PeerState.affinities`.
     #[prost(bytes = "bytes", tag = "130")]
     pub affinities: ::prost::bytes::Bytes,
-    #[prost(oneof = "region_step::Step", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "region_step::Step", tags = "1, 2, 3, 4, 5, 160")]
     pub step: ::core::option::Option<region_step::Step>,
 }
 /// Nested message and enum types in `RegionStep`.
@@ -754,6 +805,8 @@ pub mod region_step {
         /// Aborts a merge: increases the region's version and unfreezes it.
         #[prost(bool, tag = "5")]
         GiveUp(bool),
+        #[prost(message, tag = "160")]
+        SetTombstones(super::SetTombstones),
     }
 }
 /// Splits a region at the start key of `right`. Both halves get the next version.
@@ -831,7 +884,7 @@ pub struct SnapshotHead {
 /// One entry of a snapshot's data.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotEntry {
-    /// The column family: 0 = default, 1 = lock, 2 = write.
+    /// The column family: 0 = default, 1 = lock, 2 = write, 3 = `nokv.peers`, for the `RegionCounters`.
     #[prost(uint32, tag = "1")]
     pub family: u32,
     #[prost(bytes = "bytes", tag = "2")]
@@ -1133,7 +1186,7 @@ pub struct Request {
     pub uses_reserve: bool,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1164,6 +1217,10 @@ pub mod request {
         LeaseRanges(super::LeaseRanges),
         #[prost(message, tag = "74")]
         DeferPushes(super::DeferPushes),
+        #[prost(message, tag = "160")]
+        CountKeys(super::CountKeys),
+        #[prost(message, tag = "161")]
+        ClearSpaces(super::ClearSpaces),
         /// Commands for the control region's leader.
         #[prost(message, tag = "20")]
         Time(super::Time),
@@ -1216,7 +1273,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 50, 12, 13, 16, 40, 41, 20, 21, 22, 23, 24, 30, 31, 45"
+        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -1240,6 +1297,8 @@ pub mod response {
         TxnStatus(super::TxnStatus),
         #[prost(message, tag = "40")]
         Ran(super::Ran),
+        #[prost(message, tag = "160")]
+        KeyTotals(super::KeyTotals),
         #[prost(message, tag = "41")]
         Heard(super::Heard),
         #[prost(message, tag = "20")]
@@ -1442,6 +1501,10 @@ pub struct Scan {
     /// The primary key of the transaction `locks_of`. Locks with another primary key are omitted.
     #[prost(bytes = "bytes", tag = "71")]
     pub locks_primary: ::prost::bytes::Bytes,
+    /// If non-zero, return at most one key of the range, drawn with this seed, without its value. It is only a candidate:
+    /// locks and `at` are not checked. Needs cluster version 7.
+    #[prost(uint64, tag = "160")]
+    pub sample_seed: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Pair {
@@ -1608,6 +1671,45 @@ pub struct DeferPushes {
     /// The duration in milliseconds, which the leader limits to one second.
     #[prost(uint64, tag = "3")]
     pub ms: u64,
+}
+/// Reads the region's counters of Redis keys. The first request makes the region keep them. Needs cluster version 7.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountKeys {
+    #[prost(uint64, tag = "1")]
+    pub at: u64,
+    /// A bit for each Redis space that is wanted.
+    #[prost(uint32, tag = "2")]
+    pub spaces: u32,
+    /// See `Get`.
+    #[prost(uint64, repeated, tag = "3")]
+    pub pushed: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyTotals {
+    /// For each Redis space, its `totals` as in `nokv_formats::redis::counters`. They include every commit up to `at`.
+    /// Empty while the region is counting its keys: ask again.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub totals: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// True if the numbers of keys are exactly those at `at`. The other totals may always include later commits.
+    #[prost(bool, tag = "2")]
+    pub is_snapshot: bool,
+    /// The length of `PeerState.tombstones`.
+    #[prost(uint32, tag = "3")]
+    pub tombstones: u32,
+}
+/// Deletes the region's rows of some Redis spaces with one `SpaceTombstone`. The response is a Written, whose `commit` is
+/// 0 while the region is counting its keys: ask again. Needs cluster version 7.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClearSpaces {
+    /// A timestamp that identifies the command, so that it takes effect once.
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    /// A bit for each Redis space.
+    #[prost(uint32, tag = "2")]
+    pub spaces: u32,
+    /// If 0, deletes all Redis keys. Otherwise deletes the elements and expiries that were committed up to this timestamp.
+    #[prost(uint64, tag = "3")]
+    pub rows_up_to: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Time {
@@ -2700,6 +2802,8 @@ pub struct RedisReport {
     pub misses: u64,
     #[prost(uint64, tag = "7")]
     pub expired: u64,
+    #[prost(uint64, tag = "160")]
+    pub expired_fields: u64,
     /// The encoded Lock that blocked the first unexecuted command, if any.
     #[prost(bytes = "bytes", tag = "8")]
     pub lock: ::prost::bytes::Bytes,

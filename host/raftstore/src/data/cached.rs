@@ -77,7 +77,7 @@ impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
 }
 
 /// The rows that are in memory, for one thread at a time. Reading any other row fails with [`Error::WouldBlock`]. The
-/// scans of garbage collection and the rows of the control region are exceptions: they wait.
+/// scans of garbage collection, the counters and the rows of the control region are exceptions: they wait.
 #[derive(Clone)]
 pub(crate) struct CachedRows(Arc<Shared>);
 
@@ -172,6 +172,10 @@ impl Data for CachedRows {
 
     fn outcomes_below(&self, start: &[u8], end: Option<&[u8]>, from: u64) -> Result<Page<(Vec<u8>, u64)>> {
         self.0.db.outcomes_below(start, end, from)
+    }
+
+    fn counters(&self, region: u64) -> Result<Option<Vec<u8>>> {
+        self.0.db.counters(region)
     }
 
     fn plain(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {

@@ -107,6 +107,17 @@ impl Group {
                     Step::Forget(from) => {
                         self.apply_safe_point(from, step.outcomes_from, step.collected_bytes)
                     }
+                    Step::SetTombstones(set) => {
+                        if let Some(counters) = set.counters {
+                            batch.put(
+                                rows::FAMILY,
+                                &rows::counters_key(self.region().id),
+                                &counters.encode_to_vec(),
+                            )?;
+                        }
+                        self.applied
+                            .stage(PeerState { tombstones: set.tombstones, ..self.applied.state().clone() });
+                    }
                     Step::Freeze(left) => self.set_frozen(Some(left)),
                     Step::GiveUp(_) => self.set_frozen(None),
                 }
@@ -125,6 +136,12 @@ impl Group {
             // The key range changed, so GC progress, load statistics and the cache no longer apply.
             (self.gc, self.stats.load, self.stats.affinities) = Default::default();
             self.leader.overlay.cache.clear();
+        }
+        if self.applied.staged().is_some_and(|next| next.tombstones != self.state().tombstones) {
+            self.leader.overlay.cache.clear();
+            self.leader.unload_spaces();
+        } else if next.is_some_and(|next| next.version != self.region().version) {
+            self.leader.unload_spaces();
         }
         self.applied.advance(last);
         self.raft.applied(last.index);

@@ -4,9 +4,12 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 
 use nokv_db::{Db, MemIndex, Result, Vfs};
+use nokv_proto::v1::SpaceTombstone;
 
 use super::dead_ranges::{DeadKeys, Probe};
 use super::gc::{GcPage, GcPass};
+use super::purge::{PurgePage, PurgeScan};
+use crate::counters::{Recounted, recount};
 
 /// Where a scan leaves its result. The leader and the scan have one handle each.
 #[derive(Debug)]
@@ -16,6 +19,11 @@ impl<T> Slot<T> {
     pub(super) fn pair() -> (Self, Self) {
         let shared = Arc::new(OnceLock::new());
         (Self(shared.clone()), Self(shared))
+    }
+
+    /// Whether the other handle still exists.
+    pub(super) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
     }
 
     fn fill(self, result: Result<T>) {
@@ -33,14 +41,22 @@ impl<T> Slot<T> {
 pub(crate) enum BackgroundScan {
     /// The next page of a GC pass, with the region's haste.
     Gc(Box<GcPass>, u32, Slot<GcPage>),
-    DeadKeys(Probe, Slot<Option<DeadKeys>>),
+    DeadKeys(Probe, Vec<SpaceTombstone>, Slot<Option<DeadKeys>>),
+    /// Counts the Redis keys of the replica with this peer id.
+    Recount(u64, Slot<Option<Box<Recounted>>>),
+    Purge(PurgeScan, Slot<PurgePage>),
 }
 
 impl BackgroundScan {
     pub(crate) fn run<V: Vfs, I: MemIndex>(self, db: &Db<V, I>) {
         match self {
             Self::Gc(pass, haste, slot) => slot.fill(pass.next_page(db, haste)),
-            Self::DeadKeys(probe, slot) => slot.fill(probe.run(db)),
+            Self::DeadKeys(probe, tombstones, slot) => slot.fill(probe.run(db, &tombstones)),
+            Self::Recount(peer, slot) => {
+                let found = recount(db, peer, || slot.is_shared());
+                slot.fill(found);
+            }
+            Self::Purge(scan, slot) => slot.fill(scan.run(db)),
         }
     }
 }

@@ -109,6 +109,9 @@ impl Group {
             Command::Run(run) if run.writes && !self.timestamps.is_fresh(self.time_token()) => {
                 self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
             }
+            Command::ClearSpaces(_) if !self.timestamps.is_fresh(self.time_token()) => {
+                self.mailbox.refuse(ticket, Why::StaleTime(self.time_token()));
+            }
             Command::LeaseRanges(lease) => {
                 if let Some(answer) = self.leader.leases.request(ticket, lease, ctx.now.mono_ms) {
                     self.mailbox.answer(ticket, answer);
@@ -167,6 +170,9 @@ impl Group {
             Some(answer) => answer,
             None => self.data_command(command, options, ctx)?,
         };
+        if let Some(tally) = &mut self.leader.overlay.tally {
+            tally.replaced = Vec::new();
+        }
         if self.proposals.pending_bytes() > before {
             self.proposals.stage(ticket, answer);
         } else {

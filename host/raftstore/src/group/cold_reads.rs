@@ -31,6 +31,7 @@ use super::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
 use crate::data::{CachedRows, Data, NonBlocking};
 use crate::read::point;
 use crate::region::upper;
+use crate::tombstones::Tombstones;
 
 /// How often a request is parked before it may wait for the disk. The caches need not admit what a job has read.
 const MISSES_MAX: u32 = 2;
@@ -86,6 +87,8 @@ pub struct ColdRead {
     command: Option<Command>,
     /// Where the command could not continue to build range indexes.
     ranges: ColdRanges,
+    /// Whether the region has counters, which need the values that a command replaces.
+    has_counters: bool,
 }
 
 impl ColdRead {
@@ -102,7 +105,9 @@ impl ColdRead {
     }
 
     fn read(&self) -> Result<()> {
-        let Some(command) = &self.command else {
+        let has_keys =
+            |command: &&Command| !matches!(command, Command::CountKeys(_) | Command::ClearSpaces(_));
+        let Some(command) = self.command.as_ref().filter(has_keys) else {
             let region = self.state.region.as_ref().unwrap_or(&NO_REGION);
             return self.data.locks(&region.start, upper(region)).map(drop);
         };
@@ -124,7 +129,12 @@ impl ColdRead {
         for key in keys_of(command) {
             self.data.outcome(key, start)?;
             self.data.lock(key)?;
-            if needs_versions {
+            if self.has_counters
+                && matches!(command, Command::Write(_) | Command::Commit(_))
+                && nokv_proto::spaces::key_of(key).is_some()
+            {
+                self.data.value(key)?;
+            } else if needs_versions {
                 self.data.newest(key)?;
             }
         }
@@ -226,7 +236,8 @@ impl Group {
             (pool.db.applied(), pool.evaluator.clone(), self.applied.state().clone());
         let time = (self.timestamps.max_read_ts(), clock_offset_ms);
         let ranges = std::mem::take(&mut self.leader.overlay.cache.cold_ranges);
-        pool.jobs().push(ColdRead { number, data, evaluator, state, time, command, ranges });
+        let has_counters = self.leader.overlay.tally.is_some();
+        pool.jobs().push(ColdRead { number, data, evaluator, state, time, command, ranges, has_counters });
     }
 
     /// Reads the region's locks into the leader's cache, if that is due. Without them, commands look up each key.
@@ -334,7 +345,10 @@ impl Group {
         }
         points.begin();
         let may_be_locked = |key: &[u8]| self.leader.overlay.may_have_applied_lock(key);
-        point::get_unless_foreign(get, permit.handed, may_be_locked, &|cf, key, at| points.entry(cf, key, at))
-            .ok()
+        let tombstones = Tombstones(&self.state().tombstones);
+        point::get_unless_foreign(get, permit.handed, tombstones, may_be_locked, &|cf, key, at| {
+            points.entry(cf, key, at)
+        })
+        .ok()
     }
 }

@@ -28,6 +28,7 @@ use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
 
 use self::rows::Effects;
 use super::evaluate::{Evaluation, Writing};
+use super::overlay::Overlay;
 use super::txn::mutations;
 use super::validate::Room;
 use super::{Group, StoreContext, control};
@@ -136,8 +137,16 @@ pub(super) fn rehearse(
     state: &PeerState,
     time: (u64, i64),
 ) -> Result<()> {
-    let rows = CoprocessorRows::new(data.clone(), Default::default(), state, time, Room::Enough)
-        .without_index_builds();
+    let mut overlay = Overlay::default();
+    overlay.tombstones.clone_from(&state.tombstones);
+    let rows = CoprocessorRows::new(
+        data.clone(),
+        (Arc::new(overlay), LeaderCache::default()),
+        state,
+        time,
+        Room::Enough,
+    )
+    .without_index_builds();
     let Some((rows, _)) = evaluator.run(&run.program, run.start, rows) else { return Ok(()) };
     rows.finish().0.unread.iter().try_for_each(|key| data.newest(key).map(drop))
 }
@@ -240,13 +249,14 @@ impl Group {
     fn commit_coprocessor(
         &mut self,
         run: &Run,
-        Effects { mut writes, unread, mut newest, deadline_ms, .. }: Effects,
+        Effects { mut writes, unread, replaced, mut newest, deadline_ms, .. }: Effects,
         reply: Bytes,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
         if let Some(range) = self.leased_range(&writes, run.start, 0, ctx.now.mono_ms) {
             return Ok(super::leases::refusal(range, false));
         }
+        self.prepare_counters(replaced, unread.iter(), ctx)?;
         let (index, data) = (self.next_index(), ctx.data);
         let rows = &mut Evaluation {
             overlay: &mut self.leader.overlay,

@@ -12,11 +12,12 @@ use std::task::Poll;
 
 use nokv_db::Result;
 use nokv_proto::Bytes;
-use nokv_proto::v1::Scan;
+use nokv_proto::v1::{Scan, SpaceTombstone};
 
 use super::Group;
 use super::background::{BackgroundScan, Slot};
 use super::coprocessor::Applied;
+use crate::tombstones::Tombstones;
 
 /// The number of ranges per region. Every write is compared with each.
 const RANGES_MAX: usize = 8;
@@ -56,9 +57,10 @@ fn behind(key: &[u8]) -> Bytes {
 
 impl Probe {
     /// Returns `None` if the first key is alive, or if there is a lock among the tombstones.
-    pub(super) fn run(self, rows: &dyn Applied) -> Result<Option<DeadKeys>> {
+    pub(super) fn run(self, rows: &dyn Applied, tombstones: &[SpaceTombstone]) -> Result<Option<DeadKeys>> {
         let (mut last, mut newest, mut count) = (None, 0, 0);
         rows.values((&self.start, &self.end), self.reverse, &mut |key, value| {
+            let value = Tombstones(tombstones).apply(&key, value, 0);
             if value.deleted {
                 (last, newest, count) = (Some(key), value.version.max(newest), count + 1);
             }
@@ -186,6 +188,7 @@ impl Group {
         let is_open = scan.reverse && scan.end.is_empty() && region.end.is_empty();
         if scan.at == 0
             || scan.locks_of != 0
+            || scan.sample_seed != 0
             || is_open
             || start >= end
             || start.len().max(end.len()) > KEY_BYTES_MAX
@@ -214,7 +217,7 @@ impl Group {
             }
             let (ours, theirs) = Slot::pair();
             range.probe = Some(ours);
-            scans.push(BackgroundScan::DeadKeys(probe, theirs));
+            scans.push(BackgroundScan::DeadKeys(probe, self.state().tombstones.clone(), theirs));
         }
         // The ranges take turns if not all may be probed.
         ranges.rotate_left(scans.len());

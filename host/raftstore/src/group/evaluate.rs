@@ -12,6 +12,7 @@ use nokv_proto::v1::{Mutation, Value};
 use super::overlay::Overlay;
 use crate::data::{Data, encode_lock};
 use crate::planted::{self, Bug};
+use crate::tombstones::Tombstones;
 
 /// The size of the tag that starts a stored version or status record.
 const TAG_BYTES: usize = 1;
@@ -67,7 +68,7 @@ impl Evaluation<'_> {
         if self.overlay.cache.recent.may_have_version_above(key, timestamp) {
             self.newest(key)
         } else {
-            Ok(0)
+            Ok(Tombstones(&self.overlay.tombstones).newest(key))
         }
     }
 
@@ -124,7 +125,8 @@ impl Rows for Evaluation<'_> {
 
     fn newest(&self, key: &[u8]) -> Result<u64> {
         let proposed = self.overlay.newest(key).filter(|_| !planted::is(Bug::ProposedVersionsAreUnseen));
-        proposed.map_or_else(|| self.data.newest(key), |value| Ok(value.version))
+        let newest = proposed.map_or_else(|| self.data.newest(key), |value| Ok(value.version))?;
+        Ok(newest.max(Tombstones(&self.overlay.tombstones).newest(key)))
     }
 
     fn outcome(&self, first_key: &[u8], start: u64) -> Result<Option<FinalStatus>> {

@@ -197,7 +197,8 @@ impl Group {
 
     /// Returns the scan for the next page, if one is due.
     pub(crate) fn next_gc_scan(&mut self, ctx: &StoreContext<'_>) -> Option<BackgroundScan> {
-        if !self.needs_gc() || self.has_gc_scan() {
+        // A purge removes flushed rows far more cheaply, so it goes first.
+        if !self.needs_gc() || self.has_gc_scan() || self.needs_purge() {
             return None;
         }
         let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
@@ -216,6 +217,7 @@ impl Group {
         if !self.needs_gc() {
             return Ok(0);
         }
+        self.load_spaces(ctx)?;
         let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
         Ok(self.delete_garbage(pass.next_small_page(ctx.data)?, ctx))
     }
@@ -232,11 +234,15 @@ impl Group {
             self.gc.is_due = true;
             return Ok(0);
         };
+        self.load_spaces(ctx)?;
         Ok(self.delete_garbage(page, ctx))
     }
 
     fn delete_garbage(&mut self, page: GcPage, ctx: &StoreContext<'_>) -> usize {
         let GcPage { mut pass, deletes, finished, cost } = page;
+        if std::mem::take(&mut pass.findings.drops_keys) {
+            self.discard_counters();
+        }
         if finished.contains(&CfId::LOCK) {
             (self.gc.settled, self.gc.locks) = (pass.oldest_lock, std::mem::take(&mut pass.locks));
         }
@@ -259,7 +265,7 @@ impl Group {
             push_op(self.proposals.ops(), Kind::Delete, (family, &key), Version(version), 0, &[]);
             if self.proposals.pending_bytes() >= ENTRY_BYTES {
                 self.propose_change();
-                if !self.serves() {
+                if !self.serves() || !self.has_loaded_spaces() {
                     break;
                 }
             }
@@ -295,7 +301,7 @@ impl Group {
             since,
             locks: Vec::new(),
             oldest_lock: to.versions,
-            findings: Findings { bytes: 0, expires_at },
+            findings: Findings { drops_keys: false, bytes: 0, expires_at },
         }
     }
 }

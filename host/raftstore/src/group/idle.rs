@@ -17,7 +17,11 @@ impl Group {
         let is_done = self.applied.index() == self.last_proposed()
             && self.waiting() == 0
             && self.role.transfer.is_none();
-        let has_duties = self.region().id == control::REGION || self.is_frozen() || self.needs_gc();
+        let has_duties = self.region().id == control::REGION
+            || self.is_frozen()
+            || self.needs_gc()
+            || self.needs_count()
+            || self.needs_purge();
         (is_done && !has_duties).then(|| Idle { term: self.raft.term(), index: self.applied.index() })
     }
 

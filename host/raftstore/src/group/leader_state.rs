@@ -1,14 +1,18 @@
 //! What a leader evaluates commands against, besides the applied data. None of it is persisted.
 
 use super::coprocessor::Contended;
+use super::counting::Counting;
 use super::leases::Leases;
 use super::overlay::Overlay;
+use super::purge::Purge;
 use super::shared_version::SharedVersion;
 
 #[derive(Default)]
 pub(super) struct LeaderState {
     pub overlay: Overlay,
     pub contended: Contended,
+    pub counting: Counting,
+    pub purge: Option<Purge>,
     pub leases: Leases,
     pub shared: SharedVersion,
     /// Whether at least half of the voters had exhausted disks at the last request.
@@ -20,5 +24,11 @@ impl LeaderState {
     pub fn reset(&mut self) {
         self.overlay.clear();
         self.overlay.cache.clear();
+        self.unload_spaces();
+    }
+
+    /// Drops the counters and the purge. No command may be evaluated until all proposed entries are applied.
+    pub fn unload_spaces(&mut self) {
+        (self.counting, self.purge, self.overlay.tally, self.overlay.written) = Default::default();
     }
 }

@@ -69,6 +69,7 @@ impl Group {
         self.applied.stage(PeerState {
             region: Some(Region { end: range.end.clone(), version, ..own }),
             affinities,
+            tombstones: [&self.state().tombstones[..], &right.tombstones].concat(),
             borders: Some(Borders { right: right.borders.unwrap_or_default().right, ..self.borders() }),
             readable_from: self.applied.state().readable_from.max(right.readable_from),
             outcomes_from: self.applied.state().outcomes_from.max(right.outcomes_from),

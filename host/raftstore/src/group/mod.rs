@@ -22,7 +22,7 @@
 //! | reads | requests that wait for ReadIndex or for the disk | `reads.rs` |
 //! | applied state | the region's metadata and the applied index | `applied.rs` |
 //! | control duties | the TSO, scheduler and message bus | `duties.rs` |
-//! | background work | GC progress; load statistics | `gc.rs`, `stats.rs` |
+//! | background work | GC progress; load statistics | `gc.rs`, `counting.rs`, `purge.rs`, `stats.rs` |
 //!
 //! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot be refused.
 //! 2. An entry records the term and index for which it was evaluated. Every replica skips an entry that ends up at
@@ -53,12 +53,14 @@ mod apply;
 pub(crate) mod background;
 mod busy_keys;
 mod call;
+mod clear;
 pub(crate) mod cold_reads;
 pub(crate) mod confirm;
 mod contact;
 pub mod control;
 mod control_leader;
 pub mod coprocessor;
+mod counting;
 mod dead_ranges;
 mod duties;
 mod evaluate;
@@ -77,6 +79,7 @@ mod operators;
 mod overlay;
 mod proposals;
 mod propose;
+mod purge;
 pub mod raft;
 mod read_index;
 mod reads;
@@ -84,6 +87,7 @@ mod resolve_locks;
 mod role;
 mod shared_version;
 mod stats;
+mod tally;
 mod timestamps;
 mod transfer;
 mod txn;

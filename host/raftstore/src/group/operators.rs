@@ -23,6 +23,7 @@ use super::proposals::Barrier;
 use super::raft::Change;
 use super::{Group, StoreContext};
 use crate::affinity;
+use crate::tombstones::Tombstones;
 
 impl Group {
     /// Executes an operator of the scheduler. Does nothing if this replica is not the leader or the operator's epoch is
@@ -61,12 +62,14 @@ impl Group {
 
     /// The region's report for the scheduler. The store fills in the size.
     pub fn report(&self) -> RegionReport {
+        let gc = self.gc.report();
         RegionReport {
+            clean: gc.clean && self.state().tombstones.is_empty(),
             members: self.applied.state().members.clone(),
             ready: self.raft.ready(),
             borders: self.applied.state().borders,
             cut: self.stats.load.split_key(),
-            ..self.gc.report()
+            ..gc
         }
     }
 
@@ -146,19 +149,20 @@ impl Group {
     /// Applies a split: this region keeps the left half. Returns the right region's state, with no local peer set.
     pub(super) fn split_off(&mut self, split: RegionSplit) -> Option<PeerState> {
         let right = split.right?;
-        let region =
-            Some(Region { end: right.start.clone(), version: right.version, ..self.region().clone() });
+        let left = Region { end: right.start.clone(), version: right.version, ..self.region().clone() };
         let borders = Some(Borders { right: right.id, ..self.borders() });
         // An affinity that is split anyway is dropped. Otherwise a short prefix would bind all later regions under it.
         let stored = affinity::decode(&self.applied.state().affinities);
         let affinities = affinity::encode(stored.filter(|prefix| !affinity::separates(&right.start, prefix)));
         self.applied.stage(PeerState {
-            region,
+            tombstones: Tombstones(&self.state().tombstones).within(&left),
+            region: Some(left),
             borders,
             affinities: affinities.clone(),
             ..self.applied.state().clone()
         });
         Some(PeerState {
+            tombstones: Tombstones(&self.state().tombstones).within(&right),
             region: Some(right),
             members: split.members,
             affinities,

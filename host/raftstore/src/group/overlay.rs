@@ -6,16 +6,18 @@
 //! 3. Every proposed version, lock and status record also updates the leader's cache, which outlives the entry.
 
 use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound::{Excluded, Included};
 
 use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::Bytes;
 use nokv_proto::internal::Arena;
-use nokv_proto::v1::Value;
+use nokv_proto::v1::{SpaceTombstone, Value};
 
-use super::coprocessor::LeaderCache;
+use super::coprocessor::{Applied, LeaderCache};
+use super::tally::Tally;
 use crate::planted::{self, Bug};
+use crate::tombstones::Tombstones;
 
 /// The unapplied writes to one key. For an unset field, the engine has the current value.
 #[derive(Debug, Clone, Default)]
@@ -39,17 +41,43 @@ pub struct Overlay {
     /// Holds the keys. It is released whenever the overlay becomes empty.
     arena: Arena,
     pub(super) cache: LeaderCache,
+    /// A copy of the region's range tombstones.
+    pub(super) tombstones: Vec<SpaceTombstone>,
+    /// The region's counters, unless they are absent.
+    pub(super) tally: Option<Box<Tally>>,
+    /// While a purge scans: the keys with versions that it may miss.
+    pub(super) written: Option<BTreeSet<Vec<u8>>>,
 }
 
 impl Overlay {
     /// Copies the pending writes. The copy's cache is empty.
     pub fn without_cache(&self) -> Self {
-        Self { keys: self.keys.clone(), order: self.order.clone(), ..Self::default() }
+        Self {
+            keys: self.keys.clone(),
+            order: self.order.clone(),
+            tombstones: self.tombstones.clone(),
+            tally: self.tally.clone(),
+            written: self.written.clone(),
+            ..Self::default()
+        }
     }
 
     /// The newest pending version of a key.
     pub fn newest(&self, key: &[u8]) -> Option<&Value> {
         self.keys.get(key)?.newest.as_ref()
+    }
+
+    /// An applied version as commands see it, which is deleted if a range tombstone hides it.
+    pub(super) fn visible(&self, key: &[u8], applied: Value) -> Value {
+        Tombstones(&self.tombstones).apply(key, applied, 0)
+    }
+
+    /// The newest version of a key, pending or applied.
+    pub(super) fn value(&self, key: &[u8], applied: &dyn Applied) -> nokv_db::Result<Option<Value>> {
+        match self.newest(key) {
+            Some(proposed) => Ok(Some(proposed.clone())),
+            None => Ok(applied.value(key)?.map(|value| self.visible(key, value))),
+        }
     }
 
     /// The keys in `start..end` that have unapplied writes.
@@ -105,6 +133,12 @@ impl Overlay {
     /// Records that the entry at `index` writes a new version of `key`.
     pub fn set_newest(&mut self, key: &[u8], index: u64, version: Value) {
         self.cache.write(key, &version);
+        if let Some(tally) = &mut self.tally {
+            tally.write(key, &version);
+        }
+        if let Some(written) = &mut self.written {
+            written.insert(key.to_vec());
+        }
         self.pending(key, index).newest = Some(version);
     }
 

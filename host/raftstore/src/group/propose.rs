@@ -80,6 +80,7 @@ impl Group {
         if !self.proposals.has_pending() {
             return;
         }
+        self.store_counters();
         let mut change = self.proposals.take_pending();
         let position = self.raft.next_position();
         if let Some(position) = position {
@@ -103,6 +104,7 @@ impl Group {
                 // Restart MVCC garbage collection, because the dropped proposal may have contained its deletes.
                 self.gc = GcState::default();
                 self.leader.overlay.cache.clear();
+                self.leader.unload_spaces();
                 if let Some(control) = &mut self.duties.control {
                     control.dropped();
                 }

@@ -26,6 +26,7 @@ impl Group {
         options: RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
+        self.load_spaces(ctx)?;
         let token = self.time_token();
         let highest = self.timestamps.max_seen().max(ctx.time_limit);
         self.leader.overlay.cache.recent.prepare(token, self.timestamps.is_fresh(token).then_some(highest));
@@ -34,8 +35,16 @@ impl Group {
         {
             return Ok(answer);
         }
-        if let Command::Run(run) = command {
-            return self.run_coprocessor(run, options.clock_offset_ms, ctx);
+        match command {
+            Command::Run(run) => return self.run_coprocessor(run, options.clock_offset_ms, ctx),
+            Command::CountKeys(count) => return self.count_keys(count, ctx),
+            Command::ClearSpaces(clear) => return self.clear_spaces(clear, ctx),
+            Command::Write(write) => {
+                let written = write.mutations.iter().filter(|m| m.kind() != v1::MutationKind::Check);
+                self.prepare_counters(Vec::new(), written.map(|m| &m.key), ctx)?;
+            }
+            Command::Commit(commit) => self.prepare_counters(Vec::new(), commit.keys.iter(), ctx)?,
+            _ => {}
         }
         if let Some(why) = self.too_old(command, ctx)? {
             return Ok(refused(why));

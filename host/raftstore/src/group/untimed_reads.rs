@@ -52,7 +52,7 @@ impl Group {
             Command::Run(run) if !run.writes => {
                 self.timestamps.untimed.reads = self.timestamps.untimed.reads.saturating_add(1)
             }
-            Command::Run(_) | Command::Write(_) => {
+            Command::Run(_) | Command::Write(_) | Command::ClearSpaces(_) => {
                 let periods = self.timestamps.untimed.periods + u64::from(self.timestamps.untimed.is_used);
                 self.timestamps.untimed =
                     UntimedReads { written_ms: ctx.now.mono_ms, reads: 0, is_used: false, periods };

@@ -185,6 +185,8 @@ pub(super) fn timestamp_of(command: &Command) -> u64 {
         Command::Changes(changes) => changes.at,
         Command::Write(write) => write.start.saturating_add(1),
         Command::Run(run) => run.start.saturating_add(1),
+        Command::CountKeys(count) => count.at,
+        Command::ClearSpaces(clear) => clear.start.saturating_add(1),
         Command::Prewrite(prewrite) => prewrite.start,
         Command::Commit(commit) => commit.commit.max(commit.start),
         Command::Rollback(rollback) => rollback.start,

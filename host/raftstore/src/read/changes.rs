@@ -9,12 +9,13 @@
 //!    but never leads the same term again.
 //! 3. In a feed without co-located rows, a write to a Redis collection appears as a delete, because the key has no
 //!    plain value.
+//! 4. A range tombstone appears as a delete of each row that it hides.
 
 use std::collections::BTreeMap;
 
 use nokv_db::core::engine::Entries;
 use nokv_db::core::formats::redis::{self, Head};
-use nokv_db::core::formats::{EntryRef, KeyRef, NEVER, ValuePtr};
+use nokv_db::core::formats::{EntryRef, KeyRef, NEVER, ValuePtr, cluster};
 use nokv_db::core::read::merge::MergeCursor;
 use nokv_db::core::read::scan::SourceCursor;
 use nokv_db::core::read::view::View;
@@ -26,8 +27,9 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{self, Change, ChangeList, Changes, FeedHint, FeedPosition, Region};
 use nokv_proto::{Bytes, attached};
 
-use super::{SnapshotReader, is_hidden, value_of};
+use super::{SnapshotReader, VERSION_HEAD_BYTES, is_hidden, value_of};
 use crate::refusal::refused;
+use crate::tombstones::selection_of;
 use crate::{limits, rows};
 
 /// After this many old versions of one key, a seek to the next key is cheaper than more steps.
@@ -155,6 +157,10 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         if rows::applied_seq_at(self.db, self.snapshot, peer)? > seen {
             end = self.walk(&view, (&asked.start, &end), seen, &mut page)?.unwrap_or(end);
         }
+        if let Some(stop) = self.add_flushed((&asked.start, &end), &mut page)? {
+            page.versions.retain(|(_, key), _| *key < stop);
+            end = stop;
+        }
         let is_plain = !asked.with_attached() && !asked.end.is_empty();
         let changes = page.versions.into_iter().map(|(position, stored)| {
             self.change(position, &stored).map(|change| if is_plain { without_head(change) } else { change })
@@ -211,6 +217,51 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
             };
         }
         Ok(None)
+    }
+
+    /// Adds the deletes that range tombstones stand for. If a scan reaches its step limit, returns the lowest key at
+    /// which one stopped.
+    fn add_flushed(&self, (start, end): (&[u8], &[u8]), page: &mut Page) -> Result<Option<Bytes>> {
+        let (mut deleted, mut stop) = (Vec::new(), None::<Bytes>);
+        cluster::Version::Deleted.encode(&mut deleted);
+        'tombstones: for tombstone in self.tombstones.0 {
+            let (commit, mut steps) = (tombstone.commit, 0);
+            if !(page.from.0..=page.next.0).contains(&commit) {
+                continue;
+            }
+            // The delete is in no SSTable, so it does not lower the page's hint.
+            let (version, seq) = (Version(commit), Seq::MAX);
+            let delete =
+                EntryRef { version, seq, kind: Kind::Put, meta: 0, expires_at: NEVER, value: &deleted };
+            let start = if commit == page.from.0 { start.max(&page.from.1) } else { start };
+            for (lower, upper) in selection_of(tombstone).ranges(start, stop.as_deref().unwrap_or(end)) {
+                let range = IterOptions {
+                    lower: Some(lower),
+                    upper: Some(upper),
+                    no_cache: true,
+                    ..Default::default()
+                };
+                let mut iter = self.db.iter_at_version(Some(self.snapshot), range, version)?;
+                iter.rewind()?;
+                while let (Some(key), Some(stored)) = (iter.key(), iter.version())
+                    && (commit, key) < (page.next.0, &page.next.1[..])
+                {
+                    if steps == limits::SCAN_STEPS_MAX {
+                        stop = Some(Bytes::copy_from_slice(key));
+                        continue 'tombstones;
+                    }
+                    if self.tombstones.deleted_at(key, stored.0, commit) == Some(commit)
+                        && !is_hidden(key, page.with_attached)
+                        && iter.value_head(VERSION_HEAD_BYTES)?[..] != deleted[..]
+                    {
+                        page.offer(key, &delete);
+                    }
+                    steps += 1;
+                    iter.next_entry()?;
+                }
+            }
+        }
+        Ok(stop)
     }
 
     fn change(&self, (commit, key): CommitKey, stored: &Stored) -> Result<Change> {

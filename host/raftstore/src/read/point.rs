@@ -15,6 +15,7 @@ use crate::data::{NonBlocking, decode_lock};
 use crate::group::{Permit, Read};
 use crate::planted::{self, Bug};
 use crate::refusal::{lock_of, refused};
+use crate::tombstones::Tombstones;
 use crate::{limits, rows};
 
 /// The most keys of a read that runs on a thread which must not wait.
@@ -43,7 +44,9 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
     let attempt = || {
         let state = rows::state_of(lookup(rows::FAMILY, &rows::state_key(permit.peer), Version::MAX)?)?;
         match region_for(permit, state) {
-            Ok(_) => get_unless_foreign(get, permit.handed, |_| true, lookup),
+            Ok((_, tombstones)) => {
+                get_unless_foreign(get, permit.handed, Tombstones(&tombstones), |_| true, lookup)
+            }
             Err(why) => Ok(refused(why)),
         }
     };
@@ -63,6 +66,7 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
 pub(crate) fn get_unless_foreign(
     request: &Get,
     max_issued_ts: u64,
+    tombstones: Tombstones<'_>,
     may_be_locked: impl Fn(&[u8]) -> bool,
     lookup: Lookup<'_>,
 ) -> Result<Answer> {
@@ -70,13 +74,14 @@ pub(crate) fn get_unless_foreign(
     if origin::precedes_restore(request.at, mark)? {
         return Ok(refused(Why::RolledBack(true)));
     }
-    get(request, max_issued_ts, may_be_locked, lookup)
+    get(request, max_issued_ts, tombstones, may_be_locked, lookup)
 }
 
 /// Reads the keys of `get`. Looks for a lock only on those that `may_be_locked`.
 pub(super) fn get(
     get: &Get,
     max_issued_ts: u64,
+    tombstones: Tombstones<'_>,
     may_be_locked: impl Fn(&[u8]) -> bool,
     lookup: Lookup<'_>,
 ) -> Result<Answer> {
@@ -97,7 +102,7 @@ pub(super) fn get(
             }
         }
         let value = lookup(CfId::DEFAULT, key, bound(get.at))?.map(value_of_entry).transpose()?;
-        let value = value.unwrap_or_default();
+        let value = value.map(|value| tombstones.apply(key, value, get.at)).unwrap_or_default();
         if value.version > max_issued_ts && !planted::is(Bug::NobodyPasses) {
             values.pass = values.pass.max(value.version);
         }

@@ -160,6 +160,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         {
             let (peer, before, readable_from) =
                 (group.peer(), epoch(group.region()), group.state().readable_from);
+            let tombstones = group.state().tombstones.len();
             let (mut child, mut merged) = (None, None);
             match neighbour {
                 Some(Neighbour::Born(state)) => child = self.child(*state, &mut batch)?,
@@ -185,6 +186,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             group.applied(last, &context!(self, now))?;
             let leads = group.leader_term().is_some();
             let gc_follows = group.state().readable_from > readable_from;
+            let is_purged = group.state().tombstones.len() < tombstones;
             if epoch(group.region()) != before {
                 self.reports.forget_size(region);
                 self.reports.send_soon();
@@ -198,6 +200,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.run_queue.activate([(region, true)]);
             if gc_follows {
                 self.flush_soon();
+            }
+            if is_purged {
+                self.flush_at_next_tick();
             }
             if let Some(right) = merged {
                 tracing::info!(region, right, "two regions were merged");

@@ -14,7 +14,7 @@ use super::Store;
 use crate::rows;
 
 /// The highest cluster version that this build supports. `region.proto` lists the features of each version.
-pub const CLUSTER_VERSION: u32 = 6;
+pub const CLUSTER_VERSION: u32 = 7;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the cluster version as far as this store knows: the highest version that all stores support.

@@ -4,12 +4,16 @@ use nokv_db::{Error, MemIndex, Result, Vfs};
 use nokv_proto::v1::group_message::Note;
 
 use super::heartbeat::HEARTBEAT_TICKS;
-use super::{Outbox, Store};
+use super::{Outbox, Reclaim, Store};
 use crate::group::Now;
 use crate::planted::{self, Bug};
 
 /// Ticks between disk health checks.
 const HEALTH_TICKS: u64 = 4;
+/// The number of regions that count their Redis keys or look for flushed rows at once.
+const SPACE_SCANS_MAX: usize = 4;
+/// The bound on issued timestamps is less than this far ahead of cluster time.
+const TIME_LIMIT_LEAD_MS: u64 = 10_000;
 /// Ticks between log truncations.
 const LOG_TICKS: u64 = 64;
 /// After a delete, the memtable is flushed within this many ticks, because disk space is reclaimed only after a flush.
@@ -36,6 +40,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.watch_idle();
         self.tick_groups(now);
+        self.scan_spaces(now, out)?;
         self.collect_garbage(now, out)?;
         self.watch_suspects();
         self.continue_shutdown();
@@ -65,6 +70,30 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 Err(error) if error.is_no_space() || matches!(error, Error::Busy(_)) => self.flush_soon(),
                 rotated => rotated?,
             }
+        }
+        Ok(())
+    }
+
+    /// Runs the leaders' background work on Redis spaces.
+    fn scan_spaces(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        let ctx = context!(self, now);
+        let running = || self.run_queue.running().filter(|region| !self.snapshots.is_paused(region));
+        let mut scans = running()
+            .filter_map(|region| self.groups.get(region))
+            .filter(|group| group.has_space_scan())
+            .count();
+        for region in running() {
+            if let Some(group) = self.groups.get_mut(region)
+                && let Some(scan) = group.next_space_scan(scans < SPACE_SCANS_MAX, &ctx)?
+            {
+                scans += 1;
+                out.reclaims.push(Reclaim::of_scan(self.db.clone(), scan));
+            }
+        }
+        if self.ticks.is_multiple_of(LOG_TICKS) {
+            let past =
+                ctx.time_limit.saturating_sub(TIME_LIMIT_LEAD_MS << crate::group::control::COUNTER_BITS);
+            self.groups.values_mut().for_each(|group| group.trim_counters(past));
         }
         Ok(())
     }

@@ -57,6 +57,10 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         Self { db, task: Task::Removed(range) }
     }
 
+    pub(super) const fn of_scan(db: Db<V, I>, scan: BackgroundScan) -> Self {
+        Self { db, task: Task::Scan(scan, None) }
+    }
+
     pub(super) const fn of_log(db: Db<V, I>, before: Position) -> Self {
         Self { db, task: Task::Log(before) }
     }

@@ -4,7 +4,7 @@
 //! 2. A transaction must commit before the earliest expiry among the live keys that it read. Otherwise it is retried.
 //! 3. `FLUSHDB` and `FLUSHALL` delete the first [`PIECE_BYTES`] of keys atomically with the rest of the command. The
 //!    remaining keys are deleted afterwards, then their elements and expiries. If the gateway dies in between, the next
-//!    flush deletes what is left.
+//!    flush deletes what is left. [`crate::flush`] replaces either step with range tombstones if there is much to delete.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -17,6 +17,7 @@ use nokv_redis::planted::{self, Bug};
 use nokv_redis::store::backend::{Backend, CommitError, Conditions, Table};
 use nokv_redis::store::changes::{Changes, DeletedRange};
 
+use crate::flush::{LargeFlush, is_flush};
 use crate::gateway::Gateway;
 use crate::layout::key_of;
 
@@ -38,11 +39,6 @@ const fn is_hidden(table: Table) -> bool {
     matches!(table, Table::Elements | Table::Scores | Table::Expiries)
 }
 
-/// Returns whether a range covers a whole table or a whole Redis database. Such a range need not be deleted atomically.
-fn is_flush(range: &DeletedRange) -> bool {
-    range.lower.len() <= 1 && range.upper.as_ref().is_none_or(|upper| upper.len() <= 1)
-}
-
 impl<N: BlockingNet> Gateway<N> {
     /// See [`Backend::commit`]. It blocks.
     pub(crate) fn commit_changes(
@@ -53,9 +49,19 @@ impl<N: BlockingNet> Gateway<N> {
         let at = self.at().map_err(store_error)?;
         let fenced = self.fenced(unchanged).map_err(store_error)?;
         let unchanged = fenced.as_ref().unwrap_or(unchanged);
+        let large = self.large_flush(changes, at).map_err(store_error)?;
+        if let Some(flush) = large.filter(|flush| flush.has_many_keys)
+            && changes.tables().all(|(_, writes)| writes.is_empty())
+            && unchanged.iter().next().is_none()
+            && self.reader.scanned().is_empty()
+        {
+            return self.flush_by_tombstones(changes, flush).map_err(unfinished);
+        }
         let (mutations, left) = self.mutations(changes, at).map_err(store_error)?;
+        let defers =
+            changes.ranges().iter().any(|range| is_flush(range) || matches!(range.table, Table::Keys(_)));
         let own: HashSet<Bytes> =
-            mutations.iter().filter(|_| !left.is_empty()).map(|mutation| mutation.key.clone()).collect();
+            mutations.iter().filter(|_| defers).map(|mutation| mutation.key.clone()).collect();
         let expiry_index = &self.shared.expiry_index;
         let entries = expiry_index.waiting(&mutations);
         // Rows that are written ahead belong to no key yet, so they do not depend on what was scanned.
@@ -68,20 +74,23 @@ impl<N: BlockingNet> Gateway<N> {
             self.reader.wait(cluster.write(mutations)).map_err(failed)?
         };
         entries.iter().for_each(|(key, exists)| expiry_index.want(key, *exists));
-        if !left.is_empty() {
-            // The command has committed, so the error must not invite a retry by claiming that it had no effect.
-            let unfinished = |error: Error| {
-                Error::OutcomeUnknown(format!(
-                    "the flush committed, but deleting the remaining keys failed: {error}"
-                ))
-            };
+        if defers {
             // The flush has committed, so it goes on whatever becomes of the shared state.
-            self.unversioned()
-                .finish_flush(at, left, &own)
-                .map_err(|error| CommitError::Store(unfinished(error)))?;
+            let rest = self.unversioned();
+            rest.delete_deferred(at, left, &own, &[]).map_err(unfinished)?;
+            rest.delete_flushed_rows(changes, at, large, &own).map_err(unfinished)?;
         }
         self.advance(commit);
         Ok(commit)
+    }
+
+    fn flush_by_tombstones(&self, changes: &Changes, flush: LargeFlush) -> Result<u64> {
+        let (first, last) = self.reader.wait(self.shared.cluster().clear_spaces(flush.spaces, 0))?;
+        let rest = self.unversioned();
+        rest.advance(first - 1);
+        rest.delete_flushed_rows(changes, first - 1, Some(flush), &HashSet::new())?;
+        self.advance(last);
+        Ok(last)
     }
 
     /// Converts a commit error. Full disks may have rejected only the relocation of a collection, so the first such
@@ -104,7 +113,7 @@ impl<N: BlockingNet> Gateway<N> {
         let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
         let (mut rest, mut bytes) = (Some(Span { keys_only: true, ..span }), 0);
         while let Some(span) = rest {
-            if is_flush(range) && (bytes >= PIECE_BYTES || is_hidden(range.table)) {
+            if is_flush(range) && bytes >= PIECE_BYTES {
                 return Ok(Some(span));
             }
             let page = self.reader.wait(self.shared.cluster().scan(at, &span, 0))?;
@@ -117,9 +126,15 @@ impl<N: BlockingNet> Gateway<N> {
         Ok(None)
     }
 
-    /// Deletes the rows that a flush deferred, as of `at`. Skips rows that the same command wrote (`own`), and rows of
-    /// collections that other clients are still building.
-    fn finish_flush(&self, at: u64, left: Vec<DeferredRange>, own: &HashSet<Bytes>) -> Result<()> {
+    /// Deletes the elements and expiries of flushed keys as of `at`, which is this backend's snapshot. Skips the rows of
+    /// collections that other clients are still building, which a range tombstone could not.
+    fn delete_flushed_rows(
+        &self,
+        changes: &Changes,
+        at: u64,
+        large: Option<LargeFlush>,
+        own: &HashSet<Bytes>,
+    ) -> Result<()> {
         let mut ahead = Vec::new();
         let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
         while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
@@ -130,6 +145,32 @@ impl<N: BlockingNet> Gateway<N> {
                 ahead.push(self.layout.key(table, &collection_prefix(space, number))?);
             }
         }
+        if let Some(flush) = large.filter(|_| ahead.is_empty()) {
+            return Ok(self.reader.wait(self.shared.cluster().clear_spaces(flush.spaces, at)).map(drop)?);
+        }
+        let mut left = Vec::new();
+        for range in changes.ranges() {
+            let colocated_only = matches!(range.table, Table::Keys(_));
+            if colocated_only || (is_hidden(range.table) && is_flush(range)) {
+                let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
+                left.push(DeferredRange {
+                    span: Span { keys_only: true, with_attached: true, ..span },
+                    colocated_only,
+                });
+            }
+        }
+        self.delete_deferred(at, left, own, &ahead)
+    }
+
+    /// Deletes rows one by one, as of `at`. Skips those that the same command wrote (`own`), and those with a prefix in
+    /// `ahead`.
+    fn delete_deferred(
+        &self,
+        at: u64,
+        left: Vec<DeferredRange>,
+        own: &HashSet<Bytes>,
+        ahead: &[Bytes],
+    ) -> Result<()> {
         for DeferredRange { span, colocated_only } in left {
             let mut rest = Some(span);
             while let Some(span) = rest {
@@ -161,24 +202,13 @@ impl<N: BlockingNet> Gateway<N> {
         })
     }
 
-    /// Returns the mutations of a commit, and the ranges that a flush defers until after it. Ranges of Redis keys come
-    /// first.
+    /// Returns the mutations of a commit, and the ranges of keys that a flush defers until after it.
     fn mutations(&self, changes: &Changes, at: u64) -> Result<(Vec<Mutation>, Vec<DeferredRange>)> {
-        let (mut mutations, mut keys, mut hidden) = (Vec::new(), Vec::new(), Vec::new());
-        for range in changes.ranges() {
-            let left = self
-                .delete_range(range, at, &mut mutations)?
-                .map(|span| DeferredRange { span, colocated_only: false });
-            if is_hidden(range.table) { &mut hidden } else { &mut keys }.extend(left);
-            if matches!(range.table, Table::Keys(_)) {
-                let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
-                hidden.push(DeferredRange {
-                    span: Span { keys_only: true, with_attached: true, ..span },
-                    colocated_only: true,
-                });
-            }
+        let (mut mutations, mut keys) = (Vec::new(), Vec::new());
+        for range in changes.ranges().iter().filter(|range| !(is_hidden(range.table) && is_flush(range))) {
+            let left = self.delete_range(range, at, &mut mutations)?;
+            keys.extend(left.map(|span| DeferredRange { span, colocated_only: false }));
         }
-        keys.append(&mut hidden);
         mutations.extend(self.layout.writes(changes, &mut |keys| self.read(keys))?);
         Ok((mutations, keys))
     }
@@ -248,6 +278,13 @@ impl<N: BlockingNet> Gateway<N> {
         }
         Ok(hasher.finish())
     }
+}
+
+/// A part of the flush may have committed, so the error must not claim that it had no effect.
+fn unfinished(error: Error) -> CommitError {
+    CommitError::Store(Error::OutcomeUnknown(format!(
+        "the flush has begun, but deleting the remaining keys failed: {error}"
+    )))
 }
 
 fn store_error(error: Error) -> CommitError {

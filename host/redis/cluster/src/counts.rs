@@ -1,12 +1,43 @@
-//! Counts keys for a transaction on the connection thread, where a scan would start over after each page.
+//! Counts keys: from the regions' counters, or by a scan where those are not available.
 //!
-//! A count is fetched like a missing row. It keeps no page, and only each page has a deadline.
+//! On the connection thread, a count is fetched like a missing row. A scan keeps no page, and only each page has a deadline.
 
-use nokv_client::{BlockingNet, Span};
+use nokv_client::internal::RegionTotals;
+use nokv_client::{BlockingNet, Cluster, Net, Span};
+use nokv_core::formats::redis::SPACES;
+use nokv_core::formats::redis::counters::Totals;
 use nokv_db::{Error, Result};
+use nokv_proto::spaces::Selection;
+use nokv_proto::v1::Region;
 use nokv_redis::store::backend::Table;
 
 use crate::gateway::Gateway;
+
+/// Counters include expired keys until they are deleted. A database with up to this many keys is scanned if any of them
+/// may have expired.
+const SCANNED_KEYS_MAX: i64 = 256;
+
+/// A timestamp, and the totals of each space with at least all commits up to it.
+pub(crate) type ClusterTotals = (u64, [Totals; SPACES]);
+
+pub(crate) fn sum(regions: &[RegionTotals], space: u8) -> Totals {
+    let mut sum = Totals::ZERO;
+    regions.iter().for_each(|region| sum += region.totals[usize::from(space)]);
+    sum
+}
+
+/// The part of a bounded `span` that lies in `region`.
+pub(crate) fn clip(span: &Span, region: &Region) -> Span {
+    let end = if region.end.is_empty() { &span.end } else { (&span.end).min(&region.end) };
+    Span { start: (&span.start).max(&region.start).clone(), end: end.clone(), ..*span }
+}
+
+/// Adds up the counters of all regions, if the cluster has them.
+pub(crate) async fn totals<N: Net>(cluster: Cluster<N>) -> Result<Option<ClusterTotals>> {
+    let at = cluster.timestamps(1).await?;
+    let regions = cluster.count_keys(at, Selection::ALL_KEYS.spaces).await?;
+    Ok(regions.map(|regions| (at, std::array::from_fn(|space| sum(&regions, space as u8)))))
+}
 
 /// The read timestamp, the table, and the time that decides expiry.
 type CountId = (u64, Table, u64);
@@ -14,7 +45,7 @@ type CountId = (u64, Table, u64);
 /// The counts of one transaction.
 #[derive(Default)]
 pub(crate) struct Counts {
-    known: Vec<(CountId, Result<u64>)>,
+    known: Vec<(CountId, Result<(u64, u64)>)>,
     pub(crate) missing: Vec<CountId>,
     /// The time that counting took. It extends the deadline of the other reads.
     pub(crate) spent_ms: u64,
@@ -22,14 +53,20 @@ pub(crate) struct Counts {
 
 impl<N: BlockingNet> Gateway<N> {
     /// See [`nokv_redis::store::backend::Backend::count_keys`].
-    pub(crate) fn fetched_count(&self, table: Table, now: u64) -> Result<Option<u64>> {
+    pub(crate) fn fetched_count(&self, table: Table, now: u64) -> Result<Option<(u64, u64)>> {
         let id = (self.at()?, table, now);
         let mut counts = self.counts.lock();
         if let Some((_, count)) = counts.known.iter().find(|(known, _)| *known == id) {
             return count.clone().map(Some);
         }
         if self.reader.is_blocking() {
-            return Ok(None);
+            drop(counts);
+            if !self.reader.may_wait() {
+                return Err(Error::WouldBlock);
+            }
+            let count = self.reader.wait(async { Ok(self.count(id).await) })?;
+            self.counts.lock().known = vec![(id, count.clone())];
+            return count.map(Some);
         }
         if !counts.missing.contains(&id) {
             counts.missing.push(id);
@@ -43,19 +80,39 @@ impl<N: BlockingNet> Gateway<N> {
         for id in missing {
             self.pin();
             let started_ms = self.shared.now_ms();
-            let count = self.count_pages(id).await;
+            let count = self.count(id).await;
             let mut counts = self.counts.lock();
             counts.known.push((id, count));
             counts.spent_ms += self.shared.now_ms().saturating_sub(started_ms);
         }
     }
 
-    async fn count_pages(&self, (at, table, now): CountId) -> Result<u64> {
+    async fn count(&self, (at, table, now): CountId) -> Result<(u64, u64)> {
         let (span, _) = self.layout.span(table, &[], None)?;
+        self.reader.note_scanned(at, &span, None);
+        let Table::Keys(space) = table else { return Ok((self.count_pages(at, span, now).await?, now)) };
+        let is_cheap_to_scan = |regions: &[RegionTotals]| {
+            let Totals { keys, expiring, .. } = sum(regions, space);
+            expiring > 0 && keys <= SCANNED_KEYS_MAX && regions.iter().all(|region| region.tombstones == 0)
+        };
+        let regions = self.reader.cluster.count_keys(at, 1 << space).await?;
+        let Some(regions) = regions.filter(|regions| !is_cheap_to_scan(regions)) else {
+            return Ok((self.count_pages(at, span, now).await?, now));
+        };
+        let mut count = 0;
+        for RegionTotals { region, totals, is_snapshot, .. } in regions {
+            count += match u64::try_from(totals[usize::from(space)].keys) {
+                Ok(keys) if is_snapshot => keys,
+                _ => self.count_pages(at, clip(&span, &region), 0).await?,
+            };
+        }
+        Ok((count, 0))
+    }
+
+    async fn count_pages(&self, at: u64, span: Span, now: u64) -> Result<u64> {
         let (mut rest, mut count) = (Some(Span { keys_only: true, ..span }), 0);
         while let Some(span) = rest {
             let page = self.reader.cluster.scan(at, &span, 0).await?;
-            self.reader.note_scanned(at, &span, page.rest.as_ref());
             for pair in &page.pairs {
                 let expires_at = pair.value.as_ref().map_or(0, |value| value.expires_at);
                 count += u64::from(expires_at == 0 || expires_at > now);

@@ -257,6 +257,7 @@ impl<N: Net> Shared<N> {
     }
 
     async fn listen(self: Arc<Self>) {
+        let mut has_counted = false;
         let (mut inbox, mut is_allowed, mut asks_at_ms) = (Inbox::default(), false, 0);
         while !self.answers.is_closed() {
             let member = Some(Member { id: self.id, card: self.member_info.lock().clone() });
@@ -285,6 +286,11 @@ impl<N: Net> Shared<N> {
             self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
             let all_pack = level >= packing::CLUSTER_VERSION && inbox.without_packing.is_empty();
             self.layout.packing.update(all_pack, inbox.has_gathered(now_ms));
+            if level >= nokv_proto::spaces::CLUSTER_VERSION && !std::mem::replace(&mut has_counted, true) {
+                // Regions keep counters from the first request on. If this one fails, the next `INFO` is the first.
+                let totals = crate::counts::totals(self.cluster.clone());
+                self.cluster.net().spawn(Box::pin(async { drop(totals.await) }));
+            }
             let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
                 // Use a timeout, so that an unavailable region does not delay event delivery for long.

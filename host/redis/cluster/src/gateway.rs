@@ -29,6 +29,7 @@ use crate::events::EventBus;
 use crate::expiry_index::ExpiryIndex;
 use crate::layout::{self, Layout, key_of};
 use crate::reader::Reader;
+use crate::sample::Weights;
 use crate::services::Fence;
 use crate::snapshots::{Begun, Snapshots};
 use crate::view::DumpView;
@@ -52,6 +53,7 @@ pub(crate) struct Shared<N: Net> {
     pub(crate) event_bus: EventBus<N>,
     /// Collections are not relocated before this monotonic time, because disks were full.
     pub(crate) full_until_ms: AtomicU64,
+    pub(crate) weights: Mutex<Weights>,
     /// Reserved collection numbers.
     pub(crate) numbers: Mutex<Range<u64>>,
     /// The newest timestamp that was seen.
@@ -169,6 +171,7 @@ impl<N: BlockingNet> Gateway<N> {
             expiry_index,
             full_until_ms: AtomicU64::new(0),
             newest: AtomicU64::new(0),
+            weights: Mutex::default(),
             numbers: Mutex::default(),
             ahead_ms: AtomicI64::new(0),
             metrics: Mutex::default(),
@@ -523,8 +526,12 @@ impl<N: BlockingNet> Backend for Gateway<N> {
         self.cursor(table, Span { keys_only: true, reverse: true, ..span }, skip, None)
     }
 
-    fn count_keys(&self, table: Table, now: u64) -> Result<Option<u64>> {
+    fn count_keys(&self, table: Table, now: u64) -> Result<Option<(u64, u64)>> {
         self.fetched_count(table, now)
+    }
+
+    fn sample_key(&self, table: Table, seed: u64) -> Result<Option<Vec<u8>>> {
+        if let Table::Keys(space) = table { self.draw_key(space, seed) } else { Ok(None) }
     }
 
     fn commit(&self, changes: &Changes, unchanged: &Conditions) -> std::result::Result<u64, CommitError> {

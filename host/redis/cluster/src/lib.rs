@@ -9,7 +9,8 @@
 //! gateway        the backend; each transaction is one more value of it
 //!   snapshots    begins transactions: many share one timestamp and one read per region
 //!   reader       the reads of one transaction: a cache, and speculation; `collections` saves some
-//!   commit       its commit, and flushes
+//!   commit       its commit; `flush` deletes large databases
+//!   counts       numbers of keys; `sample` draws a random one
 //!   router       implements `services`
 //!   batcher      queues units per region, and sends them to the leaders
 //!   loader       moves data in: fenced commits
@@ -35,6 +36,7 @@ mod events;
 mod expiry_index;
 mod feed;
 mod field_expiry;
+mod flush;
 mod frontend;
 mod gateway;
 mod layout;
@@ -46,6 +48,7 @@ mod region;
 mod router;
 #[doc(hidden)]
 pub mod rows;
+mod sample;
 mod services;
 mod snapshots;
 mod units;

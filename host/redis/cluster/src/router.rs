@@ -14,6 +14,7 @@ use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::unit::{SpaceKey, Unit};
 
 use crate::batcher::Wake;
+use crate::counts::{self, ClusterTotals};
 use crate::feed::{self, RedisFeed};
 use crate::gateway::Gateway;
 use crate::layout::key_of;
@@ -133,6 +134,10 @@ impl<N: BlockingNet> Router for Gateway<N> {
     fn changes(&self, after: u64, measures: bool) -> Later<Result<Box<dyn KeyFeed>>> {
         let feed = RedisFeed::open(self.shared.cluster().clone(), after, measures);
         Box::pin(async { Ok(Box::new(feed.await?) as _) })
+    }
+
+    fn totals(&self) -> Later<Result<Option<ClusterTotals>>> {
+        Box::pin(counts::totals(self.shared.cluster().clone()))
     }
 
     fn measure(&self) -> Later<Result<(u64, u64)>> {

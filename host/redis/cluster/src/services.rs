@@ -59,6 +59,9 @@ pub trait Router: Send + Sync {
     /// Opens a feed of the keys that change after a timestamp. If it `measures`, it reports their growth.
     fn changes(&self, after: u64, measures: bool) -> Later<Result<Box<dyn KeyFeed>>>;
 
+    /// Reads the regions' counters. `None` if they are not available.
+    fn totals(&self) -> Later<Result<Option<crate::counts::ClusterTotals>>>;
+
     /// Scans all keys. Returns a timestamp, and the size of the data at it: see [`nokv_redis::store::sizes`].
     fn measure(&self) -> Later<Result<(u64, u64)>>;
 

@@ -212,6 +212,7 @@ fn without_replies(report: UnitReport, caller: &Caller) -> RedisReport {
         hits: report.hits,
         misses: report.misses,
         expired: report.expired,
+        expired_fields: report.expired_fields,
         lock: Bytes::new(),
         selected: report.selected.map(u32::from),
         written: keys(report.written),
@@ -263,5 +264,6 @@ pub(crate) fn read_report(report: RedisReport, (db, own_space): (u8, u8)) -> Opt
         hits: report.hits,
         misses: report.misses,
         expired: report.expired,
+        expired_fields: report.expired_fields,
     })
 }

@@ -87,6 +87,8 @@ pub struct UnitReport {
     pub misses: u64,
     /// Keys that were deleted because they had expired.
     pub expired: u64,
+    /// The number of hash fields that expired.
+    pub expired_fields: u64,
 }
 
 impl UnitReport {

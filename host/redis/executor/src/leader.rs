@@ -218,6 +218,7 @@ fn effects_of(keys: &mut Keyspace, journal: Journal) -> UnitReport {
         errors: journal.errors,
         logs: journal.logs,
         expired: keys.effects().expired,
+        expired_fields: keys.expired_fields(),
         ..UnitReport::default()
     }
 }
@@ -239,6 +240,7 @@ fn add_effects(report: &mut UnitReport, mut effects: UnitReport) {
     report.errors.append(&mut effects.errors);
     report.logs.append(&mut effects.logs);
     report.expired += effects.expired;
+    report.expired_fields += effects.expired_fields;
     report.written.append(&mut effects.written);
     for (name, new) in effects.calls {
         let Some((_, calls)) = report.calls.iter_mut().find(|(known, _)| *known == name) else {

@@ -213,7 +213,7 @@ impl Net for Process {
             Some(Command::Run(_)) => self.0.lag_ms.load(Ordering::Relaxed),
             Some(Command::Listen(_)) => self.0.bus_lag_ms.load(Ordering::Relaxed),
             Some(Command::Time(_)) => self.0.time_lag_ms.load(Ordering::Relaxed),
-            Some(Command::Scan(_)) => self.0.scan_lag_ms.load(Ordering::Relaxed),
+            Some(Command::Scan(_) | Command::CountKeys(_)) => self.0.scan_lag_ms.load(Ordering::Relaxed),
             _ => 0,
         };
         let round = self.0.trace.lock().as_mut().and_then(|trace| trace.note(request.command.as_ref()?));

@@ -214,7 +214,7 @@ impl LeaderCache {
     }
 
     /// The region's locked keys, if they are known.
-    pub(super) fn locked(&self) -> Option<&BTreeSet<Bytes>> {
+    pub(in crate::group) fn locked(&self) -> Option<&BTreeSet<Bytes>> {
         self.locks.as_ref().map(|locks| &locks.keys)
     }
 

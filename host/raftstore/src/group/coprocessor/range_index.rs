@@ -139,7 +139,7 @@ impl RangeIndex {
                 return false;
             }
             *budget = budget.saturating_sub(cost(&key, &version));
-            self.write(&key, &version);
+            self.write(&key, &overlay.visible(&key, version));
             self.progress != Progress::Abandoned
         });
         if matches!(read, Err(nokv_db::Error::WouldBlock)) {

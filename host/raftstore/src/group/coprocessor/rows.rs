@@ -18,6 +18,7 @@ use super::cache::LeaderCache;
 use super::touched::Touched;
 use crate::group::NO_REGION;
 use crate::group::overlay::Overlay;
+use crate::group::tally::{Replaced, replaced};
 use crate::group::validate::Room;
 use crate::refusal::lock_of;
 
@@ -68,6 +69,8 @@ pub(super) struct Effects {
     pub(super) writes: Vec<Mutation>,
     /// The written keys whose newest version may be above `newest`, because the request did not read them.
     pub(super) unread: Vec<Bytes>,
+    /// If the region has counters: the Redis keys that the request read and wrote.
+    pub(super) replaced: Vec<Replaced>,
     /// The newest version that the request read.
     pub(super) newest: u64,
     /// The earliest expiry time of the live values that the request read; 0 if none expires.
@@ -166,16 +169,30 @@ impl CoprocessorRows {
     }
 
     pub(super) fn finish(self) -> (Effects, LeaderCache) {
-        let Self { mut cache, reads, writes, mut newest, deadline_ms, touched, .. } = self;
-        let mut unread = Vec::new();
-        for key in writes.keys().filter(|key| !reads.contains_key(*key)) {
+        let Self { mut cache, reads, writes, mut newest, deadline_ms, touched, overlay, .. } = self;
+        let (mut unread, mut known) = (Vec::new(), Vec::new());
+        for key in writes.keys() {
+            if let Some(old) = reads.get(key) {
+                known.extend(overlay.tally.as_ref().and_then(|_| replaced(key, old.as_ref())));
+                continue;
+            }
             match cache.newest(key) {
                 Some(version) => newest = newest.max(version),
                 None => unread.push(key.clone()),
             }
         }
         let writes = writes.into_iter().map(|(key, write)| Mutation { key, ..write.mutation }).collect();
-        (Effects { writes, unread, newest, deadline_ms: deadline_ms.unwrap_or(0), touched }, cache)
+        (
+            Effects {
+                writes,
+                unread,
+                replaced: known,
+                newest,
+                deadline_ms: deadline_ms.unwrap_or(0),
+                touched,
+            },
+            cache,
+        )
     }
 
     /// Starts a unit: a group of accesses that needs all its keys in one region. It gets a budget of its own.
@@ -303,10 +320,7 @@ impl CoprocessorRows {
         let (value, row_bytes) = match own.or_else(|| self.reads.get(key).cloned()) {
             Some(known) => (known, KNOWN_ROW_BYTES),
             None => {
-                let value = match self.overlay.newest(key) {
-                    Some(proposed) => Some(proposed.clone()),
-                    None => self.applied.value(key)?,
-                };
+                let value = self.overlay.value(key, &*self.applied)?;
                 value.iter().for_each(|value| self.see(value));
                 let kept =
                     value.as_ref().map(|read| Value { value: self.arena.duplicate(&read.value), ..*read });

@@ -57,9 +57,9 @@ impl GcPass {
     /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage.
     pub(super) fn next_small_page(self, data: &dyn Data) -> Result<GcPage> {
         self.advance(data, (1, 0), |scan, findings| match scan.family {
-            CfId::DEFAULT => {
-                data.hidden(scan.start, scan.end, (scan.since, scan.upto), &mut findings.expires_at)
-            }
+            CfId::DEFAULT => data
+                .hidden(scan.start, scan.end, (scan.since, scan.upto), &mut findings.expires_at)
+                .inspect(|page| findings.drops_keys |= !page.found.is_empty()),
             _ => data.outcomes_below(scan.start, scan.end, scan.upto + 1),
         })
     }

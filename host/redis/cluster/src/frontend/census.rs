@@ -1,6 +1,6 @@
-//! Key counts for `INFO keyspace` on a cluster. There are many writers, so no gateway can maintain the
-//! counts; a worker scans a snapshot instead. `INFO` waits briefly for it, and otherwise shows the last
-//! result or the count so far, marked as an estimate.
+//! Key counts for `INFO keyspace` on a cluster. They come from the regions' counters; below cluster version 7, a worker
+//! scans a snapshot instead. `INFO` waits briefly for them, and otherwise shows the last result or the count so far,
+//! marked as an estimate.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -119,6 +119,13 @@ impl Task {
             census.partial = Arc::default();
             (census.begun, census.partial.clone())
         };
+        if let Some((at, totals)) = self.router.totals().await? {
+            self.catch_up(self.deadline()).await?;
+            let census = &mut *self.census.borrow_mut();
+            census.counts = totals.map(|totals| KeyCount::of(&totals, nokv_client::unix_ms(at)));
+            census.last = Some((number, started_ms));
+            return Ok(());
+        }
         let deadline_ms = self.deadline();
         let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
         self.catch_up(deadline_ms).await?;

@@ -85,6 +85,7 @@ impl Frontend {
         report.logs.into_iter().for_each(|(level, text)| execution.journal.log(level, text));
         server.state.counters.at_leaders += done as u64;
         server.state.counters.expired += report.expired;
+        server.keys.counts().expired_fields += report.expired_fields;
         report.expiries.iter().for_each(|(space, time)| server.keys.expect_expiry(*space, *time));
 
         client.borrow_mut().is_asking = done > 0;

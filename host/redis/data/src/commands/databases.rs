@@ -29,8 +29,8 @@ pub fn counted(keys: &mut Keyspace, db: u8) -> Answer<Option<u64>> {
     u64::try_from(committed + pending).map(Some).map_err(wrong)
 }
 
-/// The number of keys in a database, if available. A shared backend keeps no count, so its keys are scanned, up
-/// to `enough`.
+/// The number of keys in a database, if available. On a shared backend, a count up to a finite `enough` is a
+/// short scan.
 pub(super) fn size(keys: &mut Keyspace, db: u8, enough: u64) -> Answer<Option<u64>> {
     if !keys.txn_ref().backend().is_shared() {
         return counted(keys, db);

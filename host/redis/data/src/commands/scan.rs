@@ -179,7 +179,7 @@ fn randomkey(call: &mut Call<'_>) -> Answer<Reply> {
     let key = match databases::size(call.keys, call.db, WALKED_MAX + 1)? {
         Some(0) => None,
         Some(size) if size <= WALKED_MAX => call.keys.key_after(call.db, b"", random::below(size))?,
-        Some(size) if size <= SURVEYED_MAX => call.keys.random_key(call.db)?,
+        Some(size) if size <= SURVEYED_MAX && !call.keys.is_remote() => call.keys.random_key(call.db)?,
         _ => match call.keys.sampled_key(call.db)? {
             None => call.keys.random_key(call.db)?,
             key => key,

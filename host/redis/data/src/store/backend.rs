@@ -308,12 +308,13 @@ pub trait Backend: Send + Sync {
         false
     }
 
-    /// The number of entries that have not expired at `now`. `None` if the caller has to scan them.
+    /// The number of entries that have not expired at some time up to `now`, and that time. `None` if the caller has to
+    /// scan them.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
     #[doc(hidden)]
-    fn count_keys(&self, _table: Table, _now: u64) -> Result<Option<u64>> {
+    fn count_keys(&self, _table: Table, _now: u64) -> Result<Option<(u64, u64)>> {
         Ok(None)
     }
 

@@ -19,7 +19,7 @@ use super::txn::Txn;
 use crate::fail::Answer;
 
 /// Accounted overhead per key or element, which approximates the engine's.
-pub const ENTRY_BYTES: u64 = 32;
+pub const ENTRY_BYTES: u64 = nokv_core::formats::redis::counters::ENTRY_BYTES;
 
 /// The accounted size of a key name.
 pub const fn of_key(key: &[u8]) -> u64 {

@@ -216,8 +216,8 @@ impl Txn {
             Some(_) => return Ok(None),
             None => false,
         };
-        let stored = if is_flushed { Some(0) } else { self.backend.count_keys(table, now)? };
-        let Some(mut count) = stored else { return Ok(None) };
+        let stored = if is_flushed { Some((0, now)) } else { self.backend.count_keys(table, now)? };
+        let Some((mut count, now)) = stored else { return Ok(None) };
         let mut written: Vec<&[u8]> = Vec::new();
         for (_, writes) in self.changes.tables().filter(|(of, _)| *of == table) {
             written.extend(writes.iter().map(|(key, _)| &key[..]));

@@ -83,7 +83,10 @@ impl CoprocessorRows {
                 }
             }
         } else {
-            self.applied.values((&start, &end), reverse, &mut take)?;
+            self.applied.values((&start, &end), reverse, &mut |key, value| {
+                let value = self.overlay.visible(&key, value);
+                take(key, value)
+            })?;
         }
         let is_indexed = index.is_some();
         // If the scan stopped early, end this page at the last row read, and return the rest of the range for the next

@@ -1,6 +1,7 @@
-//! The task of the gateway that measures the data and evicts: one scan, then the differences from the change feed.
+//! The task of the gateway that measures the data and evicts. The size comes from the regions' counters. Below cluster
+//! version 7 it comes from one scan, and then from the differences in the change feed.
 //!
-//! It evicts only when it has read the feed to its end, so the size includes its earlier evictions. Each eviction is a
+//! It evicts only with a current size, which includes its earlier evictions. Each eviction is a
 //! transaction under the version of the shared state, so none commits after a change of the settings.
 
 use std::cell::RefCell;
@@ -24,9 +25,10 @@ const LOG_TARGET: &str = "nokv_redis::cluster::memory::evictor";
 
 /// A new evictor waits this long for an objection of the other gateways.
 const ELECTION_MS: u64 = 200;
-/// The pause between two polls of the feed, unless a gateway asks for the size.
+/// The pause between two measurements, unless a gateway asks for the size.
 const PAUSE_MS: u64 = 250;
 const RETRY_MS: u64 = 1000;
+const COUNTERS_RETRY_MS: u64 = 10_000;
 /// Eviction frees this fraction of `maxmemory` more than necessary, so that commands seldom wait for it.
 const SLACK_PARTS: u64 = 32;
 const SLACK_BYTES_MAX: u64 = 16 << 20;
@@ -64,6 +66,8 @@ struct Progress {
     /// A timestamp, and the size at it.
     measured: Option<(u64, u64)>,
     rescan_ms: u64,
+    /// The counters were not available, and are not asked for until this time.
+    counters_ms: u64,
     /// The changes after that timestamp.
     feed: Option<Box<dyn KeyFeed>>,
     /// The limit was exceeded, and the slack is not free yet.
@@ -111,9 +115,21 @@ impl Task {
         }
     }
 
-    /// Reads one batch of changes, evicts, and publishes the size. Returns whether more work is waiting.
-    async fn evictor_step(&self, evictor: &Rc<Evictor>, progress: &mut Progress) -> Answer<bool> {
+    /// Returns a timestamp, the size at it, and whether later changes are waiting. `None` means to call again.
+    async fn measure(
+        &self,
+        evictor: &Rc<Evictor>,
+        progress: &mut Progress,
+    ) -> Answer<Option<(u64, u64, bool)>> {
         let began_ms = self.router.now_ms();
+        if began_ms >= progress.counters_ms {
+            if let Some((at, totals)) = self.router.totals().await? {
+                (progress.measured, progress.feed) = (None, None);
+                let bytes = totals.iter().fold(0_u64, |sum, totals| sum.saturating_add_signed(totals.bytes));
+                return Ok(Some((at, bytes, false)));
+            }
+            progress.counters_ms = self.router.now_ms() + COUNTERS_RETRY_MS;
+        }
         let Some((at, bytes)) = progress.measured.filter(|_| began_ms < progress.rescan_ms) else {
             let replaced = async {
                 while self.is_evictor(evictor) {
@@ -127,7 +143,7 @@ impl Task {
             }
             progress.rescan_ms =
                 self.router.now_ms() + RESCAN_MS.max((self.router.now_ms() - began_ms) * RESCAN_FACTOR);
-            return Ok(true);
+            return Ok(None);
         };
         let read = async {
             let mut feed = match progress.feed.take() {
@@ -144,6 +160,12 @@ impl Task {
         })?;
         let (at, bytes) = (changes.until, bytes.saturating_add_signed(changes.growth));
         (progress.measured, progress.feed) = (Some((at, bytes)), Some(feed));
+        Ok(Some((at, bytes, !changes.is_caught_up)))
+    }
+
+    /// Measures, evicts, and publishes the size. Returns whether more work is waiting.
+    async fn evictor_step(&self, evictor: &Rc<Evictor>, progress: &mut Progress) -> Answer<bool> {
+        let Some((at, bytes, is_behind)) = self.measure(evictor, progress).await? else { return Ok(true) };
         self.catch_up(self.deadline()).await?;
         if !self.is_evictor(evictor) {
             return Ok(true);
@@ -152,7 +174,6 @@ impl Task {
         let (limit, policy) = self.with_memory(|memory| memory.settings);
         let excess = bytes.saturating_sub(limit - (limit / SLACK_PARTS).min(SLACK_BYTES_MAX));
         progress.is_evicting = bytes > limit || (progress.is_evicting && excess > 0);
-        let is_behind = !changes.is_caught_up;
         let mut size = Size { evictor: evictor.id, at, bytes, limit, is_behind, ..Size::default() };
         let mut has_work = is_behind;
         if policy == Policy::NoEviction {

@@ -5,8 +5,7 @@
 //! evictor   measures the data, and evicts
 //! victims   chooses the keys
 //! ```
-//! One gateway, the *evictor*, follows the change feed, and so knows the exact size at each timestamp. It
-//! publishes that size on the message bus. Nothing is stored.
+//! One gateway, the *evictor*, polls the regions' counters, and publishes the size on the message bus.
 //!
 //! 1. A gateway that has heard no evictor for [`SILENT_MS`] becomes one, and goes on from the last size. Of
 //!    two, the one without a size gives way, or else the one with the higher id. Until then they may evict

@@ -19,6 +19,12 @@ impl Keyspace {
         Ok(Some(totals))
     }
 
+    /// The number of expired hash fields that the transaction deletes.
+    #[doc(hidden)]
+    pub const fn expired_fields(&self) -> u64 {
+        self.txn.changes().deltas.expired_fields
+    }
+
     /// Starts a background count if the totals have turned out to be inexact. Every fork that has committed must have
     /// been absorbed, and reads must be allowed to wait.
     ///

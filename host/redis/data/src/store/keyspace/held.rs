@@ -10,7 +10,6 @@ use nokv_core::read::point::Value;
 
 use super::super::backend::Table;
 use super::super::field_expiry;
-use super::super::sizes::ENTRY_BYTES;
 
 /// The value and metadata of an existing key.
 #[derive(Debug, Clone)]
@@ -88,11 +87,11 @@ pub(in crate::store) struct Elements {
 impl Elements {
     /// Initializes the bookkeeping from a stored head.
     pub(in crate::store) const fn of(head: &Head) -> Self {
-        let bytes = bytes_of(head);
+        let bytes = head.element_bytes();
         Self {
             count: head.count,
             bytes,
-            weight: Cell::new(weight_of(bytes, head.count)),
+            weight: Cell::new(head.weight()),
             first_expiry: Cell::new(field_expiry::first(head)),
             is_first_stale: false,
             packed: None,
@@ -102,21 +101,9 @@ impl Elements {
     }
 }
 
-/// Total element bytes. For a head that lacks the total, such as an older one, estimates it from the longest element.
-const fn bytes_of(head: &Head) -> u64 {
-    match head.bytes {
-        Some(bytes) => bytes,
-        None => head.count.saturating_mul(head.longest as u64),
-    }
-}
-
-const fn weight_of(bytes: u64, count: u64) -> u64 {
-    bytes.saturating_add(count.saturating_mul(ENTRY_BYTES))
-}
-
 /// The accounted size of a collection, excluding its key.
 pub(in crate::store) const fn weight_of_head(head: &Head) -> u64 {
-    weight_of(bytes_of(head), head.count)
+    head.weight()
 }
 
 /// Returns whether the collection has rows in [`Table::Scores`].

@@ -1,0 +1,211 @@
+//! Operations on whole Redis spaces, for gateways: counting, sampling and clearing their keys. Each costs a request per
+//! region, whatever the number of keys.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use nokv_formats::redis::SPACES;
+use nokv_formats::redis::counters::Totals;
+use nokv_proto::Bytes;
+use nokv_proto::spaces::Selection;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{ClearSpaces, CountKeys, Lock, Region, Scan};
+
+use super::lock_resolver::{Reader, locked};
+use super::region_cache::Route;
+use super::send::{AttemptError, TxnRefusal, protocol, run_all};
+use super::{Cluster, Span};
+use crate::backoff::Backoff;
+use crate::error::{ClusterError, Result};
+use crate::net::Net;
+
+/// How often, and for how long, a region that is counting its keys is asked again. This extends the deadline.
+const POLL_MS: u64 = 25;
+const COUNTING_MS_MAX: u64 = 60_000;
+/// How long a flush that has met a lock keeps new writers out.
+const LEASE_MS: u64 = 1000;
+
+/// The counters of one region; see `KeyTotals` in `store.proto`.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct RegionTotals {
+    pub region: Arc<Region>,
+    pub totals: [Totals; SPACES],
+    pub is_snapshot: bool,
+    pub tombstones: u32,
+}
+
+/// Collects one answer from each region of a selection.
+struct Gather {
+    rows: Selection,
+    /// By region id and version.
+    answers: BTreeMap<(u64, u64), Answer>,
+    backoff: Backoff,
+    counting_ms: u64,
+}
+
+enum Gathered {
+    /// The answers of regions that cover the selection without overlap.
+    All(Vec<(Route, Answer)>),
+    Locked(Vec<Lock>),
+    /// A region has been counting its keys for too long.
+    Counting(Route),
+}
+
+fn id_of(route: &Route) -> (u64, u64) {
+    (route.region.id, route.region.version)
+}
+
+#[doc(hidden)]
+impl<N: Net> Cluster<N> {
+    /// Reads the counters of the regions with keys of `spaces`, which has a bit for each. Returns `None` if the cluster's
+    /// version or the token does not allow that, or the counters are not ready in time.
+    pub async fn count_keys(&self, at: u64, spaces: u32) -> Result<Option<Vec<RegionTotals>>> {
+        let (mut gather, mut reader) = (self.begin_gather(Selection::keys(spaces)), Reader::at(at));
+        let answers = loop {
+            let count = Command::CountKeys(CountKeys { at, spaces, pushed: reader.bypassed() });
+            match self.gather(&mut gather, &count).await {
+                Ok(Gathered::All(answers)) => break answers,
+                Ok(Gathered::Locked(locks)) => {
+                    self.resolve_for_read(locks, &mut reader, &gather.backoff).await?
+                }
+                Ok(Gathered::Counting(_)) | Err(ClusterError::Invalid(_) | ClusterError::Denied { .. }) => {
+                    return Ok(None);
+                }
+                Err(error) => return Err(error),
+            }
+        };
+        let decode = |(route, answer): (Route, Answer)| {
+            let wrong = || protocol(&route.address, "expected the counters of a region");
+            let Answer::KeyTotals(answer) = answer else { return Err(wrong()) };
+            let totals: Option<Vec<_>> =
+                answer.totals.iter().map(|totals| Totals::decode(totals).ok()).collect();
+            let totals = totals.and_then(|totals| totals.try_into().ok()).ok_or_else(wrong)?;
+            Ok(RegionTotals {
+                region: route.region,
+                totals,
+                is_snapshot: answer.is_snapshot,
+                tombstones: answer.tombstones,
+            })
+        };
+        answers.into_iter().map(decode).collect::<Result<_>>().map(Some)
+    }
+
+    /// Sends `ClearSpaces` to each region; see `store.proto`. Returns the lowest and the highest commit timestamp. After
+    /// an error, any of the regions may have been cleared.
+    pub async fn clear_spaces(&self, spaces: u32, rows_up_to: u64) -> Result<(u64, u64)> {
+        let mut gather = self.begin_gather(Selection { spaces, of_keys: rows_up_to == 0 });
+        let start = self.get_timestamps(2, rows_up_to, &gather.backoff).await?;
+        let (clear, mut leased) =
+            (Command::ClearSpaces(ClearSpaces { start, spaces, rows_up_to }), Vec::<Span>::new());
+        let answers = loop {
+            let locks = match self.gather(&mut gather, &clear).await? {
+                Gathered::All(answers) => break answers,
+                Gathered::Locked(locks) => locks,
+                Gathered::Counting(route) => return Err(ClusterError::Busy(route.address.to_string())),
+            };
+            if gather.rows.of_keys {
+                let span = |(start, end): (Vec<u8>, Vec<u8>)| Span {
+                    start: start.into(),
+                    end: end.into(),
+                    ..Span::default()
+                };
+                leased = gather.rows.ranges(&[], &[]).into_iter().map(span).collect();
+                self.lease_ranges(&leased, start, LEASE_MS).await?;
+            }
+            if let Some(alive) = self.resolve_finished(locks, &gather.backoff).await?.pop() {
+                gather.backoff.wait(&self.inner.net, 0, locked(alive)).await?;
+            }
+        };
+        self.release_ranges(&leased, start);
+        let (mut first, mut last) = (u64::MAX, start);
+        for (route, answer) in answers {
+            let Answer::Written(written) = answer else {
+                return Err(protocol(&route.address, "expected a commit"));
+            };
+            (first, last) = (first.min(written.commit), last.max(written.commit));
+        }
+        self.advance_tso(last, &gather.backoff).await?;
+        Ok((first.min(last), last))
+    }
+
+    /// Draws a candidate for a random key from the first region of `span`.
+    pub async fn sample_key(&self, span: &Span, seed: u64) -> Result<Option<Bytes>> {
+        let (start, end) = (span.start.clone(), span.end.clone());
+        let scan =
+            Scan { start, end, sample_seed: seed.max(1), with_attached: Some(false), ..Scan::default() };
+        match self.send(&span.start, &Command::Scan(scan), &mut self.backoff()).await? {
+            Ok(Answer::Pairs(mut found)) => Ok(found.pairs.pop().map(|pair| pair.key)),
+            Ok(_) => Err(protocol("a store", "expected a scan result")),
+            Err(refused) => Err(refused.into_error()),
+        }
+    }
+
+    fn begin_gather(&self, rows: Selection) -> Gather {
+        Gather { rows, answers: BTreeMap::new(), backoff: self.backoff(), counting_ms: 0 }
+    }
+
+    /// Sends `command` to the regions that have not answered in their current version.
+    async fn gather(&self, gather: &mut Gather, command: &Command) -> Result<Gathered> {
+        loop {
+            let routes = self.routes_of(gather.rows, &mut gather.backoff).await?;
+            let backoff = &gather.backoff;
+            let open = routes.iter().filter(|route| !gather.answers.contains_key(&id_of(route))).cloned();
+            let tries: Vec<_> =
+                open.map(|route| async move {
+                    (self.try_command(&route, command.clone(), 0, backoff).await, route)
+                })
+                .collect();
+            if tries.is_empty() {
+                let answered =
+                    |route: Route| gather.answers.remove(&id_of(&route)).map(|answer| (route, answer));
+                return Ok(Gathered::All(routes.into_iter().filter_map(answered).collect()));
+            }
+            let (mut retry, mut locks, mut counting) = (None, Vec::new(), None);
+            for (answer, route) in run_all(tries).await {
+                match answer {
+                    Ok(Answer::KeyTotals(answer)) if answer.totals.is_empty() => counting = Some(route),
+                    Ok(Answer::Written(answer)) if answer.commit == 0 => counting = Some(route),
+                    Ok(answer) => drop(gather.answers.insert(id_of(&route), answer)),
+                    Err(AttemptError::Retry(other)) => retry = Some(other.max_delay(retry)),
+                    Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => locks.push(lock),
+                    Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
+                    Err(AttemptError::Fatal(error)) => return Err(error),
+                }
+            }
+            if let Some(retry) = retry {
+                self.prepare_retry(retry, &mut gather.backoff).await?;
+            } else if let Some(route) = counting {
+                if gather.counting_ms >= COUNTING_MS_MAX {
+                    return Ok(Gathered::Counting(route));
+                }
+                self.inner.net.sleep(POLL_MS).await;
+                (gather.counting_ms, gather.backoff) = (gather.counting_ms + POLL_MS, self.backoff());
+            }
+            if !locks.is_empty() {
+                return Ok(Gathered::Locked(locks));
+            }
+        }
+    }
+
+    /// The regions that hold `rows`, in key order and without overlap.
+    async fn routes_of(&self, rows: Selection, backoff: &mut Backoff) -> Result<Vec<Route>> {
+        let (mut routes, mut from) = (Vec::new(), Bytes::new());
+        while let Some((key, _)) = rows.ranges(&from, &[]).into_iter().next() {
+            let route = self.locate(&Bytes::from(key), backoff).await?;
+            if route.region.start < from {
+                // A merge has replaced regions that were already listed.
+                backoff.wait(&self.inner.net, 0, ClusterError::Busy(route.address.to_string())).await?;
+                (routes, from) = Default::default();
+                continue;
+            }
+            from = route.region.end.clone();
+            routes.push(route);
+            if from.is_empty() {
+                break;
+            }
+        }
+        Ok(routes)
+    }
+}

@@ -1,0 +1,255 @@
+//! Keeps the counters of a region's Redis keys at its leader, for `DBSIZE`, `INFO` and `maxmemory`.
+//!
+//! ```text
+//! absent     writes cost nothing extra; the first `CountKeys` ends this, so it lasts in a cluster without Redis
+//! partial    the row holds the changes since some entry; a background scan reads the row and the keys in one snapshot
+//! complete   the leader has added their difference
+//! ```
+//! 1. While the row is valid, each Raft entry that changes a Redis key also stores or deletes the row. So a crash, a new
+//!    leader and a snapshot need no scan.
+//! 2. The row is valid for one version of the region. After a split or merge, that region is counted again.
+//! 3. It is also counted again after GC has removed expired keys that no gateway had deleted.
+//! 4. A command reads the versions that it replaces before it writes anything, so that it can still be parked.
+
+use std::task::Poll;
+
+use nokv_db::Result;
+use nokv_db::core::formats::{Kind, Version};
+use nokv_percolator::{Lock, Reader, blocks_read};
+use nokv_proto::spaces::{self, CLUSTER_VERSION, Selection};
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{CountKeys, KeyTotals};
+use nokv_proto::{Bytes, Message};
+
+use super::background::{BackgroundScan, Slot};
+use super::evaluate::push_op;
+use super::tally::{Replaced, Tally, replaced};
+use super::{Group, StoreContext};
+use crate::counters::{CounterRow, Recounted, encode_totals};
+use crate::refusal::{lock_of, refused};
+use crate::region::upper;
+use crate::rows;
+use crate::tombstones::Tombstones;
+
+/// A leader's progress toward complete counters. The counters themselves are in its overlay.
+#[derive(Default)]
+pub(super) struct Counting {
+    is_loaded: bool,
+    /// Whether absent counters are to be started.
+    is_wanted: bool,
+    /// Whether the running GC pass has discarded the counters, and may do so again.
+    awaits_gc: bool,
+    scan: Option<Slot<Option<Box<Recounted>>>>,
+}
+
+pub(super) fn unsupported() -> Answer {
+    refused(Why::Invalid(format!("this command needs cluster version {CLUSTER_VERSION}")))
+}
+
+impl Group {
+    /// Loads the counters and tombstones, unless this leader has them. It must be serving, so they are all applied.
+    pub(super) fn load_spaces(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
+        if self.leader.counting.is_loaded {
+            return Ok(());
+        }
+        let region = self.region();
+        if !Selection::ALL_KEYS.ranges(&region.start, &region.end).is_empty() {
+            let row = ctx.data.counters(region.id)?.map(|row| CounterRow::decode(&row)).transpose()?;
+            self.leader.overlay.tally =
+                row.filter(|row| row.region_version == region.version).map(Tally::new);
+            self.leader.counting.is_wanted = ctx.data.counters(rows::COUNTERS_WANTED)?.is_some();
+        }
+        self.leader.overlay.tombstones.clone_from(&self.applied.state().tombstones);
+        // Writes must commit above the tombstones.
+        self.timestamps.on_read(Tombstones(&self.leader.overlay.tombstones).last_commit());
+        self.leader.counting.is_loaded = true;
+        Ok(())
+    }
+
+    /// False after a proposal was dropped, until the next [`Group::load_spaces`].
+    pub(super) const fn has_loaded_spaces(&self) -> bool {
+        self.leader.counting.is_loaded
+    }
+
+    /// Returns the counters if they are complete, and starts them if they are absent.
+    pub(super) fn complete_counters(&mut self) -> Option<&Tally> {
+        if self.leader.overlay.tally.is_none() {
+            let (region_version, partial_since) = (self.region().version, self.next_index());
+            let row = CounterRow { region_version, partial_since, ..CounterRow::default() };
+            self.leader.overlay.tally.insert(Tally::new(row)).is_dirty = true;
+            self.leader.counting.is_wanted = true;
+            self.push_counters(Kind::Put, rows::COUNTERS_WANTED, &[]);
+        }
+        self.leader.overlay.tally.as_deref().filter(|tally| tally.row.partial_since == 0 && !tally.is_broken)
+    }
+
+    fn push_counters(&mut self, kind: Kind, region: u64, row: &[u8]) {
+        self.proposals.begin();
+        push_op(
+            self.proposals.ops(),
+            kind,
+            (rows::FAMILY, &rows::counters_key(region)),
+            Version::MAX,
+            0,
+            row,
+        );
+    }
+
+    /// Adds the row to the pending entry, if it has changed.
+    pub(super) fn store_counters(&mut self) {
+        let Some(tally) = &mut self.leader.overlay.tally else { return };
+        if tally.is_broken {
+            tracing::warn!(
+                region = self.region().id,
+                "a version was written out of order: counting the keys again"
+            );
+            self.discard_counters();
+        } else if std::mem::take(&mut tally.is_dirty) {
+            let row = tally.row.to_message().encode_to_vec();
+            self.push_counters(Kind::Put, self.region().id, &row);
+        }
+    }
+
+    /// Deletes the row in the pending entry, which is about to change keys without counting them.
+    pub(super) fn discard_counters(&mut self) {
+        if self.leader.overlay.tally.take().is_some() {
+            (self.leader.counting.scan, self.leader.counting.awaits_gc) = (None, true);
+            self.push_counters(Kind::Delete, self.region().id, &[]);
+        }
+    }
+
+    /// Tells the counters which versions the next command may replace: the `known` ones, and those of `keys`.
+    pub(super) fn prepare_counters<'k>(
+        &mut self,
+        mut known: Vec<Replaced>,
+        keys: impl Iterator<Item = &'k Bytes>,
+        ctx: &StoreContext<'_>,
+    ) -> Result<()> {
+        let overlay = &self.leader.overlay;
+        if overlay.tally.is_none() {
+            return Ok(());
+        }
+        for key in keys.filter(|key| spaces::key_of(key).is_some()) {
+            known.extend(replaced(key, overlay.value(key, &*ctx.data.applied())?.as_ref()));
+        }
+        known.sort_unstable_by(|a, b| a.0.cmp(&b.0));
+        known.dedup_by(|a, b| a.0 == b.0);
+        if let Some(tally) = &mut self.leader.overlay.tally {
+            tally.replaced = known;
+        }
+        Ok(())
+    }
+
+    /// Whether this leader has yet to load or complete its counters.
+    pub(super) fn needs_count(&self) -> bool {
+        let (counting, tally) = (&self.leader.counting, self.leader.overlay.tally.as_ref());
+        self.serves()
+            && (!counting.is_loaded || tally.map_or(counting.is_wanted, |tally| tally.row.partial_since != 0))
+    }
+
+    /// Call at each tick. Takes the results of the scans that count keys and find flushed rows, and returns the next one.
+    pub(crate) fn next_space_scan(
+        &mut self,
+        may_start: bool,
+        ctx: &StoreContext<'_>,
+    ) -> Result<Option<BackgroundScan>> {
+        self.check_leadership();
+        if !self.serves() || self.is_frozen() {
+            return Ok(None);
+        }
+        self.load_spaces(ctx)?;
+        self.finish_recount()?;
+        self.leader.counting.awaits_gc &= self.needs_gc();
+        let Counting { awaits_gc, scan, .. } = &self.leader.counting;
+        if self.needs_count() && !awaits_gc && scan.is_none() && ctx.level >= CLUSTER_VERSION {
+            self.complete_counters();
+            let since = self.leader.overlay.tally.as_ref().map_or(0, |tally| tally.row.partial_since);
+            if may_start && since <= self.applied.index() {
+                let (ours, theirs) = Slot::pair();
+                self.leader.counting.scan = Some(ours);
+                return Ok(Some(BackgroundScan::Recount(self.peer(), theirs)));
+            }
+        }
+        self.advance_purge(may_start)
+    }
+
+    /// Whether a scan of [`Group::next_space_scan`] is running.
+    pub(crate) fn has_space_scan(&self) -> bool {
+        self.leader.counting.scan.as_ref().is_some_and(Slot::is_shared) || self.has_purge_scan()
+    }
+
+    /// Frees what the counters remember of commits long before the timestamp `now`.
+    pub(crate) fn trim_counters(&mut self, now: u64) {
+        self.leader.overlay.tally.iter_mut().for_each(|tally| tally.forget_old(now));
+    }
+
+    fn finish_recount(&mut self) -> Result<()> {
+        let Some(Poll::Ready(found)) = self.leader.counting.scan.as_mut().map(Slot::poll) else {
+            return Ok(());
+        };
+        self.leader.counting.scan = None;
+        let overlay = &mut self.leader.overlay;
+        match (found.transpose()?.flatten(), &mut overlay.tally) {
+            (Some(found), Some(tally)) if found.stored.partial_since == tally.row.partial_since => {
+                for (space, totals) in tally.row.totals.iter_mut().enumerate() {
+                    *totals -= found.stored.totals[space];
+                    *totals += found.totals[space];
+                }
+                tally.include(found.newest.max(Tombstones(&overlay.tombstones).last_commit()));
+                (tally.row.partial_since, tally.is_dirty) = (0, true);
+                self.store_counters();
+            }
+            _ => self.discard_counters(),
+        }
+        Ok(())
+    }
+
+    /// Answers like a read at `count.at`.
+    pub(super) fn count_keys(&mut self, count: &CountKeys, ctx: &StoreContext<'_>) -> Result<Answer> {
+        if ctx.level < CLUSTER_VERSION {
+            return Ok(unsupported());
+        }
+        let tombstones = self.state().tombstones.len() as u32;
+        let Some(tally) = self.complete_counters() else {
+            return Ok(Answer::KeyTotals(KeyTotals::default()));
+        };
+        let exact = tally.totals_at(count.at);
+        let totals = encode_totals(&exact.unwrap_or(tally.row.totals));
+        let is_snapshot = exact.is_some() && count.at >= self.state().readable_from;
+        self.timestamps.on_read(count.at);
+        let reader = Reader { at: Some(count.at), pushed: &count.pushed };
+        let locked =
+            self.refuse_if_locked(Selection::keys(count.spaces), |lock| blocks_read(lock, &reader), ctx)?;
+        Ok(locked.unwrap_or(Answer::KeyTotals(KeyTotals { totals, is_snapshot, tombstones })))
+    }
+
+    /// Returns the refusal for the first lock of a selected row that `blocks`, in the newest proposed state.
+    pub(super) fn refuse_if_locked(
+        &self,
+        rows: Selection,
+        blocks: impl Fn(&Lock) -> bool,
+        ctx: &StoreContext<'_>,
+    ) -> Result<Option<Answer>> {
+        let overlay = &self.leader.overlay;
+        let first_of = |keys: &mut dyn Iterator<Item = &Bytes>| -> Result<Option<Answer>> {
+            for key in keys.filter(|key| rows.contains(key)) {
+                let lock = overlay.lock(key).map_or_else(|| ctx.data.lock(key), |lock| Ok(lock.clone()))?;
+                if let Some(lock) = lock.filter(&blocks) {
+                    return Ok(Some(refused(Why::Locked(lock_of(key, &lock)))));
+                }
+            }
+            Ok(None)
+        };
+        if let Some(locked) = overlay.cache.locked() {
+            return first_of(&mut locked.iter());
+        }
+        let mut refusal = first_of(&mut overlay.locks().map(|(key, _)| key))?;
+        let mut next = Some(self.region().start.to_vec());
+        while let (None, Some(start)) = (&refusal, &next) {
+            let page = ctx.data.locks(start, upper(self.region()))?;
+            (refusal, next) = (first_of(&mut page.found.iter().map(|lock| &lock.key))?, page.next);
+        }
+        Ok(refusal)
+    }
+}

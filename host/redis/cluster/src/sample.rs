@@ -1,0 +1,55 @@
+//! `RANDOMKEY` in a large database: draws a region by its number of keys, and lets its store draw a key.
+
+use std::sync::Arc;
+
+use nokv_client::{BlockingNet, Span};
+use nokv_core::formats::redis::SPACES;
+use nokv_core::splitmix;
+use nokv_db::{Error, Result};
+use nokv_redis::store::backend::Table;
+
+use crate::counts::clip;
+use crate::gateway::Gateway;
+use crate::rows::name_of;
+
+/// How long the regions' numbers of keys are reused. Old ones cost only uniformity.
+const WEIGHTS_MS: u64 = 1000;
+/// A smaller database is left to the keyspace's survey, which is exactly uniform.
+const KEYS_MIN: u64 = 4096;
+
+/// The range of each region, with the number of keys up to its end.
+type Regions = Arc<[(Span, u64)]>;
+
+/// For each space: its regions, and the monotonic time until which they are used.
+#[derive(Default)]
+pub(crate) struct Weights([(Regions, u64); SPACES]);
+
+impl<N: BlockingNet> Gateway<N> {
+    /// See [`nokv_redis::store::backend::Backend::sample_key`].
+    pub(crate) fn draw_key(&self, space: u8, seed: u64) -> Result<Option<Vec<u8>>> {
+        if !self.reader.may_wait() {
+            return Err(Error::WouldBlock);
+        }
+        let regions = self.weights(space)?;
+        let Some((_, keys)) = regions.last().filter(|(_, keys)| *keys >= KEYS_MIN) else { return Ok(None) };
+        let (span, _) = &regions[regions.partition_point(|(_, up_to)| *up_to <= seed % keys)];
+        let key = self.reader.wait(self.shared.cluster().sample_key(span, splitmix::mix(seed)))?;
+        Ok(key.and_then(|key| Some(name_of(&key)?.1.to_vec())))
+    }
+
+    fn weights(&self, space: u8) -> Result<Regions> {
+        let (known, until_ms) = self.shared.weights.lock().0[usize::from(space)].clone();
+        if self.shared.now_ms() < until_ms {
+            return Ok(known);
+        }
+        let ((span, _), mut keys) = (self.layout.span(Table::Keys(space), &[], None)?, 0_u64);
+        let counted = self.reader.wait(self.shared.cluster().count_keys(self.at()?, 1 << space))?;
+        let regions = Regions::from_iter(counted.iter().flatten().map(|of| {
+            keys = keys.saturating_add(u64::try_from(of.totals[usize::from(space)].keys).unwrap_or(0));
+            (clip(&span, &of.region), keys)
+        }));
+        self.shared.weights.lock().0[usize::from(space)] =
+            (regions.clone(), self.shared.now_ms() + WEIGHTS_MS);
+        Ok(regions)
+    }
+}
