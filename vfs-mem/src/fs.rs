@@ -32,6 +32,8 @@ pub struct MemFs {
 pub(crate) struct Shared {
     pub(crate) disk: RwLock<Disk>,
     calls: AtomicU64,
+    pub(crate) bytes_read: AtomicU64,
+    pub(crate) bytes_written: AtomicU64,
     hook: Mutex<Option<Arc<CallHook>>>,
 }
 
@@ -67,7 +69,13 @@ impl MemFs {
     }
 
     fn from_disk(disk: Disk) -> Self {
-        let shared = Shared { disk: RwLock::new(disk), calls: AtomicU64::new(0), hook: Mutex::new(None) };
+        let shared = Shared {
+            disk: RwLock::new(disk),
+            calls: AtomicU64::new(0),
+            bytes_read: AtomicU64::new(0),
+            bytes_written: AtomicU64::new(0),
+            hook: Mutex::new(None),
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -107,6 +115,12 @@ impl MemFs {
     /// Changing calls (create, write, set_len, allocate, sync, map store and flush, names, directories, lock) so far.
     pub fn calls(&self) -> u64 {
         self.shared.calls.load(Ordering::SeqCst)
+    }
+
+    /// The bytes that calls have read and written so far. Memory maps do not count.
+    #[doc(hidden)]
+    pub fn traffic(&self) -> [u64; 2] {
+        [&self.shared.bytes_read, &self.shared.bytes_written].map(|bytes| bytes.load(Ordering::Relaxed))
     }
 
     /// Calls `hook` before each changing call. No lock is held meanwhile.

@@ -4,6 +4,7 @@
 //! real thing would answer others with a signal when the disk is full.
 
 use alloc::boxed::Box;
+use core::sync::atomic::Ordering;
 use nokv_core::sync::Arc;
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsFile, VfsMap};
 
@@ -71,6 +72,7 @@ fn end_of(offset: u64, len: u64) -> IoResult<u64> {
 
 impl VfsFile for MemFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> IoResult<usize> {
+        self.handle.fs.shared.bytes_read.fetch_add(buf.len() as u64, Ordering::Relaxed);
         Ok(self.handle.fs.shared.disk.read().file(self.handle.id).current.read(buf, offset))
     }
 
@@ -80,6 +82,7 @@ impl VfsFile for MemFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
         self.changing("write_at")?;
+        self.handle.fs.shared.bytes_written.fetch_add(bytes.len() as u64, Ordering::Relaxed);
         let end = end_of(offset, bytes.len() as u64)?;
         let mut disk = self.handle.fs.shared.disk.write();
         disk.grow(self.handle.id, offset, end, |file| file.write(bytes, offset))

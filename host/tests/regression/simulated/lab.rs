@@ -32,7 +32,7 @@ impl Lab {
         Self::with(WorldOptions { cuts, stores, replicas: 3, ..WorldOptions::default() })
     }
 
-    fn with(options: WorldOptions) -> Self {
+    pub fn with(options: WorldOptions) -> Self {
         let options = WorldOptions { evaluator: Some(Arc::new(Commands)), ..options };
         let mut clients = Clients::new(World::new(options));
         clients.run(9_000);
@@ -109,6 +109,34 @@ impl Lab {
 
     pub fn number(&mut self, connection: &Shared, command: &str) -> u64 {
         self.ask(connection, command).unwrap_or_else(|failed| panic!("{command}: {failed:?}")).number()
+    }
+
+    /// Runs `command` for each number, which replaces `#`. `$` stands for 128 random digits.
+    pub fn for_each(&mut self, connection: &Shared, command: &str, numbers: impl Iterator<Item = u64>) {
+        let mut rng = nokv_sim::Rng::new(1);
+        let mut value = || (0..8).map(|_| format!("{:016x}", rng.next())).collect::<String>();
+        let commands: Vec<String> =
+            numbers.map(|n| command.replace('#', &format!("{n:06}")).replace('$', &value())).collect();
+        for some in commands.chunks(100) {
+            assert!(self.pipeline(connection, some).0.iter().all(Result::is_ok), "{command}");
+        }
+    }
+
+    /// Kills all stores at once, and starts them again.
+    pub fn restart_all(&mut self) {
+        let stores = self.clients.world.stores();
+        stores.iter().for_each(|store| self.clients.world.kill(store.id));
+        stores.iter().for_each(|store| self.clients.world.start(store.id));
+        self.clients.run(9_000);
+    }
+
+    /// Whether any replica has a range tombstone.
+    pub fn has_tombstones(&self) -> bool {
+        self.clients
+            .world
+            .running()
+            .flat_map(|store| store.groups())
+            .any(|group| !group.state().tombstones.is_empty())
     }
 
     pub fn version(&mut self, name: &str) -> u64 {

@@ -3,8 +3,10 @@
 
 mod backups;
 mod commands;
+mod costs;
 mod counts;
 mod databases;
+mod flushes;
 mod forwarding;
 mod found;
 mod functions;

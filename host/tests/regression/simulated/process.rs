@@ -47,6 +47,8 @@ struct Life {
     /// The same for scans.
     scan_lag_ms: AtomicU64,
     trace: Mutex<Option<Trace>>,
+    /// The number of traces that were started.
+    traces: AtomicU64,
 }
 
 /// The requests of a process.
@@ -111,6 +113,7 @@ impl Process {
             time_lag_ms: AtomicU64::new(0),
             scan_lag_ms: AtomicU64::new(0),
             trace: Mutex::default(),
+            traces: AtomicU64::new(0),
         }));
         let client = Client::on(Cluster::new(process.clone(), addresses, options()));
         let result = process.while_alive(process.coroutine(move || main(client))).await;
@@ -136,6 +139,7 @@ impl Process {
     }
 
     pub fn start_trace(&self) {
+        self.0.traces.fetch_add(1, Ordering::Relaxed);
         *self.0.trace.lock() = Some(Trace::default());
     }
 
@@ -217,10 +221,13 @@ impl Net for Process {
             _ => 0,
         };
         let round = self.0.trace.lock().as_mut().and_then(|trace| trace.note(request.command.as_ref()?));
+        let traces = self.0.traces.load(Ordering::Relaxed);
         let response = self.0.net.call(address, request).await;
         if lag_ms > 0 {
             self.sleep(lag_ms).await;
         }
+        // A request of an earlier trace is no round of this one.
+        let round = round.filter(|_| traces == self.0.traces.load(Ordering::Relaxed));
         if let Some((trace, round)) = self.0.trace.lock().as_mut().zip(round) {
             trace.rounds = trace.rounds.max(round);
         }

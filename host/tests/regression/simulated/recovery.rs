@@ -18,7 +18,7 @@ use crate::bank::{ACCOUNTS, Books, CommittedLocks, account, books, transfer};
 const CUTS: [u64; 3] = [25, 50, 75];
 
 /// Splits and merges regions, and moves their leaders and replicas.
-async fn operate(cluster: Cluster<SimNet>, mut rng: Rng, stores: u64) {
+pub async fn operate(cluster: Cluster<SimNet>, mut rng: Rng, stores: u64) {
     loop {
         cluster.net().sleep(rng.below(400)).await;
         let Ok(overview) = cluster.overview().await else { continue };

@@ -249,7 +249,8 @@ fn batches_that_arrive_during_a_wave_leave_together() {
     let answers = meter.lab.wait(futures_util::future::join_all(answers));
     assert!(answers.into_iter().all(|answers| answers.expect("an answer").0[0].is_ok()));
     let requests = meter.gateway.trace().requests;
-    assert!(requests["Time"] <= 4, "{requests:?}");
+    // Three waves leave within the 10 ms. Then one or two regions, depending on the seed, wait for a request to return.
+    assert!(requests["Time"] <= 5, "{requests:?}");
 }
 
 #[track_caller]

@@ -33,7 +33,7 @@ impl Keyspace {
             self.effects.swapped.push((space, space));
         }
         for table in [Table::Elements, Table::Scores, Table::Expiries] {
-            self.txn.delete_range(table, &[], None);
+            self.txn.delete_range(table, &[], Some(&[SPACES as u8]));
         }
     }
 
