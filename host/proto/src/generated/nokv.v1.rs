@@ -70,7 +70,7 @@ pub struct StoreInfo {
     ///    settings can be changed, and the control region allocates store ids. Stores confirm the leaders of many regions
     ///    in one message.
     /// 1. Small Redis collections are packed into the row of their key.
-    /// 1. Regions count their Redis keys, and delete whole Redis spaces with range tombstones.
+    /// 1. Regions count their Redis keys, and delete whole Redis spaces with range tombstones. GC progress is replicated.
     #[prost(uint32, tag = "4")]
     pub level: u32,
     /// True if the store holds no data regions, only a replica of the control region.
@@ -674,6 +674,18 @@ pub struct PeerState {
     /// The deletes of whole Redis spaces whose rows have not been removed yet.
     #[prost(message, repeated, tag = "160")]
     pub tombstones: ::prost::alloc::vec::Vec<SpaceTombstone>,
+    #[prost(message, optional, tag = "161")]
+    pub gc_progress: ::core::option::Option<GcProgress>,
+}
+/// How far garbage collection has come in a region, so that a new leader need not read all of it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GcProgress {
+    /// Keys without a version at or above this timestamp have no garbage, unless they have expired.
+    #[prost(uint64, tag = "1")]
+    pub seen: u64,
+    /// The earliest expiry time among those keys.
+    #[prost(uint64, optional, tag = "2")]
+    pub expires_at: ::core::option::Option<u64>,
 }
 /// An MVCC range tombstone. From `commit` on, a version up to `up_to` of a row that it covers reads as deleted at `commit`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -784,6 +796,9 @@ pub struct RegionStep {
     /// With `forget`: if not empty, replaces `PeerState.affinities`.
     #[prost(bytes = "bytes", tag = "130")]
     pub affinities: ::prost::bytes::Bytes,
+    /// With `forget`: if set, replaces `PeerState.gc_progress`.
+    #[prost(message, optional, tag = "161")]
+    pub gc_progress: ::core::option::Option<GcProgress>,
     #[prost(oneof = "region_step::Step", tags = "1, 2, 3, 4, 5, 160")]
     pub step: ::core::option::Option<region_step::Step>,
 }

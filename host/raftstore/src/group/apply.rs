@@ -104,9 +104,12 @@ impl Group {
                         let affinities = step.affinities;
                         self.applied.stage(PeerState { affinities, ..self.applied.state().clone() });
                     }
-                    Step::Forget(from) => {
-                        self.apply_safe_point(from, step.outcomes_from, step.collected_bytes)
-                    }
+                    Step::Forget(from) => self.apply_safe_point(
+                        from,
+                        step.outcomes_from,
+                        step.collected_bytes,
+                        step.gc_progress,
+                    ),
                     Step::SetTombstones(set) => {
                         if let Some(counters) = set.counters {
                             batch.put(

@@ -13,8 +13,9 @@
 //! 3. A status record stays while any region may hold a lock of that transaction. Later status checks get "forgotten",
 //!    never "rolled back".
 //! 4. Garbage stays garbage, so a page is valid however late it arrives.
-//! 5. A leader's first pass reads the whole region, and so does a pass for expired values. The configured GC lifetime
-//!    limits how often the latter runs, also while history is shortened.
+//! 5. Each safe point entry carries the progress of the passes before it, from which a new leader continues.
+//! 6. A pass for expired values reads the whole region. The configured GC lifetime limits how often it runs, also while
+//!    history is shortened.
 
 use std::task::Poll;
 
@@ -24,7 +25,7 @@ use nokv_percolator::{Rows, unix_ms};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{OldLock, PeerState, RegionReport, RegionStep, Verdict};
+use nokv_proto::v1::{GcProgress, OldLock, PeerState, RegionReport, RegionStep, Verdict};
 
 use self::pass::Bounds;
 pub(super) use self::pass::{GcPage, GcPass};
@@ -48,6 +49,8 @@ const FULL_PASSES_MAX: u64 = 5;
 const REPORT_BYTES_MIN: u64 = 256 << 10;
 /// The lowest cluster version at which stores use that report.
 const REPORT_CLUSTER_VERSION: u32 = 5;
+/// The lowest cluster version at which the progress is replicated.
+const PROGRESS_CLUSTER_VERSION: u32 = 7;
 /// Maximum number of old locks in one region report.
 const LOCKS_REPORTED_MAX: usize = 16;
 
@@ -127,13 +130,18 @@ impl GcState {
 
 impl Group {
     /// Proposes a safe point if it is higher than the applied one, or if there are deleted bytes to report with it.
-    pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64) {
+    pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64, ctx: &StoreContext<'_>) {
+        // ORDER: propose the pending deletes first. If they are dropped, so is the progress that they stand for.
+        self.propose_change();
+        let gc_progress = (ctx.level >= PROGRESS_CLUSTER_VERSION && self.gc.seen > 0)
+            .then_some(GcProgress { seen: self.gc.seen, expires_at: self.gc.expires_at });
         let (state, collected_bytes) = (self.applied.state(), self.gc.bytes_to_report());
         if (from > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
             && self.propose_region_step(&RegionStep {
                 step: Some(Step::Forget(from)),
                 outcomes_from,
                 collected_bytes,
+                gc_progress,
                 ..RegionStep::default()
             })
         {
@@ -142,8 +150,15 @@ impl Group {
     }
 
     /// Applies a safe point entry, which schedules a GC pass.
-    pub(super) fn apply_safe_point(&mut self, from: u64, outcomes_from: u64, collected_bytes: u64) {
+    pub(super) fn apply_safe_point(
+        &mut self,
+        from: u64,
+        outcomes_from: u64,
+        collected_bytes: u64,
+        progress: Option<GcProgress>,
+    ) {
         self.applied.stage(PeerState {
+            gc_progress: progress.or(self.applied.state().gc_progress),
             readable_from: from.max(self.applied.state().readable_from),
             outcomes_from: outcomes_from.max(self.applied.state().outcomes_from),
             ..self.applied.state().clone()
@@ -277,6 +292,9 @@ impl Group {
         // If the region's highest write timestamp is unknown, assume that earlier leaders wrote up to the current time.
         self.gc.written.get_or_insert(ctx.time_limit);
         self.gc.is_due = false;
+        if let (0, Some(GcProgress { seen, expires_at })) = (self.gc.seen, self.applied.state().gc_progress) {
+            (self.gc.seen, self.gc.expires_at) = (seen, expires_at);
+        }
         let to = Bounds {
             versions: self.applied.state().readable_from,
             outcomes: self.applied.state().outcomes_from,

@@ -16,7 +16,7 @@
 //!    before it writes.
 
 use nokv_proto::v1::region_step::Step;
-use nokv_proto::v1::{Borders, Epoch, Order, PeerState, Region};
+use nokv_proto::v1::{Borders, Epoch, GcProgress, Order, PeerState, Region};
 
 use super::Group;
 use crate::affinity;
@@ -71,6 +71,10 @@ impl Group {
             affinities,
             tombstones: [&self.state().tombstones[..], &right.tombstones].concat(),
             borders: Some(Borders { right: right.borders.unwrap_or_default().right, ..self.borders() }),
+            gc_progress: self.state().gc_progress.zip(right.gc_progress).map(|(left, right)| GcProgress {
+                seen: left.seen.min(right.seen),
+                expires_at: left.expires_at.into_iter().chain(right.expires_at).min(),
+            }),
             readable_from: self.applied.state().readable_from.max(right.readable_from),
             outcomes_from: self.applied.state().outcomes_from.max(right.outcomes_from),
             ..self.applied.state().clone()

@@ -395,7 +395,7 @@ impl Group {
         if !self.role.observe(self.raft.role() == Role::Leader, self.raft.term()) {
             return;
         }
-        // Reset GC progress and load statistics: a new leader does not know how far earlier leaders got.
+        // A new leader knows only the replicated GC progress, and no load statistics.
         (self.gc, self.stats.load) = Default::default();
         self.leader.reset();
         for ticket in self.abandon_leader_requests() {

@@ -42,7 +42,7 @@ impl Group {
             Some(What::Split(right)) => self.split(right, operator.automatic),
             Some(What::Members(members)) => self.new_members(members),
             Some(What::Freeze(left)) => self.propose_step(Step::Freeze(*left), 0),
-            Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from),
+            Some(What::ReadableFrom(from)) => self.propose_safe_point(*from, operator.outcomes_from, ctx),
             Some(What::Judge(lock)) => self.check_old_lock(lock, ctx)?,
             Some(What::Resolve(verdict)) => self.resolve(verdict, ctx)?,
             // Scheduler operators that destroy a replica or merge regions are executed by the store, not by this
@@ -166,6 +166,7 @@ impl Group {
             region: Some(right),
             members: split.members,
             affinities,
+            gc_progress: self.applied.state().gc_progress,
             readable_from: self.applied.state().readable_from,
             outcomes_from: self.applied.state().outcomes_from,
             borders: Some(Borders { automatic: split.automatic, ..self.borders() }),
