@@ -128,6 +128,8 @@ impl<V: Vfs> Reader<'_, V> {
                 return Err(Error::corrupt(path, 0, "the table that the backup's manifest names"));
             }
             let table = Arc::new(Table::new(fs.clone(), &path, meta, Arc::new(TableShared::new(0, 1))));
+            // A scan does not read the filter. A probe verifies it, so that no damaged byte goes unnoticed.
+            table.may_contain(0)?;
             self.cursor.insert(table.cursor(CursorOptions::COMPACTION)).seek_first()?;
         }
         Ok(())
