@@ -24,8 +24,9 @@ const ENTRIES_PER_DELETE: usize = 25;
 /// Every so many bytes of a key that is deleted, or of a value that is read, count as one more delete or entry.
 const KEY_BYTES: usize = 256;
 const VALUE_BYTES: usize = 256;
-/// The cursor steps over at most this many entries to reach the next candidate key. Then it seeks.
+/// The cursor steps over at most this many entries, and bytes of values, to reach the next candidate key. Then it seeks.
 const STEPS_BEFORE_SEEK: usize = 8;
+const BYTES_BEFORE_SEEK: usize = 1024;
 /// What an entry takes in an SSTable beside its key and value, about.
 const ENTRY_BYTES: usize = 16;
 
@@ -65,8 +66,13 @@ struct AllVersions<V: Vfs, I: MemIndex> {
 impl<V: Vfs, I: MemIndex> AllVersions<V, I> {
     /// Calls `visit` with each stored version of `key` that is not deleted, newest first. Keys must ascend.
     fn visit(&mut self, key: KeyRef<'_>, mut visit: impl FnMut(&EntryRef<'_>) -> Result<()>) -> Result<()> {
-        let mut steps = 0;
-        while steps < STEPS_BEFORE_SEEK && self.entries.valid() && self.entries.key() < key {
+        let (mut steps, mut bytes) = (0, 0);
+        while steps < STEPS_BEFORE_SEEK
+            && let Some((entry, _)) = self.entries.entry()
+            && self.entries.key() < key
+            && bytes + entry.value.len() < BYTES_BEFORE_SEEK
+        {
+            bytes += entry.value.len();
             self.entries.next()?;
             steps += 1;
         }

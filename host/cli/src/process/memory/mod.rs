@@ -32,6 +32,8 @@ const BASE_BYTES: u64 = 22 * MIB;
 /// The smallest memtable of an embedded database. It also limits a write batch.
 #[cfg(feature = "redis")]
 const MEMTABLE_BYTES_MIN: u64 = 8 * MIB;
+/// Each new segment costs several syncs.
+const WAL_SEGMENT_BYTES_MIN: u64 = 16 * MIB;
 /// Marks `maxmemory-clients` as not configured.
 #[cfg(feature = "redis")]
 const UNSET: usize = usize::MAX - 1;
@@ -250,7 +252,7 @@ impl Shares {
         usize::try_from(self.bytes.get(&part).copied().unwrap_or(0)).unwrap_or(usize::MAX)
     }
 
-    /// Sizes the memtables and caches.
+    /// Sizes the memtables, the caches and the WAL's segments.
     pub(crate) fn size_engine(&self, options: &mut Options) {
         let is_free = |name: &str| !self.parts.explicit.contains(name);
         let memtables = self.of(Part::Memtables);
@@ -260,6 +262,11 @@ impl Shares {
         }
         if is_free("sealed_mem_tables_max") {
             options.sealed_mem_tables_max = (memtables / options.mem_table_bytes).max(2) - 1;
+        }
+        // A recovery reads whole segments, and their pages count against a container's limit.
+        if is_free("wal_segment_bytes") {
+            let fitted = (2 * options.mem_table_bytes as u64).max(WAL_SEGMENT_BYTES_MIN);
+            options.wal_segment_bytes = options.wal_segment_bytes.min(fitted);
         }
         options.block_cache_bytes = self.of(Part::BlockCache);
         options.bloom_cache_bytes = self.of(Part::BloomCache);

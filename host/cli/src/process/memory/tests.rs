@@ -57,6 +57,19 @@ fn the_parts_use_most_of_any_budget_and_never_more() {
 }
 
 #[test]
+fn a_small_budget_shrinks_wal_segments_unless_their_size_is_explicit() {
+    let segment_bytes = |budget: u64, explicit: Option<&str>| {
+        let mut options = Options::default();
+        let parts = Parts::default().database(&options, explicit.into_iter().map(str::to_owned).collect());
+        parts.divide(Budget::Given(budget)).unwrap().size_engine(&mut options);
+        options.wal_segment_bytes
+    };
+    assert_eq!(segment_bytes(64 * MIB, None), 16 * MIB);
+    assert_eq!(segment_bytes(64 * MIB, Some("wal_segment_bytes")), 64 * MIB);
+    assert_eq!(segment_bytes(4 * GIB, None), 64 * MIB);
+}
+
+#[test]
 fn a_large_machine_keeps_the_defaults() {
     let Sized { node, raft, redis } = Sized::new(Budget::Machine(48 * GIB), node(), &[]).unwrap();
     assert_eq!(node.database.to_toml(), Options::new("n").to_toml());
