@@ -2,7 +2,8 @@
 //!
 //! A draw chooses a memtable or table by its entries in the range, one *run* of it (a data block, or the keys between two
 //! fences), and one key of the run. It fails unless that entry is the key's current one, so old versions and tombstones
-//! give a key no extra weight. Within one table, keys with large inline values are favored, since fewer share a block.
+//! give a key no extra weight. A block with few keys would favor them, so further blocks join the draw until one is
+//! about as full as the table's average.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -16,8 +17,21 @@ use crate::index::MemIndex;
 use crate::memtable::FENCE_STRIDE;
 use crate::read::budget::ReadTier;
 use crate::splitmix;
-use crate::table::CursorOptions;
+use crate::sync::Arc;
+use crate::table::{CursorOptions, Table};
 use crate::vfs::Vfs;
+
+/// A block is sparse if it has less than this fraction of the table's average number of entries.
+const SPARSE_SHARE: u64 = 4;
+/// The blocks that one draw may read.
+const BLOCKS_MAX: usize = 64;
+
+/// A key with the seq of its newest entry, and the number of keys that it was chosen from.
+#[derive(Default)]
+struct Choice {
+    key: Option<(KeyBuf, Seq)>,
+    among: u64,
+}
 
 /// The numbers that follow from the caller's seed.
 struct Draws(u64);
@@ -33,26 +47,45 @@ impl Draws {
         weight > 0 && splitmix::next(&mut self.0) % *total < weight
     }
 
-    /// One of the keys above `after` and up to `last`, with the seq of its newest entry.
-    fn key_of_run(
+    /// Adds the keys above `after` and up to `last` to the choice.
+    fn offer_run(
         &mut self,
+        choice: &mut Choice,
         mut cursor: impl Cursor,
         after: Option<&KeyBuf>,
         last: Option<&KeyBuf>,
-    ) -> Result<Option<(KeyBuf, Seq)>> {
+    ) -> Result<()> {
         match after {
             Some(after) => cursor.seek(KeyRef::new(after.cf, &[&after.user_key[..], &[0]].concat()))?,
             None => cursor.seek_first()?,
         }
-        let (mut chosen, mut keys) = (None, 0);
         while cursor.valid() && last.is_none_or(|last| cursor.key() <= last.as_ref()) {
-            if self.prefers(1, &mut keys) {
+            if self.prefers(1, &mut choice.among) {
                 let key = cursor.key().to_buf();
-                chosen = cursor.entry().map(|entry| (key, entry.seq));
+                choice.key = cursor.entry().map(|entry| (key, entry.seq));
             }
             cursor.next_key()?;
         }
-        Ok(chosen)
+        Ok(())
+    }
+
+    fn offer_blocks<V: Vfs>(
+        &mut self,
+        choice: &mut Choice,
+        table: &Arc<Table<V>>,
+        blocks: Range<usize>,
+    ) -> Result<()> {
+        let average = table.meta().props.entries() / table.blocks()?.max(1) as u64;
+        for _ in 0..BLOCKS_MAX.min(blocks.len()) {
+            let (block, before) = (self.within(blocks.clone()), choice.among);
+            let after = if block == 0 { None } else { table.key_behind(block - 1)? };
+            let cursor = table.cursor(CursorOptions { read_ahead: 0, ..CursorOptions::SCAN });
+            self.offer_run(choice, cursor, after.as_ref(), table.key_behind(block)?.as_ref())?;
+            if (choice.among - before) * SPARSE_SHARE >= average {
+                break;
+            }
+        }
+        Ok(())
     }
 }
 
@@ -98,21 +131,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 of_table = Some(table);
             }
         }
-        let drawn = if let Some(table) = of_table {
-            let block = draws.within(table.blocks_in(lower, upper)?);
-            let after = if block == 0 { None } else { table.key_behind(block - 1)? };
-            draws.key_of_run(
-                table.cursor(CursorOptions { read_ahead: 0, ..CursorOptions::SCAN }),
-                after.as_ref(),
-                table.key_behind(block)?.as_ref(),
-            )?
+        let mut choice = Choice::default();
+        if let Some(table) = of_table {
+            draws.offer_blocks(&mut choice, table, table.blocks_in(lower, upper)?)?;
         } else if let Some((memtable, run, fences)) = of_memtable {
             let after = run.checked_sub(1).and_then(|before| fences.get(before));
-            draws.key_of_run(memtable.index().cursor(), after, fences.get(run))?
-        } else {
-            None
-        };
-        let Some((key, seq)) = drawn.filter(|(key, _)| range.contains(&key.as_ref())) else {
+            draws.offer_run(&mut choice, memtable.index().cursor(), after, fences.get(run))?;
+        }
+        let Some((key, seq)) = choice.key.filter(|(key, _)| range.contains(&key.as_ref())) else {
             return Ok(None);
         };
         let current = self.get_unread_in(mode, key.as_ref(), Version::MAX)?;

@@ -85,6 +85,19 @@ fn random_keys_are_spread_over_tables_and_memtable_despite_old_versions() {
 }
 
 #[test]
+fn random_keys_hardly_favor_large_values() {
+    random::seed(5);
+    let db = crate::testing::database(&nokv_vfs_mem::MemFs::new());
+    let keys = &mut crate::testing::keyspace_with(db.clone());
+    let names = |prefix: &str, count: usize| (0..count).map(|n| format!("{prefix}{n}")).collect::<Vec<_>>();
+    for_each(keys, "set # v", &names("small", 1800));
+    for_each(keys, &format!("set # {}", "v".repeat(3000)), &names("large", 200));
+    db.flush().unwrap();
+    let large = (0..500).filter(|_| keys.sampled_key(0).unwrap().unwrap().starts_with(b"large")).count();
+    assert!((25..125).contains(&large), "a tenth of the keys got {large} of 500 draws");
+}
+
+#[test]
 fn a_random_key_takes_few_rows() {
     random::seed(2);
     let keys = &mut open();
