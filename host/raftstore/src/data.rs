@@ -145,7 +145,7 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
     ) -> Result<Page<(Vec<u8>, u64)>> {
         let scan =
             GarbageScan { family: CfId::DEFAULT, start, end, since, upto: from, budget: PAGE_ROWS, haste: 0 };
-        let mut findings = Findings { drops_keys: false, bytes: 0, expires_at: *expires_at };
+        let mut findings = Findings::new(*expires_at);
         scan.run(self, &mut findings).inspect(|_| *expires_at = findings.expires_at)
     }
 
@@ -153,7 +153,7 @@ impl<V: Vfs, I: MemIndex> Data for Db<V, I> {
         let upto = from.saturating_sub(1);
         let scan =
             GarbageScan { family: CfId::WRITE, start, end, since: 0, upto, budget: PAGE_ROWS, haste: 0 };
-        scan.run(self, &mut Findings { drops_keys: false, bytes: 0, expires_at: u64::MAX })
+        scan.run(self, &mut Findings::new(u64::MAX))
     }
 
     fn locks(&self, start: &[u8], end: Option<&[u8]>) -> Result<Page<OldLock>> {

@@ -3,6 +3,9 @@
 //! Only a write creates garbage. So a scan takes its candidate keys from the memtables, and from the SSTables whose
 //! version range includes a timestamp that no earlier scan has covered. Expiry is the exception: to find
 //! the values that have expired, a scan must read the whole range.
+//!
+//! One unversioned row gives an SSTable the widest version range. So a scan also skips those whose sequence numbers show
+//! that the previous scan has dealt with all their entries.
 
 use nokv_db::core::engine::Entries;
 use nokv_db::core::formats::{EntryRef, KeyRef, ValuePtr, cluster};
@@ -51,8 +54,37 @@ pub(crate) struct Findings {
     pub bytes: u64,
     /// The earliest expiry time among the values that stay.
     pub expires_at: u64,
-    /// Whether the garbage includes an expired Redis key, which the region's counters include.
-    pub drops_keys: bool,
+    /// The keys whose newest version is garbage because it has expired, in order. The region's counters include them.
+    pub expired_keys: Vec<Vec<u8>>,
+    pub seqs: SeenSeqs,
+}
+
+impl Findings {
+    pub const fn new(expires_at: u64) -> Self {
+        Self {
+            bytes: 0,
+            expires_at,
+            expired_keys: Vec::new(),
+            seqs: SeenSeqs { known: Seq(0), next: Seq::MAX, next_since: 0 },
+        }
+    }
+}
+
+/// Engine sequence numbers up to which the range has only old versions in the column family `default`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SeenSeqs {
+    /// Up to here, all versions are below this scan's `since`.
+    pub known: Seq,
+    /// Up to here, all are below `next_since`. The scan lowers it.
+    pub next: Seq,
+    pub next_since: u64,
+}
+
+impl SeenSeqs {
+    /// Leaves the entries from `seq` on to the next scan.
+    fn leave(&mut self, seq: Seq) {
+        self.next = self.next.min(Seq(seq.0.saturating_sub(1)));
+    }
 }
 
 /// A cursor over the entries of all memtables and SSTables.
@@ -113,10 +145,19 @@ impl GarbageScan<'_> {
         let start = KeyRef::new(self.family, self.start);
         let end =
             self.end.map_or(KeyRef::new(CfId(self.family.0 + 1), &[]), |end| KeyRef::new(self.family, end));
+        let mut seqs = if self.family == CfId::DEFAULT { findings.seqs } else { Findings::new(0).seqs };
+        seqs.next = seqs.next.min(snapshot.seq());
         let tables = view.tables.tables().filter(|table| {
             let props = &table.meta().props;
             let overlaps = props.smallest.as_ref() < end && start <= props.largest.as_ref();
-            overlaps && props.version_max.0 >= self.since && props.version_min.0 <= self.upto
+            let is_unseen = overlaps
+                && props.version_max.0 >= self.since
+                && (seqs.known.0 == 0 || props.seq_max > seqs.known);
+            // A table with only unversioned rows has nothing for a later scan either.
+            if is_unseen && (self.upto.saturating_add(1)..u64::MAX).contains(&props.version_min.0) {
+                seqs.leave(props.seq_min);
+            }
+            is_unseen && props.version_min.0 <= self.upto
         });
         let options = CursorOptions { fill_cache: false, ..CursorOptions::SCAN };
         let memtables = view.memtables().map(|memtable| SourceCursor::Mem(memtable.index().cursor()));
@@ -136,6 +177,9 @@ impl GarbageScan<'_> {
                 next = Some(key.user_key.to_vec());
                 break;
             }
+            if entry.kind.has_value() && entry.version.0 >= seqs.next_since {
+                seqs.leave(entry.seq);
+            }
             is_examined &= !is_new_key;
             if !is_examined && entry.kind.has_value() && (self.since..=self.upto).contains(&entry.version.0) {
                 is_examined = true;
@@ -146,6 +190,9 @@ impl GarbageScan<'_> {
             }
             all.steps += 1;
             is_new_key = recent.next()?;
+        }
+        if self.family == CfId::DEFAULT {
+            findings.seqs = seqs;
         }
         Ok(Page { found, work: self.cost(deletes, all.steps), next })
     }
@@ -177,9 +224,9 @@ impl GarbageScan<'_> {
                 {
                     return Ok(());
                 }
-                findings.drops_keys |= is_newest
-                    && !matches!(cluster::Version::decode(&row), Ok(cluster::Version::Deleted))
-                    && nokv_proto::spaces::key_of(key.user_key).is_some();
+                if is_newest && !matches!(cluster::Version::decode(&row), Ok(cluster::Version::Deleted)) {
+                    findings.expired_keys.push(key.user_key.to_vec());
+                }
             }
             highest.get_or_insert(entry.version.0);
             let pointer = (entry.kind == Kind::Pointer).then(|| ValuePtr::decode(entry.value).ok()).flatten();

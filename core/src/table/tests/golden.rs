@@ -20,7 +20,7 @@ fn line(out: &mut String, bytes: &[u8], at: usize, to: usize, what: &str) {
 
 fn dump(bytes: &[u8], table: &Table<Disk>) -> String {
     let mut out = String::new();
-    let index = index_of(&table);
+    let index = index_of(table);
     for i in 0..index.blocks() {
         let (start, len) = index.block(i).unwrap();
         let (start, end) = (start as usize, (start + len) as usize);

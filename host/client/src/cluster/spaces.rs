@@ -23,8 +23,10 @@ use crate::net::Net;
 /// How often, and for how long, a region that is counting its keys is asked again. This extends the deadline.
 const POLL_MS: u64 = 25;
 const COUNTING_MS_MAX: u64 = 60_000;
-/// How long a flush that has met a lock keeps new writers out.
+/// How long a flush keeps new writers out.
 const LEASE_MS: u64 = 1000;
+/// How often a flush clears the keys if writes arrive between the commits of its regions.
+const ROUNDS_MAX: usize = 3;
 
 /// The counters of one region; see `KeyTotals` in `store.proto`.
 #[doc(hidden)]
@@ -92,33 +94,67 @@ impl<N: Net> Cluster<N> {
         answers.into_iter().map(decode).collect::<Result<_>>().map(Some)
     }
 
-    /// Sends `ClearSpaces` to each region; see `store.proto`. Returns the lowest and the highest commit timestamp. After
-    /// an error, any of the regions may have been cleared.
-    pub async fn clear_spaces(&self, spaces: u32, rows_up_to: u64) -> Result<(u64, u64)> {
+    /// Deletes all keys of `spaces`. Returns the timestamp for [`Cluster::clear_rows`], and the last commit timestamp.
+    /// After [`ClusterError::OutcomeUnknown`], any of the regions may have been cleared; after other errors, none.
+    ///
+    /// A collection that is renamed into a region which is already cleared would keep its key and lose its rows. So this
+    /// looks for a timestamp without any key. If writers prevent that despite the lease, that risk remains.
+    pub async fn clear_keys(&self, spaces: u32) -> Result<(u64, u64)> {
+        let lease = self.checked_timestamps(1, &self.backoff()).await?;
+        let span = |(start, end): (Vec<u8>, Vec<u8>)| Span {
+            start: start.into(),
+            end: end.into(),
+            ..Span::default()
+        };
+        let spans: Vec<Span> = Selection::keys(spaces).ranges(&[], &[]).into_iter().map(span).collect();
+        let is_empty = |region: &RegionTotals| {
+            let mut totals = (0..).zip(&region.totals);
+            region.is_snapshot
+                && totals.all(|(space, totals)| totals.keys == 0 || !Selection::keys(spaces).has_space(space))
+        };
+        let rounds = async {
+            let (mut first, mut last) = (0, 0);
+            for _ in 0..ROUNDS_MAX {
+                (first, last) = self.clear(spaces, 0, (&spans, lease)).await?;
+                if first == last
+                    || self.count_keys(last, spaces).await?.is_some_and(|all| all.iter().all(is_empty))
+                {
+                    return Ok((last, last));
+                }
+            }
+            Ok((first, last))
+        };
+        let cleared = rounds.await;
+        self.release_ranges(&spans, lease);
+        cleared.map_err(|why| ClusterError::OutcomeUnknown { start: lease, why: Box::new(why) })
+    }
+
+    /// Deletes the elements and expiries of `spaces` that were committed up to a timestamp.
+    pub async fn clear_rows(&self, spaces: u32, up_to: u64) -> Result<()> {
+        self.clear(spaces, up_to.max(1), (&[], 0)).await.map(drop)
+    }
+
+    /// Sends `ClearSpaces` to each region, under a lease. Returns the lowest and the highest commit timestamp.
+    async fn clear(
+        &self,
+        spaces: u32,
+        rows_up_to: u64,
+        (spans, lease): (&[Span], u64),
+    ) -> Result<(u64, u64)> {
         let mut gather = self.begin_gather(Selection { spaces, of_keys: rows_up_to == 0 });
         let start = self.get_timestamps(2, rows_up_to, &gather.backoff).await?;
-        let (clear, mut leased) =
-            (Command::ClearSpaces(ClearSpaces { start, spaces, rows_up_to }), Vec::<Span>::new());
+        let clear = Command::ClearSpaces(ClearSpaces { start, spaces, rows_up_to });
         let answers = loop {
+            self.lease_ranges(spans, lease, LEASE_MS).await?;
             let locks = match self.gather(&mut gather, &clear).await? {
                 Gathered::All(answers) => break answers,
                 Gathered::Locked(locks) => locks,
                 Gathered::Counting(route) => return Err(ClusterError::Busy(route.address.to_string())),
             };
-            if gather.rows.of_keys {
-                let span = |(start, end): (Vec<u8>, Vec<u8>)| Span {
-                    start: start.into(),
-                    end: end.into(),
-                    ..Span::default()
-                };
-                leased = gather.rows.ranges(&[], &[]).into_iter().map(span).collect();
-                self.lease_ranges(&leased, start, LEASE_MS).await?;
-            }
             if let Some(alive) = self.resolve_finished(locks, &gather.backoff).await?.pop() {
                 gather.backoff.wait(&self.inner.net, 0, locked(alive)).await?;
             }
         };
-        self.release_ranges(&leased, start);
         let (mut first, mut last) = (u64::MAX, start);
         for (route, answer) in answers {
             let Answer::Written(written) = answer else {

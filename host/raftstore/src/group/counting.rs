@@ -8,7 +8,7 @@
 //! 1. While the row is valid, each Raft entry that changes a Redis key also stores or deletes the row. So a crash, a new
 //!    leader and a snapshot need no scan.
 //! 2. The row is valid for one version of the region. After a split or merge, that region is counted again.
-//! 3. It is also counted again after GC has removed expired keys that no gateway had deleted.
+//! 3. GC subtracts the expired keys that it removes because no gateway has deleted them.
 //! 4. A command reads the versions that it replaces before it writes anything, so that it can still be parked.
 
 use std::task::Poll;
@@ -19,7 +19,7 @@ use nokv_percolator::{Lock, Reader, blocks_read};
 use nokv_proto::spaces::{self, CLUSTER_VERSION, Selection};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{CountKeys, KeyTotals};
+use nokv_proto::v1::{CountKeys, KeyTotals, Value};
 use nokv_proto::{Bytes, Message};
 
 use super::background::{BackgroundScan, Slot};
@@ -38,8 +38,6 @@ pub(super) struct Counting {
     is_loaded: bool,
     /// Whether absent counters are to be started.
     is_wanted: bool,
-    /// Whether the running GC pass has discarded the counters, and may do so again.
-    awaits_gc: bool,
     scan: Option<Slot<Option<Box<Recounted>>>>,
 }
 
@@ -111,10 +109,10 @@ impl Group {
         }
     }
 
-    /// Deletes the row in the pending entry, which is about to change keys without counting them.
-    pub(super) fn discard_counters(&mut self) {
+    /// Deletes the row in the pending entry, so that the keys are counted again.
+    fn discard_counters(&mut self) {
         if self.leader.overlay.tally.take().is_some() {
-            (self.leader.counting.scan, self.leader.counting.awaits_gc) = (None, true);
+            self.leader.counting.scan = None;
             self.push_counters(Kind::Delete, self.region().id, &[]);
         }
     }
@@ -141,6 +139,24 @@ impl Group {
         Ok(())
     }
 
+    /// Accounts for GC's delete of `key` up to `version` in the pending entry, unless the key has been written since. This
+    /// may wait for the disk, but GC's scan has just read the row.
+    pub(super) fn subtract_expired(
+        &mut self,
+        key: &[u8],
+        version: u64,
+        ctx: &StoreContext<'_>,
+    ) -> Result<()> {
+        self.prepare_counters(Vec::new(), [Bytes::copy_from_slice(key)].iter(), ctx)?;
+        let (index, overlay) = (self.next_index(), &mut self.leader.overlay);
+        let old = overlay.tally.as_ref().and_then(|tally| tally.replaced.first());
+        if old.is_some_and(|(_, newest, share)| *newest == version && share.keys > 0) {
+            // Until the entry is applied, commands must not find the value and subtract it again.
+            overlay.set_newest(key, index, Value { version, deleted: true, ..Value::default() });
+        }
+        Ok(())
+    }
+
     /// Whether this leader has yet to load or complete its counters.
     pub(super) fn needs_count(&self) -> bool {
         let (counting, tally) = (&self.leader.counting, self.leader.overlay.tally.as_ref());
@@ -160,9 +176,7 @@ impl Group {
         }
         self.load_spaces(ctx)?;
         self.finish_recount()?;
-        self.leader.counting.awaits_gc &= self.needs_gc();
-        let Counting { awaits_gc, scan, .. } = &self.leader.counting;
-        if self.needs_count() && !awaits_gc && scan.is_none() && ctx.level >= CLUSTER_VERSION {
+        if self.needs_count() && self.leader.counting.scan.is_none() && ctx.level >= CLUSTER_VERSION {
             self.complete_counters();
             let since = self.leader.overlay.tally.as_ref().map_or(0, |tally| tally.row.partial_since);
             if may_start && since <= self.applied.index() {

@@ -20,7 +20,7 @@
 use std::task::Poll;
 
 use nokv_db::Result;
-use nokv_db::core::formats::{CfId, Kind, Version};
+use nokv_db::core::formats::{CfId, Kind, Seq, Version};
 use nokv_percolator::{Rows, unix_ms};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
@@ -69,7 +69,7 @@ pub(super) struct GcState {
     /// The monotonic time at which the last pass over the whole region began.
     full_pass_ms: u64,
     /// The bytes that this leader has deleted and not yet reported.
-    deleted_bytes: u64,
+    pub deleted_bytes: u64,
     /// On every replica: the reported bytes that the store has not yet taken.
     collected_bytes: u64,
     /// The timestamp bounds, for versions and for transaction status records, of the last complete GC pass.
@@ -77,6 +77,8 @@ pub(super) struct GcState {
     /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may add versions
     /// later, but only above its start timestamp, so the value is at most that start timestamp.
     seen: u64,
+    /// In this store's engine, all versions up to this sequence number are below `seen`.
+    seen_seq: Seq,
     /// The earliest future expiry time that the last GC pass found.
     expires_at: Option<u64>,
     /// The region has no lock with a start timestamp below this one.
@@ -232,9 +234,8 @@ impl Group {
         if !self.needs_gc() {
             return Ok(0);
         }
-        self.load_spaces(ctx)?;
         let pass = self.gc.pass.take().unwrap_or_else(|| self.begin_gc_pass(ctx));
-        Ok(self.delete_garbage(pass.next_small_page(ctx.data)?, ctx))
+        self.delete_garbage(pass.next_small_page(ctx.data)?, ctx)
     }
 
     /// If a background scan has found a page of garbage, deletes it. Returns the page's cost.
@@ -249,21 +250,19 @@ impl Group {
             self.gc.is_due = true;
             return Ok(0);
         };
-        self.load_spaces(ctx)?;
-        Ok(self.delete_garbage(page, ctx))
+        self.delete_garbage(page, ctx)
     }
 
-    fn delete_garbage(&mut self, page: GcPage, ctx: &StoreContext<'_>) -> usize {
+    fn delete_garbage(&mut self, page: GcPage, ctx: &StoreContext<'_>) -> Result<usize> {
         let GcPage { mut pass, deletes, finished, cost } = page;
-        if std::mem::take(&mut pass.findings.drops_keys) {
-            self.discard_counters();
-        }
+        let expired_keys = std::mem::take(&mut pass.findings.expired_keys);
+        self.load_spaces(ctx)?;
         if finished.contains(&CfId::LOCK) {
             (self.gc.settled, self.gc.locks) = (pass.oldest_lock, std::mem::take(&mut pass.locks));
         }
         if finished.contains(&CfId::DEFAULT) {
             self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
-            self.gc.seen = pass.oldest_lock;
+            (self.gc.seen, self.gc.seen_seq) = (pass.oldest_lock, pass.findings.seqs.next);
         }
         if ctx.level >= REPORT_CLUSTER_VERSION {
             self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
@@ -276,6 +275,9 @@ impl Group {
         }
         // A dropped proposal resets the progress, so that is recorded first.
         for (family, key, version) in deletes {
+            if family == CfId::DEFAULT && expired_keys.binary_search(&key).is_ok() {
+                self.subtract_expired(&key, version, ctx)?;
+            }
             self.proposals.begin();
             push_op(self.proposals.ops(), Kind::Delete, (family, &key), Version(version), 0, &[]);
             if self.proposals.pending_bytes() >= ENTRY_BYTES {
@@ -285,7 +287,7 @@ impl Group {
                 }
             }
         }
-        cost
+        Ok(cost)
     }
 
     fn begin_gc_pass(&mut self, ctx: &StoreContext<'_>) -> GcPass {
@@ -306,8 +308,11 @@ impl Group {
         } else {
             (self.gc.seen, self.gc.expires_at.unwrap_or(u64::MAX))
         };
+        let mut findings = Findings::new(expires_at);
         if since == 0 {
             self.gc.full_pass_ms = ctx.now.mono_ms;
+        } else {
+            findings.seqs.known = self.gc.seen_seq;
         }
         let region = self.region();
         GcPass {
@@ -319,7 +324,7 @@ impl Group {
             since,
             locks: Vec::new(),
             oldest_lock: to.versions,
-            findings: Findings { drops_keys: false, bytes: 0, expires_at },
+            findings,
         }
     }
 }

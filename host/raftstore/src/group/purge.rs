@@ -50,6 +50,8 @@ pub(crate) struct PurgePage {
     runs: Vec<KeyRange>,
     /// The rows outside the runs that have hidden versions.
     keys: Vec<Vec<u8>>,
+    /// The approximate size of the hidden rows.
+    bytes: u64,
     next: Option<Vec<u8>>,
 }
 
@@ -90,12 +92,14 @@ impl PurgeScan {
         {
             let hidden = Tombstones(&self.tombstones).hidden_up_to(key).map(Version);
             if Some(newest) <= hidden {
+                page.bytes += key.len() as u64 + iter.value_len()?;
                 run.extend((run.len() < RUN_ROWS_MIN).then(|| key.to_vec()));
             } else {
                 page.end_run(&mut run, key);
                 if let Some(hidden) = hidden
                     && db.engine().get_unread(KeyRef::new(CfId::DEFAULT, key), hidden)?.is_some()
                 {
+                    page.bytes += key.len() as u64 + iter.value_len()?;
                     page.keys.push(key.to_vec());
                 }
             }
@@ -139,6 +143,7 @@ impl Group {
         let scanned = (purge.scan.take().as_mut().map(Slot::poll), self.leader.overlay.written.take());
         if let (Some(Poll::Ready(Some(page))), Some(written)) = scanned {
             let mut page = page?;
+            self.gc.deleted_bytes += page.bytes;
             let rest = page.next.take().zip(purge.ranges.pop().map(|(_, end)| end));
             purge.ranges.extend(rest);
             if !self.delete_page(page, &written, Tombstones(&purge.tombstones)) {

@@ -55,7 +55,7 @@ impl<N: BlockingNet> Gateway<N> {
             && unchanged.iter().next().is_none()
             && self.reader.scanned().is_empty()
         {
-            return self.flush_by_tombstones(changes, flush).map_err(unfinished);
+            return self.flush_by_tombstones(changes, flush);
         }
         let (mutations, left) = self.mutations(changes, at).map_err(store_error)?;
         let defers =
@@ -76,19 +76,25 @@ impl<N: BlockingNet> Gateway<N> {
         entries.iter().for_each(|(key, exists)| expiry_index.want(key, *exists));
         if defers {
             // The flush has committed, so it goes on whatever becomes of the shared state.
-            let rest = self.unversioned();
-            rest.delete_deferred(at, left, &own, &[]).map_err(unfinished)?;
-            rest.delete_flushed_rows(changes, at, large, &own).map_err(unfinished)?;
+            // Each step starts at the snapshot `at`, which a fenced delete moves.
+            self.unversioned().delete_deferred(at, left, &own, &[]).map_err(unfinished)?;
+            self.unversioned().delete_flushed_rows(changes, at, large, &own).map_err(unfinished)?;
         }
         self.advance(commit);
         Ok(commit)
     }
 
-    fn flush_by_tombstones(&self, changes: &Changes, flush: LargeFlush) -> Result<u64> {
-        let (first, last) = self.reader.wait(self.shared.cluster().clear_spaces(flush.spaces, 0))?;
+    fn flush_by_tombstones(
+        &self,
+        changes: &Changes,
+        flush: LargeFlush,
+    ) -> std::result::Result<u64, CommitError> {
+        // Under the transaction's version of the shared state: after a `SWAPDB`, the spaces belong to other databases.
+        let (rows_up_to, last) =
+            self.reader.wait(self.reader.cluster.clear_keys(flush.spaces)).map_err(failed)?;
         let rest = self.unversioned();
-        rest.advance(first - 1);
-        rest.delete_flushed_rows(changes, first - 1, Some(flush), &HashSet::new())?;
+        rest.advance(rows_up_to);
+        rest.delete_flushed_rows(changes, rows_up_to, Some(flush), &HashSet::new()).map_err(unfinished)?;
         self.advance(last);
         Ok(last)
     }
@@ -146,7 +152,7 @@ impl<N: BlockingNet> Gateway<N> {
             }
         }
         if let Some(flush) = large.filter(|_| ahead.is_empty()) {
-            return Ok(self.reader.wait(self.shared.cluster().clear_spaces(flush.spaces, at)).map(drop)?);
+            return Ok(self.reader.wait(self.shared.cluster().clear_rows(flush.spaces, at))?);
         }
         let mut left = Vec::new();
         for range in changes.ranges() {

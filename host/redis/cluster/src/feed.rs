@@ -18,6 +18,8 @@ use crate::services::{KeyChanges, KeyFeed, NextChanges};
 
 /// The keys whose values one request fetches.
 const READ_KEYS: usize = 256;
+/// A feed that does not measure gives up on a commit with more changes, such as a large flush.
+const COMMIT_CHANGES_MAX: usize = 1 << 17;
 
 /// The ranges of the Redis keys of space 0, and of the other spaces.
 fn spans() -> Result<[Span; 2]> {
@@ -87,6 +89,9 @@ impl<N: Net> RedisFeed<N> {
         );
         let until = self.feed.position().timestamp();
         self.partial = changes.split_off(changes.partition_point(|change| change.commit <= until));
+        if !self.measures && self.partial.len() > COMMIT_CHANGES_MAX {
+            return Err(Error::Conflict);
+        }
         let growth = if self.measures { self.growth(&changes, until).await? } else { 0 };
         self.until = until;
         let keys = changes.iter().filter_map(|change| {

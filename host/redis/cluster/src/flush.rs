@@ -3,9 +3,9 @@
 //! | step | if the gateway dies after it |
 //! |---|---|
 //! | a. each region deletes its keys, atomically | some regions are empty; the rows of their collections are unreachable |
-//! | b. each region deletes the elements and expiries from before the first commit of a | done |
+//! | b. each region deletes the elements and expiries up to a timestamp at which a has left no key | done |
 //!
-//! A key that is written after step a has newer rows, so step b spares them. The next flush deletes what a dead gateway
+//! A key that is written later has newer rows, so step b spares them. The next flush deletes what a dead gateway
 //! has left. `commit.rs` deletes the keys instead of step a if they are few, or if the transaction does more than flush.
 
 use nokv_client::BlockingNet;
@@ -22,7 +22,7 @@ use crate::gateway::Gateway;
 const KEYS_MIN: i64 = 4096;
 const BYTES_MIN: i64 = 1 << 20;
 /// A region with this many tombstones gets no more until garbage collection has removed some.
-const TOMBSTONES_MAX: u32 = 128;
+const TOMBSTONES_MAX: u32 = 256;
 
 /// A flush that is worth range tombstones.
 #[derive(Clone, Copy)]
@@ -68,7 +68,7 @@ impl<N: BlockingNet> Gateway<N> {
             });
         let tombstones = regions.iter().map(|region| region.tombstones).max().unwrap_or(0);
         // After a large flush, a scan for the rows to delete would step over all the hidden ones.
-        let has_many_keys = keys >= KEYS_MIN || (keys == 0 && tombstones > 0);
+        let has_many_keys = keys >= KEYS_MIN || (keys == 0 && (1..TOMBSTONES_MAX / 8).contains(&tombstones));
         let is_large = has_many_keys || bytes >= BYTES_MIN;
         Ok((is_large && tombstones < TOMBSTONES_MAX).then_some(LargeFlush { spaces, has_many_keys }))
     }

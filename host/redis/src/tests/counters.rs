@@ -76,7 +76,7 @@ fn counters_equal_a_recount_after_each_command_and_each_crash() {
             run_random(&mut bench, &mut rng, command);
             bench.pass(rng.below(10));
             match rng.below(100) {
-                0 => drop(db.flush().expect("a flush")),
+                0 => db.flush().expect("a flush"),
                 1..4 => drop(db.sync().expect("a sync")),
                 4..10 => drop(bench.server.expire_due(100).expect("expiry")),
                 _ => {}

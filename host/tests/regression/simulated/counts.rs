@@ -130,7 +130,14 @@ fn keys_that_garbage_collection_expires_leave_the_counters() {
         (0..300).map(|n| Mutation { expires_at, ..nokv_client::put(key(&n.to_string()), "v") }).collect();
     lab.wait(async move { cluster.write(puts).await }).expect("a write");
     assert_eq!(lab.number(&redis, "DBSIZE"), 301);
-    lab.clients.run(20_000);
+    // Some are replaced while GC removes the others.
+    for n in 0..150 {
+        let cluster = lab.cluster.clone();
+        lab.wait(async move { cluster.write(vec![nokv_client::delete(key(&n.to_string()))]).await })
+            .expect("a write");
+        lab.clients.run(100);
+    }
+    lab.clients.world.unfinished().expect("counters that equal a recount");
     assert!(keyspace(&mut lab, &redis).contains("db0:keys=1,expires=0,"));
 }
 

@@ -1,7 +1,7 @@
 //! A GC pass over one region: the scans for old locks, old versions and old transaction status records. It advances
 //! page by page on any thread, and writes nothing.
 
-use nokv_db::{CfId, Db, MemIndex, Result, Vfs};
+use nokv_db::{CfId, Db, MemIndex, Result, Seq, Vfs};
 use nokv_proto::Bytes;
 use nokv_proto::v1::OldLock;
 
@@ -55,11 +55,12 @@ impl GcPass {
     }
 
     /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage.
-    pub(super) fn next_small_page(self, data: &dyn Data) -> Result<GcPage> {
+    pub(super) fn next_small_page(mut self, data: &dyn Data) -> Result<GcPage> {
+        self.findings.seqs.next = Seq(0);
         self.advance(data, (1, 0), |scan, findings| match scan.family {
             CfId::DEFAULT => data
                 .hidden(scan.start, scan.end, (scan.since, scan.upto), &mut findings.expires_at)
-                .inspect(|page| findings.drops_keys |= !page.found.is_empty()),
+                .inspect(|page| findings.expired_keys.extend(page.found.iter().map(|(key, _)| key.clone()))),
             _ => data.outcomes_below(scan.start, scan.end, scan.upto + 1),
         })
     }
@@ -86,6 +87,7 @@ impl GcPass {
                 };
                 let scan =
                     GarbageScan { family, start: &self.key, end, since, upto, budget: budget - cost, haste };
+                self.findings.seqs.next_since = self.oldest_lock;
                 let page = find(&scan, &mut self.findings)?;
                 deletes.extend(page.found.into_iter().map(|(key, version)| (family, key, version)));
                 (page.next, page.work)
