@@ -350,6 +350,29 @@ fn is_root(path: &str) -> bool {
     return path.is_empty();
 }
 
+/// Makes the entry of `path` in its parent directory durable. Returns false if there is no parent, or if the file
+/// system gives no access to it: it may be searchable but not readable.
+///
+/// # Errors
+/// Any other error of [`Vfs::sync_dir`].
+#[doc(hidden)]
+#[cfg(target_has_atomic = "ptr")]
+pub fn sync_parent<V: Vfs>(fs: &V, path: &str) -> crate::Result<bool> {
+    let Some((parent, _)) = split(path) else { return Ok(false) };
+    // POSIX knows the working directory only as ".", and a map of paths only as "".
+    let is_working_dir = parent.is_empty();
+    for name in core::iter::once(parent).chain(is_working_dir.then_some(".")) {
+        let Err(error) = fs.sync_dir(name) else { return Ok(true) };
+        match error.kind {
+            IoErrorKind::PermissionDenied => {}
+            IoErrorKind::NotFound | IoErrorKind::InvalidInput | IoErrorKind::Unsupported
+                if is_working_dir => {}
+            _ => return Err(crate::Error::io("sync", name, error)),
+        }
+    }
+    Ok(false)
+}
+
 /// `dir/name`.
 pub fn join(dir: &str, name: &str) -> String {
     let mut path = String::with_capacity(dir.len() + 1 + name.len());

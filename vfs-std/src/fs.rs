@@ -134,7 +134,8 @@ impl Vfs for StdFs {
         sys::file_size(&self.name(path)?)?.ok_or(IoError::new(IoErrorKind::InvalidInput))
     }
 
-    /// Where a file system cannot sync a single directory, Linux syncs the whole file system instead.
+    /// Where a file system cannot sync a single directory, or the directory is writable but not readable, Linux syncs
+    /// the whole file system instead.
     fn sync_dir(&self, dir: &str) -> IoResult<()> {
         sys::sync_dir(&self.dir_name(dir)?)
     }

@@ -279,16 +279,12 @@ pub(crate) fn sync_parents<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
         return Ok(());
     }
     let mut below = dir;
-    let mut is_own = true;
     while let Some((parent, _)) = crate::vfs::split(below).filter(|parts| !matches!(parts, ("", "." | "..")))
     {
-        match fs.sync_dir(parent) {
-            Ok(()) => {}
-            // An ancestor that is searchable but not readable must have existed already.
-            Err(error) if error.kind == IoErrorKind::PermissionDenied && !is_own => return Ok(()),
-            Err(error) => return Err(Error::io("sync", parent, error)),
+        // An inaccessible ancestor was not created with `dir`, and neither were those above it.
+        if !crate::vfs::sync_parent(fs, below)? {
+            break;
         }
-        is_own = false;
         below = parent;
     }
     Ok(())

@@ -363,9 +363,7 @@ fn map_of<V: Vfs>(fs: &V, file: &V::File, len: u64) -> Option<Box<dyn VfsMap>> {
 /// Creates a directory and syncs its parent. The host is responsible for higher ancestors.
 pub(crate) fn make_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
     fs.create_dir_all(dir).at("create_dir_all", dir)?;
-    // Use "", since a file system backed by a map of paths has no ".".
-    let parent = crate::vfs::split(dir).map_or("", |(parent, _)| parent);
-    fs.sync_dir(parent).at("sync_dir", parent)
+    crate::vfs::sync_parent(fs, dir).map(drop)
 }
 
 /// Durably replaces `path` with a copy, so that other hard links do not see later writes.

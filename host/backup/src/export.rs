@@ -14,7 +14,7 @@ use nokv_client::{Client, ClockOffset, Pair, Span};
 use nokv_core::formats::KeyRef;
 use nokv_core::formats::batch::Op;
 use nokv_core::formats::redis::{self, FAMILY_SYSTEM, SYSTEM_SPACES};
-use nokv_core::vfs::{IoError, IoErrorKind};
+use nokv_core::vfs::{IoError, IoErrorKind, sync_parent};
 use nokv_db::{CfId, Db, Error, Kind, Options, StdFs, Version, WriteBatch};
 use nokv_redis_cluster::rows::is_optimized;
 
@@ -22,7 +22,7 @@ use super::families::{REDIS, is_server_metadata, numbered};
 use super::restore::check_not_restoring;
 use super::separate::{has_fence, rows_of, separated};
 use super::shift_expiry::shift_expiry;
-use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, scan, sync_dir};
+use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, pin, scan};
 
 /// Copies a snapshot of the keys from `span.start` to `span.end` into a new database in `dir`, and returns the
 /// snapshot's timestamp.
@@ -76,7 +76,8 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     db.close()?;
     // ORDER: the database is durable before it is renamed to its final path.
     fs::rename(&partial, &dir).map_err(|e| failed("rename", &dir, &e))?;
-    Ok(sync_dir(&files, &dir.parent().unwrap_or(&dir).to_string_lossy())?)
+    sync_parent(&files, &dir.to_string_lossy())?;
+    Ok(())
 }
 
 fn failed(action: &'static str, path: &Path, error: &io::Error) -> Error {

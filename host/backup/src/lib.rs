@@ -174,11 +174,13 @@ fn create_dir(fs: &impl Vfs, dir: &str) -> nokv_db::Result<()> {
         return fs.create_dir_all(dir).map_err(|e| Error::io("create", dir, e));
     }
     let parent = std::path::Path::new(dir).parent().and_then(|parent| parent.to_str());
-    if let Some(parent) = parent.filter(|parent| fs.list(parent).is_err()) {
+    let may_be_missing =
+        |dir: &str| fs.list(dir).is_err_and(|e| e.kind != nokv_core::vfs::IoErrorKind::PermissionDenied);
+    if let Some(parent) = parent.filter(|parent| !parent.is_empty() && may_be_missing(parent)) {
         create_dir(fs, parent)?;
     }
     fs.create_dir_all(dir).map_err(|e| Error::io("create", dir, e))?;
-    parent.map_or(Ok(()), |parent| sync_dir(fs, parent))
+    nokv_core::vfs::sync_parent(fs, dir).map(drop)
 }
 
 /// Locks a directory against other processes.

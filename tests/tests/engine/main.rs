@@ -26,6 +26,7 @@ mod options_page;
 mod options_reopen;
 mod options_toml;
 mod options_writes;
+mod parent_sync;
 mod priority;
 mod read_modes;
 mod reference_api;

@@ -4,8 +4,8 @@
 
 use std::fs::File;
 
-use nokv_core::vfs::IoResult;
-use rustix::fs::{FallocateFlags, RenameFlags, fallocate, renameat_with};
+use nokv_core::vfs::{IoErrorKind, IoResult};
+use rustix::fs::{FallocateFlags, OFlags, RenameFlags, fallocate, renameat_with};
 use rustix::io::Errno;
 
 use super::{Name, from_errno};
@@ -24,6 +24,18 @@ pub(crate) fn sync_data(file: &File) -> IoResult<()> {
 /// Syncs the file system that `dir` lies on.
 pub(super) fn sync_file_system(dir: &File) -> IoResult<()> {
     rustix::fs::syncfs(dir).map_err(from_errno)
+}
+
+/// Syncs the file system of a directory that cannot be opened, through an unnamed file in it. Returns false without
+/// write permission: then this process has not added a name to it.
+pub(super) fn sync_unreadable_dir(dir: &Name) -> IoResult<bool> {
+    match dir.open(OFlags::TMPFILE | OFlags::WRONLY) {
+        Ok(file) => sync_file_system(&File::from(file))?,
+        Err(error) if error.kind == IoErrorKind::PermissionDenied => return Ok(false),
+        // No descriptor of this file system is available. On Linux, `sync` waits for all of them.
+        Err(_) => rustix::fs::sync(),
+    }
+    Ok(true)
 }
 
 /// Reserves blocks and grows the file to cover them. Returns false if the file system cannot.

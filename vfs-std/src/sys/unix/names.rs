@@ -47,7 +47,7 @@ impl Name {
         self.dir.as_ref().map_or(fs::CWD, |dir| dir.0.as_fd())
     }
 
-    fn open(&self, flags: OFlags) -> IoResult<OwnedFd> {
+    pub(super) fn open(&self, flags: OFlags) -> IoResult<OwnedFd> {
         let mode = Mode::from_raw_mode(0o666);
         retry_on_intr(|| fs::openat(self.dir(), &self.path, flags | OFlags::CLOEXEC, mode))
             .map_err(from_errno)
@@ -155,7 +155,12 @@ pub(crate) fn file_size(path: &Name) -> IoResult<Option<u64>> {
 /// Some file systems cannot sync a single directory: squashfs, autofs, procfs, folders that a virtual machine shares.
 /// There the whole file system is synced instead.
 pub(crate) fn sync_dir(dir: &Name) -> IoResult<()> {
-    let dir = File::from(open_dir(dir)?);
+    let dir = File::from(match open_dir(dir) {
+        Err(error) if error.kind == IoErrorKind::PermissionDenied => {
+            return if kernel::sync_unreadable_dir(dir)? { Ok(()) } else { Err(error) };
+        }
+        opened => opened?,
+    });
     match kernel::sync_all(&dir) {
         // Of an open directory the system says these only where its file system has no such call.
         Err(error) if matches!(error.kind, IoErrorKind::InvalidInput | IoErrorKind::Unsupported) => {

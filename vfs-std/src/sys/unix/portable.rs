@@ -31,6 +31,11 @@ pub(super) const fn sync_file_system(_dir: &File) -> IoResult<()> {
     Ok(())
 }
 
+/// A directory that cannot be opened cannot be synced.
+pub(super) const fn sync_unreadable_dir(_dir: &Name) -> IoResult<bool> {
+    Ok(false)
+}
+
 pub(crate) const fn reserve(_file: &File, _offset: u64, _len: u64) -> IoResult<bool> {
     Ok(false)
 }

@@ -7,7 +7,7 @@
 //! | c. rename `CURRENT` into place | the database is complete, and the next run leaves it alone |
 //! | d. remove the marker | as after c |
 
-use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join};
+use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile, join, sync_parent};
 use nokv_db::{Error, Result};
 
 use super::manifest::{File, Manifest, NAME, PIECE, PIECE_BYTES, hash, pieces, read};
@@ -68,11 +68,8 @@ pub(super) fn download(
     let marker = join(to, &marker);
     drop(open_or_create(target, &marker)?);
     // ORDER: the marker is durable before any file that it explains.
-    std::path::Path::new(to)
-        .ancestors()
-        .filter_map(|dir| dir.to_str())
-        .take(2)
-        .try_for_each(|dir| sync_dir(target, dir))?;
+    sync_dir(target, to)?;
+    sync_parent(target, to)?;
     let directories: Vec<String> = manifest.directories.iter().map(|dir| join(to, dir)).collect();
     for dir in &directories {
         target.create_dir_all(dir).map_err(|e| Error::io("create", dir, e))?;
