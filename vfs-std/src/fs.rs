@@ -125,7 +125,8 @@ impl Vfs for StdFs {
         sys::unlink(&self.name(path)?)
     }
 
-    /// Names that are not UTF-8 cannot be the engine's and are left out.
+    /// Names that are not UTF-8 cannot be the engine's and are left out. On Unix, a symbolic link is listed as a file
+    /// with two links and the length of its target.
     fn list(&self, dir: &str) -> IoResult<Vec<DirEntry>> {
         sys::list(&self.dir_name(dir)?)
     }

@@ -2,7 +2,8 @@
 //!
 //! For POSIX systems and Windows. Maps need Linux and the feature `mmap`.
 //!
-//! Names are only ever joined by the engine. The last part of a path is never followed as a symbolic link.
+//! Names are only ever joined by the engine. A symbolic link to a file is never followed for writing, and on Windows
+//! not for reading either.
 #![deny(unsafe_code)]
 #![cfg(any(unix, windows))]
 

@@ -122,7 +122,7 @@ fn a_file_that_is_open_only_for_reading_can_be_synced() {
 
 #[test]
 #[cfg_attr(windows, ignore = "creating a symbolic link needs a privilege, and Wine creates none")]
-fn symbolic_links_are_not_followed() {
+fn symbolic_links_are_not_followed_for_writing() {
     let (_guard, dir) = dir();
     let (target, link) = (join(&dir, "target"), join(&dir, "link"));
     fs::write(&target, "elsewhere").unwrap();
@@ -131,11 +131,12 @@ fn symbolic_links_are_not_followed() {
     #[cfg(windows)]
     std::os::windows::fs::symlink_file(&target, &link).unwrap();
     let fs = StdFs::new();
-    for mode in [OpenMode::Read, OpenMode::ReadWrite] {
-        assert_eq!(fs.open(&link, mode).unwrap_err().kind, IoErrorKind::InvalidInput);
+    let expected = if cfg!(unix) { Ok(9) } else { Err(IoErrorKind::InvalidInput) };
+    for size in [fs.size(&link), fs.open(&link, OpenMode::Read).and_then(|file| file.size())] {
+        assert_eq!(size.map_err(|error| error.kind), expected);
     }
+    assert_eq!(fs.open(&link, OpenMode::ReadWrite).unwrap_err().kind, IoErrorKind::InvalidInput);
     assert_eq!(fs.create(&link).unwrap_err().kind, IoErrorKind::AlreadyExists);
-    assert_eq!(fs.size(&link).unwrap_err().kind, IoErrorKind::InvalidInput);
     assert_eq!(fs.lock(&link).unwrap_err().kind, IoErrorKind::InvalidInput);
     fs.unlink(&link).unwrap();
     assert_eq!(std::fs::read(&target).unwrap(), b"elsewhere");

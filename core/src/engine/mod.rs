@@ -48,6 +48,7 @@ mod flush;
 mod full_compaction;
 mod gc;
 mod ingest;
+mod links;
 mod maintenance;
 mod open;
 mod options;

@@ -264,6 +264,7 @@ pub(crate) fn open_dir<V: Vfs>(fs: &V, dir: &str, create: bool) -> Result<(V, An
 }
 
 pub(crate) fn take_lock<V: Vfs>(fs: &V, dir: &str) -> Result<V::Lock> {
+    super::links::refuse_linked_tree(fs, dir)?;
     let path = join(dir, "LOCK");
     fs.lock(&path).map_err(|error| match error.kind {
         IoErrorKind::WouldBlock => {

@@ -41,7 +41,8 @@ pub(crate) fn list_segments<V: Vfs>(fs: &V, dir: &str) -> Result<Vec<(u16, u32, 
         Err(error) => return Err(Error::io("list", root, error)),
     };
     let mut segments = Vec::new();
-    for entry in buckets.iter().filter(|entry| entry.is_dir) {
+    // A symbolic link to a directory is listed as a file with two links.
+    for entry in buckets.iter().filter(|entry| entry.is_dir || entry.links > 1) {
         let Some(bucket) = entry.name.strip_prefix("bucket-").and_then(|n| number::<u16>(n, 3)) else {
             continue;
         };

@@ -16,6 +16,8 @@ mod golden;
 mod handle;
 mod hostile_found;
 mod hot_keys;
+#[cfg(unix)]
+mod linked_tree;
 mod log_ahead;
 mod model;
 mod model_found;

@@ -57,15 +57,15 @@ impl Name {
         retry_on_intr(|| fs::statat(self.dir(), &self.path, AtFlags::SYMLINK_NOFOLLOW))
     }
 
-    fn link(&self, to: &Self) -> Result<(), Errno> {
-        fs::linkat(self.dir(), &self.path, to.dir(), &to.path, AtFlags::empty())
+    fn link(&self, to: &Self, flags: AtFlags) -> Result<(), Errno> {
+        fs::linkat(self.dir(), &self.path, to.dir(), &to.path, flags)
     }
 }
 
-/// Opens a file. A symbolic link in the last part of the path is not followed.
+/// Opens a file. A symbolic link in the last part of the path is followed only for reading.
 pub(crate) fn open(name: &Name, mode: Open) -> IoResult<File> {
     let flags = match mode {
-        Open::Read => OFlags::RDONLY,
+        Open::Read => return name.open(OFlags::RDONLY).map(File::from),
         Open::Write => OFlags::RDWR,
         Open::WriteOrCreate => OFlags::RDWR | OFlags::CREATE,
         Open::Create => OFlags::RDWR | OFlags::CREATE | OFlags::EXCL,
@@ -104,7 +104,7 @@ pub(crate) fn rename_noreplace(from: &Name, to: &Name) -> IoResult<()> {
     if kernel::rename_noreplace(from, to)? {
         return Ok(());
     }
-    match from.link(to) {
+    match from.link(to, AtFlags::empty()) {
         Ok(()) => unlink(from),
         Err(errno) if has_no_links(errno) => Err(IoError::new(IoErrorKind::Unsupported)),
         Err(errno) => Err(from_errno(errno)),
@@ -117,7 +117,8 @@ fn has_no_links(errno: Errno) -> bool {
 }
 
 pub(crate) fn link(from: &Name, to: &Name) -> IoResult<()> {
-    from.link(to).map_err(from_errno)
+    // A relative symbolic link would lead elsewhere from another directory.
+    from.link(to, AtFlags::SYMLINK_FOLLOW).map_err(from_errno)
 }
 
 pub(crate) fn unlink(name: &Name) -> IoResult<()> {
@@ -138,6 +139,13 @@ pub(crate) fn list(dir: &Name) -> IoResult<Vec<DirEntry>> {
             Err(Errno::NOENT) => continue,
             Err(errno) => return Err(from_errno(errno)),
         };
+        if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
+            let target = dir.fd().and_then(|dir| fs::statat(dir, name, AtFlags::empty()));
+            let size = target.unwrap_or(stat).st_size as u64;
+            // Never a directory, so that a recursive move or removal stays in its own tree.
+            entries.push(DirEntry { name: name.to_owned(), size, is_dir: false, links: 2 });
+            continue;
+        }
         let is_dir = is_dir(&stat);
         let links = u32::try_from(u128::from(stat.st_nlink)).unwrap_or(u32::MAX);
         let (size, links) = if is_dir { (0, 1) } else { (stat.st_size as u64, links) };
@@ -146,9 +154,9 @@ pub(crate) fn list(dir: &Name) -> IoResult<Vec<DirEntry>> {
     Ok(entries)
 }
 
-/// The length of a regular file; `None` for anything else, a symbolic link included.
+/// The length of a regular file, also through a symbolic link; `None` for anything else.
 pub(crate) fn file_size(path: &Name) -> IoResult<Option<u64>> {
-    let stat = path.stat().map_err(from_errno)?;
+    let stat = retry_on_intr(|| fs::statat(path.dir(), &path.path, AtFlags::empty())).map_err(from_errno)?;
     Ok(FileType::from_raw_mode(stat.st_mode).is_file().then_some(stat.st_size as u64))
 }
 
