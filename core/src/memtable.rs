@@ -14,17 +14,20 @@ use crate::read::range_set::RangeSet;
 
 mod fences;
 mod filter;
+mod preallocated;
 mod sample;
 
 pub(crate) use fences::FENCE_STRIDE;
 use fences::Fences;
 use filter::KeyFilter;
+use preallocated::Preallocated;
 use sample::WriteSample;
 pub(crate) use sample::{SampledWrite, separated_bytes};
 
 /// Entries not yet in a table. Shared: writers insert, readers read, both at once.
 pub struct Memtable<I> {
     index: Arc<I>,
+    preallocated: Option<Preallocated>,
     keys: KeyFilter,
     ranges: RwLock<RangeSet>,
     has_ranges: AtomicBool,
@@ -69,8 +72,10 @@ impl<I: MemIndex> Memtable<I> {
     /// An empty memtable of about `bytes`, whose records start in `wal_segment` and whose seqs start at
     /// `first_seq`.
     pub fn new(config: &I::Config, bytes: usize, wal_segment: u32, first_seq: Seq) -> Self {
+        let index = Arc::new(I::new(config, bytes));
         Self {
-            index: Arc::new(I::new(config, bytes)),
+            preallocated: Preallocated::detect(index.memory_bytes(), bytes),
+            index,
             keys: KeyFilter::new(bytes),
             ranges: RwLock::new(RangeSet::new()),
             has_ranges: AtomicBool::new(false),
@@ -140,6 +145,9 @@ impl<I: MemIndex> Memtable<I> {
             expires_at: op.expires_at,
             value: op.value,
         };
+        if let Some(preallocated) = &self.preallocated {
+            preallocated.add_entry(op.key.user_key.len() + op.value.len());
+        }
         self.sample.offer(op.key, &entry, earlier);
         // ORDER: update the filter before the index, so that it has no false negatives.
         self.keys.add(hash);
@@ -265,9 +273,11 @@ impl<I: MemIndex> Memtable<I> {
         !self.has_versions.load(Ordering::Acquire)
     }
 
-    /// Bytes of memory it holds.
+    /// Bytes of memory it holds, without the unused part of a preallocated index.
     pub fn memory_bytes(&self) -> usize {
-        self.index.memory_bytes() + self.keys.memory_bytes() + self.range_bytes.load(Ordering::Relaxed)
+        let held = self.index.memory_bytes();
+        let used = self.preallocated.as_ref().map_or(held, |preallocated| preallocated.used_bytes(held));
+        used + self.keys.memory_bytes() + self.range_bytes.load(Ordering::Relaxed)
     }
 
     /// Holds neither entries nor range deletes.
