@@ -25,7 +25,7 @@ pub trait Cursor {
     fn seek(&mut self, key: KeyRef<'_>) -> Result<()>;
 
     /// Hints at an upcoming seek to `key`, so that the cursor can [prefetch](crate::prefetch) while others seek.
-    /// May invalidate the cursor.
+    /// May invalidate the cursor, but must not change the result of any seek.
     fn prepare_seek(&mut self, key: KeyRef<'_>) {
         let _ = key;
     }
@@ -40,7 +40,8 @@ pub trait Cursor {
     fn prev_key(&mut self) -> Result<()>;
 
     /// Advances from a key whose newest entry is a tombstone of version MAX. May skip keys before `limit` that have
-    /// only version MAX entries and no value visible at `seq`. The cursor must be valid.
+    /// only version MAX entries and no value visible at `seq`. Value pointers and expired values count as values. The
+    /// cursor must be valid. The engine calls this only on a memtable without other versions up to `seq`.
     fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
         let _ = (seq, limit);
         self.next_key()

@@ -11,6 +11,9 @@ use crate::cursor::Cursor;
 /// Any number of threads insert and read at once. An entry is visible to a read that starts after its
 /// `insert` returned; a read that runs beside it sees all of it or nothing. Nothing is ever removed: memory
 /// goes when the last owner of the index and of its cursors goes. Range deletes never come here.
+///
+/// Keys sort as [`KeyRef`] does: by column family, then by their bytes. The package `nokv-conformance` checks an
+/// implementation.
 pub trait MemIndex: Send + Sync + Sized + 'static {
     /// Options for a new index.
     type Config: Clone + Send + Sync + 'static;
@@ -24,10 +27,10 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     /// concurrent ones.
     type Cursor: Cursor + Send + 'static;
 
-    /// An empty index that will hold about `bytes` of keys and values.
+    /// An empty index that will hold about `bytes` of keys and values. That is no limit: inserts beyond it must succeed.
     fn new(config: &Self::Config, bytes: usize) -> Self;
 
-    /// Adds an entry. No two entries of a key have the same version and seq.
+    /// Adds an entry. No two entries of a key have the same version and seq. They arrive in any order.
     fn insert(&self, key: KeyRef<'_>, entry: &EntryRef<'_>);
 
     /// The entries of `key`.
@@ -42,7 +45,8 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     /// A cursor that is not yet on a key.
     fn cursor(self: &Arc<Self>) -> Self::Cursor;
 
-    /// Bytes of memory that the index holds, allocated but unused ones included.
+    /// Bytes of memory that the index holds, allocated but unused ones included. The engine flushes by this count. If
+    /// an empty index already holds half of its size or more, the engine estimates the used part itself.
     fn memory_bytes(&self) -> usize;
 
     /// Whether [`MemIndex::prepare_memory`] has work.
@@ -55,7 +59,7 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
     #[doc(hidden)]
     fn prepare_memory(&self) {}
 
-    /// How many entries it holds.
+    /// How many entries it holds, counting every version and tombstone.
     fn len(&self) -> usize;
 
     /// True when it holds none.

@@ -8,6 +8,10 @@
 //! - a rename is atomic where [`Capabilities::atomic_rename`] says so.
 //!
 //! After a failed write or sync, the caller must stop using the file. Implementations never retry a sync.
+//!
+//! A write is visible at once through every handle and name of the file. A call on a missing file, and the listing of
+//! a missing directory, fail with [`IoErrorKind::NotFound`]. Names keep their case. The package `nokv-conformance`
+//! checks an implementation.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -93,7 +97,8 @@ pub struct Capabilities {
     pub maps: bool,
     /// A rename over an existing name leaves the old or the new file after a crash, never neither.
     pub atomic_rename: bool,
-    /// Directory entries need [`Vfs::sync_dir`] to become durable. If false, they are durable immediately.
+    /// Directory entries need [`Vfs::sync_dir`] to become durable. If false, they are durable immediately, and
+    /// `sync_dir` just returns `Ok`.
     pub directory_sync: bool,
     /// [`Vfs::link`] works.
     pub hard_links: bool,
@@ -117,7 +122,8 @@ pub struct DirEntry {
     pub size: u64,
     /// Is it a directory?
     pub is_dir: bool,
-    /// The hard link count; 1 if links are unsupported.
+    /// The hard link count; 1 if links are unsupported. The engine does not modify a file with more. A symbolic link
+    /// counts as 2.
     pub links: u32,
 }
 
@@ -164,17 +170,17 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     /// Makes a directory and its parents; fine if it is there.
     fn create_dir_all(&self, path: &str) -> IoResult<()>;
 
-    /// Renames a file, replacing `to`.
+    /// Renames a file, replacing `to`. Open handles stay with their files.
     fn rename(&self, from: &str, to: &str) -> IoResult<()>;
 
     /// Renames a file; [`IoErrorKind::AlreadyExists`] if `to` is taken, [`IoErrorKind::Unsupported`] if the file system
-    /// cannot do both in one step.
+    /// cannot do both in one step. The engine then uses [`Vfs::rename`] under its lock.
     fn rename_noreplace(&self, from: &str, to: &str) -> IoResult<()>;
 
-    /// Creates `to` as a hard link to `from`.
+    /// Creates `to` as a hard link to `from`. Called only with [`Capabilities::hard_links`].
     fn link(&self, from: &str, to: &str) -> IoResult<()>;
 
-    /// Removes a name. An open file stays readable until it is closed.
+    /// Removes a name. An open file stays readable, and can be synced, until it is closed.
     fn unlink(&self, path: &str) -> IoResult<()>;
 
     /// The names in a directory, in no particular order.
@@ -184,15 +190,20 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     fn size(&self, path: &str) -> IoResult<u64>;
 
     /// Makes the entries of `dir` durable.
+    ///
+    /// The engine also syncs the ancestors of a new database, up to the first that gives
+    /// [`IoErrorKind::PermissionDenied`]. For the working directory it tries `""`, and after [`IoErrorKind::NotFound`] or
+    /// [`IoErrorKind::InvalidInput`], `"."`.
     fn sync_dir(&self, dir: &str) -> IoResult<()>;
 
-    /// Takes the lock file `path`, made if it is missing; [`IoErrorKind::WouldBlock`] if it is held.
+    /// Takes the lock file `path`, made if it is missing; [`IoErrorKind::WouldBlock`] if it is held, even by this
+    /// process.
     fn lock(&self, path: &str) -> IoResult<Self::Lock>;
 
     /// Bytes that can still be written below `dir`; `u64::MAX` if unknown.
     fn free_space(&self, dir: &str) -> IoResult<u64>;
 
-    /// Files take space in multiples of this many bytes. [`Store`](crate::Store) sizes its reserve by it.
+    /// Files take space in multiples of this many bytes, at least 1. [`Store`](crate::Store) sizes its reserve by it.
     fn allocation_bytes(&self) -> u64 {
         4096
     }
@@ -250,7 +261,7 @@ pub trait VfsFile: Send + Sync + 'static {
         false
     }
 
-    /// Several reads at once; all are filled, or it is an error.
+    /// Several reads at once; all are filled, or it is the error of [`VfsFile::read_exact_at`].
     fn read_many(&self, requests: &mut [ReadRequest<'_>]) -> IoResult<()> {
         requests.iter_mut().try_for_each(|r| self.read_exact_at(r.buf, r.offset))
     }
@@ -264,7 +275,8 @@ pub trait VfsFile: Send + Sync + 'static {
     fn set_len(&self, len: u64) -> IoResult<()>;
 
     /// Reserves blocks for `len` bytes at `offset` and grows the length to cover them, so that writes and map
-    /// stores there cannot run out of space. Bytes that are added read as zeros.
+    /// stores there cannot run out of space. Bytes that are added read as zeros. After [`IoErrorKind::Unsupported`], the
+    /// engine uses [`VfsFile::set_len`].
     fn allocate(&self, offset: u64, len: u64) -> IoResult<()>;
 
     /// Waits for the previous write-back of this file, and starts one for the bytes written since. It makes nothing
@@ -284,19 +296,19 @@ pub trait VfsFile: Send + Sync + 'static {
         false
     }
 
-    /// Makes bytes and length durable.
+    /// Makes bytes and length durable, whichever handle wrote them. It also works on a read-only handle.
     fn sync(&self) -> IoResult<()>;
 
     /// Length in bytes.
     fn size(&self) -> IoResult<u64>;
 
-    /// Maps the first `len` bytes for writing; they must be allocated. `Unsupported` without
-    /// [`Capabilities::maps`].
+    /// Maps the first `len` bytes for writing; they must be allocated. Called only with [`Capabilities::maps`].
+    /// After [`IoErrorKind::Unsupported`], the engine uses positional writes.
     fn map(&self, len: u64) -> IoResult<Box<dyn VfsMap>>;
 }
 
 /// A writable map of a file. Stores reach the kernel at once and survive a process crash; they are
-/// durable after [`VfsMap::flush`]. Reads of the file see them.
+/// durable after [`VfsMap::flush`]. Reads of the file see them, and the map sees writes to the file.
 pub trait VfsMap: Send + Sync + 'static {
     /// Copies `bytes` to `offset`. Must lie within the map. Callers never store overlapping ranges at once.
     fn store(&self, offset: u64, bytes: &[u8]);

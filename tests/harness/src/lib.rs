@@ -38,3 +38,5 @@ pub mod recycled_log;
 pub mod serializable;
 #[cfg(not(shuttle))]
 pub mod small_db;
+
+pub use nokv_conformance::each_index_law;

@@ -5,11 +5,39 @@
 //! and the law `random_operations` does the same with a generator of its own.
 
 use nokv_core::MemIndex;
+use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
 use nokv_harness::each_index_law;
 
 /// An empty index. Under Miri its chunks stay small: large allocations are slow there.
 fn make<I: MemIndex<Config = ()>>() -> I {
     I::new(&(), if cfg!(miri) { 0 } else { 1 << 20 })
+}
+
+/// Memory that is counted is at least what was put in, and not twice as much.
+fn check_overhead<I: MemIndex<Config = ()>>() {
+    let index = make::<I>();
+    let before = index.memory_bytes();
+    assert!(before < 1 << 20, "an empty index holds {before} bytes");
+    let (count, value) = (if cfg!(miri) { 20 } else { 2000u64 }, [1u8; 500]);
+    let mut last = before;
+    for i in 0..count {
+        let entry = EntryRef {
+            version: Version::MAX,
+            seq: Seq(i + 1),
+            kind: Kind::Put,
+            meta: 0,
+            expires_at: 0,
+            value: &value,
+        };
+        index.insert(KeyRef::new(CfId::DEFAULT, &i.to_be_bytes()), &entry);
+        let now = index.memory_bytes();
+        assert!(now >= last);
+        last = now;
+    }
+    let payload = count as usize * (8 + value.len());
+    assert!(last - before + (64 << 10) >= payload && last >= payload, "{last} bytes for {payload}");
+    assert!(cfg!(miri) || last <= 2 * payload + before, "{last} bytes for {payload}");
+    assert_eq!(index.len(), count as usize);
 }
 
 macro_rules! tests {
@@ -18,6 +46,11 @@ macro_rules! tests {
         fn $law() {
             nokv_harness::laws::index::$law(&super::make::<Index>);
         })*
+
+        #[test]
+        fn memory_stays_below_twice_the_payload() {
+            super::check_overhead::<Index>();
+        }
     };
 }
 

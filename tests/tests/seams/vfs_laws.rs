@@ -2,15 +2,16 @@
 
 use std::sync::Mutex;
 
+use nokv_conformance::vfs::check_builtin_vfs;
 use nokv_core::vfs::{Capabilities, Vfs};
-use nokv_harness::laws::vfs::check_vfs;
+use nokv_testkit::AnyFs;
 use nokv_vfs_mem::{FaultFs, MemFs};
 use nokv_vfs_std::StdFs;
 use tempfile::TempDir;
 
 fn check_std(fs: StdFs) {
     let dirs: Mutex<Vec<TempDir>> = Mutex::new(Vec::new());
-    check_vfs(|| {
+    check_builtin_vfs(|| {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_str().unwrap().to_owned();
         dirs.lock().unwrap().push(dir);
@@ -19,10 +20,10 @@ fn check_std(fs: StdFs) {
 }
 
 fn check_mem<V: Vfs>(make: impl Fn() -> V) {
-    check_vfs(|| {
+    check_builtin_vfs(|| {
         let fs = make();
         fs.create_dir_all("some/dir").unwrap();
-        (fs, "some/dir".to_owned())
+        (AnyFs::new(fs), "some/dir".to_owned())
     });
 }
 
@@ -41,8 +42,8 @@ fn files_without_maps() {
 #[test]
 fn memory() {
     check_mem(MemFs::new);
-    check_vfs(|| (MemFs::new(), String::new()));
-    check_vfs(|| (MemFs::new(), "/".to_owned()));
+    check_builtin_vfs(|| (MemFs::new(), String::new()));
+    check_builtin_vfs(|| (MemFs::new(), "/".to_owned()));
 }
 
 #[test]

@@ -4,8 +4,6 @@ mod chip;
 mod damage;
 mod files;
 mod import;
-#[path = "../../../../tests/harness/src/laws/vfs.rs"]
-mod laws;
 mod limits;
 mod model;
 mod mounting;
@@ -44,7 +42,7 @@ fn contents(vfs: &impl Vfs, path: &str) -> Vec<u8> {
 }
 
 fn check_laws<const WRITE: usize, const READ: usize, const ERASE: usize>() {
-    laws::check_vfs(|| {
+    nokv_conformance::vfs::check_builtin_vfs(|| {
         let vfs = FlashVfs::mount(Chip::<WRITE, READ, ERASE>::blank(3584 * KIB)).unwrap();
         vfs.create_dir_all("/laws").unwrap();
         (vfs, "/laws".to_owned())

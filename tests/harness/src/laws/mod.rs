@@ -1,4 +1,3 @@
-//! Conformance suites ("laws") that every implementation of an extension trait must pass.
+//! The conformance checks ("laws") of the extension traits, re-exported from `nokv-conformance`.
 
-pub mod index;
-pub mod vfs;
+pub use nokv_conformance::{index, vfs};

@@ -9,14 +9,11 @@ use crate::StdFs;
 use crate::tests::dir;
 
 // The suite `seams` checks the same, but needs the whole workspace built for Windows.
-#[path = "../../../../tests/harness/src/laws/vfs.rs"]
-mod laws;
-
 #[test]
 fn the_vfs_laws_hold_with_backslashes_in_the_path() {
     let (_guard, dir) = dir();
     let count = std::cell::Cell::new(0);
-    laws::check_vfs(|| {
+    nokv_conformance::vfs::check_builtin_vfs(|| {
         let dir = format!(r"{dir}\{}", count.replace(count.get() + 1));
         fs::create_dir(&dir).unwrap();
         (StdFs::new(), dir)

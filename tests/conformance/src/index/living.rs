@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
-use nokv_core::formats::{EntryRef, Kind, Seq, Version};
+use nokv_core::formats::{CfId, EntryRef, KeyRef, Kind, Seq, Version};
 use nokv_core::{Cursor, MemIndex};
 
 use super::{Course, key, put, sized};
@@ -86,6 +86,10 @@ fn check_walk<I: MemIndex>(
             (false, false) => cursor.prev_key(),
         }
         .unwrap();
+        if cursor.valid() {
+            let order = cursor.key().user_key.cmp(&stands_on[..]);
+            assert!(if is_forward { order.is_gt() } else { order.is_lt() }, "a step must advance");
+        }
     }
     left.for_each(|(name, history)| check(name, history));
 }
@@ -140,4 +144,37 @@ pub fn readers_find_what_comes_back<I: MemIndex>(make: &impl Fn() -> I) {
         }
         done.store(1, Ordering::Release);
     });
+}
+
+/// A skip stops at every form of value, and at a limit in another column family, on the key's newest entry.
+pub fn skips_stop_at_values_and_limits<I: MemIndex>(make: &impl Fn() -> I) {
+    let value = put(u64::MAX, 9, b"v");
+    let stop = KeyRef::new(CfId(1), b"m");
+    for (entry, limit) in [
+        (EntryRef { kind: Kind::Pointer, ..value }, None),
+        (EntryRef { value: b"", ..value }, None),
+        (EntryRef { expires_at: 1, ..value }, None),
+        (delete(9), Some(stop)),
+    ] {
+        let index = Arc::new(make());
+        for (seq, (cf, name)) in (1..).zip([(0, b"a"), (0, b"b"), (1, b"m"), (2, b"y"), (2, b"z")]) {
+            index.insert(KeyRef::new(CfId(cf), name), &delete(seq));
+        }
+        index.insert(stop, &entry);
+        for is_forward in [true, false] {
+            let mut cursor = index.cursor();
+            if is_forward { cursor.seek_first() } else { cursor.seek_last() }.unwrap();
+            for _ in 0..2 {
+                if cursor.valid() && cursor.key() != stop {
+                    if is_forward {
+                        cursor.next_living(Seq(9), limit)
+                    } else {
+                        cursor.prev_living(Seq(9), limit)
+                    }
+                    .unwrap();
+                }
+            }
+            assert!(cursor.valid() && cursor.entry() == Some(entry), "a skip passed a value or its limit");
+        }
+    }
 }

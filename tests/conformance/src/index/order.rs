@@ -1,138 +1,13 @@
-//! The laws of [`MemIndex`]: every index passes [`check_index`], or has a test of each law by [`each_index_law`].
-//!
-//! Who may call it: the suites; each law gets a function that makes an empty index. Random parts run from fixed
-//! seeds. Counts shrink under Miri (second number of `sized`), which runs the suite too; no law is left out there.
-//!
-//! [`each_index_law`]: crate::each_index_law
-
-mod living;
-mod model;
-mod threads;
+//! Checks of key order, seeks and steps.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread;
 
-use nokv_core::formats::{CfId, EntryRef, KeyBuf, KeyRef, Kind, Seq, Version};
+use nokv_core::formats::{CfId, KeyBuf};
 use nokv_core::{Cursor, MemIndex};
 
-pub use living::{readers_find_what_comes_back, steps_leave_out_only_deleted_keys};
-pub use model::{Op, check_ops, random_operations, random_ops};
-pub use threads::{
-    readers_beside_a_growing_node, readers_beside_writers, writers_in_one_place, writers_of_the_same_keys,
-};
-
-/// A count, and the one under Miri, where a second has a few thousand steps of an index.
-const fn sized<T: Copy>(full: T, under_miri: T) -> T {
-    if cfg!(miri) { under_miri } else { full }
-}
-
-/// Calls the macro `$with` with the names of all laws: each is a function of this module.
-#[macro_export]
-macro_rules! each_index_law {
-    ($with:ident) => {
-        $with! {
-            empty_index
-            order_and_moves
-            versions_within_a_key
-            prefixes_of_one_another
-            every_byte_value
-            long_keys
-            fields_are_kept
-            families_are_apart
-            cursor_outlives_the_handle
-            cursor_stays_while_others_insert
-            memory_is_counted
-            random_operations
-            steps_leave_out_only_deleted_keys
-            readers_find_what_comes_back
-            readers_beside_writers
-            readers_beside_a_growing_node
-            writers_of_the_same_keys
-            writers_in_one_place
-        }
-    };
-}
-
-/// Runs every law on indexes that `make` makes, each empty.
-pub fn check_index<I: MemIndex>(make: impl Fn() -> I) {
-    macro_rules! run {
-        ($($law:ident)*) => { $($law(&make);)* };
-    }
-    each_index_law!(run);
-}
-
-/// An xorshift64* generator. The model and crash campaigns keep it instead of `nokv_testkit::Rng`, because their seeds
-/// must go on finding the planted bugs.
-#[derive(Debug, Clone)]
-pub struct Course(u64);
-
-impl Course {
-    /// The course of `seed`.
-    pub const fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
-    }
-
-    /// The next number.
-    pub const fn next(&mut self) -> u64 {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
-    }
-
-    /// A number below `end`.
-    pub const fn below(&mut self, end: u64) -> u64 {
-        (self.next() >> 16) % end
-    }
-
-    /// Puts `items` into a random order.
-    pub fn shuffle<T>(&mut self, items: &mut [T]) {
-        for i in (1..items.len()).rev() {
-            items.swap(i, self.below(i as u64 + 1) as usize);
-        }
-    }
-}
-
-fn put(version: u64, seq: u64, value: &[u8]) -> EntryRef<'_> {
-    EntryRef { version: Version(version), seq: Seq(seq), kind: Kind::Put, meta: 0, expires_at: 0, value }
-}
-
-fn key(user_key: &[u8]) -> KeyRef<'_> {
-    KeyRef::new(CfId::DEFAULT, user_key)
-}
-
-/// All keys, forward.
-fn keys_of<C: Cursor>(cursor: &mut C) -> Vec<KeyBuf> {
-    let mut keys = Vec::new();
-    cursor.seek_first().unwrap();
-    while cursor.valid() {
-        keys.push(cursor.key().to_buf());
-        cursor.next_key().unwrap();
-    }
-    keys
-}
-
-/// All keys, backward.
-fn keys_back<C: Cursor>(cursor: &mut C) -> Vec<KeyBuf> {
-    let mut keys = Vec::new();
-    cursor.seek_last().unwrap();
-    while cursor.valid() {
-        keys.push(cursor.key().to_buf());
-        cursor.prev_key().unwrap();
-    }
-    keys
-}
-
-/// The stamps and values of the entries that the cursor's key has.
-fn stamps<C: Cursor>(cursor: &mut C) -> Vec<(u64, u64, Vec<u8>)> {
-    let mut found = Vec::new();
-    while let Some(entry) = cursor.entry() {
-        found.push((entry.version.0, entry.seq.0, entry.value.to_vec()));
-        cursor.next_entry().unwrap();
-    }
-    found
-}
+use super::{Course, key, keys_back, keys_of, put, sized};
 
 /// Inserts `keys` in random order and checks every move from every key and from between the keys.
 fn check_moves<I: MemIndex>(index: I, mut keys: Vec<KeyBuf>, seed: u64) {
@@ -208,15 +83,6 @@ fn check_stand<C: Cursor>(cursor: &mut C, keys: &[KeyBuf], at: usize) {
     assert_eq!(cursor.valid().then(|| cursor.key().to_buf()).as_ref(), keys.get(at.wrapping_sub(1)));
 }
 
-/// An empty index has no key.
-pub fn empty_index<I: MemIndex>(make: &impl Fn() -> I) {
-    let index = &make();
-    assert_eq!(index.len(), 0);
-    assert!(index.is_empty());
-    assert!(index.entries(key(b"")).next().is_none());
-    assert!(index.entries(key(b"a")).next().is_none());
-}
-
 /// Keys in order; a new cursor and one on an empty index stand on nothing.
 pub fn order_and_moves<I: MemIndex>(make: &impl Fn() -> I) {
     let index = Arc::new(make());
@@ -237,41 +103,6 @@ pub fn order_and_moves<I: MemIndex>(make: &impl Fn() -> I) {
     let keys =
         (0..count).map(|i| KeyBuf { cf: CfId(0), user_key: format!("user{:09}", i * 37 % 9973).into() });
     check_moves(index, keys.collect(), 3);
-}
-
-/// The entries of a key come newest first, in whatever order they were inserted.
-pub fn versions_within_a_key<I: MemIndex>(make: &impl Fn() -> I) {
-    let mut want: Vec<(u64, u64)> =
-        vec![(u64::MAX, 3), (u64::MAX, 90), (0, 1), (0, 2), (7, 70), (7, 6), (8, 5)];
-    want.extend((100..sized(160, 110)).map(|i| (i * 7 % 31, i)));
-    let mut order = want.clone();
-    want.sort();
-    want.reverse();
-    for seed in 0..4 {
-        Course::new(seed).shuffle(&mut order);
-        let index = Arc::new(make());
-        for (i, (version, seq)) in order.iter().enumerate() {
-            index.insert(key(b"k"), &put(*version, *seq, &seq.to_le_bytes()));
-            assert_eq!(index.len(), i + 1);
-        }
-        index.insert(key(b"j"), &put(1, 1000, b""));
-        index.insert(key(b"l"), &put(1, 1001, b""));
-        let got: Vec<_> = index.entries(key(b"k")).map(|e| (e.version.0, e.seq.0)).collect();
-        assert_eq!(got, want);
-        assert!(index.entries(key(b"k")).all(|e| e.value == e.seq.0.to_le_bytes()));
-        let mut cursor = index.cursor();
-        cursor.seek(key(b"k")).unwrap();
-        let walked: Vec<_> = stamps(&mut cursor).iter().map(|s| (s.0, s.1)).collect();
-        assert_eq!(walked, want);
-        assert!(cursor.valid() && cursor.key() == key(b"k") && cursor.entry().is_none());
-        cursor.prev_key().unwrap();
-        assert_eq!(cursor.key(), key(b"j"));
-        cursor.next_key().unwrap();
-        assert_eq!(cursor.entry().map(|e| (e.version.0, e.seq.0)), want.first().copied());
-        cursor.next_entry().unwrap();
-        cursor.next_key().unwrap();
-        assert_eq!(cursor.key(), key(b"l"));
-    }
 }
 
 /// Keys that are prefixes of others, around the lengths of a byte.
@@ -322,31 +153,6 @@ pub fn long_keys<I: MemIndex>(make: &impl Fn() -> I) {
     }
     keys.push(KeyBuf { cf: CfId(0), user_key: vec![b'k'; long] });
     check_moves(index, keys, 9);
-}
-
-/// Every field of an entry, and its value, comes back.
-pub fn fields_are_kept<I: MemIndex>(make: &impl Fn() -> I) {
-    let index = &make();
-    let kinds = [Kind::Put, Kind::Pointer, Kind::Delete, Kind::Purge];
-    let large = vec![0x5a; sized(3 << 20, 9000)];
-    let mut inserted = Vec::new();
-    for meta in 0..=255u8 {
-        inserted.push(EntryRef {
-            version: Version(u64::MAX - u64::from(meta)),
-            seq: Seq(Seq::MAX.0 - u64::from(meta)),
-            kind: kinds[meta as usize % 4],
-            meta,
-            expires_at: [0, 1, u64::MAX][meta as usize % 3],
-            value: match meta {
-                0 => &large,
-                meta => &large[..meta as usize % 40],
-            },
-        });
-    }
-    for entry in inserted.iter().rev() {
-        index.insert(key(b"meta"), entry);
-    }
-    assert!(index.entries(key(b"meta")).eq(inserted.iter().copied()));
 }
 
 /// The order is by family first, whatever bytes the keys have.
@@ -412,23 +218,4 @@ pub fn cursor_stays_while_others_insert<I: MemIndex>(make: &impl Fn() -> I) {
         let found = cursor.valid().then(|| (cursor.key().user_key.to_vec(), cursor.entry().unwrap().seq.0));
         assert_eq!(found, want.map(|(key, seq)| (key.clone(), *seq)));
     }
-}
-
-/// Memory that is counted is at least what was put in, and not twice as much.
-pub fn memory_is_counted<I: MemIndex>(make: &impl Fn() -> I) {
-    let index = &make();
-    let before = index.memory_bytes();
-    assert!(before < 1 << 20, "an empty index holds {before} bytes");
-    let (count, value) = (sized(2000u64, 20), [1u8; 500]);
-    let mut last = before;
-    for i in 0..count {
-        index.insert(key(&i.to_be_bytes()), &put(u64::MAX, i + 1, &value));
-        let now = index.memory_bytes();
-        assert!(now >= last);
-        last = now;
-    }
-    let payload = count as usize * (8 + value.len());
-    assert!(last - before + (64 << 10) >= payload && last >= payload, "{last} bytes for {payload}");
-    assert!(cfg!(miri) || last <= 2 * payload + before, "{last} bytes for {payload}");
-    assert_eq!(index.len(), count as usize);
 }
