@@ -1,6 +1,7 @@
 //! Makes a module of each block of Rust in the README and the pages under `docs`.
 //!
 //! A block with a `main` is taken as a program. Any other becomes the body of a function, as in documentation tests.
+//! A line `mod NAME; // a copy of PATH` loads that file of the repository.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -23,6 +24,7 @@ fn main() {
         for (line, block) in blocks(&fs::read_to_string(&page).expect("a page")) {
             let module =
                 format!("at_{}_{line}", name.trim_end_matches(".md").replace('-', "_").to_lowercase());
+            let block: String = block.lines().map(|line| resolve_module(&root, line)).collect();
             let is_program = block.lines().any(|line| line.starts_with("fn main()"));
             let body = if is_program {
                 format!("{block}\npub fn run() -> Outcome {{ IntoOutcome::into_outcome(main()) }}")
@@ -37,6 +39,14 @@ fn main() {
     let out = PathBuf::from(env::var_os("OUT_DIR").expect("OUT_DIR")).join("programs.rs");
     fs::write(out, format!("{modules}\nconst PROGRAMS: &[(&str, fn() -> Outcome)] = &[\n{table}];\n"))
         .expect("written");
+}
+
+/// Returns `line` with its line end, and with a `path` attribute if it declares a copied module.
+fn resolve_module(root: &Path, line: &str) -> String {
+    match line.split_once("; // a copy of ").filter(|_| line.starts_with("mod ")) {
+        Some((_, file)) => format!("#[path = {:?}]\n{line}\n", root.join(file)),
+        None => format!("{line}\n"),
+    }
 }
 
 /// Blocks of Rust with the number of their first line.

@@ -52,14 +52,14 @@ impl Slots {
     }
 
     fn get(&self, number: usize) -> &Stored {
-        self.slot(number).get().expect("it was set before its number was told")
+        self.slot(number).get().expect("a slot is set before its number is published")
     }
 }
 
 /// Numbers of a key's entries, newest first.
 type Numbers = BTreeMap<Reverse<(Version, Seq)>, usize>;
 
-/// See the module.
+/// Maps each key to the slot numbers of its entries.
 pub struct TreeIndex {
     keys: RwLock<BTreeMap<KeyBuf, Numbers>>,
     slots: Slots,
