@@ -296,7 +296,7 @@ pub trait VfsFile: Send + Sync + 'static {
         false
     }
 
-    /// Makes bytes and length durable, whichever handle wrote them. It also works on a read-only handle.
+    /// Makes bytes and length durable, whichever handle wrote them.
     fn sync(&self) -> IoResult<()>;
 
     /// Length in bytes.

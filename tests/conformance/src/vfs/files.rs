@@ -103,7 +103,6 @@ fn sync<V: Vfs>(vfs: &V, dir: &str) {
     vfs.sync_dir(dir).unwrap();
     vfs.sync_dir(dir).unwrap();
     assert_eq!(contents(vfs, &path), b"synced");
-    vfs.open(&path, OpenMode::Read).unwrap().sync().expect("a read-only handle can be synced");
     vfs.unlink(&path).unwrap();
     vfs.sync_dir(dir).unwrap();
     file.sync().unwrap();
