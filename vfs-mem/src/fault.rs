@@ -467,6 +467,10 @@ impl VfsMap for FaultMap {
         self.inner.store(offset, bytes);
     }
 
+    fn try_store(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
+        self.inner.try_store(offset, bytes)
+    }
+
     fn load(&self, offset: u64, buf: &mut [u8]) {
         self.inner.load(offset, buf);
     }

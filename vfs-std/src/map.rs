@@ -6,6 +6,10 @@
 //! 2. A map exists only on file systems that are known to keep `fallocate`'s promise, over blocks that the file
 //!    has. Elsewhere a store on a full disk would end the process with SIGBUS, so mapping answers
 //!    [`IoErrorKind::Unsupported`] and callers write positionally.
+//! 3. A page fault on a failing disk also raises SIGBUS. So a store touches only pages that the kernel has just made
+//!    writable through a call that can fail. All other stores, and all during a flush, are positional writes. The risk
+//!    that remains: the kernel writes such a page back within [`WRITABLE_MS`], and the disk fails in that time too.
+//! 4. After an error, every store and flush fails.
 //!
 //! Which file systems: ext2, ext3, ext4, f2fs and tmpfs overwrite blocks they have without asking for new ones (f2fs
 //! moves them, out of space that it sets aside). Left out are
@@ -16,12 +20,13 @@
 #![allow(unsafe_code)]
 
 use std::fs::File;
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::os::unix::fs::MetadataExt;
+use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsMap};
+use rustix::time::{ClockId, clock_gettime};
 
 use crate::root::Root;
 use crate::sys::{from_errno, from_io};
@@ -34,6 +39,18 @@ const SMALL_FLUSH_BYTES: u64 = 64 << 10;
 /// So many stores behind a flush are positional writes. A flush takes the right to write from each page of the map, and
 /// interrupts the other processors for it; where flushes follow closely, these calls cost less than that.
 const POSITIONAL_STORES: u8 = 64;
+/// How long pages count as writable after they were populated.
+const WRITABLE_MS: u64 = 10;
+/// The most that is populated beyond a store. Populated pages are dirty, so it is less soon after a flush.
+const AHEAD_BYTES_MAX: u64 = 128 << 10;
+/// The smallest page size.
+const PAGE_BYTES: u64 = 4096;
+
+/// The coarse clock costs a few nanoseconds.
+fn now_ms() -> u64 {
+    let now = clock_gettime(ClockId::MonotonicCoarse);
+    now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
+}
 
 /// A mapped file. Its counters change what stores and flushes cost, not what they do.
 pub(crate) struct StdMap {
@@ -46,13 +63,20 @@ pub(crate) struct StdMap {
     positional: AtomicU8,
     /// The highest end of a flush of a part.
     flushed_to: AtomicU64,
+    /// Flushes in progress.
+    flushing: AtomicU32,
+    /// The first page that was populated last, in the high half, and the end page in the low half.
+    writable: AtomicU64,
+    writable_until_ms: AtomicU64,
+    failure: OnceLock<IoError>,
 }
 
 impl StdMap {
     /// Maps the first `len` bytes, which the file has.
     pub(crate) fn new(file: &Arc<File>, len: u64, root: Option<Arc<Root>>) -> IoResult<Self> {
         let stat = rustix::fs::fstatfs(&**file).map_err(from_errno)?;
-        if !SUPPORTED_FILE_SYSTEMS.contains(&(stat.f_type as u64 & 0xffff_ffff)) {
+        let is_off = std::env::var_os("NOKV_MMAP").is_some_and(|value| value == "0");
+        if is_off || !SUPPORTED_FILE_SYSTEMS.contains(&(stat.f_type as u64 & 0xffff_ffff)) {
             return Err(IoError::new(IoErrorKind::Unsupported));
         }
         // Fewer blocks than bytes: there are holes, or a compressing file system.
@@ -62,14 +86,55 @@ impl StdMap {
         }
         let len = usize::try_from(len).map_err(|_| IoError::new(IoErrorKind::InvalidInput))?;
         let map = MmapOptions::new().len(len).map_raw(&**file).map_err(from_io)?;
-        Ok(Self {
+        let map = Self::of(map, Arc::clone(file), root);
+        if map.populate(0, 0) { Ok(map) } else { Err(IoError::new(IoErrorKind::Unsupported)) }
+    }
+
+    fn of(map: MmapRaw, file: Arc<File>, root: Option<Arc<Root>>) -> Self {
+        Self {
             map,
-            file: Arc::clone(file),
+            file,
             root,
             small_flushes: 0.into(),
             positional: 0.into(),
             flushed_to: 0.into(),
-        })
+            flushing: 0.into(),
+            writable: 0.into(),
+            writable_until_ms: 0.into(),
+            failure: OnceLock::new(),
+        }
+    }
+
+    fn check(&self) -> IoResult<()> {
+        self.failure.get().map_or(Ok(()), |error| Err(*error))
+    }
+
+    fn fail(&self, error: IoError) -> IoError {
+        *self.failure.get_or_init(|| error)
+    }
+
+    /// Whether a store to `offset..end` may go through the map. Populates its pages if necessary.
+    #[inline]
+    fn may_touch(&self, offset: u64, end: u64) -> bool {
+        let left = self.positional.load(Ordering::Relaxed);
+        if left > 0 || self.flushing.load(Ordering::Relaxed) > 0 {
+            self.positional.store(left.saturating_sub(1), Ordering::Relaxed);
+            return false;
+        }
+        let (now, pages) = (now_ms(), self.writable.load(Ordering::Relaxed));
+        let is_recent = now < self.writable_until_ms.load(Ordering::Relaxed);
+        if is_recent && (pages >> 32) * PAGE_BYTES <= offset && end <= u64::from(pages as u32) * PAGE_BYTES {
+            return true;
+        }
+        let unflushed = end.saturating_sub(self.flushed_to.load(Ordering::Relaxed));
+        let to = if is_recent { self.len().min(end + AHEAD_BYTES_MAX.min(unflushed / 4)) } else { end };
+        let Ok(end_page) = u32::try_from(to.div_ceil(PAGE_BYTES)) else { return false };
+        let is_populated = self.populate(offset, to - offset);
+        if is_populated {
+            self.writable.store((offset / PAGE_BYTES) << 32 | u64::from(end_page), Ordering::Relaxed);
+            self.writable_until_ms.store(now + WRITABLE_MS, Ordering::Relaxed);
+        }
+        is_populated
     }
 
     /// Linux caches pages that are touched one behind the other in pieces, up to megabytes: quick to store to, but a piece is
@@ -141,18 +206,22 @@ impl Memory {
 
 impl VfsMap for StdMap {
     fn store(&self, offset: u64, bytes: &[u8]) {
-        let left = self.positional.load(Ordering::Relaxed);
-        if left > 0 && offset.checked_add(bytes.len() as u64).is_some_and(|end| end <= self.len()) {
-            self.positional.store(left - 1, Ordering::Relaxed);
-            // A store cannot fail. Both ways lead to the same page cache: after an error the map gets all bytes, as it would have
-            // anyway, and the next flush tells whether they reach the disk.
-            if self.file.write_all_at(bytes, offset).is_ok() {
-                return;
-            }
+        // The next flush reports the error.
+        let _ = self.try_store(offset, bytes);
+    }
+
+    fn try_store(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
+        self.check()?;
+        // Checks the bounds.
+        self.memory().address(offset, bytes.len());
+        if !self.may_touch(offset, offset + bytes.len() as u64) {
+            // Both ways lead to the same page cache.
+            return crate::file::write_all(&self.file, bytes, offset).map_err(|error| self.fail(error));
         }
         // SAFETY: `self` keeps the mapping, which is writable, and hands out no slice of it. Callers store no overlapping
         // ranges at once (contract of `VfsMap`), so no other copy touches these bytes.
-        unsafe { self.memory().store(offset, bytes) }
+        unsafe { self.memory().store(offset, bytes) };
+        Ok(())
     }
 
     fn load(&self, offset: u64, buf: &mut [u8]) {
@@ -166,6 +235,8 @@ impl VfsMap for StdMap {
     fn flush(&self, offset: u64, len: u64) -> IoResult<()> {
         let end = offset.checked_add(len).filter(|end| *end <= self.len());
         let end = end.ok_or(IoError::new(IoErrorKind::InvalidInput))?;
+        self.check()?;
+        self.flushing.fetch_add(1, Ordering::Relaxed);
         // A flush of the whole map, as after an open, does not say where stores go on.
         let reached = if len == self.len() { 0 } else { end };
         let new_from = self.flushed_to.fetch_max(reached, Ordering::Relaxed).clamp(offset, end);
@@ -174,7 +245,9 @@ impl VfsMap for StdMap {
             self.drop_pages(new_from, end - new_from);
         }
         // Within the map, whose length is a `usize`.
-        self.map.flush_range(offset as usize, len as usize).map_err(from_io)?;
+        self.map.flush_range(offset as usize, len as usize).map_err(|error| self.fail(from_io(error)))?;
+        self.writable.store(0, Ordering::Relaxed);
+        self.flushing.fetch_sub(1, Ordering::Relaxed);
         self.root.as_deref().map_or(Ok(()), Root::check)
     }
 
@@ -221,25 +294,35 @@ mod tests {
         assert_eq!(bytes, want);
     }
 
-    #[test]
-    #[cfg_attr(miri, ignore = "Miri has no maps of files")]
-    fn a_store_whose_positional_write_fails_goes_through_the_map() {
+    /// A mapped file whose positional writes fail.
+    fn failing_map() -> (tempfile::NamedTempFile, StdMap) {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(&file, [1; 8]).expect("its bytes");
-        let map = StdMap {
-            root: None,
-            map: MmapOptions::new().map_raw(file.as_file()).expect("a map"),
-            // Writes to this handle fail.
-            file: Arc::new(File::open(&file).expect("a handle to read")),
-            small_flushes: 0.into(),
-            positional: POSITIONAL_STORES.into(),
-            flushed_to: 0.into(),
-        };
-        map.store(2, &[9; 4]);
-        map.flush(2, 4).expect("a flush");
+        let map = MmapOptions::new().map_raw(file.as_file()).expect("a map");
+        let read_only = Arc::new(File::open(&file).expect("a handle to read"));
+        (file, StdMap::of(map, read_only, None))
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "Miri has no maps of files")]
+    fn failed_positional_store_fails_later_calls_and_never_touches_the_map() {
+        let (file, map) = failing_map();
+        map.flush(0, 8).expect("a flush");
+        (0..=POSITIONAL_STORES).for_each(|_| map.store(2, &[9; 4]));
+        assert!(map.try_store(2, &[9; 4]).is_err() && map.flush(2, 4).is_err());
         assert_eq!(map.populate(2, 6), map.populate(0, 0), "an empty range tells whether the kernel can");
         assert!(!map.populate(2, 7));
-        assert_eq!(std::fs::read(&file).expect("its bytes"), [1, 1, 9, 9, 9, 9, 1, 1]);
+        assert_eq!(std::fs::read(&file).expect("its bytes"), [1; 8]);
+    }
+
+    #[test]
+    #[cfg_attr(miri, ignore = "Miri has no maps of files")]
+    fn store_to_a_page_that_cannot_be_faulted_in_fails_without_a_signal() {
+        let (file, map) = failing_map();
+        assert_eq!(map.try_store(0, &[9]).is_ok(), map.populate(0, 0));
+        map.writable_until_ms.store(now_ms(), Ordering::Relaxed);
+        file.as_file().set_len(0).expect("a truncation");
+        assert!(map.try_store(2, &[9; 4]).is_err());
     }
 
     #[test]

@@ -18,7 +18,7 @@ fn map<V: Vfs>(vfs: &V, dir: &str) {
     map.load(10, &mut buf);
     assert_eq!(&buf, b"before", "a map shows what was written");
     map.store(4_093, b"stored");
-    map.store(16_380, b"last");
+    map.try_store(16_380, b"last").expect("try_store within the map");
     map.store(16_384, b"");
     file.read_exact_at(&mut buf, 4_093).unwrap();
     assert_eq!(&buf, b"stored", "reads see stores");
