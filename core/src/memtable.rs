@@ -280,6 +280,11 @@ impl<I: MemIndex> Memtable<I> {
         used + self.keys.memory_bytes() + self.range_bytes.load(Ordering::Relaxed)
     }
 
+    /// The part of [`Memtable::memory_bytes`] that a flush does not write.
+    pub(crate) fn filter_bytes(&self) -> usize {
+        self.keys.memory_bytes()
+    }
+
     /// Holds neither entries nor range deletes.
     pub fn is_empty(&self) -> bool {
         self.index.is_empty() && !self.has_ranges.load(Ordering::Acquire)

@@ -5,8 +5,13 @@
 
 pub use alloc::sync::Arc;
 
+pub(crate) use lazy::Lazy;
+pub(crate) use panics::{PanicFlag, PanicWatch, WatchedGuard, WatchedMutex, is_unwinding};
+
+mod lazy;
 #[cfg(any(loom, shuttle))]
 pub mod model;
+mod panics;
 #[cfg(not(any(loom, shuttle)))]
 mod real;
 

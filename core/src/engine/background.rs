@@ -11,7 +11,7 @@ use crate::index::MemIndex;
 use crate::memtable::Memtable;
 use crate::sync::{Arc, Ordering};
 use crate::vfs::Vfs;
-use crate::wal::{Appended, BatchLog};
+use crate::wal::{Appended, BatchLog, Position};
 
 /// WAL bytes appended between checks for whether to preallocate the next segment.
 const PREALLOCATE_CHECK_BYTES: u64 = 64 << 10;
@@ -94,6 +94,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Periodically checks whether [`Work::PrepareLog`] is due, and signals the host if so.
     #[inline]
     pub(super) fn note_appended(&self, log: &BatchLog<V>, Appended { start, end, .. }: Appended) {
+        if start.segment != end.segment || start == Position::start_of(start.segment) {
+            self.measure_free_bytes();
+        }
         if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES
             && (self.schedule_populate(log) || log.wants_next())
         {
@@ -107,12 +110,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// # Errors
     /// Returns the step's error.
     pub fn run_work(&self, work: Work<I>) -> Result<()> {
+        let _watch = self.health.panics.watch();
         let result = match work {
             Work::Flush(memtable) => return self.run_flush(memtable),
             Work::Compact(claim) => self.run_compaction(claim, &|| false),
             Work::Collect(step) => self.run_collect(step),
             Work::RemoveRetired => {
                 let result = self.remove_retired();
+                self.measure_free_bytes();
                 self.schedule.removing.clear();
                 result
             }
@@ -194,7 +199,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let sealed = view.sealed.len();
         let level0 = view.tables.levels()[0].tables.len();
         let options = &self.options;
-        let active_full = view.active.memory_bytes() >= options.memtable_bytes;
+        let active_full = self.is_full(&view.active);
         let coming = if counts_flushes { sealed } else { 0 };
         if (sealed >= options.sealed_memtables_max && active_full)
             || level0 + coming >= options.level0_stop_tables
@@ -208,6 +213,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let waiting = if sealed >= 2 { (sealed as f64 - 1.0) / memtables } else { 0.0 };
         let by_sealed = waiting * waiting;
         let replaced = view.memtables().map(|memtable| memtable.replaced_values()).sum();
+        // Memtables are small on a small disk, so they show little of the garbage.
+        let replaced =
+            if self.is_disk_small() { self.gc.growth.appended().saturating_mul(2) } else { replaced };
         let by_garbage = self.gc.growth.debt(replaced);
         let share = by_level0.max(by_sealed).max(by_garbage).min(1.0);
         if share <= 0.0 {

@@ -7,11 +7,11 @@ use nokv_formats::batch::{Op, Ops};
 use nokv_formats::envelope::SECTION_BATCH;
 use nokv_formats::{Kind, Seq, ValuePtr};
 
-use crate::engine::{Engine, WAL_DIR};
+use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::vfs::Vfs;
-use crate::wal::{BatchLogConfig, BatchLogRecord, RecoverFrom, replay_read_only};
+use crate::wal::BatchLogRecord;
 use crate::write::WriteBatch;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
@@ -36,7 +36,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Returns the published writes after `since` in commit order, each record with the seq of its first operation.
     /// Value pointers are resolved. Batches that bypassed the WAL are omitted.
     ///
-    /// Ingested tables are omitted too. The call blocks writers and returns all changes at once, so use it only for
+    /// Ingested tables are omitted too. The call returns all changes at once, so use it only for
     /// short gaps.
     ///
     /// # Errors
@@ -46,25 +46,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some(batch_log) = self.wal.log() else {
             return Err(Error::InvalidArgument("a read-only database has no log to follow".to_string()));
         };
+        self.log_trim.note_follower();
         let published = self.published();
         if since >= published {
             return Ok(Vec::new());
         }
-        // Block WAL appends and segment deletion during the read.
-        let install = self.install.lock();
-        let appending = self.appending.lock();
-        let floor_segment = batch_log.segments().first().map_or(0, |s| s.number);
-        let config = BatchLogConfig {
-            segment_bytes: self.options.wal_segment_bytes / 8 * 8,
-            db_id: self.database_id(),
-        };
-        let from = RecoverFrom { floor_segment, clean_end: None, end_before: None };
+        let too_old = || Error::InvalidArgument(alloc::format!("the log no longer contains seq {since}"));
+        // Keeps the values of the live entries from being deleted during the read.
+        let _view = self.view();
+        let (log, from) = batch_log.seek(Seq(since.0 + 1))?.ok_or_else(too_old)?;
         let mut changes: Vec<(Seq, WriteBatch)> = Vec::new();
-        let mut oldest: Option<Seq> = None;
-        // The highest seq whose value is gone.
-        let mut gone = Seq(0);
-        let mut visit = |record: BatchLogRecord<'_>| {
-            oldest.get_or_insert(record.first_seq);
+        log.visit(from, &mut |record: &BatchLogRecord<'_>| {
             let mut seq = record.first_seq;
             let mut batch = WriteBatch::new();
             let mut first = None;
@@ -78,7 +70,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                     if seq > since && seq <= published {
                         first.get_or_insert(seq);
                         match self.push_resolved(&mut batch, &op) {
-                            Err(Error::Corrupt { .. }) if self.was_collected(&op, seq) => gone = seq,
+                            Err(_) if self.was_collected(&op, seq) => return Err(too_old()),
                             pushed => pushed?,
                         }
                     }
@@ -87,14 +79,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             changes.extend(first.map(|first| (first, batch)));
             Ok(())
-        };
-        replay_read_only(self.fs(), &self.directory.path(WAL_DIR), config, from, &mut visit)?;
-        drop(appending);
-        drop(install);
-        // The requested records or their values may already have been deleted.
-        match oldest {
-            Some(oldest) if oldest.0 <= since.0 + 1 && gone <= since => Ok(changes),
-            _ => Err(Error::InvalidArgument(alloc::format!("the log no longer contains seq {since}"))),
-        }
+        })?;
+        Ok(changes)
     }
 }

@@ -3,7 +3,7 @@
 //! | step | crash after it leaves |
 //! |---|---|
 //! | a. memtables flushed | a flushed database |
-//! | b. value log synced, log sealed | an unclean shutdown with nothing to replay |
+//! | b. value log synced, a large last log segment replaced by a small one, log sealed | an unclean shutdown with nothing to replay |
 //! | c. manifest edit {log floor, value-log segments} | the same |
 //! | d. log segments below the floor unlinked | the same |
 //! | e. CURRENT with the clean mark | a clean database |
@@ -60,6 +60,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.vlog.seal_heads();
         let segments = self.value_segments().sync()?;
         let Some(batch_log) = self.wal.log() else { return Ok(()) };
+        if flushed.is_ok() {
+            self.restart_log()?;
+        }
         let end = batch_log.seal_for_close()?;
         let mut install = self.install.lock();
         let mut edits = Vec::new();

@@ -65,7 +65,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let claim = Claim { choice: Choice::Idle, token: None, task: Task::RemoveDeadTables };
             return self.schedule.dropping_tables.try_set().then_some(claim);
         }
-        let picker = Picker::new(&view.tables, &install.busy, &self.options.pick).heated(&pressure.heat);
+        let l0_tables = if self.level0_crowds_disk() { 1 } else { self.options.pick.l0_tables };
+        let options = crate::compact::PickOptions { l0_tables, ..self.options.pick };
+        let picker = Picker::new(&view.tables, &install.busy, &options).heated(&pressure.heat);
         let (choice, task) = match picker.most_urgent(&pressure).or_else(|| picker.for_scans(&pressure)) {
             Some(choice) => (choice, Task::Compact),
             None => self.pick_reclaim(&view.tables, &picker, &pressure)?,

@@ -122,6 +122,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return;
         }
         self.measure_free_bytes();
+        if let Err(error) = self.trim_log_if_quiet() {
+            self.health.poison_if_fatal(&error);
+        }
         let (last, view) = (self.publisher.published().0, self.view());
         let table_entries = || view.tables.tables().map(|table| table.meta().props.entries()).sum();
         let uses_pause = self.schedule.check_idle(last)

@@ -136,6 +136,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         // ORDER: delete WAL segments only after the manifest edit that makes them obsolete.
         self.release_log(&install)?;
         drop(install);
+        self.note_log_released();
         let times = FlushTimes { wait, value_sync, build, install: installed, release: watch.lap() };
         self.counters.flushed(bytes, times);
         Ok(())
@@ -185,6 +186,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// read-only.
     pub(crate) fn record(&self, install: &mut Install<V>, edits: &[Edit], must_sync: bool) -> Result<()> {
         self.health.check_open()?;
+        self.health.panics.check()?;
         let sync = must_sync || self.options.manifest_sync;
         let result = install.manifest.append_with(edits, sync);
         if let Err(error) = &result

@@ -30,7 +30,7 @@ use crate::index::MemIndex;
 use crate::manifest::{Manifest, ManifestState};
 use crate::memtable::Memtable;
 use crate::read::view::View;
-use crate::sync::{Arc, Mutex};
+use crate::sync::{Arc, WatchedMutex};
 use crate::vfs::Vfs;
 use crate::vlog::ValueLog;
 use crate::wal::BatchLog;
@@ -49,6 +49,7 @@ mod full_compaction;
 mod gc;
 mod ingest;
 mod links;
+mod log_trim;
 mod maintenance;
 mod open;
 mod options;
@@ -115,9 +116,9 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     signals: Arc<dyn Signals>,
     wal: Wal<V>,
     vlog: ValueLog<V>,
-    install: Mutex<Install<V>>,
-    appending: Mutex<Appending>,
-    commit: Mutex<Commit<I>>,
+    install: WatchedMutex<Install<V>>,
+    appending: WatchedMutex<Appending>,
+    commit: WatchedMutex<Commit<I>>,
     view: CurrentView<V, I>,
     publisher: Publisher,
     catalog: Catalog,
@@ -131,6 +132,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     gc: Collector,
     compaction_counters: stats_compaction::CompactionCounters,
     space: space::Space,
+    log_trim: log_trim::LogTrim,
     counters: stats::Counters,
     pins: stats::PinList<V, I>,
     scan_buffers: ScanBuffers,
@@ -239,6 +241,18 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Makes the database read-only until it is reopened. Keeps the first cause.
     pub fn poison(&self, cause: &Error) {
         self.health.poison(cause);
+    }
+
+    /// Makes the database read-only after a panic in one of its steps.
+    #[doc(hidden)]
+    pub fn note_panic(&self) {
+        self.health.panics.set();
+    }
+
+    /// Whether a step has panicked. Logged batches may then never be published.
+    #[doc(hidden)]
+    pub fn has_panicked(&self) -> bool {
+        self.health.panics.check().is_err()
     }
 
     /// Makes the database read-only if its directory was deleted or replaced. Writes to open files do not notice that.

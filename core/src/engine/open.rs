@@ -38,7 +38,7 @@ use crate::manifest::{Manifest, ManifestState, probe};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
 use crate::read::view::View;
-use crate::sync::{Arc, Mutex};
+use crate::sync::Arc;
 use crate::table::{Table, TableShared};
 use crate::vfs::{Anchor, IoErrorKind, Vfs, join};
 use crate::vlog::{ValueLog, ValueLogOptions};
@@ -100,6 +100,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         dir: &str,
         options: EngineOptions<I::Config>,
         environment: Environment,
+    ) -> Result<Arc<Self>> {
+        let shared = TableShared::new(options.block_cache_bytes, options.open_files_max);
+        let shared = Arc::new(shared.with_filter_bytes(options.filter_cache_bytes));
+        Self::open_with_caches(fs, dir, options, environment, shared)
+    }
+
+    /// Like [`Engine::open`], with caches that other engines may use too. The options' cache sizes are ignored.
+    #[doc(hidden)]
+    pub fn open_with_caches(
+        fs: V,
+        dir: &str,
+        options: EngineOptions<I::Config>,
+        environment: Environment,
+        shared: Arc<TableShared>,
     ) -> Result<Arc<Self>> {
         options.validate()?;
         let started_ns = environment.clock.monotonic_ns();
@@ -195,8 +209,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 (Arc::new(fresh), replay.done)
             }
         };
-        let shared = TableShared::new(options.block_cache_bytes, options.open_files_max);
-        let shared = Arc::new(shared.with_filter_bytes(options.filter_cache_bytes));
         let tables = TableVersion::new(state.tables().map(|(level, ingest, meta)| {
             let path = join(&join(dir, TABLE_DIR), &table_name(meta.id));
             let table = Table::new(fs.clone(), &path, TableMeta::clone(meta), shared.clone());
@@ -214,15 +226,21 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             sealed: sealed.into_iter().rev().collect(),
             tables: Arc::new(tables),
         };
+        let health = Health::new(options.read_only);
         let engine = Self {
             clock: environment.clock.clone(),
             heat: environment.heat,
             signals: environment.signals,
             wal: Wal::new(batch_log, wal_floor, (replay.tally, replay.end)),
             vlog,
-            install: Mutex::new(Install { manifest, busy: BusySet::default(), flushing: None }),
-            appending: Mutex::new(super::Appending),
-            commit: Mutex::new(Commit { next_seq: Seq(last.0 + 1), next_ticket: 0, active, paused: false }),
+            install: health.panics.mutex(Install { manifest, busy: BusySet::default(), flushing: None }),
+            appending: health.panics.mutex(super::Appending),
+            commit: health.panics.mutex(Commit {
+                next_seq: Seq(last.0 + 1),
+                next_ticket: 0,
+                active,
+                paused: false,
+            }),
             view: CurrentView::new(view),
             publisher: Publisher::new(last),
             catalog: Catalog::new(&state),
@@ -232,10 +250,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             retired: Retired::new(),
             in_flight: InFlight::default(),
             schedule: Schedule::new(),
-            health: Health::new(options.read_only),
+            health,
             gc: Collector::default(),
             compaction_counters: CompactionCounters::default(),
             space: Space::default(),
+            log_trim: Default::default(),
             counters: stats::Counters::default(),
             pins: stats::PinList::default(),
             scan_buffers: ScanBuffers::default(),
@@ -245,6 +264,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         };
         if !engine.options.read_only {
             engine.check_tree();
+            engine.measure_free_bytes();
         }
         Ok(Arc::new(engine))
     }

@@ -74,7 +74,8 @@ impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
 impl<V: Vfs, I: MemIndex> Drop for NewTables<'_, V, I> {
     fn drop(&mut self) {
         // The job failed, so these files are orphans. The next open deletes any that remain.
-        for id in &self.made {
+        // After a panic, the next open deletes them.
+        for id in self.made.iter().filter(|_| !crate::sync::is_unwinding()) {
             let _ = self.engine.fs().unlink(&self.engine.directory.table_path(*id));
         }
     }

@@ -262,7 +262,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Records a change of Raft groups, with the log floor that it allows, and releases the log below.
-    fn record_group(&self, install: &mut Install<V>, mut edits: Vec<Edit>) -> Result<()> {
+    pub(super) fn record_group(&self, install: &mut Install<V>, mut edits: Vec<Edit>) -> Result<()> {
         let next = self.check_edits(install, &edits)?;
         let gone = edits.iter().find_map(|edit| match edit {
             Edit::RaftRemove { group, before } => Some((*group, *before)),

@@ -8,6 +8,9 @@
 //! 3. If a background step still runs out of space, because others use the disk too, the preallocated segment is
 //!    deleted. None is preallocated while a flush waits for space.
 //! 4. Spare WAL segments are deleted before anything is refused.
+//! 5. WAL segments and memtables are limited to shares of the free space, so that flushes release the WAL in time. A
+//!    writer that outruns them waits instead of being refused.
+//! 6. On a small disk, level 0 is compacted while the result still fits, and writers wait for that.
 
 use alloc::string::ToString;
 
@@ -16,6 +19,7 @@ use nokv_formats::Kind;
 use crate::engine::Engine;
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::memtable::Memtable;
 use crate::sync::{AtomicBool, AtomicU64, Ordering};
 use crate::vfs::{IoError, IoErrorKind, Vfs};
 use crate::write::WriteBatch;
@@ -24,6 +28,10 @@ use crate::write::WriteBatch;
 const RESERVE_MARGIN_BYTES: u64 = 1 << 20;
 /// `1 / BUDGET_DIVISOR` of the unreserved free space may be written before it is checked again.
 const BUDGET_DIVISOR: u64 = 8;
+/// A WAL segment takes at most `1 / SEGMENT_SHARE` of the free space.
+const SEGMENT_SHARE: u64 = 16;
+/// A memtable with its separated values holds at most this many such segments.
+const MEMTABLE_SEGMENTS: u64 = 2;
 
 /// Cached free space state.
 #[derive(Default)]
@@ -34,6 +42,8 @@ pub(crate) struct Space {
     is_short: AtomicBool,
     /// No WAL segment can be preallocated.
     log_is_short: AtomicBool,
+    /// Writers wait for a compaction of level 0.
+    is_crowded: AtomicBool,
     /// The bitwise complement of the free bytes at the last check, so that the default is no limit.
     not_free_bytes: AtomicU64,
 }
@@ -47,8 +57,12 @@ impl Space {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The reserve for background work: enough to flush all memtables, plus a margin.
     fn reserve_bytes(&self) -> u64 {
-        let memtables: u64 =
-            self.view.load().memtables().map(|memtable| memtable.memory_bytes() as u64).sum();
+        let memtables: u64 = self
+            .view
+            .load()
+            .memtables()
+            .map(|memtable| memtable.memory_bytes().saturating_sub(memtable.filter_bytes()) as u64)
+            .sum();
         memtables.saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
     }
 
@@ -68,7 +82,54 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(super) fn measure_free_bytes(&self) -> u64 {
         let free_bytes = self.directory.free_bytes();
         self.space.not_free_bytes.store(!free_bytes, Ordering::Relaxed);
+        if let Some(log) = self.wal.log().filter(|_| free_bytes != u64::MAX) {
+            log.set_size_limit(free_bytes / SEGMENT_SHARE);
+        }
         free_bytes
+    }
+
+    /// Called after a flush. If the free space is unknown, only a failed allocation lowers the limit of segments, and
+    /// this raises it again slowly.
+    pub(super) fn note_log_released(&self) {
+        if self.measure_free_bytes() == u64::MAX
+            && let Some(log) = self.wal.log()
+        {
+            log.set_size_limit(log.size_limit().saturating_add(log.size_limit() / 64));
+        }
+    }
+
+    /// The bytes of unflushed writes, or of value-log garbage, that the free space allows at a time.
+    #[inline]
+    pub(super) fn space_share(&self) -> u64 {
+        self.wal.log().map_or(u64::MAX, |log| log.size_limit().saturating_mul(MEMTABLE_SEGMENTS))
+    }
+
+    /// Whether less than two full memtables fit the disk.
+    #[inline]
+    pub(super) fn is_disk_small(&self) -> bool {
+        self.space.last_free_bytes() / 2 < self.options.memtable_bytes as u64
+    }
+
+    /// Whether level 0 has a quarter of the free space, and a rewrite of the tables below it would still fit.
+    #[inline]
+    pub(super) fn level0_crowds_disk(&self) -> bool {
+        self.is_disk_small() && !self.health.is_out_of_space() && {
+            let (view, free) = (self.view.load(), self.space.last_free_bytes());
+            let level0 = view.tables.levels()[0].file_bytes();
+            level0 >= self.space_share().saturating_mul(2) && view.tables.file_bytes() - level0 < free
+        }
+    }
+
+    /// Whether the active memtable must be sealed before the next write. While flushes lack space, it may grow to its
+    /// full size, for the deletes that free some.
+    #[inline]
+    pub(super) fn is_full(&self, active: &Memtable<I>) -> bool {
+        let bytes = active.memory_bytes();
+        bytes >= self.options.memtable_bytes
+            || ((bytes.saturating_sub(active.filter_bytes()) as u64 + active.value_bytes())
+                >= self.space_share()
+                && !active.is_empty()
+                && !self.health.is_out_of_space())
     }
 
     #[cold]
@@ -95,20 +156,32 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Is the next log segment to be made now?
     pub(super) fn wants_log_segment(&self) -> bool {
         let Some(log) = self.wal.log().filter(|log| log.wants_next()) else { return false };
+        self.measure_free_bytes();
         let flush_waits = self.has_flush_work() && self.health.is_out_of_space();
         let is_short = flush_waits || self.check_free_space(log.next_bytes()).is_err();
         self.space.log_is_short.store(is_short, Ordering::Relaxed);
         !is_short
     }
 
-    /// Returns the disk-full error if the rest of the WAL is reserved for deletes. The caller holds `commit`.
+    /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds `commit`.
     #[inline]
     pub(super) fn wal_reserve_error(&self) -> Option<Error> {
+        if self.level0_crowds_disk() {
+            // The free space may have shrunk since the last background step.
+            if !self.space.is_crowded.swap(true, Ordering::Relaxed) {
+                self.signals.work_ready();
+            }
+            return Some(Error::Busy("a compaction is about to free space"));
+        }
+        self.space.is_crowded.store(false, Ordering::Relaxed);
         if !self.space.log_is_short.load(Ordering::Relaxed) {
             return None;
         }
         let log = self.wal.log().filter(|log| log.is_running_out())?;
-        self.refresh_free_space(log.next_bytes()).err()
+        let full = self.refresh_free_space(log.next_bytes()).err()?;
+        let may_recover =
+            (self.has_flush_work() || self.schedule.flushing.is_set()) && !self.health.is_out_of_space();
+        Some(if may_recover { Error::Busy("a flush is about to free space") } else { full })
     }
 
     /// Whether batches marked with [`WriteBatch::use_reserve`] may still use the WAL's reserve.

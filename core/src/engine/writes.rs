@@ -33,7 +33,7 @@ use crate::read::budget::{ReadBudget, ReadTier, spend_rows};
 use crate::read::point;
 use crate::read::resolve::Bounds;
 use crate::read::view::View;
-use crate::sync::Arc;
+use crate::sync::{Arc, PanicWatch};
 use crate::vfs::Vfs;
 use crate::wal::{Appended, Position, Section};
 use crate::write::WriteBatch;
@@ -74,10 +74,13 @@ pub struct Member<'a, I> {
 pub struct Separated<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
     id: u64,
+    watch: Option<PanicWatch<'e>>,
 }
 
 impl<V: Vfs, I: MemIndex> Drop for Separated<'_, V, I> {
     fn drop(&mut self) {
+        // ORDER: before GC can go on. The WAL may hold pointers that no memtable has.
+        drop(self.watch.take());
         self.engine.in_flight.leave(self.id);
     }
 }
@@ -135,7 +138,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Registers an in-flight value-log writer until the guard is dropped.
     pub(crate) fn register_in_flight(&self) -> Separated<'_, V, I> {
         let id = self.in_flight.enter();
-        Separated { engine: self, id }
+        Separated { engine: self, id, watch: Some(self.health.panics.watch()) }
     }
 
     /// Refuses a batch that would be too large with its large values replaced, before any of them is written.
@@ -191,7 +194,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let batch_log = self.wal.log().ok_or(Error::Closed)?;
         check_seqs(commit.next_seq)?;
-        if commit.active.memory_bytes() >= self.options.memtable_bytes || self.seals_early(commit) {
+        if self.is_full(&commit.active) || self.seals_early(commit) {
             self.rotate_locked(commit)?;
             self.signals.work_ready();
         }
@@ -523,14 +526,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Err(Error::Busy("memtables are waiting to be flushed"));
         }
         let batch_log = self.wal.log().ok_or(Error::Closed)?;
-        commit.active.note_sealed_at(self.clock.monotonic_ns());
-        commit.active.seal(Seq(commit.next_seq.0 - 1));
         let fresh = Arc::new(Memtable::new(
             &self.options.index,
             self.options.memtable_bytes,
             batch_log.end().segment,
             commit.next_seq,
         ));
+        commit.active.note_sealed_at(self.clock.monotonic_ns());
+        commit.active.seal(Seq(commit.next_seq.0 - 1));
         let full = core::mem::replace(&mut commit.active, fresh.clone());
         self.view.replace(|old| {
             let sealed = core::iter::once(full).chain(old.sealed.iter().cloned()).collect();

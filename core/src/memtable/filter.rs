@@ -2,18 +2,46 @@
 //!
 //! Each key sets four bits of one word. Inserts and lookups may be concurrent; a lookup sees all inserts completed
 //! before it.
+//!
+//! A large filter is allocated only after [`FIRST_WRITES`], so that an idle database stays small.
 
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 
-use crate::sync::{AtomicU64, Ordering};
+use crate::sync::{AtomicU64, Lazy, Mutex, Ordering};
 
 /// Memtable bytes per filter byte.
 const SHARE: usize = 64;
 /// Capped because the filter is allocated and zeroed while writers wait.
 const BYTES_MAX: usize = 4 << 20;
+/// The size of the first filter, and the writes that it takes.
+const FIRST_BYTES: usize = 4 << 10;
+const FIRST_WRITES: usize = 1024;
 
 pub(super) struct KeyFilter {
-    words: Box<[AtomicU64]>,
+    first: Box<[AtomicU64]>,
+    /// What `first` holds, until `full` has it too.
+    hashes: Mutex<Vec<u64>>,
+    full: Lazy<Box<[AtomicU64]>>,
+    full_bytes: usize,
+}
+
+fn zeroed(bytes: usize) -> Box<[AtomicU64]> {
+    (0..bytes / size_of::<u64>()).map(|_| AtomicU64::new(0)).collect()
+}
+
+#[inline]
+fn word_of(words: &[AtomicU64], hash: u64) -> &AtomicU64 {
+    // The high half of the hash selects the word; the low half selects the bits.
+    &words[(((hash >> 32) * words.len() as u64) >> 32) as usize]
+}
+
+#[inline]
+fn set(words: &[AtomicU64], hash: u64) {
+    let (word, bits) = (word_of(words, hash), bits_of(hash));
+    if word.load(Ordering::Relaxed) & bits != bits {
+        word.fetch_or(bits, Ordering::Release);
+    }
 }
 
 /// A key's four bits, each selected by six bits of its hash.
@@ -25,39 +53,53 @@ const fn bits_of(hash: u64) -> u64 {
 impl KeyFilter {
     /// For entries of about `bytes` together.
     pub(super) fn new(bytes: usize) -> Self {
-        let words = (bytes / SHARE).clamp(8, BYTES_MAX) / size_of::<u64>();
-        Self { words: (0..words).map(|_| AtomicU64::new(0)).collect() }
+        let full_bytes = (bytes / SHARE).clamp(8, BYTES_MAX);
+        let first = zeroed(full_bytes.min(FIRST_BYTES));
+        Self { first, hashes: Mutex::default(), full: Lazy::new(), full_bytes }
     }
 
     #[inline]
-    fn word(&self, hash: u64) -> &AtomicU64 {
-        // The high half of the hash selects the word; the low half selects the bits.
-        let at = ((hash >> 32) * self.words.len() as u64) >> 32;
-        &self.words[at as usize]
+    fn words(&self) -> &[AtomicU64] {
+        self.full.get().unwrap_or(&self.first)
     }
 
     #[inline]
     pub(super) fn add(&self, hash: u64) {
-        let (word, bits) = (self.word(hash), bits_of(hash));
-        if word.load(Ordering::Relaxed) & bits != bits {
-            word.fetch_or(bits, Ordering::Release);
+        match self.full.get() {
+            Some(full) => set(full, hash),
+            None if self.full_bytes <= FIRST_BYTES => set(&self.first, hash),
+            None => self.add_early(hash),
+        }
+    }
+
+    #[cold]
+    fn add_early(&self, hash: u64) {
+        let mut hashes = self.hashes.lock();
+        set(self.words(), hash);
+        if self.full.get().is_none() {
+            hashes.push(hash);
+        }
+        if hashes.len() == FIRST_WRITES {
+            let full = zeroed(self.full_bytes);
+            core::mem::take(&mut *hashes).into_iter().for_each(|hash| set(&full, hash));
+            self.full.fill(full);
         }
     }
 
     #[inline]
     pub(super) fn prefetch(&self, hash: u64) {
-        crate::prefetch::start_of(self.word(hash));
+        crate::prefetch::start_of(word_of(self.words(), hash));
     }
 
     /// False only if the key was not added.
     #[inline]
     pub(super) fn may_hold(&self, hash: u64) -> bool {
         let bits = bits_of(hash);
-        self.word(hash).load(Ordering::Acquire) & bits == bits
+        word_of(self.words(), hash).load(Ordering::Acquire) & bits == bits
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        size_of_val(&*self.words)
+        size_of_val(self.words())
     }
 }
 
@@ -75,6 +117,7 @@ mod tests {
     fn holds_what_was_added_and_little_else() {
         // Entries of 64 bytes: as short as they come.
         let filter = KeyFilter::new(10_000 * 64);
+        assert_eq!(filter.memory_bytes(), FIRST_BYTES);
         (0..10_000).for_each(|n| filter.add(hash(n)));
         assert!((0..10_000).all(|n| filter.may_hold(hash(n))));
         let wrong = (10_000..20_000).filter(|n| filter.may_hold(hash(*n))).count();

@@ -21,7 +21,6 @@ mod filters;
 mod index;
 mod index_cache;
 mod iter;
-mod lazy;
 mod lookups;
 mod open;
 mod probe;

@@ -15,13 +15,13 @@ use super::block::BlockOrigin;
 use super::compress::Compression;
 use super::filters::TableFilter;
 use super::index::{Open, TableIndex};
-use super::lazy::Lazy;
 use super::lookups::Lookups;
 use super::ring::Slots;
 use crate::compact::Survey;
 use crate::error::{Error, IoContext, Result};
 use crate::read::budget::{ReadTier, read_from_memory};
 use crate::read::range_set::RangeSet;
+use crate::sync::Lazy;
 use crate::sync::{ArcSlot, AtomicBool, AtomicU32, AtomicU64, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 

@@ -9,7 +9,7 @@ use super::log::Log;
 use super::survey::check_log_index;
 use super::tail::{State, Tail};
 use crate::error::{Error, Result};
-use crate::sync::{MutexGuard, Ordering};
+use crate::sync::{Ordering, WatchedGuard};
 use crate::vfs::Vfs;
 
 /// Maximum number of rotated but unsealed segments. Each holds a file open until it is sealed.
@@ -174,10 +174,10 @@ impl<V: Vfs> Log<V> {
     fn store_record<'t>(
         &self,
         tail: &'t Tail<V>,
-        mut state: MutexGuard<'t, State<V>>,
+        mut state: WatchedGuard<'t, State<V>>,
         payload: &[u8],
         log_index: u64,
-    ) -> Result<(MutexGuard<'t, State<V>>, Position)> {
+    ) -> Result<(WatchedGuard<'t, State<V>>, Position)> {
         let len = frame_len(payload.len()).map_or(u64::MAX, |n| n as u64);
         let is_usual = state.active.entries != 0
             && following_index(&state) == log_index
@@ -200,10 +200,10 @@ impl<V: Vfs> Log<V> {
     fn store_record_slow<'t>(
         &self,
         tail: &'t Tail<V>,
-        mut state: MutexGuard<'t, State<V>>,
+        mut state: WatchedGuard<'t, State<V>>,
         payload: &[u8],
         log_index: u64,
-    ) -> Result<(MutexGuard<'t, State<V>>, Position)> {
+    ) -> Result<(WatchedGuard<'t, State<V>>, Position)> {
         check_log_index(log_index)?;
         let len = frame_len(payload.len()).map_or(u64::MAX, |n| n as u64);
         loop {

@@ -139,7 +139,6 @@ pub(super) fn config_of(dir: &str, options: &LogOptions) -> Result<Config> {
         ext: options.ext.clone(),
         segment_bytes: options.segment_bytes,
         first_segment_bytes: options.segment_bytes,
-        first_segment: u32::MAX,
         marker: options.marker,
         write_index: true,
         strict_first_index: true,
@@ -246,7 +245,7 @@ pub(super) fn open_surveyed<V: Vfs>(fs: &V, config: &Config, s: &Surveyed) -> Re
     };
     // A file cut short by a failing disk gets its full size back; a larger one keeps its own.
     let capacity =
-        if s.file_bytes < HEADER_BYTES as u64 { config.bytes_of(s.number) } else { s.file_bytes / 8 * 8 };
+        if s.file_bytes < HEADER_BYTES as u64 { config.first_segment_bytes } else { s.file_bytes / 8 * 8 };
     let segment = Segment::open(fs, s.path.clone(), s.number, capacity, header)?;
     segment.rewrite_range(old.write_offset.min(s.end), s.end)?;
     if !planted::is(Bug::CutBytesStay) {

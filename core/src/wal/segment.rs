@@ -206,33 +206,37 @@ impl<V: Vfs> Segment<V> {
     pub fn store(&self, offset: u64, bytes: &[u8]) -> Result<()> {
         assert!(offset.checked_add(bytes.len() as u64).is_some_and(|end| end <= self.capacity));
         match &self.map {
-            Some(map) => {
-                map.store(offset, bytes);
-                Ok(())
-            }
+            // Never a recoverable full disk: the blocks are allocated, and a mapped file cannot be truncated.
+            Some(map) => map
+                .try_store(offset, bytes)
+                .map_err(|e| IoError { kind: IoErrorKind::Other, ..e })
+                .at("write", &self.path),
             None => self.file.write_at(bytes, offset).at("write", &self.path),
         }
     }
 
     /// Pre-zeroes the space after `end` before a small sync. The first write to a preallocated block updates file
     /// system metadata, which its sync must wait for; this batches those updates. The caller holds the append lock.
-    pub fn write_ahead(&self, end: u64) {
+    pub fn write_ahead(&self, end: u64) -> Result<()> {
         if planted::is(Bug::TornTailStays) {
             // Pre-zeroing would mask that bug.
-            return;
+            return Ok(());
         }
         // The blocks of a recycled file were written before.
-        let Some(map) = self.map.as_ref().filter(|_| !self.is_recycled) else { return };
+        if self.map.is_none() || self.is_recycled {
+            return Ok(());
+        }
         let zeroed = self.zeroed.load(Ordering::Relaxed);
         let new_bytes = end.saturating_sub(self.flushed.load(Ordering::Relaxed));
         if !(1..=SMALL_SYNC_BYTES).contains(&new_bytes) || end + SMALL_SYNC_BYTES <= zeroed {
-            return;
+            return Ok(());
         }
         let (from, to) = (end.max(zeroed), self.capacity.min(end + AHEAD_BYTES));
         if from < to {
-            map.store(from, &vec![0; (to - from) as usize]);
+            self.store(from, &vec![0; (to - from) as usize])?;
             self.zeroed.store(to, Ordering::Relaxed);
         }
+        Ok(())
     }
 
     /// The range to populate now, if the records end at `end`.
@@ -250,7 +254,7 @@ impl<V: Vfs> Segment<V> {
         map.populate(range.start, range.end - range.start);
     }
 
-    /// Truncates a failed positional write at `end`. mmap stores are never partial.
+    /// Truncates a failed positional write at `end`. A failed mmap store is fatal, and left to recovery.
     pub fn cut_to(&self, end: u64) -> Result<()> {
         match &self.map {
             Some(_) => Ok(()),

@@ -92,6 +92,8 @@ impl<V: Vfs> Drop for SegmentReader<'_, V> {
     fn drop(&mut self) {
         self.segment.readers.leave(&self.slot);
         // The next explicit removal reports any failure.
-        let _ = self.segment.remove_if_pending();
+        if !crate::sync::is_unwinding() {
+            let _ = self.segment.remove_if_pending();
+        }
     }
 }

@@ -6,7 +6,7 @@
 //! 2. `durable` moves only after a flush returned, and covers every earlier segment. Earlier segments are sealed,
 //!    durably, before it moves past them: so an unsealed segment before a durable position is damage.
 //! 3. The active header's write offset is stored only after the flush that covers it.
-//! 4. A failed write or sync poisons the writer: every later call returns that error. A full disk during segment
+//! 4. A panic or a failed write or sync poisons the writer: every later call returns that error. A full disk during segment
 //!    creation is recoverable and has no effect.
 
 mod ahead;
@@ -24,23 +24,21 @@ use nokv_formats::walfs::{
 
 pub(crate) use recycle::remove_spares;
 
-use super::batch_log::Tally;
+use super::batch_log::{SeqIndex, Tally};
 use super::segment::{Segment, Shape};
 use super::survey::{SegmentInfo, read_segment};
 use crate::clock::Clock;
 use crate::error::{Error, IoContext, Result};
-use crate::sync::{Arc, AtomicU32, Mutex, MutexGuard, Ordering};
+use crate::sync::{Arc, AtomicU32, AtomicU64, Mutex, Ordering, PanicFlag, WatchedGuard, WatchedMutex};
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
 
 pub(crate) struct Config {
     pub dir: String,
     pub ext: String,
-    /// Size of new segments once the log has grown: see [`Config::bytes_of`].
+    /// Size of new segments once the log has grown: see [`Tail::bytes_after`].
     pub segment_bytes: u64,
     /// Size of the first segment that is made after a start.
     pub first_segment_bytes: u64,
-    /// The active segment at open; `u32::MAX` until known.
-    pub first_segment: u32,
     pub marker: u32,
     /// Write an `.idx` beside each sealed segment?
     pub write_index: bool,
@@ -62,22 +60,14 @@ impl Config {
         SegmentHeader::new(self.now_ns(), first_log_index, self.marker)
     }
 
-    /// Size of segment `number` when it is made. After each start they begin small, and each is four times as large as the
-    /// one before, up to `segment_bytes`: a database that takes few writes at a time needs little space, and one under load
-    /// changes segments rarely. The number alone decides, so a segment that is made ahead of time has the size that appenders
-    /// count on.
-    pub fn bytes_of(&self, number: u32) -> u64 {
-        let growth = number.saturating_sub(self.first_segment).saturating_mul(2).min(62);
-        self.first_segment_bytes.saturating_mul(1 << growth).min(self.segment_bytes)
-    }
-
+    /// Creates the first segment after a start.
     pub fn create_segment<V: Vfs>(&self, fs: &V, number: u32, first_log_index: u64) -> Result<Segment<V>> {
-        Segment::create(fs, &self.shape(number, first_log_index), number)
+        Segment::create(fs, &self.shape(self.first_segment_bytes, first_log_index), number)
     }
 
-    fn shape(&self, number: u32, first_log_index: u64) -> Shape<'_> {
+    fn shape(&self, bytes: u64, first_log_index: u64) -> Shape<'_> {
         let header = self.header(first_log_index);
-        Shape { dir: &self.dir, ext: &self.ext, bytes: self.bytes_of(number), header }
+        Shape { dir: &self.dir, ext: &self.ext, bytes, header }
     }
 }
 
@@ -138,10 +128,12 @@ pub(crate) struct State<V: Vfs> {
     pub record_no: u64,
     /// Section counts, for a log that tracks them.
     pub tally: Tally,
+    pub seqs: SeqIndex,
     /// [`Segment::favors_recycling`] of the segment that was sealed last.
     favors_recycling: bool,
     dead: Option<Error>,
     closed: bool,
+    panics: PanicFlag,
 }
 
 impl<V: Vfs> State<V> {
@@ -158,7 +150,7 @@ impl<V: Vfs> State<V> {
         match &self.dead {
             Some(e) => Err(e.clone()),
             None if self.closed => Err(Error::Closed),
-            None => Ok(()),
+            None => self.panics.check(),
         }
     }
 
@@ -168,7 +160,7 @@ impl<V: Vfs> State<V> {
     }
 
     pub fn is_closed(&self) -> bool {
-        self.closed || self.dead.is_some()
+        self.alive().is_err()
     }
 
     /// One segment, without looking at the others.
@@ -233,13 +225,15 @@ impl<V: Vfs> State<V> {
 pub(crate) struct Tail<V: Vfs> {
     pub fs: V,
     pub config: Config,
-    pub(super) state: Mutex<State<V>>,
-    pub(super) flush: Mutex<()>,
+    pub(super) state: WatchedMutex<State<V>>,
+    pub(super) flush: WatchedMutex<()>,
     /// Preallocated segments, in order.
-    pub(super) next: Mutex<VecDeque<Segment<V>>>,
+    pub(super) next: WatchedMutex<VecDeque<Segment<V>>>,
     /// Number of the active segment; changes only under `next`.
     pub(super) active_number: AtomicU32,
     pub(super) durable: Mutex<Position>,
+    /// The largest segment that the disk has space for.
+    pub(super) size_limit: AtomicU64,
     /// Paths of released segments that wait for reuse. Never held across a file system call.
     spares: Mutex<Vec<String>>,
 }
@@ -249,29 +243,33 @@ impl<V: Vfs> Tail<V> {
     pub fn new(fs: V, config: Config, active: Rotated<V>, settled: VecDeque<SegmentInfo>) -> Self {
         let number = active.segment.number;
         let durable = Position { segment: number, offset: active.end };
+        let panics = PanicFlag::default();
         Self {
             fs,
             config,
-            state: Mutex::new(State {
+            state: panics.mutex(State {
                 active,
                 rotated: VecDeque::new(),
                 settled,
                 frame: Vec::new(),
                 record_no: 1,
                 tally: Tally::default(),
+                seqs: SeqIndex::default(),
                 favors_recycling: false,
                 dead: None,
                 closed: false,
+                panics: panics.clone(),
             }),
-            flush: Mutex::new(()),
-            next: Mutex::new(VecDeque::new()),
+            flush: panics.mutex(()),
+            next: panics.mutex(VecDeque::new()),
             active_number: AtomicU32::new(number),
             durable: Mutex::new(durable),
+            size_limit: AtomicU64::new(u64::MAX),
             spares: Mutex::new(Vec::new()),
         }
     }
 
-    pub fn state(&self) -> MutexGuard<'_, State<V>> {
+    pub fn state(&self) -> WatchedGuard<'_, State<V>> {
         self.state.lock()
     }
 
@@ -288,6 +286,10 @@ impl<V: Vfs> Tail<V> {
             }
         }
         self.reserve(state, 1, first_log_index)?;
+        self.switch_to_next(state, first_log_index)
+    }
+
+    fn switch_to_next(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
         let segment = {
             let mut next = self.next.lock();
             let Some(segment) = next.pop_front() else {

@@ -46,6 +46,10 @@ impl Growth {
         self.threshold.store(Self::threshold_for(0, segment_bytes), Ordering::Relaxed);
     }
 
+    pub(crate) fn appended(&self) -> u64 {
+        self.appended.load(Ordering::Relaxed)
+    }
+
     pub(super) fn exceeds_threshold(&self) -> bool {
         self.appended.load(Ordering::Relaxed) >= self.threshold.load(Ordering::Relaxed)
     }

@@ -56,7 +56,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return Ok(GcTick::Running);
         }
         let options = &self.options.gc;
-        let segment_bytes = self.options.value_log_segment_bytes;
+        let segment_bytes = self.gc_segment_bytes();
         // When space is low, head segments of any size are candidates.
         let worth_bytes = if self.is_short_of_space() { 0 } else { segment_bytes };
         let stats = self.collectable_segments();
@@ -98,6 +98,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let jobs: Vec<Job> = jobs.values().map(|segments| self.gc_job(segments, true)).collect();
         let count = self.gc.enqueue(jobs);
         Ok(if count == 0 { GcTick::Nothing } else { GcTick::Started(count) })
+    }
+
+    /// The segment size that GC plans with. On a small disk it is half of the free space, so that GC starts in time.
+    fn gc_segment_bytes(&self) -> u64 {
+        self.options.value_log_segment_bytes.min(self.space_share().saturating_mul(4))
     }
 
     /// Estimates how many of `log_bytes` the active memtable shadows: the size of its own separated values plus an
@@ -149,7 +154,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Enables growth tracking for [`Engine::is_collection_due`]. For hosts that run automatic GC.
     pub fn watch_value_log(&self) {
-        self.gc.growth.enable(self.options.value_log_segment_bytes);
+        self.gc.growth.enable(self.gc_segment_bytes());
     }
 
     /// Whether the value log has grown enough to call [`Engine::gc_tick`] early. False while a pass runs, while a

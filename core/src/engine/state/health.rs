@@ -1,6 +1,6 @@
 //! Whether the database accepts reads, writes and background work.
 //!
-//! 1. The first fatal error makes the database read-only until it is reopened.
+//! 1. The first fatal error or panic makes the database read-only until it is reopened.
 //! 2. A transient error rejects nothing. It is reported until a background step succeeds.
 //! 3. Checks take no lock while the database is healthy.
 
@@ -8,11 +8,12 @@ use alloc::string::ToString;
 
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
-use crate::sync::{AtomicBool, Mutex, Ordering};
+use crate::sync::{AtomicBool, Mutex, Ordering, PanicFlag};
 
 /// The error and shutdown state of an open database.
 pub(crate) struct Health {
     read_only: bool,
+    pub(crate) panics: PanicFlag,
     /// Set after `failure`.
     failed: AtomicBool,
     failure: Mutex<Option<Error>>,
@@ -25,6 +26,7 @@ impl Health {
     pub(crate) fn new(read_only: bool) -> Self {
         Self {
             read_only,
+            panics: PanicFlag::default(),
             failed: AtomicBool::new(false),
             failure: Mutex::new(None),
             transient_error: Mutex::new(None),
@@ -54,7 +56,7 @@ impl Health {
     #[inline]
     pub(crate) fn failure(&self) -> Option<Error> {
         if !self.failed.load(Ordering::Acquire) {
-            return None;
+            return self.panics.check().err();
         }
         self.failure.lock().clone()
     }

@@ -9,6 +9,7 @@
 
 mod position;
 mod recover;
+mod seek;
 mod snapshot;
 mod tally;
 
@@ -23,6 +24,7 @@ use nokv_formats::walfs::{
 
 pub(crate) use recover::replay_with_window;
 pub use recover::{Cut, RecoverFrom, RecoveryReport, replay_read_only};
+pub(crate) use seek::SeqIndex;
 pub use snapshot::LogSnapshot;
 pub use tally::{GroupSpan, RecordCounts, Tally};
 
@@ -70,7 +72,6 @@ impl BatchLogConfig {
             ext: SEGMENT_EXT.to_string(),
             segment_bytes: self.segment_bytes,
             first_segment_bytes: FIRST_SEGMENT_BYTES.min(self.segment_bytes),
-            first_segment: u32::MAX,
             marker: 0,
             write_index: false,
             // Records carry their own numbers.
@@ -178,7 +179,7 @@ impl<V: Vfs> BatchLog<V> {
         config.check()?;
         make_dir(fs, dir)?;
         let number = first_segment.max(1);
-        let tail_config = Config { first_segment: number, ..config.tail_config(dir) };
+        let tail_config = config.tail_config(dir);
         let segment = tail_config.create_segment(fs, number, 1)?;
         let tail = Tail::new(fs.clone(), tail_config, fresh(segment), Default::default());
         Ok(Self::new(tail, config.db_id))
@@ -209,7 +210,7 @@ impl<V: Vfs> BatchLog<V> {
         let durable = self.tail.durable();
         let whole = frame_of(body_len);
         let fits = |free_bytes: u64| whole.is_some_and(|len| len <= free_bytes);
-        if !fits(state.free_bytes()) && state.active.entries > 0 && fits(self.free_bytes_of_next(state, 1)) {
+        if !fits(state.free_bytes()) && state.active.entries > 0 && fits(self.reserve(state, 1)?) {
             let record_no = state.record_no;
             self.tail.rotate(state, record_no)?;
         }
@@ -231,7 +232,7 @@ impl<V: Vfs> BatchLog<V> {
         finish_frame(&mut state.frame, 0);
         state.store_frame()?;
         state.record_no += 1;
-        count(state, start, sections);
+        count(state, first_seq, start, sections);
         Ok(Appended { start, end: state.end(), segment: start.segment })
     }
 
@@ -247,13 +248,13 @@ impl<V: Vfs> BatchLog<V> {
     ) -> Result<Appended> {
         let first_body =
             if state.free_bytes() >= PART_FREE_BYTES_MIN { part_body(state.free_bytes()) } else { 0 };
-        let (mut segments, mut uncovered) = (1, body_len.saturating_sub(first_body));
-        while uncovered > 0 {
-            uncovered = uncovered.saturating_sub(part_body(self.free_bytes_of_next(state, segments)).max(1));
-            segments += 1;
-        }
+        let (mut segments, mut uncovered) = (0, body_len.saturating_sub(first_body));
         // ORDER: reserve all space before storing the first part, so that a full disk leaves no partial batch.
-        self.tail.reserve(state, segments as usize, 0)?;
+        while uncovered > 0 {
+            segments += 1;
+            let free_bytes = self.reserve(state, segments).inspect_err(|_| self.tail.drop_next(state, 1))?;
+            uncovered = uncovered.saturating_sub(part_body(free_bytes).max(1));
+        }
         if first_body == 0 {
             let record_no = state.record_no;
             self.tail.rotate(state, record_no)?;
@@ -295,7 +296,7 @@ impl<V: Vfs> BatchLog<V> {
             part += 1;
             if left == 0 {
                 let start = start.unwrap_or(at);
-                count(state, start, sections);
+                count(state, first_seq, start, sections);
                 return Ok(Appended { start, end: state.end(), segment: start.segment });
             }
             let record_no = state.record_no;
@@ -303,10 +304,10 @@ impl<V: Vfs> BatchLog<V> {
         }
     }
 
-    /// Record capacity of the segment `ahead` positions after the active one.
-    fn free_bytes_of_next(&self, state: &State<V>, ahead: u32) -> u64 {
-        let number = state.active.segment.number.saturating_add(ahead);
-        self.tail.config.bytes_of(number) - HEADER_BYTES as u64
+    /// Preallocates up to the segment `ahead` positions after the active one, and returns its record capacity.
+    fn reserve(&self, state: &mut State<V>, ahead: usize) -> Result<u64> {
+        // A segment may stay unused, so its header must not name a first record yet.
+        Ok(self.tail.reserve(state, ahead, 0)? - HEADER_BYTES as u64)
     }
 
     fn envelope(
@@ -396,7 +397,31 @@ impl<V: Vfs> BatchLog<V> {
 
     /// Size of the next segment in bytes.
     pub(crate) fn next_bytes(&self) -> u64 {
-        self.tail.config.bytes_of(self.tail.state().active.segment.number.saturating_add(1))
+        self.tail.bytes_after(self.tail.state().active.segment.capacity)
+    }
+
+    /// The largest segment that the disk has space for.
+    #[inline]
+    pub(crate) fn size_limit(&self) -> u64 {
+        self.tail.size_limit.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_size_limit(&self, bytes: u64) {
+        self.tail.set_size_limit(bytes);
+    }
+
+    /// The size of all files, including preallocated and spare ones.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        self.tail.file_bytes()
+    }
+
+    /// Deletes unused files and continues in a small segment, so that the large ones can be released.
+    pub(crate) fn restart(&self) -> Result<()> {
+        let mut state = self.tail.state();
+        let record_no = state.record_no;
+        let restarted = self.tail.restart(&mut state, record_no);
+        *self.end.lock() = state.end();
+        restarted
     }
 
     /// Whether the active segment is in its last quarter and no segment is preallocated.
@@ -411,7 +436,7 @@ impl<V: Vfs> BatchLog<V> {
 
     /// Deletes the preallocated segment, if any.
     pub(crate) fn drop_next(&self) {
-        self.tail.drop_next();
+        self.tail.drop_next(&mut self.tail.state(), 0);
     }
 
     /// Deletes the released segments that were kept for reuse. Returns whether there were any.
@@ -448,6 +473,7 @@ impl<V: Vfs> BatchLog<V> {
         let mut state = self.tail.state();
         let now_first = state.first_number();
         state.tally.forget_below(now_first);
+        state.seqs.forget_below(now_first);
         drop(state);
         self.segments_removed.fetch_add(u64::from(now_first.saturating_sub(first)), Ordering::Relaxed);
         removed
@@ -513,6 +539,13 @@ impl<V: Vfs> BatchLog<V> {
         LogSnapshot::open(&self.tail.fs, &self.tail.config.dir, self.db_id, infos)
     }
 
+    /// A snapshot with all operations from `seq` on, and where to start in it. `None` if the log starts later.
+    pub(crate) fn seek(&self, seq: Seq) -> Result<Option<(LogSnapshot<V>, Position)>> {
+        let _no_release = self.releasing.lock();
+        let from = self.tail.state().seqs.seek(seq);
+        from.map(|from| Ok((self.snapshot(from.segment)?, from))).transpose()
+    }
+
     /// Bytes of headers and records in all segments.
     pub fn live_bytes(&self) -> u64 {
         self.tail.state().infos().map(|i| i.end).sum()
@@ -530,12 +563,14 @@ impl<V: Vfs> BatchLog<V> {
     pub fn seal_for_close(&self) -> Result<Position> {
         let end = self.tail.close(true)?;
         let _no_release = self.releasing.lock();
-        self.tail.drop_recycled()?;
+        self.drop_next();
+        self.drop_spares()?;
         Ok(end)
     }
 }
 
-fn count<V: Vfs>(state: &mut State<V>, start: Position, sections: &[Section<'_>]) {
+fn count<V: Vfs>(state: &mut State<V>, first_seq: Seq, start: Position, sections: &[Section<'_>]) {
+    state.seqs.add(first_seq, start);
     sections.iter().for_each(|s| state.tally.add(start, s.kind, s.group));
 }
 

@@ -33,7 +33,7 @@ use nokv_formats::Seq;
 use nokv_formats::envelope::Envelope;
 use nokv_formats::walfs::{FLAG_ACTIVE, HEADER_BYTES, Position, SegmentHeader, segment_file_name};
 
-use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, Tally};
+use super::{BatchLog, BatchLogConfig, BatchLogRecord, SEGMENT_EXT, SeqIndex, Tally};
 use crate::error::{Error, IoContext, Result};
 use crate::frames::{Frames, ParsedFrame, WINDOW_BYTES};
 use crate::planted::{self, Bug};
@@ -537,9 +537,14 @@ impl<V: Vfs> BatchLog<V> {
         before_writing: &mut dyn FnMut() -> Result<()>,
     ) -> Result<(Self, RecoveryReport)> {
         config.check()?;
+        let mut seqs = SeqIndex::default();
+        let visit = &mut |batch: BatchLogRecord<'_>| {
+            seqs.add(batch.first_seq, batch.start);
+            visit(batch)
+        };
         let (walk, mut segments, stale, _) = walk(fs, dir, config, from, WINDOW_BYTES, visit)?;
         before_writing()?;
-        let mut tail_config = config.tail_config(dir);
+        let tail_config = config.tail_config(dir);
         // ORDER: sync directory entries left unsynced by the previous process before depending on them.
         fs.sync_dir(dir).at("sync_dir", dir)?;
         // Remove the segments after the truncation point, or the empty ones after the first empty one.
@@ -564,11 +569,11 @@ impl<V: Vfs> BatchLog<V> {
         let record_no = walk.good_next.or(walk.expected).unwrap_or(1);
         let mut settled: VecDeque<SegmentInfo> = stale.iter().map(stale_info).collect();
         let active = settle(fs, &tail_config, segments, record_no, walk.mark, &mut settled)?;
-        tail_config.first_segment = active.segment.number;
         let tail = Tail::new(fs.clone(), tail_config, active, settled);
         {
             let mut state = tail.state();
             state.record_no = record_no;
+            state.seqs = seqs;
             state.tally = walk.report.tally.clone();
         }
         Ok((Self::new(tail, config.db_id), walk.report))
@@ -599,7 +604,7 @@ fn settle<V: Vfs>(
         }
         let header = s.header.as_ref().map_or_else(|_| config.header(first), |h| *h);
         let capacity = (s.file_bytes / 8 * 8).max(s.end);
-        let capacity = if capacity <= HEADER_BYTES as u64 { config.bytes_of(s.number) } else { capacity };
+        let capacity = if capacity <= HEADER_BYTES as u64 { config.first_segment_bytes } else { capacity };
         let segment = Segment::open(
             fs,
             s.path.clone(),

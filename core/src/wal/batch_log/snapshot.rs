@@ -62,24 +62,24 @@ impl<V: Vfs> LogSnapshot<V> {
             if segment.number < from.segment || segment.end <= HEADER_BYTES as u64 {
                 continue;
             }
-            segment.read(&mut bytes)?;
             let start = if segment.number == from.segment { from.offset } else { 0 };
-            let start = usize::try_from(start).unwrap_or(usize::MAX).max(HEADER_BYTES);
-            let mut scanner = Scanner::starting_at(&bytes, start);
-            while (scanner.offset() as u64) < segment.end {
-                let at = Position { segment: segment.number, offset: scanner.offset() as u64 };
+            let start = start.clamp(HEADER_BYTES as u64, segment.end);
+            segment.read(start, &mut bytes)?;
+            let mut scanner = Scanner::starting_at(&bytes, 0);
+            while scanner.offset() < bytes.len() {
+                let at = Position { segment: segment.number, offset: start + scanner.offset() as u64 };
                 let damage = |what: &'static str| Error::corrupt(&segment.path, at.offset, what);
                 let frame = match scanner.step() {
                     Found::Record(frame) => frame,
                     Found::End => return Err(damage("expected records up to the end of the log")),
-                    Found::Damage(m) => return Err(Error::malformed(&segment.path, 0, m)),
+                    Found::Damage(m) => return Err(Error::malformed(&segment.path, start, m)),
                 };
                 let (envelope, chunk) = Envelope::decode(frame.payload)
                     .map_err(|m| Error::malformed(&segment.path, at.offset, m))?;
                 if envelope.db_id != self.db_id || envelope.at != at {
                     return Err(damage("expected a record of this database that matches its position"));
                 }
-                let end = Position { segment: segment.number, offset: frame.end };
+                let end = Position { segment: segment.number, offset: start + frame.end };
                 // The rest of a batch that starts before `from`.
                 if partial.is_none() && envelope.part != 0 && !seen_any {
                     continue;
@@ -116,12 +116,12 @@ fn record<'b>(first: &Envelope, last: &Envelope, end: Position, body: &'b [u8]) 
 }
 
 impl<V: Vfs> Open<V> {
-    /// Reads the segment up to the snapshot's end offset.
-    fn read(&self, buf: &mut Vec<u8>) -> Result<()> {
-        let len = usize::try_from(self.end)
+    /// Reads the segment from `start` up to the snapshot's end offset.
+    fn read(&self, start: u64, buf: &mut Vec<u8>) -> Result<()> {
+        let len = usize::try_from(self.end - start)
             .map_err(|_| Error::InvalidArgument(alloc::format!("{} does not fit in memory", self.path)))?;
         buf.clear();
         crate::buffer::resize_zeroed(buf, len);
-        self.file.read_exact_at(buf, 0).at("read", &self.path)
+        self.file.read_exact_at(buf, start).at("read", &self.path)
     }
 }

@@ -1,21 +1,83 @@
-//! Segment preallocation.
+//! Segment sizes and preallocation.
+//!
+//! After a start, each segment is four times as large as the one before, up to `segment_bytes`: a database that takes
+//! few writes needs little space, and one under load changes segments rarely. A size limit keeps them smaller while the
+//! disk has little space.
 
 use super::{State, Tail};
 use crate::error::{Error, Result};
+use crate::limits::WAL_SEGMENT_BYTES_MIN;
 use crate::sync::Ordering;
 use crate::vfs::{IoErrorKind, Vfs};
+use crate::wal::segment::Segment;
 
 impl<V: Vfs> Tail<V> {
-    /// Preallocates segments so that the next `count` rotations cannot run out of space. `first_log_index` is a
-    /// guess for the first one.
-    pub fn reserve(&self, state: &mut State<V>, count: usize, first_log_index: u64) -> Result<()> {
+    /// The size of the segment that follows one of `previous` bytes.
+    pub fn bytes_after(&self, previous: u64) -> u64 {
+        let grown = previous.saturating_mul(4).max(self.config.first_segment_bytes);
+        // A power of two changes rarely, so that spares keep fitting.
+        let limit = 1 << self.size_limit.load(Ordering::Relaxed).ilog2();
+        grown.min(self.config.segment_bytes).min(limit)
+    }
+
+    pub fn set_size_limit(&self, bytes: u64) {
+        self.size_limit.store(bytes.max(WAL_SEGMENT_BYTES_MIN as u64), Ordering::Relaxed);
+    }
+
+    /// Makes the successor of segment `number`, which has `previous` bytes. The caller holds `next`.
+    fn make_after(&self, number: u32, previous: u64, first_log_index: u64) -> Result<Segment<V>> {
+        let (number, mut bytes) = (next_number(number)?, self.bytes_after(previous));
+        loop {
+            match self.make_segment(number, bytes, first_log_index) {
+                // The free space is unknown, or another file has just taken it.
+                Err(e @ Error::Io { op: "allocate", .. })
+                    if e.is_no_space() && bytes > self.config.first_segment_bytes =>
+                {
+                    self.set_size_limit(bytes / 16);
+                    bytes = self.bytes_after(previous).min(bytes / 16 * 8);
+                }
+                made => return made,
+            }
+        }
+    }
+
+    /// Preallocates segments so that the next `count` rotations, at least one, cannot run out of space. Returns the size
+    /// of the last of them. `first_log_index` is a guess for the first one.
+    pub fn reserve(&self, state: &mut State<V>, count: usize, first_log_index: u64) -> Result<u64> {
         let mut next = self.next.lock();
         while next.len() < count {
-            let made = next_number(next.back().map_or(state.active.segment.number, |s| s.number))
-                .and_then(|number| self.make_segment(number, first_log_index));
+            let last = next.back().unwrap_or(&state.active.segment);
+            let made = self.make_after(last.number, last.capacity, first_log_index);
             next.push_back(made.inspect_err(|e| poison_unless_clean(state, e))?);
         }
-        Ok(())
+        Ok(next[count - 1].capacity)
+    }
+
+    /// Deletes all unused files and continues in a small segment, as after a start.
+    pub fn restart(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
+        state.alive()?;
+        self.drop_spares()?;
+        self.drop_next(state, 0);
+        if state.active.segment.capacity <= self.config.first_segment_bytes {
+            return Ok(());
+        }
+        if state.active.entries == 0 {
+            self.set_first_index(state, first_log_index)?;
+        }
+        let mut next = self.next.lock();
+        if next.is_empty() {
+            let made = self.make_after(state.active.segment.number, 0, first_log_index);
+            next.push_back(made.inspect_err(|e| poison_unless_clean(state, e))?);
+        }
+        drop(next);
+        self.switch_to_next(state, first_log_index)
+    }
+
+    /// The size of all files of the log.
+    pub fn file_bytes(&self) -> u64 {
+        let used: u64 = self.state.lock().infos().map(|info| info.file_bytes).sum();
+        let ahead: u64 = self.next.try_lock().map_or(0, |next| next.iter().map(|s| s.capacity).sum());
+        used + ahead + self.spares.lock().len() as u64 * self.bytes_after(u64::MAX)
     }
 
     /// Whether the active segment is half full and no segment is preallocated.
@@ -41,13 +103,13 @@ impl<V: Vfs> Tail<V> {
         state.free_bytes() < state.active.segment.capacity / 8
     }
 
-    /// Deletes preallocated segments, newest first. One that cannot be deleted is empty, and a later preallocation
-    /// or open finds it.
-    pub fn drop_next(&self) {
-        // Block appends: a multi-part batch relies on its reserved segments.
-        let _no_append = self.state.lock();
+    /// Deletes all but `keep` preallocated segments, newest first. One that cannot be deleted stays preallocated. The
+    /// caller blocks appends, because a multi-part batch relies on its reserved segments.
+    pub fn drop_next(&self, _: &mut State<V>, keep: usize) {
         let mut next = self.next.lock();
-        while let Some(segment) = next.pop_back() {
+        while next.len() > keep
+            && let Some(segment) = next.pop_back()
+        {
             if let Err(error) = self.fs.unlink(&segment.path) {
                 if error.kind != IoErrorKind::NotFound {
                     next.push_back(segment);
@@ -75,14 +137,14 @@ impl<V: Vfs> Tail<V> {
 
     /// Creates the next segment, unless it exists or the active segment is not `expected`.
     fn prepare_after(&self, expected: Option<u32>) -> Result<bool> {
+        let previous = self.state.lock().active.segment.capacity;
         let mut next = self.next.lock();
         // Stable while `next` is held.
         let active = self.active_number.load(Ordering::Acquire);
         if !next.is_empty() || expected.is_some_and(|expected| expected != active) {
             return Ok(false);
         }
-        let number = next_number(active)?;
-        match self.make_segment(number, 0) {
+        match self.make_after(active, previous, 0) {
             Ok(segment) => {
                 next.push_back(segment);
                 Ok(true)

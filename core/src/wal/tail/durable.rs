@@ -108,12 +108,12 @@ impl<V: Vfs> Tail<V> {
 
     /// The log state that a sync will cover.
     fn snapshot(&self, closing: bool) -> Result<Snapshot<V>> {
-        let state = self.state.lock();
+        let mut state = self.state.lock();
         if !closing || state.dead.is_some() {
             state.alive()?;
         }
         if !closing {
-            state.active.segment.write_ahead(state.active.end);
+            state.active.segment.write_ahead(state.active.end).inspect_err(|e| state.kill(e))?;
         }
         Ok(Snapshot { rotated: state.rotated.clone(), active: state.active.clone(), end: state.end() })
     }

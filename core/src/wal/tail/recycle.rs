@@ -28,7 +28,7 @@ impl<V: Vfs> Tail<V> {
     /// other removals.
     pub(super) fn keep_as_spare(&self, info: &SegmentInfo) -> Result<bool> {
         // A segment that was below the floor at open has no entries here: its contents are unknown.
-        let fits = info.sealed && info.entries > 0 && info.file_bytes == self.config.segment_bytes;
+        let fits = info.sealed && info.entries > 0 && info.file_bytes == self.bytes_after(u64::MAX);
         let is_wanted = self.config.recycle && {
             let state = self.state.lock();
             state.favors_recycling && !state.is_closed()
@@ -58,10 +58,10 @@ impl<V: Vfs> Tail<V> {
     }
 
     /// Makes segment `number`, from a spare if there is one. The caller holds `next`.
-    pub(super) fn make_segment(&self, number: u32, first_log_index: u64) -> Result<Segment<V>> {
+    pub(super) fn make_segment(&self, number: u32, bytes: u64, first_log_index: u64) -> Result<Segment<V>> {
+        let shape = self.config.shape(bytes, first_log_index);
         let spare = self.spares.lock().pop();
         if let Some(spare) = spare {
-            let shape = self.config.shape(number, first_log_index);
             match Segment::recycle(&self.fs, &shape, number, &spare) {
                 Ok(Some(segment)) => return Ok(segment),
                 Ok(None) => unlink_if_present(&self.fs, &spare)?,
@@ -74,7 +74,7 @@ impl<V: Vfs> Tail<V> {
                 }
             }
         }
-        self.config.create_segment(&self.fs, number, first_log_index)
+        Segment::create(&self.fs, &shape, number)
     }
 
     /// Deletes the spares. Returns whether there were any. One that cannot be deleted stays a spare.
@@ -89,15 +89,6 @@ impl<V: Vfs> Tail<V> {
             }
             dropped = true;
         }
-    }
-
-    /// After the close, deletes the files that hold only old records.
-    pub fn drop_recycled(&self) -> Result<()> {
-        let is_next_recycled = self.next.lock().iter().any(|segment| segment.is_recycled);
-        if is_next_recycled {
-            self.drop_next();
-        }
-        self.drop_spares().map(drop)
     }
 }
 

@@ -9,24 +9,24 @@ type Cell<T> = spin::Once<T>;
 type Cell<T> = std::sync::OnceLock<T>;
 
 /// Empty until a [`Lazy::get_or_try`] succeeds; afterwards a read is one load.
-pub(super) struct Lazy<T> {
+pub(crate) struct Lazy<T> {
     cell: Cell<T>,
     /// Held while the value is made, so that it is made once and nobody waits in a spin.
     making: Mutex<()>,
 }
 
 impl<T> Lazy<T> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { cell: Cell::new(), making: Mutex::new(()) }
     }
 
     #[inline]
-    pub(super) fn get(&self) -> Option<&T> {
+    pub(crate) fn get(&self) -> Option<&T> {
         self.cell.get()
     }
 
     #[inline]
-    pub(super) fn get_or_try(&self, make: impl FnOnce() -> Result<T>) -> Result<&T> {
+    pub(crate) fn get_or_try(&self, make: impl FnOnce() -> Result<T>) -> Result<&T> {
         match self.cell.get() {
             Some(value) => Ok(value),
             None => self.make(make),
@@ -39,11 +39,15 @@ impl<T> Lazy<T> {
         if let Some(value) = self.cell.get() {
             return Ok(value);
         }
-        let value = make()?;
+        Ok(self.fill(make()?))
+    }
+
+    /// Stores `value`, unless there is one already.
+    pub(crate) fn fill(&self, value: T) -> &T {
         #[cfg(feature = "std")]
         let value = self.cell.get_or_init(|| value);
         #[cfg(not(feature = "std"))]
         let value = self.cell.call_once(|| value);
-        Ok(value)
+        value
     }
 }
