@@ -88,7 +88,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// The error of the first step that fails. After a transient error, such as a full disk, the step stays pending.
     /// Also [`Error::ReadOnly`] and [`Error::Closed`].
     pub fn run_background_work(&self) -> Result<()> {
-        let _entered = self.enter()?;
+        let _entered = self.enter_with_callback()?;
         let target = self.target();
         loop {
             while target.run_step()? {}
@@ -141,7 +141,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             self.run_background_work()?;
         }
         if let Some(workers) = &self.inner.workers {
-            workers.wait_idle(&self.inner.signals, || {
+            workers.wait_idle(|| {
                 self.is_closed()
                     || self.inner.engine.failure().or(self.inner.engine.transient_error()).is_some()
             });

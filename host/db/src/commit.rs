@@ -15,6 +15,7 @@
 //! 6. A batch that needs a WAL record to itself never joins a group: its writer waits to become the leader.
 //! 7. A `no_wait` writer never waits for background work. It gets `Busy` as soon as the leader, which may be that
 //!    writer, would have to wait.
+//! 8. After a panic, there may be no leader and a ticket may never be published. Every waiting writer gets an error.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -78,8 +79,23 @@ impl<I> Request<I> {
     }
 }
 
+/// The requests that a leader has taken from the queue and not yet answered. Some remain only if it panics.
+struct Followers<I>(Vec<Arc<Request<I>>>);
+
+impl<I> Drop for Followers<I> {
+    #[inline]
+    fn drop(&mut self) {
+        for request in &self.0 {
+            request.mailbox.send(Reply::Outcome(Err(Error::OutcomeUnknown(PANICKED.into()))));
+        }
+    }
+}
+
+const PANICKED: &str = "a panic interrupted an operation";
+
 struct State<I> {
     led: bool,
+    is_abandoned: bool,
     /// The leader is waiting for followers (`write_batch_wait`).
     is_awaiting: bool,
     /// True while the group-commit leader waits for a flush or compaction.
@@ -159,6 +175,7 @@ impl<I: MemIndex> CommitQueue<I> {
     pub(crate) fn new(options: QueueOptions, clock: Arc<dyn Clock>) -> Self {
         let state = State {
             led: false,
+            is_abandoned: false,
             is_awaiting: false,
             is_stalled: false,
             waiting: VecDeque::new(),
@@ -192,6 +209,15 @@ impl<I: MemIndex> CommitQueue<I> {
         let state = self.state.lock();
         self.arrived.notify_all();
         drop(state);
+    }
+
+    /// Fails the queued requests and all later ones, after a panic.
+    pub(crate) fn abandon(&self) {
+        let mut state = self.state.lock();
+        state.is_abandoned = true;
+        for request in state.waiting.drain(..) {
+            request.mailbox.send(Reply::Outcome(Err(Error::ReadOnly(PANICKED.into()))));
+        }
     }
 
     /// Rejects a batch that exceeds the operation or size limit, and counts the rejection.
@@ -318,6 +344,9 @@ impl<I: MemIndex> CommitQueue<I> {
     fn take_turn(&self, request: &Arc<Request<I>>, deadline: Option<Instant>) -> Result<Option<Ticket<I>>> {
         {
             let mut state = self.state.lock();
+            if state.is_abandoned {
+                return Err(Error::ReadOnly(PANICKED.into()));
+            }
             if !state.led {
                 state.led = true;
                 return Ok(None);
@@ -350,7 +379,7 @@ impl<I: MemIndex> CommitQueue<I> {
     }
 
     /// Dequeues as many requests as fit into one WAL record together with the leader's batch `own`.
-    fn take_followers(&self, state: &mut State<I>, own: &WriteBatch, scale: u32) -> Vec<Arc<Request<I>>> {
+    fn take_followers(&self, state: &mut State<I>, own: &WriteBatch, scale: u32) -> Followers<I> {
         let mut followers = Vec::new();
         let (mut scale, mut bytes) = (scale, own.bytes());
         while let Some(next) = state.waiting.front() {
@@ -364,7 +393,7 @@ impl<I: MemIndex> CommitQueue<I> {
             bytes = bytes.saturating_add(next.batch.bytes());
             followers.extend(state.waiting.pop_front());
         }
-        followers
+        Followers(followers)
     }
 
     /// Makes a leader without followers wait until another batch arrives or `write_batch_wait` elapses.
@@ -375,10 +404,10 @@ impl<I: MemIndex> CommitQueue<I> {
         own: &WriteBatch,
         options: &WriteOptions,
         scale: u32,
-    ) -> Vec<Arc<Request<I>>> {
+    ) -> Followers<I> {
         let (batches_max, bytes_max) = self.options.limits(scale);
         if batches_max < 2 || own.bytes() >= bytes_max {
-            return Vec::new();
+            return Followers(Vec::new());
         }
         let from = now();
         let mut wait = self.options.wait;
@@ -409,11 +438,11 @@ impl<I: MemIndex> CommitQueue<I> {
         own: &WriteBatch,
         options: &WriteOptions,
         params: CommitParams,
-        mut followers: Vec<Arc<Request<I>>>,
+        mut followers: Followers<I>,
     ) -> Result<Ticket<I>> {
         // Without background threads the database is assumed to have a single writer, so waiting for followers is
         // pointless.
-        if followers.is_empty()
+        if followers.0.is_empty()
             && !self.options.wait.is_zero()
             && !params.no_wait
             && target.periodic.is_none()
@@ -428,10 +457,10 @@ impl<I: MemIndex> CommitQueue<I> {
             Self::log(target, core::slice::from_mut(&mut own), counts);
             own.outcome.unwrap_or(Err(NOT_TAKEN))
         };
-        let logged = if followers.is_empty() {
+        let logged = if followers.0.is_empty() {
             log_alone(&mut counts)
         } else {
-            self.log_group(target, own, options.disable_wal, &followers, &mut counts)
+            self.log_group(target, own, options.disable_wal, followers, &mut counts)
         };
         let again = || log_alone(&mut counts);
         let ticket = self.retry_while_busy(target, options.deadline, params.no_wait, epoch, logged, again);
@@ -487,12 +516,12 @@ impl<I: MemIndex> CommitQueue<I> {
         target: &WaitContext<'_, V, I>,
         own: &WriteBatch,
         disable_wal: bool,
-        followers: &[Arc<Request<I>>],
+        mut followers: Followers<I>,
         counts: &mut LeaderCounts,
     ) -> Result<Ticket<I>> {
-        let mut group = Vec::with_capacity(followers.len() + 1);
+        let mut group = Vec::with_capacity(followers.0.len() + 1);
         group.push(Member { batch: own, disable_wal, outcome: None });
-        group.extend(followers.iter().map(|r| Member {
+        group.extend(followers.0.iter().map(|r| Member {
             batch: &r.batch,
             disable_wal: r.disable_wal,
             outcome: None,
@@ -501,7 +530,7 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut members = group.into_iter();
         let outcome = members.next().and_then(|m| m.outcome);
         let mut put_back = Vec::new();
-        for (request, member) in followers.iter().zip(members) {
+        for (request, member) in followers.0.iter().zip(members) {
             match member.outcome {
                 // Requeue `no_wait` requests too: the engine may be busy only with other writers, not with background
                 // work.
@@ -513,6 +542,8 @@ impl<I: MemIndex> CommitQueue<I> {
         for request in put_back.into_iter().rev() {
             state.waiting.push_front(request.clone());
         }
+        drop(state);
+        followers.0.clear();
         outcome.unwrap_or(Err(NOT_TAKEN))
     }
 
@@ -528,7 +559,7 @@ impl<I: MemIndex> CommitQueue<I> {
         if !target.engine.is_drained() {
             // Wait for the logged batches to reach the memtable. The wait is short, because their writers insert them
             // without needing to be the group-commit leader.
-            target.signals.wait_published(|| target.engine.is_drained());
+            target.signals.wait_published(|| target.engine.is_drained() || target.engine.has_panicked());
             return Ok(());
         }
         if no_wait {
@@ -567,7 +598,10 @@ impl<I: MemIndex> CommitQueue<I> {
             self.counters.applied(self.clock.monotonic_ns().saturating_sub(started));
         }
         if !engine.is_published(ticket) {
-            target.signals.wait_published(|| engine.is_published(ticket));
+            target.signals.wait_published(|| engine.is_published(ticket) || engine.has_panicked());
+            if !engine.is_published(ticket) {
+                return Err(Error::OutcomeUnknown(PANICKED.into()));
+            }
         }
         if sync {
             self.sync_to(engine, ticket)?;
@@ -587,6 +621,10 @@ impl<I: MemIndex> CommitQueue<I> {
         let mut state = self.state.lock();
         state.counts.add(counts);
         state.is_stalled = false;
+        if state.is_abandoned {
+            drop(state);
+            return self.abandon();
+        }
         match state.waiting.pop_front() {
             Some(next) => {
                 drop(state);

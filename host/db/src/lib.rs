@@ -13,7 +13,7 @@ use nokv_core::heat::{Heat, Signals};
 use nokv_core::read::point::Hit;
 
 use crate::sync::atomic::{AtomicBool, Ordering};
-use crate::sync::{CallGuard, CloseLock, Mutex};
+use crate::sync::{CloseLock, Mutex};
 
 mod admin;
 mod api;
@@ -27,16 +27,19 @@ mod index;
 #[doc(hidden)]
 pub mod internal;
 mod iter;
+mod lifecycle;
 mod limit;
 mod mailbox;
 mod maintenance;
 mod options;
 mod pacing;
 mod periodic;
+mod pool;
 mod process_memory;
 mod random;
 mod reads;
 pub mod repair;
+mod shared_cache;
 mod signals;
 pub mod stats;
 mod sync;
@@ -80,6 +83,7 @@ pub use nokv_core::write::WriteBatch;
 pub use nokv_core::{Error, ErrorKind, MemIndex, Result, Vfs};
 pub use nokv_vfs_std::StdFs;
 pub use options::{OPTION_FIELDS, OptionField, OptionKind, Options, page as options_page};
+pub use shared_cache::SharedCache;
 pub use stats::{Health, RegionMetrics, StatsCollector, StatsSnapshot};
 pub use table_writer::TableWriter;
 pub use transaction::{Transaction, TransactionIter};
@@ -88,7 +92,7 @@ pub use wal::Wal;
 pub use wal_cleaner::CleanerGuard;
 pub use write_counters::WriteSnapshot;
 
-use background::{WorkerOptions, Workers};
+use background::Workers;
 use commit::CommitQueue;
 use hot::HotRings;
 use periodic::PeriodicTasks;
@@ -181,8 +185,8 @@ struct Inner<V: Vfs, I: MemIndex> {
     queue: CommitQueue<I>,
     admission: Arc<transaction::WriteAdmission>,
     hot: Arc<HotRings>,
-    /// The background threads. `None` if the database is read-only or `background_threads` is off.
-    workers: Option<Workers>,
+    /// The background jobs. `None` if the database is read-only or `background_threads` is off.
+    workers: Option<Arc<Workers<V, I>>>,
     /// Set if `background_threads` is off, so that calling threads run the background work.
     periodic: Option<PeriodicTasks>,
     options: Options,
@@ -192,45 +196,12 @@ struct Inner<V: Vfs, I: MemIndex> {
     closing: AtomicBool,
     /// Held shared by every call that modifies the database, and exclusively by `close`.
     close_lock: CloseLock,
+    /// The threads that hold `close_lock` while they run a closure of the caller.
+    callback_threads: Mutex<Vec<u64>>,
     close_result: Mutex<Option<Result<()>>>,
     /// Held while a typed table is opened or dropped, before `close_lock`.
     #[cfg(feature = "typed")]
     table_catalog: Mutex<()>,
-}
-
-impl<V: Vfs, I: MemIndex> Drop for Inner<V, I> {
-    fn drop(&mut self) {
-        if let Err(error) = self.close() {
-            tracing::error!(%error, "closing the database failed; the next open recovers it");
-        }
-    }
-}
-
-impl<V: Vfs, I: MemIndex> Inner<V, I> {
-    fn close(&self) -> Result<()> {
-        let mut result = self.close_result.lock();
-        if let Some(result) = &*result {
-            return result.clone();
-        }
-        // Wake the calls that wait for background work so that they fail, then wait for all in-flight calls to return.
-        self.closing.store(true, Ordering::Release);
-        self.engine.stop_merges();
-        self.signals.bump();
-        self.signals.stop_limit();
-        self.queue.stop_waiting();
-        let _all_have_left = self.close_lock.write();
-        if let Some(workers) = &self.workers {
-            workers.stop(&self.signals);
-        }
-        let closed = self.maintain_at_close().and(self.engine.close());
-        self.signals.bump();
-        *result = Some(closed.clone());
-        drop(result);
-        if let Some(listener) = &self.options.listener {
-            listener.on_event(&Event::Closed);
-        }
-        closed
-    }
 }
 
 thread_local! {
@@ -288,13 +259,7 @@ impl<V: Vfs> Db<V> {
     /// # Errors
     /// As [`Db::open`].
     pub fn open_on(fs: V, options: Options) -> Result<Self> {
-        if options.mem_table_engine == MemTableEngine::None {
-            return Err(Error::InvalidArgument(
-                "mem_table_engine is none: no memtable index is compiled in".to_string(),
-            ));
-        }
-        let engine = options.mem_table_engine;
-        Self::open_with(fs, engine, options)
+        Self::open_with(fs, options.builtin_index()?, options)
     }
 }
 
@@ -304,6 +269,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # Errors
     /// As [`Db::open`].
     pub fn open_with(fs: V, index: I::Config, options: Options) -> Result<Self> {
+        Self::open_in(&SharedCache::new(&options), fs, index, options)
+    }
+
+    fn open_in(cache: &SharedCache, fs: V, index: I::Config, options: Options) -> Result<Self> {
         options.validate()?;
         let dir = options.dir()?;
         let clock = options
@@ -320,7 +289,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
             heat: hot.clone() as Arc<dyn Heat>,
             signals: signals.clone() as Arc<dyn Signals>,
         };
-        let engine = Engine::open(fs, &dir, options.to_engine(index, ids.next()), environment)?;
+        let engine_options = options.to_engine(index, ids.next());
+        let engine = Engine::open_with_caches(fs, &dir, engine_options, environment, cache.tables.clone())?;
         if options.keep_expired {
             // ORDER: apply `keep_expired` before the background threads start, or a compaction could drop expired
             // entries.
@@ -329,26 +299,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         maintenance::at_open(&engine, &options);
         let is_inline = !options.read_only && !options.background_threads;
         let periodic = is_inline.then(|| PeriodicTasks::new(&options, hot.clone(), engine.monotonic_ns()));
-        let workers = if options.read_only || is_inline {
-            None
-        } else {
-            let interval = options.value_log_gc_interval;
-            let worker_options = WorkerOptions {
-                compactors: options.compactor_threads(),
-                gc_interval: (!interval.is_zero()).then_some(interval),
-                gc_threads: options.gc_parallelism(),
-                watchdog_interval: options.watchdog_interval(),
-                listener: options.listener.clone(),
-                hot: hot.clone(),
-            };
-            Some(Workers::start(&engine, &signals, worker_options)?)
-        };
-        if let Some(listener) = &options.listener {
-            listener.on_event(&Event::Opened);
-        }
-        Ok(Self {
+        let opened_ns = engine.monotonic_ns();
+        let has_jobs = !options.read_only && !is_inline;
+        let workers = has_jobs.then(|| Workers::start(&engine, &signals, &hot, &options)).transpose()?;
+        let db = Self {
             inner: Arc::new(Inner {
-                opened_ns: engine.monotonic_ns(),
+                opened_ns,
                 engine,
                 signals,
                 queue: CommitQueue::new(options.to_queue(), clock),
@@ -360,11 +316,16 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
                 stats: stats::HostStats::default(),
                 closing: AtomicBool::new(false),
                 close_lock: CloseLock::new(()),
+                callback_threads: Mutex::default(),
                 close_result: Mutex::new(None),
                 #[cfg(feature = "typed")]
                 table_catalog: Mutex::new(()),
             }),
-        })
+        };
+        if let Some(listener) = &db.inner.options.listener {
+            listener.on_event(&Event::Opened);
+        }
+        Ok(db)
     }
 
     /// The underlying storage engine.
@@ -375,16 +336,6 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// The options that the database was opened with.
     pub fn options(&self) -> &Options {
         &self.inner.options
-    }
-
-    /// Registers a call that modifies the database. `close` waits until the returned guard is dropped.
-    fn enter(&self) -> Result<CallGuard<'_>> {
-        // The read lock is recursive because one call may invoke another while `close` is waiting.
-        let guard = self.inner.close_lock.read_recursive();
-        if self.inner.closing.load(Ordering::Acquire) {
-            return Err(Error::Closed);
-        }
-        Ok(guard)
     }
 
     /// Returns the engine, wake-up signals and shutdown flag that a database call needs to wait for background work.

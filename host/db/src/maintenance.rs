@@ -61,7 +61,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// # Errors
     /// As [`Db::compact`].
     pub fn compact_until(&self, is_cancelled: impl Fn() -> bool) -> Result<bool> {
-        let _entered = self.enter()?;
+        let _entered = self.enter_with_callback()?;
         self.flush()?;
         let wait = || self.target().wait_for_work(self.inner.signals.epoch(), None);
         self.inner.engine.compact_all(&is_cancelled, &wait)

@@ -4,13 +4,15 @@
 //! the check and the sleep is therefore never missed.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use nokv_core::engine::ValueLogStep;
 use nokv_core::heat::Signals;
 
 use super::limit::RateLimit;
-use crate::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering, fence};
+use super::pool::Jobs;
+use crate::sync::atomic::{AtomicU64, AtomicUsize, Ordering, fence};
 use crate::sync::{Condvar, Mutex, spin_loop, spins, thread};
 
 /// During a flush, value-log GC sleeps this long after every `YIELD_BYTES` moved, which limits it to about 64 MiB/s.
@@ -28,6 +30,8 @@ const FAILING_MAX: usize = 64;
 pub(crate) struct HostSignals {
     epoch: Mutex<u64>,
     changed: Condvar,
+    /// The background jobs. Unset if the database is read-only or `background_threads` is off.
+    pub(crate) jobs: OnceLock<Jobs>,
     publish_waiters: AtomicUsize,
     publish_lock: Mutex<()>,
     published: Condvar,
@@ -87,17 +91,11 @@ impl HostSignals {
         *self.epoch.lock()
     }
 
-    /// Returns the current epoch, or `None` if `stop` is set. The epoch must be read first: otherwise the caller could
-    /// sleep through a stop that happens between the two reads.
-    pub(crate) fn epoch_unless(&self, stop: &AtomicBool) -> Option<u64> {
-        let epoch = self.epoch();
-        (!stop.load(Ordering::Acquire)).then_some(epoch)
-    }
-
-    /// Signals an engine event: increments the wake-up epoch and wakes all threads that wait for it to change.
+    /// Signals an engine event: increments the wake-up epoch and wakes the waiting threads and the background jobs.
     pub(crate) fn bump(&self) {
         *self.epoch.lock() += 1;
         self.changed.notify_all();
+        self.jobs.get().inspect(|jobs| jobs.wake());
     }
 
     /// Sleeps until the epoch differs from `seen`. Returns false if `until` passes first.
@@ -207,30 +205,5 @@ mod tests {
         assert!(signals.should_log_failure("flush", 30_000_000_005));
         signals.succeeded("flush");
         assert!(signals.should_log_failure("flush", 30_000_000_006));
-    }
-
-    /// Tests for a lost wake-up at shutdown: a waiting thread that read the stop flag before the wake-up epoch would
-    /// miss a stop signalled between the two reads.
-    #[test]
-    fn a_stop_right_after_a_change_wakes_whoever_waits() {
-        let signals = HostSignals::new(0, false);
-        for round in 0..3000 {
-            let stop = AtomicBool::new(false);
-            let was_notified = std::thread::scope(|scope| {
-                let waiting = scope.spawn(|| {
-                    while let Some(epoch) = signals.epoch_unless(&stop) {
-                        if !signals.wait_change(epoch, Some(Instant::now() + Duration::from_secs(120))) {
-                            return false;
-                        }
-                    }
-                    true
-                });
-                signals.bump();
-                stop.store(true, Ordering::Release);
-                signals.bump();
-                waiting.join().unwrap()
-            });
-            assert!(was_notified, "round {round}");
-        }
     }
 }

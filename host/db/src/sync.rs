@@ -40,3 +40,11 @@ pub(crate) const fn spins(usual: u32) -> u32 {
 pub(crate) fn now() -> std::time::Instant {
     std::time::Instant::now()
 }
+
+/// Identifies the calling thread. Unlike `thread::current`, it works until the very end of the thread.
+pub(crate) fn thread_id() -> u64 {
+    use std::sync::atomic::{AtomicU64, Ordering};
+    static NEXT: AtomicU64 = AtomicU64::new(1);
+    thread_local!(static ID: u64 = NEXT.fetch_add(1, Ordering::Relaxed));
+    if cfg!(shuttle) { nokv_core::sync::thread_number() as u64 } else { ID.try_with(|id| *id).unwrap_or(0) }
+}

@@ -122,7 +122,7 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         group: u64,
         mut visit: impl FnMut(RecordKind, Position, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        let _entered = self.db.enter()?;
+        let _entered = self.db.enter_with_callback()?;
         self.db.inner.engine.replay_group(group, &mut visit)
     }
 
@@ -135,7 +135,7 @@ impl<V: Vfs, I: MemIndex> Wal<V, I> {
         &self,
         mut visit: impl FnMut(u64, RecordKind, Position, &[u8]) -> Result<()>,
     ) -> Result<()> {
-        let _entered = self.db.enter()?;
+        let _entered = self.db.enter_with_callback()?;
         self.db.inner.engine.replay_groups(&mut visit)
     }
 

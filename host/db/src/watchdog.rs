@@ -1,6 +1,6 @@
 //! Runs the WAL watchdog, which removes obsolete WAL segments and warns if Raft records pile up.
 //!
-//! `background` starts one watchdog thread per database. Without background threads, `periodic` runs the passes.
+//! `background` starts one watchdog job per database. Without background threads, `periodic` runs the passes.
 
 use std::time::Duration;
 
@@ -9,34 +9,12 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 
 use super::events::{Event, EventListener};
 use super::options::Options;
-use super::signals::HostSignals;
-use crate::sync::atomic::AtomicBool;
-use crate::sync::now;
 
 impl Options {
     /// The interval between automatic watchdog passes; `None` if they are disabled.
     pub(crate) fn watchdog_interval(&self) -> Option<Duration> {
         let on = self.enable_wal_watchdog && !self.wal_auto_gc_interval.is_zero();
         on.then_some(self.wal_auto_gc_interval)
-    }
-}
-
-pub(crate) fn watchdog_loop<V: Vfs, I: MemIndex>(
-    engine: &Engine<V, I>,
-    signals: &HostSignals,
-    stop: &AtomicBool,
-    interval: Duration,
-    listener: Option<&dyn EventListener>,
-) {
-    let (mut next, mut warned) = (now() + interval, false);
-    while let Some(epoch) = signals.epoch_unless(stop) {
-        let at = now();
-        if at < next {
-            signals.wait_change(epoch, Some(next));
-            continue;
-        }
-        let is_more = watch(engine, listener, &mut warned).unwrap_or(false);
-        next = if is_more { at } else { at + interval };
     }
 }
 

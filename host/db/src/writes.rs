@@ -169,14 +169,15 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
 
     pub(crate) fn write_one(&self, cf: CfId, fill: impl FnOnce(&mut WriteBatch) -> Result<()>) -> Result<()> {
         self.check(cf)?;
-        let mut batch = SCRATCH.take();
+        // The scratch batch may be gone if the thread is exiting.
+        let mut batch = SCRATCH.try_with(|scratch| scratch.take()).unwrap_or_default();
         batch.clear();
         fill(&mut batch)?;
         self.commit(&batch, &WriteOptions::default(), false)?;
         // Keep only small batches for reuse, or every thread that once wrote a large value would retain its buffer.
         if batch.bytes() <= 64 << 10 {
             batch.clear();
-            SCRATCH.with_borrow_mut(|scratch| *scratch = batch);
+            let _ = SCRATCH.try_with(|scratch| scratch.replace(batch));
         }
         Ok(())
     }

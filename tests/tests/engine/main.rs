@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod cache_warming;
+mod changes;
 mod concurrent;
 mod crash;
 mod crash_found;
@@ -19,6 +20,8 @@ mod hot_keys;
 #[cfg(unix)]
 mod linked_tree;
 mod log_ahead;
+mod log_footprint;
+mod many_databases;
 mod model;
 mod model_found;
 mod options_bounds;
@@ -28,6 +31,7 @@ mod options_page;
 mod options_reopen;
 mod options_toml;
 mod options_writes;
+mod panics;
 mod parent_sync;
 mod priority;
 mod read_modes;

@@ -6,6 +6,7 @@ use nokv_core::table::TableOptions;
 use nokv_core::{Error, Result};
 
 use super::Options;
+use crate::MemTableEngine;
 use crate::commit::QueueOptions;
 
 /// The value used when `num_level_zero_tables` is 0.
@@ -19,6 +20,14 @@ impl Options {
             Some(dir) => Ok(dir.to_string()),
             None => Err(Error::InvalidArgument("work_dir must be UTF-8".to_string())),
         }
+    }
+
+    pub(crate) fn builtin_index(&self) -> Result<MemTableEngine> {
+        if self.mem_table_engine == MemTableEngine::None {
+            let text = "mem_table_engine is none: no memtable index is compiled in";
+            return Err(Error::InvalidArgument(text.to_string()));
+        }
+        Ok(self.mem_table_engine)
     }
 
     pub(crate) fn to_engine<C>(&self, index: C, database_id: u64) -> EngineOptions<C> {

@@ -14,7 +14,7 @@ use nokv_core::{Error, Result};
 
 use super::ATTEMPTS_MAX;
 use crate::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use crate::sync::{Condvar, Mutex, MutexGuard, now, thread};
+use crate::sync::{Condvar, Mutex, MutexGuard, now, thread_id};
 
 /// After these numbers of conflicts, an attempt has priority. If all six fail, other threads' writes are not the cause.
 const WITH_PRIORITY: std::ops::Range<usize> = 3..9;
@@ -23,7 +23,7 @@ const LEASE_MIN: Duration = Duration::from_millis(100);
 
 struct Turn {
     ticket: u64,
-    thread: thread::ThreadId,
+    thread: u64,
     expires: Instant,
 }
 
@@ -38,7 +38,7 @@ struct State {
 
 impl State {
     fn is_own_turn(&self) -> bool {
-        self.turn.as_ref().is_some_and(|turn| turn.thread == thread::current().id())
+        self.turn.as_ref().is_some_and(|turn| turn.thread == thread_id())
     }
 }
 
@@ -166,10 +166,8 @@ impl Attempts {
             })?;
             state.queue.pop_front();
             let lease = (LEASE_MIN + 4 * self.slowest) * (1 << (self.conflicts - WITH_PRIORITY.start));
-            admission.set_turn(
-                &mut state,
-                Some(Turn { ticket, thread: thread::current().id(), expires: now() + lease }),
-            );
+            admission
+                .set_turn(&mut state, Some(Turn { ticket, thread: thread_id(), expires: now() + lease }));
         }
         admission.wait(&mut state, deadline, |state| {
             !state.is_own_turn() || admission.in_flight.load(Ordering::SeqCst) == 0

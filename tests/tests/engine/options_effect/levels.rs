@@ -1,8 +1,9 @@
 //! Effects of the options of levels, threads and background writes.
 
+use std::sync::{Arc, RwLock, mpsc};
 use std::time::{Duration, Instant};
 
-use nokv_db::{CfId, Error, Options, WriteBatch, WriteOptions};
+use nokv_db::{CfId, Error, Event, EventListener, Options, WriteBatch, WriteOptions};
 use nokv_testkit::TestDb;
 
 use super::Case;
@@ -17,41 +18,31 @@ pub const CASES: &[Case] = &[
     ("background_bytes_per_second", background_bytes_per_second),
 ];
 
-/// Names of the threads of this process.
-#[cfg(target_os = "linux")]
-fn thread_names() -> Vec<String> {
-    let tasks = std::fs::read_dir("/proc/self/task").unwrap();
-    let name = |task: std::io::Result<std::fs::DirEntry>| {
-        std::fs::read_to_string(task.ok()?.path().join("comm")).ok()
-    };
-    tasks.filter_map(name).map(|name| name.trim().to_string()).collect()
+/// Reports each step, and then keeps its job busy until the lock is free.
+struct Blocker(RwLock<()>, mpsc::Sender<String>);
+
+impl EventListener for Blocker {
+    fn on_event(&self, event: &Event) {
+        if matches!(event, Event::StepDone { .. }) {
+            self.1.send(std::thread::current().name().unwrap().to_owned()).unwrap();
+            drop(self.0.read());
+        }
+    }
 }
 
 fn num_compactors() {
-    // So many that no other database of this process has as many.
-    let (_, db) = open(Options { num_compactors: 19, ..small() });
-    db.set(b"k", b"v").unwrap();
-    #[cfg(target_os = "linux")]
-    {
-        // A thread takes its name itself, once it runs.
-        let until = std::time::Instant::now() + std::time::Duration::from_secs(120);
-        let mut names = thread_names();
-        while !names.iter().any(|name| name == "nokv-compact-19") {
-            assert!(std::time::Instant::now() < until, "{names:?}");
-            names = thread_names();
-        }
-        assert!(!names.iter().any(|name| name == "nokv-compact-20"), "{names:?}");
+    let (sender, steps) = mpsc::channel();
+    let blocker = Arc::new(Blocker(RwLock::new(()), sender));
+    let listener = Some(blocker.clone() as Arc<dyn EventListener>);
+    let (_, db) = open(Options { num_compactors: 6, sealed_mem_tables_max: 9, listener, ..small() });
+    let _held = blocker.0.write().unwrap();
+    // Each job takes one step, and more steps are due than there are jobs.
+    for _ in 0..9 {
+        db.set(b"k", b"v").and_then(|()| db.engine().rotate_memtable()).unwrap();
     }
-    db.close().unwrap();
-    #[cfg(target_os = "linux")]
-    {
-        // The kernel still lists a thread for a moment after `join` has returned.
-        let until = Instant::now() + Duration::from_secs(120);
-        while thread_names().iter().any(|name| name == "nokv-compact-19") {
-            assert!(Instant::now() < until, "a compactor outlives its database");
-            std::thread::yield_now();
-        }
-    }
+    let names: Vec<_> = (0..7).map(|_| steps.recv_timeout(Duration::from_secs(120)).unwrap()).collect();
+    assert_eq!(names.iter().filter(|name| *name == "nokv-compact").count(), 6);
+    assert!(db.engine().has_flush_work() && steps.try_recv().is_err());
 }
 
 /// Flushes `count` tables with the same keys.

@@ -1,0 +1,400 @@
+//! The background threads, which all databases of a process share.
+//!
+//! A *job* runs until it has nothing to do, and then sleeps until its next poll or a wake-up. Each [`Role`] has its own
+//! queue and threads. The timer thread runs no job: it queues the jobs that are due, and starts threads.
+//!
+//! 1. A job runs on one thread at a time. If it is woken meanwhile, it runs again.
+//! 2. A queue that has waited for [`QUEUE_WAIT_MAX`] gets another thread, so a job that is stuck on a slow disk delays no
+//!    other. Threads exit after [`IDLE_MAX`], except the last of a role.
+//! 3. The pool ends with its last database. A forked child gets a pool of its own.
+//! 4. The lock is a leaf: no job runs or is dropped under it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+
+use crate::mailbox::Mailbox;
+use crate::sync::thread::{self, JoinHandle};
+use crate::sync::{Condvar, Mutex, now, thread_id};
+
+const QUEUE_WAIT_MAX: Duration = Duration::from_millis(5);
+const IDLE_MAX: Duration = Duration::from_secs(2);
+
+/// The kind of a job.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Role {
+    /// Only WAL preallocation, so that it never queues behind a flush.
+    Log,
+    /// All of the engine's work except compactions.
+    Flush,
+    Compact,
+    Gc,
+    Periodic,
+}
+
+impl Role {
+    const fn thread_name(self) -> &'static str {
+        match self {
+            Self::Log => "nokv-log",
+            Self::Flush => "nokv-flush",
+            Self::Compact => "nokv-compact",
+            Self::Gc => "nokv-gc",
+            Self::Periodic => "nokv-periodic",
+        }
+    }
+}
+
+/// Runs a job, and returns the time of its next poll. It must not panic.
+pub(crate) type Run = Box<dyn FnMut() -> Instant + Send>;
+
+enum Status {
+    Sleeping { until: Instant },
+    Queued,
+    Running { thread: u64, is_woken: bool },
+}
+
+struct Job {
+    role: Role,
+    status: Status,
+    /// `None` while it runs.
+    run: Option<Run>,
+    is_stopped: bool,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// Jobs that no thread was free for, and since when they wait.
+    waiting: VecDeque<(u64, Instant)>,
+    /// Threads that wait for a job. The last one gets it, so that the others time out.
+    idle: Vec<Arc<Mailbox<Option<u64>>>>,
+    threads: usize,
+    grown_at: Option<Instant>,
+}
+
+impl Queue {
+    fn grows_at(&self) -> Option<Instant> {
+        let (_, since) = *self.waiting.front()?;
+        Some(self.grown_at.map_or(since, |at| at.max(since)) + QUEUE_WAIT_MAX)
+    }
+}
+
+#[derive(Default)]
+struct State {
+    jobs: BTreeMap<u64, Job>,
+    timers: BTreeSet<(Instant, u64)>,
+    queues: BTreeMap<Role, Queue>,
+    threads: BTreeMap<u64, JoinHandle<()>>,
+    /// For jobs and threads.
+    next_id: u64,
+    /// When the timer thread wakes by itself.
+    alarm: Option<Instant>,
+    is_stopped: bool,
+}
+
+impl State {
+    fn queue(&mut self, role: Role) -> &mut Queue {
+        self.queues.entry(role).or_default()
+    }
+}
+
+#[derive(Default)]
+struct Shared {
+    state: Mutex<State>,
+    alarm_changed: Condvar,
+    job_returned: Condvar,
+}
+
+impl Shared {
+    fn spawn(self: &Arc<Self>, state: &mut State, role: Option<Role>) -> io::Result<()> {
+        let (shared, id) = (self.clone(), state.next_id);
+        let builder = thread::Builder::new().name(role.map_or("nokv-timer", Role::thread_name).to_string());
+        let handle = builder.spawn(move || match role {
+            Some(role) => shared.run_worker(role, id),
+            None => shared.run_timer(),
+        })?;
+        state.next_id += 1;
+        state.threads.insert(id, handle);
+        role.into_iter().for_each(|role| state.queue(role).threads += 1);
+        Ok(())
+    }
+
+    fn set_alarm(&self, state: &mut State, at: Instant) {
+        if state.alarm.is_none_or(|alarm| at < alarm) {
+            state.alarm = Some(at);
+            self.alarm_changed.notify_one();
+        }
+    }
+
+    fn wake(&self, state: &mut State, id: u64) {
+        let Some(job) = state.jobs.get_mut(&id) else { return };
+        match &mut job.status {
+            Status::Queued => {}
+            Status::Running { is_woken, .. } => *is_woken = true,
+            Status::Sleeping { until } => {
+                state.timers.remove(&(*until, id));
+                job.status = Status::Queued;
+                let queue = state.queues.entry(job.role).or_default();
+                if let Some(thread) = queue.idle.pop() {
+                    return thread.send(Some(id));
+                }
+                let now = now();
+                queue.waiting.push_back((id, now));
+                self.set_alarm(state, now + QUEUE_WAIT_MAX);
+            }
+        }
+    }
+
+    fn run_timer(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        while !state.is_stopped {
+            let now = now();
+            while let Some(&(at, id)) = state.timers.first().filter(|(at, _)| *at <= now) {
+                state.timers.remove(&(at, id));
+                self.wake(&mut state, id);
+            }
+            let is_stuck = |queue: &Queue| queue.grows_at().is_some_and(|at| at <= now);
+            while let Some((&role, queue)) = state.queues.iter_mut().find(|(_, queue)| is_stuck(queue)) {
+                queue.grown_at = Some(now);
+                // At the process's thread limit, the queue's threads go on, and the next alarm tries again.
+                let _ = self.spawn(&mut state, Some(role));
+            }
+            let poll = state.timers.first().map(|(at, _)| *at);
+            state.alarm = state.queues.values().filter_map(Queue::grows_at).chain(poll).min();
+            match state.alarm {
+                Some(at) => _ = self.alarm_changed.wait_until(&mut state, at),
+                None => self.alarm_changed.wait(&mut state),
+            }
+        }
+    }
+
+    fn run_worker(&self, role: Role, thread: u64) {
+        let mailbox = Arc::default();
+        while let Some(id) = self.next_job(role, thread, &mailbox) {
+            self.run_job(id);
+        }
+    }
+
+    /// Waits for a job. `None` ends the thread.
+    fn next_job(&self, role: Role, thread: u64, mailbox: &Arc<Mailbox<Option<u64>>>) -> Option<u64> {
+        let mut state = self.state.lock();
+        if state.is_stopped {
+            return None;
+        }
+        let queue = state.queue(role);
+        if let Some((id, _)) = queue.waiting.pop_front() {
+            return Some(id);
+        }
+        queue.idle.push(mailbox.clone());
+        let until = (queue.threads > 1).then(|| now() + IDLE_MAX);
+        drop(state);
+        if let Some(job) = mailbox.wait(until) {
+            return job;
+        }
+        let mut state = self.state.lock();
+        let queue = state.queue(role);
+        let position = queue.idle.iter().position(|idle| Arc::ptr_eq(idle, mailbox));
+        if let Some(position) = position.filter(|_| queue.threads > 1) {
+            queue.idle.remove(position);
+            queue.threads -= 1;
+            state.threads.remove(&thread);
+            return None;
+        }
+        drop(state);
+        mailbox.wait(None).flatten()
+    }
+
+    fn run_job(&self, id: u64) {
+        let mut state = self.state.lock();
+        let Some(mut run) = state.jobs.get_mut(&id).and_then(|job| job.run.take()) else { return };
+        let mut until = None;
+        while let Some(job) = state.jobs.get_mut(&id).filter(|job| !job.is_stopped) {
+            if let (Some(until), Status::Running { is_woken: false, .. }) = (until, &job.status) {
+                (job.run, job.status) = (Some(run), Status::Sleeping { until });
+                state.timers.insert((until, id));
+                self.set_alarm(&mut state, until);
+                self.job_returned.notify_all();
+                return;
+            }
+            job.status = Status::Running { thread: thread_id(), is_woken: false };
+            drop(state);
+            until = Some(run());
+            state = self.state.lock();
+        }
+        drop(state);
+        // ORDER: the job's references to its database are gone before `Jobs::stop` returns.
+        drop(run);
+        self.state.lock().jobs.remove(&id);
+        self.job_returned.notify_all();
+    }
+}
+
+/// Stops the threads when it is dropped.
+#[derive(Default)]
+struct Pool(Arc<Shared>);
+
+impl Pool {
+    fn of_process() -> Arc<Self> {
+        static CURRENT: std::sync::Mutex<(u32, Weak<Pool>)> = std::sync::Mutex::new((0, Weak::new()));
+        let process = std::process::id();
+        // In a forked child, the lock may be held for ever. The model checker's runs must share nothing.
+        for _ in 0..if cfg!(shuttle) { 0 } else { 100 } {
+            if let Ok(mut current) = CURRENT.try_lock() {
+                let pool = if current.0 == process { current.1.upgrade() } else { None }.unwrap_or_default();
+                *current = (process, Arc::downgrade(&pool));
+                return pool;
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Arc::default()
+    }
+}
+
+impl Drop for Pool {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.is_stopped = true;
+        state.queues.values_mut().flat_map(|queue| queue.idle.drain(..)).for_each(|idle| idle.send(None));
+        self.0.alarm_changed.notify_one();
+        // A job that remains has closed its own database, perhaps on this thread. On Windows, no thread can exit while
+        // this one runs the destructors of its thread-locals.
+        let may_join = state.jobs.is_empty() && !cfg!(windows);
+        let threads = std::mem::take(&mut state.threads);
+        drop(state);
+        threads.into_values().filter(|_| may_join).for_each(|thread| drop(thread.join()));
+    }
+}
+
+/// The jobs of one database.
+pub(crate) struct Jobs {
+    shared: Arc<Shared>,
+    ids: Range<u64>,
+    /// `None` once they are stopped.
+    pool: Mutex<Option<Arc<Pool>>>,
+}
+
+impl std::fmt::Debug for Jobs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.ids.fmt(f)
+    }
+}
+
+impl Jobs {
+    /// Adds jobs, which sleep until the first [`Jobs::wake`]. Fails if a role has no thread and none can be started.
+    pub(crate) fn new(jobs: Vec<(Role, Run)>) -> io::Result<Self> {
+        Self::in_pool(Pool::of_process(), jobs)
+    }
+
+    fn in_pool(pool: Arc<Pool>, jobs: Vec<(Role, Run)>) -> io::Result<Self> {
+        let shared = pool.0.clone();
+        let mut state = shared.state.lock();
+        if state.threads.is_empty() {
+            shared.spawn(&mut state, None)?;
+        }
+        for (role, _) in &jobs {
+            if state.queue(*role).threads == 0 {
+                shared.spawn(&mut state, Some(*role))?;
+            }
+        }
+        let ids = state.next_id..state.next_id + jobs.len() as u64;
+        state.next_id = ids.end;
+        for (id, (role, run)) in ids.clone().zip(jobs) {
+            let status = Status::Sleeping { until: now() };
+            state.jobs.insert(id, Job { role, status, run: Some(run), is_stopped: false });
+        }
+        drop(state);
+        Ok(Self { shared, ids, pool: Mutex::new(Some(pool)) })
+    }
+
+    pub(crate) fn wake(&self) {
+        let mut state = self.shared.state.lock();
+        self.ids.clone().for_each(|id| self.shared.wake(&mut state, id));
+    }
+
+    /// Whether all jobs with one of these roles sleep, except one that runs on this thread.
+    fn are_asleep(&self, state: &State, roles: impl Fn(Role) -> bool) -> bool {
+        state.jobs.range(self.ids.clone()).filter(|(_, job)| roles(job.role)).all(|(_, job)| {
+            match job.status {
+                Status::Sleeping { .. } => true,
+                Status::Queued => false,
+                Status::Running { thread, .. } => thread == thread_id(),
+            }
+        })
+    }
+
+    /// Waits until the jobs with these roles have handled every wake-up. Returns false if `until` passes first.
+    pub(crate) fn wait_asleep(&self, roles: &[Role], until: Instant) -> bool {
+        let mut state = self.shared.state.lock();
+        while !self.are_asleep(&state, |role| roles.contains(&role)) {
+            if self.shared.job_returned.wait_until(&mut state, until).timed_out() {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Drops the jobs, and waits for those that run on other threads.
+    pub(crate) fn stop(&self) {
+        let (mut dropped, mut state) = (Vec::new(), self.shared.state.lock());
+        for id in self.ids.clone() {
+            match state.jobs.get_mut(&id) {
+                Some(job) if job.run.is_none() => job.is_stopped = true,
+                _ => dropped.extend(state.jobs.remove(&id)),
+            }
+        }
+        state.timers.retain(|(_, id)| !self.ids.contains(id));
+        while !self.are_asleep(&state, |_| true) {
+            self.shared.job_returned.wait(&mut state);
+        }
+        drop(state);
+        let pool = self.pool.lock().take();
+        drop((dropped, pool));
+    }
+}
+
+#[cfg(all(test, not(shuttle)))]
+mod tests {
+    use std::sync::{Barrier, mpsc};
+
+    use super::*;
+
+    #[test]
+    fn blocked_jobs_each_get_a_thread_and_idle_ones_share_one() {
+        let (pool, barrier) = (Arc::new(Pool::default()), Arc::new(Barrier::new(9)));
+        let job = |_| -> (Role, Run) {
+            let barrier = barrier.clone();
+            let run = move || {
+                barrier.wait();
+                now() + Duration::from_secs(3600)
+            };
+            (Role::Flush, Box::new(run))
+        };
+        let jobs = Jobs::in_pool(pool, (0..8).map(job).collect()).unwrap();
+        let threads = || jobs.shared.state.lock().threads.len();
+        assert_eq!(threads(), 2);
+        jobs.wake();
+        barrier.wait();
+        while threads() > 2 {
+            thread::sleep(QUEUE_WAIT_MAX);
+        }
+        jobs.stop();
+        assert_eq!((threads(), Arc::strong_count(&barrier)), (0, 1));
+    }
+
+    #[test]
+    fn job_that_is_woken_while_it_runs_runs_again() {
+        let (sender, runs) = mpsc::sync_channel(0);
+        let run = move || {
+            ["begins", "ends"].into_iter().for_each(|what| sender.send(what).unwrap());
+            now() + Duration::from_secs(3600)
+        };
+        let jobs = Jobs::new(vec![(Role::Gc, Box::new(run))]).unwrap();
+        jobs.wake();
+        assert_eq!(runs.recv(), Ok("begins"));
+        jobs.wake();
+        assert!(runs.iter().take(3).eq(["ends", "begins", "ends"]));
+        jobs.stop();
+        assert!(runs.recv().is_err());
+    }
+}
