@@ -136,7 +136,11 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("aof_rewrite_in_progress:0"));
     line(out, format_args!("aof_rewrite_scheduled:0"));
     line(out, format_args!("aof_last_bgrewrite_status:ok"));
-    line(out, format_args!("aof_last_write_status:{}", status(durable.failure.is_none())));
+    let failure = durable.failure.or_else(|| call.keys.txn().backend().failure());
+    line(out, format_args!("aof_last_write_status:{}", status(failure.is_none())));
+    if let Some(failure) = failure {
+        line(out, format_args!("nokv_storage_error:{}", failure.replace(['\r', '\n'], " ")));
+    }
     if let Some(loading) = loading {
         line(out, format_args!("loading_loaded_bytes:{}", loading.bytes.load(Ordering::Relaxed)));
         line(out, format_args!("nokv_loading_loaded_keys:{}", loading.keys.load(Ordering::Relaxed)));

@@ -29,6 +29,7 @@ use super::prefetch::Ahead;
 use super::remote::Later;
 use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
+use crate::resp::reply::{Protocol, Reply};
 use crate::resp::request::Parser;
 use crate::server::remote::Event;
 
@@ -361,6 +362,13 @@ impl<'s> Link<'s> {
             };
             let needs = std::mem::take(&mut self.client.borrow_mut().needs_durable);
             if needs > durable.borrow().seq && !self.become_durable(needs, durable).await {
+                // The buffer mixes any number of replies and messages, so one error stands for all, and ends the connection.
+                if self.client.borrow().feed.is_none() {
+                    self.client.borrow_mut().end(Close::AfterReplies);
+                    let mut error = Vec::new();
+                    Reply::Error(durable.borrow().failure_line().into()).write(Protocol::V2, &mut error);
+                    self.send(reader, writer, &error).await;
+                }
                 return false;
             }
             if !self.send(reader, writer, &out).await {

@@ -127,6 +127,7 @@ impl Server {
 
     fn may_join(&self, client: &ClientRef, entry: &Entry, args: &[&[u8]]) -> bool {
         self.is_ordinary(client, entry, args)
+            && !self.state.is_sync_broken()
             && self.state.monitors == 0
             && self.state.config.slow_micros != 0
             && self.state.common.waiting.is_empty()

@@ -72,6 +72,8 @@ pub struct State {
     #[doc(hidden)]
     pub scheduler: Option<Rc<Scheduler>>,
     pub(crate) sentinel: Sentinel,
+    /// The running command is known to reveal no write that still needs a sync.
+    pub(crate) sees_only_durable: bool,
     pub(super) cleanup_log: CleanupLog,
     /// The `CLIENT TRACKING` table.
     pub tracking: Tracking,
@@ -192,6 +194,7 @@ impl State {
             scripts: Scripts::default(),
             busy: None,
             web_page_logged: None,
+            sees_only_durable: false,
             files_kept: 0,
             pause: None,
             shutdown: false,

@@ -26,6 +26,16 @@ pub struct Durable {
     pub failure: Option<String>,
 }
 
+impl Durable {
+    /// The error for a client whose reply depends on a write that did not become durable.
+    pub(super) fn failure_line(&self) -> String {
+        let cause = self.failure.as_deref().unwrap_or("the server is stopping");
+        format!(
+            "MISCONF a sync failed, so the last writes may be lost; check the disk and restart the server: {cause}"
+        )
+    }
+}
+
 /// A request to the sync thread.
 enum Request {
     /// Sync now.
@@ -62,6 +72,10 @@ impl SyncHandle {
     pub fn follow(&self, policy: SyncPolicy) {
         // The send fails only at shutdown, when the thread has exited and the policy no longer matters.
         let _ = self.requests.send(Request::Policy(policy));
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.durable.borrow().failure.is_some()
     }
 
     /// Subscribes to durability updates.
@@ -104,7 +118,7 @@ impl Syncer {
                     }
                     next = incoming.recv_timeout(Duration::ZERO);
                 }
-                if is_asked {
+                if is_asked && progress.borrow().failure.is_none() {
                     synced = sync(&*backend, synced, &progress);
                 }
             }

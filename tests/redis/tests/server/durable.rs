@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Condvar, Mutex};
 use std::thread::JoinHandle;
 
-use nokv_core::vfs::Vfs;
+use nokv_core::vfs::{IoErrorKind, Vfs};
 use nokv_db::Options;
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
 use nokv_testkit::open_db;
 use nokv_testkit::resp::Client;
-use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op};
+use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs, Op, Rule};
 
 /// Lets syncs through, or holds them.
 #[derive(Default)]
@@ -183,4 +183,31 @@ fn without_a_sync_a_power_cut_takes_what_was_acknowledged() {
     assert!(!is_there_after_a_cut(&fs, "k"));
     assert_eq!(writer.ask("save"), "+OK");
     assert!(is_there_after_a_cut(&fs, "k"));
+}
+
+#[test]
+fn failed_sync_is_reported_and_only_durable_keys_are_served() {
+    for (lost, is_old_served) in [("hset h f lost", true), ("swapdb 0 1", false), ("flushall", false)] {
+        let fs = FaultFs::new(MemFs::new());
+        let mut server = server(fs.clone(), "appendfsync always");
+        let (mut writer, mut listener) = (server.client(), server.client());
+        assert_eq!([writer.ask("set old xyz"), writer.ask("hset h f v")], ["+OK", ":1"]);
+        listener.send("subscribe c");
+        read_until(&mut listener, ":1");
+        fs.add_rule(Rule::new(Op::Flush, IoErrorKind::Other));
+        assert!(writer.ask(lost).starts_with("-MISCONF a sync failed"));
+
+        let mut client = server.client();
+        assert_eq!(client.pipeline("ping\r\npublish c m"), ["+PONG", ":1"]);
+        read_until(&mut listener, "m");
+        let info = client.ask("info");
+        assert!(info.contains("aof_last_write_status:err") && info.contains("nokv_storage_error:"), "{info}");
+        assert_eq!(client.pipeline("strlen old\r\nstrlen old") == [":3", ":3"], is_old_served, "{lost}");
+        client.pipeline("multi\r\nhlen h");
+        for refused in ["exec", "hget h f", "exists old h", "keys *", "dbsize", "set a b", "waitaof 1 0 0"] {
+            assert!(client.ask(refused).starts_with("-MISCONF"), "{refused} after {lost}");
+        }
+        server.stop = None;
+        assert!(server.thread.take().unwrap().join().is_ok());
+    }
 }

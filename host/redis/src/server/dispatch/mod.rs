@@ -11,6 +11,7 @@
 //! publish     effects, statistics and the reply
 //! cleanup     expiry and garbage in the background
 //! backpressure  parks writers while compaction or expiry is behind
+//! failed_sync   what may still run after a sync has failed
 //! ```
 //! A [remote store](super::remote) brings its own routes.
 //!
@@ -41,6 +42,7 @@ pub use self::scheduler::{Flight, Scheduler, Task};
 
 mod backpressure;
 mod cleanup;
+mod failed_sync;
 mod inline;
 mod job;
 mod local;
@@ -73,6 +75,9 @@ impl Server {
         }
         client.borrow_mut().is_asking = true;
         let answer = match self.check(client, args) {
+            Ok(Admitted::Run(entry)) if self.state.is_sync_broken() => {
+                self.run_after_failed_sync(client, entry, args)
+            }
             Ok(Admitted::Run(entry)) => {
                 let multi = take_multi(client, entry.command);
                 match self.start(client, entry, (args, multi.as_ref()), may_defer) {

@@ -170,7 +170,7 @@ impl State {
 
     /// With `appendfsync always`, holds back the client's replies until everything up to `seq` is durable.
     pub(crate) fn wait_until_durable(&self, client: &ClientRef, seq: u64) {
-        if self.config.sync == SyncPolicy::Always {
+        if self.config.sync == SyncPolicy::Always && !self.sees_only_durable {
             let mut client = client.borrow_mut();
             client.needs_durable = client.needs_durable.max(seq);
         }
@@ -179,7 +179,7 @@ impl State {
     /// Passes a commit on to replicas, caching clients, subscribers and blocked clients. `by` is the client that wrote.
     #[doc(hidden)]
     pub fn publish_effects(&mut self, effects: &mut Effects, seq: u64, by: Option<u64>) {
-        if self.config.sync == SyncPolicy::Always {
+        if self.config.sync == SyncPolicy::Always && !self.sees_only_durable {
             self.common.committed.set(self.common.committed.get().max(seq));
         }
         if !effects.stream.said.is_empty() {
