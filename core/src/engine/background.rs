@@ -117,7 +117,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             Work::Collect(step) => self.run_collect(step),
             Work::RemoveRetired => {
                 let result = self.remove_retired();
-                self.measure_free_bytes();
+                if self.is_disk_small() {
+                    self.measure_free_bytes();
+                }
                 self.schedule.removing.clear();
                 result
             }

@@ -157,8 +157,13 @@ impl Shared {
             let is_stuck = |queue: &Queue| queue.grows_at().is_some_and(|at| at <= now);
             while let Some((&role, queue)) = state.queues.iter_mut().find(|(_, queue)| is_stuck(queue)) {
                 queue.grown_at = Some(now);
-                // At the process's thread limit, the queue's threads go on, and the next alarm tries again.
-                let _ = self.spawn(&mut state, Some(role));
+                // A thread that is neither idle nor in a job is about to take one, as soon as it gets the CPU.
+                let threads = queue.threads;
+                let is_busy = |job: &&Job| job.role == role && job.run.is_none();
+                if state.jobs.values().filter(is_busy).count() >= threads {
+                    // At the process's thread limit, the queue's threads go on, and the next alarm tries again.
+                    let _ = self.spawn(&mut state, Some(role));
+                }
             }
             let poll = state.timers.first().map(|(at, _)| *at);
             state.alarm = state.queues.values().filter_map(Queue::grows_at).chain(poll).min();

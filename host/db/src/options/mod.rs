@@ -168,7 +168,7 @@ options! {
     mem_table_engine: MemTableEngine = MemTableEngine::default(), "MemTableEngine";
     /// Number of unflushed immutable memtables at which writes stop. At least 1.
     sealed_mem_tables_max: usize = 3, "";
-    /// WAL segment size in bytes: at least 256 KiB, below 4 GiB.
+    /// Maximum WAL segment size in bytes: at least 256 KiB, below 4 GiB.
     wal_segment_bytes: u64 = 64 << 20, "";
     /// Sync the WAL before each write returns, so that it survives a power failure. `WriteOptions::sync` overrides
     /// this.
@@ -249,7 +249,7 @@ options! {
     open_files_max: usize = 512, "";
 
     ["Levels and compaction"]
-    /// Compaction threads, besides the flush and WAL threads; 0 = one per two CPUs, from 1 to 4.
+    /// Concurrent compactions; 0 = one per two CPUs, from 1 to 4.
     num_compactors: usize = 0, "NumCompactors";
     /// Number of level-0 SSTables above which writes are delayed; 0 = default.
     num_level_zero_tables: usize = engine::LEVEL0_SLOWDOWN_TABLES, "NumLevelZeroTables";

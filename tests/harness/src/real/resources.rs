@@ -28,8 +28,9 @@ use crate::campaign::Scale;
 
 /// Threads of a child that are not its own: the first one.
 const THREADS_OF_PROCESS: u64 = 1;
-/// Background threads of a database under the options of these suites: flush, compactions, log, collections, heat.
-const THREADS_OF_DB: u64 = 8;
+/// Background threads of a database under the options of these suites: flush, compactions, log, collections, heat, and
+/// the timer of the process.
+const THREADS_OF_DB: u64 = 9;
 /// Open files of a process without a database: three streams and the record.
 const FILES_OF_PROCESS: u64 = 4;
 /// Open files of a database besides its tables: lock, manifest, log segments (active, next, sealed and live ones), and

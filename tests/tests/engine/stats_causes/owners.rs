@@ -118,6 +118,8 @@ fn load_shows_as_skipped_and_throttled_collections() {
         slow.db.compact_range(CfId::DEFAULT, None, None).unwrap();
         slow.db.set(b"k", b"v").unwrap();
         slow.db.flush().unwrap();
+        // A table does not count as load while a background job surveys it.
+        slow.db.wait_idle().unwrap();
         slow.db.engine().gc_tick().unwrap();
         slow.stats().value_log.gc
     };
