@@ -313,7 +313,7 @@ pub trait VfsMap: Send + Sync + 'static {
     /// Copies `bytes` to `offset`. Must lie within the map. Callers never store overlapping ranges at once.
     fn store(&self, offset: u64, bytes: &[u8]);
 
-    /// Like [`VfsMap::store`], but reports a disk error at once instead of at the next flush. Any part may have been
+    /// Like [`VfsMap::store`], but returns a disk error, where `store` can only panic. Any part may have been
     /// stored then. The engine calls this method.
     ///
     /// The default calls `store`. A wrapper should forward the call.

@@ -206,8 +206,9 @@ impl Memory {
 
 impl VfsMap for StdMap {
     fn store(&self, offset: u64, bytes: &[u8]) {
-        // The next flush reports the error.
-        let _ = self.try_store(offset, bytes);
+        // Reached through a wrapper that does not forward `try_store`. Returning would acknowledge a lost write.
+        self.try_store(offset, bytes)
+            .unwrap_or_else(|error| panic!("a store to a mapped file failed: {error}"));
     }
 
     fn try_store(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
@@ -308,8 +309,8 @@ mod tests {
     fn failed_positional_store_fails_later_calls_and_never_touches_the_map() {
         let (file, map) = failing_map();
         map.flush(0, 8).expect("a flush");
-        (0..=POSITIONAL_STORES).for_each(|_| map.store(2, &[9; 4]));
-        assert!(map.try_store(2, &[9; 4]).is_err() && map.flush(2, 4).is_err());
+        assert!((0..=POSITIONAL_STORES).all(|_| map.try_store(2, &[9; 4]).is_err()));
+        assert!(std::panic::catch_unwind(|| map.store(2, &[9; 4])).is_err() && map.flush(2, 4).is_err());
         assert_eq!(map.populate(2, 6), map.populate(0, 0), "an empty range tells whether the kernel can");
         assert!(!map.populate(2, 7));
         assert_eq!(std::fs::read(&file).expect("its bytes"), [1; 8]);

@@ -190,10 +190,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.stall_with(false)
     }
 
-    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them.
+    /// As [`Engine::stall`], but writes also count as stopped if the pending flushes will stop them, or if they
+    /// wait for disk space.
     #[doc(hidden)]
     pub fn stall_after_flushes(&self) -> Stall {
-        self.stall_with(true)
+        if self.writers_wait_for_space() { Stall::Stop } else { self.stall_with(true) }
     }
 
     fn stall_with(&self, counts_flushes: bool) -> Stall {

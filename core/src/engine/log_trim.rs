@@ -33,7 +33,7 @@ pub(crate) struct LogTrim {
 }
 
 impl LogTrim {
-    /// Keeps the recent records of a quiet database, because [`Engine::changes_since`] is in use.
+    /// Keeps the recent records, because [`Engine::changes_since`] is in use.
     pub(super) fn note_follower(&self) {
         self.has_follower.store(true, Ordering::Relaxed);
     }
@@ -50,11 +50,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let is_quiet = written < trim.written_bytes.swap(written, Ordering::Relaxed) + QUIET_BYTES;
         let kept = KEPT_BYTES + self.view.load().tables.file_bytes() / 4;
         let kept = kept.min(self.space.last_free_bytes()).max(KEPT_BYTES_MIN);
-        if !is_quiet
-            || trim.has_follower.load(Ordering::Relaxed)
-            || log.file_bytes() <= kept
-            || !self.restart_log()?
-        {
+        if !is_quiet || log.file_bytes() <= kept || !self.restart_log()? {
             return Ok(());
         }
         self.rotate_memtable()?;
@@ -66,9 +62,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         Ok(())
     }
 
-    /// Steps a and b. Returns false if Raft records pin the segments, or the disk has no space for a new one.
+    /// Steps a and b. Returns false if a follower or Raft needs the segments, or the disk has no space for a new one.
     pub(super) fn restart_log(&self) -> Result<bool> {
-        let Some(log) = self.wal.log().filter(|log| !log.has_groups()) else { return Ok(false) };
+        let has_follower = self.log_trim.has_follower.load(Ordering::Relaxed);
+        let Some(log) = self.wal.log().filter(|log| !has_follower && !log.has_groups()) else {
+            return Ok(false);
+        };
         let _appending = self.appending.lock();
         match log.restart() {
             Err(error) if is_transient(&error) => Ok(false),

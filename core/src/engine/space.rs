@@ -110,13 +110,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.last_free_bytes() / 2 < self.options.memtable_bytes as u64
     }
 
-    /// Whether level 0 has a quarter of the free space, and a rewrite of the tables below it would still fit.
+    /// Whether level 0 has an eighth of the free space, and a rewrite of all tables would still fit.
     #[inline]
     pub(super) fn level0_crowds_disk(&self) -> bool {
         self.is_disk_small() && !self.health.is_out_of_space() && {
             let (view, free) = (self.view.load(), self.space.last_free_bytes());
             let level0 = view.tables.levels()[0].file_bytes();
-            level0 >= self.space_share().saturating_mul(2) && view.tables.file_bytes() - level0 < free
+            level0 >= self.space_share()
+                && view.tables.file_bytes().saturating_add(self.reserve_bytes()) < free
         }
     }
 
@@ -163,6 +164,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !is_short
     }
 
+    fn flush_may_free_space(&self) -> bool {
+        (self.has_flush_work() || self.schedule.flushing.is_set()) && !self.health.is_out_of_space()
+    }
+
+    /// Whether [`Engine::wal_reserve_error`] may make a writer wait.
+    #[inline]
+    pub(super) fn writers_wait_for_space(&self) -> bool {
+        self.level0_crowds_disk()
+            || (self.space.log_is_short.load(Ordering::Relaxed) && self.flush_may_free_space())
+    }
+
     /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds `commit`.
     #[inline]
     pub(super) fn wal_reserve_error(&self) -> Option<Error> {
@@ -179,9 +191,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         let log = self.wal.log().filter(|log| log.is_running_out())?;
         let full = self.refresh_free_space(log.next_bytes()).err()?;
-        let may_recover =
-            (self.has_flush_work() || self.schedule.flushing.is_set()) && !self.health.is_out_of_space();
-        Some(if may_recover { Error::Busy("a flush is about to free space") } else { full })
+        Some(if self.flush_may_free_space() { Error::Busy("a flush is about to free space") } else { full })
     }
 
     /// Whether batches marked with [`WriteBatch::use_reserve`] may still use the WAL's reserve.

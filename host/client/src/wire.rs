@@ -214,6 +214,12 @@ impl Net for Wire {
     }
 
     async fn sleep(&self, ms: u64) {
+        if Handle::try_current().is_err_and(|error| error.is_thread_local_destroyed()) {
+            // A thread that is exiting cannot enter the runtime. If that has stopped, the next call reports it.
+            return drop(
+                self.runtime.spawn(async move { tokio::time::sleep(Duration::from_millis(ms)).await }).await,
+            );
+        }
         let timer = {
             let _here = self.runtime.enter();
             tokio::time::sleep(Duration::from_millis(ms))

@@ -213,7 +213,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.inner.engine.middle_key(cf, lower, upper)
     }
 
-    /// Reads from the WAL the batches committed after sequence number `since`, in commit order.
+    /// Reads from the WAL the batches committed after sequence number `since`, in commit order. Call it once right after
+    /// each open: until then, a close or a pause in the writes may empty the WAL.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`.

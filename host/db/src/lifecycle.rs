@@ -22,6 +22,17 @@ pub(crate) struct Entered<'a, V: Vfs, I: MemIndex> {
     _guard: CallGuard<'a>,
 }
 
+impl<V: Vfs, I: MemIndex> Entered<'_, V, I> {
+    /// Runs a commit. Its panic is noticed even if the thread was unwinding already.
+    #[inline]
+    pub(crate) fn watch<T>(&mut self, commit: impl FnOnce() -> T) -> T {
+        let was_panicking = std::mem::take(&mut self.was_panicking);
+        let result = commit();
+        self.was_panicking = was_panicking;
+        result
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Drop for Entered<'_, V, I> {
     #[inline]
     fn drop(&mut self) {

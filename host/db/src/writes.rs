@@ -208,24 +208,20 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 
     fn apply_batch(&self, batch: &WriteBatch, no_wait: bool) -> Result<Seq> {
-        let _entered = self.enter()?;
+        let mut entered = self.enter()?;
         if batch.is_conditional() {
             let text = "a batch with preconditions cannot be applied: use Db::write";
             return Err(Error::InvalidArgument(text.to_string()));
         }
         let options = WriteOptions { disable_wal: true, ..WriteOptions::default() };
-        self.inner.queue.commit(
-            &self.target(),
-            batch,
-            &options,
-            CommitParams { sync: false, scale: 1, no_wait, is_paced: false },
-        )
+        let params = CommitParams { sync: false, scale: 1, no_wait, is_paced: false };
+        entered.watch(|| self.inner.queue.commit(&self.target(), batch, &options, params))
     }
 
     #[inline]
     fn commit(&self, batch: &WriteBatch, options: &WriteOptions, is_paced: bool) -> Result<Seq> {
         let _admitted = self.inner.admission.admit(options.deadline)?;
-        let _entered = self.enter()?;
+        let mut entered = self.enter()?;
         if options.disable_wal && options.sync == Some(true) {
             let text = "sync and disable_wal exclude each other: there is no log record to sync";
             return Err(Error::InvalidArgument(text.to_string()));
@@ -235,10 +231,10 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let params = CommitParams { sync, scale: inner.hot.admit(batch)?, no_wait: false, is_paced };
         inner.queue.check(batch)?;
         if !inner.engine.times_next_write() {
-            return inner.queue.commit(&self.target(), batch, options, params);
+            return entered.watch(|| inner.queue.commit(&self.target(), batch, options, params));
         }
         let started = inner.engine.monotonic_ns();
-        let result = inner.queue.commit(&self.target(), batch, options, params);
+        let result = entered.watch(|| inner.queue.commit(&self.target(), batch, options, params));
         inner.engine.note_write_time(inner.engine.monotonic_ns().saturating_sub(started));
         result
     }

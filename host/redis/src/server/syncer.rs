@@ -99,8 +99,9 @@ impl Syncer {
     pub(super) fn start(backend: Arc<dyn Backend>, mut policy: SyncPolicy) -> std::io::Result<Self> {
         let (requests, incoming) = channel();
         let (progress, durable) = watch::channel(Durable::default());
+        // If a later sync fails, the recovered data is known to be durable.
+        let mut synced = if policy == SyncPolicy::Always { sync(&*backend, 0, &progress) } else { 0 };
         let run = move || {
-            let mut synced = 0;
             loop {
                 let wait = if policy == SyncPolicy::EverySecond { EVERY } else { Duration::MAX };
                 // Coalesce all queued requests into one sync.
