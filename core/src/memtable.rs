@@ -129,6 +129,7 @@ impl<I: MemIndex> Memtable<I> {
         }
         if op.kind == Kind::Pointer
             && let Ok(ptr) = ValuePtr::decode(op.value)
+            && !self.repeats_pointer(op, hash)
         {
             let bytes = record_len(op.key.user_key.len(), ptr.value_len);
             *self.live.lock().entry((ptr.bucket, ptr.segment)).or_default() += bytes;
@@ -152,6 +153,16 @@ impl<I: MemIndex> Memtable<I> {
         // ORDER: update the filter before the index, so that it has no false negatives.
         self.keys.add(hash);
         self.index.insert(op.key, &entry);
+    }
+
+    /// Whether the key's newest entry has the same pointer, as after a change of its expiry.
+    fn repeats_pointer(&self, op: &Op<'_>, hash: u64) -> bool {
+        self.keys.may_hold(hash)
+            && self
+                .index
+                .entries(op.key)
+                .next()
+                .is_some_and(|old| old.kind == op.kind && old.value == op.value)
     }
 
     pub(crate) fn note_bookkeeping(&self, rows: u64) {

@@ -1,5 +1,6 @@
 //! WAL recovery: finds the valid prefix and replays it into memtables.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -137,10 +138,10 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
         let (batch_log, report) = BatchLog::recover(fs, &wal_dir, config, from, visit, &mut || vlog.sync())?;
         Ok((Some(batch_log), report))
     };
-    let mut value_lost = false;
+    let (mut value_lost, mut verified) = (false, BTreeSet::new());
     // Nothing is written before the whole log was visited: an error in between leaves it as it is.
     let first = recover(from, &mut |record| {
-        if clean.is_none() && !is_resolvable(&record, state.flushed_seq, vlog)? {
+        if clean.is_none() && !is_resolvable(&record, state.flushed_seq, vlog, &mut verified)? {
             value_lost = true;
             return Err(Error::corrupt(
                 &wal_dir,
@@ -248,9 +249,9 @@ fn first_unresolvable<V: Vfs>(
     flushed: Seq,
     vlog: &ValueLog<V>,
 ) -> Result<Option<Position>> {
-    let mut broken: Vec<Position> = Vec::new();
+    let (mut broken, mut verified) = (Vec::<Position>::new(), BTreeSet::new());
     let mut visit = |record: BatchLogRecord<'_>| {
-        if !is_resolvable(&record, flushed, vlog)? {
+        if !is_resolvable(&record, flushed, vlog, &mut verified)? {
             broken.push(record.start);
         }
         Ok(())
@@ -260,8 +261,14 @@ fn first_unresolvable<V: Vfs>(
     Ok(broken.into_iter().find(|at| *at >= report.durable_mark))
 }
 
-/// Whether all unflushed value pointers in the record resolve.
-fn is_resolvable<V: Vfs>(record: &BatchLogRecord<'_>, flushed: Seq, vlog: &ValueLog<V>) -> Result<bool> {
+/// Whether all unflushed value pointers in the record resolve. Changes of expiry repeat pointers, so those that
+/// are `verified` are not read again.
+fn is_resolvable<V: Vfs>(
+    record: &BatchLogRecord<'_>,
+    flushed: Seq,
+    vlog: &ValueLog<V>,
+    verified: &mut BTreeSet<(u16, u32, u64)>,
+) -> Result<bool> {
     let mut seq = record.first_seq;
     for section in record.sections() {
         let Ok(section) = section else { break };
@@ -272,9 +279,13 @@ fn is_resolvable<V: Vfs>(record: &BatchLogRecord<'_>, flushed: Seq, vlog: &Value
             if op.kind == Kind::Pointer
                 && seq > flushed
                 && let Ok(ptr) = ValuePtr::decode(op.value)
+                && !verified.contains(&(ptr.bucket, ptr.segment, ptr.offset))
             {
                 match vlog.read(&ptr, op.key, op.version) {
-                    Ok(_) => vlog.found_in_log(&ptr),
+                    Ok(_) => {
+                        vlog.found_in_log(&ptr);
+                        verified.insert((ptr.bucket, ptr.segment, ptr.offset));
+                    }
                     // Includes a missing segment whose directory entry was not durable.
                     Err(Error::Corrupt { .. }) => return Ok(false),
                     Err(error) => return Err(error),

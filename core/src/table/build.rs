@@ -85,6 +85,8 @@ pub struct TableBuilder<F: VfsFile> {
     last_stamp: Option<(Version, Seq)>,
     ranges: Vec<RangeDelete>,
     live: BTreeMap<(u16, u32), u64>,
+    /// Entries that differ only in their expiry share a record, which counts once.
+    last_pointer: Option<ValuePtr>,
     props: TableProps,
     all_values_expire: bool,
     failed: Option<Error>,
@@ -133,6 +135,7 @@ impl<F: VfsFile> TableBuilder<F> {
             last_stamp: None,
             ranges: Vec::new(),
             live: BTreeMap::new(),
+            last_pointer: None,
             props,
             all_values_expire: true,
             failed: None,
@@ -215,7 +218,9 @@ impl<F: VfsFile> TableBuilder<F> {
         if entry.kind == Kind::Pointer {
             let ptr = ValuePtr::decode(entry.value).map_err(|m| Error::malformed(&self.path, 0, m))?;
             let bytes = (self.options.record_len)(key.user_key.len(), ptr.value_len);
-            *self.live.entry((ptr.bucket, ptr.segment)).or_default() += bytes;
+            if self.last_pointer.replace(ptr) != Some(ptr) {
+                *self.live.entry((ptr.bucket, ptr.segment)).or_default() += bytes;
+            }
         }
         let props = &mut self.props;
         match entry.kind {

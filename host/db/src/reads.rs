@@ -51,6 +51,27 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.inner.engine.get_with_expired_in(mode, KeyRef::new(cf, key), Version::MAX)?.map(Entry::from))
     }
 
+    /// As [`Db::get_stored_in`], with the value's length. A value that is in the value log comes back empty.
+    #[doc(hidden)]
+    pub fn get_inline_in(
+        &self,
+        mode: ReadMode<'_, V, I>,
+        cf: CfId,
+        key: &[u8],
+    ) -> Result<Option<(Entry, u64)>> {
+        self.check(cf)?;
+        let key = KeyRef::new(cf, key);
+        self.inner.hot.on_read(key);
+        let Some(mut hit) = self.inner.engine.get_unread_in(mode, key, Version::MAX)? else {
+            return Ok(None);
+        };
+        let len = value_len(hit.kind, &hit.value)?;
+        if hit.kind == Kind::Pointer {
+            hit.value = Value::owned(Vec::new());
+        }
+        Ok(Some((hit.into(), len)))
+    }
+
     /// The expiry time of `key` in Unix milliseconds (0 for none), even if it has expired but is still stored.
     #[doc(hidden)]
     pub fn expiry_of(&self, cf: CfId, key: &[u8]) -> Result<Option<u64>> {

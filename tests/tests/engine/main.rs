@@ -54,4 +54,5 @@ mod typed_golden;
 mod typed_records;
 mod value_log_gc;
 mod value_log_shrink;
+mod value_reuse;
 mod watchdog_log;

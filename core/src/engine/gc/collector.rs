@@ -62,6 +62,11 @@ impl GcState {
 }
 
 impl Collector {
+    /// The buckets that have a job.
+    pub(super) fn reserved_buckets(&self) -> BTreeSet<u16> {
+        self.state.lock().buckets.clone()
+    }
+
     /// Reserves buckets for one manual job. Drops the segments of `picked` whose bucket already has a job.
     pub(super) fn reserve_manual(&self, picked: &mut Vec<SegmentUse>) -> Result<()> {
         let mut gc = self.state.lock();

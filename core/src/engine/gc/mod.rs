@@ -35,6 +35,7 @@ use crate::vlog::{GcPlan, SegmentUse, pick_victims};
 mod collector;
 mod growth;
 mod pass;
+mod reuse;
 mod segments;
 mod stats;
 mod step;

@@ -10,7 +10,7 @@ use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 
 use super::segments::live_bytes;
 use super::step::CollectStep;
-use super::verify::Verifier;
+use super::verify::{Verifier, table_counts};
 use super::{Job, SegmentId, ValueLogStep};
 use crate::engine::state::is_transient;
 use crate::engine::{Engine, Work};
@@ -189,7 +189,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// effects.
     pub(super) fn segment_uses(&self) -> Vec<SegmentUse> {
         // Read the view first, so that the segment list covers everything it references.
-        let live = self.value_log_live();
+        let view = self.view();
+        let live = live_bytes(&view);
         let mut segments = self.value_segments().list();
         let refused: Vec<SegmentId> = self.gc.refused_ids();
         segments.retain(|s| {
@@ -204,6 +205,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 bytes: s.size.saturating_sub(SEGMENT_HEADER_BYTES),
                 live: live.get(&(s.bucket, s.segment)).copied().unwrap_or(0),
                 head: s.head,
+            })
+            .map(|s| {
+                // A sum above the size is no contradiction if it comes from shared records.
+                let is_shared = s.live > s.bytes
+                    && table_counts(&view, (s.bucket, s.segment)).all(|live| live <= s.bytes);
+                if is_shared { SegmentUse { live: s.bytes, ..s } } else { s }
             })
             .collect()
     }

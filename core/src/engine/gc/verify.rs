@@ -2,9 +2,9 @@
 //!
 //! The live-byte counts in table properties decide which tables are rewritten and when a segment is deleted, so an
 //! undercount would lose data. GC reads a contiguous run of records and looks each one up: it is live if an entry
-//! in the same view points to it. Both counts are exact. With L accounted live bytes, l live bytes in the sample
-//! and r bytes outside it, `l <= L <= l + r` must hold. Otherwise the segment is excluded from GC and shows in the
-//! health report.
+//! in the same view points to it. With L accounted live bytes, l live bytes in the sample
+//! and r bytes outside it, `l <= L` must hold. Several tables or memtables can count one record, so `L <= l + r` must
+//! hold for each of them alone. Otherwise the segment is excluded from GC and shows in the health report.
 
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -126,7 +126,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
 
     fn verify_segment(&self, victim: &Victim) -> Result<Option<Refusal>> {
         let (bucket, segment) = victim.id;
-        // Use one view for both counts. It references each record at most once, and no new reference can appear.
+        // Use one view for both counts. No new reference can appear.
         let view = self.view.load_full();
         let live = live_in(&view, victim.id);
         let mut measured = 0u64;
@@ -161,7 +161,8 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
                 self.gc.note_sample(victim.id, sampled);
                 let bytes = sampled.segment_bytes.saturating_sub(SEGMENT_HEADER_BYTES);
                 let span = sampled.to - sampled.from;
-                Ok(check_sample(bytes, live, span, measured).map(|what| refuse(span, what)))
+                let distinct = live.min(measured.max(live_counts(&view, victim.id).max().unwrap_or(0)));
+                Ok(check_sample(bytes, distinct, span, measured).map(|what| refuse(span, what)))
             }
             (Err(error), None) if matches!(error, Error::Corrupt { .. }) => {
                 Ok(Some(refuse(0, Contradiction::Damaged(error.to_string()))))
@@ -223,14 +224,24 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
 
 /// The segment's live bytes according to table and memtable statistics.
 fn live_in<V: Vfs, I: MemIndex>(view: &View<V, I>, id: SegmentId) -> u64 {
-    let in_tables = view
-        .tables
+    live_counts(view, id).fold(0, u64::saturating_add)
+}
+
+/// The same for each table and memtable.
+fn live_counts<V: Vfs, I: MemIndex>(view: &View<V, I>, id: SegmentId) -> impl Iterator<Item = u64> {
+    let in_memtables = view.memtables().filter_map(move |m| m.live().get(&id).copied());
+    table_counts(view, id).chain(in_memtables)
+}
+
+pub(super) fn table_counts<V: Vfs, I: MemIndex>(
+    view: &View<V, I>,
+    id: SegmentId,
+) -> impl Iterator<Item = u64> {
+    view.tables
         .tables()
         .flat_map(|t| &t.meta().props.live)
-        .filter(|l| (l.bucket, l.segment) == id)
-        .map(|l| l.bytes);
-    let in_memtables = view.memtables().filter_map(|m| m.live().get(&id).copied());
-    in_tables.chain(in_memtables).fold(0, u64::saturating_add)
+        .filter(move |l| (l.bucket, l.segment) == id)
+        .map(|l| l.bytes)
 }
 
 /// Does an entry of the view point to this record?
