@@ -10,7 +10,7 @@
 //!                                                                Bloom filter: see `bloom.rs`, and its blocks
 //!                                                                large string: see `redis/chunked.rs`
 //! family redis.scores    space u8, collection u64, score u64,    nothing
-//!                        member
+//!                        member                                  hash, set: see `redis/order.rs`
 //! family redis.expiries  space u8, unix_ms u64, key              type u8, collection u64
 //! family redis.system    name                                    see below
 //!
@@ -46,6 +46,8 @@ use crate::bytes::{Malformed, Reader};
 pub mod chunked;
 #[doc(hidden)]
 pub mod counters;
+#[doc(hidden)]
+pub mod order;
 #[doc(hidden)]
 pub mod packed;
 pub mod stream;

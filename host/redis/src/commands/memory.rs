@@ -174,9 +174,9 @@ fn usage(call: &mut Call<'_>) -> Answer<Reply> {
         _ => return Err(Fail::SYNTAX),
     };
     let key = call.args[2];
-    let Some(found) = call.keys.find(call.db, key)? else { return Ok(Reply::Nil) };
-    let own = key.len() as u64 + found.value.len() as u64 + ENTRY_OVERHEAD;
-    if found.kind.is_single() {
+    let Some(found) = call.keys.find_metadata(call.db, key)? else { return Ok(Reply::Nil) };
+    let own = key.len() as u64 + found.value_len().unwrap_or(found.value.len() as u64) + ENTRY_OVERHEAD;
+    if found.value_len().is_some() {
         return Ok(Reply::count(own));
     }
     let collection = call.keys.collection_of(call.db, key, &found)?;

@@ -17,7 +17,7 @@ use crate::commands::connection::REDIS_VERSION;
 use crate::commands::transfer::score;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Stored, Table, View};
-use crate::store::keyspace::{Keyspace, join_chunks, packed_elements, part_of};
+use crate::store::keyspace::{Keyspace, in_redis_order, join_chunks, packed_elements, part_of};
 
 /// The aux field of a full sync that names the database selected in the replication stream.
 pub(crate) const ABOUT_STREAM_DB: &[u8] = b"repl-stream-db";
@@ -257,7 +257,12 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
     };
     let mut elements = match packed_elements(kind, &stored.value)? {
         Some(elements) => elements,
-        None => source.view.scan(Table::Elements, &lower, Some(&upper))?,
+        None => {
+            in_redis_order(kind, &head, source.view.scan(Table::Elements, &lower, Some(&upper))?, || {
+                let mut row = source.view.scan(Table::Scores, &lower, Some(&[&lower[..], &[0]].concat()))?;
+                row.advance()?.then(|| row.entry()).transpose()
+            })?
+        }
     };
     let mut count = 0;
     while elements.advance()? {

@@ -141,11 +141,16 @@ fn in_bits(arg: &[u8]) -> Answer<bool> {
     }
 }
 
-/// The bytes that cover bits `start..=end`. Bits outside the range are taken from `outside`.
-fn bytes_of(value: &[u8], start: u64, end: u64, outside: u8) -> impl Iterator<Item = (u64, u8)> {
+/// Reads the bytes that cover bits `start..=end`. Bits outside the range are taken from `outside`.
+fn bytes_of(
+    call: &mut Call<'_>,
+    string: &Parts<'_>,
+    (start, end): (u64, u64),
+    outside: u8,
+) -> Answer<impl Iterator<Item = (u64, u8)> + use<>> {
     let (first, last) = (start / 8, end / 8);
-    let bytes = value.get(first as usize..=last as usize).unwrap_or_default();
-    (first..).zip(bytes).map(move |(at, byte)| {
+    let bytes = string.read(call.keys, first as usize..last as usize + 1)?;
+    Ok((first..).zip(bytes).map(move |(at, byte)| {
         let mut mask = 0xffu8;
         if at == first {
             mask &= 0xff >> (start % 8);
@@ -154,7 +159,15 @@ fn bytes_of(value: &[u8], start: u64, end: u64, outside: u8) -> impl Iterator<It
             mask &= 0xff << (7 - end % 8);
         }
         (at, byte & mask | outside & !mask)
-    })
+    }))
+}
+
+/// Divides the bits `start..=end` into ranges of up to 1 MiB. They start small, because a search may end early.
+fn pieces(start: u64, end: u64) -> impl Iterator<Item = (u64, u64)> {
+    let piece = move |from: u64| {
+        (from <= end).then(|| (from, end.min(from + (from - start).clamp(8 << 10, 8 << 20))))
+    };
+    std::iter::successors(piece(start), move |(_, last)| piece(last + 1))
 }
 
 fn bitcount(call: &mut Call<'_>) -> Answer<Reply> {
@@ -165,14 +178,18 @@ fn bitcount(call: &mut Call<'_>) -> Answer<Reply> {
         [start, end, unit] => (integer(start)?, integer(end)?, in_bits(unit)?),
         _ => return Err(Fail::SYNTAX),
     };
-    let Some(value) = call.read_string(call.args[1])? else { return Ok(Reply::Int(0)) };
+    let string = call.read_parts(call.args[1])?;
     if start < 0 && end < 0 && start > end {
         return Ok(Reply::Int(0));
     }
-    let Some((start, end)) = span(value.len(), start, end, unit) else { return Ok(Reply::Int(0)) };
-    Ok(Reply::count(
-        bytes_of(&value, start, end, 0).map(|(_, byte)| u64::from(byte.count_ones())).sum::<u64>(),
-    ))
+    let Some((start, end)) = span(string.len(), start, end, unit) else { return Ok(Reply::Int(0)) };
+    call.keys.budget().check_tentative(((end - start) / 8) as usize)?;
+    let mut count = 0;
+    for piece in pieces(start, end) {
+        count +=
+            bytes_of(call, &string, piece, 0)?.map(|(_, byte)| u64::from(byte.count_ones())).sum::<u64>();
+    }
+    Ok(Reply::count(count))
 }
 
 fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
@@ -188,22 +205,29 @@ fn bitpos(call: &mut Call<'_>) -> Answer<Reply> {
         [start, end, unit] => (integer(start)?, Some(integer(end)?), in_bits(unit)?),
         _ => return Err(Fail::SYNTAX),
     };
-    let Some(value) = call.read_string(call.args[1])? else {
+    let string = call.read_parts(call.args[1])?;
+    if !string.exists() {
         return Ok(Reply::Int(if bit { -1 } else { 0 }));
-    };
-    let Some((first, last)) = span(value.len(), start, end.unwrap_or(-1), unit) else {
+    }
+    let Some((first, last)) = span(string.len(), start, end.unwrap_or(-1), unit) else {
         return Ok(Reply::Int(-1));
     };
     // Fill the bits outside the range with the opposite value, so that they never match.
     let outside = if bit { 0 } else { 0xff };
-    let found = bytes_of(&value, first, last, outside).find(|(_, byte)| *byte != outside);
+    let mut found = None;
+    for piece in pieces(first, last) {
+        found = bytes_of(call, &string, piece, outside)?.find(|(_, byte)| *byte != outside);
+        if found.is_some() {
+            break;
+        }
+    }
     Ok(match found {
         Some((at, byte)) => {
             let within = if bit { byte.leading_zeros() } else { byte.leading_ones() };
             Reply::count(8 * at + u64::from(within))
         }
         // A string is treated as zero-padded past its end.
-        None if !bit && end.is_none() => Reply::count(8 * value.len()),
+        None if !bit && end.is_none() => Reply::count(8 * string.len()),
         None => Reply::Int(-1),
     })
 }
@@ -266,7 +290,7 @@ fn bitop(call: &mut Call<'_>) -> Answer<Reply> {
         }
     }
     let len = result.len();
-    let slot = call.keys.slot(call.db, to)?;
+    let slot = call.keys.metadata_slot(call.db, to)?;
     if result.is_empty() {
         if call.keys.remove(&slot)? {
             call.event(Class::GENERIC, "del", to);

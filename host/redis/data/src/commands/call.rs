@@ -45,15 +45,15 @@ impl Call<'_> {
         self.counted(key, found)
     }
 
-    /// As [`Call::read`], by [`Keyspace::find_stored`].
-    pub(super) fn read_stored(&mut self, key: &[u8]) -> Answer<Option<Found>> {
-        let found = self.keys.find_stored(self.db, key)?;
+    /// As [`Call::read`], by [`Keyspace::find_metadata`].
+    pub(super) fn read_metadata(&mut self, key: &[u8]) -> Answer<Option<Found>> {
+        let found = self.keys.find_metadata(self.db, key)?;
         self.counted(key, found)
     }
 
     /// As [`Call::read_string`], for a command that needs only parts of the string.
     pub(super) fn read_parts<'k>(&mut self, key: &'k [u8]) -> Answer<Parts<'k>> {
-        let found = self.read_stored(key)?;
+        let found = self.keys.find_stored(self.db, key).and_then(|found| self.counted(key, found))?;
         Parts::of(self.keys, Slot { db: self.db, key, found })
     }
 

@@ -15,8 +15,8 @@ const REPEATED_PICKS_MAX: u64 = 1 << 22;
 /// # Errors
 /// A storage error, or [`Fail::WRONG_TYPE`].
 pub fn read<'k>(call: &mut Call<'_>, key: &'k [u8], kind: Kind) -> Answer<Option<Collection<'k>>> {
-    let Some(found) = call.read(key)? else { return Ok(None) };
-    if found.kind != kind {
+    let Some(found) = call.read_metadata(key)? else { return Ok(None) };
+    if found.visible_kind() != kind {
         return Err(Fail::WRONG_TYPE);
     }
     call.keys.collection_of(call.db, key, &found).map(Some)

@@ -89,7 +89,10 @@ fn delex(call: &mut Call<'_>) -> Answer<Reply> {
         [word, operand] => Some((word, operand)),
         _ => return Err(Fail::arity("delex")),
     };
-    let slot = call.keys.slot(call.db, call.args[1])?;
+    let slot = match condition {
+        Some(_) => call.keys.slot(call.db, call.args[1])?,
+        None => call.keys.metadata_slot(call.db, call.args[1])?,
+    };
     let (Some(found), Some((word, operand))) = (&slot.found, condition) else { return delete(call, &slot) };
     if found.kind != Kind::String {
         return Err(Fail::of("ERR Key should be of string type if conditions are specified"));

@@ -165,7 +165,7 @@ impl Options {
 fn restore(call: &mut Call<'_>) -> Answer<Reply> {
     let (key, payload) = (call.args[1], call.args[3]);
     let options = Options::parse(&call.args[4..])?;
-    let slot = call.keys.slot(call.db, key)?;
+    let slot = call.keys.metadata_slot(call.db, key)?;
     if slot.found.is_some() && !options.replaces {
         return Err(Fail::of("BUSYKEY Target key name already exists."));
     }

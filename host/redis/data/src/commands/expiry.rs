@@ -160,7 +160,7 @@ fn set(call: &mut Call<'_>, unit_ms: i64, is_relative: bool) -> Answer<Reply> {
         .and_then(|at| at.checked_add(base))
         .ok_or_else(|| Fail::text(format!("ERR invalid expire time in '{}' command", call.command.name)))?;
     let at = if is_relative { at } else { at.saturating_sub(call.keys.txn().backend().clock_offset_ms()) };
-    let slot = call.keys.stored_slot(call.db, key)?;
+    let slot = call.keys.metadata_slot(call.db, key)?;
     if slot.found.is_none() || !condition.holds(slot.expires_at(), at) {
         return Ok(Reply::Int(0));
     }
@@ -178,7 +178,7 @@ fn set(call: &mut Call<'_>, unit_ms: i64, is_relative: bool) -> Answer<Reply> {
 }
 
 fn persist(call: &mut Call<'_>) -> Answer<Reply> {
-    let slot = call.keys.stored_slot(call.db, call.args[1])?;
+    let slot = call.keys.metadata_slot(call.db, call.args[1])?;
     if slot.expires_at() == 0 {
         return Ok(Reply::Int(0));
     }
@@ -189,7 +189,7 @@ fn persist(call: &mut Call<'_>) -> Answer<Reply> {
 
 /// Replies -2 for a missing key, -1 for a key without an expiry, and otherwise `of(expiry, now)`.
 fn expiry_reply(call: &mut Call<'_>, of: fn(u64, u64) -> u64) -> Answer<Reply> {
-    Ok(match call.read_stored(call.args[1])? {
+    Ok(match call.read_metadata(call.args[1])? {
         None => Reply::Int(-2),
         Some(found) if found.expires_at == 0 => Reply::Int(-1),
         Some(found) => {

@@ -3,9 +3,8 @@
 use super::strings::take_string;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
-use crate::store::keyspace::Slot;
-use crate::types::hll::{Hll, REGISTERS, estimate, selftest};
-use nokv_core::formats::redis::Kind;
+use crate::store::keyspace::{Parts, Slot};
+use crate::types::hll::{DENSE_BYTES, Hll, REGISTERS, estimate, selftest};
 
 const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
 const HLL: Command = Command { group: "hyperloglog", since: "2.8.9", keys: Keys::ALL, ..Command::NEW };
@@ -71,10 +70,26 @@ fn put(call: &mut Call<'_>, slot: Slot<'_>, hll: Hll) -> Answer<()> {
     call.keys.put(slot, hll.into_bytes(), expires_at)
 }
 
+/// Reads a string that must be a HyperLogLog or missing. Also returns its bytes, for [`update`].
+fn load(call: &mut Call<'_>, string: &Parts<'_>) -> Answer<(Option<Hll>, Vec<u8>)> {
+    let bytes = string.read(call.keys, 0..string.len())?;
+    Ok((string.exists().then(|| Hll::from_bytes(bytes.clone())).transpose()?, bytes))
+}
+
+/// Stores a HyperLogLog. Of a dense one, only the changed chunks are written.
+fn update(call: &mut Call<'_>, mut string: Parts<'_>, old: &[u8], hll: Hll) -> Answer<()> {
+    let new = hll.into_bytes();
+    if (old.len(), new.len()) != (DENSE_BYTES, DENSE_BYTES) {
+        return string.replace(call.keys, new);
+    }
+    string.update(call.keys, old, &new)?;
+    string.save(call.keys)
+}
+
 fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
-    let mut slot = call.keys.string(call.db, key)?;
-    let found = taken(&mut slot)?;
+    let string = call.keys.parts(call.db, key)?;
+    let (found, old) = load(call, &string)?;
     let mut has_changed = found.is_none();
     let mut hll = found.unwrap_or_default();
     for element in &call.args[2..] {
@@ -82,7 +97,7 @@ fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
     }
     if has_changed {
         hll.set_stale();
-        put(call, slot, hll)?;
+        update(call, string, &old, hll)?;
         call.event(Class::STRING, "pfadd", key);
     }
     Ok(Reply::flag(has_changed))
@@ -90,19 +105,15 @@ fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
     if let [_, key] = call.args {
-        let found = call.read(key)?;
-        if found.as_ref().is_some_and(|found| found.kind != Kind::String) {
-            return Err(Fail::WRONG_TYPE);
-        }
-        let mut slot = Slot { db: call.db, key, found };
-        let Some(mut hll) = taken(&mut slot)? else { return Ok(Reply::Int(0)) };
+        let string = call.read_parts(key)?;
+        let (Some(mut hll), old) = load(call, &string)? else { return Ok(Reply::Int(0)) };
         if let Some(count) = hll.stored_count() {
             return Ok(Reply::count(count));
         }
         let count = hll.count()?;
         // Cache the cardinality, unless the database rejects writes: the read must still succeed then.
         if call.keys.txn().backend().failure().is_none() {
-            put(call, slot, hll)?;
+            update(call, string, &old, hll)?;
         }
         return Ok(Reply::count(count));
     }

@@ -4,7 +4,7 @@ use super::args::{check_name, integer, is};
 use super::transfer;
 use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::store::effects::Class;
-use nokv_core::formats::redis::{Kind, SPACES, chunked};
+use nokv_core::formats::redis::{Kind, SPACES};
 
 const READ_FAST: Flags = Flags::READ.and(Flags::FAST);
 
@@ -110,7 +110,7 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
     call.args[1..].iter().try_for_each(|key| check_name(key))?;
     let mut removed = 0;
     for key in &call.args[1..] {
-        let slot = call.keys.stored_slot(call.db, key)?;
+        let slot = call.keys.metadata_slot(call.db, key)?;
         if call.keys.remove(&slot)? {
             removed += 1;
             call.event(Class::GENERIC, "del", key);
@@ -122,7 +122,7 @@ fn del(call: &mut Call<'_>) -> Answer<Reply> {
 fn exists(call: &mut Call<'_>) -> Answer<Reply> {
     let mut found = 0;
     for key in &call.args[1..] {
-        found += i64::from(call.read_stored(key)?.is_some());
+        found += i64::from(call.read_metadata(key)?.is_some());
     }
     Ok(Reply::Int(found))
 }
@@ -143,8 +143,7 @@ pub const fn kind_name(kind: Kind) -> &'static str {
 }
 
 fn kind(call: &mut Call<'_>) -> Answer<Reply> {
-    let kind =
-        call.read_stored(call.args[1])?.and_then(|found| chunked::type_of(found.kind as u8, &found.value));
+    let kind = call.read_metadata(call.args[1])?.map(|found| found.visible_kind());
     Ok(Reply::Status(kind.map_or("none", kind_name).into()))
 }
 
@@ -166,7 +165,7 @@ fn give_name(call: &mut Call<'_>, replaces: bool) -> Answer<bool> {
     if from == to {
         return Ok(replaces);
     }
-    let target = call.keys.stored_slot(call.db, to)?;
+    let target = call.keys.metadata_slot(call.db, to)?;
     if target.found.is_some() && !replaces {
         return Ok(false);
     }
@@ -211,7 +210,7 @@ fn copy(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let slot = call.keys.slot(call.db, from)?;
     let Some(found) = slot.found else { return Ok(Reply::Int(0)) };
-    let target = call.keys.slot(db, to)?;
+    let target = call.keys.metadata_slot(db, to)?;
     if target.found.is_some() {
         if !replaces {
             return Ok(Reply::Int(0));
@@ -230,7 +229,7 @@ fn move_key(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let slot = call.keys.slot(call.db, key)?;
     let Some(found) = slot.found.clone() else { return Ok(Reply::Int(0)) };
-    if call.keys.find(db, key)?.is_some() {
+    if call.keys.find_metadata(db, key)?.is_some() {
         return Ok(Reply::Int(0));
     }
     transfer::copy(call.keys, (call.db, key), found, (db, key))?;

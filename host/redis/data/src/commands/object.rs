@@ -90,7 +90,7 @@ pub fn encoding_of(found: &Found, limits: &Encodings) -> Answer<&'static str> {
     if found.kind == Kind::String {
         return Ok(if parse_integer(&found.value).is_some() {
             "int"
-        } else if found.value.len() <= EMBEDDED_BYTES_MAX {
+        } else if found.value.len() <= EMBEDDED_BYTES_MAX && !found.is_unread() {
             "embstr"
         } else {
             "raw"
@@ -124,7 +124,7 @@ fn is_small_list(head: &Head, limit: i64) -> bool {
 
 /// Looks up the key without counting a hit or a miss, since only metadata is requested.
 fn found(call: &mut Call<'_>) -> Answer<Option<Found>> {
-    call.keys.find(call.db, call.args[2])
+    call.keys.find_metadata(call.db, call.args[2])
 }
 
 /// Returns whether the value is a string modified in place, which Redis keeps as `raw`.

@@ -396,7 +396,7 @@ fn sdiff(call: &mut Call<'_>) -> Answer<Reply> {
 fn stored(call: &mut Call<'_>, how: Combine, event: &'static str) -> Answer<Reply> {
     let key = call.args[1];
     let sets = sets(call, &call.args[2..])?;
-    let was_there = call.keys.find(call.db, key)?.is_some();
+    let was_there = call.keys.find_metadata(call.db, key)?.is_some();
     let count = set::store(call.keys, how, &sets, (call.db, key))?;
     if count > 0 {
         call.event(Class::SET, event, key);

@@ -192,7 +192,7 @@ fn sort(call: &mut Call<'_>) -> Answer<Reply> {
 /// Stores a list in place of what the key held.
 fn store(call: &mut Call<'_>, to: &[u8], given: Vec<Option<Vec<u8>>>) -> Answer<Reply> {
     let len = given.len();
-    let slot = call.keys.slot(call.db, to)?;
+    let slot = call.keys.metadata_slot(call.db, to)?;
     let was_there = call.keys.replace(&slot)?;
     if len > 0 {
         let mut list = Filling::new(call.keys, call.db, to, Kind::List);

@@ -300,7 +300,10 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     let (key, value) = (call.args[1], call.args[2]);
     let options = Options::parse(&call.args[3..], Form::Set)?;
     let at = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
-    let slot = call.keys.slot(call.db, key)?;
+    let slot = match options.get || options.condition.is_some() {
+        true => call.keys.slot(call.db, key)?,
+        false => call.keys.metadata_slot(call.db, key)?,
+    };
     let mut old = Reply::Nil;
     if options.get {
         call.note_read(key, slot.found.is_some());
@@ -341,7 +344,7 @@ fn string_reply(slot: &Slot<'_>) -> Answer<Reply> {
 }
 
 fn setnx(call: &mut Call<'_>) -> Answer<Reply> {
-    let slot = call.keys.slot(call.db, call.args[1])?;
+    let slot = call.keys.metadata_slot(call.db, call.args[1])?;
     if slot.found.is_some() {
         return Ok(Reply::Int(0));
     }
@@ -359,7 +362,7 @@ fn psetex(call: &mut Call<'_>) -> Answer<Reply> {
 
 fn set_until(call: &mut Call<'_>, unit_ms: i64) -> Answer<Reply> {
     let at = expiry(call.args[2], unit_ms, true, call.keys.now(), call.command.name)?;
-    let slot = call.keys.slot(call.db, call.args[1])?;
+    let slot = call.keys.metadata_slot(call.db, call.args[1])?;
     store(call, slot, call.args[3], at, true)?;
     Ok(Reply::Ok)
 }
@@ -433,7 +436,7 @@ fn pairs<'c>(call: &Call<'c>) -> Answer<&'c [[&'c [u8]; 2]]> {
 
 fn mset(call: &mut Call<'_>) -> Answer<Reply> {
     for [key, value] in pairs(call)? {
-        let slot = call.keys.slot(call.db, key)?;
+        let slot = call.keys.metadata_slot(call.db, key)?;
         store(call, slot, value, 0, false)?;
     }
     Ok(Reply::Ok)
@@ -449,12 +452,12 @@ fn msetex(call: &mut Call<'_>) -> Answer<Reply> {
     let (pairs, options) = (pairs.as_chunks::<2>().0, Options::parse(options, Form::Msetex)?);
     let at = options.expiry.map(|expiry| expiry.deadline(call)).transpose()?;
     for [key, _] in pairs {
-        if !options.allow(&call.keys.slot(call.db, key)?)? {
+        if !options.allow(&call.keys.metadata_slot(call.db, key)?)? {
             return Ok(Reply::Int(0));
         }
     }
     for [key, value] in pairs {
-        let slot = call.keys.slot(call.db, key)?;
+        let slot = call.keys.metadata_slot(call.db, key)?;
         let kept = if options.keep { slot.expires_at() } else { 0 };
         store(call, slot, value, at.unwrap_or(kept), at.is_some())?;
     }
@@ -464,12 +467,12 @@ fn msetex(call: &mut Call<'_>) -> Answer<Reply> {
 fn msetnx(call: &mut Call<'_>) -> Answer<Reply> {
     let pairs = pairs(call)?;
     for [key, _] in pairs {
-        if call.keys.find(call.db, key)?.is_some() {
+        if call.keys.find_metadata(call.db, key)?.is_some() {
             return Ok(Reply::Int(0));
         }
     }
     for [key, value] in pairs {
-        let slot = call.keys.slot(call.db, key)?;
+        let slot = call.keys.metadata_slot(call.db, key)?;
         store(call, slot, value, 0, false)?;
     }
     Ok(Reply::Int(1))
@@ -497,7 +500,8 @@ fn append(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn strlen(call: &mut Call<'_>) -> Answer<Reply> {
-    Ok(Reply::count(call.read_parts(call.args[1])?.len()))
+    let Some(found) = call.read_metadata(call.args[1])? else { return Ok(Reply::Int(0)) };
+    found.value_len().filter(|_| found.kind != Kind::Json).map(Reply::count).ok_or(Fail::WRONG_TYPE)
 }
 
 /// The bytes from `start` to `end`, counted from the end where negative; both clamp to the string, as in Redis.

@@ -302,7 +302,7 @@ fn zrevrangebylex(call: &mut Call<'_>) -> Answer<Reply> {
 
 /// Overwrites `key` with the built sorted set and emits the event.
 pub(super) fn store(call: &mut Call<'_>, key: &[u8], build: Build<'_>, event: &'static str) -> Answer<Reply> {
-    let slot = call.keys.slot(call.db, key)?;
+    let slot = call.keys.metadata_slot(call.db, key)?;
     let was_there = call.keys.replace(&slot)?;
     let count = build.finish(call.keys)?.head.count;
     if count > 0 {

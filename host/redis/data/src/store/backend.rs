@@ -15,6 +15,9 @@ use super::counts::CounterStore;
 use super::ranks::RankIndex;
 use crate::compat::cluster::Cluster;
 
+/// [`Backend::get_metadata`] returns every value up to this length.
+pub(super) const READ_BYTES_MAX: u64 = 1024;
+
 /// A logical table of the Redis layer. `nokv_core::formats::redis` defines the row formats.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Table {
@@ -42,6 +45,11 @@ pub struct Stored {
 }
 
 impl Stored {
+    pub(super) fn with_len(self) -> (Self, u64) {
+        let len = self.value.len() as u64;
+        (self, len)
+    }
+
     /// Returns the entry's metadata.
     pub fn measure(&self) -> Measure {
         Measure { kind: self.kind, expires_at: self.expires_at, len: self.value.len() as u64 }
@@ -270,6 +278,16 @@ pub trait Backend: Send + Sync {
     /// Returns an error if a storage operation fails.
     fn measure(&self, table: Table, key: &[u8]) -> Result<Option<Measure>> {
         Ok(self.get(table, key)?.as_ref().map(Stored::measure))
+    }
+
+    /// As [`Backend::get`], with the value's length. A large string or document may come back empty. A backend that does
+    /// so must accept a put that [keeps the value](super::changes::Put::keeps_value).
+    ///
+    /// # Errors
+    /// Returns an error if a storage operation fails.
+    #[doc(hidden)]
+    fn get_metadata(&self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
+        Ok(self.get(table, key)?.map(Stored::with_len))
     }
 
     /// Opens a cursor over a consistent view of `lower..upper` (`None` is unbounded), including expired entries.

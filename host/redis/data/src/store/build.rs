@@ -41,7 +41,7 @@ use crate::fail::Answer;
 /// Piece size in bytes, unless the backend's batch limit requires less.
 const PIECE_BYTES: u64 = 1 << 20;
 /// Upper bound on the overhead of a write, in addition to its key and value.
-const WRITE_BYTES: u64 = 32;
+pub(super) const WRITE_BYTES: u64 = 32;
 /// Key bytes, including per-write overhead, that one sweep step deletes on a backend without range deletes.
 const STEP_BYTES: usize = 256 << 10;
 
@@ -54,7 +54,9 @@ pub(super) struct Builds {
     /// Collections of the current transaction that have no head.
     open: Vec<Which>,
     /// Collections whose head the current transaction writes.
-    finished: Vec<Which>,
+    pub(super) finished: Vec<Which>,
+    /// The collection numbers that the current transaction has allocated.
+    pub(super) created: Vec<u64>,
     /// Orphans of earlier transactions, waiting to be swept.
     left: Vec<Which>,
     piece_bytes: u64,
@@ -66,7 +68,7 @@ impl Builds {
         // The last partial piece shares a batch with the command's other writes, so leave space for both.
         let by_writes = (limit.writes / 4).saturating_mul(WRITE_BYTES);
         let piece_bytes = PIECE_BYTES.min(limit.bytes / 4).min(by_writes);
-        Self { open: Vec::new(), finished: Vec::new(), left: Vec::new(), piece_bytes }
+        Self { open: Vec::new(), finished: Vec::new(), created: Vec::new(), left: Vec::new(), piece_bytes }
     }
 
     /// Piece size in bytes.
@@ -77,6 +79,7 @@ impl Builds {
     /// The transaction committed.
     pub(super) fn committed(&mut self) {
         self.finished.clear();
+        self.created.clear();
         self.left.append(&mut self.open);
     }
 
@@ -84,6 +87,7 @@ impl Builds {
     pub(super) fn abandoned(&mut self) {
         self.left.append(&mut self.open);
         self.left.append(&mut self.finished);
+        self.created.clear();
     }
 
     /// Records that the transaction deletes a collection. Its elements are swept later.
@@ -206,6 +210,7 @@ impl Build<'_> {
         if self.add_packed(keys, part, &value)? {
             return Ok(());
         }
+        self.collection.note_order(part, true);
         let key = self.collection.element(part);
         Ok(self.put(keys, Table::Elements, &key, value)?)
     }

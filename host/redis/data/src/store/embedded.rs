@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use nokv_core::engine::ReadMode;
+use nokv_core::formats::redis::Kind;
 use nokv_core::formats::{KeyRef, Seq};
 use nokv_core::read::ReadBudget;
 use nokv_core::write::WriteBatch;
@@ -13,7 +14,8 @@ use nokv_core::{Error, MemIndex, Result, Vfs};
 use parking_lot::{Mutex, RwLock};
 
 use super::backend::{
-    Backend, BatchLimit, CommitError, Conditions, Cursor, Measure, Space, Stored, Table, Unchanged, View,
+    Backend, BatchLimit, CommitError, Conditions, Cursor, Measure, READ_BYTES_MAX, Space, Stored, Table,
+    Unchanged, View,
 };
 use super::changes::Changes;
 use super::counts::CounterStore;
@@ -141,6 +143,21 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         }))
     }
 
+    fn get_metadata(&self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
+        let location = self.location_of(table);
+        let found =
+            self.read(|mode| self.db.get_inline_in(mode, location.cf, location.key(key, &mut Vec::new())))?;
+        let Some((entry, len)) = found else { return Ok(None) };
+        let may_omit = || len > READ_BYTES_MAX && Kind::from_byte(entry.meta).is_some_and(Kind::is_single);
+        if entry.value.len() as u64 != len && !may_omit() {
+            return Ok(self.get(table, key)?.map(Stored::with_len));
+        }
+        Ok(Some((
+            Stored { value: entry.value, kind: entry.meta, expires_at: entry.expires_at.unwrap_or(0) },
+            len,
+        )))
+    }
+
     fn prefetch(&self, table: Table, keys: &[&[u8]]) {
         let TableLocation { cf, prefix } = self.location_of(table);
         match prefix {
@@ -207,7 +224,16 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             return Err(CommitError::Store(Error::WouldBlock));
         }
         let mut batch = std::mem::take(&mut *self.batch.lock());
-        self.places.fill(&mut batch, changes).map_err(CommitError::Store)?;
+        // Kept until the batch is written.
+        let mut reuse = None;
+        let mut set_expiry = |batch: &mut WriteBatch, key: KeyRef<'_>, expires_at| {
+            let reuse = reuse.get_or_insert_with(|| self.db.engine().reuse_values());
+            self.read(|mode| reuse.set_expiry(batch, mode, key, expires_at))
+        };
+        self.places.fill(&mut batch, changes, &mut set_expiry).map_err(|error| match error {
+            Error::Conflict => CommitError::Conflict,
+            error => CommitError::Store(error),
+        })?;
         batch.use_reserve(changes.uses_reserve());
         let mut scratch = Vec::new();
         for (table, key, since) in unchanged.iter() {

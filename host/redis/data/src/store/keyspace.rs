@@ -41,6 +41,7 @@ mod fields;
 mod fork;
 mod held;
 mod lookup;
+mod order;
 mod packed;
 mod random_key;
 mod room;
@@ -51,6 +52,8 @@ mod transaction;
 
 pub use held::{Collection, Found, Slot, part_of};
 pub(in crate::store) use held::{Elements, has_scores, state_of, weight_of_head};
+#[doc(hidden)]
+pub use order::in_redis_order;
 #[doc(hidden)]
 pub use packed::packed_elements;
 #[doc(hidden)]

@@ -7,8 +7,8 @@
 //! 1. An embedded database rebuilds after a batch is rejected as too large. On a worker it also rebuilds
 //!    collections that are mostly new anyway. Everything else is committed unchanged.
 //! 2. Every change to a collection saves its head, so the heads in a transaction identify the changed collections.
-//! 3. If the batch is still too large and no collection has many changes, the whole transaction fails. It also
-//!    fails if it flushed the database first, because nothing can be written ahead into a range that it deletes.
+//! 3. If no collection has many changes, `layouts` removes what the optimized format added. If the batch is still too
+//!    large, the whole transaction fails. Nothing can be written ahead into a database that it flushes.
 //!
 //! A cluster uses the same mechanism to co-locate a small collection with its key, and to move a collection away
 //! when an element name is too long for a co-located row.
@@ -23,6 +23,8 @@ use super::backend::{CommitError, Table};
 use super::build::Build;
 use super::changes::{Changes, Put};
 use super::keyspace::{Collection, Elements, Keyspace, has_scores, part_of, state_of, weight_of_head};
+
+mod layouts;
 
 /// Overhead of a write, in addition to its key and value.
 const WRITE_BYTES: usize = 16;
@@ -72,7 +74,7 @@ impl Changed {
 impl Keyspace {
     /// Commits the transaction, rebuilding collections until it fits.
     pub(super) fn commit_rebuilt(&mut self) -> std::result::Result<u64, CommitError> {
-        let mut has_misfit = false;
+        let (mut has_misfit, mut may_shrink) = (false, self.may_be_optimized());
         loop {
             let result = self.txn().commit();
             let (changed, near_key) = match result {
@@ -80,6 +82,10 @@ impl Keyspace {
                 Err(CommitError::Store(Error::KeyTooLarge(_))) => (self.misfit(), false),
                 _ => return result,
             };
+            if changed.is_none() && near_key && std::mem::take(&mut may_shrink) {
+                self.write_layouts_ahead().map_err(CommitError::Store)?;
+                continue;
+            }
             let Some(changed) = changed else { return result };
             let number = self.new_number().map_err(CommitError::Store)?;
             self.rebuild(&changed, number, near_key && !has_misfit).map_err(CommitError::Store)?;
@@ -167,8 +173,9 @@ impl Keyspace {
         self.check_numbers().map(|()| number)
     }
 
-    /// Copies a collection, including uncommitted changes, to a new number and points its key at the copy.
-    fn rebuild(&mut self, old: &Changed, number: u64, near_key: bool) -> Result<()> {
+    /// Copies a collection, including uncommitted changes, to a new number and points its key at the copy. Returns
+    /// the number as placed.
+    fn rebuild(&mut self, old: &Changed, number: u64, near_key: bool) -> Result<u64> {
         let mut head = Head { collection: number, ..old.head };
         if near_key {
             head.collection = self.txn().backend().place_collection(head.collection, &old.key);
@@ -209,7 +216,7 @@ impl Keyspace {
             let value = redis::expiry_value(old.kind, build.collection.head.collection).to_vec();
             self.txn().set(Table::Expiries, &at, value);
         }
-        Ok(())
+        Ok(head.collection)
     }
 }
 

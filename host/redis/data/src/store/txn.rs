@@ -115,12 +115,50 @@ impl Txn {
     /// Returns an error if a storage operation fails.
     pub fn get(&mut self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
         if let Some(own) = self.changes.get(table, key) {
-            return Ok(own.map(stored));
+            return self.own_entry(table, key, own);
         }
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
         self.backend.get(table, key)
+    }
+
+    /// As [`Txn::get`], for a row of a collection, which needs no precondition.
+    pub(super) fn get_untracked(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
+        self.changes.get(table, key).map_or_else(|| self.backend.get(table, key), |own| Ok(own.map(stored)))
+    }
+
+    fn own_entry(&self, table: Table, key: &[u8], own: Option<&Put>) -> Result<Option<Stored>> {
+        match own {
+            Some(put) if put.keeps_value() => {
+                Ok(self.backend.get(table, key)?.map(|old| with_expiry(old, put)))
+            }
+            own => Ok(own.map(stored)),
+        }
+    }
+
+    /// As [`Backend::get_metadata`], for a Redis key.
+    pub(super) fn get_metadata(&mut self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
+        match self.changes.get(table, key) {
+            Some(Some(put)) if put.keeps_value() => {
+                Ok(self.backend.get_metadata(table, key)?.map(|(old, len)| (with_expiry(old, put), len)))
+            }
+            Some(own) => Ok(own.map(|put| stored(put).with_len())),
+            None => {
+                self.read.push(table, key, self.since);
+                self.backend.get_metadata(table, key)
+            }
+        }
+    }
+
+    /// Removes and returns the buffered point writes in `lower..upper`.
+    pub(super) fn take_writes(
+        &mut self,
+        table: Table,
+        lower: &[u8],
+        upper: &[u8],
+    ) -> Vec<(Vec<u8>, Option<Put>)> {
+        self.changes.drain(table, lower, upper)
     }
 
     /// Returns the expiry time of `key` in Unix milliseconds (0 = never), if it exists. Does not read the value.
@@ -143,7 +181,11 @@ impl Txn {
     /// Returns an error if a storage operation fails.
     pub fn measure(&mut self, table: Table, key: &[u8]) -> Result<Option<Measure>> {
         if let Some(own) = self.changes.get(table, key) {
-            return Ok(own.map(|put| stored(put).measure()));
+            let Some(put @ &Put { kind, expires_at, .. }) = own else { return Ok(None) };
+            if put.keeps_value() {
+                return Ok(self.backend.measure(table, key)?.map(|old| Measure { expires_at, ..old }));
+            }
+            return Ok(Some(Measure { kind, expires_at, len: put.value.len() as u64 }));
         }
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
@@ -305,6 +347,10 @@ fn stored(put: &Put) -> Stored {
     Stored { value: Value::owned(put.value.clone()), kind: put.kind, expires_at: put.expires_at }
 }
 
+fn with_expiry(old: Stored, put: &Put) -> Stored {
+    Stored { expires_at: put.expires_at, ..old }
+}
+
 #[derive(PartialEq, Eq)]
 enum State {
     Fresh,
@@ -385,6 +431,11 @@ impl Cursor for Merged {
     }
 
     fn entry(&self) -> Result<Stored> {
-        self.current.as_ref().map_or_else(|| self.stored.entry(), |(_, put)| Ok(stored(put)))
+        match &self.current {
+            // The stored cursor is still on the entry that the put shadows.
+            Some((_, put)) if put.keeps_value() => Ok(with_expiry(self.stored.entry()?, put)),
+            Some((_, put)) => Ok(stored(put)),
+            None => self.stored.entry(),
+        }
     }
 }

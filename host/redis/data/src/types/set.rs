@@ -189,7 +189,7 @@ pub fn store(
     sets: &[Option<Collection<'_>>],
     (db, key): (u8, &[u8]),
 ) -> Answer<u64> {
-    let old = keys.slot(db, key)?;
+    let old = keys.metadata_slot(db, key)?;
     let mut new = keys.build(db, key, Kind::Set);
     combine(keys, how, sets, |keys, member| {
         note(&mut new.collection, member);

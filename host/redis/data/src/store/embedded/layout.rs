@@ -60,7 +60,12 @@ impl ColumnFamilies {
     }
 
     /// Adds `changes` to `batch`.
-    pub(super) fn fill(&self, batch: &mut WriteBatch, changes: &Changes) -> Result<()> {
+    pub(super) fn fill(
+        &self,
+        batch: &mut WriteBatch,
+        changes: &Changes,
+        set_expiry: &mut dyn FnMut(&mut WriteBatch, KeyRef<'_>, u64) -> Result<()>,
+    ) -> Result<()> {
         let (mut low, mut high) = (Vec::new(), Vec::new());
         for range in changes.ranges() {
             let place = self.of(range.table);
@@ -78,6 +83,10 @@ impl ColumnFamilies {
             for (key, put) in writes.iter() {
                 let key = KeyRef::new(place.cf, place.key(key, &mut low));
                 let op = match put {
+                    Some(put) if put.keeps_value() => {
+                        set_expiry(batch, key, put.expires_at)?;
+                        continue;
+                    }
                     Some(put) => Op {
                         kind: Kind::Put,
                         key,

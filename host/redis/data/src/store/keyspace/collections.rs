@@ -7,6 +7,7 @@ use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
 use super::held::collection_end;
+use super::order::has_order_row;
 use super::{Collection, Elements, Found, Keyspace, state_of, weight_of_head};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{CommitError, Table, Unchanged};
@@ -23,8 +24,8 @@ impl Keyspace {
     /// # Errors
     /// As [`Keyspace::slot`]; [`Fail::WRONG_TYPE`].
     pub fn collection<'k>(&mut self, db: u8, key: &'k [u8], kind: Kind) -> Answer<Option<Collection<'k>>> {
-        let Some(found) = self.find(db, key)? else { return Ok(None) };
-        if found.kind != kind {
+        let Some(found) = self.find_metadata(db, key)? else { return Ok(None) };
+        if found.visible_kind() != kind {
             return Err(Fail::WRONG_TYPE);
         }
         let mut of = self.collection_of(db, key, &found)?;
@@ -42,6 +43,7 @@ impl Keyspace {
         let head = Head::decode(&found.value)?;
         let mut elements = Elements::of(&head);
         elements.packed = Packed::decode(found.kind, &found.value)?;
+        elements.order.may_be_stored.set(elements.packed.is_none() && has_order_row(found.kind, &head));
         Ok(Collection {
             db,
             key,
@@ -80,7 +82,9 @@ impl Keyspace {
     /// Allocates the number for the rows of a collection at `key`.
     pub(super) fn place_new(&mut self, key: &[u8]) -> u64 {
         let number = self.take_number();
-        self.txn.backend().place_collection(number, key)
+        let number = self.txn.backend().place_collection(number, key);
+        self.builds.created.push(number);
+        number
     }
 
     /// Writes the head. If the collection is empty and not a stream, deletes the key instead.

@@ -6,7 +6,7 @@ use nokv_core::read::point::Value;
 
 use super::{Found, Keyspace, Slot, has_scores};
 use crate::fail::Answer;
-use crate::store::backend::Table;
+use crate::store::backend::{READ_BYTES_MAX, Table};
 use crate::store::changes::Put;
 use crate::store::effects::Class;
 use crate::store::field_expiry;
@@ -105,6 +105,13 @@ impl Keyspace {
         let Some(found) = slot.found else { return Ok(()) };
         let space = self.space(slot.db);
         let found = self.unjoined(space, slot.key, &found)?.unwrap_or(found);
+        if found.kind.is_single()
+            && !self.is_remote
+            && self.set_expiry_alone(slot.db, slot.key, &found, expires_at)?
+        {
+            return Ok(());
+        }
+        let found = self.unpack_oversized(slot.db, slot.key, found)?;
         // Most expiries are set once. One that changes will probably change again.
         if found.kind == Kind::String && found.expires_at != 0 && self.may_split(slot.db, found.value.len()) {
             let old = Found { value: Value::owned(Vec::new()), ..found };
@@ -115,6 +122,42 @@ impl Keyspace {
         let collection = collection_number(&found)?;
         self.write(slot.db, slot.key, (found.kind, collection), found.value.into_vec(), expires_at);
         Ok(())
+    }
+
+    /// Changes the expiry of a large value without writing the value, if the backend can.
+    fn set_expiry_alone(&mut self, db: u8, key: &[u8], found: &Found, expires_at: u64) -> Answer<bool> {
+        let space = self.space(db);
+        let table = Table::Keys(space);
+        let is_separate = found.is_unread()
+            || (found.weight > READ_BYTES_MAX
+                && self
+                    .txn
+                    .get_metadata(table, key)?
+                    .is_some_and(|(stored, len)| stored.value.len() as u64 != len));
+        if is_separate {
+            self.leave(space, key, found, false)?;
+            self.write(db, key, (found.kind, 0), Vec::new(), expires_at);
+            self.txn.put(
+                table,
+                key,
+                Put { value: Vec::new(), kind: found.kind as u8 | Put::KEEPS_VALUE, expires_at },
+            );
+        }
+        Ok(is_separate)
+    }
+
+    /// Unpacks a collection whose row is too large to rewrite, and returns its new entry.
+    fn unpack_oversized(&mut self, db: u8, key: &[u8], found: Found) -> Answer<Found> {
+        if !matches!(found.kind, Kind::Hash | Kind::Set) || found.value.len() as u64 <= READ_BYTES_MAX {
+            return Ok(found);
+        }
+        let mut of = self.collection_of(db, key, &found)?;
+        if !of.is_oversized() {
+            return Ok(found);
+        }
+        self.unpack(&mut of);
+        self.save_unseen(&of)?;
+        Ok(Found { value: Value::owned(of.to_value()), ..found })
     }
 
     /// Renames `from` to `to` within its database. `to` must not exist.

@@ -249,8 +249,9 @@ impl Keyspace {
         let (kind, collection) = redis::split_expiry_value(row)?;
         let table = Table::Keys(space);
         let stored = self.txn.expiry_of(table, key)?;
-        let has_scores =
-            kind == Kind::SortedSet || (kind == Kind::Hash && self.leave_expired_hash(space, key, time)?);
+        let has_scores = kind == Kind::SortedSet
+            || (kind == Kind::Hash && self.leave_expired_hash(space, key, time)?)
+            || (matches!(kind, Kind::Hash | Kind::Set) && self.may_be_optimized());
         self.txn.delete(Table::Expiries, &redis::expiry_key(space, time, key));
         if stored == Some(time) {
             self.unweigh(space, key)?;

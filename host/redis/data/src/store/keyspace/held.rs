@@ -5,11 +5,12 @@ use std::cell::{Cell, RefCell};
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::packed::Packed;
 use nokv_core::formats::redis::stream::State;
-use nokv_core::formats::redis::{self, Head, Kind};
+use nokv_core::formats::redis::{self, Head, Kind, chunked};
 use nokv_core::read::point::Value;
 
 use super::super::backend::Table;
 use super::super::field_expiry;
+use super::order::{OrderEdits, has_order_row};
 
 /// The value and metadata of an existing key.
 #[derive(Debug, Clone)]
@@ -22,6 +23,28 @@ pub struct Found {
     pub value: Value,
     /// Its size as accounted in [`super::super::sizes`], excluding the key.
     pub weight: u64,
+}
+
+impl Found {
+    /// Returns whether a lookup of metadata has left the value out. Its length is then `weight`.
+    pub(crate) fn is_unread(&self) -> bool {
+        self.kind.is_single() && self.value.is_empty() && self.weight != 0
+    }
+
+    /// The type that clients see.
+    pub(crate) fn visible_kind(&self) -> Kind {
+        chunked::type_of(self.kind as u8, &self.value).unwrap_or(self.kind)
+    }
+
+    /// The length of a string or document, also if it is unread or chunked.
+    #[doc(hidden)]
+    pub fn value_len(&self) -> Option<u64> {
+        match chunked::head_of(self.kind as u8, &self.value) {
+            Some(head) => head.bytes,
+            None if self.is_unread() => Some(self.weight),
+            None => self.kind.is_single().then_some(self.value.len() as u64),
+        }
+    }
 }
 
 /// A key and its lookup result, which the write methods take.
@@ -78,6 +101,7 @@ pub(in crate::store) struct Elements {
     pub(super) is_first_stale: bool,
     /// The elements, if they are stored in the key's row.
     pub(super) packed: Option<Packed>,
+    pub(super) order: OrderEdits,
     /// The collection number, as last loaded or saved.
     pub(super) number: Cell<u64>,
     /// The rows that the next save deletes, because their elements have been packed.
@@ -95,6 +119,7 @@ impl Elements {
             first_expiry: Cell::new(field_expiry::first(head)),
             is_first_stale: false,
             packed: None,
+            order: OrderEdits::new(),
             number: Cell::new(head.collection),
             old_rows: RefCell::new(Vec::new()),
         }
@@ -106,9 +131,9 @@ pub(in crate::store) const fn weight_of_head(head: &Head) -> u64 {
     head.weight()
 }
 
-/// Returns whether the collection has rows in [`Table::Scores`].
+/// Returns whether the collection may have rows in [`Table::Scores`].
 pub(in crate::store) const fn has_scores(kind: Kind, head: &Head) -> bool {
-    matches!(kind, Kind::SortedSet) || field_expiry::first(head).is_some()
+    matches!(kind, Kind::SortedSet) || field_expiry::first(head).is_some() || has_order_row(kind, head)
 }
 
 /// Decodes the stream state stored after the head. Other types get the default.

@@ -29,14 +29,41 @@ impl Keyspace {
         Ok(Slot { db, key, found: self.find_stored(db, key)? })
     }
 
-    /// As [`Keyspace::find`], but a chunked string appears as the collection that stores it. For commands that need
-    /// neither type nor value.
+    /// As [`Keyspace::find`], but a chunked string appears as the collection that stores it.
     pub(crate) fn find_stored(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        self.look_up(db, key, true)
+    }
+
+    /// As [`Keyspace::slot`], by [`Keyspace::find_metadata`]. Enough to overwrite or delete the key, or to set its expiry.
+    ///
+    /// # Errors
+    /// As [`Keyspace::slot`].
+    #[doc(hidden)]
+    pub fn metadata_slot<'k>(&mut self, db: u8, key: &'k [u8]) -> Answer<Slot<'k>> {
+        Ok(Slot { db, key, found: self.find_metadata(db, key)? })
+    }
+
+    /// Looks up a key without joining chunks, and may leave the value of a large string or document empty.
+    ///
+    /// # Errors
+    /// As [`Keyspace::slot`].
+    #[doc(hidden)]
+    pub fn find_metadata(&mut self, db: u8, key: &[u8]) -> Answer<Option<Found>> {
+        self.look_up(db, key, false)
+    }
+
+    #[inline]
+    fn look_up(&mut self, db: u8, key: &[u8], needs_value: bool) -> Answer<Option<Found>> {
         if key.len() > NAME_BYTES_MAX {
             return Err(Error::KeyTooLarge(key.len()).into());
         }
         let table = Table::Keys(self.space(db));
-        let Some(stored) = self.txn.get(table, key)? else { return Ok(None) };
+        let entry = if needs_value {
+            self.txn.get(table, key)?.map(Stored::with_len)
+        } else {
+            self.txn.get_metadata(table, key)?
+        };
+        let Some((stored, len)) = entry else { return Ok(None) };
         if self.is_over(stored.expires_at) {
             if self.takes_expired {
                 self.take_expired(self.space(db), key, stored.expires_at)?;
@@ -45,7 +72,9 @@ impl Keyspace {
             }
             return Ok(None);
         }
-        let Some(found) = self.without_expired_fields(db, key, found(stored)?)? else { return Ok(None) };
+        let Some(found) = self.without_expired_fields(db, key, found_with_len((stored, len))?)? else {
+            return Ok(None);
+        };
         self.used(self.space(db), key);
         Ok(Some(found))
     }
@@ -90,10 +119,14 @@ impl Keyspace {
 
 /// Decodes the entry of a key.
 pub(super) fn found(stored: Stored) -> Answer<Found> {
+    found_with_len(stored.with_len())
+}
+
+fn found_with_len((stored, len): (Stored, u64)) -> Answer<Found> {
     let kind = Kind::from_byte(stored.kind)
         .ok_or_else(|| Fail::text(format!("ERR storage: a key of unknown type {}", stored.kind)))?;
     let weight = match kind {
-        kind if kind.is_single() => stored.value.len() as u64,
+        kind if kind.is_single() => len,
         // A corrupt head is reported later, when it is used.
         _ => Head::decode(&stored.value).map_or(0, |head| weight_of_head(&head)),
     };

@@ -5,8 +5,9 @@
 //!    Its cursors present them as the rows that they would be.
 //! 2. It is unpacked when it outgrows [`bytes_max`] or a field gets an expiry. A write command packs a collection
 //!    that is at most half as large. Either conversion is part of the command's commit.
-//! 3. A hash or set keeps Redis's order: that of insertion, or numeric while a set has only integers. For that it also
-//!    stays packed within Redis's default limits ([`is_compact`]), where its row can reach 65 KiB and the value log.
+//! 3. A hash or set keeps Redis's order: that of insertion, or numeric while a set has only integers. The module `order`
+//!    continues that in rows.
+//! 4. Release 0.2.0 packed up to 65 KiB. Such a row is read as it is, and unpacked by its first write.
 
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::packed::{self, Packed};
@@ -14,14 +15,15 @@ use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head, Kind};
 use nokv_core::read::point::Value;
 use nokv_core::{Error, Result};
 
-use super::{Collection, Keyspace, part_of};
+use super::{Collection, Keyspace, in_redis_order, part_of};
 use crate::budget::ITEM_BYTES;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{CommitError, Cursor, Stored, Table};
-use crate::types::elements::is_compact;
 
 /// A command that sets more elements than this unpacks its hash or set at once, as Redis does.
 const ARGUMENTS_MAX: usize = 512;
+/// About what the deletes of one element add to a commit.
+const DELETE_BYTES: u64 = 32;
 
 /// Maximum bytes of packed elements. Every write rewrites them all, so the limit is lower for the types that are
 /// mostly written.
@@ -70,16 +72,17 @@ impl Collection<'_> {
         self.elements.packed.is_some()
     }
 
-    /// Returns whether the collection is packed, and would be too large with this element set. The head must include
-    /// the element already.
+    /// Returns whether the collection is packed, and would be too large with this element set.
     pub(crate) fn is_outgrown_by(&self, part: &[u8], value: &[u8]) -> bool {
-        if matches!(self.kind, Kind::Hash | Kind::Set) && is_compact(self.kind, &self.head) {
-            return false;
-        }
         self.elements.packed.as_ref().is_some_and(|packed| {
             let (bytes, most) = (packed.bytes() + Packed::bytes_of(part, value), bytes_max(self.kind));
             bytes > most && bytes - packed.get(part).map_or(0, |old| Packed::bytes_of(part, old)) > most
         })
+    }
+
+    /// Returns whether the collection is packed beyond today's limit.
+    pub(super) fn is_oversized(&self) -> bool {
+        self.elements.packed.as_ref().is_some_and(|packed| packed.bytes() > bytes_max(self.kind))
     }
 
     /// Adds a new element if the collection is packed. Returns false if it is not.
@@ -151,14 +154,23 @@ impl Keyspace {
             exists && of.elements.packed.as_mut().is_some_and(|packed| packed.replace(part, value));
         if !is_replaced && !of.add_packed(part, value) {
             self.put_entry(Table::Elements, &of.element(part), value.to_vec(), exists);
+            if !exists {
+                of.note_order(part, true);
+            }
         }
     }
 
     /// Deletes an element that exists. The caller updates the head.
     pub(crate) fn delete_element(&mut self, of: &mut Collection<'_>, part: &[u8]) {
+        if of.is_oversized() {
+            self.unpack(of);
+        }
         match &mut of.elements.packed {
             Some(packed) => packed.remove(part),
-            None => self.delete_entry(Table::Elements, &of.element(part)),
+            None => {
+                self.delete_entry(Table::Elements, &of.element(part));
+                of.note_order(part, false);
+            }
         }
     }
 
@@ -181,7 +193,7 @@ impl Keyspace {
         Ok(Box::new(cursor))
     }
 
-    /// A cursor over all elements: in Redis's order if the collection is packed, and else in key order.
+    /// A cursor over all elements: in Redis's order if the collection is small, and else in key order.
     ///
     /// # Errors
     /// Returns an error if a storage operation fails.
@@ -191,7 +203,11 @@ impl Keyspace {
             Some(packed) => Ok(Box::new(Rows::of(packed, of.space, Table::Elements))),
             None => {
                 let (lower, upper) = of.bounds(Table::Elements);
-                self.txn.scan(Table::Elements, &lower, Some(&upper), false)
+                let rows = self.txn.scan(Table::Elements, &lower, Some(&upper), false)?;
+                if !self.may_be_optimized() {
+                    return Ok(rows);
+                }
+                in_redis_order(of.kind, &of.head, rows, || self.txn.get_untracked(Table::Scores, &lower))
             }
         }
     }
@@ -226,6 +242,7 @@ impl Keyspace {
         of.head.collection = self.place_new(of.key);
         let mut rows = Vec::new();
         for (part, value) in packed.iter() {
+            of.note_order(part, true);
             rows.push((Table::Elements, of.element(part), value.to_vec()));
             if of.kind == Kind::SortedSet {
                 rows.push((Table::Scores, of.score(score_bits(value), part), Vec::new()));
@@ -239,12 +256,11 @@ impl Keyspace {
         if of.is_packed() || !is_worth_packing(of.kind, &of.head) || !self.may_pack(of.kind) {
             return Ok(());
         }
-        // The commit may have to rebuild the collection to fit in a batch, and only does so for one in rows.
-        if self.txn.changes().bytes() as u64 > self.builds.piece_bytes() {
+        // The deletes of the rows must not make the commit too large.
+        if self.txn.changes().bytes() as u64 + of.head.count * DELETE_BYTES > self.builds.piece_bytes() / 16 {
             return Ok(());
         }
-        let (lower, upper) = of.bounds(Table::Elements);
-        let mut cursor = self.txn.scan(Table::Elements, &lower, Some(&upper), false)?;
+        let mut cursor = self.all_elements(of)?;
         let (mut elements, mut bytes) = (Vec::new(), 0);
         while cursor.advance()? {
             let (part, value) = (part_of(cursor.key()), cursor.entry()?.value);
@@ -258,7 +274,8 @@ impl Keyspace {
         if elements.len() as u64 != of.head.count {
             return Ok(());
         }
-        let mut old_rows = Vec::new();
+        let order_row = of.elements.order.may_be_stored.take().then(|| (Table::Scores, of.element(&[])));
+        let mut old_rows = Vec::from_iter(order_row);
         of.elements.packed = Some(Packed::default());
         for (part, value) in &elements {
             of.add_packed(part, value);
@@ -272,9 +289,9 @@ impl Keyspace {
         Ok(())
     }
 
-    /// Completes a conversion when the collection is saved: deletes the old rows, and updates the collection number in
+    /// Completes a conversion when the collection is saved: deletes the old rows, and updates the order row and
     /// the expiry index. Refuses a packed collection that could not be read again.
-    pub(super) fn save_conversion(&mut self, of: &Collection<'_>) -> Answer<()> {
+    pub(in crate::store) fn save_conversion(&mut self, of: &Collection<'_>) -> Answer<()> {
         if let Some(packed) = &of.elements.packed
             && of.head.count != 0
             && of.head.count != packed.iter().count() as u64
@@ -284,6 +301,7 @@ impl Keyspace {
         for (table, key) in of.elements.old_rows.take() {
             self.delete_entry(table, &key);
         }
+        self.save_order(of)?;
         let number = of.head.collection;
         if of.elements.number.replace(number) != number && of.exists && of.expires_at != 0 {
             let row = redis::expiry_key(of.space, of.expires_at, of.key);
@@ -311,8 +329,8 @@ struct Row {
     end: usize,
 }
 
-/// A cursor over a copy of packed elements.
-struct Rows {
+/// A cursor over a copy of elements.
+pub(super) struct Rows {
     bytes: Vec<u8>,
     rows: Vec<Row>,
     next: usize,
@@ -336,6 +354,24 @@ impl Rows {
             bytes.extend_from_slice(value);
         }
         Self { bytes, rows, next: 0, current: Row::default() }
+    }
+
+    /// Copies at most `count` rows, and sorts them by `rank` of their parts.
+    pub(super) fn sorted<R: Ord>(
+        from: &mut dyn Cursor,
+        count: u64,
+        rank: impl Fn(&[u8]) -> R,
+    ) -> Result<Box<dyn Cursor>> {
+        let (mut bytes, mut rows) = (Vec::new(), Vec::new());
+        while (rows.len() as u64) < count && from.advance()? {
+            let key = bytes.len();
+            bytes.extend_from_slice(from.key());
+            let value = bytes.len();
+            from.with_value(&mut |value| bytes.extend_from_slice(value))?;
+            rows.push(Row { key, value, end: bytes.len() });
+        }
+        rows.sort_by_cached_key(|row| rank(part_of(&bytes[row.key..row.value])));
+        Ok(Box::new(Self { bytes, rows, next: 0, current: Row::default() }))
     }
 
     fn value(&self) -> &[u8] {

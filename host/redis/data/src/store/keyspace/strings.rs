@@ -17,7 +17,7 @@ use crate::fail::{Answer, Fail};
 use crate::store::backend::{Cursor, Table};
 
 /// Strings up to this length stay whole.
-const WHOLE_BYTES_MAX: usize = 16 << 10;
+const WHOLE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 
 const CORRUPT: Fail = Fail::of("ERR storage: a string has an invalid length or chunk");
 
@@ -130,7 +130,9 @@ impl<'k> Parts<'k> {
     /// Pads the string with zeros to at least `len` bytes. The caller has checked that length, and must save it.
     pub(crate) fn grow(&mut self, keys: &mut Keyspace, len: usize) -> Answer<()> {
         self.len = self.len.max(len);
-        if self.chunks.is_none() && keys.may_split(self.slot.db, self.len) {
+        // After a flush, chunks cannot be written ahead, and would count toward the size of the commit.
+        let is_flushed = || keys.txn.changes().hides(Table::Keys(keys.space(self.slot.db)), self.slot.key);
+        if self.chunks.is_none() && keys.may_split(self.slot.db, self.len) && !is_flushed() {
             let whole = self.take_whole();
             self.chunks = Some(keys.split(&self.slot, &whole, self.slot.expires_at())?);
         }
@@ -166,6 +168,20 @@ impl<'k> Parts<'k> {
             keys.txn.set(Table::Elements, &row, chunk);
         }
         Ok(())
+    }
+
+    /// Changes the value from `old` to `new`, which is as long. Writes only the chunks that differ.
+    pub(crate) fn update(&mut self, keys: &mut Keyspace, old: &[u8], new: &[u8]) -> Answer<()> {
+        let chunks = old.chunks(CHUNK_BYTES).zip(new.chunks(CHUNK_BYTES)).enumerate();
+        chunks
+            .filter(|(_, (old, new))| old != new)
+            .try_for_each(|(n, (_, new))| self.write(keys, n * CHUNK_BYTES, new))
+    }
+
+    /// Stores a whole value instead, with the expiry that the string had.
+    pub(crate) fn replace(self, keys: &mut Keyspace, value: Vec<u8>) -> Answer<()> {
+        let expires_at = self.slot.expires_at();
+        keys.put(self.slot, value, expires_at)
     }
 
     /// Stores the string with the expiry that it had.

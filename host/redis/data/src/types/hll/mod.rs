@@ -25,7 +25,7 @@ pub const REGISTERS: usize = 1 << 14;
 /// Bytes before the registers.
 const HEADER_BYTES: usize = 16;
 /// Bytes of a dense string.
-const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
+pub(crate) const DENSE_BYTES: usize = HEADER_BYTES + REGISTERS * 6 / 8;
 const DENSE: u8 = 0;
 const SPARSE: u8 = 1;
 const ENCODING_AT: usize = 4;
