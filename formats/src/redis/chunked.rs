@@ -5,10 +5,16 @@
 //! part := index u32            value: up to 2048 bytes of the string, from index * 2048 on
 //! ```
 //! Bytes that no chunk holds are zero. The entry's type byte is that of a Bloom filter, so that expiry, backups and
-//! clusters treat the chunks as a collection's rows. Space 0 has no such strings, because other programs read its
-//! strings as plain values.
+//! clusters treat the chunks as a collection's rows. Space 0 has such strings only if `nokv-chunk-all-databases` has
+//! been on, because other programs read its strings as plain values.
+
+use alloc::vec::Vec;
 
 use super::{Head, Kind};
+use crate::bytes::Malformed;
+
+/// The longest string of Redis.
+const STRING_BYTES_MAX: u64 = 512 << 20;
 
 /// Bytes of a full chunk. It stays below the default threshold of the value log.
 pub const CHUNK_BYTES: usize = 2048;
@@ -39,9 +45,40 @@ pub fn offset_of(part: &[u8]) -> Option<usize> {
     usize::try_from(index).ok()?.checked_mul(CHUNK_BYTES)
 }
 
+/// A string of zeros with the length in `head`, for [`copy_chunk`].
+///
+/// # Errors
+/// [`Malformed`] if the length is missing or too large.
+pub fn zeroed(head: &Head) -> Result<Vec<u8>, Malformed> {
+    let len = head.bytes.filter(|len| *len <= STRING_BYTES_MAX).and_then(|len| usize::try_from(len).ok());
+    len.map(|len| alloc::vec![0; len]).ok_or(Malformed::new(0, "length of a chunked string"))
+}
+
+/// Copies a chunk to its position in the string.
+///
+/// # Errors
+/// [`Malformed`] if the part is malformed, or the chunk ends after the string.
+pub fn copy_chunk(string: &mut [u8], part: &[u8], chunk: &[u8]) -> Result<(), Malformed> {
+    let range = offset_of(part).and_then(|at| Some(at..at.checked_add(chunk.len())?));
+    let range = range.ok_or(Malformed::new(0, "index of a chunk"))?;
+    string.get_mut(range).ok_or(Malformed::new(0, "chunk within its string"))?.copy_from_slice(chunk);
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn joining_rejects_invalid_lengths_and_chunks() {
+        let head = |bytes| Head { collection: 7, count: 1, longest: 0, flags: 16, ends: None, bytes };
+        assert!(zeroed(&head(None)).is_err() && zeroed(&head(Some(STRING_BYTES_MAX + 1))).is_err());
+        let mut string = zeroed(&head(Some(2050))).expect("a length");
+        assert!(copy_chunk(&mut string, &part_at(2048), b"abc").is_err());
+        assert!(copy_chunk(&mut string, &[1], b"a").is_err());
+        copy_chunk(&mut string, &part_at(2048), b"ab").expect("a chunk");
+        assert!(string.ends_with(b"\0ab"));
+    }
 
     #[test]
     fn the_bytes_of_a_chunked_string() {

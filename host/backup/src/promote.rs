@@ -12,17 +12,18 @@
 //! | e. move the store's files in | as after d |
 //! | f. replace the marker with the store's `CURRENT` | the node, with the old database intact in `nokv-embedded` |
 
-use nokv_client::{PAIR_BYTES_MAX, StoreInfo};
+use nokv_client::StoreInfo;
 use nokv_core::formats::cluster;
 use nokv_core::formats::current::NAME as CURRENT;
 use nokv_core::formats::shown::Shown;
 use nokv_core::vfs::{DirEntry, Vfs, join};
 use nokv_db::{CfId, Db, Error, IterOptions, Options, StdFs, Version, WriteBatch};
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{Init, Request};
+use nokv_proto::v1::{Init, Request, StoreIdentity};
 use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Event, Outbox, Store};
+use nokv_redis_cluster::internal::{check_row, required_version};
 
 use super::families::{is_server_metadata, space_of};
 use super::{BATCH_BYTES, BackupError, Progress, Result, create_dir, lock, read_file, sync_dir, write_file};
@@ -37,8 +38,6 @@ const MOVING_IN: &[u8] = b"Run nokv cluster promote again: the new files are mov
 /// The commit timestamp of all promoted keys. It is below every timestamp that a cluster issues, regardless of its
 /// clocks.
 const COMMIT: Version = Version(1);
-/// The per-mutation overhead that the cluster client adds to key and value when it checks the size limit.
-const MUTATION_BYTES: usize = 32;
 
 /// Converts the closed database in `options.work_dir` into node [`PROMOTED_STORE`] of a new cluster, which other nodes
 /// can join. The original database is kept in the subdirectory [`EMBEDDED_DIR`].
@@ -121,6 +120,7 @@ fn build<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<(
 
 fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()> {
     let (mut batch, mut row, mut keys) = (WriteBatch::new(), Vec::new(), 0);
+    let mut version: u32 = 0;
     for (name, cf) in source.cfs() {
         // Include expired keys, because other Redis rows may refer to them.
         let mut iter = source.iter_stored(IterOptions { cf, no_cache: true, ..IterOptions::default() })?;
@@ -134,11 +134,8 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
             };
             let key =
                 space_of(&name, cf).and_then(|space| space.key(key)).map_err(|e| unfit(e.to_string()))?;
-            if MUTATION_BYTES + key.len() + entry.value.len() > PAIR_BYTES_MAX {
-                return Err(unfit(format!(
-                    "key and value exceed the cluster's limit of {PAIR_BYTES_MAX} bytes"
-                )));
-            }
+            check_row(&key, entry.meta, &entry.value).map_err(unfit)?;
+            version = version.max(required_version(&key, entry.meta.into(), &entry.value));
             if !is_server_metadata(&key) {
                 row.clear();
                 let expires_at = entry.expires_at.unwrap_or_default();
@@ -152,6 +149,10 @@ fn copy<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<()
             }
             iter.next_entry()?;
         }
+    }
+    // The cluster starts at the version that its data needs, so that no `--level` admits a release that cannot read it.
+    if let Some(identity) = rows::identity(db)?.filter(|identity| identity.form < version) {
+        rows::put_identity(&mut batch, &StoreIdentity { form: version, ..identity })?;
     }
     if !batch.is_empty() {
         db.apply(batch)?;

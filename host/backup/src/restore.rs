@@ -21,7 +21,7 @@ use nokv_client::{
     put,
 };
 use nokv_core::vfs::Vfs;
-use nokv_redis_cluster::rows::{PACKED_VERSION, is_optimized};
+use nokv_redis_cluster::internal::required_version;
 
 use super::archive::Point;
 use super::families::is_server_metadata;
@@ -205,15 +205,15 @@ impl<V: Vfs> Backups<V> {
         written: Progress<'_>,
     ) -> Result<u64> {
         let (backup, mut changes) = (&point.backup, 0);
-        let mut has_packed = self.verify_content(backup, verified)?;
+        let mut version = self.verify_content(backup, verified)?;
         let has_colocated_changes = self.replay(point, |change| {
-            has_packed |= is_optimized(&change.key, change.meta, &change.value);
+            version = version.max(required_version(&change.key, change.meta, &change.value));
             changes += 1;
             verified(backup.keys + changes);
             Ok(())
         })?;
-        if has_packed {
-            client.wait(client.cluster().await_version(PACKED_VERSION)).map_err(with_version_cap)?;
+        if version > 0 {
+            client.wait(client.cluster().await_version(version)).map_err(with_version_cap)?;
         }
         if backup.format >= FORMAT_COLOCATED || has_colocated_changes {
             client.wait(client.cluster().allow_attached()).map_err(with_version_cap)?;

@@ -16,6 +16,7 @@ use nokv_core::table::is_available;
 use nokv_core::table::{CursorOptions, Table, TableCursor, TableShared};
 use nokv_core::vfs::{Vfs, join};
 use nokv_db::{CfId, Compression, Error, TableWriter, Version};
+use nokv_redis_cluster::internal::required_version;
 use nokv_redis_cluster::rows::is_optimized;
 
 use super::manifest::{FORMAT_PACKED, table_name};
@@ -212,13 +213,14 @@ impl<V: Vfs> Backups<V> {
         Ok(Content { readers, keys: 0, is_counted: true, has_packed: false })
     }
 
-    /// Reads and verifies all rows of a backup. Returns [`Content::has_packed`].
-    pub(super) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<bool> {
-        let mut content = self.content(backup)?;
-        while content.next()?.is_some() {
+    /// Reads and verifies all rows of a backup. Returns the cluster version that they need.
+    pub(super) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<u32> {
+        let (mut content, mut version) = (self.content(backup)?, 0_u32);
+        while let Some((key, value)) = content.next()? {
+            version = version.max(required_version(&key, value.meta, &value.value));
             progress(content.keys);
         }
-        Ok(content.has_packed)
+        Ok(version)
     }
 
     /// The tables of an unfinished backup, on top of the backups that it depends on.

@@ -1,5 +1,6 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
+pub use crate::chunked::Chunks;
 pub use crate::cluster::Decision;
 pub use crate::cluster::spaces::RegionTotals;
 #[cfg(feature = "wire")]

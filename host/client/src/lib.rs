@@ -8,6 +8,7 @@
 mod backoff;
 #[cfg(feature = "wire")]
 mod blocking;
+mod chunked;
 mod cluster;
 mod compat;
 mod error;

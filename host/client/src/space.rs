@@ -173,7 +173,7 @@ pub fn family_span(family: CfId, prefix: &[u8], lower: &[u8], upper: Option<&[u8
 }
 
 /// Returns the smallest key greater than every key with `prefix`; empty if there is none.
-fn after_prefix(prefix: &[u8]) -> Bytes {
+pub(crate) fn after_prefix(prefix: &[u8]) -> Bytes {
     let kept = prefix.iter().rposition(|byte| *byte != u8::MAX).map_or(0, |last| last + 1);
     let mut end = prefix[..kept].to_vec();
     if let Some(last) = end.last_mut() {

@@ -8,6 +8,7 @@ use nokv_core::{MemIndex, Result, Vfs};
 use std::sync::Arc;
 
 use super::Entry;
+use super::chunked::{self, HEAD_META};
 
 /// The key range, direction and caching behaviour of an iterator.
 ///
@@ -57,6 +58,8 @@ pub struct Iter<V: Vfs, I: MemIndex> {
     scan: Scan<V, I>,
     key_only: bool,
     reverse: bool,
+    /// Whether the head of a chunked string is replaced by the string.
+    joins: bool,
     /// True until the iterator is first positioned. While true, `Iterator::next` starts by seeking to the first key.
     fresh: bool,
     /// The number of times the iterator has advanced, used to choose which advances are timed.
@@ -73,13 +76,15 @@ impl<V: Vfs, I: MemIndex> Drop for Iter<V, I> {
 impl<V: Vfs, I: MemIndex> Iter<V, I> {
     pub(crate) fn new(engine: Arc<Engine<V, I>>, scan: Scan<V, I>, key_only: bool, reverse: bool) -> Self {
         let pin = engine.pin_view(PinOwner::Iterator, scan.view().clone(), scan.seq());
-        Self { engine, scan, key_only, reverse, fresh: true, steps: 0, _pin: pin }
+        Self { engine, scan, key_only, reverse, joins: true, fresh: true, steps: 0, _pin: pin }
     }
 
-    /// Makes the iterator also return expired entries that are still stored. See [`Scan::see_expired`].
+    /// Makes the iterator also return expired entries that are still stored, and the heads of chunked strings as they
+    /// are. See [`Scan::see_expired`].
     #[doc(hidden)]
     pub fn with_expired(mut self) -> Self {
         self.scan.see_expired();
+        self.joins = false;
         self
     }
 
@@ -171,7 +176,23 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         if self.key_only {
             return Ok(self.scan.entry().map(|_| Value::owned(Vec::new())));
         }
-        self.engine.scan_value(&self.scan)
+        match self.joined()? {
+            None => self.engine.scan_value(&self.scan),
+            string => Ok(string),
+        }
+    }
+
+    /// The string, if the current entry is the head of a chunked string that this iterator joins.
+    #[inline]
+    fn joined(&self) -> Result<Option<Value>> {
+        if !self.joins || self.key_only || self.meta() != Some(HEAD_META) {
+            return Ok(None);
+        }
+        let (Some(key), Some(value)) = (self.scan.key(), self.engine.scan_value(&self.scan)?) else {
+            return Ok(None);
+        };
+        let head = chunked::head_of(&*self.engine, key.cf, &value);
+        head.map(|head| chunked::join(&*self.engine, &self.scan, head)).transpose()
     }
 
     /// Passes the current value to the callback `look`. The value is copied only if it is in the value log. Returns
@@ -181,7 +202,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// As [`Iter::value`].
     pub fn with_value(&self, look: &mut dyn FnMut(&[u8])) -> Result<bool> {
         match self.scan.entry() {
-            Some(entry) if !self.key_only && entry.kind == nokv_core::formats::Kind::Put => {
+            Some(entry) if !self.key_only && entry.kind == Kind::Put && entry.meta != HEAD_META => {
                 self.scan.spend_value(entry.value.len())?;
                 look(entry.value);
             }
@@ -214,11 +235,14 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// # Errors
     /// As [`Iter::value`].
     pub fn entry(&self) -> Result<Option<Entry>> {
-        let Some(value) = self.value()? else { return Ok(None) };
+        let string = self.joined()?;
+        let is_joined = string.is_some();
+        let value = if is_joined { string } else { self.value()? };
+        let Some(value) = value else { return Ok(None) };
         Ok(self.scan.entry().map(|e| Entry {
             value,
             version: e.version,
-            meta: e.meta,
+            meta: if is_joined { 0 } else { e.meta },
             expires_at: super::expiry_of(e.expires_at),
             seq: e.seq,
         }))

@@ -26,7 +26,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
         self.check(cf)?;
         self.inner.hot.on_read(KeyRef::new(cf, key));
-        Ok(self.inner.engine.get(KeyRef::new(cf, key), Version::MAX)?.map(|hit| hit.value))
+        match self.inner.engine.get(KeyRef::new(cf, key), Version::MAX)? {
+            Some(hit) if self.is_chunked(cf, hit.meta, &hit.value) => {
+                Ok(self.get_joined(ReadMode::Latest, key, Version::MAX)?.map(|entry| entry.value))
+            }
+            hit => Ok(hit.map(|hit| hit.value)),
+        }
     }
 
     /// Reads the value of `key` together with its metadata.
@@ -37,7 +42,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.get_versioned_entry(cf, key, Version::MAX)
     }
 
-    /// Like [`Db::get_entry`], but also returns an expired entry that compaction has not yet removed.
+    /// Like [`Db::get_entry`], but also returns an expired entry that compaction has not yet removed, and does not
+    /// join chunked strings.
     #[doc(hidden)]
     pub fn get_stored(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         self.get_stored_in(ReadMode::Latest, cf, key)
@@ -119,7 +125,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn get_versioned_entry(&self, cf: CfId, key: &[u8], version: Version) -> Result<Option<Entry>> {
         self.check(cf)?;
         self.inner.hot.on_read(KeyRef::new(cf, key));
-        Ok(self.inner.engine.get(KeyRef::new(cf, key), version)?.map(Entry::from))
+        match self.inner.engine.get(KeyRef::new(cf, key), version)? {
+            Some(hit) if self.is_chunked(cf, hit.meta, &hit.value) => {
+                self.get_joined(ReadMode::Latest, key, version)
+            }
+            hit => Ok(hit.map(Entry::from)),
+        }
     }
 
     /// As [`Db::get_versioned_entry`], at a snapshot.
@@ -135,7 +146,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     ) -> Result<Option<Entry>> {
         self.check(cf)?;
         self.inner.hot.on_read(KeyRef::new(cf, key));
-        Ok(self.inner.engine.get_at(&snapshot.0, KeyRef::new(cf, key), version)?.map(Entry::from))
+        match self.inner.engine.get_at(&snapshot.0, KeyRef::new(cf, key), version)? {
+            Some(hit) if self.is_chunked(cf, hit.meta, &hit.value) => {
+                self.get_joined(snapshot.read_mode(), key, version)
+            }
+            hit => Ok(hit.map(Entry::from)),
+        }
     }
 
     /// Reads several keys of one column family from one consistent snapshot. The results are in the order of `keys`.
@@ -146,7 +162,14 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.check(cf)?;
         let keys: Vec<KeyRef<'_>> = keys.iter().map(|key| KeyRef::new(cf, key)).collect();
         keys.iter().for_each(|key| self.inner.hot.on_read(*key));
-        Ok(self.inner.engine.multi_get(&keys)?.into_iter().map(|hit| hit.map(|h| h.value)).collect())
+        let hits = self.inner.engine.multi_get(&keys)?;
+        if hits.iter().flatten().any(|hit| self.is_chunked(cf, hit.meta, &hit.value)) {
+            // Read all keys again, at a snapshot that also covers the chunks.
+            let snapshot = self.snapshot()?;
+            let entries = keys.iter().map(|key| self.get_at(&snapshot, cf, key.user_key, Version::MAX));
+            return entries.map(|read| read.map(|entry| entry.map(|entry| entry.value))).collect();
+        }
+        Ok(hits.into_iter().map(|hit| hit.map(|h| h.value)).collect())
     }
 
     /// Takes a snapshot of the current state.
@@ -222,7 +245,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Ok(self.iter_from(snapshot.map_or(ReadMode::Latest, Snapshot::read_mode), options)?.up_to(version))
     }
 
-    fn iter_from(&self, mode: ReadMode<'_, V, I>, mut options: IterOptions) -> Result<Iter<V, I>> {
+    pub(crate) fn iter_from(&self, mode: ReadMode<'_, V, I>, mut options: IterOptions) -> Result<Iter<V, I>> {
         self.check(options.cf)?;
         let (lower, upper) = options.take_bounds();
         let cursor = if options.no_cache { CursorOptions::COMPACTION } else { CursorOptions::default() };

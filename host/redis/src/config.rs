@@ -10,6 +10,7 @@ use super::store::effects::Class;
 #[doc(inline)]
 pub use nokv_redis_data::encodings::{Encodings, Small};
 
+pub(crate) const CHUNK_ALL_DATABASES: &str = "nokv-chunk-all-databases";
 pub(crate) const OPTIMIZED_FORMAT: &str = "nokv-optimized-format";
 pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
@@ -403,6 +404,11 @@ impl Config {
     /// as the LRU policies plus an entry in [`Config::noted`], because a new enum variant would break the public API.
     pub(crate) fn evicts_by_modification(&self) -> bool {
         self.eviction.policy.is_lru() && self.noted.contains_key("maxmemory-policy")
+    }
+
+    /// `nokv-chunk-all-databases`.
+    pub(crate) fn chunks_all_databases(&self) -> bool {
+        self.noted.contains_key(CHUNK_ALL_DATABASES)
     }
 
     /// Whether to allow the optimized format in the database. `None` allows it only in a new one.

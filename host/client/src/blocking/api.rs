@@ -3,6 +3,7 @@
 //! 1. An entry's version and sequence number are both its commit timestamp.
 //! 2. A write is durable on a majority of replicas when it returns.
 //! 3. Reading a key that holds a Redis collection is an error. Iterators skip such keys, unless they return keys only.
+//!    Chunked strings are joined.
 //! 4. Transactions are serializable: see [`Cluster::begin_serializable`](crate::Cluster::begin_serializable).
 
 use nokv_db::core::formats::CfId;
@@ -99,7 +100,7 @@ impl CoreApi for Client {
 
     fn get_cf(&self, cf: CfId, key: &[u8]) -> Result<Option<Entry>> {
         let key = cluster_key(cf, key)?;
-        let found = plain(&key, self.wait(self.cluster.get(key.clone()))?)?;
+        let found = plain(&key, self.wait(self.cluster.get_joined(0, &key))?)?;
         Ok(found.map(|found| entry_of(found, self.cluster.clock_offset())))
     }
 

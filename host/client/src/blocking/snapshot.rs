@@ -6,6 +6,7 @@ use nokv_proto::v1;
 
 use super::Client;
 use crate::Wire;
+use crate::chunked::Chunks;
 use crate::cluster::{Page, SnapshotPin, Span};
 use crate::space::{cluster_key, family_span, redis_collection, user_key};
 
@@ -50,9 +51,9 @@ impl ClusterSnapshot {
 
 impl CoreSnapshot for ClusterSnapshot {
     fn get(&self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
-        let keys = [cluster_key(cf, key)?];
-        let found = self.client.wait(self.client.cluster.get_many_at(self.at, &keys))?.pop().flatten();
-        Ok(plain(&keys[0], found)?.map(|found| Value::owned(found.value.into())))
+        let key = cluster_key(cf, key)?;
+        let found = self.client.wait(self.client.cluster.get_joined(self.at, &key))?;
+        Ok(plain(&key, found)?.map(|found| Value::owned(found.value.into())))
     }
 
     fn iter(&self, options: IterOptions) -> Result<BoxedIter> {
@@ -75,9 +76,16 @@ impl Iterator for Rows {
     type Item = Result<ScannedRow>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        let ClusterSnapshot { client, at, .. } = &self.snapshot;
         loop {
             if let Some(pair) = self.page.next() {
-                let value = pair.value.unwrap_or_default();
+                let mut value = pair.value.unwrap_or_default();
+                if Chunks::of(&pair.key, &value).is_some() {
+                    value = match client.wait(client.cluster.joined(*at, &pair.key, value)) {
+                        Ok(string) => string,
+                        Err(error) => return Some(Err(error.into())),
+                    };
+                }
                 if redis_collection(&pair.key, &value).is_some() {
                     continue;
                 }
@@ -85,7 +93,6 @@ impl Iterator for Rows {
                 return Some(Ok((user_key(&pair.key).into(), Value::owned(value.value.into()), expires_at)));
             }
             let span = self.rest.take()?;
-            let ClusterSnapshot { client, at, .. } = &self.snapshot;
             match client.wait(client.cluster.scan(*at, &span, 0)) {
                 Ok(Page { pairs, rest, .. }) => (self.page, self.rest) = (pairs.into_iter(), rest),
                 Err(error) => return Some(Err(error.into())),

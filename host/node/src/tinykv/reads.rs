@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use nokv_client::internal::Chunks;
 use nokv_client::space::redis_collection;
 use nokv_client::unix_ms;
 use nokv_proto::pb::{
@@ -211,6 +212,12 @@ impl RequestContext<'_> {
             };
             for pair in page.pairs {
                 let Some(value) = pair.value.filter(|value| is_there(value, at)) else { continue };
+                // Unlike a collection, this key was a plain value, so the client would miss it.
+                if Chunks::of(&pair.key, &value).is_some() {
+                    let key = nokv_client::space::describe(&pair.key);
+                    let what = format!("the key {key} holds a chunked string of the Redis server");
+                    return Ok(ScanResponse { kvs, error: Some(errors::abort(&what)) });
+                }
                 if redis_collection(&pair.key, &value).is_some() {
                     continue;
                 }

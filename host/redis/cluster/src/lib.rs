@@ -21,10 +21,12 @@
 //! feed           the changes of keys and the size of the data, for `CLIENT TRACKING` and `maxmemory`
 //! field_expiry   when hashes with field expiries may be stored
 //! packing        when small collections may be stored in one row
+//! admission      the limits and version rules for promotion, restore and import
 //! events         the message bus between gateways; `messages` is its wire format
 //! ```
 #![forbid(unsafe_code)]
 
+mod admission;
 mod batcher;
 mod collections;
 mod commit;
@@ -60,5 +62,6 @@ pub use gateway::Gateway;
 /// For the other packages of NoKV. It is not offered to other programs, and changes freely.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::admission::{check_row, required_version};
     pub use crate::services::{Router, Target};
 }

@@ -22,6 +22,9 @@ use crate::messages::space;
 
 mod fields;
 
+/// The bit of `RedisBatch.events` that carries `nokv-chunk-all-databases`. Leaders of earlier releases ignore it.
+const CHUNKS_ALL_DATABASES: u32 = 1 << 31;
+
 fn each<A, B: From<A>>(all: Vec<A>) -> Vec<B> {
     all.into_iter().map(B::from).collect()
 }
@@ -62,7 +65,7 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
         db: db.into(),
         space: spaces[usize::from(db) % SPACES].into(),
         resp3: protocol == Protocol::V3,
-        events: events.0,
+        events: events.0 | if settings.chunks_all_databases { CHUNKS_ALL_DATABASES } else { 0 },
         hll_sparse_bytes_max: settings.hll_sparse_bytes_max as u64,
         stream_node_entries: settings.stream_node_entries,
         caller: Some(RedisCaller {
@@ -121,12 +124,15 @@ pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(Uni
             db,
             spaces,
             protocol: if batch.resp3 { Protocol::V3 } else { Protocol::V2 },
-            settings: Settings::for_leader(
-                size(caller.bulk_bytes_max),
-                size(batch.hll_sparse_bytes_max),
-                batch.stream_node_entries,
-            ),
-            events: Class(batch.events),
+            settings: Settings {
+                chunks_all_databases: batch.events & CHUNKS_ALL_DATABASES != 0,
+                ..Settings::for_leader(
+                    size(caller.bulk_bytes_max),
+                    size(batch.hll_sparse_bytes_max),
+                    batch.stream_node_entries,
+                )
+            },
+            events: Class(batch.events & !CHUNKS_ALL_DATABASES),
             user: (!caller.user.is_empty()).then(|| each(caller.user)),
             code: Vec::new(),
             audience: Audience {

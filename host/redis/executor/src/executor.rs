@@ -228,6 +228,7 @@ impl Executor<'_> {
         if self.keys.is_remote() {
             prefetch::for_command(self.keys, self.db, spec, args);
         }
+        self.keys.set_chunks_all_databases(self.session.settings.chunks_all_databases);
         let selected = self.session.selected.take();
         let (keys, session, db, host) = (&mut *self.keys, &mut *self.session, self.db, self.site.host());
         let result =

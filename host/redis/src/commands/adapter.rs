@@ -73,6 +73,7 @@ impl Call<'_> {
                 ..Session::new(self.state.data_settings(), client.protocol)
             }
         };
+        self.keys.set_chunks_all_databases(session.settings.chunks_all_databases);
         let result = work(&mut data::Call {
             args: self.args,
             command,
@@ -123,6 +124,7 @@ impl State {
             small: self.config.small,
             eviction: self.config.eviction,
             rdb_target: self.config.rdb_target(),
+            chunks_all_databases: self.config.chunks_all_databases(),
         }
     }
 

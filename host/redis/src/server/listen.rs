@@ -229,6 +229,9 @@ impl Bound {
         if packs {
             keys.allow_packing()?;
         }
+        if self.config.chunks_all_databases() {
+            keys.check_chunking()?;
+        }
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         state.client_memory.request_bytes_min = self.request_bytes;

@@ -1,8 +1,8 @@
 //! The settings of encodings, eviction and keyspace events.
 
-use super::values::{count, keep_as_text, memory, number, one_of, only};
+use super::values::{count, keep_as_text, memory, number, one_of, only, truth, yes_or_no};
 use super::{Setting, also, at_start, fixed, live, shared};
-use crate::config::OPTIMIZED_FORMAT;
+use crate::config::{CHUNK_ALL_DATABASES, OPTIMIZED_FORMAT};
 use crate::eviction::Policy;
 use crate::notify;
 
@@ -109,6 +109,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         |c| c.eviction.samples.to_string(),
         |c, v| {
             c.eviction.samples = number(v, 1, 64)? as usize;
+            Ok(())
+        },
+    ),
+    shared(
+        CHUNK_ALL_DATABASES,
+        "Whether large strings of database 0 are split into chunks too; needs the optimized format; not a setting of Redis",
+        |c| yes_or_no(c.chunks_all_databases()),
+        |c, v| {
+            keep_as_text(c, CHUNK_ALL_DATABASES, truth(v)?.then_some("yes"));
             Ok(())
         },
     ),

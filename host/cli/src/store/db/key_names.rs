@@ -22,6 +22,7 @@ fn part_text(tag: u8, row: &[u8]) -> String {
     let after = |bytes: usize| quoted_name(row.get(bytes..).unwrap_or_default());
     match tag {
         attached::ELEMENT => format!("element {}", after(COLLECTION_PREFIX_BYTES)),
+        attached::SCORE if row.len() == COLLECTION_PREFIX_BYTES => "order of elements".to_owned(),
         attached::SCORE => format!("score of {}", after(COLLECTION_PREFIX_BYTES + SCORE_BYTES)),
         _ => "expiry".to_owned(),
     }
@@ -78,6 +79,7 @@ mod tests {
             (element, r#""cart" (element "sku")"#),
             (attached::key(b"\x01top", attached::SCORE, &row(b"12345678ann")), r#""top" (score of "ann")"#),
             (attached::key(b"\x01cart", attached::EXPIRY, &[0; 8]), r#""cart" (expiry)"#),
+            (attached::key(b"\x01cart", attached::SCORE, &row(b"")), r#""cart" (order of elements)"#),
             (index, r#""cart" (Redis database 2, expiry)"#),
         ] {
             assert_eq!(key_text(&key), text);

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use nokv_backup::{BackupError, KeyRange, Survivors};
+use nokv_client::internal::Chunks;
 use nokv_client::{Bytes, Value, space};
 use nokv_core::vfs::IoErrorKind;
 use nokv_db::{CfId, Error, IterOptions};
@@ -104,6 +105,24 @@ impl StoppedNode<'_> {
         move |value| value.expires_at == 0 || value.expires_at > now_ms
     }
 
+    /// Replaces the head of a chunked string by the string. Returns any other value unchanged.
+    fn joined(&self, key: &[u8], value: Value) -> Result<Value> {
+        let Some(chunks) = Chunks::of(key, &value) else { return Ok(value) };
+        let rows = KeyRange { start: chunks.span.start.clone(), end: chunks.span.end.clone() };
+        // A missing chunk would read as zeros.
+        if self.survivors.missing().iter().any(|gap| gap.contains(&rows.start) || rows.contains(&gap.start)) {
+            let what = "this node has no copy of a part of the value";
+            let place = format!("key {} in {}", key_text(key), self.dir.display());
+            return Err(Failure::new(what, place, "read the directory of another node"));
+        }
+        let mut string = chunks.zeroed().map_err(|error| self.fail(&error.into()))?;
+        let mut pairs = self.survivors.pairs(&rows, false);
+        while let Some((row, chunk)) = pairs.next().map_err(|error| self.fail(&error))? {
+            chunks.copy(&mut string, &row, &chunk.value).map_err(|error| self.fail(&error.into()))?;
+        }
+        Ok(Value { value: string.into(), meta: 0, ..value })
+    }
+
     /// Returns the cluster keys of a range in the default column family.
     fn range(&self, IterOptions { prefix, lower, upper, .. }: &IterOptions) -> Result<KeyRange> {
         let [prefix, lower] = [prefix, lower].map(|key| key.as_deref().unwrap_or_default());
@@ -144,6 +163,7 @@ impl Store for StoppedNode<'_> {
         }
         let found = self.survivors.get(&key).map_err(|error| self.fail(&error))?;
         let Some(found) = found.filter(self.is_live()) else { return Ok(None) };
+        let found = self.joined(&key, found)?;
         if let Some(name) = space::redis_collection(&key, &found) {
             let next = "read it from the running cluster with redis-cli, or use nokv cluster recover";
             return Err(Failure::new(format!("the key holds {name} of the Redis server"), place(), next));
@@ -162,9 +182,9 @@ impl Store for StoppedNode<'_> {
         let mut pairs = self.survivors.pairs(&self.range(&range)?, range.reverse);
         let is_live = self.is_live();
         while let Some((key, value)) = pairs.next().map_err(|error| self.fail(&error))? {
-            if let Some(name) = space::default_key(&key)
-                && is_live(&value)
-                && (range.key_only || space::redis_collection(&key, &value).is_none())
+            let Some(name) = space::default_key(&key).filter(|_| is_live(&value)) else { continue };
+            let value = if range.key_only { value } else { self.joined(&key, value)? };
+            if (range.key_only || space::redis_collection(&key, &value).is_none())
                 && visit(name, &value.value)? == Walk::Stop
             {
                 break;

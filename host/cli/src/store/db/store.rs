@@ -7,7 +7,7 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use nokv_core::engine::table_name;
-use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, Head, Kind};
+use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, Head, Kind, chunked};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
 use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
@@ -126,12 +126,24 @@ impl Store for FileStore {
     }
 
     fn write(&self, pairs: &mut dyn Iterator<Item = (&[u8], &[u8])>) -> Result<()> {
-        let mut batch = WriteBatch::new();
+        let (mut batch, has_redis) = (WriteBatch::new(), self.db.cf(FAMILY_ELEMENTS).is_some());
         for (key, value) in pairs {
-            batch.put(CfId::DEFAULT, key, value).map_err(|e| self.fail(&e))?;
+            let old = if has_redis {
+                self.db.measure(CfId::DEFAULT, key).map_err(|e| self.fail(&e))?
+            } else {
+                None
+            };
+            if old.is_some_and(|(expires_at, meta, _)| expires_at != 0 || self.collection(meta).is_some()) {
+                // In its own batch, because the deletes for many keys could exceed the size limit.
+                self.replace(key, false, |own| own.put(CfId::DEFAULT, key, value))?;
+            } else {
+                batch.put(CfId::DEFAULT, key, value).map_err(|e| self.fail(&e))?;
+            }
         }
         let unsynced = WriteOptions { sync: Some(false), ..WriteOptions::default() };
-        self.db.write(batch, &unsynced).map_err(|e| self.fail(&e))?;
+        if !batch.is_empty() {
+            self.db.write(batch, &unsynced).map_err(|e| self.fail(&e))?;
+        }
         Ok(())
     }
 
@@ -168,11 +180,14 @@ impl Store for FileStore {
         let mut iter = self.db.iter(IterOptions { no_cache: true, ..range }).map_err(fail)?;
         iter.rewind().map_err(fail)?;
         while let Some(key) = iter.key() {
-            if key_only || iter.meta().and_then(|meta| self.collection(meta)).is_none() {
-                let value = iter.value().map_err(fail)?;
-                if visit(key, value.as_deref().unwrap_or_default())? == Walk::Stop {
-                    break;
-                }
+            let is_shown = |meta: u8| key_only || self.collection(meta).is_none();
+            // A chunked string has the meta byte of a collection until it is joined.
+            if iter.meta().is_some_and(|meta| meta == chunked::KIND as u8 || is_shown(meta))
+                && let Some(entry) = iter.entry().map_err(fail)?
+                && is_shown(entry.meta)
+                && visit(key, &entry.value)? == Walk::Stop
+            {
+                break;
             }
             if reverse { iter.prev_entry() } else { iter.next_entry() }.map_err(fail)?;
         }
@@ -376,8 +391,8 @@ impl FileStore {
         }
         // Another program may use the same meta byte for a value that is no head.
         if self.collection(meta).is_some()
-            && let Some(head) = self.db.get(key)?
-            && let Ok(Head { collection, .. }) = Head::decode(&head)
+            && let Some(head) = self.db.get_stored(CfId::DEFAULT, key)?
+            && let Ok(Head { collection, .. }) = Head::decode(&head.value)
             && let Some(next) = collection.checked_add(1)
         {
             let [lower, upper] = [collection, next].map(|number| redis::collection_prefix(SPACE, number));

@@ -26,10 +26,12 @@ pub struct Settings {
     pub eviction: Eviction,
     /// `nokv-rdb-target`.
     pub rdb_target: Target,
+    /// `nokv-chunk-all-databases`.
+    pub chunks_all_databases: bool,
 }
 
 impl Settings {
-    /// The settings for a region leader. It runs no command that depends on any other setting.
+    /// The settings for a region leader. Its commands depend only on these and on `chunks_all_databases`.
     pub fn for_leader(bulk_bytes_max: usize, hll_sparse_bytes_max: usize, stream_node_entries: u64) -> Self {
         let (request_bytes_max, small, eviction) =
             (crate::budget::REQUEST_BYTES, Encodings::default(), Eviction::default());
@@ -42,6 +44,7 @@ impl Settings {
             small,
             eviction,
             rdb_target,
+            chunks_all_databases: false,
         }
     }
 }

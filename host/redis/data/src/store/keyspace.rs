@@ -32,6 +32,7 @@ use crate::budget::Budget;
 use crate::fail::Answer;
 
 mod charges;
+mod chunking;
 mod collections;
 mod counters;
 mod databases;
@@ -108,6 +109,8 @@ pub struct Keyspace {
     is_remote: bool,
     /// Whether the stored entry `spaces` allows packed collections, stale rows and chunked strings.
     allows_packed: bool,
+    /// The current command's `nokv-chunk-all-databases`.
+    chunks_all_databases: bool,
     /// Set in a fork: the state needed to merge it back into its parent.
     origin: Option<Box<fork::Origin>>,
 }
@@ -157,6 +160,7 @@ impl Keyspace {
         Self {
             is_remote: txn.backend().is_shared(),
             allows_packed: false,
+            chunks_all_databases: false,
             origin: None,
             txn,
             now: 0,

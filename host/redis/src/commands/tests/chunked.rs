@@ -239,3 +239,29 @@ fn swapping_databases_keeps_chunks_out_of_the_default_family() {
     bench.run("FLUSHDB");
     assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
 }
+
+#[test]
+fn the_setting_splits_strings_of_database_0_which_stay_usable_without_it() {
+    let mut bench = optimized(&MemFs::new());
+    assert_eq!(bench.run("CONFIG SET nokv-chunk-all-databases yes"), "+OK");
+    bench.run("SETRANGE s 20000 x");
+    bench.run(r#"EVAL "return redis.call('SETRANGE', KEYS[1], 20000, 'x')" 1 scripted"#);
+    assert_eq!(bench.run("CONFIG SET nokv-chunk-all-databases no"), "+OK");
+    for command in ["APPEND s y", "GETEX s EX 100", "RENAME s t", "SETRANGE whole 20000 x"] {
+        bench.run(command);
+    }
+    assert_eq!(["t", "scripted", "whole"].map(|key| is_chunked(&mut bench, 0, key)), [true, true, false]);
+    assert_eq!(bench.run("GETRANGE t -2 -1"), "xy");
+    bench.run("GETSET t short");
+    bench.run("GETDEL scripted");
+    assert_eq!(rows(&mut bench, Table::Elements, b""), 0);
+    bench.check_counters();
+}
+
+#[test]
+fn the_setting_is_refused_without_the_optimized_format() {
+    let mut bench = Bench::new();
+    let refused = bench.run("CONFIG SET nokv-chunk-all-databases yes");
+    assert!(refused.contains("--nokv-optimized-format yes"), "{refused}");
+    assert_eq!(bench.run("CONFIG GET nokv-chunk-all-databases"), "[nokv-chunk-all-databases no]");
+}

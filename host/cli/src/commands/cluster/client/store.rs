@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use nokv_client::internal::Chunks;
 use nokv_client::{Client, ClusterError, ClusterOptions, NextStep, Span, space};
 use nokv_db::{CfId, Expiry, IterOptions};
 use nokv_metrics::internal::Listener;
@@ -222,9 +223,8 @@ impl ClusterStore {
 impl Store for ClusterStore {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
         let stored_key = self.key(key)?;
-        let found =
-            self.wait(self.client.cluster().get_many_at(self.at(), std::slice::from_ref(&stored_key)))?;
-        let Some(found) = found.into_iter().flatten().next() else { return Ok(None) };
+        let found = self.wait(self.client.cluster().get_joined(self.at(), &stored_key))?;
+        let Some(found) = found else { return Ok(None) };
         if let Some(name) = space::redis_collection(&stored_key, &found) {
             return Err(Failure::new(
                 format!("the key holds {name} of the Redis server"),
@@ -304,7 +304,10 @@ impl Store for ClusterStore {
         while let Some(span) = rest {
             let page = self.wait(cluster.scan(at, &span, 0))?;
             for pair in page.pairs {
-                let value = pair.value.unwrap_or_default();
+                let mut value = pair.value.unwrap_or_default();
+                if Chunks::of(&pair.key, &value).is_some() {
+                    value = self.wait(cluster.joined(at, &pair.key, value))?;
+                }
                 if space::redis_collection(&pair.key, &value).is_none()
                     && visit(&space::user_key(&pair.key), &value.value)? == Walk::Stop
                 {

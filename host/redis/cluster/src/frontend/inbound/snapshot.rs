@@ -18,6 +18,7 @@ use nokv_redis::store::keyspace::Keyspace;
 
 use super::retry::Retry;
 use super::rows::{announce_position, committed};
+use crate::admission::{check_element, check_key};
 use crate::services::Loader;
 
 const LOG_TARGET: &str = "nokv_redis::cluster::inbound::snapshot";
@@ -75,23 +76,25 @@ pub(super) fn sweep(keys: &mut Keyspace) -> Answer<()> {
     Ok(())
 }
 
-/// Refuses a dump with a value that is too large for the cluster.
+/// Refuses a dump with a key or value that the cluster cannot store.
 pub(super) fn check_sizes(input: impl Read, backend: &dyn Backend) -> Outcome<()> {
-    let (mut reader, max) = (FileReader::new(input)?, backend.value_bytes_max().unwrap_or(usize::MAX));
+    let mut reader = FileReader::new(input)?;
     while let Some(record) = reader.next_record()? {
         let Record::Key(key) = record else { continue };
+        let refused = |why: String| {
+            let name = key.name[..key.name.len().min(64)].escape_ascii();
+            Fail::text(format!("ERR {why} (key {name} of database {})", key.db))
+        };
+        // A key of an unsupported type is not stored.
+        let key_bytes = key.kind.map_or(Ok(0), |_| check_key(key.db, &key.name)).map_err(refused)?;
         reader.value(&key, &mut |element| match element {
             Element::Expiring(..) if !backend.takes_field_expiry()? => Err(Fail::of(
                 "ERR the dump has hash field expiries, which need cluster version 5 and no gateway of an older release",
             )),
-            Element::Single(value) | Element::Pair(_, value) | Element::Expiring(_, value, _) | Element::Part(_, value)
-                if key.name.len() + value.len() > max =>
-            {
-                let name = key.name[..key.name.len().min(64)].escape_ascii();
-                let what = format!("key {name} of database {}", key.db);
-                Err(Fail::text(format!("ERR a value exceeds the cluster's limit of {max} bytes ({what})")))
-            }
-            _ => Ok(()),
+            _ => match key.kind {
+                Some(kind) => check_element(key_bytes, kind, &element).map_err(refused),
+                None => Ok(()),
+            },
         })?;
     }
     Ok(())

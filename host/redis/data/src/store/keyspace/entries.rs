@@ -27,6 +27,7 @@ impl Keyspace {
     /// Returns an error if a storage operation fails.
     pub fn put_in_place(&mut self, slot: Slot<'_>, value: Vec<u8>, expires_at: u64) -> Answer<()> {
         let (space, key) = (self.space(slot.db), slot.key);
+        self.note_rewrite(space, slot.found.as_ref().map_or(0, |_| value.len()));
         let tag = self.in_place.tag(space, key, &value);
         self.put(slot, value, expires_at)?;
         self.in_place.note(space, key, tag);
@@ -117,6 +118,9 @@ impl Keyspace {
             let old = Found { value: Value::owned(Vec::new()), ..found };
             let slot = Slot { db: slot.db, key: slot.key, found: Some(old) };
             return self.split(&slot, &found.value, expires_at).map(drop);
+        }
+        if found.kind == Kind::String && found.expires_at != 0 {
+            self.note_rewrite(space, found.value.len());
         }
         self.leave(space, slot.key, &found, false)?;
         let collection = collection_number(&found)?;

@@ -2,7 +2,7 @@
 //!
 //! 1. A string that is written whole is stored whole. A large one is split when a part of it changes, or its expiry
 //!    changes again. The split is part of the command's commit.
-//! 2. Strings of space 0 are never split: other programs would take the head for the value.
+//! 2. Strings of space 0 are split only with `nokv-chunk-all-databases`: not all other programs can join them.
 //! 3. [`Keyspace::find`] joins the chunks, so only commands that want to avoid this know of them.
 
 use std::ops::Range;
@@ -223,7 +223,6 @@ impl Keyspace {
     pub(super) fn unjoined(&mut self, space: u8, key: &[u8], of: &Found) -> Answer<Option<Found>> {
         let table = Table::Keys(space);
         if of.kind != Kind::String
-            || space == 0
             || of.weight <= WHOLE_BYTES_MAX as u64
             || self.txn.measure(table, key)?.is_none_or(|stored| stored.kind != chunked::KIND as u8)
         {
@@ -235,7 +234,7 @@ impl Keyspace {
     /// Returns whether a string of this length may be stored in chunks.
     pub(super) fn may_split(&self, db: u8, len: usize) -> bool {
         len > WHOLE_BYTES_MAX
-            && self.space(db) != 0
+            && (self.chunks_all_databases || self.space(db) != 0)
             && if self.is_remote { self.txn.backend().takes_packed() } else { self.allows_packed }
     }
 

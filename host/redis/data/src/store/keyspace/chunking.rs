@@ -1,0 +1,53 @@
+//! The setting `nokv-chunk-all-databases`, and the log line that suggests it.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::Keyspace;
+use crate::fail::{Answer, Fail};
+
+/// Rewrites of strings up to this length are too cheap to mention.
+const CHEAP_BYTES_MAX: usize = 16 << 10;
+/// The number of rewrites after which the setting is suggested.
+const REWRITES_TO_SUGGEST: u64 = 16;
+
+/// Counted for the process, as is its log: the keyspaces of workers and region leaders last for one request.
+static REWRITES: AtomicU64 = AtomicU64::new(0);
+
+impl Keyspace {
+    /// Sets whether the next commands may split strings of space 0.
+    #[doc(hidden)]
+    pub const fn set_chunks_all_databases(&mut self, is_on: bool) {
+        self.chunks_all_databases = is_on;
+    }
+
+    /// Checks that the setting can take effect. A cluster passes, because it switches its format by itself.
+    ///
+    /// # Errors
+    /// The database does not have the optimized format.
+    #[doc(hidden)]
+    pub fn check_chunking(&self) -> Answer<()> {
+        const NOT_OPTIMIZED: Fail = Fail::of(
+            "ERR nokv-chunk-all-databases needs the optimized format: start the server once with \
+             --nokv-optimized-format yes, which cannot be undone",
+        );
+        if self.is_remote || self.allows_packed { Ok(()) } else { Err(NOT_OPTIMIZED) }
+    }
+
+    /// Records that a string of `bytes` is written whole, although only a part of it or its expiry changes.
+    pub(super) fn note_rewrite(&self, space: u8, bytes: usize) {
+        if space != 0
+            || bytes <= CHEAP_BYTES_MAX
+            || REWRITES.fetch_add(1, Ordering::Relaxed) != REWRITES_TO_SUGGEST
+        {
+            return;
+        }
+        let advice = if self.chunks_all_databases {
+            "nokv-chunk-all-databases takes effect once all nodes and gateways support cluster version 6"
+        } else if self.check_chunking().is_ok() {
+            "CONFIG SET nokv-chunk-all-databases yes stores them in chunks"
+        } else {
+            "a restart with --nokv-optimized-format yes --nokv-chunk-all-databases yes stores them in chunks"
+        };
+        tracing::warn!(bytes, "small changes rewrite large strings of Redis database 0: {advice}");
+    }
+}
