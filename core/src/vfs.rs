@@ -147,7 +147,7 @@ pub trait Vfs: Clone + Send + Sync + 'static {
     #[doc(hidden)]
     const HAS_RAW_STORE: bool = false;
 
-    /// Opens or creates the store named `dir`. With `has_files` it is not created empty: it will import their keys.
+    /// Opens or creates the store named `dir`. A wrapper need not forward it: see `store::channel`. `has_files` is unused.
     #[doc(hidden)]
     fn open_raw_store(
         &self,

@@ -14,7 +14,8 @@ use nokv_core::table::CursorOptions;
 use nokv_core::vfs::{Capabilities, IoErrorKind, OpenMode};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, Result, Store, Vfs, VfsFile};
-use nokv_db::MemTableEngine;
+use nokv_db::{Db, MemTableEngine, Options};
+use nokv_flash::Image;
 use nokv_testkit::{Rng, TestEngine, open_engine};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
 
@@ -385,4 +386,42 @@ fn limits_are_errors_that_change_nothing() {
     }
     assert_eq!(contents(&store).unwrap(), edges);
     assert_engine_reads(&fs, &edges);
+}
+
+fn db_contents<V: Vfs>(db: &Db<V>, model: &Model) -> Model {
+    model.keys().map(|key| (key.clone(), db.get(key).unwrap().unwrap().to_vec())).collect()
+}
+
+#[test]
+fn db_reads_a_full_store_on_flash_without_changing_it() {
+    let (image, mut rng) = (Image::blank(STORAGE as usize, 4096, 4).unwrap(), Rng::new(1));
+    let mut store = Store::open(image.vfs(), "db", 128 << 10, STORAGE).unwrap();
+    while write(&mut store, &random_change(&mut rng, 10_000, 8000)).is_ok() {}
+    let (model, bytes) = (contents(&store).unwrap(), image.to_bytes());
+    drop(store);
+    let mut options = Options::new("db");
+    options.read_only = true;
+    let db = Db::open_on(FaultFs::new(image.vfs()), options).unwrap();
+    assert!(model.len() > 50 && db_contents(&db, &model) == model && image.to_bytes() == bytes);
+}
+
+#[test]
+fn db_and_store_take_turns_writing_on_flash() {
+    let (image, mut rng, mut model) = (Image::blank(8 << 20, 4096, 4).unwrap(), Rng::new(1), Model::new());
+    for changes in [0, 300, 1] {
+        let mut store = open(&image.vfs()).unwrap();
+        for _ in 0..changes {
+            let change = random_change(&mut rng, 600, 600);
+            write(&mut store, &change).unwrap();
+            apply(&mut model, &change);
+        }
+        assert!(contents(&store).unwrap() == model && image.has_store("db"));
+        assert!(matches!(Db::open_on(image.vfs(), Options::new("db")), Err(Error::Locked { .. })));
+        drop(store);
+        let db = Db::open_on(image.vfs(), Options::new("db")).unwrap();
+        assert!(db_contents(&db, &model) == model);
+        db.set(&key(changes), b"from Db").unwrap();
+        model.insert(key(changes), b"from Db".to_vec());
+        db.close().unwrap();
+    }
 }

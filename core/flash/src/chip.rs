@@ -89,7 +89,16 @@ struct Aligned([u8; CHUNK_BYTES]);
 pub(crate) struct Chip<D: ?Sized = dyn Driver + Send> {
     pub geometry: Geometry,
     pub read_bytes: usize,
+    pub erase_bytes: usize,
+    /// A unit that reads as erased may be programmed, even if a torn program has touched it.
+    pub is_multiwrite: bool,
     pub driver: D,
+}
+
+impl<F: NorFlash> Chip<F> {
+    pub const fn new(driver: F, geometry: Geometry, is_multiwrite: bool) -> Self {
+        Self { geometry, read_bytes: F::READ_SIZE, erase_bytes: F::ERASE_SIZE, is_multiwrite, driver }
+    }
 }
 
 impl<D: Driver + ?Sized> Chip<D> {

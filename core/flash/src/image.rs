@@ -9,7 +9,9 @@ use nokv_core::vfs::IoResult;
 
 use crate::chip::{Chip, Driver, ERASED, Geometry};
 use crate::format::{HEADER_BYTES, Header, MAGIC};
+use crate::names::normalize;
 use crate::shared::Shared;
+use crate::store::exists_on_volume;
 use crate::survey::{repair_header, resembles_header};
 use crate::volume::Volume;
 use crate::{FlashVfs, MountError};
@@ -96,7 +98,14 @@ impl Image {
 
     fn mount(bytes: Vec<u8>, geometry: Geometry) -> Result<Self, MountError> {
         let memory = Memory(Shared::new(bytes));
-        let volume = Volume::mount(Box::new(Chip { geometry, read_bytes: 1, driver: memory.clone() }))?;
+        let (erase_bytes, driver) = (geometry.block_bytes, memory.clone());
+        let volume = Volume::mount(Box::new(Chip {
+            geometry,
+            read_bytes: 1,
+            erase_bytes,
+            is_multiwrite: true,
+            driver,
+        }))?;
         Ok(Self { memory, vfs: FlashVfs::new(volume), write_bytes: geometry.unit_bytes })
     }
 
@@ -107,7 +116,7 @@ impl Image {
 
     /// Does the image hold a store named `dir`? One that an earlier release wrote as files does not count.
     pub fn has_store(&self, dir: &str) -> bool {
-        crate::store::exists_on_volume(&self.vfs.shared, dir)
+        normalize(dir).and_then(|name| exists_on_volume(&self.vfs.files.shared, &name)) == Ok(true)
     }
 
     /// The `WRITE_SIZE` of the driver that the image is for.

@@ -15,7 +15,8 @@
 //! | 1. erase newer, incomplete journals, which might read as complete later | the old journal |
 //! | 2. erase the new blocks, program the header | the old journal; the next generation is above every header |
 //! | 3. the records, which list the old state's blocks as well | either journal |
-//! | 4. erase the old header, so that damage to the new journal cannot revive it | the new journal |
+//! | 4. an empty change, which proves that the checkpoint is not torn | the new journal |
+//! | 5. erase the old header, so that damage to the new journal cannot revive it | the new journal |
 
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
 
@@ -112,16 +113,6 @@ impl Volume {
         }
     }
 
-    /// Settles the journal that the mount found, for a store that writes no files. The record after the checkpoint proves that
-    /// it is not torn; without one, each checkpoint would inherit the blocks that the one before had to avoid.
-    pub fn settle(&mut self) -> IoResult<()> {
-        if !self.has_files() || self.journal.is_writable() {
-            return Ok(());
-        }
-        self.commit()?;
-        self.journal.append(&mut self.chip, &mut single_record(&|emit| emit(format::WEAR, 0, &[]))?)
-    }
-
     fn append_change(&mut self) -> IoResult<()> {
         if !self.journal.is_writable() {
             return Err(FULL);
@@ -158,6 +149,11 @@ impl Volume {
         old.blocks().iter().for_each(|block| self.pool.release(*block));
         old.blocks().iter().take(1).for_each(|block| self.pool.set(*block, OLDER));
         self.write_journal(header)?;
+        match self.journal.append(&mut self.chip, &mut single_record(&|emit| emit(format::WEAR, 0, &[]))?) {
+            // Without the proof, a mount only avoids more blocks.
+            Ok(()) | Err(FULL) => {}
+            Err(error) => return Err(error),
+        }
         // ORDER: after the last record of the checkpoint.
         self.pool.erase_all(&mut self.chip, OLDER)
     }

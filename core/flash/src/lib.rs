@@ -12,8 +12,8 @@
 //! - `write` and `erase` return when the chip has finished. A read of a word with an ECC error returns an error.
 //!
 //! It gets buffers in RAM that are aligned to 32 bytes, with at most 256 bytes. A write can cross a page boundary of an SPI
-//! chip, where the driver must split it. A write unit is programmed once between erases, unless a power cut left no readable
-//! trace of the first program. Nothing is read back after a program, and bad blocks are not replaced.
+//! chip, where the driver must split it. A write unit is programmed once between erases, also after a power cut, unless you
+//! choose [`FlashVfs::mount_multiwrite`]. Nothing is read back after a program, and bad blocks are not replaced.
 //!
 //! # Blocks
 //! A block is the smallest multiple of the erase size that has at least 4 KiB and leaves at most 1,024 blocks. It is free, or
@@ -23,16 +23,20 @@
 
 extern crate alloc;
 
+mod bridge;
 mod chip;
+mod claim;
 mod data;
 mod entry;
 mod error;
+mod files;
 mod format;
 mod image;
 mod journal;
 mod mount;
 mod names;
 mod pool;
+mod reserve;
 mod shared;
 mod store;
 mod survey;
@@ -41,6 +45,7 @@ mod volume;
 
 pub use embedded_storage;
 pub use error::MountError;
+pub use files::FlashLock;
 pub use image::Image;
 pub use store::{FlashScan, FlashStore, Refused};
-pub use vfs::{FlashFile, FlashLock, FlashVfs};
+pub use vfs::{FlashFile, FlashVfs};

@@ -26,18 +26,22 @@ fn read_record(chip: &mut Chip, header: &Header, at: Cursor, record: &mut Record
     Ok((is_read && record.is_intact(header.generation, chip.address(block, at.offset))).then_some(len))
 }
 
-/// Was anything written after the invalid record at `at`?
-fn continues_after(chip: &mut Chip, header: &Header, at: Cursor, record: &mut Record) -> IoResult<bool> {
+/// Does an intact record follow the invalid one at `at`?
+fn has_record_after(chip: &mut Chip, header: &Header, at: Cursor, record: &mut Record) -> IoResult<bool> {
     let geometry = chip.geometry;
     for len in (geometry.unit_bytes..=CHUNK_BYTES).step_by(geometry.unit_bytes) {
         if read_record(chip, header, at.after(len, geometry), record)?.is_some() {
             return Ok(true);
         }
     }
-    // Damage may cover more than one record.
-    let behind = at.after(CHUNK_BYTES, geometry);
-    let Some(&block) = header.blocks().get(behind.index) else { return Ok(false) };
-    Ok(!chip.is_blank(block, behind.offset, behind.offset + CHUNK_BYTES)?)
+    Ok(false)
+}
+
+/// Is the journal blank behind the longest record at `at`? Damage may cover more than one record.
+fn is_blank_after(chip: &mut Chip, header: &Header, at: Cursor) -> IoResult<bool> {
+    let behind = at.after(CHUNK_BYTES, chip.geometry);
+    let Some(&block) = header.blocks().get(behind.index) else { return Ok(true) };
+    chip.is_blank(block, behind.offset, behind.offset + CHUNK_BYTES)
 }
 
 impl Volume {
@@ -51,8 +55,27 @@ impl Volume {
     /// Reads the chip into a new volume.
     pub fn load(&mut self) -> Result<(), MountError> {
         let mut survey = Survey::of(&mut self.chip)?;
-        self.open_journal(core::mem::take(&mut survey.journals), survey.journal_floor)?;
-        Ok(survey.finish(&mut self.chip, &mut self.pool)?)
+        let headers = core::mem::take(&mut survey.journals);
+        self.open_journal(headers.clone(), survey.journal_floor)?;
+        survey.finish(&mut self.chip, &mut self.pool)?;
+        self.release_unproven(&headers);
+        Ok(())
+    }
+
+    /// Each checkpoint that may be torn keeps all blocks of its predecessors, so repeated cuts can leave none for the next one.
+    /// Only the oldest of those journals was acknowledged. Another one must give way, and not the blocks of files.
+    fn release_unproven(&mut self, headers: &[Header]) {
+        let pool = &self.pool;
+        let kept = headers
+            .iter()
+            .filter(|header| pool.has(header.list[0], OLDER) && pool.has(header.list[0], AVOIDED));
+        let is_short = pool.flags.len() - pool.count(USED | AVOIDED) < self.journal_blocks(0);
+        if is_short
+            && kept.clone().count() > 1
+            && let Some(newest) = kept.max_by_key(|header| header.generation)
+        {
+            newest.blocks().iter().for_each(|block| self.pool.clear(*block, AVOIDED));
+        }
     }
 
     /// All `headers` have generations above `floor`.
@@ -65,7 +88,7 @@ impl Volume {
                 headers.push(header);
                 break;
             }
-            if self.replay(&header)? {
+            if self.replay(&header, !headers.is_empty())? {
                 headers.iter().for_each(|older| self.pool.set(older.list[0], OLDER));
                 newer.iter().for_each(|block| self.pool.set(*block, NEWER));
                 // A header whose erase was torn may be unreadable now and readable later. If a running mount wrote it, it
@@ -87,15 +110,20 @@ impl Volume {
     }
 
     /// Replaces the state by that of a journal. False if its checkpoint is incomplete.
-    fn replay(&mut self, header: &Header) -> Result<bool, MountError> {
+    fn replay(&mut self, header: &Header, has_older: bool) -> Result<bool, MountError> {
         let geometry = self.chip.geometry;
         (self.pool, self.entries) = (Pool::new(geometry.blocks), Vec::new());
         let (mut at, mut record) = (Cursor::at_block(0, geometry), Record::new());
         let (mut slot, mut is_complete) = (usize::MAX, false);
+        // Until a record proves the checkpoint, an earlier mount may have read it as incomplete and begun to erase it.
+        let mut may_be_half_erased = has_older;
         while let Some(&block) = header.blocks().get(at.index) {
             let damaged = MountError::Damaged { offset: self.chip.address(block, at.offset) };
             let Some(len) = read_record(&mut self.chip, header, at, &mut record)? else {
-                if is_complete && continues_after(&mut self.chip, header, at, &mut record)? {
+                if is_complete
+                    && (has_record_after(&mut self.chip, header, at, &mut record)?
+                        || !(may_be_half_erased || is_blank_after(&mut self.chip, header, at)?))
+                {
                     return Err(damaged);
                 }
                 break;
@@ -103,6 +131,7 @@ impl Volume {
             if is_complete {
                 // This record proves that the one before it was not torn.
                 self.pool.clear_all(AVOIDED);
+                may_be_half_erased = false;
             }
             let mut ops = record.ops();
             while !ops.is_empty() {

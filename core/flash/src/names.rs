@@ -34,6 +34,12 @@ pub(crate) fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
+/// The rest of `path` if it is `dir` or lies below it.
+pub(crate) fn below<'a>(path: &'a str, dir: &str) -> Option<&'a str> {
+    let rest = path.strip_prefix(dir)?;
+    if dir.is_empty() || rest.is_empty() { Some(rest) } else { rest.strip_prefix('/') }
+}
+
 pub(crate) enum Found {
     /// Its directory exists.
     Nothing,
@@ -82,7 +88,7 @@ impl Volume {
         if slot == ENTRIES_MAX {
             return fail(IoErrorKind::TooManyFiles);
         }
-        self.grow_checkpoint(Entry::checkpoint_bytes_max(path.len(), self.chip.geometry))?;
+        self.grow_checkpoint(path, Entry::checkpoint_bytes_max(path.len(), self.chip.geometry))?;
         self.grow_entries(slot + 1);
         self.entries[slot] = Entry { kind, path: path.into(), changed: changed::ALL, ..Entry::default() };
         Ok(slot)
@@ -102,7 +108,7 @@ impl Volume {
     pub fn rename(&mut self, from: &str, to: &str, may_replace: bool) -> IoResult<()> {
         let slot = self.find_file(from)?;
         match self.find(to)? {
-            Found::Nothing if to.len() > from.len() => self.grow_checkpoint(to.len() - from.len())?,
+            Found::Nothing if to.len() > from.len() => self.grow_checkpoint(to, to.len() - from.len())?,
             Found::Nothing => {}
             _ if !may_replace => return fail(IoErrorKind::AlreadyExists),
             Found::Directory => return fail(IoErrorKind::InvalidInput),

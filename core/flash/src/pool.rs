@@ -6,6 +6,7 @@ use alloc::vec;
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
 
 use crate::chip::{Chip, Driver};
+use crate::reserve::Reserves;
 
 /// Belongs to a file, the journal or a store.
 pub(crate) const USED: u8 = 1;
@@ -47,12 +48,23 @@ pub(crate) struct Pool {
     pub corrected: Option<u32>,
     /// The first block of the segment with that bit, until it is rewritten.
     pub weak: Option<u16>,
+    pub reserves: Reserves,
 }
 
 impl Pool {
     pub fn new(blocks: usize) -> Self {
         let (flags, wear) = (vec![0; blocks].into(), vec![0; blocks].into());
-        Self { flags, wear, wear_min: 0, turn: 0, next: None, journal_floor: 0, corrected: None, weak: None }
+        Self {
+            flags,
+            wear,
+            wear_min: 0,
+            turn: 0,
+            next: None,
+            journal_floor: 0,
+            corrected: None,
+            weak: None,
+            reserves: Reserves::default(),
+        }
     }
 
     pub fn blocks(&self) -> core::ops::Range<u16> {

@@ -1,9 +1,4 @@
 //! The first step of a mount: what the header of each block says, and whether the chip is ours to erase.
-//!
-//! Every header records the size of the chip. Blocks beyond all recorded sizes are new, and must be blank. A torn erase can
-//! leave anything, so before the first erase a mount programs a *claim*, a header without data, into the last new block that is
-//! blank. A torn claim has no zero bit that a whole one lacks, which tells it from foreign data. Claims are erased once
-//! another header is durable.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -11,11 +6,12 @@ use alloc::vec::Vec;
 use nokv_core::formats::versions::FLASH_STORE;
 use nokv_core::vfs::IoResult;
 
-use crate::MountError;
 use crate::chip::{Chip, Driver};
 use crate::format::{HEADER_BYTES, HEADER_CRC_AT, Header, MAGIC, number};
 use crate::pool::{AVOIDED, OLDER, Pool, STORE, USED};
+use crate::reserve::Reserves;
 use crate::store::block::{BlockHeader, Kind, Layout, Mark, correct};
+use crate::{MountError, claim};
 
 /// A claim that was torn may read as whole at times, so the next mount adds another.
 const CLAIMS_MAX: usize = 2;
@@ -52,7 +48,7 @@ pub(crate) fn erase_chip(chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<()> 
             chip.erase(block)?;
         }
     }
-    // The claim goes here, so an earlier, torn erase must not count.
+    // The claim of a multiwrite chip goes here, so an earlier, torn erase must not count.
     chip.erase(last)?;
     for block in 0..last {
         if !chip.is_blank(block, 0, chip.geometry.block_bytes)? {
@@ -76,6 +72,7 @@ pub(crate) struct Survey {
     /// The largest recorded size, without that in the claims of this size.
     known_blocks: usize,
     claims: usize,
+    reserves: Reserves,
 }
 
 impl Survey {
@@ -112,7 +109,7 @@ impl Survey {
             void.blocks().iter().for_each(|block| survey.flags[usize::from(*block)] |= AVOIDED);
         }
         survey.journals.retain(|header| header.generation > survey.journal_floor);
-        if survey.claims == 0 && !survey.are_new_blocks_blank(chip)? {
+        if survey.claims == 0 && !claim::are_unused(chip, survey.known_blocks as u16)? {
             return Err(if survey.known_blocks == 0 { refusal } else { MountError::Foreign });
         }
         Ok(survey)
@@ -141,42 +138,13 @@ impl Survey {
         self.newest = self.newest.max((header.seq, block));
         if Mark::read(chip, block, Layout::of(chip.geometry).retired_at())? != Mark::Whole {
             self.flags[index] = USED | STORE;
+            self.reserves.estimate(header, chip.geometry);
         }
         Ok(())
     }
 
-    fn are_new_blocks_blank(&self, chip: &mut Chip<impl Driver + ?Sized>) -> IoResult<bool> {
-        let (geometry, mut may_be_claim) = (chip.geometry, true);
-        let header_bytes = Layout::of(geometry).data_at;
-        for block in (self.known_blocks as u16..geometry.blocks as u16).rev() {
-            if chip.is_blank(block, 0, header_bytes)? {
-                may_be_claim = false;
-            } else {
-                let (claim, mut found) = (BlockHeader::CLAIM.encode(geometry, block), [0; HEADER_BYTES]);
-                let is_read = chip.try_read(block, 0, &mut found)?;
-                if !may_be_claim
-                    || (is_read && found.iter().zip(claim).any(|(found, whole)| !found & whole != 0))
-                {
-                    return Ok(false);
-                }
-            }
-            if !chip.is_blank(block, header_bytes, geometry.block_bytes)? {
-                return Ok(false);
-            }
-        }
-        Ok(true)
-    }
-
     /// Claims the new blocks, and adds what was found to `pool`, which knows the files.
-    pub fn finish(mut self, chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool) -> IoResult<()> {
-        let (geometry, header_bytes) = (chip.geometry, Layout::of(chip.geometry).data_at);
-        for block in (self.known_blocks as u16..geometry.blocks as u16).rev() {
-            if self.claims < CLAIMS_MAX && chip.is_blank(block, 0, header_bytes)? {
-                chip.program(block, 0, &BlockHeader::CLAIM.encode(geometry, block)[..header_bytes])?;
-                self.flags[usize::from(block)] = OLDER | AVOIDED;
-                break;
-            }
-        }
+    pub fn finish(self, chip: &mut Chip<impl Driver + ?Sized>, pool: &mut Pool) -> IoResult<()> {
         let floor = pool.wear_min.max(self.erases_min);
         for block in pool.blocks() {
             let index = usize::from(block);
@@ -188,6 +156,10 @@ impl Survey {
         }
         (pool.wear_min, pool.turn, pool.journal_floor) = (floor, self.newest.1, self.journal_floor);
         pool.update_wear_min();
+        pool.reserves = self.reserves;
+        if self.known_blocks < chip.geometry.blocks && self.claims < CLAIMS_MAX {
+            claim::write(chip, pool, self.known_blocks as u16)?;
+        }
         Ok(())
     }
 }

@@ -3,20 +3,29 @@
 //! Files never get the last blocks. Those are kept for the journal, for two more journals (the next checkpoint, and the
 //! one after a power cut in it), and for one block that is being copied. So syncing, overwriting and unlinking never run
 //! out of space. A chip that never had a file has no journal, and its stores get all blocks.
+//!
+//! Files also leave what stores (`reserve.rs`) and databases on files need in order to delete keys.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use nokv_core::formats::current;
+use nokv_core::store::internal::{TABLE_DIR, WAL_DIR};
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult};
 
 use crate::chip::{CHUNK_BYTES, Chip};
 use crate::entry::Entry;
 use crate::format::{FRAME_BYTES, FULL_RECORD_OPS_BYTES_MIN, JOURNAL_BLOCKS_MAX};
 use crate::journal::{Journal, first_record_at};
+use crate::names::{below, split};
 use crate::pool::{Pool, Prefer, STORE};
+use crate::store::STAGING_NAME;
 
 /// Bounds the memory that a journal can ask for.
 pub(crate) const ENTRIES_MAX: usize = 1024;
+
+/// The paths in its directory that may use the reserve of a database.
+const DATABASE_PREFIXES: [&str; 5] = [WAL_DIR, TABLE_DIR, current::NAME, "MANIFEST", "LOCK"];
 
 pub(crate) struct Volume {
     pub chip: Box<Chip>,
@@ -60,31 +69,74 @@ impl Volume {
         ops_bytes.div_ceil(records * FULL_RECORD_OPS_BYTES_MIN)
     }
 
-    /// Blocks that files can still claim beside a journal of this size. `None` if that journal does not fit.
-    fn available_beside(&self, journal_blocks: usize) -> Option<usize> {
+    /// Blocks that nothing claims beside journals of this size. One of them is kept for a copy.
+    fn unclaimed_beside(&self, journal_blocks: usize) -> usize {
         let claimed: usize = self.entries.iter().map(Entry::claimed).sum::<usize>() + self.pool.count(STORE);
-        let kept = self.journal.header.count.max(journal_blocks) + 2 * journal_blocks + 1;
-        self.chip.geometry.blocks.checked_sub(claimed + kept).filter(|_| journal_blocks <= JOURNAL_BLOCKS_MAX)
+        let kept = self.journal.header.count.max(journal_blocks) + 2 * journal_blocks;
+        self.chip.geometry.blocks.saturating_sub(claimed + kept)
+    }
+
+    pub fn unclaimed(&self) -> usize {
+        self.unclaimed_beside(self.journal_blocks(0))
+    }
+
+    /// Blocks that databases on files need to flush and merge deletes, except for those in a directory that `is_own`.
+    pub fn merge_reserve(&self, is_own: &dyn Fn(&str) -> bool) -> usize {
+        let named = || self.entries.iter().filter(|entry| entry.has_name());
+        let needs = |dir| {
+            let sizes = |name| {
+                named()
+                    .filter(move |entry| below(split(&entry.path).0, dir) == Some(name))
+                    .map(Entry::claimed)
+            };
+            let (log, tables): (usize, usize) = (sizes(WAL_DIR).sum(), sizes(TABLE_DIR).sum());
+            // A run replaces the log, and the runs are copied into the base. Neither exceeds an eighth of the storage.
+            let eighth = self.chip.geometry.blocks / 8;
+            let copies = log.min(eighth) + (tables / 2).min(eighth) + sizes(TABLE_DIR).max().unwrap_or(0);
+            // A new log, a new manifest, and the last blocks of two tables.
+            if log + tables == 0 { 0 } else { copies + 4 }
+        };
+        let databases = named()
+            .map(|entry| split(&entry.path))
+            .filter(|(dir, name)| *name == current::NAME && !is_own(dir) && !dir.ends_with(STAGING_NAME));
+        databases.map(|(dir, _)| needs(dir)).max().unwrap_or(0)
     }
 
     pub fn has_files(&self) -> bool {
         self.journal.header.count > 0 || !self.entries.is_empty()
     }
 
-    pub fn available(&self) -> usize {
-        self.available_beside(self.journal_blocks(0)).unwrap_or(0)
+    fn reserved_from(&self, path: &str) -> usize {
+        let is_database_file =
+            |rest: &str| rest.is_empty() || DATABASE_PREFIXES.iter().any(|prefix| rest.starts_with(prefix));
+        self.pool.reserves.blocks(None)
+            + self.merge_reserve(&|dir| below(path, dir).is_some_and(is_database_file))
+    }
+
+    /// Blocks that files at or below `path` can still claim.
+    pub fn available(&self, path: &str) -> usize {
+        let reserved = self.reserved_from(path);
+        self.unclaimed().saturating_sub(1 + reserved)
     }
 
     /// Fails unless the file can have `blocks` blocks.
     pub fn check_space(&self, slot: usize, blocks: usize) -> IoResult<()> {
         let more = blocks.saturating_sub(self.entries[slot].claimed());
-        if more == 0 || more <= self.available() { Ok(()) } else { Err(IoError::new(IoErrorKind::NoSpace)) }
+        if more == 0 || more <= self.available(&self.entries[slot].path) {
+            Ok(())
+        } else {
+            Err(IoError::new(IoErrorKind::NoSpace))
+        }
     }
 
-    /// Fails unless checkpoints can grow by `bytes`. May commit.
-    pub fn grow_checkpoint(&mut self, bytes: usize) -> IoResult<()> {
+    /// Fails unless checkpoints can grow by `bytes` for `path`. May commit.
+    pub fn grow_checkpoint(&mut self, path: &str, bytes: usize) -> IoResult<()> {
         let journal_blocks = self.journal_blocks(bytes);
-        self.available_beside(journal_blocks).ok_or(IoError::new(IoErrorKind::NoSpace))?;
+        let takes_blocks = !self.has_files() || journal_blocks > self.journal_blocks(0);
+        let reserved = if takes_blocks { self.reserved_from(path) } else { 0 };
+        if journal_blocks > JOURNAL_BLOCKS_MAX || self.unclaimed_beside(journal_blocks) <= reserved {
+            return Err(IoError::new(IoErrorKind::NoSpace));
+        }
         if self.pool.free() < 2 * journal_blocks { self.commit() } else { Ok(()) }
     }
 

@@ -5,10 +5,20 @@ use core::panic::{RefUnwindSafe, UnwindSafe};
 
 use super::Batch;
 pub use super::limits::Limits;
+#[cfg(target_has_atomic = "ptr")]
+pub use super::on_files::export;
+pub use super::on_files::import;
 use crate::error::Result;
+
+/// The directory of a database's log. The engine, which also names it, is not built for every target.
+pub const WAL_DIR: &str = "wal";
+/// The directory of its tables.
+pub const TABLE_DIR: &str = "tables";
 
 /// A key and its value.
 pub type Pair = (Vec<u8>, Vec<u8>);
+/// Entries in ascending order.
+pub type Pairs<'a> = dyn Iterator<Item = Result<Pair>> + 'a;
 /// Receives keys in ascending order with their values, and tells whether it wants more.
 pub type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> bool + 'a;
 /// Gives a visitor the entries from a key on.
@@ -40,10 +50,24 @@ pub trait RawStore: Send + Sync + UnwindSafe + RefUnwindSafe {
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>>;
     /// The next entry of a scan. There is none after an error.
     fn next(&self, cursor: &mut Cursor) -> Result<Option<Pair>>;
-    /// As `Store::batch`, for a batch within the limits.
-    fn batch(&mut self, batch: &Batch) -> Result<()>;
+    /// As `Store::batch`, for the [`encoded`] form of a batch within the limits.
+    fn batch(&mut self, encoded: &[u8]) -> Result<()>;
     /// As `Store::maintain`.
     fn maintain(&mut self) -> Result<bool>;
+}
+
+/// The entries of `start..end`.
+pub fn pairs<'a>(
+    store: &'a dyn RawStore,
+    start: &[u8],
+    end: Option<&[u8]>,
+) -> impl Iterator<Item = Result<Pair>> + use<'a> {
+    let mut cursor = Cursor::new(start, end);
+    core::iter::from_fn(move || store.next(&mut cursor).transpose())
+}
+
+/// A raw store that takes over the keys of a store on files.
+pub trait ImportTarget: RawStore {
     /// The first key that it has not imported; `None` if it has all.
     fn import_position(&self) -> Result<Option<Vec<u8>>>;
     /// Durably imports one more key range.

@@ -31,7 +31,7 @@ impl Limits {
                 "a store needs at least {storage_kib_min} KiB of storage"
             )));
         }
-        let needed = RAM_BYTES_MIN.max(12 * storage_bytes.isqrt());
+        let needed = Self::heap_bytes_min(storage_bytes);
         if (heap_bytes as u64) < needed {
             let text = format!("a store of {storage_bytes} bytes needs at least {needed} bytes of RAM");
             return Err(Error::InvalidArgument(text));
@@ -39,6 +39,11 @@ impl Limits {
         // A batch must be small beside the storage, which keeps space for it.
         let ram_bytes = (heap_bytes as u64).min(storage_bytes / 8).min(VALUE_BYTES_MAX as u64) as usize;
         Ok(Self { heap_bytes, ram_bytes, storage_bytes })
+    }
+
+    /// The smallest RAM number for so much storage.
+    pub fn heap_bytes_min(storage_bytes: u64) -> u64 {
+        RAM_BYTES_MIN.max(12 * storage_bytes.isqrt())
     }
 
     /// The longest key.

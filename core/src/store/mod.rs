@@ -4,24 +4,19 @@
 //! writes the files of the engine, which opens and checks them. It has none of the engine's concurrency, snapshots, value
 //! log or statistics, and a program that uses only `Store` does not link them.
 //!
-//! Earlier releases wrote files on flash too. Such a store is read as it is, and imported before the first write, one key
-//! range at a time. The raw store has the keys below its import position, and the files have the others.
-//!
-//! | step of an import | a power cut after it leaves |
-//! |---|---|
-//! | a. unlink the tables below the position | a manifest whose missing tables no read needs |
-//! | b. write the next key range, and repeat | a later position |
-//! | c. unlink all files, atomically | a raw store |
+//! It reaches a `FlashVfs` below a wrapper through `channel`.
 
 mod batch;
+#[doc(hidden)]
+pub mod channel;
 #[doc(hidden)]
 pub mod internal;
 mod limits;
 #[cfg_attr(not(target_has_atomic = "ptr"), path = "no_files.rs")]
 mod on_files;
+mod paging;
 
 use alloc::boxed::Box;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 pub use batch::Batch;
@@ -46,12 +41,13 @@ use crate::vfs::Vfs;
 /// ```
 pub struct Store<V: Vfs> {
     limits: Limits,
-    /// Has the keys below `split`, or all keys if there are no `files`.
-    raw: Option<Box<dyn RawStore>>,
-    files: Option<FileStore<V>>,
-    split: Vec<u8>,
-    /// The place of the files, until their import is finished.
-    import: Option<(V, String)>,
+    backend: Backend<V>,
+}
+
+/// Matches test `HAS_RAW_STORE` too, so that firmware on flash links no code that writes files.
+enum Backend<V: Vfs> {
+    Raw(Box<dyn RawStore>),
+    Files(Box<FileStore<V>>),
 }
 
 impl<V: Vfs> Store<V> {
@@ -67,16 +63,25 @@ impl<V: Vfs> Store<V> {
     /// [`Corrupt`](crate::Error::Corrupt), [`Locked`](crate::Error::Locked), [`Io`](crate::Error::Io).
     /// [`Unsupported`](crate::Error::Unsupported) if the engine has stored more than plain keys and values in the database.
     pub fn open(fs: V, dir: &str, ram_bytes: usize, storage_bytes: u64) -> Result<Self> {
-        let limits = Limits::new(ram_bytes, storage_bytes, V::HAS_RAW_STORE)?;
-        let has_files = !V::HAS_RAW_STORE || on_files::exists(&fs, dir)?;
-        let raw = V::HAS_RAW_STORE.then(|| fs.open_raw_store(dir, limits, has_files)).transpose()?;
-        let split = match &raw {
-            Some(raw) => raw.import_position()?,
-            None => Some(Vec::new()),
+        let limits = Limits::new(ram_bytes, storage_bytes, true);
+        let raw = match limits {
+            Ok(limits) if V::HAS_RAW_STORE => Some(fs.open_raw_store(dir, limits, false)?),
+            Ok(_) => channel::connect(&fs, dir, ram_bytes, storage_bytes)?,
+            Err(_) => None,
         };
-        let files = split.as_ref().map(|start| FileStore::open(&fs, dir, limits, start)).transpose()?;
-        let import = (V::HAS_RAW_STORE && has_files).then(|| (fs, dir.into()));
-        Ok(Self { limits, raw, files, split: split.unwrap_or_default(), import })
+        let limits = Limits::new(ram_bytes, storage_bytes, V::HAS_RAW_STORE || raw.is_some())?;
+        let backend = match raw {
+            Some(raw) => Backend::Raw(raw),
+            None if V::HAS_RAW_STORE => unreachable!(),
+            None => Backend::Files(Box::new(FileStore::open(&fs, dir, limits, &[])?)),
+        };
+        Ok(Self { limits, backend })
+    }
+
+    /// Do writes go to files? On flash, that wears the chip several times as much. It happens there only below a `Vfs` wrapper:
+    /// one that transforms or caches bytes, or whose directory already has the files of a database.
+    pub const fn writes_files(&self) -> bool {
+        matches!(self.backend, Backend::Files(_))
     }
 
     /// The value of `key`.
@@ -86,9 +91,10 @@ impl<V: Vfs> Store<V> {
     /// [`TooLarge`](crate::ErrorKind::TooLarge) on flash if the heap is exhausted, or if a neighbouring entry was written with
     /// a larger RAM number and does not fit this one.
     pub fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>> {
-        match &self.files {
-            Some(files) if key >= &self.split[..] => files.get(key),
-            _ => self.raw.as_ref().map_or(Ok(None), |raw| raw.get(key)),
+        match &self.backend {
+            Backend::Raw(raw) => raw.get(key),
+            Backend::Files(_) if V::HAS_RAW_STORE => unreachable!(),
+            Backend::Files(files) => files.get(key),
         }
     }
 
@@ -125,10 +131,10 @@ impl<V: Vfs> Store<V> {
         if batch.is_empty() {
             return Ok(());
         }
-        while self.import_step()? {}
-        match &mut self.files {
-            Some(files) if !V::HAS_RAW_STORE => files.batch(batch, bytes),
-            _ => self.raw.as_mut().map_or(Ok(()), |raw| raw.batch(batch)),
+        match &mut self.backend {
+            Backend::Raw(raw) => raw.batch(&batch.encoded),
+            Backend::Files(_) if V::HAS_RAW_STORE => unreachable!(),
+            Backend::Files(files) => files.batch(batch, bytes),
         }
     }
 
@@ -138,10 +144,11 @@ impl<V: Vfs> Store<V> {
     /// # Errors
     /// As [`Store::get`]. The iterator ends after it has given an error.
     pub fn scan(&self, start: &[u8], end: Option<&[u8]>) -> Result<Scan<'_, V>> {
-        let split = &self.split[..];
-        let files = self.files.as_ref().map(|files| files.scan(start.max(split), end)).transpose()?;
-        let end = if files.is_some() { Some(end.map_or(split, |end| end.min(split))) } else { end };
-        Ok(Scan { raw: self.raw.as_deref().map(|raw| (raw, Cursor::new(start, end))), files })
+        match &self.backend {
+            Backend::Raw(raw) => Ok(Scan { raw: Some((&**raw, Cursor::new(start, end))), files: None }),
+            Backend::Files(_) if V::HAS_RAW_STORE => unreachable!(),
+            Backend::Files(files) => Ok(Scan { raw: None, files: Some(files.scan(start, end)?) }),
+        }
     }
 
     /// Does work that is nearly due, so that the next write only appends. Returns whether there was any. On flash one call
@@ -150,39 +157,11 @@ impl<V: Vfs> Store<V> {
     /// # Errors
     /// As [`Store::batch`].
     pub fn maintain(&mut self) -> Result<bool> {
-        if self.import_step()? {
-            return Ok(true);
+        match &mut self.backend {
+            Backend::Raw(raw) => raw.maintain(),
+            Backend::Files(_) if V::HAS_RAW_STORE => unreachable!(),
+            Backend::Files(files) => files.maintain(),
         }
-        match &mut self.files {
-            Some(files) if !V::HAS_RAW_STORE => files.maintain(),
-            _ => self.raw.as_mut().map_or(Ok(false), |raw| raw.maintain()),
-        }
-    }
-
-    /// Does steps a and b, or c, of an import. False if there is none.
-    fn import_step(&mut self) -> Result<bool> {
-        let (Some(raw), Some((fs, dir))) = (&mut self.raw, &self.import) else { return Ok(false) };
-        let Some(files) = &mut self.files else {
-            on_files::remove(fs, dir)?;
-            raw.finish_import()?;
-            self.import = None;
-            return Ok(true);
-        };
-        files.forget_before(&self.split)?;
-        raw.import(&|start, visit| {
-            for pair in files.scan(start, None)? {
-                let (key, value) = pair?;
-                if !visit(&key, &value) {
-                    break;
-                }
-            }
-            Ok(())
-        })?;
-        match raw.import_position()? {
-            Some(split) => self.split = split,
-            None => self.files = None,
-        }
-        Ok(true)
     }
 }
 
@@ -196,8 +175,9 @@ impl<V: Vfs> Iterator for Scan<'_, V> {
     type Item = Result<(Vec<u8>, Vec<u8>)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        match self.raw.as_mut().and_then(|(raw, cursor)| raw.next(cursor).transpose()) {
-            Some(pair) => Some(pair.inspect_err(|_| self.files = None)),
+        match &mut self.raw {
+            Some((raw, cursor)) => raw.next(cursor).transpose(),
+            None if V::HAS_RAW_STORE => None,
             None => self.files.as_mut()?.next(),
         }
     }

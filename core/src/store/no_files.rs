@@ -1,13 +1,13 @@
 //! Stands in for `on_files` on targets without atomic compare-and-swap, which the code for tables and manifests needs.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::marker::PhantomData;
 
-use super::internal::Pair;
+use super::internal::{ImportTarget, Pair, RawStore};
 use super::{Batch, Limits};
 use crate::error::{Error, Result};
-use crate::vfs::{Vfs, join};
 
 pub(super) struct FileStore<V>(Infallible, PhantomData<V>);
 pub(super) type Scan<'a, V> = core::iter::Map<core::iter::Empty<&'a V>, fn(&V) -> Result<Pair>>;
@@ -16,11 +16,8 @@ fn unsupported(dir: &str) -> Error {
     Error::Unsupported { what: "atomic compare-and-swap".into(), file: dir.into() }
 }
 
-pub(super) fn exists(fs: &impl Vfs, dir: &str) -> Result<bool> {
-    Ok(fs.size(&join(dir, nokv_formats::current::NAME)).is_ok())
-}
-
-pub(super) fn remove(_: &impl Vfs, dir: &str) -> Result<()> {
+/// Refuses the files of a database.
+pub fn import<V>(_: &V, dir: &str, _: Limits, _: Box<dyn ImportTarget>) -> Result<Box<dyn RawStore>> {
     Err(unsupported(dir))
 }
 
@@ -42,10 +39,6 @@ impl<V> FileStore<V> {
     }
 
     pub fn maintain(&mut self) -> Result<bool> {
-        match self.0 {}
-    }
-
-    pub fn forget_before(&mut self, _: &[u8]) -> Result<()> {
         match self.0 {}
     }
 }

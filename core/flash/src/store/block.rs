@@ -57,6 +57,11 @@ impl Layout {
         bytes.next_multiple_of(self.unit) + self.unit
     }
 
+    /// The blocks of a log with one batch, and the empty frame after it.
+    pub const fn log_blocks(self, frame_bytes: usize) -> usize {
+        self.blocks_for(self.marked(frame_bytes) + self.marked(FRAME_BYTES))
+    }
+
     pub const fn blocks_for(self, bytes: usize) -> usize {
         bytes.div_ceil(self.data_bytes)
     }

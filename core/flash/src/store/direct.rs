@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 use core::cell::RefCell;
 use core::fmt;
 
-use embedded_storage::nor_flash::NorFlash;
+use embedded_storage::nor_flash::{MultiwriteNorFlash, NorFlash};
 use nokv_core::store::Batch;
 use nokv_core::store::internal::{Cursor, Limits, encoded};
 use nokv_core::vfs::IoResult;
@@ -17,6 +17,13 @@ use crate::MountError;
 use crate::chip::{Chip, Geometry};
 use crate::pool::{Pool, Prefer};
 use crate::survey::{Survey, erase_chip};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Mount,
+    MountMultiwrite,
+    Format,
+}
 
 struct Owned<F>(RefCell<(Chip<F>, Pool)>);
 
@@ -83,7 +90,18 @@ impl<F: NorFlash> FlashStore<F> {
     /// Those of [`FlashVfs::mount`](crate::FlashVfs::mount) and [`Store::open`](nokv_core::Store::open). A chip with files is
     /// [`MountError::UnsupportedVersion`].
     pub fn mount(driver: F, ram_bytes: usize) -> core::result::Result<Self, Refused<F>> {
-        Self::open(driver, ram_bytes, false)
+        Self::open(driver, ram_bytes, Mode::Mount)
+    }
+
+    /// As [`FlashStore::mount`], with the lower wear of [`FlashVfs::mount_multiwrite`](crate::FlashVfs::mount_multiwrite).
+    ///
+    /// # Errors
+    /// As [`FlashStore::mount`].
+    pub fn mount_multiwrite(driver: F, ram_bytes: usize) -> core::result::Result<Self, Refused<F>>
+    where
+        F: MultiwriteNorFlash,
+    {
+        Self::open(driver, ram_bytes, Mode::MountMultiwrite)
     }
 
     /// Erases the chip, and opens an empty store. Repeat it if a power cut interrupts it.
@@ -91,10 +109,10 @@ impl<F: NorFlash> FlashStore<F> {
     /// # Errors
     /// As [`FlashStore::mount`].
     pub fn format(driver: F, ram_bytes: usize) -> core::result::Result<Self, Refused<F>> {
-        Self::open(driver, ram_bytes, true)
+        Self::open(driver, ram_bytes, Mode::Format)
     }
 
-    fn open(driver: F, ram_bytes: usize, erases: bool) -> core::result::Result<Self, Refused<F>> {
+    fn open(driver: F, ram_bytes: usize, mode: Mode) -> core::result::Result<Self, Refused<F>> {
         let refuse =
             |error: MountError, driver| Err(Refused { error: error.into(), chip: Some(error), driver });
         let geometry = match Geometry::of(&driver) {
@@ -106,9 +124,9 @@ impl<F: NorFlash> FlashStore<F> {
             Err(error) => return Err(Refused { error, chip: None, driver }),
         };
         let (mut chip, mut pool) =
-            (Chip { geometry, read_bytes: F::READ_SIZE, driver }, Pool::new(geometry.blocks));
+            (Chip::new(driver, geometry, mode == Mode::MountMultiwrite), Pool::new(geometry.blocks));
         let mut mount = || {
-            if erases {
+            if mode == Mode::Format {
                 erase_chip(&mut chip)?;
             }
             let survey = Survey::of(&mut chip)?;

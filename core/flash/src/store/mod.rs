@@ -14,6 +14,7 @@
 
 pub(crate) mod block;
 mod direct;
+mod directory;
 mod mounted;
 mod open;
 mod ops;
@@ -21,6 +22,7 @@ mod pack;
 mod page;
 mod read;
 mod segment;
+mod space;
 mod tidy;
 mod write;
 
@@ -31,7 +33,10 @@ use nokv_core::vfs::{IoError, IoErrorKind};
 use nokv_core::{Error, ErrorKind};
 
 pub use direct::{FlashScan, FlashStore, Refused};
-pub(crate) use mounted::{LOCK_NAME, check_unclaimed, exists_on_volume, open_on_volume};
+pub(crate) use directory::{STAGING_NAME, exists_on_volume};
+pub(crate) use mounted::{LOCK_NAME, open_on_volume};
+#[cfg(target_has_atomic = "ptr")]
+pub(crate) use {directory::staging_dir, mounted::Mounted};
 
 use self::segment::{Flash, Segment, Tail};
 
@@ -116,6 +121,8 @@ struct Tree<D> {
     /// In key order. Their ranges are read from the chip, so the RAM does not depend on the length of keys.
     leaves: Vec<Leaf>,
     log: Option<Segment>,
+    /// As [`Tail::Sealed`].
+    is_log_sealed: bool,
     /// That of the newest segment.
     seq: u32,
     is_importing: bool,
@@ -128,6 +135,8 @@ struct Tree<D> {
     taken: usize,
     /// The current write is durable in part.
     is_half_done: bool,
+    /// An open is finishing a logged batch.
+    is_replaying: bool,
     /// Why writes are refused.
     failure: Option<Fault>,
 }

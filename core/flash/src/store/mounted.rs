@@ -7,18 +7,18 @@ use core::cell::Cell;
 use core::panic::AssertUnwindSafe;
 
 use nokv_core::error::IoContext;
-use nokv_core::store::Batch;
-use nokv_core::store::internal::{Cursor, Limits, Pair, RawStore, Source, encoded};
+use nokv_core::store::internal::{Cursor, ImportTarget, Limits, Pair, RawStore, Source, import};
 use nokv_core::vfs::{IoErrorKind, IoResult, join};
 use nokv_core::{Error, Result};
 
 use super::open::store_id;
-use super::segment::{Device, Flash};
+use super::segment::Device;
 use super::{Fault, Tree};
 use crate::chip::{Chip, Driver};
 use crate::entry::Kind;
+use crate::files::Files;
 use crate::journal::Journal;
-use crate::names::{fail, normalize};
+use crate::names::{below, normalize};
 use crate::pool::{AVOIDED, HELD, NEWER, Pool, Prefer, STORE, USED};
 use crate::shared::Shared;
 use crate::volume::Volume;
@@ -36,13 +36,17 @@ impl Device for Shared<Volume> {
 
     fn available(&self) -> usize {
         let volume = self.lock();
-        if volume.has_files() { volume.available() } else { volume.pool.free() }
+        if volume.has_files() { volume.unclaimed() } else { volume.pool.free() }
+    }
+
+    fn on_loan(&self, id: u32) -> usize {
+        let volume = self.lock();
+        usize::from(volume.has_files()) + volume.merge_reserve(&|dir| store_id(dir) == id)
     }
 
     fn take(&self, prefer: Prefer) -> IoResult<u16> {
         let mut block = 0;
         self.change(&mut |volume| {
-            volume.settle()?;
             // A store moves its own cold blocks, within its bound of erases.
             let moves_allowed = volume.moves_allowed;
             block = volume.take_block(prefer)?;
@@ -54,44 +58,66 @@ impl Device for Shared<Volume> {
 }
 
 /// No panic leaves the chip in a state that a power cut could not.
-struct Mounted {
+pub(crate) struct Mounted {
     tree: AssertUnwindSafe<Tree<Shared<Volume>>>,
     name: String,
 }
 
-pub(crate) fn open_on_volume(
-    volume: Shared<Volume>,
-    dir: &str,
-    limits: Limits,
-    has_files: bool,
-) -> Result<Box<dyn RawStore>> {
-    let name = normalize(dir).at("open", dir)?;
-    let id = store_id(&name);
-    {
-        let volume = &mut *volume.lock();
-        let lock = normalize(&join(&name, LOCK_NAME)).and_then(|path| volume.find_file(&path));
-        if volume.stores.contains(&id) || lock.is_ok_and(|slot| volume.entries[slot].is_locked) {
-            return Err(Error::Locked { file: dir.into(), pid: None });
+/// Opens or creates a store. It imports the files of a database in `dir`.
+pub(crate) fn open_on_volume(files: &Files, dir: &str, limits: Limits) -> Result<Box<dyn RawStore>> {
+    let store = Mounted::open(&files.shared, dir, limits)?;
+    if store.tree.is_importing { import(files, dir, limits, store) } else { Ok(store) }
+}
+
+impl Mounted {
+    pub fn open(shared: &Shared<Volume>, dir: &str, limits: Limits) -> Result<Box<Self>> {
+        let name = normalize(dir).at("open", dir)?;
+        let id = store_id(&name);
+        let has_files = {
+            let volume = &mut *shared.lock();
+            if volume.is_store_open(&name)
+                || volume.find_file(&join(&name, LOCK_NAME)).is_ok_and(|slot| volume.entries[slot].is_locked)
+            {
+                return Err(Error::Locked { file: dir.into(), pid: None });
+            }
+            if let Err(error) = volume.find_directory(&name)
+                && error.kind != IoErrorKind::NotFound
+            {
+                return Err(Error::io("open", dir, error));
+            }
+            volume.stores.push(id);
+            volume.has_database(&name)
+        };
+        let mut store =
+            Box::new(Self { tree: AssertUnwindSafe(Tree::new(shared.clone(), id, limits)), name });
+        shared.finish_export(&store.name).at("open", dir)?;
+        store.tree.open(has_files)?;
+        if !has_files && shared.lock().has_staging(&store.name) {
+            store.abort_export()?;
         }
-        volume.stores.push(id);
+        Ok(store)
     }
-    let mut store = Box::new(Mounted { tree: AssertUnwindSafe(Tree::new(volume, id, limits)), name });
-    store.tree.open(has_files)?;
-    Ok(store)
-}
 
-pub(crate) fn exists_on_volume(volume: &Shared<Volume>, dir: &str) -> bool {
-    let (flash, id) = (Flash::new(volume.clone()), normalize(dir).ok().map(|name| store_id(&name)));
-    (0..flash.geometry.blocks as u16)
-        .any(|block| flash.header(block).is_ok_and(|header| Some(header.store_id) == id))
-}
-
-/// Fails if a store has the normalized name `dir`. A database on files would miss its keys, or write beside its import.
-pub(crate) fn check_unclaimed(volume: &Shared<Volume>, dir: &str) -> IoResult<()> {
-    if volume.lock().stores.contains(&store_id(dir)) {
-        return fail(IoErrorKind::WouldBlock);
+    /// Packs the leaves densely, unless a copy of the store certainly fits.
+    #[cfg(target_has_atomic = "ptr")]
+    pub fn make_space_for_copy(&mut self) -> Result<()> {
+        if self.tree.spare_blocks() < 2 * self.tree.used_blocks()
+            && let Some(last) = self.tree.leaves.len().checked_sub(1)
+        {
+            self.tree.change(|tree| tree.join(0, last))?;
+        }
+        Ok(())
     }
-    if exists_on_volume(volume, dir) { fail(IoErrorKind::Unsupported) } else { Ok(()) }
+
+    /// Removes the files of an incomplete export, and the journal if nothing else needs it.
+    pub fn abort_export(&mut self) -> Result<()> {
+        let (volume, name) = (&self.tree.flash.device, &self.name);
+        if !volume.lock().has_files() {
+            return Ok(());
+        }
+        volume.change(&mut |volume| volume.remove_staging(name)).at("unlink", name)?;
+        self.finish_import()
+    }
 }
 
 impl Drop for Mounted {
@@ -103,13 +129,8 @@ impl Drop for Mounted {
 impl Volume {
     /// Voids the journal if it has only the directories of the store `name`. The next header of a store makes that durable.
     fn drop_journal(&mut self, name: &str) -> bool {
-        let is_below = |path: &str, dir: &str| {
-            dir.is_empty() || path.strip_prefix(dir).is_some_and(|rest| rest.starts_with('/'))
-        };
         let is_unused = self.entries.iter().all(|entry| match entry.kind {
-            Kind::Directory => {
-                *entry.path == *name || is_below(&entry.path, name) || is_below(name, &entry.path)
-            }
+            Kind::Directory => below(&entry.path, name).or(below(name, &entry.path)).is_some(),
             kind => kind == Kind::Vacant,
         });
         if is_unused {
@@ -137,14 +158,16 @@ impl RawStore for Mounted {
         Ok(self.tree.next(cursor)?)
     }
 
-    fn batch(&mut self, batch: &Batch) -> Result<()> {
-        self.tree.change(|tree| tree.write(encoded(batch)))
+    fn batch(&mut self, encoded: &[u8]) -> Result<()> {
+        self.tree.change(|tree| tree.write(encoded))
     }
 
     fn maintain(&mut self) -> Result<bool> {
         self.tree.change(Tree::maintain)
     }
+}
 
+impl ImportTarget for Mounted {
     fn import_position(&self) -> Result<Option<Vec<u8>>> {
         Ok(match self.tree.leaves.last() {
             _ if !self.tree.is_importing => None,

@@ -63,6 +63,7 @@ impl<D: Device> Tree<D> {
             buffers: Buffers::new(limits, 0, 0),
             leaves: Vec::new(),
             log: None,
+            is_log_sealed: false,
             seq: 0,
             is_importing: false,
             append_bytes: 0,
@@ -70,6 +71,7 @@ impl<D: Device> Tree<D> {
             probe: 0,
             taken: 0,
             is_half_done: false,
+            is_replaying: false,
             failure: None,
         }
     }
@@ -90,7 +92,9 @@ impl<D: Device> Tree<D> {
             leaf.tail = Tail::Closed;
         }
         self.is_importing = has_files;
-        Ok(self.settle(log)?)
+        self.settle(log)?;
+        self.record_reserve();
+        Ok(())
     }
 
     /// Fills the list of leaves, frees all other blocks of the store but those of its log, and gives that log's first block.
@@ -246,7 +250,8 @@ impl<D: Device> Tree<D> {
                 return Err(self.flash.damaged(log.head, last));
             }
         }
-        if tail != Tail::Blank {
+        self.is_log_sealed = tail == Tail::Sealed;
+        if tail > Tail::Sealed {
             // ORDER: the batch is stable before any of it is applied.
             self.replace_log(&batch, Prefer::LeastWorn)?;
         }
@@ -279,8 +284,9 @@ impl<D: Device> Tree<D> {
             }
         }
         let ops = Ops { encoded, order: &order };
+        self.is_replaying = true;
         self.apply(ops, self.blocks_needed(ops)?)?;
-        self.is_half_done = false;
+        (self.is_half_done, self.is_replaying) = (false, false);
         self.append_to_log(&[])
     }
 }

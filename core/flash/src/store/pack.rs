@@ -158,6 +158,9 @@ impl<D: Device> Tree<D> {
     /// Appends the leaf that starts at `low`, where the last one ends.
     pub(super) fn extend(&mut self, source: &Source<'_>, low: &[u8]) -> Outcome<()> {
         let cut = self.cut(source, low, None, Shape::DENSE)?;
+        if self.flash.layout.blocks_for(self.flash.layout.marked(cut.bytes)) > self.free_blocks() {
+            return Err(Fault::NoSpace);
+        }
         let segment = self.write_leaf(source, low, &cut, Prefer::LeastWorn);
         self.seq = self.seq.saturating_add(1);
         self.install(segment?, low, cut.high.as_deref())

@@ -2,9 +2,12 @@
 //!
 //! | the mark after a frame or a base | meaning | what an open does |
 //! |---|---|---|
-//! | whole | durable | appends after it |
+//! | whole | durable | appends after it on a multiwrite chip; otherwise seals the segment |
 //! | partial | the frames before it are stable, and count | rewrites the segment, since the mark may read as blank later |
 //! | blank | never acknowledged | rewrites the segment without the frame, or erases the base |
+//!
+//! A sealed segment gets one more program, the mark that retires it. That follows the durable mark of its successor, so no later
+//! open uses the segment or repeats the program.
 
 use alloc::vec::Vec;
 
@@ -28,6 +31,10 @@ pub(super) trait Device {
     fn with<T>(&self, work: impl FnOnce(&mut Chip<Self::Driver>, &mut Pool) -> T) -> T;
     /// How many blocks `take` can give.
     fn available(&self) -> usize;
+    /// How many of them the store `id` must give back.
+    fn on_loan(&self, _id: u32) -> usize {
+        0
+    }
     /// Takes an erased block.
     fn take(&self, prefer: Prefer) -> IoResult<u16>;
 }
@@ -45,6 +52,8 @@ pub(super) struct Segment {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tail {
     Blank,
+    /// It reads as blank, but may hide a torn program. The next write replaces the segment.
+    Sealed,
     /// The segment takes no appends, and should be rewritten.
     Closed,
     /// Frames that were durable cannot be found.
@@ -233,6 +242,8 @@ impl<D: Device> Flash<D> {
         }
         if is_flipped || self.mark(head, at - layout.unit)? != Mark::Whole {
             tail = Tail::Closed;
+        } else if !self.device.with(|chip, _| chip.is_multiwrite) {
+            tail = Tail::Sealed;
         }
         while let Some((len, is_flipped)) = self.body_len(head, at, capacity - layout.unit)? {
             let next = at + layout.marked(len + FRAME_BYTES);

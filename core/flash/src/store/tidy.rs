@@ -143,7 +143,7 @@ impl<D: Device> Tree<D> {
     }
 
     /// Rewrites the leaves `first..=last`, if that frees a block.
-    fn join(&mut self, first: usize, last: usize) -> Outcome<bool> {
+    pub(super) fn join(&mut self, first: usize, last: usize) -> Outcome<bool> {
         let blocks: usize =
             self.leaves[first..=last].iter().map(|leaf| usize::from(leaf.segment.blocks)).sum();
         let bytes = self.flash.layout.data_bytes / 8 * 7;

@@ -1,4 +1,4 @@
-//! Writes, and the space that they may use.
+//! Writes.
 //!
 //! | step of a batch that is not one frame | a power cut in it leaves |
 //! |---|---|
@@ -45,7 +45,11 @@ impl<D: Device> Tree<D> {
             return Err(Error::ReadOnly(Error::from(cause).to_string()));
         }
         self.taken = 0;
-        step(self).map_err(|fault| self.fail(fault))
+        let outcome = step(self);
+        if self.taken > 0 {
+            self.record_reserve();
+        }
+        outcome.map_err(|fault| self.fail(fault))
     }
 
     fn fail(&mut self, fault: Fault) -> Error {
@@ -54,36 +58,6 @@ impl<D: Device> Tree<D> {
             return Error::OutcomeUnknown(Error::from(fault).to_string());
         }
         fault.into()
-    }
-
-    /// The blocks of the largest batch in the log.
-    fn log_blocks_max(&self) -> usize {
-        let layout = self.flash.layout;
-        layout.blocks_for(layout.marked(self.limits.batch_bytes()) + layout.marked(FRAME_BYTES))
-    }
-
-    /// The free blocks that are kept for a rewrite or a new log, and for the log to grow.
-    pub(super) fn reserve_blocks(&self) -> usize {
-        let layout = self.flash.layout;
-        let entry_bytes = 3 * self.limits.key_bytes() + self.limits.value_bytes();
-        let sizes = self.leaves.iter().map(|leaf| usize::from(leaf.segment.blocks));
-        // One more, since other frame boundaries can make a leaf a few bytes longer.
-        let leaf = sizes.fold(layout.blocks_for(layout.data_bytes / 2 + entry_bytes), usize::max) + 1;
-        let log = self.log_blocks_max();
-        leaf.max(log) + log.saturating_sub(self.log.map_or(0, |log| log.blocks.into()))
-    }
-
-    pub(super) fn quota_blocks(&self) -> usize {
-        let geometry = self.flash.geometry;
-        (self.limits.storage_bytes / geometry.block_bytes as u64).min(geometry.blocks as u64) as usize
-    }
-
-    /// The free blocks beyond the reserve.
-    pub(super) fn spare_blocks(&self) -> usize {
-        let segments = self.leaves.iter().map(|leaf| leaf.segment).chain(self.log);
-        let used: usize = segments.map(|segment| usize::from(segment.blocks)).sum();
-        let free = self.flash.device.available().min(self.quota_blocks().saturating_sub(used));
-        free.saturating_sub(self.reserve_blocks())
     }
 
     pub(super) fn write(&mut self, encoded: &[u8]) -> Outcome<()> {
@@ -167,7 +141,9 @@ impl<D: Device> Tree<D> {
         let part_bytes = if is_ascending { comfortable } else { bytes / parts };
         let shape = Shape { cuts: parts - 1, bytes: part_bytes, eighths: 4, is_join: false };
         let split = Some((shape, self.count_blocks(&range, ops, shape)?.saturating_sub(blocks)));
-        let must_split = bytes > blocks * layout.data_bytes / 8 * 7
+        // A logged batch got no blocks for its appends, which a replay may have to do as rewrites.
+        let eighths = if self.is_replaying { 8 } else { 7 };
+        let must_split = bytes > blocks * layout.data_bytes * eighths / 8
             && !ops.order.is_empty()
             && whole.data_bytes > self.measure(&range, Ops::default())?.data_bytes;
         Ok(Plan { range, bytes, split, must_split })
@@ -175,10 +151,19 @@ impl<D: Device> Tree<D> {
 
     /// The blocks that `ops` cannot do without.
     pub(super) fn blocks_needed(&self, mut ops: Ops<'_>) -> Outcome<usize> {
-        let mut needed = 0;
+        let (mut needed, is_logged, data_bytes) = (0, ops.order.len() > 1, self.flash.layout.data_bytes);
         while let Some((index, group, rest)) = self.first_group(ops)? {
-            if self.appendable(index, group)?.is_none() {
-                needed += self.plan(index, group, 0)?.blocks_needed();
+            let segment = self.leaves[index].segment;
+            match self.appendable(index, group)? {
+                None => needed += self.plan(index, group, 0)?.blocks_needed(),
+                // With other frame boundaries, a replay may not fit where the append does.
+                Some(len) if is_logged && self.flash.room(segment) - len < data_bytes / 8 => {
+                    let plan = self.plan(index, group, 0)?;
+                    if plan.bytes > usize::from(segment.blocks) * data_bytes {
+                        needed += plan.blocks_needed();
+                    }
+                }
+                Some(_) => {}
             }
             ops = rest;
         }
@@ -189,7 +174,7 @@ impl<D: Device> Tree<D> {
     fn admit(&mut self, ops: Ops<'_>) -> Outcome<usize> {
         loop {
             let needed = self.blocks_needed(ops)?;
-            if needed <= self.spare_blocks() {
+            if needed <= self.spare_blocks() && (ops.order.len() == 1 || self.can_log(ops.encoded.len())) {
                 return Ok(needed);
             }
             if !self.reclaim()? {
@@ -226,6 +211,7 @@ impl<D: Device> Tree<D> {
     pub(super) fn append_to_log(&mut self, body: &[u8]) -> Outcome<()> {
         let (bytes, room) = (self.flash.layout.marked(body.len() + FRAME_BYTES), self.room_after(body));
         if let Some(log) = &mut self.log
+            && !self.is_log_sealed
             && let (at, true) = (log.end as usize, bytes + room <= self.flash.room(*log))
             && self.flash.is_blank(log.head, at, at + bytes + room)?
         {
@@ -249,6 +235,7 @@ impl<D: Device> Tree<D> {
         self.taken += usize::from(log.blocks);
         // ORDER: only now. A torn erase of the newest log could make an old batch look unapplied.
         let old = self.log.replace(log);
+        self.is_log_sealed = false;
         old.map_or(Ok(()), |old| self.flash.retire(old)).inspect_err(|fault| self.failure = Some(*fault))
     }
 }

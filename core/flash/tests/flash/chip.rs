@@ -4,19 +4,21 @@
 //! erase. A power cut leaves the interrupted operation in one of [`TEARS`] states, some with bits that read differently
 //! each time, and one with words that cannot be read, as on flash with ECC.
 //!
-//! There is one exception. If the first program after a mount is torn without a trace, the next mount sees the same bytes and
-//! must repeat it. So the start of an append, and a claim, may be programmed again then. That leaves an unstable bit.
+//! [`Rewrite`] selects other reactions to a second program.
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use embedded_storage::nor_flash::{
-    ErrorType, NorFlash, NorFlashErrorKind, ReadNorFlash, check_erase, check_read, check_write,
+    ErrorType, MultiwriteNorFlash, NorFlash, NorFlashErrorKind, ReadNorFlash, check_erase, check_read,
+    check_write,
 };
 
 /// The number of ways in which an operation can be torn.
 pub const TEARS: usize = 8;
 /// The tear that leaves a program complete but for one unstable bit.
 pub const FLICKER: usize = 0;
+/// The tear that reads as erased.
+pub const BLANK: usize = 1;
 /// The tear that leaves random bytes.
 pub const NOISE: usize = 5;
 const UNREADABLE: usize = 7;
@@ -48,6 +50,17 @@ pub enum Operation {
     Erase(usize, usize),
 }
 
+/// What a second program of a unit does.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Rewrite {
+    Panics,
+    IsRefused,
+    /// It succeeds, and the unit is unreadable.
+    Spoils,
+    /// It is allowed after a program that was torn without a trace, and leaves an unstable bit.
+    IsAllowed,
+}
+
 /// In bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Traffic {
@@ -77,6 +90,7 @@ pub struct State {
     /// The number of operations that still complete, and the tear of the one after them.
     pub cut: Option<(usize, usize)>,
     pub is_off: bool,
+    pub rewrite: Rewrite,
     pub rng: Rng,
 }
 
@@ -87,6 +101,15 @@ impl State {
         }
         if let Some(trace) = &mut self.trace {
             trace.push(operation.clone());
+        }
+        if let Operation::Program(at, bytes) = operation
+            && let Some(spent) = (*at..at + bytes.len()).find(|at| self.spent[*at])
+        {
+            match self.rewrite {
+                Rewrite::IsRefused => return Err(NorFlashErrorKind::Other),
+                Rewrite::Spoils => self.unreadable.push(spent),
+                Rewrite::Panics | Rewrite::IsAllowed => panic!("byte {spent} is programmed twice"),
+            }
         }
         let tear = self.cut.take_if(|(left, _)| *left == 0).map(|(_, tear)| tear);
         if let Some((left, _)) = &mut self.cut {
@@ -102,10 +125,8 @@ impl State {
 
     fn program(&mut self, at: usize, bytes: &[u8], tear: Option<usize>) {
         let range = at..at + bytes.len();
-        assert!(!self.spent[range.clone()].contains(&true), "{range:?} is programmed twice");
         self.spent[range.clone()].fill(true);
         self.traffic.programmed += bytes.len() as u64;
-        let may_repeat = tear.is_some() && self.may_be_first(at, bytes);
         let weak = self.weak.take_if(|(weak, _)| range.contains(weak));
         let (cells, rng) = (&mut self.bytes[range.clone()], &mut self.rng);
         cells.copy_from_slice(bytes);
@@ -114,7 +135,7 @@ impl State {
         let point = rng.below(bytes.len());
         match tear {
             FLICKER => self.unstable.push((at + point, !bytes[point] & bytes[point].wrapping_add(1))),
-            1 => cells.fill(0xff),
+            BLANK => cells.fill(0xff),
             2 => cells[point..].fill(0xff),
             3 => cells.iter_mut().for_each(|cell| *cell |= rng.byte()),
             4 => self.unstable.extend((point..bytes.len()).map(|i| (at + i, !bytes[i]))),
@@ -125,19 +146,10 @@ impl State {
             }
             _ => {}
         }
-        if may_repeat && cells.iter().all(|cell| *cell == 0xff) {
+        if self.rewrite == Rewrite::IsAllowed && cells.iter().all(|cell| *cell == 0xff) {
             self.spent[range].fill(false);
             self.weak = Some((at + point, !bytes[point] & bytes[point].wrapping_add(1)));
         }
-    }
-
-    /// Is this a claim, or the start of an append: after a mark, or after the header of a later block of a segment?
-    fn may_be_first(&self, at: usize, bytes: &[u8]) -> bool {
-        let before = &self.bytes[at.saturating_sub(256)..at];
-        let end = before.iter().rposition(|byte| *byte != 0xff).map_or(0, |last| last + 1);
-        bytes.starts_with(b"\0NKF\x02\x00")
-            || before[..end].ends_with(&[0x00, 0x5a, 0x00, 0xa5])
-            || (50..=54).any(|len| before[end.saturating_sub(len)..].starts_with(b"\0NKF\x02\x03"))
     }
 
     fn erase(&mut self, from: usize, to: usize, tear: Option<usize>) {
@@ -156,7 +168,7 @@ impl State {
         let point = rng.below(cells.len()) >> rng.below(8);
         match tear {
             FLICKER => self.unstable.push((from + point, !cells[point])),
-            1 => cells.fill(0xff),
+            BLANK => cells.fill(0xff),
             2 => cells[point..].fill(0xff),
             3 => cells.iter_mut().for_each(|cell| *cell |= rng.byte()),
             // Many chips program all cells before they erase them.
@@ -195,9 +207,15 @@ impl<const WRITE: usize, const READ: usize, const ERASE: usize> Chip<WRITE, READ
             trace: None,
             cut: None,
             is_off: false,
+            rewrite: Rewrite::Panics,
             rng: Rng(0),
             bytes,
         })))
+    }
+
+    pub fn with_rewrite(self, rewrite: Rewrite) -> Self {
+        self.state().rewrite = rewrite;
+        self
     }
 
     pub fn state(&self) -> MutexGuard<'_, State> {
@@ -251,4 +269,10 @@ impl<const WRITE: usize, const READ: usize, const ERASE: usize> NorFlash for Chi
         self.state().odd_buffers += usize::from(!bytes.as_ptr().addr().is_multiple_of(32));
         self.state().run(&Operation::Program(offset as usize, bytes.to_vec()))
     }
+}
+
+/// Holds only with [`Rewrite::IsAllowed`].
+impl<const WRITE: usize, const READ: usize, const ERASE: usize> MultiwriteNorFlash
+    for Chip<WRITE, READ, ERASE>
+{
 }

@@ -4,8 +4,8 @@ use nokv_core::formats::crc::crc32c;
 use nokv_core::{Result, Store};
 use nokv_flash::{FlashVfs, Image};
 
-use crate::chip::{Chip, Rng};
-use crate::model::{Change, Model, blank, changed, contents, key, open, write};
+use crate::chip::{Chip, Rewrite, Rng};
+use crate::model::{Change, Model, changed, contents, key, mount, open, write};
 use crate::{KIB, is_full_run};
 
 /// Format version 2. Never rewrite it: a new version gets a new file.
@@ -13,7 +13,9 @@ const GOLDEN: &[u8] = include_bytes!("v2.img");
 
 /// A store with several leaves, appends, deletes, a log and retired blocks.
 fn sample() -> (Vec<u8>, Model) {
-    let (chip, mut rng, mut model) = (blank::<4, 1, 4096>(64 * KIB), Rng(1), Model::new());
+    let chip = <Chip>::blank(64 * KIB).with_rewrite(Rewrite::IsAllowed);
+    (0..2).for_each(|_| drop(mount(&chip).unwrap()));
+    let (mut rng, mut model) = (Rng(1), Model::new());
     let mut store = open(&chip).unwrap();
     for number in 0..400 {
         let operation = |_| (key(rng.below(60)), (rng.below(6) > 0).then(|| rng.bytes(number % 200)));

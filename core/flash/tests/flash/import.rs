@@ -1,51 +1,21 @@
 //! Stores of flash format 1, which are files: they are read as they are, and imported by the first write.
 
-use nokv_core::vfs::{Capabilities, DirEntry, IoErrorKind, IoResult, OpenMode};
+use nokv_core::vfs::IoErrorKind;
 use nokv_core::{Error, Store, Vfs};
-use nokv_flash::{FlashFile, FlashLock, FlashStore, FlashVfs};
+use nokv_flash::{FlashStore, FlashVfs};
 
 use crate::chip::{Chip, Rng, TEARS};
 use crate::model::{Model, blank, contents, key, open};
+use crate::wrapper::{Mode, Wrapper};
 use crate::{KIB, is_full_run, put};
 
 /// What the firmware of commit adea1254 left on its chip.
 const FIRMWARE: &[u8] = include_bytes!("../../../../tests/golden/flash/firmware-256k.img");
 
-/// Only the files of a chip, so that a store writes format 1.
-#[derive(Clone)]
-struct Files(FlashVfs);
-
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)*) => {
-        $(fn $name(&self, $($argument: $type),*) -> $result { self.0.$name($($argument),*) })*
-    };
-}
-
-impl Vfs for Files {
-    type File = FlashFile;
-    type Lock = FlashLock;
-
-    forward! {
-        capabilities() -> Capabilities;
-        create(path: &str) -> IoResult<FlashFile>;
-        open(path: &str, mode: OpenMode) -> IoResult<FlashFile>;
-        create_dir_all(path: &str) -> IoResult<()>;
-        rename(from: &str, to: &str) -> IoResult<()>;
-        rename_noreplace(from: &str, to: &str) -> IoResult<()>;
-        link(from: &str, to: &str) -> IoResult<()>;
-        unlink(path: &str) -> IoResult<()>;
-        list(dir: &str) -> IoResult<Vec<DirEntry>>;
-        size(path: &str) -> IoResult<u64>;
-        sync_dir(dir: &str) -> IoResult<()>;
-        lock(path: &str) -> IoResult<FlashLock>;
-        free_space(dir: &str) -> IoResult<u64>;
-        allocation_bytes() -> u64;
-    }
-}
-
-fn open_files<const W: usize, const E: usize>(chip: &Chip<W, 1, E>) -> Store<Files> {
+fn open_files<const W: usize, const E: usize>(chip: &Chip<W, 1, E>) -> Store<Wrapper<FlashVfs>> {
     let capacity = chip.state().bytes.len() as u64;
-    Store::open(Files(FlashVfs::mount(chip.clone()).unwrap()), "db", 20 * KIB, capacity).unwrap()
+    Store::open(Wrapper(FlashVfs::mount(chip.clone()).unwrap(), Mode::Buffers), "db", 20 * KIB, capacity)
+        .unwrap()
 }
 
 fn firmware() -> (Chip, Model) {
@@ -95,6 +65,8 @@ fn an_import_goes_on_through_power_cuts() {
         }
         assert!(contents(&open(&chip).unwrap()) == model);
         let vfs = FlashVfs::mount(chip).unwrap();
+        // An open store shows no computed files.
+        let _store = Store::open(vfs.clone(), "db", 20 * KIB, 256 << 10).unwrap();
         assert!(
             vfs.size("db/CURRENT").is_err()
                 && (seed % 2 == 0 || crate::contents(&vfs, "db/mine") == [7; 100])
@@ -150,7 +122,7 @@ fn the_smallest_full_stores_are_imported() {
 fn a_database_on_files_and_a_store_exclude_each_other() {
     let (chip, _) = firmware();
     let vfs = FlashVfs::mount(chip).unwrap();
-    let on_files = || Store::open(Files(vfs.clone()), "db", 20 * KIB, 256 << 10);
+    let on_files = || Store::open(Wrapper(vfs.clone(), Mode::Buffers), "db", 20 * KIB, 256 << 10);
     let raw = || Store::open(vfs.clone(), "db", 20 * KIB, 256 << 10);
     let old = on_files().unwrap();
     assert!(matches!(raw(), Err(Error::Locked { .. })));
@@ -158,9 +130,9 @@ fn a_database_on_files_and_a_store_exclude_each_other() {
     let mut store = raw().unwrap();
     assert!(matches!(on_files(), Err(Error::Locked { .. })));
     store.set(b"new", b"1").unwrap();
+    assert!(matches!(on_files(), Err(Error::Locked { .. })));
     drop(store);
-    assert!(on_files().is_err());
-    assert_eq!(vfs.lock("db/LOCK").err().unwrap().kind, IoErrorKind::Unsupported);
+    assert_eq!(on_files().unwrap().get(b"new").unwrap().unwrap(), b"1");
     assert_eq!(raw().unwrap().get(b"new").unwrap().unwrap(), b"1");
 }
 

@@ -3,7 +3,7 @@
 use nokv_core::Store;
 use nokv_flash::FlashVfs;
 
-use crate::chip::{Chip, Rng, Traffic};
+use crate::chip::{Chip, Rewrite, Rng, Traffic};
 use crate::model::{Change, Model, blank, contents, key, open, write};
 use crate::{KIB, is_full_run};
 
@@ -19,7 +19,12 @@ fn erases_of<const W: usize, const E: usize>(chip: &Chip<W, 1, E>, work: impl Fn
 
 #[test]
 fn few_keys_wear_little_even_if_each_set_follows_a_reset() {
-    let (chip, mut rng) = (blank::<4, 1, 4096>(32 * KIB), Rng(1));
+    check_wake_wear(Rewrite::IsAllowed, 20);
+    check_wake_wear(Rewrite::Panics, 1000);
+}
+
+fn check_wake_wear(rewrite: Rewrite, erases_max: u64) {
+    let (chip, mut rng) = (blank::<4, 1, 4096>(32 * KIB).with_rewrite(rewrite), Rng(1));
     let mut store = open(&chip).unwrap();
     let awake =
         traffic_of(&chip, || (0..5000).for_each(|_| store.set(&key(rng.below(20)), &[1; 24]).unwrap()));
@@ -31,7 +36,7 @@ fn few_keys_wear_little_even_if_each_set_follows_a_reset() {
         }
     });
     println!("20 keys: a set programs {} bytes; 1,000 wakes erase {waking} blocks", awake.programmed / 5000);
-    assert!(awake.programmed <= 60 * 5000 && waking <= 20);
+    assert!(awake.programmed <= 60 * 5000 && waking <= erases_max);
 }
 
 #[test]
@@ -164,7 +169,7 @@ fn every_geometry_holds_its_share_and_a_full_store_takes_what_adds_no_data() {
 }
 
 /// Entries of all sizes come and go in a store that is always nearly full.
-fn churn<const W: usize, const E: usize>(capacity: usize, seed: u64) {
+fn churn<const W: usize, const E: usize>(capacity: usize, seed: u64, resets_often: bool) {
     let (chip, mut rng) = (blank::<W, 1, E>(capacity), Rng(seed));
     let (mut store, mut model, mut refused) = (open(&chip).unwrap(), Model::new(), 0);
     let ram_bytes = (20 * KIB).min(capacity / 8);
@@ -198,6 +203,9 @@ fn churn<const W: usize, const E: usize>(capacity: usize, seed: u64) {
                 refused += 1;
             }
         }
+        if resets_often && step % 7 == 0 {
+            store = open(&chip).unwrap();
+        }
         if step % 500 == 499 {
             store = open(&chip).unwrap();
             assert!(contents(&store) == model);
@@ -209,8 +217,9 @@ fn churn<const W: usize, const E: usize>(capacity: usize, seed: u64) {
 #[test]
 fn a_full_store_with_mixed_sizes_takes_what_adds_no_data() {
     for seed in 0..if is_full_run() { 12 } else { 3 } {
-        churn::<1, 4096>(32 * KIB, seed);
-        churn::<32, 4096>(64 * KIB, seed);
-        churn::<4, 4096>(160 * KIB, seed);
+        churn::<1, 4096>(32 * KIB, seed, false);
+        churn::<32, 4096>(64 * KIB, seed, false);
+        churn::<4, 4096>(160 * KIB, seed, false);
+        churn::<8, 2048>(64 * KIB, seed, true);
     }
 }

@@ -1,14 +1,17 @@
 //! Stores and files on a strict simulated chip. `NOKV_FLASH_FULL=1` runs the power-cut tests at full volume.
 
+mod bridge;
 mod chip;
 mod damage;
 mod files;
+mod full;
 mod import;
 mod limits;
 mod model;
 mod mounting;
 mod space;
 mod store;
+mod wrapper;
 
 use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_flash::FlashVfs;

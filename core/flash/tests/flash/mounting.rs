@@ -4,7 +4,7 @@ use nokv_core::formats::crc::crc32c;
 use nokv_core::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 use nokv_flash::{FlashVfs, Image, MountError};
 
-use crate::chip::{Chip, NOISE, Operation, Rng, TEARS};
+use crate::chip::{BLANK, Chip, NOISE, Operation, Rewrite, Rng, TEARS};
 use crate::{KIB, contents, put};
 
 const BLOCK: usize = 4096;
@@ -74,6 +74,11 @@ fn foreign_contents_are_refused_until_a_format() {
     for at in [0, 5000, 32 * KIB, 32 * KIB + 100, 60 * KIB + 16, 60 * KIB + 32, 64 * KIB - 1] {
         let mut image = vec![0xff; 64 * KIB];
         image[at] = 0x7f;
+        assert_eq!(refusal(image), Some(MountError::Foreign));
+    }
+    for at in (0..64 * KIB).step_by(BLOCK) {
+        let mut image = vec![0xff; 64 * KIB];
+        image[at..at + 4000].fill(0x55);
         assert_eq!(refusal(image), Some(MountError::Foreign));
     }
     let noise = Rng(1).bytes(64 * KIB);
@@ -166,20 +171,25 @@ fn a_file_that_holds_a_journal_is_not_mistaken_for_one() {
 
 #[test]
 fn two_power_cuts_while_a_blank_chip_is_formatted() {
-    // A claim that is torn into noise cannot be told from foreign data.
+    cut_format_twice(Rewrite::Panics);
+    cut_format_twice(Rewrite::IsAllowed);
+}
+
+fn cut_format_twice(rewrite: Rewrite) {
+    // Without an erase, a claim that is torn into noise cannot be told from foreign data.
     let cuts = || {
-        let all = (0..10).flat_map(|operations| (0..TEARS).map(move |tear| (operations, tear)));
-        all.filter(|cut| *cut != (0, NOISE))
+        let all = (0..12).flat_map(|operations| (0..TEARS).map(move |tear| (operations, tear)));
+        all.filter(move |cut| rewrite == Rewrite::Panics || *cut != (0, NOISE))
     };
     for (seed, (first, second)) in
         cuts().flat_map(|first| cuts().map(move |second| (first, second))).enumerate()
     {
-        let mut chip: Chip = Chip::blank(64 * KIB);
+        let mut chip: Chip = Chip::blank(64 * KIB).with_rewrite(rewrite);
         chip.state().rng = Rng(seed as u64);
         for cut in [first, second] {
             chip.state().cut = Some(cut);
             let error =
-                FlashVfs::mount(chip.clone()).map(|vfs| vfs.create_dir_all("d").and(vfs.sync_dir(""))).err();
+                crate::model::mount(&chip).map(|vfs| vfs.create_dir_all("d").and(vfs.sync_dir(""))).err();
             assert!(matches!(error, None | Some(MountError::Driver(_))), "{first:?}, {second:?}: {error:?}");
             chip = chip.restarted();
         }
@@ -240,6 +250,42 @@ fn a_journal_that_becomes_readable_again_does_not_replace_a_later_one() {
         }
     }
     assert!(revived > 0);
+}
+
+#[test]
+fn a_half_erased_checkpoint_beside_its_predecessor_mounts() {
+    let chip: Chip = Chip::with_image(sample());
+    let before = chip.state().bytes.clone();
+    FlashVfs::mount(chip.clone()).unwrap().sync_dir("").unwrap();
+    let mut image = chip.state().bytes.clone();
+    let (old, new) = (journal_at(&before), journal_at(&image));
+    let end = image[..new + BLOCK].iter().rposition(|byte| *byte != 0xff).unwrap();
+    // From the record after the checkpoint on.
+    image[end / 4 * 4 - 4..new + BLOCK].fill(0);
+    assert!(matches!(refusal(image.clone()), Some(MountError::Damaged { .. })));
+    image[old..][..BLOCK].copy_from_slice(&before[old..][..BLOCK]);
+    assert_eq!(contents(&FlashVfs::mount(<Chip>::with_image(image)).unwrap(), "db/tables/1"), table());
+}
+
+#[test]
+fn repeatedly_torn_checkpoints_on_a_full_chip_spare_the_synced_files() {
+    let mut chip: Chip = Chip::blank(64 * KIB);
+    let data = Rng(1).bytes(48 * KIB);
+    put(&FlashVfs::mount(chip.clone()).unwrap(), "a", &data);
+    let synced = journal_at(&chip.state().bytes);
+    for round in 0..20 {
+        // Erase, header and checkpoint, which reads as complete for now.
+        chip.state().cut = Some((3, BLANK));
+        let vfs = FlashVfs::mount(chip.clone()).unwrap();
+        assert_eq!(vfs.unlink("a").is_ok(), round == 0);
+        vfs.sync_dir("").unwrap_err();
+        chip = chip.restarted();
+    }
+    let mut image = chip.state().bytes.clone();
+    for at in (0..64 * KIB).step_by(BLOCK).filter(|at| *at != synced) {
+        image[at + 60] ^= u8::from(image[at] == 0);
+    }
+    assert!(contents(&FlashVfs::mount(<Chip>::with_image(image)).unwrap(), "a") == data);
 }
 
 #[test]

@@ -3,8 +3,8 @@
 use nokv_core::{Error, Store};
 use nokv_flash::{FlashStore, FlashVfs, MountError};
 
-use crate::chip::{Chip, Rng, TEARS};
-use crate::model::{Change, Model, blank, changed, contents, key, open, write};
+use crate::chip::{BLANK, Chip, Rewrite, Rng, TEARS};
+use crate::model::{Change, Model, blank, changed, contents, key, mount, open, write};
 use crate::{KIB, is_full_run, put};
 
 /// Restarts after a power cut between the states `before` and `after`, and cuts the power again during the recovery.
@@ -110,8 +110,10 @@ fn survive_repeated_cuts<const W: usize, const R: usize, const E: usize>(
     ram_bytes: usize,
     has_files: bool,
 ) {
-    for seed in 0..if is_full_run() { 10 } else { 1 } {
-        let (chip, mut rng, mut acknowledged) = (blank::<W, R, E>(capacity), Rng(seed), 0);
+    for seed in 0..if is_full_run() { 20 } else { 2 } {
+        let rewrite = [Rewrite::Panics, Rewrite::IsAllowed][seed as usize % 2];
+        let (chip, mut rng, mut acknowledged) =
+            (blank::<W, R, E>(capacity).with_rewrite(rewrite), Rng(seed), 0);
         if has_files {
             put(&FlashVfs::mount(chip.clone()).unwrap(), "file", &[7; 5000]);
         }
@@ -122,7 +124,7 @@ fn survive_repeated_cuts<const W: usize, const R: usize, const E: usize>(
             let operations = [3, 10, 30, 300][rng.below(4)];
             chip.state().is_off = false;
             chip.state().cut = Some((rng.below(operations), rng.below(TEARS)));
-            let opened = FlashVfs::mount(chip.clone()).map_err(Error::from);
+            let opened = mount(&chip).map_err(Error::from);
             let mut store = match opened.and_then(|vfs| Store::open(vfs, "db", ram_bytes, capacity as u64)) {
                 Err(_) if chip.state().is_off => continue,
                 opened => opened.unwrap_or_else(|error| panic!("seed {seed}, cut {cut}: {error}")),
@@ -166,6 +168,68 @@ fn repeated_power_cuts_on_small_chips() {
     survive_repeated_cuts::<1, 1, 4096>(32 * KIB, 16 * KIB, false);
     survive_repeated_cuts::<8, 8, 2048>(64 * KIB, 16 * KIB, false);
     survive_repeated_cuts::<256, 1, 4096>(128 * KIB, 16 * KIB, false);
+}
+
+/// Cuts each operation of a boot three times in a row without a trace, from a blank chip up to a full one.
+fn survive_blank_tears<const W: usize>() {
+    for (rewrite, has_files) in [
+        (Rewrite::Panics, false),
+        (Rewrite::Panics, true),
+        (Rewrite::IsRefused, true),
+        (Rewrite::Spoils, false),
+    ] {
+        let (chip, mut model) = (Chip::<W>::blank(64 * KIB).with_rewrite(rewrite), Model::new());
+        for round in 0..4 {
+            let change: Change =
+                (0..=round % 2).map(|number| (key(number), Some(vec![round as u8; 200]))).collect();
+            let after = changed(&model, &change);
+            for cut in 0.. {
+                chip.state().cut = Some((cut / 3, BLANK));
+                let boot = open(&chip).and_then(|mut store| {
+                    assert!([&model, &after].contains(&&contents(&store)), "{W}, round {round}, cut {cut}");
+                    write(&mut store, &change)
+                });
+                if boot.is_ok() {
+                    break;
+                }
+                assert!(
+                    std::mem::take(&mut chip.state().is_off) && cut < 600,
+                    "{W}, round {round}: {boot:?}"
+                );
+            }
+            (chip.state().cut, model) = (None, after);
+            if round == 0 && has_files {
+                put(&mount(&chip).unwrap(), "file", &[7; 100]);
+            }
+            let mut store = open(&chip).unwrap();
+            if round == 1 {
+                let added = (2..).map(key).take_while(|key| store.set(key, &[1; 200]).is_ok());
+                model.extend(added.map(|key| (key, vec![1; 200])));
+            }
+            assert!(contents(&store) == model);
+        }
+    }
+}
+
+#[test]
+fn torn_words_that_read_as_blank_are_not_programmed_again() {
+    survive_blank_tears::<1>();
+    survive_blank_tears::<2>();
+    survive_blank_tears::<4>();
+    survive_blank_tears::<8>();
+    survive_blank_tears::<16>();
+    survive_blank_tears::<32>();
+    survive_blank_tears::<64>();
+    survive_blank_tears::<128>();
+    survive_blank_tears::<256>();
+}
+
+#[test]
+fn repeated_power_cuts_with_the_other_write_sizes_lose_nothing() {
+    survive_repeated_cuts::<2, 1, 4096>(64 * KIB, 16 * KIB, true);
+    survive_repeated_cuts::<32, 1, 4096>(64 * KIB, 16 * KIB, false);
+    survive_repeated_cuts::<64, 1, 4096>(64 * KIB, 16 * KIB, true);
+    survive_repeated_cuts::<128, 1, 4096>(64 * KIB, 16 * KIB, false);
 }
 
 #[test]
@@ -262,7 +326,7 @@ fn a_partition_grows_through_power_cuts() {
     };
     let small = blank(64 * KIB);
     let keys = fill(&small, 0);
-    for (operations, tear) in (0..12).flat_map(|operations| [0, 2, 3, 4, 7].map(|tear| (operations, tear))) {
+    for (operations, tear) in (0..12).flat_map(|operations| (0..TEARS).map(move |tear| (operations, tear))) {
         let chip: Chip = Chip::with_image([&small.state().bytes[..], &[0xff; 64 * KIB]].concat());
         chip.state().cut = Some((operations, tear));
         assert!(

@@ -26,7 +26,7 @@ use crate::wal::batch_log::{SEGMENT_EXT, replay_with_window};
 use crate::wal::tail::write_whole;
 use crate::wal::{BatchLogConfig, BatchLogRecord, RecoverFrom, is_own_file_name};
 
-const HEADER: SegmentHeader = SegmentHeader::new(0, 0, 0);
+pub(super) const HEADER: SegmentHeader = SegmentHeader::new(0, 0, 0);
 /// What a record adds to its batch, with the longest padding.
 const RECORD_OVERHEAD_BYTES: usize = FRAME_OVERHEAD_BYTES + ENVELOPE_BYTES + SECTION_HEAD_BYTES + 8;
 
@@ -41,7 +41,7 @@ pub(super) struct Log<V: Vfs> {
 }
 
 impl<V: Vfs> Log<V> {
-    fn at(files: &Files<V>, db_id: u64, end: Position) -> Self {
+    pub fn at(files: &Files<V>, db_id: u64, end: Position) -> Self {
         let path = join(&files.path(WAL_DIR), &segment_file_name(end.segment, SEGMENT_EXT));
         Self { db_id, file: None, path, end, next_record: 1 }
     }
@@ -114,20 +114,7 @@ impl<V: Vfs> Log<V> {
         if last_seq >= Seq::BATCH_START_MAX {
             return Err(Error::ReadOnly("sequence numbers are exhausted".into()));
         }
-        let envelope = Envelope {
-            part: 0,
-            last_part: true,
-            db_id: self.db_id,
-            at: self.end,
-            record_no: self.next_record,
-            first_seq: Seq(last_seq.0 + 1),
-            durable: self.end,
-        };
-        let mut frame = Vec::with_capacity(batch.encoded.len() + RECORD_OVERHEAD_BYTES);
-        begin_frame(&mut frame);
-        frame.extend_from_slice(&envelope.to_bytes());
-        encode_section(SECTION_BATCH, 0, &batch.encoded, &mut frame);
-        finish_frame(&mut frame, 0);
+        let frame = record(self.db_id, self.end, self.next_record, last_seq, batch);
         let file = self.file.take().ok_or(Error::Closed)?;
         append_synced(&file, &self.path, self.end.offset, &frame).map_err(|error| {
             let is_final = error.is_no_space() || matches!(error, Error::OutcomeUnknown(_));
@@ -147,6 +134,25 @@ impl<V: Vfs> Log<V> {
                 && !parse_segment_file_name(name, SEGMENT_EXT).is_some_and(is_needed)
         })
     }
+}
+
+/// The frame of `batch`, whose seqs follow `last_seq`.
+pub(super) fn record(db_id: u64, at: Position, record_no: u64, last_seq: Seq, batch: &Batch) -> Vec<u8> {
+    let envelope = Envelope {
+        part: 0,
+        last_part: true,
+        db_id,
+        at,
+        record_no,
+        first_seq: Seq(last_seq.0 + 1),
+        durable: at,
+    };
+    let mut frame = Vec::with_capacity(batch.encoded.len() + RECORD_OVERHEAD_BYTES);
+    begin_frame(&mut frame);
+    frame.extend_from_slice(&envelope.to_bytes());
+    encode_section(SECTION_BATCH, 0, &batch.encoded, &mut frame);
+    finish_frame(&mut frame, 0);
+    frame
 }
 
 /// Appends a frame to a log or manifest that ends at `end`. After an error the file must take no more frames.

@@ -29,7 +29,7 @@ use crate::vfs::{OpenMode, Vfs, VfsFile};
 pub(super) const RUN_LEVEL: u8 = 0;
 pub(super) const BASE_LEVEL: u8 = LEVELS as u8 - 1;
 /// The id of every database that a store creates: it has no source of random numbers.
-const DB_ID: u64 = u64::from_le_bytes(*b"NoKVStor");
+pub(super) const DB_ID: u64 = u64::from_le_bytes(*b"NoKVStor");
 /// No database uses as many file numbers, and adding to a higher one could overflow.
 const NUMBER_MAX: u64 = 1 << 62;
 
@@ -138,6 +138,13 @@ pub(super) struct Manifest<V: Vfs> {
 }
 
 impl<V: Vfs> Manifest<V> {
+    /// A manifest without edits. Without `current`, its first commit creates a database.
+    pub fn new(current: Option<Current>) -> Self {
+        let current = current.unwrap_or(Current { generation: 0, db_id: DB_ID, manifest: 0, clean: None });
+        let tree = Tree { next_table: 1, ..Tree::default() };
+        Self { tree, current, file: None, bytes: 0, first_bytes: 0, next_group: 0 }
+    }
+
     /// Reads the manifest and checks that its tables from `start` on exist, or creates an empty database.
     pub fn open(files: &Files<V>, start: &[u8]) -> Result<Self> {
         let entries = list_or_empty(&files.fs, &files.dir)?;
@@ -153,9 +160,7 @@ impl<V: Vfs> Manifest<V> {
             found => found?,
         };
         let is_new = found.is_none();
-        let current = found.unwrap_or(Current { generation: 0, db_id: DB_ID, manifest: 0, clean: None });
-        let tree = Tree { next_table: 1, ..Tree::default() };
-        let mut manifest = Self { tree, current, file: None, bytes: 0, first_bytes: 0, next_group: 0 };
+        let mut manifest = Self::new(found);
         // A file system with a raw store gets no new database, and its firmware does not link the code for one.
         if is_new && !V::HAS_RAW_STORE {
             sync_parents(&files.fs, &files.dir)?;
@@ -280,7 +285,7 @@ impl<V: Vfs> Manifest<V> {
         Ok(())
     }
 
-    fn encode_state(&self, files: &Files<V>) -> Result<Vec<u8>> {
+    pub fn encode_state(&self, files: &Files<V>) -> Result<Vec<u8>> {
         let tree = &self.tree;
         let mut frame =
             Vec::with_capacity(tree.tables().map(|t| 80 + 2 * t.largest.len()).sum::<usize>() + 160);

@@ -11,7 +11,9 @@
 //! 3. Merges run only while the memtable is empty, and use its memory.
 //! 4. A full storage leaves nothing half done. After any other failure of a write the store is read-only until it is reopened.
 
+pub mod export;
 mod files;
+mod import;
 mod limits;
 mod log;
 mod manifest;
@@ -25,8 +27,9 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use core::cell::RefCell;
 
-use nokv_formats::{Seq, current};
+use nokv_formats::Seq;
 
+pub use import::import;
 pub(super) use merge::Scan;
 
 use self::files::Files;
@@ -36,26 +39,9 @@ use self::manifest::Manifest;
 use self::memtable::Memtable;
 use self::table::Cache;
 use super::Batch;
-use crate::engine::{TABLE_DIR, WAL_DIR, list_or_empty, open_dir, take_lock};
+use crate::engine::{open_dir, take_lock};
 use crate::error::{Error, Result};
-use crate::manifest::replay::parse_name;
-use crate::vfs::{Anchor, IoError, IoErrorKind, Vfs, join};
-
-/// Does `dir` hold the files of a database?
-pub(super) fn exists(fs: &impl Vfs, dir: &str) -> Result<bool> {
-    let mut found = list_or_empty(fs, dir)?.iter().any(|entry| entry.name == current::NAME);
-    for name in [WAL_DIR, TABLE_DIR] {
-        found |= !list_or_empty(fs, &join(dir, name))?.is_empty();
-    }
-    Ok(found)
-}
-
-/// Unlinks the files of the database in `dir`, without a sync.
-pub(super) fn remove<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
-    let files = Files { fs: fs.clone(), dir: dir.to_string() };
-    files.remove(dir, &|name| [current::NAME, "LOCK"].contains(&name) || parse_name(name).is_some())?;
-    [WAL_DIR, TABLE_DIR].iter().try_for_each(|name| files.remove(&files.path(name), &|_| true))
-}
+use crate::vfs::{Anchor, IoError, IoErrorKind, Vfs};
 
 /// The methods are those of [`Store`](super::Store).
 pub(super) struct FileStore<V: Vfs> {

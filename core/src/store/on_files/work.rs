@@ -29,8 +29,24 @@ use crate::error::{IoContext, Result};
 use crate::table::{TableBuilder, TableOptions};
 use crate::vfs::Vfs;
 
+/// Ascending keys, each with its value unless it is deleted.
+pub(super) trait Input {
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)>;
+    fn advance(&mut self) -> Result<()>;
+}
+
+impl<V: Vfs> Input for Merge<'_, V> {
+    fn current(&self) -> Option<(&[u8], Option<&[u8]>)> {
+        Merge::current(self)
+    }
+
+    fn advance(&mut self) -> Result<()> {
+        Merge::advance(self)
+    }
+}
+
 /// What to write of a merge.
-struct Output<'a> {
+pub(super) struct Output<'a> {
     level: u8,
     /// The seq of all entries. A table has one entry of a key, so only the order of the tables matters.
     seq: Seq,
@@ -45,6 +61,10 @@ struct Output<'a> {
 }
 
 impl Output<'_> {
+    pub const fn base(bytes: u64) -> Self {
+        Self { level: BASE_LEVEL, seq: Seq::ZERO, bytes, keys: 0, cut_bytes: (bytes, bytes), last_key: None }
+    }
+
     const fn run(seq: Seq, bytes: u64, keys: u64) -> Self {
         Self { level: RUN_LEVEL, seq, bytes, keys, cut_bytes: (u64::MAX, u64::MAX), last_key: None }
     }
@@ -199,11 +219,11 @@ fn add_removals(edits: &mut Vec<Edit>, tables: &[Table], level: u8) {
 }
 
 /// Writes keys of `merge` into durable tables, and gives the edits that add them.
-fn write<V: Vfs>(
+pub(super) fn write<V: Vfs>(
     files: &Files<V>,
     limits: &Limits,
     manifest: &Manifest<V>,
-    merge: &mut Merge<'_, V>,
+    merge: &mut impl Input,
     output: &Output<'_>,
 ) -> Result<Vec<Edit>> {
     let mut edits = Vec::new();

@@ -5,7 +5,9 @@
 
 use core::sync::atomic::{AtomicU32, Ordering};
 
-use nokv_flash::embedded_storage::nor_flash::{ErrorType, NorFlash, NorFlashErrorKind, ReadNorFlash};
+use nokv_flash::embedded_storage::nor_flash::{
+    ErrorType, MultiwriteNorFlash, NorFlash, NorFlashErrorKind, ReadNorFlash,
+};
 use semihosting::io::{Read, Seek, SeekFrom, Write};
 
 const WORD_MICROS: u32 = 41;
@@ -58,7 +60,11 @@ impl NorFlash for Chip {
     const ERASE_SIZE: usize = 4096;
 
     fn write(&mut self, offset: u32, bytes: &[u8]) -> Result<(), Self::Error> {
-        self.store(offset, bytes, bytes.len() as u32 / 4 * WORD_MICROS)
+        let mut cells = [0; 256];
+        let cells = &mut cells[..bytes.len()];
+        self.read(offset, cells)?;
+        cells.iter_mut().zip(bytes).for_each(|(cell, byte)| *cell &= byte);
+        self.store(offset, cells, bytes.len() as u32 / 4 * WORD_MICROS)
     }
 
     /// In pieces, so that a kill can leave a block half erased.
@@ -66,3 +72,5 @@ impl NorFlash for Chip {
         (from..to).step_by(256).try_for_each(|offset| self.store(offset, &[0xff; 256], ERASE_MICROS / 16))
     }
 }
+
+impl MultiwriteNorFlash for Chip {}

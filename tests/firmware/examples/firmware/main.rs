@@ -39,7 +39,9 @@ fn run() -> Result<()> {
     // The shorter period is too short for some calls. They must still get through.
     let watchdog_millis = if bytes < 1 << 20 { 190 } else { 1000 };
     chip::feed_watchdog(watchdog_millis);
-    let mut store = Store::open(FlashVfs::mount(chip)?, "db", RAM_BYTES, bytes)?;
+    // It is also too short for the copies that the default mount makes after each reset.
+    let fs = if bytes < 1 << 20 { FlashVfs::mount_multiwrite(chip)? } else { FlashVfs::mount(chip)? };
+    let mut store = Store::open(fs, "db", RAM_BYTES, bytes)?;
 
     // A chip below 1 MiB gets fewer keys.
     let keys = (bytes as u32 / 100).min(10_000);
