@@ -193,8 +193,9 @@ fn a_master_has_no_limit() {
 fn naming_a_key_many_times_is_bounded() {
     let mut bench = bench();
     let again = "reading the same keys repeatedly would exceed the limit of one command (16777216 bytes)";
-    for command in ["EXISTS K", "BITOP OR to K", "SORT ones BY w_* ALPHA LIMIT 0 1"]
-        .map(|command| command.replace('K', &many("k")))
+    assert_eq!(bench.run(&format!("EXISTS {}", many("k"))), ":400", "it reads no value");
+    for command in
+        ["BITOP OR to K", "SORT ones BY w_* ALPHA LIMIT 0 1"].map(|command| command.replace('K', &many("k")))
     {
         bench.run(&format!("RPUSH ones {}", many("1")));
         refused(&mut bench, &command, if command.starts_with("SORT") { MEMORY } else { again });

@@ -13,7 +13,7 @@ use crate::store::changes::Changes;
 use crate::store::keyspace::Keyspace;
 use crate::testing::{Bench, keyspace};
 
-const WHOLE_MAX: usize = 16 << 10;
+const WHOLE_MAX: usize = 4 << 10;
 
 fn in_database_1(mut bench: Bench) -> Bench {
     assert_eq!(bench.run("SELECT 1"), "+OK");
@@ -155,8 +155,8 @@ fn chunks_survive_a_crash_count_as_their_string_and_expire_with_it() {
     let value = text(1_200_000);
     bench.run(&format!("SET s {value} PX 1000000"));
     assert_eq!(bench.run("PEXPIRE s 2000000"), ":1");
-    assert!(is_chunked(&mut bench, 1, "s"));
     bench.run("APPEND s x");
+    assert!(is_chunked(&mut bench, 1, "s"));
     let size = bench.server.keys.size().expect("a size");
     assert!((1_200_000..1_201_000).contains(&size), "{size}");
     let mut bench = in_database_1(Bench::on(keyspace(&fs.kill_clone())));

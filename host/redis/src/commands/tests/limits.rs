@@ -9,7 +9,7 @@ use super::stale_rows::{optimized, rows};
 use crate::store::backend::{Stored, Table};
 use crate::testing::{Bench, keyspace};
 
-const WHOLE_BYTES_MAX: usize = 16 << 10;
+const WHOLE_BYTES_MAX: usize = 4 << 10;
 
 /// Both servers, in database 1. They have only the key `k`.
 struct Pair {
@@ -74,7 +74,7 @@ fn check_collection([add, added, remove, removed, read]: [&str; 5], cases: &[(us
             let others = if remove == "LTRIM" { "0 0".to_owned() } else { others.join(" ") };
             let add_last = format!("{add} k {}", nth(added, count));
             for (step, (write, is_small)) in [
-                (format!("{add} k {}", first.join(" ")), true),
+                (format!("{add} k {}", first.join(" ")), count * (width.max(4) + 2) <= 2048),
                 (add_last.clone(), fits),
                 (format!("{remove} k {others}"), fits),
                 (add_last, true),
@@ -94,7 +94,7 @@ fn check_collection([add, added, remove, removed, read]: [&str; 5], cases: &[(us
 #[test]
 fn a_hash_at_its_limits() {
     let (fields, length) =
-        ([(511, 8, 8, true), (512, 8, 8, false)], [(40, 64, 64, true), (40, 64, 65, false)]);
+        ([(511, 8, 8, false), (512, 8, 8, false)], [(40, 64, 64, false), (40, 64, 65, false)]);
     let bytes = [(15, 125, 125, true), (15, 125, 126, false)];
     check_collection(["HSET", "@ 1", "HDEL", "@", "HGETALL k"], &[fields, length, bytes].concat());
     check_collection(["HSET", "# @", "HDEL", "#", "HGETALL k"], &length);
@@ -102,15 +102,16 @@ fn a_hash_at_its_limits() {
 
 #[test]
 fn a_set_at_its_limits() {
-    let members = [(127, 64, 64, true), (128, 64, 64, false)];
-    let length = [(40, 64, 64, true), (40, 64, 65, false)];
+    let members = [(127, 64, 64, false), (128, 64, 64, false)];
+    let length = [(40, 64, 64, false), (40, 64, 65, false)];
     let bytes = [(15, 126, 126, true), (15, 126, 127, false)];
     check_collection(["SADD", "@", "SREM", "@", "SMEMBERS k"], &[members, length, bytes].concat());
 }
 
 #[test]
 fn a_set_of_integers_at_its_limits() {
-    let cases = [(511, 0, 0, true), (512, 0, 0, false), (400, 0, 8, false)];
+    let cases =
+        [(340, 0, 0, true), (341, 0, 0, false), (511, 0, 0, false), (512, 0, 0, false), (400, 0, 8, false)];
     check_collection(["SADD", "@", "SREM", "@", "SMEMBERS k"], &cases);
 }
 

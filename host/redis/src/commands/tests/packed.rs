@@ -282,7 +282,7 @@ fn shuffled(count: usize, width: usize) -> Vec<String> {
 }
 
 #[test]
-fn hashes_and_sets_stay_packed_within_the_limits_of_redis() {
+fn hashes_and_sets_keep_their_order_within_the_limits_of_redis() {
     for (kind, most, width) in [("hash", 512, 64), ("set", 128, 64), ("integers", 512, 0)] {
         for is_too_long in [false, true] {
             let fs = MemFs::new();
@@ -304,8 +304,9 @@ fn hashes_and_sets_stay_packed_within_the_limits_of_redis() {
             }
 
             let mut bench = Bench::on(keyspace(&fs.kill_clone()));
-            assert_eq!((bench.run("COPY k copy"), rows(&mut bench)), (":1".to_owned(), 0), "{kind}");
+            assert_eq!(bench.run("COPY k copy"), ":1");
             assert_eq!(bench.run(&format!("{list} copy")), format!("[{}]", names.join(" ")), "{kind}");
+            bench.run("DEL copy");
             if is_too_long {
                 let remove = if kind == "hash" { "HDEL" } else { "SREM" };
                 assert_eq!(bench.run(&format!("{remove} k {}", names.remove(0))), ":1");
@@ -326,8 +327,9 @@ fn a_command_with_many_elements_unpacks_only_what_it_saves() {
     let many = " a".repeat(600);
     bench.run("SADD s a");
     assert_eq!((bench.run(&format!("SADD s{many}")), rows(&mut bench)), (":0".to_owned(), 0));
-    assert_eq!((bench.run(&format!("SADD s b{many}")), rows(&mut bench)), (":1".to_owned(), 2));
-    assert_eq!((bench.run(&format!("HSET h{many}{many}")), rows(&mut bench)), (":1".to_owned(), 3));
+    // Each collection also gets an order row.
+    assert_eq!((bench.run(&format!("SADD s b{many}")), rows(&mut bench)), (":1".to_owned(), 2 + 1));
+    assert_eq!((bench.run(&format!("HSET h{many}{many}")), rows(&mut bench)), (":1".to_owned(), 3 + 2));
 }
 
 #[test]

@@ -16,7 +16,8 @@ use tracing::span::{Attributes, Id, Record};
 /// Only a failing test waits this long.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const WORKER: &str = "nokv-redis-work";
-const FLUSH_THREAD: &str = "nokv-flush";
+/// Both kinds of background thread can take a flush.
+const HELD_THREADS: [&str; 3] = [WORKER, "nokv-flush", "nokv-compact"];
 const CONNECTION_THREAD: &str = "connections";
 
 #[derive(Default)]
@@ -43,7 +44,7 @@ impl Gate {
     fn observe(&self, op: Op) {
         let (thread, mut state) = (std::thread::current(), self.state());
         state.connection_reads += usize::from(op == Op::Read && thread.name() == Some(CONNECTION_THREAD));
-        if ![Some(WORKER), Some(FLUSH_THREAD)].contains(&thread.name()) {
+        if !thread.name().is_some_and(|name| HELD_THREADS.contains(&name)) {
             return;
         }
         state.worker_reads += usize::from(op == Op::Read);
@@ -100,7 +101,7 @@ impl Server {
         Self::start_with(conf, options)
     }
 
-    /// With background threads, the flush thread is held like a worker.
+    /// With background threads, a flush is held like a worker.
     pub fn start_with(conf: &str, options: Options) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let mut config = Config { port: 0, dir: dir.path().to_owned(), ..Config::default() };

@@ -67,7 +67,7 @@ impl Keyspace {
         }
         let row = of.element(&[]);
         let stored = if may_be_stored.replace(true) { self.txn.get(Table::Scores, &row)? } else { None };
-        let mut tags = stored.map_or_else(Vec::new, |stored| order::decode(&stored.value));
+        let mut tags = stored.as_ref().map_or_else(Vec::new, |stored| order::decode(&stored.value));
         for (tag, is_added) in edits {
             tags.retain(|other| *other != tag);
             tags.extend(is_added.then_some(tag));
@@ -81,7 +81,9 @@ impl Keyspace {
             }
             tags.retain(|tag| live.contains(tag));
         }
-        self.txn.set(Table::Scores, &row, order::encode(&tags));
+        if !tags.is_empty() || stored.is_some() {
+            self.txn.set(Table::Scores, &row, order::encode(&tags));
+        }
         Ok(())
     }
 }
