@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Any
 
-from limits import across_limits
+from limits import across_limits, ordered_writes
 from replies import agree, pairs_of, plain
 from servers import Client, Error, Process, Servers, Status, wait_for
 from templates import CHUNKS, EXPIRING, QUEUES, REDIS, VALKEY, Command, Generator
@@ -217,6 +217,10 @@ def check_limits(pair: Pair) -> None:
         for command in across_limits():
             if not agree(command, a := theirs.must(*command), b := ours.call(*command), True):
                 raise Difference(command, a, b, "at a limit")
+        for write, reads in ordered_writes() if pair.name != "rows" else []:
+            for command in (line.encode().split() for line in (write, *reads)):
+                if (a := theirs.must(*command)) != (b := ours.call(*command)):
+                    raise Difference(command, a, b, f"order after {write[:40]}")
 
 
 def check_order(pair: Pair, rng: random.Random) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from templates import Command
 
 CHUNK_BYTES = 2048
-WHOLE_BYTES_MAX = 16384
+WHOLE_BYTES_MAX = 4096
 # The type, the number and width of the first elements, and the width of one more. A width of 0 gives integers.
 # Each pair ends exactly at a limit, and one element or one byte above it.
 COLLECTIONS = [
@@ -60,3 +60,26 @@ def across_limits() -> Iterator[Command]:
     """For an empty database other than 0, whose strings are never split."""
     cases = [collection(*case) for case in COLLECTIONS] + [string(WHOLE_BYTES_MAX + by) for by in (-1, 0, 1)]
     return (line.encode().split() for case in cases for line in case)
+
+
+def ordered_writes() -> Iterator[tuple[str, list[str]]]:
+    """Writes that take the key `k` across 2 KiB and back within Redis's limits, and the reads after each."""
+    for kind, packed, most, width in (
+        ("hash", 32, 512, 61),
+        ("hash", 30, 512, 64),
+        ("set", 32, 128, 62),
+        ("set", 341, 512, 0),
+    ):
+        add, added, remove, removed, read = FORMS[kind]
+        numbers = [n * 389 % 1009 for n in range(most)]
+        reads = [read, f"{add[0]}SCAN k 0"]
+        growth = [(add, 0, packed), (add, packed, packed + 1), (remove, 3, 5), (add, 0, 5), (add, packed, most)]
+        for name, start, end in *growth, (remove, 8, most), (add, 20, 21):
+            words = (element(added if name == add else removed, n, width) for n in numbers[start:end])
+            yield f"{name} k {' '.join(words)}", reads
+            yield "COPY k copy", []
+            yield "RENAME copy k", reads
+        yield "DEL k", []
+    # Integers in rows, and then a string.
+    yield "SADD k " + " ".join(str((n * 389 % 1009 - 500) * 10**16) for n in range(120)), ["SMEMBERS k"]
+    yield "SADD k text 5", ["SMEMBERS k"]

@@ -11,7 +11,7 @@ use crate::fixture::{Nodes, Server, files, ok, start_alone};
 
 const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
 
-fn unpack(name: &str, dir: &Path) {
+pub fn unpack(name: &str, dir: &Path) {
     let status =
         Command::new("tar").args(["-xzf", &format!("{ARCHIVES}/{name}.tar.gz"), "-C"]).arg(dir).status();
     assert!(status.expect("tar runs").success(), "{name}");

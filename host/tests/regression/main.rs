@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod golden;
+mod golden_packed;
 mod simulated;
 
 #[path = "../cluster/recovery/bank.rs"]

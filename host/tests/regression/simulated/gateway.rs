@@ -147,7 +147,7 @@ impl Connection {
             ("$", length) => {
                 let mut text = vec![0; length.parse::<usize>().expect(length)];
                 self.0.read_exact(&mut text).await.map_err(|_| Failed::Unknown)?;
-                self.line().await.map(|_| Reply::Word(String::from_utf8(text).expect("text")))
+                self.line().await.map(|_| Reply::Word(String::from_utf8_lossy(&text).into_owned()))
             }
             ("+" | ":", word) => Ok(Reply::Word(word.to_owned())),
             ("*", count) => {

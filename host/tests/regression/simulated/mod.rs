@@ -2,6 +2,7 @@
 //! `tests/README.md`.
 
 mod backups;
+mod command_costs;
 mod commands;
 mod costs;
 mod counts;
