@@ -113,7 +113,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let _watch = self.health.panics.watch();
         let result = match work {
             Work::Flush(memtable) => return self.run_flush(memtable),
-            Work::Compact(claim) => self.run_compaction(claim, &|| false),
+            Work::Compact(claim) => {
+                self.schedule.compactions.fetch_add(1, Ordering::AcqRel);
+                let result = self.run_compaction(claim, &|| false);
+                self.schedule.compactions.fetch_sub(1, Ordering::AcqRel);
+                result
+            }
             Work::Collect(step) => self.run_collect(step),
             Work::RemoveRetired => {
                 let result = self.remove_retired();

@@ -110,14 +110,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.last_free_bytes() / 2 < self.options.memtable_bytes as u64
     }
 
-    /// Whether level 0 has an eighth of the free space, and a rewrite of all tables would still fit.
+    /// Whether level 0 has an eighth of the free space, and a rewrite of all tables would still fit or has begun.
     #[inline]
     pub(super) fn level0_crowds_disk(&self) -> bool {
         self.is_disk_small() && !self.health.is_out_of_space() && {
             let (view, free) = (self.view.load(), self.space.last_free_bytes());
             let level0 = view.tables.levels()[0].file_bytes();
-            level0 >= self.space_share()
-                && view.tables.file_bytes().saturating_add(self.reserve_bytes()) < free
+            level0 >= self.space_share() && (view.tables.file_bytes() < free || self.is_merging())
         }
     }
 
@@ -164,15 +163,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         !is_short
     }
 
-    fn flush_may_free_space(&self) -> bool {
-        (self.has_flush_work() || self.schedule.flushing.is_set()) && !self.health.is_out_of_space()
+    fn is_merging(&self) -> bool {
+        self.schedule.compactions.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether a background step is about to delete files. It cannot take long: its output must fit the little space left.
+    fn work_may_free_space(&self) -> bool {
+        let is_flushing = self.has_flush_work() || self.schedule.flushing.is_set();
+        (is_flushing || self.is_merging() || self.retired.has_removable() || self.schedule.removing.is_set())
+            && !self.health.is_out_of_space()
     }
 
     /// Whether [`Engine::wal_reserve_error`] may make a writer wait.
     #[inline]
     pub(super) fn writers_wait_for_space(&self) -> bool {
         self.level0_crowds_disk()
-            || (self.space.log_is_short.load(Ordering::Relaxed) && self.flush_may_free_space())
+            || (self.space.log_is_short.load(Ordering::Relaxed) && self.work_may_free_space())
     }
 
     /// Returns the error for a writer if the rest of the WAL is reserved for deletes. The caller holds `commit`.
@@ -190,8 +196,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             return None;
         }
         let log = self.wal.log().filter(|log| log.is_running_out())?;
+        // ORDER: before the measurement, which a step that ends meanwhile would outdate.
+        let may_wait = self.work_may_free_space();
         let full = self.refresh_free_space(log.next_bytes()).err()?;
-        Some(if self.flush_may_free_space() { Error::Busy("a flush is about to free space") } else { full })
+        Some(if may_wait { Error::Busy("background work is about to free space") } else { full })
     }
 
     /// Whether batches marked with [`WriteBatch::use_reserve`] may still use the WAL's reserve.

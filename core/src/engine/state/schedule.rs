@@ -43,7 +43,8 @@ pub(crate) struct Schedule {
     pub(crate) segment_due: AtomicBool,
     /// Writers are about to reach pages that are not faulted in.
     pub(crate) pages_due: RunFlag,
-    /// For statistics only.
+    /// The compactions that are running.
+    pub(crate) compactions: AtomicU64,
     pub(crate) flushing: RunFlag,
     /// The seq that must be published before the next flush can start; 0 if none waits.
     flush_waits_for: AtomicU64,
@@ -61,6 +62,7 @@ impl Schedule {
             preallocating: RunFlag::new(),
             segment_due: AtomicBool::new(false),
             pages_due: RunFlag::new(),
+            compactions: AtomicU64::new(0),
             flushing: RunFlag::new(),
             flush_waits_for: AtomicU64::new(0),
             idle_at: AtomicU64::new(0),
