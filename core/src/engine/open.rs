@@ -152,6 +152,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             ..ValueLogOptions::default()
         };
         let vlog = ValueLog::open(fs.clone(), dir, vlog_options, options.read_only, &state, report.clean)?;
+        let tables = TableVersion::new(state.tables().map(|(level, ingest, meta)| {
+            let path = join(&join(dir, TABLE_DIR), &table_name(meta.id));
+            let table = Table::new(fs.clone(), &path, TableMeta::clone(meta), shared.clone());
+            table.set_level(u32::from(level));
+            (level, ingest, Arc::new(table))
+        }));
         let mut replay = Replay::<I> {
             options: &options,
             flushed: state.flushed_seq,
@@ -173,7 +179,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             &mut manifest,
             &state,
             opened.clean.as_ref(),
-            &vlog,
+            (&vlog, &tables),
             &mut replay,
             &mut report,
         )?;
@@ -209,12 +215,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 (Arc::new(fresh), replay.done)
             }
         };
-        let tables = TableVersion::new(state.tables().map(|(level, ingest, meta)| {
-            let path = join(&join(dir, TABLE_DIR), &table_name(meta.id));
-            let table = Table::new(fs.clone(), &path, TableMeta::clone(meta), shared.clone());
-            table.set_level(u32::from(level));
-            (level, ingest, Arc::new(table))
-        }));
         let opened_ns = environment.clock.monotonic_ns();
         report.open_ns = opened_ns.saturating_sub(started_ns);
         sealed.iter().for_each(|memtable| memtable.note_sealed_at(opened_ns));

@@ -10,6 +10,7 @@ use nokv_formats::manifest::Edit;
 use nokv_formats::walfs::{Position, parse_segment_file_name};
 use nokv_formats::{CfId, Kind, Seq, ValuePtr};
 
+use crate::engine::gc::reuse::is_in_tables;
 use crate::engine::open::list_or_empty;
 use crate::engine::{EngineOptions, OpenReport, TABLE_DIR, WAL_DIR};
 use crate::error::{Error, IoContext, Result};
@@ -17,6 +18,7 @@ use crate::index::MemIndex;
 use crate::manifest::{CleanClose, Manifest, ManifestState};
 use crate::memtable::Memtable;
 use crate::planted::{self, Bug};
+use crate::read::view::Tables;
 use crate::sync::Arc;
 use crate::vfs::{DirEntry, Vfs, join};
 use crate::vlog::ValueLog;
@@ -108,7 +110,7 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     manifest: &mut Manifest<V>,
     state: &ManifestState,
     clean: Option<&CleanClose>,
-    vlog: &ValueLog<V>,
+    (vlog, tables): (&ValueLog<V>, &Tables<V>),
     replay: &mut Replay<'_, I>,
     report: &mut OpenReport,
 ) -> Result<Option<BatchLog<V>>> {
@@ -141,7 +143,7 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     let (mut value_lost, mut verified) = (false, BTreeSet::new());
     // Nothing is written before the whole log was visited: an error in between leaves it as it is.
     let first = recover(from, &mut |record| {
-        if clean.is_none() && !is_resolvable(&record, state.flushed_seq, vlog, &mut verified)? {
+        if clean.is_none() && !is_resolvable(&record, state.flushed_seq, (vlog, tables), &mut verified)? {
             value_lost = true;
             return Err(Error::corrupt(
                 &wal_dir,
@@ -153,7 +155,7 @@ pub(super) fn recover_log<V: Vfs, I: MemIndex>(
     });
     let (batch_log, recovery): (Option<BatchLog<V>>, RecoveryReport) = if value_lost {
         replay.forget();
-        from.end_before = first_unresolvable(fs, &wal_dir, config, from, state.flushed_seq, vlog)?;
+        from.end_before = first_unresolvable(fs, &wal_dir, config, from, state.flushed_seq, (vlog, tables))?;
         recover(from, &mut |record| replay.take(&record))?
     } else {
         first?
@@ -247,11 +249,11 @@ fn first_unresolvable<V: Vfs>(
     config: BatchLogConfig,
     from: RecoverFrom,
     flushed: Seq,
-    vlog: &ValueLog<V>,
+    (vlog, tables): (&ValueLog<V>, &Tables<V>),
 ) -> Result<Option<Position>> {
     let (mut broken, mut verified) = (Vec::<Position>::new(), BTreeSet::new());
     let mut visit = |record: BatchLogRecord<'_>| {
-        if !is_resolvable(&record, flushed, vlog, &mut verified)? {
+        if !is_resolvable(&record, flushed, (vlog, tables), &mut verified)? {
             broken.push(record.start);
         }
         Ok(())
@@ -266,7 +268,7 @@ fn first_unresolvable<V: Vfs>(
 fn is_resolvable<V: Vfs>(
     record: &BatchLogRecord<'_>,
     flushed: Seq,
-    vlog: &ValueLog<V>,
+    (vlog, tables): (&ValueLog<V>, &Tables<V>),
     verified: &mut BTreeSet<(u16, u32, u64)>,
 ) -> Result<bool> {
     let mut seq = record.first_seq;
@@ -282,14 +284,14 @@ fn is_resolvable<V: Vfs>(
                 && !verified.contains(&(ptr.bucket, ptr.segment, ptr.offset))
             {
                 match vlog.read(&ptr, op.key, op.version) {
-                    Ok(_) => {
-                        vlog.found_in_log(&ptr);
-                        verified.insert((ptr.bucket, ptr.segment, ptr.offset));
-                    }
+                    Ok(_) => vlog.found_in_log(&ptr),
+                    // An old value that is damaged must not end the log. A read of it reports the damage.
+                    Err(Error::Corrupt { .. }) if is_in_tables(tables, &op)? => {}
                     // Includes a missing segment whose directory entry was not durable.
                     Err(Error::Corrupt { .. }) => return Ok(false),
                     Err(error) => return Err(error),
                 }
+                verified.insert((ptr.bucket, ptr.segment, ptr.offset));
             }
             seq = Seq(seq.0 + 1);
         }

@@ -77,7 +77,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, not(nokv_lite)))]
 mod tests {
     use super::*;
     use crate::Options;

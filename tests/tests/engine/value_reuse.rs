@@ -2,6 +2,7 @@
 
 use nokv_core::engine::{GcStep, ReadMode};
 use nokv_core::formats::KeyRef;
+use nokv_core::vfs::{OpenMode, Vfs, VfsFile};
 use nokv_db::{CfId, Error, Options, WriteBatch, WriteOptions};
 use nokv_testkit::{Rng, TestDb, open_db};
 use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
@@ -88,4 +89,17 @@ fn shared_records_survive_gc_snapshots_and_power_cuts() {
         }
         assert!(db.stats().engine.space.value_log_bytes < 9 * 5000, "seed {seed}");
     }
+}
+
+#[test]
+fn recovery_keeps_the_writes_after_a_reused_value_that_is_damaged() {
+    let fs = MemFs::new();
+    let db = open_db(fs.clone(), options()).unwrap();
+    db.set(&[0], &[7; 5000]).and_then(|()| db.flush()).unwrap();
+    let first_in = |dir: &str| format!("{dir}/{}", fs.list(dir).unwrap()[0].name);
+    fs.open(&first_in(&first_in("db/vlog")), OpenMode::ReadWrite).unwrap().write_at(&[8], 2500).unwrap();
+    set_expiry(&db, 0, FUTURE_MS, || {});
+    db.set(b"later", b"write").unwrap();
+    let db = open_db(fs.kill_clone(), options()).unwrap();
+    assert!(db.get(b"later").unwrap().is_some() && db.get(&[0]).unwrap_err().is_corrupt());
 }

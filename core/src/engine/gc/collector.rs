@@ -31,6 +31,8 @@ struct GcState {
     started: usize,
     /// Manual collections that have not ended.
     manual: usize,
+    /// The victims of all jobs.
+    picked: Arc<BTreeSet<SegmentId>>,
     /// Verified victims of all jobs.
     moving: Arc<BTreeSet<SegmentId>>,
     refused: BTreeMap<SegmentId, Refusal>,
@@ -44,6 +46,7 @@ impl GcState {
         for bucket in &job.buckets {
             self.buckets.remove(bucket);
         }
+        Arc::make_mut(&mut self.picked).retain(|(bucket, _)| !job.buckets.contains(bucket));
         let moving = Arc::make_mut(&mut self.moving);
         moving.retain(|id| !job.all.contains(id));
         if job.is_automatic {
@@ -62,9 +65,13 @@ impl GcState {
 }
 
 impl Collector {
-    /// The buckets that have a job.
-    pub(super) fn reserved_buckets(&self) -> BTreeSet<u16> {
-        self.state.lock().buckets.clone()
+    /// Records the victims of a new job, whose buckets are reserved.
+    pub(super) fn note_picked(&self, victims: impl Iterator<Item = SegmentId>) {
+        Arc::make_mut(&mut self.state.lock().picked).extend(victims);
+    }
+
+    pub(super) fn picked(&self) -> Arc<BTreeSet<SegmentId>> {
+        self.state.lock().picked.clone()
     }
 
     /// Reserves buckets for one manual job. Drops the segments of `picked` whose bucket already has a job.

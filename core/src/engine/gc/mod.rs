@@ -35,7 +35,7 @@ use crate::vlog::{GcPlan, SegmentUse, pick_victims};
 mod collector;
 mod growth;
 mod pass;
-mod reuse;
+pub(super) mod reuse;
 mod segments;
 mod stats;
 mod step;
@@ -142,7 +142,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         for s in picked.iter().filter(|s| s.head) {
             self.vlog.seal_head(s.bucket, s.segment);
         }
-        // ORDER: victims are sealed, so writers and merges that enter from now on append elsewhere.
+        self.gc.note_picked(picked.iter().map(|s| (s.bucket, s.segment)));
+        // ORDER: victims are sealed and known, so writers and merges that enter from now on add no reference to them.
         let barrier = self.in_flight.barrier();
         let mut buckets: Vec<u16> = picked.iter().map(|s| s.bucket).collect();
         buckets.sort_unstable();

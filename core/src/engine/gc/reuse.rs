@@ -1,25 +1,32 @@
 //! Changes the expiry of a separated value by writing its pointer again, so several entries can share one record.
 //!
 //! 1. GC must not remove a segment between the lookup of a pointer and its publication. A job that starts later waits
-//!    for the writer, which is in flight. In a bucket that has a job already, the value is copied instead.
+//!    for the writer, which is in flight. A value in a victim of an earlier job is copied instead.
 //! 2. A table or memtable counts a shared record once. The sum over all of them can exceed a segment's size until
 //!    compaction drops the older entries, which only delays the segment's collection.
 
 use alloc::collections::BTreeSet;
+use core::ops::ControlFlow;
 
 use nokv_formats::batch::Op;
+use nokv_formats::key::key_hash;
 use nokv_formats::{KeyRef, Kind, ValuePtr, Version};
 
-use crate::engine::{Engine, ReadMode, Separated};
+use crate::engine::{Engine, ReadMode, SegmentId, Separated};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
+use crate::read::view::Tables;
+use crate::sync::Arc;
 use crate::vfs::Vfs;
 use crate::write::WriteBatch;
+
+/// No further value is copied into a batch of this size.
+const COPIED_BYTES_MAX: u64 = 256 << 20;
 
 /// The right to reuse pointers in a batch. Keep it until that batch is published or given up.
 pub struct ValueReuse<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
-    collected_buckets: BTreeSet<u16>,
+    victims: Arc<BTreeSet<SegmentId>>,
     _in_flight: Separated<'e, V, I>,
 }
 
@@ -27,9 +34,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Prepares changes of expiry that write no value.
     #[doc(hidden)]
     pub fn reuse_values(&self) -> ValueReuse<'_, V, I> {
-        // ORDER: register first. A job reserves its buckets before it takes its barrier.
+        // ORDER: register first. A job records its victims before it takes its barrier.
         let in_flight = self.register_in_flight();
-        ValueReuse { engine: self, collected_buckets: self.gc.reserved_buckets(), _in_flight: in_flight }
+        ValueReuse { engine: self, victims: self.gc.picked(), _in_flight: in_flight }
     }
 }
 
@@ -38,7 +45,7 @@ impl<V: Vfs, I: MemIndex> ValueReuse<'_, V, I> {
     /// unchanged. `mode` only says whether the call may wait.
     ///
     /// # Errors
-    /// [`Error::Conflict`] if the key does not exist; read errors.
+    /// [`Error::Conflict`] if the key does not exist; [`Error::BatchTooLarge`]; read errors.
     pub fn set_expiry(
         &self,
         batch: &mut WriteBatch,
@@ -52,11 +59,31 @@ impl<V: Vfs, I: MemIndex> ValueReuse<'_, V, I> {
         // The record names its version, so only that of a plain write fits the new entry.
         let is_reusable = hit.kind == Kind::Pointer
             && hit.version == Version::MAX
-            && ValuePtr::decode(&hit.value).is_ok_and(|ptr| !self.collected_buckets.contains(&ptr.bucket));
+            && ValuePtr::decode(&hit.value)
+                .is_ok_and(|ptr| !self.victims.contains(&(ptr.bucket, ptr.segment)));
         if !is_reusable {
+            let (bytes, count) = (batch.bytes() as u64, batch.len() as u64);
+            if bytes > COPIED_BYTES_MAX {
+                return Err(Error::BatchTooLarge { bytes, count, limit: COPIED_BYTES_MAX });
+            }
             hit = self.engine.get_with_expired_in(mode, key, Version::MAX)?.ok_or(Error::Conflict)?;
         }
         let kind = if is_reusable { Kind::Pointer } else { Kind::Put };
         batch.push(&Op { kind, key, version: Version::MAX, meta: hit.meta, expires_at, value: &hit.value })
     }
+}
+
+/// Whether a table holds the pointer of `op` too, which proves that its value was synced.
+pub(crate) fn is_in_tables<V: Vfs>(tables: &Tables<V>, op: &Op<'_>) -> Result<bool> {
+    let mut found = false;
+    for table in tables.tables() {
+        let props = &table.meta().props;
+        if props.pointers > 0 && (props.smallest.as_ref()..=props.largest.as_ref()).contains(&op.key) {
+            table.find(op.key, key_hash(op.key), &mut |entry, _| {
+                found |= entry.kind == Kind::Pointer && entry.value == op.value;
+                ControlFlow::Continue(())
+            })?;
+        }
+    }
+    Ok(found)
 }

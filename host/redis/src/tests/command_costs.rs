@@ -22,6 +22,7 @@ impl Target for Embedded {
     const CONSTANT: [u64; 2] = [64 << 10, 2560];
 
     fn open() -> Self {
+        crate::types::random::seed(1);
         let fs = MemFs::new();
         let options =
             Options { background_threads: false, seed: Some(1), block_bytes: 1 << 10, ..Options::new("db") };

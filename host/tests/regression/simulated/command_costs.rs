@@ -32,6 +32,7 @@ impl Target for OneStore {
     const CONSTANT: [u64; 2] = [64 * BLOCK_BYTES, 8 << 10];
 
     fn open() -> Self {
+        nokv::redis::types::random::seed(1);
         let mut lab =
             Lab::with(WorldOptions { stores: 1, mem_table_bytes: 32 << 20, ..WorldOptions::default() });
         let cluster = lab.cluster.clone();

@@ -240,10 +240,11 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
             let location = self.location_of(table);
             batch.require_unchanged(location.cf, location.key(key, &mut scratch), Seq(since));
         }
+        let is_small = batch.bytes() <= KEPT_BYTES_MAX;
         let write = |batch| self.db.write_paced(batch, &UNSYNCED);
         match self.ledger.commit(self.location_of(Table::System).cf, changes, batch, write) {
             Ok((seq, batch)) => {
-                if changes.bytes() <= KEPT_BYTES_MAX {
+                if is_small {
                     *self.batch.lock() = batch;
                 }
                 self.renew_snapshot();

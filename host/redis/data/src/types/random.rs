@@ -12,8 +12,8 @@ thread_local! {
 }
 
 /// Makes the numbers of this thread repeatable.
-#[cfg(test)]
-pub(crate) fn seed(seed: u64) {
+#[doc(hidden)]
+pub fn seed(seed: u64) {
     STATE.set(seed);
 }
 

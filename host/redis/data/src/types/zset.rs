@@ -15,7 +15,7 @@ use crate::store::keyspace::{Collection, Keyspace, part_of};
 /// Bytes of a score in a key.
 const SCORE_BYTES: usize = 8;
 /// Members counted by scanning before switching to rank lookups.
-const COUNT_BY_WALK: u64 = 512;
+const COUNT_BY_WALK: u64 = 128;
 
 /// A member and its score.
 pub type Scored = (Vec<u8>, f64);

@@ -40,7 +40,12 @@ impl Keyspace {
             }
             if created.binary_search(&of.head.collection).is_ok() {
                 self.move_rows(&mut piece, of.space, of.head.collection)?;
-            } else if of.head.has(Head::CHUNKED_STRING) || changes.has_put(Table::Scores, &lower) {
+            } else if self.is_remote() {
+                // A cluster deletes the old rows of a copy one by one, and its chunks are smaller than whole strings. The
+                // order row is only a hint.
+                self.txn().take_writes(Table::Scores, &lower, &[&lower[..], &[0]].concat());
+            } else if of.head.has(Head::CHUNKED_STRING) || self.txn().changes().has_put(Table::Scores, &lower)
+            {
                 let number = self.new_number().and_then(|number| self.rebuild(&of, number, true))?;
                 self.move_rows(&mut piece, of.space, number)?;
             }
