@@ -108,7 +108,8 @@ fn build<V: Vfs>(source: &Db<V>, db: &Db<V>, progress: Progress<'_>) -> Result<(
     let options =
         ServerOptions::new(PROMOTED_STORE, ([127, 0, 0, 1], 0).into(), random()).store(String::new());
     let mut store = Store::open(db.clone(), options)?;
-    let stores: Vec<StoreInfo> = vec![store.info()];
+    // The supported cluster version is unknown too: the node may be started with `--level`.
+    let stores = vec![StoreInfo { level: 0, ..store.info() }];
     let init = Command::Init(Init { cluster: random(), stores, ..Init::default() });
     let call = Event::Call(0, Request { command: Some(init), ..Request::default() });
     store.step(Default::default(), call, &mut Outbox::default())?;

@@ -14,6 +14,8 @@ pub use tonic;
 
 pub mod attached;
 #[doc(hidden)]
+pub mod features;
+#[doc(hidden)]
 pub mod internal;
 #[doc(hidden)]
 pub mod spaces;

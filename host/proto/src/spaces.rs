@@ -8,8 +8,6 @@
 
 use crate::attached;
 
-/// The cluster version from which regions count and clear Redis spaces.
-pub const CLUSTER_VERSION: u32 = 7;
 const COUNT: u8 = 16;
 const DEFAULT: u8 = 1;
 const KEYS: u8 = 201;

@@ -16,8 +16,6 @@ use nokv_db::core::formats::cluster::{decode_outcome, encode_outcome};
 use nokv_db::{Error, Result};
 use nokv_proto::{Bytes, SECONDARIES_BYTES_MAX};
 
-/// The lowest cluster version at which leaders write links. Earlier releases would take them for status records.
-pub const MIN_CLUSTER_VERSION: u32 = 5;
 /// The meta byte of a status record that lists secondary keys.
 pub const AT_PRIMARY: u8 = 1;
 /// The meta byte of a link at a secondary key.

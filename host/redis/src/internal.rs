@@ -9,6 +9,6 @@ pub use crate::server::dispatch::{
     Ticket, commit_failure, declared_keys, execute_all,
 };
 pub use crate::server::remote::{
-    Change, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers, Subscription,
-    Topic, connector, peer_query,
+    Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,
+    Subscription, Topic, connector, peer_query,
 };

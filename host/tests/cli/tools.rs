@@ -184,6 +184,7 @@ fn stats_of_a_running_process_have_every_name_with_the_numbers_of_its_workload()
     assert_eq!(number(&offline, "entries"), number(&check, "summary.entries"));
     assert!((1..=500).contains(&number(&offline, "entries")), "one version of each key");
     assert_eq!(offline["engine"]["offline"], true);
+    assert_eq!(offline["redis_format"], "compatible");
     assert!(number(&offline, "engine.space.table_bytes") > 0);
     assert_eq!(number(&offline, "write.batches_total"), 0);
     assert_eq!(number(&offline, "flush.completed"), 0);

@@ -29,3 +29,4 @@ mod streams;
 mod threads;
 mod tinykv;
 mod topology;
+mod version;

@@ -7,9 +7,9 @@ use nokv_client::space::FIRST_KEY;
 use nokv_client::{Bytes, ClockOffset};
 use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
 use nokv_db::{Db, Error, Options, StdFs};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::TimeWindow;
 use nokv_raftstore::group::control;
-use nokv_raftstore::internal::links;
 use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Store, trust_disks};
@@ -28,7 +28,7 @@ pub struct Survivors {
     pub(super) stores: Vec<u64>,
     /// The cluster's clocks, as last stored. Zero if no replica of the control region survives.
     pub(super) window: TimeWindow,
-    /// Whether the cluster had reached a version that writes [`links`].
+    /// Whether the cluster had reached a version that writes [links](nokv_raftstore::internal::links).
     pub(super) has_links: bool,
     /// Shared locks that keep nodes from starting in the directories.
     _locks: Vec<File>,
@@ -132,7 +132,7 @@ impl Survivors {
             cluster,
             stores: stores.iter().map(|store| store.info().id).collect(),
             window,
-            has_links: stores.iter().any(|store| store.cluster_version() >= links::MIN_CLUSTER_VERSION),
+            has_links: stores.iter().any(|store| Feature::CommitLinks.is_in(store.cluster_version())),
             _locks: Vec::new(),
         })
     }

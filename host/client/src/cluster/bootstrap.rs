@@ -175,12 +175,18 @@ impl<N: Net> Cluster<N> {
         cuts: Vec<Bytes>,
         replicas: u32,
     ) -> Result<()> {
-        let members = |_: &Discovery, founder: &Voter| {
+        let members = |discovery: &Discovery, founder: &Voter| {
             // Add the founder (the store that creates the cluster) to the initial stores even if the caller did not
             // list it, because a concurrent `init` may have chosen it.
             let is_listed =
                 stores.iter().any(|store| store.id == founder.info.id || store.address == founder.address);
-            stores.iter().chain((!is_listed).then_some(&founder.info)).cloned().collect()
+            // The cluster starts at the lowest version of the listed stores. It must also admit the unlisted peers.
+            let lowest = discovery.voters.iter().map(|voter| voter.info.level).min().unwrap_or(0);
+            let with_version = |store: &StoreInfo| StoreInfo {
+                level: discovery.voter(store.id).map_or(store.level, |_| lowest),
+                ..store.clone()
+            };
+            stores.iter().chain((!is_listed).then_some(&founder.info)).map(with_version).collect()
         };
         self.form_with(&stores, 1, Init { cuts, replicas, ..Init::default() }, members).await.map(drop)
     }

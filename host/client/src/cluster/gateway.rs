@@ -8,6 +8,7 @@
 
 use futures_util::future::try_join;
 use nokv_percolator::unix_ms;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
@@ -172,13 +173,12 @@ impl<N: Net> Cluster<N> {
         Ok(())
     }
 
-    /// Enables [co-located rows](attached). Waits for the cluster version that supports them, which a new cluster
-    /// reaches shortly after `init`.
+    /// Enables [co-located rows](attached). Waits for the cluster version that supports them.
     ///
     /// # Errors
     /// [`ClusterError::Invalid`] if the cluster version is still too low at the deadline.
     pub async fn allow_attached(&self) -> Result<()> {
-        self.await_version(attached::LEVEL).await?;
+        self.await_version(Feature::ColocatedRows.since()).await?;
         if self.get(attached::FENCE.into()).await?.is_none() {
             self.write(vec![crate::put(attached::FENCE, "")]).await?;
         }

@@ -27,8 +27,7 @@ impl<N: Net> Cluster<N> {
         self.inner.shared_version.load(Ordering::Acquire)
     }
 
-    /// Raises the shared-state version to at least `version`. Returns false, without effect, below cluster version 5; a
-    /// new cluster reaches that shortly after `init`.
+    /// Raises the shared-state version to at least `version`. Returns false, without effect, below cluster version 5.
     ///
     /// # Errors
     /// Fails if the token may not write all keys, or the control region is unavailable until the deadline. In the

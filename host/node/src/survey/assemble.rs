@@ -50,6 +50,9 @@ impl Survey {
             facts.errors.values().max_by_key(|error| !matches!(error, ClusterError::Unreachable { .. }));
         Self {
             cluster: if facts.nodes.is_empty() { 0 } else { facts.cluster },
+            cluster_version: facts
+                .cluster_version
+                .or_else(|| facts.overview.as_ref().and(common_version(&stores))),
             stores: stores.into_values().collect(),
             regions,
             replicas: facts.overview.as_ref().map_or(stored, |overview| overview.replicas),
@@ -61,6 +64,14 @@ impl Survey {
             error: error.filter(|_| facts.nodes.is_empty()).cloned(),
         }
     }
+}
+
+/// The version that all stores support, which a running scheduler enables within a heartbeat. `None` if it depends on
+/// whether a store that is gone has been removed.
+fn common_version(stores: &BTreeMap<u64, StoreView>) -> Option<u32> {
+    let (version, is_gone) =
+        stores.values().map(|store| (store.info.level, store.state == StoreState::Gone)).min()?;
+    (!is_gone).then_some(version.max(1))
 }
 
 /// The node whose replica of the cluster map has applied the most.

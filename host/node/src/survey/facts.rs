@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::{ClusterError, OverviewAnswer, StatusAnswer, StoreInfo};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{MemberStatus, Region};
 
 #[derive(Debug, Default)]
@@ -17,6 +18,8 @@ pub(super) struct Facts {
     pub named: BTreeMap<u64, StoreInfo>,
     /// The scheduler's view, if the control region has a leader.
     pub overview: Option<OverviewAnswer>,
+    /// The cluster version, if the leader of the control region has reported it.
+    pub cluster_version: Option<u32>,
     /// Regions of the cluster map that no answering node has a replica of.
     pub located: Vec<Region>,
     /// For each region, the index that a replica must have applied to count as caught up.
@@ -69,6 +72,9 @@ impl Facts {
 
     /// Whether every node that is up can serve follower reads.
     pub fn can_probe(&self) -> bool {
-        self.nodes.values().flat_map(|node| &node.status.store).all(|info| info.level >= 2)
+        self.nodes
+            .values()
+            .flat_map(|node| &node.status.store)
+            .all(|info| Feature::FollowerReads.is_in(info.level))
     }
 }

@@ -32,6 +32,8 @@ pub use poll::Surveyor;
 pub struct Survey {
     /// The cluster id; 0 if no node that belongs to a cluster has answered.
     pub cluster: u64,
+    /// The cluster version, if it is known.
+    pub cluster_version: Option<u32>,
     /// All stores by id, including removed ones.
     pub stores: Vec<StoreView>,
     /// The known regions in key order. They do not overlap, but there may be gaps.

@@ -13,7 +13,7 @@ use nokv_client::{Bytes, Cluster, ClusterError, Net, Result, StatusAnswer, Store
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Get, Locate, Overview, Refusal, Region, Request, Status};
+use nokv_proto::v1::{Get, Locate, Overview, Post, Refusal, Region, Request, Status};
 use nokv_raftstore::group::control;
 use parking_lot::Mutex;
 
@@ -208,6 +208,11 @@ impl<N: Net> Surveyor<N> {
             return false;
         };
         facts.overview = Some(overview);
+        // An empty post returns the cluster version. It is refused to a token that may not write all keys.
+        let request = request_to(facts.cluster, &view.region, Command::Post(Post::default()));
+        if let Ok(Answer::Heard(heard)) = self.call(&leader.address, request).await {
+            facts.cluster_version = Some(heard.level).filter(|version| *version != 0);
+        }
         true
     }
 

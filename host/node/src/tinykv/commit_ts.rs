@@ -18,6 +18,7 @@
 use nokv_client::internal::Decision;
 use nokv_client::space::default_key;
 use nokv_proto::Bytes;
+use nokv_proto::features::Feature;
 use nokv_proto::pb::KeyError;
 use nokv_proto::v1::txn_status::Status;
 
@@ -26,8 +27,8 @@ use super::keys;
 use super::local_store::RequestContext;
 
 /// The cluster versions at which nodes of earlier releases may be running. Those nodes commit each key at exactly the
-/// client's timestamp, so all nodes must. A new cluster is at version 1 only until its stores have reported.
-const EXACT_LEVELS: std::ops::Range<u32> = 2..4;
+/// client's timestamp, so all nodes must. Version 1 is that of a new cluster in which a store has not reported yet.
+const EXACT_LEVELS: std::ops::Range<u32> = nokv_raftstore::rows::FORM + 1..Feature::RaisedCommits.since();
 
 /// The error for a key that is neither locked nor committed.
 pub fn not_locked() -> KeyError {

@@ -9,7 +9,8 @@
 
 use nokv_db::Result;
 use nokv_db::core::formats::redis::counters::Totals;
-use nokv_proto::spaces::{CLUSTER_VERSION, Selection};
+use nokv_proto::features::Feature;
+use nokv_proto::spaces::Selection;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::response::Answer;
@@ -24,7 +25,7 @@ const TOMBSTONES_MAX: usize = 1024;
 
 impl Group {
     pub(super) fn clear_spaces(&mut self, clear: &ClearSpaces, ctx: &StoreContext<'_>) -> Result<Answer> {
-        if ctx.level < CLUSTER_VERSION {
+        if !Feature::RedisSpaces.is_in(ctx.level) {
             return Ok(unsupported());
         }
         let &ClearSpaces { start: id, spaces, rows_up_to } = clear;

@@ -8,13 +8,11 @@
 //! 4. Round numbers start anew after a restart. Older answers cannot count, because a peer never leads a term twice.
 //! 5. Answers are counted against the membership at the time of counting, as in raft-rs.
 
+use nokv_proto::features::Feature;
 use nokv_proto::v1::Peer;
 
 use super::{Group, StoreContext};
 use crate::planted::{self, Bug};
-
-/// The first cluster version in which stores answer shared rounds.
-const MIN_CLUSTER_VERSION: u32 = 5;
 
 /// Who carries a leader's ReadIndex rounds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +58,7 @@ pub(super) struct Rounds {
 impl Group {
     /// Starts a ReadIndex round if requests wait for one.
     pub(super) fn start_round(&mut self, ctx: &StoreContext<'_>, by: ReadIndexBy) {
-        if by == ReadIndexBy::Region || ctx.level < MIN_CLUSTER_VERSION {
+        if by == ReadIndexBy::Region || !Feature::SharedReadIndex.is_in(ctx.level) {
             let raft = &mut self.raft;
             return self.reads.queue.start(|| raft.read_index());
         }

@@ -22,6 +22,7 @@ use std::sync::Arc;
 use nokv_db::{Error, Result};
 use nokv_percolator::{self as rules, FinalStatus, Rows, unix_ms};
 use nokv_proto::Bytes;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
@@ -48,8 +49,6 @@ pub(crate) use self::cache::{CacheMemory, LeaderCache};
 pub(crate) use self::range_index::ColdRanges;
 pub use self::rows::{CoprocessorRows, NeedsTransaction, Obstacle, Page};
 
-/// The lowest cluster version at which all stores can decode a transaction status record that includes a reply.
-const MIN_CLUSTER_VERSION: u32 = 2;
 /// Maximum size of a coprocessor reply, in bytes.
 const REPLY_BYTES_MAX: usize = 4 << 20;
 /// Coprocessor requests yield to a conflicting transaction for twice the duration of its failed attempt, within these
@@ -175,7 +174,7 @@ impl Group {
         }
         let declined =
             || Ok(refused(Why::Invalid("this store cannot run this coprocessor request".to_owned())));
-        let Some(evaluator) = ctx.evaluator.filter(|_| ctx.level >= MIN_CLUSTER_VERSION) else {
+        let Some(evaluator) = ctx.evaluator.filter(|_| Feature::Coprocessor.is_in(ctx.level)) else {
             return declined();
         };
         let room = self.room(ctx);

@@ -16,7 +16,8 @@ use std::task::Poll;
 use nokv_db::Result;
 use nokv_db::core::formats::{Kind, Version};
 use nokv_percolator::{Lock, Reader, blocks_read};
-use nokv_proto::spaces::{self, CLUSTER_VERSION, Selection};
+use nokv_proto::features::Feature;
+use nokv_proto::spaces::{self, Selection};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{CountKeys, KeyTotals, Value};
@@ -42,7 +43,7 @@ pub(super) struct Counting {
 }
 
 pub(super) fn unsupported() -> Answer {
-    refused(Why::Invalid(format!("this command needs cluster version {CLUSTER_VERSION}")))
+    refused(Why::Invalid(format!("this command needs cluster version {}", Feature::RedisSpaces.since())))
 }
 
 impl Group {
@@ -176,7 +177,8 @@ impl Group {
         }
         self.load_spaces(ctx)?;
         self.finish_recount()?;
-        if self.needs_count() && self.leader.counting.scan.is_none() && ctx.level >= CLUSTER_VERSION {
+        if self.needs_count() && self.leader.counting.scan.is_none() && Feature::RedisSpaces.is_in(ctx.level)
+        {
             self.complete_counters();
             let since = self.leader.overlay.tally.as_ref().map_or(0, |tally| tally.row.partial_since);
             if may_start && since <= self.applied.index() {
@@ -221,7 +223,7 @@ impl Group {
 
     /// Answers like a read at `count.at`.
     pub(super) fn count_keys(&mut self, count: &CountKeys, ctx: &StoreContext<'_>) -> Result<Answer> {
-        if ctx.level < CLUSTER_VERSION {
+        if !Feature::RedisSpaces.is_in(ctx.level) {
             return Ok(unsupported());
         }
         let tombstones = self.state().tombstones.len() as u32;

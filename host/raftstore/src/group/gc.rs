@@ -22,6 +22,7 @@ use std::task::Poll;
 use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Seq, Version};
 use nokv_percolator::{Rows, unix_ms};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::request::Command;
@@ -47,10 +48,6 @@ const HASTE_MAX: u32 = 5;
 const FULL_PASSES_MAX: u64 = 5;
 /// Deleted bytes are reported to the replicas from this amount on.
 const REPORT_BYTES_MIN: u64 = 256 << 10;
-/// The lowest cluster version at which stores use that report.
-const REPORT_CLUSTER_VERSION: u32 = 5;
-/// The lowest cluster version at which the progress is replicated.
-const PROGRESS_CLUSTER_VERSION: u32 = 7;
 /// Maximum number of old locks in one region report.
 const LOCKS_REPORTED_MAX: usize = 16;
 
@@ -135,7 +132,7 @@ impl Group {
     pub(super) fn propose_safe_point(&mut self, from: u64, outcomes_from: u64, ctx: &StoreContext<'_>) {
         // ORDER: propose the pending deletes first. If they are dropped, so is the progress that they stand for.
         self.propose_change();
-        let gc_progress = (ctx.level >= PROGRESS_CLUSTER_VERSION && self.gc.seen > 0)
+        let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.seen > 0)
             .then_some(GcProgress { seen: self.gc.seen, expires_at: self.gc.expires_at });
         let (state, collected_bytes) = (self.applied.state(), self.gc.bytes_to_report());
         if (from > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
@@ -264,7 +261,7 @@ impl Group {
             self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
             (self.gc.seen, self.gc.seen_seq) = (pass.oldest_lock, pass.findings.seqs.next);
         }
-        if ctx.level >= REPORT_CLUSTER_VERSION {
+        if Feature::GcReports.is_in(ctx.level) {
             self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
         }
         if pass.families.is_empty() {

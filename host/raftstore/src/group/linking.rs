@@ -4,6 +4,7 @@ use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
 use nokv_percolator::{Change, FinalStatus, Lock, Rows};
 use nokv_proto::Bytes;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::Commit;
 
 use super::evaluate::{Evaluation, push_op};
@@ -21,7 +22,7 @@ pub(super) struct Linking<'a, 'b> {
 
 impl<'a, 'b> Linking<'a, 'b> {
     pub(super) fn new(rows: &'a mut Evaluation<'b>, command: &'a Commit, cluster_version: u32) -> Self {
-        let links = cluster_version >= links::MIN_CLUSTER_VERSION;
+        let links = Feature::CommitLinks.is_in(cluster_version);
         Self {
             rows,
             start: command.start,

@@ -10,12 +10,11 @@
 //! 2. That costs the writer three round trips, so only a region that is read often and written rarely admits untimed
 //!    reads. The clock decides nothing else.
 
+use nokv_proto::features::Feature;
 use nokv_proto::v1::request::Command;
 
 use super::{Group, StoreContext};
 
-/// The lowest cluster version at which all stores know untimed reads.
-const MIN_CLUSTER_VERSION: u32 = 5;
 /// Untimed reads are admitted after this many reading requests, and this long, without a one-phase write. The time
 /// also lets a challenged writer come back before it can be challenged again.
 const READS_MIN: u32 = 64;
@@ -36,7 +35,7 @@ pub(super) struct UntimedReads {
 impl Group {
     /// Whether the region admits untimed reads now.
     pub(super) const fn admits_untimed_reads(&self, ctx: &StoreContext<'_>) -> bool {
-        ctx.level >= MIN_CLUSTER_VERSION
+        Feature::UntimedReads.is_in(ctx.level)
             && self.timestamps.untimed.reads >= READS_MIN
             && ctx.now.mono_ms >= self.timestamps.untimed.written_ms + QUIET_MS
     }

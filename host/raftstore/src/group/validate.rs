@@ -2,6 +2,7 @@
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
 use nokv_percolator as rules;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::{self, Request};
@@ -40,7 +41,10 @@ impl Room {
 impl Group {
     pub(super) fn check(&self, request: &Request, ctx: &StoreContext<'_>) -> std::result::Result<(), Why> {
         let is_read = matches!(request.command, Some(Command::Get(_) | Command::Scan(_)));
-        let follows = request.any_replica && is_read && ctx.level >= 2 && self.raft.leader().is_some();
+        let follows = request.any_replica
+            && is_read
+            && Feature::FollowerReads.is_in(ctx.level)
+            && self.raft.leader().is_some();
         let leads = self.raft.role() == Role::Leader;
         if !leads && !follows {
             return Err(self.not_leader());

@@ -2,10 +2,11 @@
 //! done, so each call takes only the next step.
 
 use nokv_proto::Bytes;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{MoveLeader, MoveReplica, Peer};
 
 use super::plan::Action;
-use super::{MIN_CLUSTER_VERSION, OPERATOR_COOLDOWN_MS, Scheduler};
+use super::{OPERATOR_COOLDOWN_MS, Scheduler};
 use crate::group::control::CONTROL_BYTE;
 use crate::limits::{BOUNDARY_BYTES_MAX, REGIONS_MAX};
 
@@ -46,7 +47,7 @@ impl Scheduler {
 
     /// Asks for `region` to be merged into its left neighbour.
     pub fn merge(&mut self, region: u64, now_ms: u64) -> AdminStatus {
-        if self.cluster_version == 1 {
+        if self.cluster_version != 0 && !Feature::Merges.is_in(self.cluster_version) {
             return AdminStatus::Invalid("merging regions needs cluster version 2: finish the upgrade");
         }
         let Some(status) = self.regions.get_mut(&region) else {
@@ -121,7 +122,7 @@ impl Scheduler {
     /// undo it.
     fn submit(&mut self, region: u64, action: Action, now_ms: u64) -> AdminStatus {
         if let Some(status) = self.regions.get(&region).filter(|status| {
-            self.cluster_version >= MIN_CLUSTER_VERSION && status.admin_cooldown_until <= now_ms
+            Feature::Scheduling.is_in(self.cluster_version) && status.admin_cooldown_until <= now_ms
         }) {
             let (leader, known) = (status.leader, status.region.clone());
             if let Some(what) = self.operator_action(action, &known) {

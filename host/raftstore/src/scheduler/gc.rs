@@ -4,10 +4,11 @@
 //! the whole cluster is [`SHORT_HISTORY_MS`]. Snapshot pins hold the safe point back as always.
 
 use nokv_percolator::unix_ms;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Beat, Order};
 
-use super::{MIN_CLUSTER_VERSION, REPORT_MS, RegionStatus, Scheduler, StoreStatus};
+use super::{REPORT_MS, RegionStatus, Scheduler, StoreStatus};
 use crate::garbage::SHORT_OF_SPACE_RESERVES;
 use crate::group::StoreContext;
 use crate::group::control::{PIN_GRACE_MS, REGION};
@@ -82,7 +83,7 @@ impl Scheduler {
             status.report.clean && !(1..=unix_ms(readable_from)).contains(&status.report.expires_at)
         };
         // A safe point of 0 changes nothing, and sending it would delay the next one.
-        if self.cluster_version < MIN_CLUSTER_VERSION
+        if !Feature::Scheduling.is_in(self.cluster_version)
             || readable_from == 0
             || self
                 .safe_point_sent_ms
@@ -95,7 +96,9 @@ impl Scheduler {
         // Each region reports a timestamp (`settled`) below which its keys have no transaction locks. That stays true
         // across splits and merges. The minimum holds for the whole cluster only if the reports cover every key.
         let settled = regions().map(|status| status.report.settled).min();
-        let outcomes_from = settled.filter(|_| ctx.level >= 2 && self.knows_all_regions()).unwrap_or(0);
+        let outcomes_from = settled
+            .filter(|_| Feature::StatusRecordGc.is_in(ctx.level) && self.knows_all_regions())
+            .unwrap_or(0);
         let operators = regions().map(|status| status.new_operator(What::ReadableFrom(readable_from)));
         self.operators
             .extend(operators.map(|(store, operator)| (store, Order { outcomes_from, ..operator })));

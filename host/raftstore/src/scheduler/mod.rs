@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use nokv_proto::Bytes;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::{
     Beat, Epoch, IdRange, LostPeer, NewMembers, Order, OverviewAnswer, Peer, Region, RegionOverview,
@@ -48,8 +49,6 @@ const MOVE_MS: u64 = 300_000;
 /// The scheduler reserves `IDS` ids at a time for new peers and regions, when fewer than `IDS_MIN` are left.
 const IDS: u32 = 1024;
 const IDS_MIN: u64 = 64;
-/// The lowest cluster version at which all stores can apply admin entries such as splits.
-const MIN_CLUSTER_VERSION: u32 = 1;
 
 #[derive(Debug, Default)]
 struct StoreStatus {
@@ -424,7 +423,7 @@ impl Scheduler {
             stores.iter().filter(|store| !is_given_up(store)).map(|store| store.level).min().unwrap_or(0);
         // A new scheduler waits briefly for heartbeats from all stores.
         let is_new = self.since_ms.is_none_or(|since| now_ms < since + REPORT_MS);
-        if self.cluster_version < MIN_CLUSTER_VERSION
+        if !Feature::Scheduling.is_in(self.cluster_version)
             || is_new && !(self.stores.len() >= stores.len() && self.knew_all_regions)
         {
             return;
@@ -437,8 +436,11 @@ impl Scheduler {
                 .or_insert(StoreStatus { at_ms: last.mono_ms, ..StoreStatus::default() });
         }
         let healing = self.healing(&views, now_ms);
-        let partners =
-            if ctx.level >= 2 { self.begin_merges(&views, &healing.merges, now_ms) } else { BTreeMap::new() };
+        let partners = if Feature::Merges.is_in(ctx.level) {
+            self.begin_merges(&views, &healing.merges, now_ms)
+        } else {
+            BTreeMap::new()
+        };
         for status in self.regions.values_mut() {
             status
                 .transferee

@@ -178,7 +178,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             batch.clear();
             self.log.retention.applied(peer, seq, last.index, true);
             if region == control::REGION {
-                self.raise_cluster_version(control::map::cluster_version(&self.db)?)?;
+                self.reload_cluster_version()?;
                 self.clock.raise_limit(control::time_limit(&self.db)?);
                 self.reload_settings()?;
             }

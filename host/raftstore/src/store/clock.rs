@@ -20,6 +20,7 @@
 use std::collections::BTreeMap;
 
 use nokv_db::{MemIndex, Result, Vfs};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{ClockReading, StoreState, TimeWindow};
 
@@ -46,8 +47,6 @@ const WITNESS_MS: u64 = 3000;
 /// How many milliseconds a command's timestamp may exceed the store's estimate of cluster time. A bogus future
 /// timestamp would make writes wait until that time.
 const LEAD_MS: u64 = 500;
-/// The first cluster version in which all leaders send clock readings.
-const MIN_CLUSTER_VERSION: u32 = 4;
 
 /// A store's estimate of cluster time.
 #[derive(Debug, Default)]
@@ -88,7 +87,7 @@ impl Clock {
     /// Returns the highest timestamp that a command may carry now: slightly ahead of the estimated cluster time. There
     /// is no bound without an estimate, or in older cluster versions.
     pub fn timestamp_bound(&self, mono_ms: u64, cluster_version: u32) -> u64 {
-        let estimate = self.reading(mono_ms).filter(|_| cluster_version >= MIN_CLUSTER_VERSION);
+        let estimate = self.reading(mono_ms).filter(|_| Feature::ClockOffset.is_in(cluster_version));
         estimate.map_or(u64::MAX, |estimate| (estimate.time_ms + LEAD_MS) << control::COUNTER_BITS)
     }
 

@@ -6,20 +6,38 @@
 //! 1. A store writes the new version to its disk before it applies anything that needs it. An older release then
 //!    refuses to open that disk.
 //! 2. Messages from a store that does not support the cluster version are ignored.
+//! 3. A new cluster has its version before it issues a timestamp, provided that `init` has reached all of its stores.
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
-use nokv_proto::v1::StoreIdentity;
+use nokv_proto::v1::{StoreIdentity, StoreInfo};
 
 use super::Store;
+use crate::group::control;
 use crate::rows;
 
-/// The highest cluster version that this build supports. `region.proto` lists the features of each version.
-pub const CLUSTER_VERSION: u32 = 7;
+/// The highest cluster version that this build supports.
+pub const CLUSTER_VERSION: u32 = nokv_proto::features::NEWEST_VERSION;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the cluster version as far as this store knows: the highest version that all stores support.
     pub const fn cluster_version(&self) -> u32 {
         self.cluster_version
+    }
+
+    /// Returns the version at which this store founds a cluster of `stores`.
+    pub(super) fn initial_cluster_version(&self, stores: &[StoreInfo]) -> u32 {
+        stores.iter().map(|store| store.level).fold(self.info().level, u32::min).max(rows::FORM)
+    }
+
+    /// Adopts the control region's version. Call after applying its entries, and before raising the timestamp limit.
+    pub(super) fn reload_cluster_version(&mut self) -> Result<()> {
+        let mut version = control::map::cluster_version(&self.db)?;
+        // A promoted database was founded offline, where the version that its node would advertise was unknown.
+        let is_new_and_alone = self.clock.limit() == 0 && self.others().next().is_none();
+        if is_new_and_alone && control::map::stores(&self.db)?.len() == 1 {
+            version = version.max(self.info().level);
+        }
+        self.raise_cluster_version(version).map(drop)
     }
 
     /// Raises the cluster version to `level`. Returns false if this build does not support it, or the engine cannot

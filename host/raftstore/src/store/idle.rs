@@ -12,6 +12,7 @@
 //! reply.
 
 use nokv_db::{MemIndex, Vfs};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::Idle;
 use nokv_proto::v1::group_message::Note;
 
@@ -51,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     fn may_idle(&self, region: u64) -> bool {
-        self.cluster_version >= 2
+        Feature::Hibernation.is_in(self.cluster_version)
             && self.groups.get(&region).is_some_and(|group| group.may_idle(|store| self.is_silent(store)))
     }
 

@@ -6,7 +6,7 @@
 //! | step | state after a crash |
 //! |---|---|
 //! | a. each store flushes its vote for the founder | empty stores; the next `init` elects the same founder |
-//! | b. the founder flushes one batch: first replicas, region map, cluster, store and disk ids | the cluster exists |
+//! | b. the founder flushes one batch: first replicas, region map, cluster version, and cluster, store and disk ids | the cluster exists |
 //! | c. the replicas start | the cluster exists; the replicas start at the next open |
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
@@ -179,7 +179,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             rows::put_applied(&mut batch, peer.id, &applied)?;
             states.push((state, peer.id));
         }
-        self.belong_to(init.cluster, batch)?;
+        let version = self.initial_cluster_version(&init.stores);
+        control::map::first_cluster_version(version, &mut batch)?;
+        self.belong_to(init.cluster, version, batch)?;
         for (state, peer) in states {
             let members = state.members.clone().unwrap_or_default();
             let options = self.options.raft.clone();

@@ -201,7 +201,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // ORDER: write the sender's address in the same batch as this store's cluster id, so that every cluster
             // member always knows another member's address.
             sender.iter().try_for_each(|sender| rows::put_store(&mut batch, sender))?;
-            self.belong_to(from.cluster, batch)?;
+            self.belong_to(from.cluster, rows::FORM, batch)?;
             if let Some(sender) = sender {
                 self.directory.add_member(sender);
             }
@@ -232,9 +232,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(true)
     }
 
-    /// Joins `cluster`: durably writes the cluster id, store id and disk id, atomically with `batch`.
-    pub(super) fn belong_to(&mut self, cluster: u64, mut batch: WriteBatch) -> Result<()> {
-        let identity = StoreIdentity { form: rows::FORM, cluster, store: self.options.id, disk: self.disk() };
+    /// Joins `cluster`: durably writes its id and version, the store id and disk id, atomically with `batch`.
+    pub(super) fn belong_to(&mut self, cluster: u64, version: u32, mut batch: WriteBatch) -> Result<()> {
+        let identity = StoreIdentity { form: version, cluster, store: self.options.id, disk: self.disk() };
         rows::put_identity(&mut batch, &identity)?;
         let own =
             KnownStore { store: identity.store, disk: identity.disk, address: self.options.address.clone() };
@@ -249,6 +249,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // member.
         self.db.flush()?;
         self.identity = Some(identity);
+        self.cluster_version = version;
         self.directory.addresses.mark_stored(own);
         Ok(())
     }

@@ -3,6 +3,7 @@
 
 use nokv_db::{MemIndex, Vfs};
 use nokv_proto::Message;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{GroupMessage, RaftBatch, RaftMessage, Region};
 
 use super::contacts::Checks;
@@ -10,15 +11,13 @@ use super::{Outbox, Store};
 use crate::group::{Group, Now};
 use crate::limits::BATCH_BYTES;
 
-/// The first cluster version in which Raft messages omit what the receiver knows.
-const BRIEF_CLUSTER_VERSION: u32 = 5;
 /// Upper bounds on the encoded bytes of a message without range and entries, and of an entry without its payloads.
 const MESSAGE_BYTES: usize = 192;
 const ENTRY_BYTES: usize = 48;
 
 /// Returns the range to send with a group's `message`, from which the receiver can create its replica.
 pub(super) fn range_for(group: &Group, message: &RaftMessage, level: u32) -> Option<Region> {
-    let is_needed = level < BRIEF_CLUSTER_VERSION || !group.raft().is_for_known_replica(message);
+    let is_needed = !Feature::BriefRaftMessages.is_in(level) || !group.raft().is_for_known_replica(message);
     is_needed.then(|| range_of(group.region()))
 }
 

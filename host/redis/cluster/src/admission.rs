@@ -4,10 +4,11 @@
 use nokv_client::PAIR_BYTES_MAX;
 use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, Head, Kind, NAME_BYTES_MAX, chunked};
 use nokv_proto::attached;
+use nokv_proto::features::Feature;
 use nokv_redis::rdb::Element;
 use nokv_redis::store::field_expiry::first_of;
 
-use crate::rows::{PACKED_VERSION, is_optimized, owner_of};
+use crate::rows::{is_optimized, owner_of};
 
 /// The overhead that the cluster client adds to key and value when it checks the size limit.
 const MUTATION_BYTES: usize = 32;
@@ -20,9 +21,9 @@ pub fn required_version(key: &[u8], meta: u32, value: &[u8]) -> u32 {
     let has_stale_rows = matches!(Kind::from_byte(kind), Some(Kind::List | Kind::Stream))
         && Head::decode(head).is_ok_and(|head| head.has(Head::STALE_ROWS));
     if has_stale_rows || is_optimized(key, meta, value) {
-        return PACKED_VERSION;
+        return Feature::OptimizedFormat.since();
     }
-    first_of(kind, head).map_or(0, |_| crate::field_expiry::CLUSTER_VERSION)
+    first_of(kind, head).map_or(0, |_| Feature::FieldExpiry.since())
 }
 
 /// Checks the size of a row. A chunked string counts with its length, because commands also write it whole.

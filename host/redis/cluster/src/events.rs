@@ -18,16 +18,18 @@ use std::sync::atomic::Ordering;
 use futures_util::future::{Either, select};
 use nokv_client::{Bytes, Cluster, ClusterError, Net};
 use nokv_proto::attached;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{self, Listen, Member, Notice, Post};
-use nokv_redis::internal::{Later, Peer};
+use nokv_redis::internal::{ClusterVersion, Later, Peer};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
-use crate::field_expiry::{self, MARKER};
+use crate::field_expiry::MARKER;
 use crate::layout::Layout;
 use crate::messages::{self, BusEvent, BusUpdate};
 use crate::packing;
 use crate::services::{Bus, Releases};
+use crate::version::VersionWatch;
 
 /// An event that has been on a live bus for this long is assumed to have reached all receivers.
 const REPOST_MS: u64 = 3000;
@@ -44,15 +46,13 @@ const ANSWERS_MAX: usize = 16;
 const GATHER_MS: u64 = 3000;
 /// The term of the first possible bus. A region starts in term 1 without a leader, so no bus precedes this one.
 const FIRST_BUS_TERM: u64 = 2;
-/// The cluster version from which a change of the shared state holds at all gateways at once.
-const SHARED_STATE_LEVEL: u32 = 5;
 /// How long the last sequence number of a silent sender is remembered.
 const SENDER_MS: u64 = 600_000;
 /// The backoff after a failed request, and the minimum interval between two warnings.
 const PAUSE_MS: u64 = 1000;
 /// The timeout of one attempt to enable co-located rows in the cluster.
 const ALLOW_MS: u64 = 2000;
-/// How long a command waits for the cluster version of field expiry, which a new cluster reaches shortly after `init`.
+/// How long a command waits for the cluster version of field expiry, which a cluster reaches shortly after its upgrade.
 const VERSION_WAIT_MS: u64 = 8000;
 
 #[derive(Default)]
@@ -106,6 +106,7 @@ struct Shared<N: Net> {
     member_info: Mutex<Bytes>,
     member_info_changed: Notify,
     releases: Mutex<Releases>,
+    version: VersionWatch,
     /// Passes bus responses to the Redis server. The background tasks exit when this channel closes.
     answers: mpsc::Sender<BusUpdate>,
 }
@@ -128,6 +129,7 @@ impl<N: Net> EventBus<N> {
             member_info,
             member_info_changed,
             releases,
+            version: VersionWatch::default(),
             answers,
         });
         Self { shared, answers: Arc::new(receiver.into()) }
@@ -168,8 +170,7 @@ impl<N: Net> EventBus<N> {
             let card = card.unwrap_or_else(|| messages::write_member_info(&Peer::default()));
             let member = Some(Member { id: *id, card });
             let response = cluster.listen(Listen { member, ..inbox.position.clone() }).await?;
-            let (has_version, now_ms) =
-                (response.level >= field_expiry::CLUSTER_VERSION, cluster.net().now_ms());
+            let (has_version, now_ms) = (Feature::FieldExpiry.is_in(response.level), cluster.net().now_ms());
             inbox.take(response, now_ms);
             permission.update(has_version && inbox.older.is_empty(), inbox.has_gathered(now_ms));
             if now_ms >= deadline_ms {
@@ -210,6 +211,10 @@ impl<N: Net> Bus for EventBus<N> {
 
     fn releases(&self) -> Releases {
         *self.shared.releases.lock()
+    }
+
+    fn cluster_version(&self) -> Option<ClusterVersion> {
+        self.shared.version.get()
     }
 }
 
@@ -282,16 +287,18 @@ impl<N: Net> Shared<N> {
             let has_older =
                 response.members.iter().any(|member| !member.card.ends_with(messages::KNOWS_ROLE));
             let (level, response) = (response.level, inbox.take(response, now_ms));
-            let all_know = level >= field_expiry::CLUSTER_VERSION && inbox.older.is_empty();
+            self.version.update(&self.cluster, level);
+            let all_know = Feature::FieldExpiry.is_in(level) && inbox.older.is_empty();
             self.layout.field_expiry.update(all_know, inbox.has_gathered(now_ms));
-            let all_pack = level >= packing::CLUSTER_VERSION && inbox.without_packing.is_empty();
+            let all_pack = Feature::OptimizedFormat.is_in(level) && inbox.without_packing.is_empty();
             self.layout.packing.update(all_pack, inbox.has_gathered(now_ms));
-            if level >= nokv_proto::spaces::CLUSTER_VERSION && !std::mem::replace(&mut has_counted, true) {
+            if Feature::RedisSpaces.is_in(level) && !std::mem::replace(&mut has_counted, true) {
                 // Regions keep counters from the first request on. If this one fails, the next `INFO` is the first.
                 let totals = crate::counts::totals(self.cluster.clone());
                 self.cluster.net().spawn(Box::pin(async { drop(totals.await) }));
             }
-            let is_known = level >= attached::LEVEL && inbox.members.values().all(|(_, knows)| *knows);
+            let is_known =
+                Feature::ColocatedRows.is_in(level) && inbox.members.values().all(|(_, knows)| *knows);
             if is_known && !is_allowed && asks_at_ms <= now_ms {
                 // Use a timeout, so that an unavailable region does not delay event delivery for long.
                 let (allow, pause) =
@@ -305,7 +312,7 @@ impl<N: Net> Shared<N> {
             *self.releases.lock() = match () {
                 () if has_older => Releases::OlderGateway,
                 () if !inbox.has_gathered(now_ms) => Releases::Unknown,
-                () if level < SHARED_STATE_LEVEL => Releases::OlderNodes,
+                () if !Feature::SharedState.is_in(level) => Releases::OlderNodes,
                 () => Releases::Current,
             };
             if let Some(response) = response {

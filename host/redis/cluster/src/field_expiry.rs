@@ -1,6 +1,6 @@
 //! Decides when a cluster may store hashes with field expiries. Earlier releases cannot read them.
 //!
-//! 1. All stores must support [`CLUSTER_VERSION`], and all gateways on the message bus must announce [`MARKER`].
+//! 1. All stores must support `Feature::FieldExpiry`, and all gateways on the message bus must announce [`MARKER`].
 //! 2. A leader gives a hash its first field expiry only if the gateway's request starts with [`MARKER`]. Otherwise the
 //!    command falls back to a transaction, which waits for the answer.
 
@@ -8,9 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use nokv_redis::store::backend::{Stored, Table};
 use nokv_redis::store::field_expiry::first_of;
-
-/// The cluster version that introduced field expiry.
-pub(crate) const CLUSTER_VERSION: u32 = 5;
 
 /// The protobuf field 31 with the value `true`. It is written first in a `RedisCard` or `RedisProgram`, and decoders
 /// skip it.

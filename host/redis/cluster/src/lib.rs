@@ -54,6 +54,7 @@ mod sample;
 mod services;
 mod snapshots;
 mod units;
+mod version;
 mod view;
 
 pub use evaluator::Commands;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use nokv_client::Span;
 use nokv_db::Result;
-use nokv_redis::internal::{Later, Peer, UnitBatch, UnitReport};
+use nokv_redis::internal::{ClusterVersion, Later, Peer, UnitBatch, UnitReport};
 use nokv_redis::store::backend::Backend;
 use nokv_redis_data::unit::{SpaceKey, Unit};
 
@@ -122,6 +122,9 @@ pub trait Bus {
 
     /// The last known releases of the other members.
     fn releases(&self) -> Releases;
+
+    /// The last known cluster version.
+    fn cluster_version(&self) -> Option<ClusterVersion>;
 }
 
 /// The changes of all keys of a cluster, in commit order.

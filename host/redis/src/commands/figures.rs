@@ -20,6 +20,12 @@ pub(super) fn server(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("redis_git_dirty:0"));
     line(out, format_args!("redis_build_id:{}", env!("CARGO_PKG_VERSION")));
     line(out, format_args!("nokv_version:{}", env!("CARGO_PKG_VERSION")));
+    if let Some(version) = state.remote_statistics().and_then(|remote| remote.cluster_version) {
+        let stores: Vec<String> = version.held_back_by.iter().map(u64::to_string).collect();
+        line(out, format_args!("nokv_cluster_version:{}", version.current));
+        line(out, format_args!("nokv_cluster_version_supported:{}", version.supported));
+        line(out, format_args!("nokv_cluster_version_held_back_by:{}", stores.join(" ")));
+    }
     line(out, format_args!("redis_mode:standalone"));
     let release = read_proc("/proc/sys/kernel/osrelease");
     let system = release

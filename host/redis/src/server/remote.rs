@@ -235,6 +235,18 @@ pub struct Statistics {
     pub follower: Option<String>,
     /// For how long the store has not answered.
     pub silence_ms: u64,
+    /// `None` until the store has reported it.
+    pub cluster_version: Option<ClusterVersion>,
+}
+
+/// The progress of a cluster's upgrade.
+pub struct ClusterVersion {
+    /// The version in use.
+    pub current: u32,
+    /// The highest version that this server supports.
+    pub supported: u32,
+    /// The ids of the stores that keep the version from rising.
+    pub held_back_by: Vec<u64>,
 }
 
 /// The keys of one key space.

@@ -1,5 +1,7 @@
 //! The checks that need the complete history of a simulation run, or access to the stores' internal state.
 
+use nokv_proto::features::Feature;
+
 use super::client::Client;
 use super::{Part, STALL_MS_MAX, Simulation, Violation};
 use crate::history::{OpKind, is_linearizable, lists};
@@ -36,7 +38,8 @@ impl Simulation {
         // resolve the locks that they encounter.
         let world = &self.clients.world;
         let is_short = self.plan.has(Part::ShortHistory);
-        let sweeps = is_short && world.running().all(|store| store.cluster_version() >= 2);
+        let sweeps =
+            is_short && world.running().all(|store| Feature::StatusRecordGc.is_in(store.cluster_version()));
         if is_short && !sweeps {
             self.upgrade_all();
         }

@@ -40,6 +40,21 @@ impl FileStore {
         failure(&self.dir, error)
     }
 
+    /// Adds the format of the Redis data to `stats`. In a node's directory, the cluster version determines it.
+    fn add_format(&self, stats: &mut Json) -> nokv_db::Result<()> {
+        if self.db.cf(NODE_FAMILY).is_some() {
+            #[cfg(feature = "cluster")]
+            if let Some(identity) = nokv_raftstore::rows::identity(&self.db)? {
+                stats["cluster_version"] = identity.form.into();
+            }
+            return Ok(());
+        }
+        let row = self.db.cf(redis::FAMILY_SYSTEM).map(|cf| self.db.get_cf(cf, redis::SYSTEM_SPACES));
+        let is_optimized = row.transpose()?.flatten().is_some_and(|row| redis::packed::is_allowed_by(&row));
+        stats["redis_format"] = json!(if is_optimized { "optimized" } else { "compatible" });
+        Ok(())
+    }
+
     /// If the meta byte marks a Redis collection, whose elements are stored separately, returns the name of its type.
     fn collection(&self, meta: u8) -> Option<&'static str> {
         let name = match Kind::from_byte(meta)? {
@@ -211,8 +226,10 @@ impl Store for FileStore {
         let stats = self.db.stats();
         // In a read-only open, counters would describe this command instead of the database's owner, so omit them.
         let stats = if self.db.options().read_only { stats.of_files() } else { stats };
-        serde_json::to_value(stats)
-            .map_err(|e| Failure::new(format!("statistics cannot be shown ({e})"), &self.dir, ""))
+        let mut stats = serde_json::to_value(stats)
+            .map_err(|e| Failure::new(format!("statistics cannot be shown ({e})"), &self.dir, ""))?;
+        self.add_format(&mut stats).map_err(|e| self.fail(&e))?;
+        Ok(stats)
     }
 
     fn regions(&self) -> Result<Json> {

@@ -78,6 +78,11 @@ pub fn cluster_version(data: &dyn Data) -> Result<u32> {
     Ok(u32::try_from(number(data, CLUSTER_VERSION)?).unwrap_or(u32::MAX))
 }
 
+/// Adds the version of a new cluster to `batch`.
+pub(crate) fn first_cluster_version(version: u32, batch: &mut WriteBatch) -> Result<()> {
+    batch.put(CfId::DEFAULT, CLUSTER_VERSION, &u64::from(version).to_le_bytes())
+}
+
 /// Appends the operation that stores a new cluster version to `ops`.
 pub fn set_cluster_version(cluster_version: u32, ops: &mut Vec<u8>) {
     put(ops, CLUSTER_VERSION, &u64::from(cluster_version).to_le_bytes());

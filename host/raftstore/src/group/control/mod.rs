@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
@@ -44,10 +45,6 @@ pub const REGION: u64 = 1;
 pub const CONTROL_BYTE: u8 = 0;
 const IDS: &[u8] = &[CONTROL_BYTE, b'i'];
 const SHARED_VERSION: &[u8] = &[CONTROL_BYTE, b'g'];
-/// The lowest cluster version at which every possible leader returns the shared-state version with its timestamps.
-const ANNOUNCE_CLUSTER_VERSION: u32 = 5;
-/// The lowest cluster version at which every store follows the cluster settings, and at which store ids are allocated.
-const SETTINGS_CLUSTER_VERSION: u32 = 5;
 
 /// The first id that the allocator issues. Lower ids are reserved for the regions and peers that `init` creates.
 pub const FIRST_ID: u64 = 1000;
@@ -84,12 +81,12 @@ fn optional_number(data: &dyn Data, key: &[u8]) -> Result<Option<u64>> {
     Ok(Some(u64::from_le_bytes(bytes)))
 }
 
-/// The status of a command that needs [`SETTINGS_CLUSTER_VERSION`] before the cluster has reached it. A new or newly
+/// The status of a command that needs [`Feature::Settings`] before the cluster has reached it. A newly
 /// upgraded cluster is about to reach it, so there the client only has to wait.
 fn below_settings_version(data: &dyn Data) -> Result<AdminStatus> {
     let states = map::states(data)?;
     let is_old = |store: &StoreInfo| {
-        (1..SETTINGS_CLUSTER_VERSION).contains(&store.level)
+        (1..Feature::Settings.since()).contains(&store.level)
             && states.get(&store.id) != Some(&v1::StoreState::Gone)
     };
     Ok(match map::stores(data)?.iter().any(is_old) {
@@ -148,9 +145,11 @@ impl Control {
 
     /// Appends to `ops` a write that raises the shared-state version, unless it has already reached `version`.
     pub(super) fn announce(&mut self, version: u64, ctx: &StoreContext<'_>, ops: &mut Vec<u8>) -> Answer {
-        if ctx.level < ANNOUNCE_CLUSTER_VERSION {
-            let why =
-                format!("this command needs cluster version {ANNOUNCE_CLUSTER_VERSION}: upgrade all nodes");
+        if !Feature::SharedState.is_in(ctx.level) {
+            let why = format!(
+                "this command needs cluster version {}: upgrade all nodes",
+                Feature::SharedState.since()
+            );
             return refused(Why::Invalid(why));
         }
         if version > self.shared_version {
@@ -302,7 +301,7 @@ impl Control {
                 };
                 return Ok(Some(Answer::OverviewAnswer(v1::OverviewAnswer { replicas, ..overview })));
             }
-            Command::Configure(_) | Command::NewStoreId(_) if ctx.level < SETTINGS_CLUSTER_VERSION => {
+            Command::Configure(_) | Command::NewStoreId(_) if !Feature::Settings.is_in(ctx.level) => {
                 below_settings_version(ctx.data)?
             }
             Command::Configure(change) => {

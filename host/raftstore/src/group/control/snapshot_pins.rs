@@ -12,6 +12,7 @@
 use nokv_db::core::formats::{CfId, Kind, Version};
 use nokv_db::{Error, Result};
 use nokv_percolator::unix_ms;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::Held;
 
 use super::{CONTROL_BYTE, COUNTER_BITS, number, put};
@@ -23,7 +24,8 @@ use crate::limits::SNAPSHOT_PIN_MS_MAX;
 const PINS: &[u8] = &[CONTROL_BYTE, b'h'];
 const SLOW_UNTIL: &[u8] = &[CONTROL_BYTE, b'u'];
 /// The cluster versions at which a leader may let clients wait longer than [`REPORT_MS_MAX`]. A new cluster skips them.
-const SLOW_CLUSTER_VERSIONS: std::ops::Range<u32> = 2..5;
+const SLOW_CLUSTER_VERSIONS: std::ops::Range<u32> =
+    crate::rows::FORM + 1..Feature::FrequentPinReports.since();
 /// Minimum lease of a snapshot pin, in milliseconds. It outlasts an election and some retries even if the GC lifetime
 /// is short.
 const LEASE_MS_MIN: u64 = 15_000;
@@ -55,7 +57,7 @@ impl ReportPace {
     }
 
     pub const fn is_fast(self, now: u64, ctx: &StoreContext<'_>) -> bool {
-        ctx.level >= SLOW_CLUSTER_VERSIONS.end && unix_ms(now) >= self.slow_until_ms
+        Feature::FrequentPinReports.is_in(ctx.level) && unix_ms(now) >= self.slow_until_ms
     }
 }
 

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use nokv_db::{Error, Result};
 use nokv_percolator::unix_ms;
 use nokv_proto::Message;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{TimeRange, TimeWindow};
 
 use super::{CONTROL_BYTE, COUNT_MAX, COUNTER_BITS, number, put};
@@ -50,8 +51,6 @@ const BOUND_MS: u64 = 3002;
 /// times that clients read back.
 const OFFSET_ERROR_MS: u64 = 250;
 const OFFSET_DELAY_MS: u64 = 1500;
-/// The lowest cluster version at which the clock offset may be non-zero.
-const OFFSET_CLUSTER_VERSION: u32 = 4;
 
 /// The last applied timestamp window. A window written by an earlier release has term 0.
 ///
@@ -234,7 +233,7 @@ impl Oracle {
     fn offset(&mut self, time_ms: u64, wall_ms: u64) -> i64 {
         let (offset, measured) = (self.window.clock_offset_ms, wall_ms.wrapping_sub(time_ms).cast_signed());
         let may_change =
-            self.cluster_version >= OFFSET_CLUSTER_VERSION && !planted::is(Bug::ClockCorrectionsAreIgnored);
+            Feature::ClockOffset.is_in(self.cluster_version) && !planted::is(Bug::ClockCorrectionsAreIgnored);
         if !may_change || measured.abs_diff(offset) < OFFSET_ERROR_MS {
             self.offset_wrong_since = None;
             return offset;

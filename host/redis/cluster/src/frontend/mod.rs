@@ -298,6 +298,7 @@ impl Remote for Frontend {
             data_bytes: self.cluster_size(),
             follower: self.follower.borrow().clone(),
             silence_ms: self.silence_ms(),
+            cluster_version: self.router.bus().cluster_version(),
         }
     }
 

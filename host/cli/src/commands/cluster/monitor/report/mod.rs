@@ -13,6 +13,7 @@ use crate::output::units::{Unit, amount, whole_seconds};
 
 pub(crate) mod activity;
 mod lists;
+mod version;
 mod warnings;
 
 /// A survey, and the ways to show it.
@@ -267,6 +268,8 @@ impl Report {
             "free_bytes_min": in_service.filter_map(|store| store.free_bytes).min(),
             "sick": self.ids(|store| disk_problem(store).is_some()),
             "no_data": self.ids(|store| store.info.no_data),
+            "cluster_version": self.0.cluster_version,
+            "cluster_version_held_back_by": self.version_held_back_by(),
         })
     }
 
@@ -305,6 +308,7 @@ impl Report {
         )?;
         writeln!(out, "{}", self.tolerance())?;
         self.caveats().iter().try_for_each(|caveat| writeln!(out, "{caveat}"))?;
+        self.version_text().iter().try_for_each(|version| writeln!(out, "{version}"))?;
         let problems = [self.problems(), self.warnings(), self.wrong_clocks()].concat();
         if problems.is_empty() {
             return writeln!(out, "all is well");
