@@ -131,3 +131,20 @@ fn sizes_include_an_import_that_fills_no_memtable() {
     let bytes = || nodes.json("cluster status --wait --pd-addr @1")["bytes"].as_u64();
     until("the size has grown", || bytes().filter(|bytes| *bytes > 80_000));
 }
+
+#[test]
+fn a_nodes_health_warns_while_a_backup_follower_is_stopped() {
+    let mut nodes = Nodes::new("127.0.0.189");
+    nodes.start(1, "--metrics-addr @9");
+    nodes.ok("cluster init --pd-addr @1");
+    let client = nokv_client::Client::new(&[nodes.expand("@1")], Default::default()).expect("a client");
+    for (lag_ms_max, is_stopped) in [(0, true), (3_600_000, false)] {
+        let at = client.wait(client.cluster().timestamps(1)).expect("a timestamp");
+        client.wait(client.cluster().report_follower(7, at, lag_ms_max)).expect("a report");
+        until("the warning follows the report", || {
+            let (code, health) = get(&nodes.expand("@9"), "/health");
+            assert_eq!(code, 200);
+            (health["warnings"].to_string().contains("backup --follow") == is_stopped).then_some(())
+        });
+    }
+}

@@ -48,6 +48,15 @@ pub(super) fn is_signed(
     })
 }
 
+/// Returns the [hosts](Certificate::hosts) of the first certificate in `file`.
+///
+/// # Errors
+/// Fails if the file cannot be read, or has no well-formed certificate.
+pub fn hosts_in(file: super::PemFile<'_>) -> std::io::Result<Vec<String>> {
+    let first = file.certificates()?.first().and_then(|der| Certificate::from_der(der));
+    first.map(|certificate| certificate.hosts()).ok_or_else(|| file.refuse("its certificate is malformed"))
+}
+
 impl Certificate {
     /// Parses DER; `None` if it is malformed.
     pub fn from_der(der: &[u8]) -> Option<Self> {

@@ -10,16 +10,19 @@
 //! 3. One accuser stops this store only if it has lost nothing itself, and either saw the lost writes at this store's
 //!    address or finds this store away from the address in its directory. It must speak from its recorded address,
 //!    unless its member has not been heard since startup. Otherwise it takes a majority of the members.
+//! 4. A store without a cluster ignores accusers once it has been assigned its id or has voted in `init`. They call an
+//!    earlier node that had the same address and id.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_db::{Error, MemIndex, Result, Vfs};
-use nokv_proto::v1::{RaftBatch, StoreInfo, StoredMarks};
+use nokv_proto::v1::{FounderVote, RaftBatch, StoreInfo, StoredMarks};
 
 use super::heartbeat::{HEARTBEAT_TICKS, SILENT_TICKS};
 use super::{Store, sync_counters};
 use crate::group::Now;
 use crate::planted::{self, Bug};
+use crate::rows;
 
 /// If a member is still heard this many ticks after a newcomer with its id appeared, both run at the same time. A
 /// delayed heartbeat of a process that has ended does not last that long.
@@ -62,6 +65,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let lost = self.log.sync_counters.lost(batch);
         if is_same_disk && lost == 0 {
             return Ok(batch.from.as_ref().is_none_or(|from| self.admits(from, batch)));
+        }
+        if self.identity.is_none() && rows::founder_vote(&self.db)? != FounderVote::default() {
+            if batch.beat.is_some() {
+                tracing::warn!(
+                    cluster = batch.cluster,
+                    "ignoring a cluster that knows another node with this address and store id"
+                );
+            }
+            return Ok(false);
         }
         if self.identity.is_some() && !self.is_convicted(batch) {
             if let Some(from) = batch.from.as_ref().filter(|_| batch.beat.is_some()) {

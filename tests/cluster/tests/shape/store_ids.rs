@@ -3,6 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use nokv_client::StoreInfo;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Enlist, Form, Request};
 
 use super::*;
 
@@ -66,4 +69,24 @@ fn the_control_region_never_allocates_an_id_twice() {
     }
     ids.sort_unstable();
     assert_eq!(ids, [4, 5, 6, 7, 8, 9]);
+}
+
+#[test]
+fn init_proceeds_at_an_address_that_another_cluster_still_calls() {
+    let mut clients = regions(1, WorldOptions::default());
+    clients.run(3_000);
+    clients.world.replace_disk(1, nokv_vfs_mem::MemFs::new());
+    clients.world.omit_id(1);
+    clients.world.start_with_hints(1, Vec::new());
+    let enlist = Command::Enlist(Enlist { id: 1, ..Enlist::default() });
+    let call = clients.world.call(1, Request { command: Some(enlist), ..Request::default() });
+    clients.world.wait(call, 5_000).expect("an answer");
+    // The other cluster's heartbeats arrive between two steps of `init`.
+    clients.run(5_000);
+    let store = clients.world.store(1).expect("it still runs");
+    assert_eq!((store.id(), store.cluster()), (1, 0));
+    // The simulator's checks assume one cluster, so the test ends with the vote.
+    let vote = Command::Form(Form { founder: 1, previous: 0 });
+    let call = clients.world.call(1, Request { command: Some(vote), ..Request::default() });
+    assert!(matches!(clients.world.wait(call, 5_000), Some(Answer::FormAnswer(vote)) if vote.founder == 1));
 }

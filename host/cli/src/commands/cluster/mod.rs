@@ -108,7 +108,7 @@ pub struct ServeArgs {
     pub peer: Vec<String>,
 
     /// Split regions larger than this; at least 1MiB [default: 256MiB]
-    #[arg(long, value_name = "SIZE", value_parser = size::<u64>(SPLIT_BYTES_MIN..))]
+    #[arg(long, visible_alias = "split-size", value_name = "SIZE", value_parser = size::<u64>(SPLIT_BYTES_MIN..))]
     pub split_bytes: Option<u64>,
 
     /// Split regions that receive more requests per second than this; 0 disables load-based splitting [default: 3000]
@@ -160,7 +160,7 @@ pub struct NodeArgs {
     ///
     /// An open snapshot holds back the GC safe point for longer. Use the same value on all nodes: the value on the
     /// control region's leader applies.
-    #[arg(long, value_name = "TIME", value_parser = history)]
+    #[arg(long, visible_alias = "gc-lifetime", value_name = "TIME", value_parser = history)]
     pub history: Option<Duration>,
 
     /// Treat the disk as full when less than this is free [default: 512MiB]
@@ -170,7 +170,7 @@ pub struct NodeArgs {
     /// Cap the cluster version, so that an upgrade can be rolled back [default: the newest supported]
     ///
     /// A new cluster version is enabled when all nodes support it, and cannot be lowered again.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, visible_alias = "cluster-version", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub level: Option<u32>,
 
     /// Allow a non-loopback address without TLS or authentication

@@ -4,6 +4,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket}
 
 use nokv_redis::Config;
 
+#[cfg(feature = "tls")]
+mod certified;
+
 fn resolve(address: &str) -> Vec<SocketAddr> {
     address.trim().to_socket_addrs().into_iter().flatten().collect()
 }
@@ -21,6 +24,16 @@ pub(crate) fn choose(config: &Config, bound: IpAddr, node: Option<&str>, seeds: 
     let node_host = node.and_then(|at| at.rsplit_once(':')).map(|(host, _)| host.trim_matches(['[', ']']));
     let node_host = node_host
         .filter(|host| !host.is_empty() && !host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()));
+    let host = by_address(config, bound, node_host, seeds);
+    #[cfg(feature = "tls")]
+    if let Some(name) = certified::replacement(config, bound, host.as_deref(), node_host) {
+        return Some(name);
+    }
+    host
+}
+
+/// Chooses a host without regard to the names in the certificate.
+fn by_address(config: &Config, bound: IpAddr, node_host: Option<&str>, seeds: &str) -> Option<String> {
     if bound.is_unspecified() {
         return node_host.map(str::to_owned).or_else(|| {
             let sources = seeds.split(',').flat_map(resolve).filter_map(source_of_route);

@@ -167,7 +167,11 @@ impl Source for NodeSource {
     }
 
     fn condition(&self) -> Condition {
-        self.own.condition()
+        let mut condition = self.own.condition();
+        let mut warnings = condition.health["warnings"].as_array().cloned().unwrap_or_default();
+        warnings.extend(self.view.backup_warnings().into_iter().map(Json::from));
+        condition.health["warnings"] = warnings.into();
+        condition
     }
 
     fn process(&self) -> Json {

@@ -32,12 +32,18 @@ impl Report {
                 ));
             }
         }
-        warnings.extend(self.0.stopped_followers_ms.iter().map(|ms| {
+        warnings.extend(self.backup_warnings());
+        warnings
+    }
+
+    /// The warnings that concern the whole cluster, and no single store.
+    pub(crate) fn backup_warnings(&self) -> Vec<String> {
+        let describe = |ms: &u64| {
             format!(
                 "a backup --follow has stopped: its last stored change is {} old",
                 whole_seconds(ms / 1000)
             )
-        }));
-        warnings
+        };
+        self.0.stopped_followers_ms.iter().map(describe).collect()
     }
 }

@@ -47,6 +47,8 @@ pub(crate) struct View {
     report: Mutex<Arc<Report>>,
     /// The result of the last [`View::glance`].
     summary: Mutex<Json>,
+    /// From the last survey of any kind that found a leader of the control region.
+    backup_warnings: Mutex<Vec<String>>,
     /// The `/debug/vars` of each node whose metrics address is known.
     vars: Mutex<BTreeMap<u64, Json>>,
 }
@@ -103,6 +105,7 @@ impl View {
             glances: Shared::default(),
             report: Mutex::default(),
             summary: Mutex::default(),
+            backup_warnings: Mutex::default(),
             vars: Mutex::default(),
         })
     }
@@ -110,7 +113,11 @@ impl View {
     async fn survey(&self, is_enough: impl Fn(&Survey) -> bool + Send) -> Report {
         let hints =
             (self.members)().iter().filter_map(|member| member["addr"].as_str().map(str::to_owned)).collect();
-        Report(self.surveyor.survey_until(hints, is_enough).await)
+        let report = Report(self.surveyor.survey_until(hints, is_enough).await);
+        if report.0.control_leader().is_some() {
+            *self.backup_warnings.lock() = report.backup_warnings();
+        }
+        report
     }
 
     /// Takes a new survey, or awaits the one that is running for the same `need`. It ends early once `is_enough` holds.
@@ -154,6 +161,11 @@ impl View {
     /// Whether all keys can be written, and which nodes are down. `null` if the nodes took too long to answer.
     pub(crate) fn summary(&self) -> Json {
         self.summary.lock().clone()
+    }
+
+    /// Describes each `backup --follow` that was last known to have stopped.
+    pub(crate) fn backup_warnings(&self) -> Vec<String> {
+        self.backup_warnings.lock().clone()
     }
 
     /// The last survey.
