@@ -1,10 +1,13 @@
 #!/usr/bin/env bash
 # Upgrades a cluster of three nodes and its Redis server one by one, under load, and checks at each stage that every
 # acknowledged write is there. On the way, snapshots pass between the two builds in both directions, and one upgrade is undone.
-# If OLD_BINARY cannot merge regions, a merge must wait for the last node.
+# If OLD_BINARY cannot merge regions, a merge must wait for the last node. Large hashes are created and changed at every stage.
 #
 #   tests/rolling_upgrade.sh OLD_BINARY NEW_BINARY
+#
+# `.ci/full upgrade` builds both programs, and runs this script.
 set -euo pipefail
+shopt -s nullglob
 export LC_ALL=C
 [[ $# = 2 ]] || { echo "usage: $0 OLD_BINARY NEW_BINARY" >&2; exit 2; }
 old=$(realpath "$1") new=$(realpath "$2")
@@ -75,6 +78,44 @@ load() {
   while sleep 0.2; do "write_$1" $((++n)) || echo "$1 $n" >>failed; done 4>>"$1.acked" >>load.log 2>&1
 }
 
+# The file hashes/KEY holds the expected lines `FIELD VALUE` of a hash.
+mkdir hashes
+stage=0
+is_counted() { [[ $(redis "$@") = :* ]]; }
+
+# set_fields KEY FIRST LAST: the values name the stage. A repeated attempt has the same effect.
+set_fields() {
+  seq "$2" "$3" | sed "s/.*/f& $1-$stage-&/" >fields
+  eventually is_counted HSET "$1" "$(tr '\n' ' ' <fields)"
+  touch "hashes/$1"
+  sort -suk1,1 -o "hashes/$1" fields "hashes/$1"
+}
+
+# Overwrites, adds and deletes fields in all hashes, so that they grow past the limits of their layouts. Then creates more.
+write_hashes() {
+  local file size
+  stage=$((stage + 1))
+  for file in hashes/*; do
+    set_fields "${file#*/}" $((stage * 5)) $((stage * 5 + 9))
+    set_fields "${file#*/}" $((stage * 1000)) $((stage * 1000 + 19))
+    eventually is_counted HDEL "${file#*/}" "f$stage"
+    sed -i "/^f$stage /d" "$file"
+  done
+  for size in 100 300 500; do set_fields "hash$stage-$size" 1 $size; done
+}
+
+check_hashes() {
+  local file key field value
+  for file in hashes/*; do
+    key=${file#*/}
+    redis HGETALL "$key" | paste -d' ' - - | sort >fields.found
+    cmp -s "$file" fields.found || fail "$1: $key has wrong contents"
+    [[ $(redis HLEN "$key") = ":$(wc -l <"$file")" ]] || fail "$1: $key has a wrong length"
+    read -r field value < <(tail -1 "$file")
+    [[ $(redis HGET "$key" "$field") = "$value" ]] || fail "$1: $key has a wrong field $field"
+  done
+}
+
 has_more() { (($(wc -l <"$1") > $2)); }
 
 check() {
@@ -90,7 +131,10 @@ check() {
   redis LRANGE list 0 -1 | sort >list.found
   [[ -z $(comm -23 list.wanted list.found) ]] || fail "$1: elements of the list are missing"
   [[ -z $(uniq -d list.found) ]] || fail "$1: elements of the list are doubled"
-  say "$1: $(wc -l <keys.wanted) keys and $(wc -l <list.wanted) elements are there; $(wc -l <failed) writes have failed"
+  check_hashes "$1"
+  write_hashes
+  check_hashes "$1, after writes"
+  say "$1: $(wc -l <keys.wanted) keys, $(cat hashes/* | wc -l) fields and $(wc -l <list.wanted) elements are there; $(wc -l <failed) writes have failed"
 }
 
 upgrade() { stop "$1"; node "$1" "$2"; check "$3"; }
@@ -161,3 +205,4 @@ if is_there "$region"; then fail "region $region was not merged"; fi
 stop redis
 start redis "$new" redis --pd-addr "$nodes"
 check "Redis server new"
+upgrade 1 "$new" "node 1 restarted after the upgrade"
