@@ -10,6 +10,7 @@ use nokv_client::{Cluster, ClusterOptions, Wire};
 use nokv_db::{Db, Error, Options};
 use nokv_net::{Authenticator, CredentialFiles, Credentials, TokenFile};
 use nokv_proto::v1::StoreInfo;
+use nokv_raftstore::internal::AutomaticSplits;
 use nokv_raftstore::internal::memory::RaftMemory;
 use nokv_raftstore::limits::SNAPSHOT_RATE;
 use nokv_raftstore::rows;
@@ -39,10 +40,11 @@ pub struct NodeOptions {
     pub join: Vec<String>,
     /// The node's failure domain, such as a rack. The replicas of a region are spread over zones. May be empty.
     pub zone: String,
-    /// A region splits when it grows beyond this many bytes. Default: 256 MiB.
+    /// A region splits when it grows beyond this many bytes. Default: 256 MiB, or up to 2 GiB while every node holds
+    /// every region.
     pub split_bytes: Option<u64>,
-    /// A region splits when it receives more than this many commands per second. Default: 3,000. 0 disables load-based
-    /// splits.
+    /// A region splits when it receives more than this many commands per second. Default: 3,000, and only while its
+    /// leader's node is saturated. 0 disables load-based splits.
     pub split_load: Option<u64>,
     /// The GC lifetime: how long old MVCC versions are kept. Open snapshots extend it. Default: 15 minutes.
     pub history: Option<Duration>,
@@ -249,15 +251,18 @@ impl Node {
             raft: options.raft.unwrap_or(server.raft),
             ..server
         };
-        let server = Server::start_on(db.clone(), server, memory, threads, |runtime, address, calls| {
-            let local = OwnStore::shared(calls, address);
-            let wire =
-                || Wire::with_credentials(runtime.clone(), credentials.clone()).with_local(local.clone());
-            let own = self_address(address);
-            let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
-            runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
-            super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
-        })?;
+        let automatic =
+            AutomaticSplits { size: options.split_bytes.is_none(), load: options.split_load.is_none() };
+        let server =
+            Server::start_on(db.clone(), server, memory, threads, automatic, |runtime, address, calls| {
+                let local = OwnStore::shared(calls, address);
+                let wire =
+                    || Wire::with_credentials(runtime.clone(), credentials.clone()).with_local(local.clone());
+                let own = self_address(address);
+                let all: Vec<String> = [own.clone()].into_iter().chain(seeds).collect();
+                runtime.spawn(resolver::run(Cluster::new(wire(), &all, ClusterOptions::default()), locks));
+                super::tinykv::serve(wire(), own, all, (db.clone(), options.first_id))
+            })?;
         let own = self_address(server.address());
         let joining = to_join.filter(|_| !is_member).map(|seeds| Joining::start(seeds, own, credentials));
         match joining.transpose() {

@@ -53,6 +53,8 @@ pub enum Feature {
     RedisSpaces,
     /// GC progress is replicated.
     ReplicatedGcProgress,
+    /// By default, regions are large while every store holds all of them, and load splits only a saturated leader.
+    LargeRegions,
 }
 
 impl Feature {
@@ -77,7 +79,7 @@ impl Feature {
             | Self::FrequentPinReports
             | Self::FieldExpiry => 5,
             Self::OptimizedFormat => 6,
-            Self::RedisSpaces | Self::ReplicatedGcProgress => 7,
+            Self::RedisSpaces | Self::ReplicatedGcProgress | Self::LargeRegions => 7,
         }
     }
 

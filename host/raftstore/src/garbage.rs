@@ -2,7 +2,7 @@
 //!
 //! Only a write creates garbage. So a scan takes its candidate keys from the memtables, and from the SSTables whose
 //! version range includes a timestamp that no earlier scan has covered. Expiry is the exception: to find
-//! the values that have expired, a scan must read the whole range.
+//! the values that have expired, a scan must reread every key that may hold one.
 //!
 //! One unversioned row gives an SSTable the widest version range. So a scan also skips those whose sequence numbers show
 //! that the previous scan has dealt with all their entries.
@@ -17,8 +17,13 @@ use nokv_db::{CfId, Db, Error, Kind, MemIndex, Result, Seq, Vfs};
 use nokv_percolator::unix_ms;
 use nokv_proto::attached;
 
+pub(crate) use self::expiring::ExpiringKeys;
+pub(crate) use self::samples::{Sampler, Samples};
 use crate::data::Page;
 use crate::planted::{self, Bug};
+
+mod expiring;
+mod samples;
 
 /// A disk is short of space when less than this many times its reserve is free.
 pub(crate) const SHORT_OF_SPACE_RESERVES: u64 = 4;
@@ -52,8 +57,12 @@ pub(crate) struct GarbageScan<'a> {
 pub(crate) struct Findings {
     /// The size of the garbage, including its values in the value log.
     pub bytes: u64,
+    /// The same for each key that was found, in order.
+    pub bytes_by_key: Vec<u64>,
     /// The earliest expiry time among the values that stay.
     pub expires_at: u64,
+    /// Includes every key that counts for `expires_at`.
+    pub expiring: ExpiringKeys,
     /// The keys whose newest version is garbage because it has expired, in order. The region's counters include them.
     pub expired_keys: Vec<Vec<u8>>,
     pub seqs: SeenSeqs,
@@ -63,10 +72,17 @@ impl Findings {
     pub const fn new(expires_at: u64) -> Self {
         Self {
             bytes: 0,
+            bytes_by_key: Vec::new(),
             expires_at,
+            expiring: ExpiringKeys::Anywhere,
             expired_keys: Vec::new(),
             seqs: SeenSeqs { known: Seq(0), next: Seq::MAX, next_since: 0 },
         }
+    }
+
+    fn note_expiry(&mut self, key: &[u8], at: u64) {
+        self.expires_at = self.expires_at.min(at);
+        self.expiring.add(key);
     }
 }
 
@@ -183,8 +199,10 @@ impl GarbageScan<'_> {
             is_examined &= !is_new_key;
             if !is_examined && entry.kind.has_value() && (self.since..=self.upto).contains(&entry.version.0) {
                 is_examined = true;
+                let bytes_before = findings.bytes;
                 if let Some(version) = self.examine(db, &mut all, key, findings)? {
                     found.push((key.user_key.to_vec(), version));
+                    findings.bytes_by_key.push(findings.bytes - bytes_before);
                     deletes += 1 + key.user_key.len() / KEY_BYTES;
                 }
             }
@@ -219,7 +237,7 @@ impl GarbageScan<'_> {
             if std::mem::take(&mut is_visible) {
                 let row = db.engine().value_of(key, entry)?;
                 value_bytes = row.len();
-                if self.is_alive(key.user_key, &row, is_newest, &mut findings.expires_at)?
+                if self.is_alive(key.user_key, &row, is_newest, findings)?
                     && !planted::is(Bug::SweepsTakeTheNewest)
                 {
                     return Ok(());
@@ -239,7 +257,7 @@ impl GarbageScan<'_> {
     }
 
     /// Whether the version that is visible at the safe point must stay: it is no tombstone, and has not expired.
-    fn is_alive(&self, key: &[u8], row: &[u8], is_newest: bool, expires_at: &mut u64) -> Result<bool> {
+    fn is_alive(&self, key: &[u8], row: &[u8], is_newest: bool, findings: &mut Findings) -> Result<bool> {
         let now_ms = unix_ms(self.upto);
         Ok(match cluster::Version::decode(row).map_err(|m| Error::malformed("family default", 0, m))? {
             cluster::Version::Deleted => false,
@@ -248,13 +266,13 @@ impl GarbageScan<'_> {
                 // because it must also delete the collection's elements and emit an event.
                 if let Some(at) = attached::expiry(key) {
                     let at = if at <= now_ms && is_newest { attached::OVERDUE } else { at };
-                    *expires_at = at.max(attached::OVERDUE).min(*expires_at);
+                    findings.note_expiry(key, at.max(attached::OVERDUE));
                 }
                 true
             }
             cluster::Version::Value { expires_at: at, .. } if at <= now_ms => false,
             cluster::Version::Value { expires_at: at, .. } => {
-                *expires_at = at.min(*expires_at);
+                findings.note_expiry(key, at);
                 true
             }
         })

@@ -8,6 +8,7 @@ pub use crate::read::value_of;
 #[cfg(feature = "server")]
 pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::not_unary};
 pub use crate::store::log::LogBatch;
+pub use crate::store::split_policy::AutomaticSplits;
 pub use crate::store::workers::{Job, Workers};
 pub use crate::tombstones::Tombstones;
 

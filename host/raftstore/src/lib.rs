@@ -21,6 +21,7 @@
 //! | Topic | Approach | File |
 //! |---|---|---|
 //! | Scheduling | A pure function maps a region's current state to its next operator. | `scheduler/plan.rs` |
+//! | Split thresholds | Regions are large while every store holds all of them. Load splits only a saturated leader. | `scheduler/split_size.rs`, `store/split_policy.rs` |
 //! | Merge | The right region freezes; one log entry of the left region commits the merge. | `group/merge.rs` |
 //! | Writes without lookups | A leader keeps its region's locked keys, and upper bounds of the timestamps written, in memory. | `group/coprocessor/cache.rs`, `group/coprocessor/recent.rs` |
 //! | Cache misses | A command that needs the disk is parked while a pool thread reads its rows. A leader answers small cached reads itself. | `group/cold_reads.rs` |
@@ -28,8 +29,8 @@
 //! | Failover | Two connection failures in a row, or a restart, start pre-votes at once. Voters that still hear the leader ignore them. | `store/failover.rs`, `group/contact.rs` |
 //! | Idle regions | One heartbeat per pair of stores replaces the regions' Raft heartbeats. | `store/idle.rs` |
 //! | MVCC GC | A region rejects reads below the safe point before it deletes old versions. It deletes faster when it falls behind. | `group/gc.rs` |
-//! | Finding garbage | Background scans read only the SSTables with recent versions; all of a region up to five times per GC lifetime for expired values. | `garbage.rs` |
-//! | Freeing space | Disk pressure shortens the GC lifetime. A store compacts a region once much of it is deleted. | `scheduler/gc.rs`, `store/reclaim.rs` |
+//! | Finding garbage | Background scans read only the SSTables with recent versions; the span of the expiring keys up to five times per GC lifetime. | `garbage.rs` |
+//! | Freeing space | Disk pressure shortens the GC lifetime. A store compacts a region or a subrange once much of it is deleted. | `scheduler/gc.rs`, `store/reclaim.rs` |
 //! | Counting Redis keys | The entry that changes a key also stores the region's totals. | `group/counting.rs` |
 //! | Flushing Redis keys | A range tombstone in the region's state hides them; range deletes follow at the safe point. | `tombstones.rs`, `group/clear.rs`, `group/purge.rs` |
 //! | Deleted keys | A leader remembers the tombstones at the start of repeated scans, and skips them. | `group/dead_ranges.rs` |

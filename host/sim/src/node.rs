@@ -8,7 +8,7 @@ use nokv_db::{BuiltinIndex, Clock, Db, ManualClock, Options, Result};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::group::Now;
 use nokv_raftstore::group::raft::RaftOptions;
-use nokv_raftstore::internal::LogBatch;
+use nokv_raftstore::internal::{AutomaticSplits, LogBatch};
 use nokv_raftstore::store::{CLUSTER_VERSION, Event, Store, StoreOptions};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
@@ -56,6 +56,9 @@ pub(crate) struct Node {
     pub(crate) lost_ms: u64,
     /// The highest cluster version that the store's build supports.
     pub(crate) level: u32,
+    /// The utilization in percent that the store is told. `None` imitates a driver that does not measure it.
+    pub(crate) utilization: Option<u32>,
+    pub(crate) automatic_splits: AutomaticSplits,
     /// The fault injected into the disk, if any.
     pub(crate) disk: Disk,
     /// The store's up-to-date disk, saved here while fault injection runs the store on an older copy of that disk.
@@ -103,6 +106,8 @@ impl Node {
             frozen_since: None,
             lost_ms: 0,
             level: CLUSTER_VERSION,
+            utilization: None,
+            automatic_splits: AutomaticSplits::default(),
             disk: Disk::Well,
             set_aside: None,
             crash: Arc::default(),
@@ -155,7 +160,17 @@ impl Node {
             store.enable_read_pool(self.cached_rows(world));
         }
         self.store = Some(store);
+        self.report_load();
         Ok(())
+    }
+
+    /// Passes the utilization and the kind of the split thresholds to the store, if it runs.
+    pub(crate) const fn report_load(&mut self) {
+        let Some(store) = &mut self.store else { return };
+        store.set_automatic_splits(self.automatic_splits);
+        if let Some(percent) = self.utilization {
+            store.set_utilization(percent);
+        }
     }
 
     /// The number of rows that one command finds in memory. The simulated disk never makes a read wait, so in a world

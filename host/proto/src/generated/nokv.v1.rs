@@ -93,6 +93,9 @@ pub struct Settings {
     /// The limit on each store's snapshot traffic, in bytes per second.
     #[prost(uint64, optional, tag = "5")]
     pub snapshot_rate: ::core::option::Option<u64>,
+    /// Only in a store's defaults, if it has no explicit split size: the size that applies instead of `split_bytes`.
+    #[prost(uint64, optional, tag = "170")]
+    pub automatic_split_bytes: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaftEntry {
@@ -380,6 +383,9 @@ pub struct Beat {
     /// True if the store is shutting down, and so accepts no leader transfers.
     #[prost(bool, tag = "121")]
     pub stopping: bool,
+    /// From the control region's leader: the size to which the default split size is raised. Absent if undecided.
+    #[prost(uint64, optional, tag = "170")]
+    pub raised_split_bytes: ::core::option::Option<u64>,
 }
 /// A lock older than every active snapshot. A region reports only the first such lock of each transaction.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -799,6 +805,9 @@ pub struct RegionStep {
     /// With `forget`: if set, replaces `PeerState.gc_progress`.
     #[prost(message, optional, tag = "161")]
     pub gc_progress: ::core::option::Option<GcProgress>,
+    /// With `forget`: a prefix of one deleted key for every 4 MiB of `collected_bytes`.
+    #[prost(bytes = "bytes", repeated, tag = "170")]
+    pub garbage_samples: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(oneof = "region_step::Step", tags = "1, 2, 3, 4, 5, 160")]
     pub step: ::core::option::Option<region_step::Step>,
 }

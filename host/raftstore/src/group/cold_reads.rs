@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! evaluate   against the rows in memory; a miss discards the result and parks the request
-//! job        a pool thread reads what the request needs, which brings it into the caches
+//! job        pool threads read what the request needs, which brings it into the caches
 //! retry      the request starts over, with all its checks; its last attempt may wait for the disk
 //! ```
 //! 1. A parked request has written nothing, so it is like one that the network delayed, and others may overtake it.
@@ -25,6 +25,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{PeerState, Request};
 
 use super::call::RequestOptions;
+use super::cold_parts::{self, PARTS_MAX};
 use super::coprocessor::{self, ColdRanges, Evaluator};
 use super::validate::{is_for_control, keys_of};
 use super::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
@@ -157,6 +158,8 @@ struct Parked {
     ticket: Ticket,
     request: Request,
     misses: u32,
+    /// Its unfinished jobs.
+    jobs: usize,
 }
 
 /// The requests of a replica that wait for the read pool.
@@ -177,21 +180,24 @@ pub(super) struct ColdReads {
 }
 
 impl ColdReads {
-    /// Parks a request, and returns the number of the job that is to load its rows.
-    fn park(&mut self, ticket: Ticket, request: Request) -> u64 {
+    /// Parks a request, and returns the number shared by the `jobs` that are to load its rows.
+    fn park(&mut self, ticket: Ticket, request: Request, jobs: usize) -> u64 {
         self.last += 1;
-        self.jobs += 1;
-        self.parked.insert(self.last, Parked { ticket, request, misses: self.misses + 1 });
+        self.jobs += jobs;
+        self.parked.insert(self.last, Parked { ticket, request, misses: self.misses + 1, jobs });
         self.last
     }
 
-    /// Makes the request that waited for the job due.
+    /// Makes the request that waited for the job due, if that was its last.
     fn on_job_ended(&mut self, number: u64) {
         if number == LOCKS_JOB {
             self.awaits_locks = false;
         } else {
             self.jobs = self.jobs.saturating_sub(1);
-            self.due.extend(self.parked.remove(&number));
+            match self.parked.get_mut(&number) {
+                Some(parked) if parked.jobs > 1 => parked.jobs -= 1,
+                _ => self.due.extend(self.parked.remove(&number)),
+            }
         }
     }
 
@@ -293,20 +299,29 @@ impl Group {
         };
         rows.begin();
         match self.evaluate(ticket, command, options, &StoreContext { data: &rows, ..*ctx }) {
-            Err(Error::WouldBlock) => self.park(ticket, request),
+            Err(Error::WouldBlock) => self.park(ticket, request, ctx),
             result => return result,
         }
         Ok(())
     }
 
-    fn park(&mut self, ticket: Ticket, request: Request) {
+    fn park(&mut self, ticket: Ticket, request: Request, ctx: &StoreContext<'_>) {
         self.proposals.discard_if_empty();
         if self.reads.cold.jobs >= JOBS_MAX {
             return self.mailbox.refuse(ticket, Why::Busy(10));
         }
-        let (command, clock_offset_ms) = (request.command.clone(), request.clock_offset_ms);
-        let number = self.reads.cold.park(ticket, request);
-        self.start_job(number, command, clock_offset_ms);
+        // A retry stays whole, because its reads may depend on its earlier writes. Many jobs overlap already.
+        let divides = !self.reads.cold.is_retry() && self.reads.cold.jobs <= PARTS_MAX;
+        let command = request.command.as_ref().filter(|_| divides);
+        let mut parts = command.map_or_else(Vec::new, |command| cold_parts::divide(command, ctx.evaluator));
+        if parts.is_empty() {
+            parts.extend(request.command.clone());
+        }
+        let clock_offset_ms = request.clock_offset_ms;
+        let number = self.reads.cold.park(ticket, request, parts.len());
+        for part in parts {
+            self.start_job(number, Some(part), clock_offset_ms);
+        }
     }
 
     /// Records that a job has ended. It may stem from an earlier replica of the region, which at worst causes an early
@@ -317,7 +332,7 @@ impl Group {
 
     /// Handles the requests whose job has ended.
     pub(super) fn retry_parked(&mut self, ctx: &StoreContext<'_>) -> Result<()> {
-        for Parked { ticket, request, misses } in std::mem::take(&mut self.reads.cold.due) {
+        for Parked { ticket, request, misses, .. } in std::mem::take(&mut self.reads.cold.due) {
             self.reads.cold.misses = misses;
             let result = self.call(ticket, request, ctx);
             self.reads.cold.misses = 0;

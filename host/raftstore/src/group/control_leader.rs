@@ -49,6 +49,11 @@ impl Group {
         self.duties.control.as_ref().is_some_and(Control::knows_all_regions)
     }
 
+    /// The size to which the default split size is raised, if this replica runs the scheduler and that has decided.
+    pub(crate) fn raised_split_bytes(&self) -> Option<u64> {
+        self.duties.control.as_ref().and_then(Control::raised_split_bytes)
+    }
+
     /// Takes the scheduler's pending operators, each with the id of the store to send it to.
     pub fn take_operators(&mut self) -> Vec<(u64, v1::Order)> {
         self.duties.control.as_mut().map(Control::take_operators).unwrap_or_default()

@@ -71,6 +71,13 @@ pub trait Evaluator: std::fmt::Debug + Send + Sync {
     fn affinity<'a>(&self, _key: &'a [u8]) -> Option<&'a [u8]> {
         None
     }
+
+    /// Divides `program` into at most the given number of programs that together read about the same rows.
+    /// They run in parallel to fill the caches, and their results are discarded. Returns `None` if it cannot be divided.
+    #[doc(hidden)]
+    fn divide(&self, _program: &Bytes, _parts_max: usize) -> Option<Vec<Bytes>> {
+        None
+    }
 }
 
 /// Keys on which a transaction recently hit a write conflict. Each maps to the conflicting version and the monotonic

@@ -14,14 +14,15 @@
 //!    never "rolled back".
 //! 4. Garbage stays garbage, so a page is valid however late it arrives.
 //! 5. Each safe point entry carries the progress of the passes before it, from which a new leader continues.
-//! 6. A pass for expired values reads the whole region. The configured GC lifetime limits how often it runs, also while
-//!    history is shortened.
+//! 6. A pass for expired values reads from the first to the last key that expires; a new leader reads the whole region
+//!    once. The configured GC lifetime limits how often it runs, also while history is shortened.
 
 use std::task::Poll;
 
 use nokv_db::Result;
 use nokv_db::core::formats::{CfId, Kind, Seq, Version};
 use nokv_percolator::{Rows, unix_ms};
+use nokv_proto::Bytes;
 use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
@@ -33,7 +34,7 @@ pub(super) use self::pass::{GcPage, GcPass};
 use super::background::{BackgroundScan, Slot};
 use super::evaluate::{Evaluation, push_op};
 use super::{Group, StoreContext};
-use crate::garbage::Findings;
+use crate::garbage::{ExpiringKeys, Findings, Sampler};
 use crate::limits::ENTRY_BYTES;
 use crate::planted::{self, Bug};
 
@@ -63,12 +64,14 @@ pub(super) struct GcState {
     scan: Option<Slot<GcPage>>,
     /// How many times the deletes of a page are doubled.
     haste: u32,
-    /// The monotonic time at which the last pass over the whole region began.
+    /// The monotonic time at which the last pass over all expiring keys began.
     full_pass_ms: u64,
     /// The bytes that this leader has deleted and not yet reported.
     pub deleted_bytes: u64,
-    /// On every replica: the reported bytes that the store has not yet taken.
+    pub sampler: Sampler,
+    /// On every replica: the reported bytes that the store has not yet taken, and their samples.
     collected_bytes: u64,
+    collected_samples: Vec<Bytes>,
     /// The timestamp bounds, for versions and for transaction status records, of the last complete GC pass.
     collected: Bounds,
     /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may add versions
@@ -78,6 +81,7 @@ pub(super) struct GcState {
     seen_seq: Seq,
     /// The earliest future expiry time that the last GC pass found.
     expires_at: Option<u64>,
+    expiring: ExpiringKeys,
     /// The region has no lock with a start timestamp below this one.
     settled: u64,
     /// The region's old locks, which keep the cluster from collecting their transactions' status records. The next
@@ -135,16 +139,21 @@ impl Group {
         let gc_progress = (Feature::ReplicatedGcProgress.is_in(ctx.level) && self.gc.seen > 0)
             .then_some(GcProgress { seen: self.gc.seen, expires_at: self.gc.expires_at });
         let (state, collected_bytes) = (self.applied.state(), self.gc.bytes_to_report());
+        let garbage_samples = if collected_bytes > 0 { self.gc.sampler.keys.clone() } else { Vec::new() };
         if (from > state.readable_from || outcomes_from > state.outcomes_from || collected_bytes > 0)
             && self.propose_region_step(&RegionStep {
                 step: Some(Step::Forget(from)),
                 outcomes_from,
                 collected_bytes,
                 gc_progress,
+                garbage_samples,
                 ..RegionStep::default()
             })
         {
             self.gc.deleted_bytes = self.gc.deleted_bytes.saturating_sub(collected_bytes);
+            if collected_bytes > 0 {
+                self.gc.sampler.keys.clear();
+            }
         }
     }
 
@@ -153,7 +162,7 @@ impl Group {
         &mut self,
         from: u64,
         outcomes_from: u64,
-        collected_bytes: u64,
+        (collected_bytes, samples): (u64, Vec<Bytes>),
         progress: Option<GcProgress>,
     ) {
         self.applied.stage(PeerState {
@@ -163,13 +172,14 @@ impl Group {
             ..self.applied.state().clone()
         });
         self.gc.collected_bytes = self.gc.collected_bytes.saturating_add(collected_bytes);
+        self.gc.collected_samples.extend(samples);
         self.gc.is_due = true;
         self.gc.haste = (self.gc.haste + u32::from(self.gc.is_in_pass())).min(HASTE_MAX);
     }
 
-    /// Takes the number of bytes that GC has deleted in this replica since the last call.
-    pub(crate) fn take_collected_bytes(&mut self) -> u64 {
-        std::mem::take(&mut self.gc.collected_bytes)
+    /// Takes the number of bytes that GC has deleted in this replica since the last call, and their samples.
+    pub(crate) fn take_collected(&mut self) -> (u64, Vec<Bytes>) {
+        (std::mem::take(&mut self.gc.collected_bytes), std::mem::take(&mut self.gc.collected_samples))
     }
 
     /// Returns the refusal for a command whose transaction started below the GC safe point, or whose transaction status
@@ -259,10 +269,15 @@ impl Group {
         }
         if finished.contains(&CfId::DEFAULT) {
             self.gc.expires_at = Some(pass.findings.expires_at).filter(|at| *at != u64::MAX);
+            self.gc.expiring = std::mem::take(&mut pass.findings.expiring);
             (self.gc.seen, self.gc.seen_seq) = (pass.oldest_lock, pass.findings.seqs.next);
         }
+        let bytes_by_key = std::mem::take(&mut pass.findings.bytes_by_key);
         if Feature::GcReports.is_in(ctx.level) {
             self.gc.deleted_bytes += std::mem::take(&mut pass.findings.bytes);
+            for ((_, key, _), bytes) in deletes.iter().zip(bytes_by_key) {
+                self.gc.sampler.count(key, bytes);
+            }
         }
         if pass.families.is_empty() {
             self.gc.collected = pass.to;
@@ -293,6 +308,7 @@ impl Group {
         self.gc.is_due = false;
         if let (0, Some(GcProgress { seen, expires_at })) = (self.gc.seen, self.applied.state().gc_progress) {
             (self.gc.seen, self.gc.expires_at) = (seen, expires_at);
+            self.gc.expiring = ExpiringKeys::Anywhere;
         }
         let to = Bounds {
             versions: self.applied.state().readable_from,
@@ -300,17 +316,18 @@ impl Group {
         };
         let finds_expired = self.gc.has_expired(to.versions)
             && ctx.now.mono_ms >= self.gc.full_pass_ms + ctx.history_ms / FULL_PASSES_MAX;
-        let (since, expires_at) = if finds_expired {
-            (0, u64::MAX)
-        } else {
-            (self.gc.seen, self.gc.expires_at.unwrap_or(u64::MAX))
-        };
-        let mut findings = Findings::new(expires_at);
-        if since == 0 {
+        let mut findings = Findings::new(u64::MAX);
+        let reread = if finds_expired || self.gc.seen == 0 {
             self.gc.full_pass_ms = ctx.now.mono_ms;
+            findings.expiring = ExpiringKeys::Nowhere;
+            if self.gc.seen == 0 { ExpiringKeys::Anywhere } else { self.gc.expiring.clone() }
         } else {
-            findings.seqs.known = self.gc.seen_seq;
-        }
+            (findings.expires_at, findings.expiring) = self
+                .gc
+                .expires_at
+                .map_or((u64::MAX, ExpiringKeys::Nowhere), |at| (at, self.gc.expiring.clone()));
+            ExpiringKeys::Nowhere
+        };
         let region = self.region();
         GcPass {
             to,
@@ -318,7 +335,9 @@ impl Group {
             end: region.end.clone(),
             families: self.gc.families(to, finds_expired),
             key: region.start.to_vec(),
-            since,
+            since: self.gc.seen,
+            since_seq: self.gc.seen_seq,
+            reread,
             locks: Vec::new(),
             oldest_lock: to.versions,
             findings,

@@ -16,6 +16,8 @@ const UNSPANNED_WINDOWS: u32 = 600;
 /// A region may be merged only if its request rate is below the threshold for load-based splitting divided by this
 /// number.
 const LOW_LOAD_DIVISOR: u64 = 8;
+/// A command that spans a boundary costs about five times as much, so a split gains only if at most one in so many does.
+const SPANNING_DIVISOR: u64 = 16;
 
 /// Load statistics of one region.
 #[derive(Debug, Default)]
@@ -28,8 +30,8 @@ pub struct Load {
     all: u64,
     left: u64,
     right: u64,
-    /// The candidate split key separates keys that a coprocessor unit uses together.
-    cuts_unit: bool,
+    /// The candidate split key separates keys that a coprocessor unit uses together, or gains nothing.
+    is_ruled_out: bool,
     split_key: Option<Bytes>,
     good_windows: u32,
     unspanned_windows: u32,
@@ -68,7 +70,7 @@ impl Load {
             if prefix >= split_key {
                 self.right += 1;
             } else if lowest != highest && split_key.starts_with(prefix) {
-                self.cuts_unit = true;
+                self.is_ruled_out = true;
             } else {
                 self.left += 1;
             }
@@ -95,13 +97,19 @@ impl Load {
         self.unspanned_windows >= UNSPANNED_WINDOWS
     }
 
+    /// Rules out the candidate unless the leader is saturated and few commands span it. Call it before the window ends.
+    pub(crate) const fn require_gain(&mut self, is_saturated: bool) {
+        let spanning = self.all - self.left - self.right;
+        self.is_ruled_out |= !is_saturated || spanning * SPANNING_DIVISOR > self.all;
+    }
+
     /// Ends a measurement window. `limit` is the split threshold in requests per second; 0 disables load-based
     /// splitting.
     pub fn end_window(&mut self, now_ms: u64, limit: u64) {
         let window_ms = now_ms.saturating_sub(self.since_ms).max(1);
         let rate = self.requests * 1000 / window_ms;
         let is_good =
-            limit > 0 && rate >= limit && !self.cuts_unit && self.left.min(self.right) * 4 >= self.all;
+            limit > 0 && rate >= limit && !self.is_ruled_out && self.left.min(self.right) * 4 >= self.all;
         *self = Self {
             since_ms: now_ms,
             split_key: self.split_key.take().filter(|_| is_good),
@@ -166,6 +174,21 @@ mod tests {
             load.end_window(second * 1000, 1);
         }
         assert_eq!(load.split_key(), vec![7_u8]);
+    }
+
+    #[test]
+    fn require_gain_allows_a_split_only_at_saturation_with_few_spanning_commands() {
+        let splits = |is_saturated: bool, spanning: usize| {
+            let mut load = Load::default();
+            for second in 1..=u64::from(WINDOWS) {
+                load.count_reading_units(&[([7_u8], [7]), ([3], [3])].repeat(15));
+                load.count_reading_units(&vec![([2_u8], [9]); spanning]);
+                load.require_gain(is_saturated);
+                load.end_window(second * 1000, 1);
+            }
+            !load.split_key().is_empty()
+        };
+        assert_eq!([splits(true, 2), splits(true, 3), splits(false, 0)], [true, false, false]);
     }
 
     /// The same for coprocessor requests. `units` gives the lowest and highest key of each unit of a request.

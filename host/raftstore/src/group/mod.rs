@@ -54,6 +54,7 @@ pub(crate) mod background;
 mod busy_keys;
 mod call;
 mod clear;
+mod cold_parts;
 pub(crate) mod cold_reads;
 pub(crate) mod confirm;
 mod contact;

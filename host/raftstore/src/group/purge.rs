@@ -144,6 +144,9 @@ impl Group {
         if let (Some(Poll::Ready(Some(page))), Some(written)) = scanned {
             let mut page = page?;
             self.gc.deleted_bytes += page.bytes;
+            if let Some((start, _)) = purge.ranges.last() {
+                self.gc.sampler.count(start, page.bytes);
+            }
             let rest = page.next.take().zip(purge.ranges.pop().map(|(_, end)| end));
             purge.ranges.extend(rest);
             if !self.delete_page(page, &written, Tombstones(&purge.tombstones)) {

@@ -32,6 +32,7 @@ mod gc;
 mod merges;
 mod plan;
 mod replaced;
+mod split_size;
 mod voters;
 
 pub use self::admin::AdminStatus;
@@ -126,6 +127,7 @@ pub struct Scheduler {
     /// The time of the last GC safe point update, in monotonic milliseconds.
     safe_point_sent_ms: Option<u64>,
     pressure: Option<gc::DiskPressure>,
+    split_size: split_size::SplitSize,
     /// Until this time (monotonic milliseconds), every store heartbeat triggers scheduling, not only those with full
     /// region reports. It is set after a change in the cluster.
     changed_until: u64,
@@ -143,6 +145,7 @@ impl Scheduler {
     /// Records a store heartbeat and queues the operators that directly follow from it.
     pub fn on_store_heartbeat(&mut self, from: &StoreInfo, heartbeat: &Beat, now_ms: u64) {
         self.since_ms.get_or_insert(now_ms);
+        self.split_size.inherit(heartbeat.raised_split_bytes);
         let Beat { replicas, free_bytes, reserve_bytes, .. } = *heartbeat;
         let (health, frozen) = (heartbeat.sick(), heartbeat.frozen.clone());
         let status = StoreStatus {
@@ -435,6 +438,9 @@ impl Scheduler {
                 .entry(*store)
                 .or_insert(StoreStatus { at_ms: last.mono_ms, ..StoreStatus::default() });
         }
+        if Feature::LargeRegions.is_in(ctx.level) {
+            self.update_split_size(&views, states, now_ms);
+        }
         let healing = self.healing(&views, now_ms);
         let partners = if Feature::Merges.is_in(ctx.level) {
             self.begin_merges(&views, &healing.merges, now_ms)
@@ -476,7 +482,9 @@ impl Scheduler {
                 primary,
             };
             let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };
-            let Some(action) = plan(&view, &views, replicas, moving < MOVES_MAX && !is_repairing) else {
+            let may_move =
+                moving < MOVES_MAX && !is_repairing && !self.split_size.may_split_soon(view.bytes, now_ms);
+            let Some(action) = plan(&view, &views, replicas, may_move) else {
                 continue;
             };
             let (leader, region) = (status.leader, status.region.clone());

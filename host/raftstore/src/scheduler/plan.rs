@@ -75,9 +75,12 @@ impl StoreView {
     }
 }
 
-/// Disk space needed to add a replica. Its data exists twice for a while: as a snapshot file and in the engine.
+/// A new replica's data exists twice for a while: as a snapshot file and in the engine.
+pub const SNAPSHOT_COPIES: u64 = 2;
+
+/// Disk space needed to add a replica.
 const fn space_needed(bytes: u64) -> u64 {
-    bytes.saturating_mul(2).saturating_add(REGION_BYTES)
+    bytes.saturating_mul(SNAPSHOT_COPIES).saturating_add(REGION_BYTES)
 }
 
 /// The scheduler's view of a region, from its leader's report.
@@ -276,4 +279,4 @@ fn target(view: &RegionView<'_>, voters: &[Peer], stores: &Stores) -> Option<u64
 }
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;

@@ -21,6 +21,7 @@ use super::read_pool::ReadPool;
 use super::region_stats::RegionStats;
 use super::snapshots;
 use super::stage_timer::StageTimer;
+use super::utilization::UtilizationMeter;
 use super::workers::WorkerPool;
 use crate::group::{Now, Reply, Ticket};
 use crate::refusal::refused;
@@ -118,6 +119,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
         let mut region_stats = RegionStats::new(&self.store);
         let mut stages = StageTimer::new(self.inputs.diagnostics.clone());
         let mut idle_flush = IdleFlush::new(Instant::now());
+        let mut meter = UtilizationMeter::new(Instant::now(), self.workers.has_threads());
+        self.store.set_utilization(0);
         let mut next_tick = Instant::now() + tick;
         loop {
             let mut next = if self.store.is_busy() {
@@ -137,7 +140,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             };
             let mut out = Outbox::default();
             let now = self.now();
-            if Instant::now() >= next_tick {
+            let began = Instant::now();
+            if began >= next_tick {
                 // Do not catch up on ticks missed during a slow iteration: no messages could be received then, so they
                 // would cause false timeouts.
                 next_tick = Instant::now() + tick;
@@ -170,6 +174,9 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
                 self.store.flush_at_next_tick();
             }
             self.dispatch(now, out);
+            if let Some(percent) = meter.record(began, Instant::now()) {
+                self.store.set_utilization(percent);
+            }
             if self.store.is_shut_down(now) {
                 return Ok(());
             }

@@ -49,6 +49,7 @@ use tokio::sync::mpsc;
 use crate::group::raft::RaftOptions;
 use crate::limits;
 use crate::memory::RaftMemory;
+use crate::store::split_policy::AutomaticSplits;
 use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
 mod authorize;
@@ -70,6 +71,7 @@ mod stage_timer;
 mod threads;
 mod traffic;
 mod transfer;
+mod utilization;
 mod validate;
 mod workers;
 
@@ -248,12 +250,18 @@ impl Server {
         memory: RaftMemory,
         more: impl FnOnce(Handle, SocketAddr) -> Vec<Box<dyn nokv_net::Service>>,
     ) -> std::result::Result<Self, StartError> {
-        Self::start_on(db, options, memory, NodeThreads::default(), |network, address, _| {
-            more(network, address)
-        })
+        Self::start_on(
+            db,
+            options,
+            memory,
+            NodeThreads::default(),
+            AutomaticSplits::default(),
+            |network, address, _| more(network, address),
+        )
     }
 
-    /// Like [`Server::start_within`], with explicit thread counts. `more` also gets the result of [`Server::local`].
+    /// Like [`Server::start_within`], with thread counts and automatic split thresholds. `more` also gets the result
+    /// of [`Server::local`].
     ///
     /// # Errors
     /// See [`Server::start`].
@@ -263,6 +271,7 @@ impl Server {
         options: ServerOptions,
         memory: RaftMemory,
         threads: NodeThreads,
+        automatic: AutomaticSplits,
         more: impl FnOnce(Handle, SocketAddr, &LocalCalls) -> Vec<Box<dyn nokv_net::Service>>,
     ) -> std::result::Result<Self, StartError> {
         let listen = |source| StartError::Listen { address: options.listen, source };
@@ -276,6 +285,7 @@ impl Server {
         let mut store = Store::open(db.clone(), options.store(advertised.clone()))?;
         store.set_default_snapshot_rate(options.snapshot_rate);
         store.limit_memory(memory);
+        store.set_automatic_splits(automatic);
         let (inputs, receiver) = input::channel(store.cluster(), store.id(), memory.waiting_bytes());
         let budget = Arc::new(Budget::new(options.snapshot_rate, options.snapshot_patience));
         let (parts, snapshots) = (Parts::new(db.clone(), budget.clone()), budget.counters.clone());

@@ -16,6 +16,10 @@ impl WorkerPool {
         let builder = builder.thread_name(|index| format!("nokv-raft-{index}"));
         (workers > 1).then(|| builder.build()).transpose().map(Self).map_err(std::io::Error::other)
     }
+
+    pub const fn has_threads(&self) -> bool {
+        self.0.is_some()
+    }
 }
 
 impl Workers for WorkerPool {

@@ -5,8 +5,8 @@ use nokv_proto::v1::order::What;
 use nokv_proto::v1::{Beat, LostPeer, Order, Peer, RegionReport, StoreInfo};
 
 use super::reports::Size;
+use super::split_policy::SplitPolicy;
 use super::{Outbox, Store, split_key};
-use crate::affinity::SPLIT_SIZES_MAX;
 use crate::group::{Group, Now, control};
 use crate::limits::{BOUNDARY_BYTES_MAX, SPLIT_BYTES};
 use crate::planted::{self, Bug};
@@ -23,16 +23,16 @@ pub(super) const LOST_TICKS: u64 = 100;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns a region's size. When it measures the region, it also replicates newly found affinities.
-    fn size(&mut self, region: u64) -> Result<Size> {
+    fn size(&mut self, region: u64, policy: &SplitPolicy) -> Result<Size> {
         if let Some(size) = self.reports.size(region) {
             return Ok(size.clone());
         }
         let group = self.groups.get(&region).filter(|_| region != control::REGION);
         let Some(group) = group else { return Ok(Size::default()) };
-        let split_bytes = self.options.split_bytes;
-        let size = split_key::by_size(&self.db, group, self.options.evaluator.as_deref(), split_bytes)?;
+        let size = split_key::by_size(&self.db, group, self.options.evaluator.as_deref(), policy)?;
         // The entry pauses the region for one Raft round, which is not worth it while a split is far off.
-        if split_bytes.saturating_sub(size.bytes) <= SPLIT_BYTES
+        // A raised split size does not count, because it can fall at any time.
+        if self.options.split_bytes.saturating_sub(size.bytes) <= SPLIT_BYTES
             && let Some(affinities) = split_key::new_affinities(&self.db, group)
             && self.wake_all(region)
             && let Some(group) = self.groups.get_mut(&region)
@@ -43,16 +43,14 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     /// Adds the report of a region that this store leads to the heartbeat.
-    fn report(&mut self, region: u64, heartbeat: &mut Beat) -> Result<()> {
-        let Size { bytes, split_key: by_size, is_kept_whole: kept_whole } = self.size(region)?;
+    fn report(&mut self, region: u64, policy: &SplitPolicy, heartbeat: &mut Beat) -> Result<()> {
+        let Size { bytes, split_key: by_size, is_kept_whole: kept_whole } = self.size(region, policy)?;
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };
         // The split thresholds are not known before the control region's leader has sent the cluster settings.
         let has_settings = self.reports.control_store().is_some();
-        // Merge only up to half the split size, so that merges and splits do not undo each other.
-        let merge_bytes =
-            if has_settings && !group.load().is_busy() { self.options.split_bytes / 2 } else { 0 };
-        let bytes_max =
-            if has_settings { self.options.split_bytes.saturating_mul(SPLIT_SIZES_MAX) } else { 0 };
+        let may_merge = policy.merges_busy_regions || !group.load().is_busy();
+        let merge_bytes = if has_settings && may_merge { policy.merge_bytes } else { 0 };
+        let bytes_max = if has_settings { policy.affinity_bytes_max } else { 0 };
         let cut = if by_size.is_empty() {
             split_key::by_load(group, self.options.evaluator.as_deref())
         } else {
@@ -81,6 +79,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     }
 
     pub(super) fn heartbeat(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
+        let settings = self.settings_to_send();
+        let scheduler = self.groups.get(&control::REGION).filter(|_| settings.is_some());
+        let decided = scheduler.and_then(Group::raised_split_bytes);
+        self.adopt_raised_split_bytes(decided);
         let is_full = self.reports.take_due() || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
         let others = self.others().map(|(id, address)| StoreInfo {
             id,
@@ -93,7 +95,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             stores: others.collect(),
             brief: !is_full && self.reports.may_be_brief() && !self.run_queue.idle().is_empty(),
             knows_all: self.groups.get(&control::REGION).is_some_and(Group::knows_all_regions),
-            settings: self.settings_to_send(),
+            settings,
+            raised_split_bytes: settings.and(self.settings.raised_split_bytes),
             stopping: self.lifecycle.is_announced(),
             ..self.health.heartbeat(&self.options)
         };
@@ -115,7 +118,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
         }
         led.sort_unstable();
-        led.into_iter().try_for_each(|region| self.report(region, &mut heartbeat))?;
+        let policy = self.split_policy();
+        led.into_iter().try_for_each(|region| self.report(region, &policy, &mut heartbeat))?;
         self.on_store_heartbeat(now, &self.info(), &heartbeat)?;
         out.beat = Some(heartbeat);
         Ok(())

@@ -118,6 +118,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
 
     fn tick_groups(&mut self, now: Now) {
         let (campaigns, vote_delay_ms) = (self.run_queue.take_campaigns(), self.health.vote_delay_ms());
+        let automatic = self.automatic_splits();
         self.run_queue.schedule_running(|region| {
             if self.snapshots.is_paused(region) {
                 return false;
@@ -133,6 +134,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 group.campaign();
             }
             if self.ticks.is_multiple_of(HEARTBEAT_TICKS) {
+                if automatic.load {
+                    group.load().require_gain(self.utilization.is_saturated());
+                }
                 group.load().end_window(now.mono_ms, self.options.split_load);
             }
             true

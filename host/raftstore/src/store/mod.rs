@@ -32,6 +32,7 @@
 //! | snapshots | exports, reserved ranges, paused replicas | `snapshot_table.rs` |
 //! | other stores | addresses and disk ids; open exchanges; evidence of copies | `directory.rs`, `contacts.rs`, `copies.rs` |
 //! | reports | what the next heartbeat needs | `reports.rs` |
+//! | load | the event loop's utilization; split thresholds | `utilization.rs`, `split_policy.rs` |
 //! | time | the estimate of cluster time | `clock.rs` |
 //! | disk | health; space to free | `health.rs`, `reclaim.rs` |
 //! | resources | the memory budget and read pool of the groups | `resources.rs` |
@@ -115,8 +116,10 @@ mod shutdown;
 mod snapshot_table;
 mod snapshots;
 mod split_key;
+pub(crate) mod split_policy;
 mod status;
 mod sync_counters;
+mod utilization;
 mod watchdog;
 pub(crate) mod workers;
 
@@ -151,6 +154,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     resources: resources::Resources,
     lifecycle: shutdown::Lifecycle,
     activity: activity::Activity,
+    utilization: utilization::Utilization,
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {

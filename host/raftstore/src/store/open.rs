@@ -192,6 +192,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             resources: Default::default(),
             lifecycle: Default::default(),
             activity: Default::default(),
+            utilization: Default::default(),
             options,
             db,
         };

@@ -2,7 +2,8 @@
 //!
 //! One delete can cover any number of versions, so the engine's samples can miss the garbage of a few hot
 //! keys. Leaders therefore report through the Raft log how many bytes they have deleted, and each store compacts
-//! a region once those are a large share of it. The counts are hints: after a crash, regular compactions free the space.
+//! a region, or a subrange of a large one, once those are a large share of it.
+//! The counts are hints: after a crash, regular compactions free the space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use nokv_db::{CfId, Db, Error, MemIndex, Position, Result, Vfs};
 use nokv_proto::v1::Region;
 
 use super::{Outbox, Store};
-use crate::garbage::SHORT_OF_SPACE_RESERVES;
+use crate::garbage::{SHORT_OF_SPACE_RESERVES, Samples};
 use crate::group::background::BackgroundScan;
 use crate::group::{GC_PAGE_DELETES, Now};
 use crate::region::upper;
@@ -40,9 +41,10 @@ pub struct Reclaim<V: Vfs, I: MemIndex> {
 
 enum Task {
     Removed(Region),
-    /// `bytes` is the region's count of deleted bytes, which a successful compaction resets.
+    /// `bytes` is the region's count of deleted bytes. A successful compaction subtracts `deleted`, the part in `range`.
     Collected {
         range: Region,
+        deleted: u64,
         bytes: Arc<AtomicU64>,
         is_short: bool,
     },
@@ -90,8 +92,8 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
                     tracing::warn!(region = range.id, %error, "failed to reclaim the space of a removed replica");
                 }
             }
-            Task::Collected { range, bytes, is_short } => {
-                let deleted = bytes.swap(0, Ordering::Relaxed);
+            Task::Collected { range, deleted, bytes, is_short } => {
+                bytes.fetch_sub(deleted, Ordering::Relaxed);
                 if let Err(error) = compact(db, &range, is_short) {
                     tracing::warn!(region = range.id, %error, "failed to reclaim the space of old versions");
                     // Large amounts are tried again, but not for ever.
@@ -119,6 +121,8 @@ pub(super) struct Space {
     flush_at: Option<u64>,
     /// For each region, the bytes that GC has deleted since its last compaction. A running compaction shares the count.
     bytes: BTreeMap<u64, Arc<AtomicU64>>,
+    /// Where in each region those bytes are.
+    samples: BTreeMap<u64, Samples>,
     /// The WAL's active segment at the last look.
     segment: u64,
     /// Has one more handle for each unfinished probe.
@@ -150,7 +154,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let (mut scans, mut collecting, mut scanning) = (Vec::new(), Vec::new(), 0);
         for region in self.run_queue.running().filter(|region| !self.snapshots.is_paused(region)) {
             let Some(group) = self.groups.get_mut(region) else { continue };
-            if let bytes @ 1.. = group.take_collected_bytes() {
+            if let (bytes @ 1.., samples) = group.take_collected() {
+                self.space.samples.entry(*region).or_default().add(samples);
                 self.space.bytes.entry(*region).or_default().fetch_add(bytes, Ordering::Relaxed);
             }
             if group.needs_gc() {
@@ -212,14 +217,24 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         let (bytes_min, parts) = if is_short { WORTH_WHEN_SHORT } else { WORTH };
         counts.retain(|region, bytes| groups.contains_key(region) && bytes.load(Ordering::Relaxed) > 0);
-        let worthwhile = counts.iter().filter_map(|(region, bytes)| {
-            let (range, deleted) = (groups.get(region)?.region(), bytes.load(Ordering::Relaxed));
-            let size = || self.db.engine().approximate_size(CfId::DEFAULT, &range.start, upper(range));
-            (deleted >= bytes_min && deleted >= size() / parts).then_some((deleted, range, bytes))
+        let samples = &mut self.space.samples;
+        samples.retain(|region, _| counts.contains_key(region));
+        let size =
+            |range: &Region| self.db.engine().approximate_size(CfId::DEFAULT, &range.start, upper(range));
+        let candidates = counts.iter().filter_map(|(region, bytes)| {
+            Some((bytes.load(Ordering::Relaxed), groups.get(region)?.region(), bytes))
         });
-        if let Some((_, range, bytes)) = worthwhile.max_by_key(|(deleted, ..)| *deleted) {
-            let task = Task::Collected { range: range.clone(), bytes: bytes.clone(), is_short };
-            out.reclaims.push(Reclaim { db: self.db.clone(), task });
-        }
+        let mut candidates: Vec<_> = candidates.filter(|(deleted, ..)| *deleted >= bytes_min).collect();
+        candidates.sort_by_key(|(deleted, ..)| *deleted);
+        let task = candidates.into_iter().rev().find_map(|(all, region, bytes)| {
+            let (deleted, range) = if all >= size(region) / parts {
+                samples.remove(&region.id);
+                (all, region.clone())
+            } else {
+                samples.get_mut(&region.id)?.take_dense(region, parts, size)?
+            };
+            Some(Task::Collected { range, deleted: deleted.min(all), bytes: bytes.clone(), is_short })
+        });
+        out.reclaims.extend(task.map(|task| Reclaim { db: self.db.clone(), task }));
     }
 }

@@ -8,16 +8,20 @@
 use nokv_db::{MemIndex, Result, Vfs};
 use nokv_proto::v1::{Beat, Settings};
 
+use super::split_policy::AutomaticSplits;
 use super::{Store, StoreOptions};
 use crate::group::control;
 use crate::limits::SNAPSHOT_RATE;
 
-/// The two sources of a store's settings.
+/// The sources of a store's settings.
 pub(super) struct StoreSettings {
     /// The values that an administrator has set.
     pub set: Settings,
     /// The values that the store was started with.
     pub defaults: Settings,
+    pub automatic: AutomaticSplits,
+    /// The scheduler's last decision about the automatic split size.
+    pub raised_split_bytes: Option<u64>,
 }
 
 impl StoreSettings {
@@ -28,8 +32,14 @@ impl StoreSettings {
             split_bytes: Some(options.split_bytes),
             split_load: Some(options.split_load),
             snapshot_rate: Some(SNAPSHOT_RATE),
+            automatic_split_bytes: None,
         };
-        Self { set: Settings::default(), defaults }
+        Self {
+            set: Settings::default(),
+            defaults,
+            automatic: AutomaticSplits::default(),
+            raised_split_bytes: None,
+        }
     }
 }
 
@@ -67,6 +77,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn receive_settings(&mut self, heartbeat: &Beat) {
         if let Some(set) = heartbeat.settings.filter(|_| !self.leads_control()) {
             self.adopt_settings(set);
+            self.adopt_raised_split_bytes(heartbeat.raised_split_bytes);
         }
     }
 

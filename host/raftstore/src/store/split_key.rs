@@ -8,6 +8,7 @@ use nokv_proto::v1::Region;
 use nokv_proto::{Bytes, attached};
 
 use super::reports::Size;
+use super::split_policy::SplitPolicy;
 use crate::affinity;
 use crate::group::Group;
 use crate::group::coprocessor::Evaluator;
@@ -16,19 +17,19 @@ use crate::region::{covers, upper};
 /// The keys beside an affinity get a region of their own once they take the split size divided by this number.
 const REMAINDER_DIVISOR: u64 = 8;
 
-/// Measures a region, and chooses its split key if it exceeds `split_bytes`.
+/// Measures a region, and chooses its split key if it exceeds the split size.
 pub(super) fn by_size<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
     group: &Group,
     evaluator: Option<&dyn Evaluator>,
-    split_bytes: u64,
+    policy: &SplitPolicy,
 ) -> Result<Size> {
+    let (split_bytes, bytes_max) = (policy.split_bytes, policy.affinity_bytes_max);
     let region = group.region();
     let bytes = db.engine().approximate_size(CfId::DEFAULT, &region.start, upper(region));
     let size = Size { bytes, ..Size::default() };
     let middle = if bytes > split_bytes { near_middle(db, region, split_bytes)? } else { None };
     let Some((middle, is_in_collection)) = middle else { return Ok(size) };
-    let bytes_max = split_bytes.saturating_mul(affinity::SPLIT_SIZES_MAX);
     // Prefixes of one key are nested, so the edges of the shortest are outside all the others.
     let widest = group
         .affinities()

@@ -11,12 +11,14 @@ use crate::region::upper;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn status(&self) -> StatusAnswer {
+        let mut defaults = self.settings.defaults;
+        defaults.automatic_split_bytes = self.automatic_split_bytes();
         StatusAnswer {
             cluster: self.cluster(),
             store: Some(self.info()),
             empty: self.identity.is_none(),
             settings: Some(self.settings.set.into()),
-            defaults: Some(self.settings.defaults.into()),
+            defaults: Some(defaults.into()),
             regions: self.groups().map(|group| group.region().clone()).collect(),
             led: self.groups().filter(|group| group.serves()).map(|group| group.region().id).collect(),
             learners: self.groups().flat_map(|group| group.raft().members().learners.clone()).collect(),

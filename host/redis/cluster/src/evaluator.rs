@@ -21,6 +21,9 @@ use crate::packing;
 use crate::region::Region;
 use crate::units;
 
+/// The cache misses of fewer batches are not worth waking another thread.
+const PART_BATCHES_MIN: usize = 4;
+
 thread_local! {
     /// Kept between requests only because compiling scripts is expensive.
     static RUNNER: RefCell<Option<Runner>> = const { RefCell::new(None) };
@@ -40,6 +43,23 @@ impl Evaluator for Commands {
         let open = name + key.get(name..)?.iter().position(|byte| *byte == b'{')?;
         let close = open + key[open..].iter().position(|byte| *byte == b'}')?;
         (close > open + 1).then_some(&key[..=close])
+    }
+
+    /// Divides between clients, whose batches rarely depend on each other.
+    fn divide(&self, program: &Bytes, parts_max: usize) -> Option<Vec<Bytes>> {
+        if program.len() > PROGRAM_BYTES_MAX {
+            return None;
+        }
+        let markers: [&[u8]; 2] = [packing::MARKER, MARKER];
+        let marker = markers.into_iter().find(|marker| program.starts_with(marker)).unwrap_or_default();
+        let RedisProgram { batches, code, attaches } = RedisProgram::decode(program.clone()).ok()?;
+        let len = batches.len().div_ceil(parts_max).max(PART_BATCHES_MIN);
+        let parts = batches.chunks(len).map(|chunk| {
+            let mut part = marker.to_vec();
+            RedisProgram { batches: chunk.to_vec(), code: code.clone(), attaches }.encode_raw(&mut part);
+            Bytes::from(part)
+        });
+        (batches.len() > len).then(|| parts.collect())
     }
 
     fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)> {
@@ -112,6 +132,17 @@ fn run_batches(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn divide_keeps_all_batches_and_the_markers() {
+        let batches = (0..9).map(|db| nokv_proto::v1::RedisBatch { db, ..Default::default() }).collect();
+        let (program, mut bytes) = (RedisProgram { batches, ..Default::default() }, packing::MARKER.to_vec());
+        program.encode_raw(&mut bytes);
+        let parts = Commands.divide(&bytes.into(), 2).unwrap();
+        assert!(parts.len() == 2 && parts.iter().all(|part| part.starts_with(packing::MARKER)));
+        let found = parts.into_iter().flat_map(|part| RedisProgram::decode(part).unwrap().batches);
+        assert!(found.eq(program.batches));
+    }
 
     #[test]
     fn a_hash_tag_in_the_name_of_a_key_is_an_affinity() {

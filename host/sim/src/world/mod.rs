@@ -22,6 +22,7 @@ mod addresses;
 mod clocks;
 mod copies;
 mod injection;
+mod load;
 mod network;
 mod turns;
 pub(crate) mod workers;

@@ -22,7 +22,8 @@ fn start(fs: FaultFs<MemFs>, raft_workers: usize) -> Server {
     options.raft.election_ticks = 2_000;
     let mut threads = with_network(0);
     threads.raft_workers = raft_workers;
-    Server::start_on(db, options, RaftMemory::default(), threads, |_, _, _| Vec::new()).expect("a store")
+    Server::start_on(db, options, RaftMemory::default(), threads, Default::default(), |_, _, _| Vec::new())
+        .expect("a store")
 }
 
 #[test]

@@ -32,7 +32,14 @@ fn start(fs: FaultFs<MemFs>, network_threads: usize, client_bytes: usize) -> (Te
     let options =
         ServerOptions { split_load: 0, client_bytes, ..ServerOptions::new(1, ([127, 0, 0, 1], 0).into(), 1) };
     let threads = with_network(network_threads);
-    let server = Server::start_on(db.clone(), options, RaftMemory::default(), threads, |_, _, _| Vec::new());
+    let server = Server::start_on(
+        db.clone(),
+        options,
+        RaftMemory::default(),
+        threads,
+        Default::default(),
+        |_, _, _| Vec::new(),
+    );
     (db, server.expect("a store"))
 }
 

@@ -17,6 +17,7 @@ mod forming;
 mod history;
 mod idle;
 mod keys_only;
+mod large_regions;
 mod logs;
 mod range_index;
 mod settings;
@@ -305,6 +306,25 @@ fn new_features_wait_for_the_last_old_store() {
     assert_eq!(with(&mut clients, async |cluster| cluster.merge(3).await), Ok(()));
     until(&mut clients, 30, is_whole);
     assert_eq!(clients.world.ended(), [""; 0]);
+}
+
+#[test]
+fn gc_deletes_values_that_expire_in_turn_between_permanent_ones() {
+    let mut clients = regions(1, WorldOptions { history_ms: 2_000, ..WorldOptions::default() });
+    let rows = |now: u64| {
+        let times = (0..).zip([0, now + 30_000, now + 10_000, 0, now + 50_000, 0]);
+        times
+            .map(|(number, expires_at)| nokv_client::Mutation { expires_at, ..put(key(number), "") })
+            .collect::<Vec<_>>()
+    };
+    with(&mut clients, async move |cluster| cluster.write_with(rows).await).expect("written");
+    clients.run(5_000);
+    for left in [5, 4, 3] {
+        clients.run(20_000);
+        let db = clients.world.store(2).expect("it runs").db();
+        let all = db.versions(&db.snapshot().expect("a snapshot"), CfId::DEFAULT, b"\x01", None);
+        assert_eq!(all.expect("versions").count(), left);
+    }
 }
 
 #[test]

@@ -107,11 +107,12 @@ pub struct ServeArgs {
     #[arg(long, value_name = "[N=]HOST:PORT", value_delimiter = ',')]
     pub peer: Vec<String>,
 
-    /// Split regions larger than this; at least 1MiB [default: 256MiB]
+    /// Split regions larger than this; at least 1MiB [default: 256MiB; up to 2GiB while every node holds every region]
     #[arg(long, visible_alias = "split-size", value_name = "SIZE", value_parser = size::<u64>(SPLIT_BYTES_MIN..))]
     pub split_bytes: Option<u64>,
 
-    /// Split regions that receive more requests per second than this; 0 disables load-based splitting [default: 3000]
+    /// Split regions that receive more requests per second than this; 0 disables load-based splitting [default: 3000,
+    /// and only on a saturated node]
     #[arg(long, value_name = "N")]
     pub split_load: Option<u64>,
 

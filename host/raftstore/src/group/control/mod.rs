@@ -350,6 +350,10 @@ impl Control {
         self.scheduler.knew_all_regions
     }
 
+    pub(super) const fn raised_split_bytes(&self) -> Option<u64> {
+        self.scheduler.raised_split_bytes()
+    }
+
     /// Takes the pending operators, each with the id of the store to send it to.
     pub fn take_operators(&mut self) -> Vec<(u64, Order)> {
         self.scheduler.take_operators()

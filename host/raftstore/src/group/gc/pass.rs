@@ -7,7 +7,7 @@ use nokv_proto::v1::OldLock;
 
 use super::GC_PAGE_DELETES;
 use crate::data::{Data, Page};
-use crate::garbage::{Findings, GarbageScan};
+use crate::garbage::{ExpiringKeys, Findings, GarbageScan};
 use crate::planted::{self, Bug};
 
 /// Maximum number of transactions with old locks that one GC pass records.
@@ -31,6 +31,10 @@ pub(crate) struct GcPass {
     pub(super) key: Vec<u8>,
     /// Keys without a version at or above this timestamp have no new garbage.
     pub(super) since: u64,
+    /// All versions up to this sequence number are below `since`.
+    pub(super) since_seq: Seq,
+    /// The keys that are examined whatever their versions, because they may have expired.
+    pub(super) reread: ExpiringKeys,
     /// One lock of each transaction that started below the safe point, and the lowest start timestamp.
     pub(super) locks: Vec<OldLock>,
     pub(super) oldest_lock: u64,
@@ -54,9 +58,10 @@ impl GcPass {
         self.advance(db, (GC_PAGE_DELETES, haste), |scan, findings| scan.run(db, findings))
     }
 
-    /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage.
+    /// Scans one of the small pages that [`Data`] offers. It does not tell the size of the garbage, or which keys expire.
     pub(super) fn next_small_page(mut self, data: &dyn Data) -> Result<GcPage> {
         self.findings.seqs.next = Seq(0);
+        self.findings.expiring = ExpiringKeys::Anywhere;
         self.advance(data, (1, 0), |scan, findings| match scan.family {
             CfId::DEFAULT => data
                 .hidden(scan.start, scan.end, (scan.since, scan.upto), &mut findings.expires_at)
@@ -81,16 +86,20 @@ impl GcPass {
                 page.found.into_iter().for_each(|lock| self.note_lock(lock));
                 (page.next, page.work)
             } else {
-                let (since, upto) = match family {
-                    CfId::DEFAULT => (self.since, self.to.versions),
-                    _ => (0, self.to.outcomes.saturating_sub(1)),
+                let ((reads_all, stop), upto) = match family {
+                    CfId::DEFAULT => (self.reread.segment_at(&self.key), self.to.versions),
+                    _ => ((true, None), self.to.outcomes.saturating_sub(1)),
                 };
+                let stop = stop.filter(|stop| end.is_none_or(|end| stop.as_slice() < end));
+                let end = stop.as_deref().or(end);
+                let (since, since_seq) = if reads_all { (0, Seq(0)) } else { (self.since, self.since_seq) };
+                self.findings.seqs.known = since_seq;
                 let scan =
                     GarbageScan { family, start: &self.key, end, since, upto, budget: budget - cost, haste };
                 self.findings.seqs.next_since = self.oldest_lock;
                 let page = find(&scan, &mut self.findings)?;
                 deletes.extend(page.found.into_iter().map(|(key, version)| (family, key, version)));
-                (page.next, page.work)
+                (page.next.or(stop), page.work)
             };
             cost += work;
             self.key = next.unwrap_or_else(|| {

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Healthy stores with ids from 1. `bytes` gives their sizes in units of `REGION_BYTES`.
-fn stores(bytes: &[u64]) -> Stores {
+pub fn stores(bytes: &[u64]) -> Stores {
     let view = |bytes: &u64| StoreView {
         state: StoreState::Good,
         is_removed: false,

@@ -99,10 +99,12 @@ impl Row {
             by_flag.entry(value).or_default().push(store);
         }
         let common = by_flag.keys().next().copied().filter(|_| by_flag.len() == 1);
+        let automatic = defaults.iter().filter_map(|(_, all)| all.automatic_split_bytes).min();
+        let automatic = automatic.filter(|_| matches!(setting, Setting::SplitSize));
         let (value, source) = match (overview.0.settings.and_then(|set| setting.get(set)), flag(setting)) {
             (Some(value), _) => (Some(value), "set"),
             (None, None) => (Some(overview.0.replicas).filter(|replicas| *replicas != 0), "init"),
-            (None, Some((_, default))) if common == Some(default) => (common, "default"),
+            (None, Some((_, default))) if common == Some(default) => (automatic.or(common), "default"),
             (None, Some(_)) => (common, "flag"),
         };
         Self { setting, value, source, by_flag }

@@ -1,0 +1,84 @@
+//! The thresholds at which this store's leaders ask for splits and merges.
+//!
+//! 1. An explicit threshold, of the store or of the cluster, applies as it is.
+//! 2. The scheduler may raise an automatic split size: see `scheduler/split_size.rs`. Until a store has heard its
+//!    decision, it asks for nothing that the decision could undo.
+//! 3. An automatic load threshold applies only while the store is saturated.
+
+use nokv_db::{MemIndex, Vfs};
+use nokv_proto::features::Feature;
+
+use super::Store;
+use crate::affinity::SPLIT_SIZES_MAX;
+use crate::group::control;
+use crate::limits::LARGE_SPLIT_BYTES;
+
+/// Which split thresholds in a store's options are defaults that the cluster may adapt.
+#[doc(hidden)]
+#[derive(Debug, Default, Clone, Copy)]
+pub struct AutomaticSplits {
+    /// The user has not chosen `split_bytes`.
+    pub size: bool,
+    /// The user has not chosen `split_load`.
+    pub load: bool,
+}
+
+/// The thresholds for one heartbeat.
+pub(super) struct SplitPolicy {
+    pub split_bytes: u64,
+    /// The largest result of a merge: half the split size, so that merges and splits do not undo each other.
+    pub merge_bytes: u64,
+    /// The size up to which keys that are used together stay in one region. It is never raised.
+    pub affinity_bytes_max: u64,
+    pub merges_busy_regions: bool,
+}
+
+impl<V: Vfs, I: MemIndex> Store<V, I> {
+    /// Marks split thresholds as automatic. Without this call, both are explicit.
+    #[doc(hidden)]
+    pub const fn set_automatic_splits(&mut self, automatic: AutomaticSplits) {
+        self.settings.automatic = automatic;
+    }
+
+    /// The thresholds that are automatic under the current cluster version and settings.
+    pub(super) const fn automatic_splits(&self) -> AutomaticSplits {
+        let (own, set) = (self.settings.automatic, &self.settings.set);
+        let is_enabled = Feature::LargeRegions.is_in(self.cluster_version);
+        AutomaticSplits {
+            size: is_enabled && own.size && set.split_bytes.is_none(),
+            load: is_enabled && own.load && set.split_load.is_none(),
+        }
+    }
+
+    /// The split size without a cluster setting, if it is automatic and the scheduler has decided.
+    pub(super) fn automatic_split_bytes(&self) -> Option<u64> {
+        let raised = self.settings.raised_split_bytes.filter(|_| self.settings.automatic.size)?;
+        Some(raised.max(self.settings.defaults.split_bytes()))
+    }
+
+    /// Adopts the scheduler's decision, if there is one.
+    pub(super) fn adopt_raised_split_bytes(&mut self, bytes: Option<u64>) {
+        if bytes.is_some()
+            && std::mem::replace(&mut self.settings.raised_split_bytes, bytes) != bytes
+            && self.automatic_splits().size
+        {
+            tracing::info!(bytes = self.automatic_split_bytes(), "changed the default split size");
+            self.reports.forget_sizes();
+            self.reports.send_soon();
+        }
+    }
+
+    pub(super) fn split_policy(&self) -> SplitPolicy {
+        let (automatic, configured) = (self.automatic_splits(), self.options.split_bytes);
+        let decided = if automatic.size { self.automatic_split_bytes() } else { Some(configured) };
+        let leads_all = || {
+            self.groups().all(|group| group.region().id == control::REGION || group.leader_term().is_some())
+        };
+        SplitPolicy {
+            split_bytes: decided.unwrap_or(configured.max(LARGE_SPLIT_BYTES)),
+            merge_bytes: decided.unwrap_or(configured) / 2,
+            affinity_bytes_max: configured.saturating_mul(SPLIT_SIZES_MAX),
+            merges_busy_regions: automatic.load && self.utilization.allows_merges(leads_all),
+        }
+    }
+}
