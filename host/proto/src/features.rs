@@ -55,6 +55,8 @@ pub enum Feature {
     ReplicatedGcProgress,
     /// By default, regions are large while every store holds all of them, and load splits only a saturated leader.
     LargeRegions,
+    /// Regions on the same stores share a leader store until one of those is busy.
+    ColocatedLeaders,
 }
 
 impl Feature {
@@ -79,7 +81,7 @@ impl Feature {
             | Self::FrequentPinReports
             | Self::FieldExpiry => 5,
             Self::OptimizedFormat => 6,
-            Self::RedisSpaces | Self::ReplicatedGcProgress | Self::LargeRegions => 7,
+            Self::RedisSpaces | Self::ReplicatedGcProgress | Self::LargeRegions | Self::ColocatedLeaders => 7,
         }
     }
 

@@ -22,6 +22,7 @@
 //! |---|---|---|
 //! | Scheduling | A pure function maps a region's current state to its next operator. | `scheduler/plan.rs` |
 //! | Split thresholds | Regions are large while every store holds all of them. Load splits only a saturated leader. | `scheduler/split_size.rs`, `store/split_policy.rs` |
+//! | Leader placement | Regions on the same stores share a leader store until one of those is busy. | `scheduler/leaders.rs`, `store/utilization.rs` |
 //! | Merge | The right region freezes; one log entry of the left region commits the merge. | `group/merge.rs` |
 //! | Writes without lookups | A leader keeps its region's locked keys, and upper bounds of the timestamps written, in memory. | `group/coprocessor/cache.rs`, `group/coprocessor/recent.rs` |
 //! | Cache misses | A command that needs the disk is parked while a pool thread reads its rows. A leader answers small cached reads itself. | `group/cold_reads.rs` |

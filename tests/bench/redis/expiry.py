@@ -100,7 +100,7 @@ def main() -> int:
         for region in range(1, args.regions):
             cluster.admin("split", f"e:{region * args.keys // args.regions:012}")
         cluster.wait_healthy()
-        # The cluster raises its version and balances its leaders in the background.
+        # The cluster raises its version and places its leaders in the background.
         time.sleep(3)
         at = int(time.time()) + (args.fill_seconds or args.keys // 10_000 + 5) + args.seconds + 2
         fill(port, args.keys, at)

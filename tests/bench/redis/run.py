@@ -123,7 +123,7 @@ def start_targets(
         for region in range(1, regions):
             cluster.admin("split", f"k:{region * load.keys // regions:012}")
         cluster.wait_healthy()
-        # The cluster raises its version and balances its leaders in the background.
+        # The cluster raises its version and places its leaders in the background.
         time.sleep(3)
 
     sync = "always" if form == "cluster" else "everysec"

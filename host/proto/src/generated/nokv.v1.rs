@@ -386,6 +386,9 @@ pub struct Beat {
     /// From the control region's leader: the size to which the default split size is raised. Absent if undecided.
     #[prost(uint64, optional, tag = "170")]
     pub raised_split_bytes: ::core::option::Option<u64>,
+    /// True if the store measures its utilization and is not busy, so that leaders need not be spread.
+    #[prost(bool, tag = "171")]
+    pub has_capacity: bool,
 }
 /// A lock older than every active snapshot. A region reports only the first such lock of each transaction.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

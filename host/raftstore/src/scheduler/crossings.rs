@@ -1,6 +1,6 @@
 //! Heals boundaries that contended units keep crossing. A *chain* is a run of regions joined by such boundaries.
 //!
-//! 1. The leaders of a chain move to one store.
+//! 1. The leaders of a chain move to one store, even if that is busy or their replicas are on different stores.
 //! 2. Its automatic boundaries are merged away if the whole chain is well below the size at which keys that are used
 //!    together are split. The merge records their prefix as an affinity, so no split undoes it.
 

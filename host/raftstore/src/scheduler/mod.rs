@@ -29,6 +29,7 @@ use crate::region::{covers, replaces};
 mod admin;
 mod crossings;
 mod gc;
+mod leaders;
 mod merges;
 mod plan;
 mod replaced;
@@ -61,6 +62,8 @@ struct StoreStatus {
     health: Sickness,
     reserve_bytes: u64,
     frozen: Vec<Epoch>,
+    /// The store is busy, or does not measure its utilization.
+    is_busy: bool,
 }
 
 #[derive(Debug, Default)]
@@ -156,6 +159,7 @@ impl Scheduler {
             reserve_bytes,
             frozen,
             full_ms: now_ms,
+            is_busy: !heartbeat.has_capacity,
         };
         let before = self.stores.remove(&from.id).unwrap_or_default();
         self.stores.insert(
@@ -456,6 +460,11 @@ impl Scheduler {
         let is_moving = |status: &&RegionStatus| {
             status.copying().next().is_some() && now_ms < status.version_ms + MOVE_MS
         };
+        let colocated = if Feature::ColocatedLeaders.is_in(ctx.level) {
+            self.colocated_leaders(&views)
+        } else {
+            BTreeMap::new()
+        };
         let primary = self.primary(&views);
         let mut moving = self.regions.values().filter(is_moving).count();
         // Repair comes before balancing, because replacing a store upsets any balance.
@@ -478,7 +487,7 @@ impl Scheduler {
                 split_key: if may_split { &status.report.cut } else { &Bytes::new() },
                 leader: status.leader,
                 partner: partners.get(&id),
-                wanted_leader: healing.leaders.get(&id).copied(),
+                wanted_leader: healing.leaders.get(&id).or(colocated.get(&id)).copied(),
                 primary,
             };
             let replicas = if replicas == 0 { odd(members.voters.len()) } else { replicas as usize };

@@ -13,8 +13,8 @@
 //! | a replica is on a store that is gone, or there are too few | add one on the store with the least data |
 //! | one store has much more data than another, or two replicas needlessly share a zone | the same |
 //! | to be merged with a region on other stores | add a replica there |
-//! | units keep crossing to a neighbour that another store leads | transfer leadership there |
-//! | the leader's store leads more regions than another | transfer leadership |
+//! | another store leads the regions that it belongs with: see `leaders.rs` and `crossings.rs` | transfer leadership there |
+//! | it belongs with none, and the leader's store leads more regions than another | transfer leadership |
 
 use std::collections::BTreeMap;
 
@@ -103,7 +103,7 @@ pub struct RegionView<'a> {
     pub partner: Option<&'a Region>,
     /// The preferred store for the voter of every region that has just one voter and a learner.
     pub primary: Option<u64>,
-    /// The store that should lead the region, because units use it together with its neighbours.
+    /// The store that should lead the region. With `None`, leaders are balanced by count.
     pub wanted_leader: Option<u64>,
 }
 

@@ -83,6 +83,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let scheduler = self.groups.get(&control::REGION).filter(|_| settings.is_some());
         let decided = scheduler.and_then(Group::raised_split_bytes);
         self.adopt_raised_split_bytes(decided);
+        self.utilization.advance(now.mono_ms);
         let is_full = self.reports.take_due() || self.ticks.is_multiple_of(FULL_HEARTBEAT_TICKS);
         let others = self.others().map(|(id, address)| StoreInfo {
             id,
@@ -97,6 +98,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             knows_all: self.groups.get(&control::REGION).is_some_and(Group::knows_all_regions),
             settings,
             raised_split_bytes: settings.and(self.settings.raised_split_bytes),
+            has_capacity: self.utilization.has_capacity(),
             stopping: self.lifecycle.is_announced(),
             ..self.health.heartbeat(&self.options)
         };

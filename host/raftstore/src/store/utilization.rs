@@ -1,4 +1,7 @@
 //! How busy the store's event loop is. The driver measures it, because the store reads no clock.
+//!
+//! A store becomes *busy* after lasting saturation, and stays so until it has long been calm. The state is kept here, so
+//! that it outlives a change of scheduler.
 
 use nokv_db::{MemIndex, Vfs};
 
@@ -11,11 +14,20 @@ const MERGE_PERCENT: u32 = 40;
 /// The limit for merges on a store that leads all of its regions, and so gains no work.
 const LOCAL_MERGE_PERCENT: u32 = 70;
 const _: () = assert!(2 * MERGE_PERCENT < SATURATED_PERCENT && LOCAL_MERGE_PERCENT < SATURATED_PERCENT);
+/// Below this utilization, one store could do the work of three.
+const CALM_PERCENT: u32 = 28;
+const _: () = assert!(3 * CALM_PERCENT < SATURATED_PERCENT);
+/// For how many milliseconds a store must be saturated to become busy, and calm to stop being busy.
+const SATURATED_MS: u64 = 5_000;
+const CALM_MS: u64 = 60_000;
 
 #[derive(Default)]
 pub(super) struct Utilization {
     /// `None` if the driver does not measure it. The store then counts as saturated.
     percent: Option<u32>,
+    is_busy: bool,
+    /// Since when the utilization has contradicted `is_busy`.
+    changing_ms: Option<u64>,
 }
 
 impl Utilization {
@@ -25,6 +37,21 @@ impl Utilization {
 
     pub fn is_saturated(&self) -> bool {
         !self.is_below(SATURATED_PERCENT)
+    }
+
+    /// Updates the busy state. Call it for each heartbeat.
+    pub fn advance(&mut self, now_ms: u64) {
+        let (changes, after_ms) = if self.is_busy {
+            (self.is_below(CALM_PERCENT), CALM_MS)
+        } else {
+            (self.percent.is_some() && self.is_saturated(), SATURATED_MS)
+        };
+        self.changing_ms = changes.then_some(self.changing_ms.unwrap_or(now_ms));
+        self.is_busy ^= self.changing_ms.take_if(|since_ms| *since_ms + after_ms <= now_ms).is_some();
+    }
+
+    pub const fn has_capacity(&self) -> bool {
+        self.percent.is_some() && !self.is_busy
     }
 
     /// Whether busy regions can merge without saturating their leader.
@@ -38,5 +65,26 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     #[doc(hidden)]
     pub const fn set_utilization(&mut self, percent: u32) {
         self.utilization.percent = Some(percent);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn has_capacity_changes_only_after_lasting_saturation_or_calm() {
+        let (mut utilization, mut now_ms) = (Utilization::default(), 0);
+        assert!(!utilization.has_capacity(), "not measured");
+        let rise = [(99, 4, true), (80, 99, true), (99, 4, true), (99, 2, false)];
+        let fall = [(10, 59, false), (40, 99, false), (10, 59, false), (10, 2, true)];
+        for (percent, seconds, expected) in rise.into_iter().chain(fall) {
+            utilization.percent = Some(percent);
+            for _ in 0..seconds {
+                now_ms += 1000;
+                utilization.advance(now_ms);
+            }
+            assert_eq!(utilization.has_capacity(), expected, "at {now_ms} ms");
+        }
     }
 }

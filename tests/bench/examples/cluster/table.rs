@@ -63,7 +63,7 @@ pub fn print(columns: &[Column], args: &Args) {
         println!("{row:width$}{}", columns.iter().map(|column| column.cell(row)).collect::<String>());
     }
     println!(
-        "\nEach measurement began after flushes and compactions had settled and the leaders were balanced."
+        "\nEach measurement began after flushes and compactions had settled and the leaders were placed."
     );
     print_ratios(columns, args);
     for column in columns.iter().filter(|_| args.stages) {

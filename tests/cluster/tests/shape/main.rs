@@ -18,6 +18,7 @@ mod history;
 mod idle;
 mod keys_only;
 mod large_regions;
+mod leaders;
 mod logs;
 mod range_index;
 mod settings;

@@ -102,8 +102,8 @@ Examples:
 
     /// Transfer the leadership of a region to another store
     ///
-    /// The store must have a replica of the region. The scheduler may transfer leadership again later to balance the
-    /// load.
+    /// The store must have a replica of the region. The scheduler may transfer leadership again later, to keep leaders
+    /// together or to balance the load.
     Lead(LeadArgs),
 
     /// Move all replicas off a store before you decommission it
