@@ -49,6 +49,7 @@ impl WorkloadState {
                 Kind::Pipelines => self.use_lists(&mut redis, 2 + self.below(6)).await,
                 Kind::ListScans if self.below(2) == 0 => self.scan_lists(&mut redis).await,
                 Kind::ListScans => self.use_lists(&mut redis, 1).await,
+                Kind::Crowds if self.below(3) == 0 => self.append_unrelated().await,
                 Kind::Crowds => self.crowd_lists().await,
                 Kind::Msets => self.use_copies(&mut redis, self.below(2) == 0).await,
                 Kind::Counts => self.count_and_create(&mut redis).await,

@@ -1,4 +1,4 @@
-//! Units across regions: shared commits under contention, and speculative reads. Keys that begin with `a` to `d` lie
+//! Units across regions: shared commits, and speculative reads. Keys that begin with `a` to `d` lie
 //! in four regions.
 
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ fn add_jobs(lab: &mut Lab, redis: &Shared, count: usize) {
     assert!(lab.pipeline(redis, &Vec::from_iter(commands)).0.iter().all(Result::is_ok));
 }
 
-fn connect(lab: &mut Lab, count: usize) -> Vec<Shared> {
+pub fn connect(lab: &mut Lab, count: usize) -> Vec<Shared> {
     let clients = (0..count).map(|_| lab.connect()).collect();
     lab.clients.run(100);
     clients
@@ -58,6 +58,53 @@ fn waiting_units_share_one_commit_and_its_rounds_in_the_order_of_arrival() {
         trace.rounds,
         trace.requests
     );
+}
+
+/// Sends each pipeline on its connection at once, with its index for `#`. Returns the answers and milliseconds of each.
+pub fn numbered(lab: &mut Lab, clients: &[Shared], pipelines: &[&[&str]]) -> Vec<(Vec<Answer>, u64)> {
+    let sent = join_all(pipelines.iter().enumerate().map(|(at, commands)| {
+        let commands = commands.iter().map(|command| command.replace('#', &at.to_string()));
+        lab.start(&clients[at], &Vec::from_iter(commands))
+    }));
+    lab.wait(sent).into_iter().map(|answers| answers.expect("answers")).collect()
+}
+
+#[test]
+fn unrelated_pipelines_share_one_commit_and_keep_their_order() {
+    let (mut lab, gateway, _) = start();
+    let clients = connect(&mut lab, 20);
+    gateway.start_trace();
+    let pipeline: &[&str] = &["SET a:# #", "SET d:# 1", "INCR a:#", "INCR d:#", "GET a:#"];
+    for (at, (answers, _)) in (0u64..).zip(numbered(&mut lab, &clients, &[pipeline; 20])) {
+        let numbers = answers[2..].iter().map(|answer| answer.as_ref().expect("a reply").number());
+        assert_eq!(Vec::from_iter(numbers), [at + 1, 2, at + 1]);
+    }
+    // Two pipelines alone, then all others, in two regions.
+    assert_eq!(gateway.trace().requests["Prewrite"], 3 * 2);
+}
+
+#[test]
+fn scripts_and_large_or_unbounded_units_stay_out_of_the_commit_of_unrelated_clients() {
+    let (mut lab, _, redis) = start();
+    lab.ask(&redis, "SADD d:set 1").expect("a write");
+    let clients = connect(&mut lab, 9);
+    let large = format!("MSET a:# 1 d:# {}", "x".repeat(70_000));
+    let small: &[&str] = &["MSET a:# 1 d:# 1"];
+    let pipelines: [&[&str]; 9] = [
+        small,
+        small,
+        small,
+        &["EVAL \"return redis.call('MSET', KEYS[1], 1, KEYS[2], 1)\" 2 a:# d:#"],
+        &[&large],
+        &["SUNIONSTORE a:# d:set"],
+        &["MULTI", "INCR a:#", "INCR d:#", "EXEC"],
+        small,
+        small,
+    ];
+    let answers = numbered(&mut lab, &clients, &pipelines);
+    assert!(answers.iter().flat_map(|(answers, _)| answers).all(Result::is_ok), "{answers:?}");
+    let versions = Vec::from_iter((0..9).map(|at| lab.version(&format!("a:{at}"))));
+    assert_eq!(Vec::from_iter((0..9usize).filter(|at| versions[*at] == versions[8])), [2, 6, 7, 8]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use nokv_sim::history::lists::{End, Step, Txn};
 
 use super::commands::all;
 use super::gateway::{Answer, Connection, Failed, Reply};
-use super::workload::{GROUPS, WorkloadState};
+use super::workload::{self, GROUPS, WorkloadState};
 
 /// After so many transactions one list gives way to a new one.
 const TURN: u64 = 8;
@@ -76,6 +76,40 @@ impl WorkloadState {
             answer.map(drop)
         };
         all(futures_util::future::join_all((0..3).map(one)).await)
+    }
+
+    /// Several connections at once append to two lists each, by `MULTI` or a pipeline. No two use the same list.
+    pub async fn append_unrelated(&self) -> Answer<()> {
+        let first = self.first_list();
+        let one = async |list: u64| -> Answer<()> {
+            let redis = &mut self.connect_to(first)?;
+            let other = first + GROUPS + (list - first + GROUPS / 2) % GROUPS;
+            let steps = vec![self.append(list), self.append(other), self.append(list)];
+            let (commands, begun) = (self.commands(&steps), self.context.tick());
+            if self.below(2) == 0 {
+                let answer = redis.multi(&commands).await.map(|reply| reply.parts().to_vec());
+                self.note_txn(steps, begun, &answer);
+                return answer.map(drop);
+            }
+            let answers = redis.pipeline(&commands).await;
+            let answers = Vec::from_iter(answers.into_iter().map(|answer| answer.map(|reply| vec![reply])));
+            let session = steps
+                .into_iter()
+                .zip(&answers)
+                .map(|(step, answer)| self.note_txn(vec![step], begun, answer));
+            let session = session.collect();
+            self.history.lock().constraints.sessions.push(session);
+            all(answers)
+        };
+        all(futures_util::future::join_all((first..first + GROUPS).map(one)).await)?;
+        // The lists of the last two connections have one version if they shared a commit. A fault may hide that.
+        let [left, right] = [1, 2].map(|back: u64| workload::key(&self.name("list", first + GROUPS - back)));
+        if let (Ok(Some(left)), Ok(Some(right))) =
+            (self.cluster.get(left).await, self.cluster.get(right).await)
+        {
+            self.context.count("Redis: commits of unrelated clients", (left.version == right.version).into());
+        }
+        Ok(())
     }
 
     /// `WATCH` makes an earlier read a part of the transaction.

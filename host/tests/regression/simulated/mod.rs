@@ -140,6 +140,17 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
 }
 
 #[test]
+fn simulated_crowds_share_commits_between_unrelated_clients() {
+    let shares = |seed| {
+        let plan = Plan { seed, operations: 100, parts: Vec::new() };
+        let report =
+            workload::run(&plan, &[commands::Kind::Crowds]).unwrap_or_else(|failure| panic!("{failure}"));
+        report.tally.get("Redis: commits of unrelated clients") > 0
+    };
+    assert!((1..=5).any(shares));
+}
+
+#[test]
 #[ignore = "long: .ci/campaigns gateways"]
 fn many_simulations() {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());

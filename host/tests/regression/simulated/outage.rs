@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use nokv_proto::v1::Region;
 
+use super::groups::{connect, numbered};
 use super::lab::Lab;
 use super::process::options;
 use super::workload::key;
@@ -121,4 +122,26 @@ fn a_middle_region_is_lost() {
 #[test]
 fn the_last_region_is_lost() {
     only_its_units_wait("d");
+}
+
+#[test]
+fn a_lost_region_delays_one_shared_commit_and_then_only_its_own_clients() {
+    /// How long unrelated clients wait for their shared reads.
+    const STALL_MS: u64 = 250;
+    let mut lab = Lab::with_regions(7);
+    let (_, redis) = lab.gateway();
+    lab.ask(&redis, "MSET a 1 b 1 c 1 d 1").expect("a write");
+    take_majority(&mut lab, "b");
+    lab.clients.run(8_000);
+    let clients = connect(&mut lab, 8);
+    let mut pipelines: [&[&str]; 8] = [&["MSET a:# 1 d:# 1"]; 8];
+    pipelines[4] = &["MSET a:# 1 b:# 1"];
+    for wait_ms in [STALL_MS, 0] {
+        lab.ask(&redis, "MSET a 1 d 1").expect("a write");
+        for (at, (answers, ms)) in numbered(&mut lab, &clients, &pipelines).into_iter().enumerate() {
+            assert_eq!(answers[0].is_err(), at == 4, "client {at}: {answers:?}");
+            assert!(at == 4 || ms <= wait_ms + 2 * PROMPT_MS, "client {at}: {ms} ms");
+        }
+    }
+    assert_eq!(lab.version("a:3"), lab.version("a:7"), "the other clients still share a commit");
 }

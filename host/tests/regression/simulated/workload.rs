@@ -94,10 +94,15 @@ impl WorkloadState {
     }
 
     pub fn connect(&self) -> Answer<Connection> {
+        self.connect_to(self.context.net.random())
+    }
+
+    /// Equal numbers lead to the same gateway.
+    pub fn connect_to(&self, number: u64) -> Answer<Connection> {
         let ports = self.ports.lock();
         ports
             .as_ref()
-            .and_then(|ports| Connection::to(&ports[&self.below(ports.len() as u64)]))
+            .and_then(|ports| Connection::to(&ports[&(number % ports.len() as u64)]))
             .ok_or(Failed::Refused)
     }
 

@@ -67,10 +67,14 @@ impl Contention {
         repeats
     }
 
+    pub(super) fn is_contended(&self, keys: &[SpaceKey], now_ms: u64) -> bool {
+        self.any(keys, |until| until.leased_ms > now_ms)
+    }
+
     /// Returns whether a transaction should lease its keys. Leases prevent the conflicts that would show that they are
     /// still needed, so they go on while the keys are busy.
     pub(super) fn needs_lease(&mut self, keys: &[SpaceKey], now_ms: u64) -> bool {
-        let is_contended = self.any(keys, |until| until.leased_ms > now_ms);
+        let is_contended = self.is_contended(keys, now_ms);
         if is_contended {
             self.note_conflict(keys, now_ms);
         }
@@ -103,15 +107,15 @@ impl Frontend {
     }
 
     /// Records a commit of `units`. If such units keep crossing regions, the scheduler is told.
-    pub(super) fn note_commit(
+    pub(super) fn note_commit<'k>(
         &self,
-        fork: &Keyspace,
+        mut used: impl Iterator<Item = (u8, &'k [u8])>,
         declared: &[SpaceKey],
         units: &[&Pending],
         is_group: bool,
     ) {
-        let used = || fork.read_keys().chain(fork.written_keys());
-        let (Some(low), Some(high)) = (used().min(), used().max()) else { return };
+        let Some(first) = used.next() else { return };
+        let (low, high) = used.fold((first, first), |(low, high), key| (low.min(key), high.max(key)));
         let region = |(space, key)| self.router.locate(space, key).map(|location| location.region);
         // Single-key commands that have joined the groups must not keep them going.
         let crossing = units.iter().filter(|unit| unit.is_compound() || unit.keys.len() > 1).count();

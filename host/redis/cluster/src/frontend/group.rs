@@ -1,92 +1,38 @@
-//! Group commit: units of several clients that wait for the same key run in one transaction, in the order of arrival.
+//! Group commit: units of several waiting clients run in one transaction, in the order of arrival.
 //!
-//! The task whose turn it is leads the group. Between gateways, a lease on the keys passes in order of age.
+//! A unit waits for its keys and, if it may be in a [mixed](super::waiters) group, for one of [`SLOTS`] slots. The task
+//! whose turn it is leads the group. After a conflict, the members of a mixed group run alone. Any other group retries,
+//! and a lease on its keys passes between gateways in order of age.
 //!
 //! 1. Every member was admitted before the snapshot was taken, and under the same version of the shared state.
 //! 2. No reply or effect shows before the commit. After an unknown outcome, all members have one.
 //! 3. A member that could fail or delay the others is left out, and they run again without it. It then runs alone,
 //!    as all do if a region is slow.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Instant;
+use std::pin::pin;
+use std::rc::Rc;
 
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
 use nokv_redis::fail::Fail;
 use nokv_redis::internal::{Job, Pending, Response, Ticket};
 use nokv_redis::planted::{self, Bug};
-use nokv_redis::server::client::ClientRef;
 use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
-use nokv_redis_data::unit::SpaceKey;
 use tokio::sync::oneshot;
 
 use super::Task;
 use super::route::OWNER_WAIT_MS;
 use super::transaction::{SHARED_WAIT_MS, TRIAL_SLICES, calls_function, is_unavailable};
+use super::waiters::{Gathered, Member, STALL_MS, Waiter};
 use crate::services::{Lease, Transaction};
 
-/// A group takes no further member once it has this many units, or bytes of arguments.
-const UNITS_MAX: usize = 256;
-const BYTES_MAX: usize = 1 << 20;
+/// While this many transactions are in flight, arrivals collect for the next one.
+pub(super) const SLOTS: usize = 2;
+/// A transaction gives up its slot after this long, so that a slow one does not delay the others.
+const SLOT_MS: u64 = 20;
 /// A member is left out if the changes exceed this size with it.
 const CHANGED_BYTES_MAX: usize = 8 << 20;
-/// How many of the oldest waiters a leader considers.
-const CANDIDATES_MAX: usize = 1024;
-
-/// The units of one client that take the transaction route together.
-pub(super) struct Member {
-    pub(super) client: ClientRef,
-    /// Empty once they have replies.
-    pub(super) units: Vec<Pending>,
-    pub(super) keys: Vec<SpaceKey>,
-    pub(super) deadline_ms: u64,
-    pub(super) started: Instant,
-}
-
-/// A member, and the way back to its own task.
-type Waiter = (Member, oneshot::Sender<Member>);
-
-/// The members that wait for their keys, by order of arrival.
-#[derive(Default)]
-pub(super) struct Waiters {
-    queue: BTreeMap<u64, Waiter>,
-    arrivals: u64,
-}
-
-impl Waiters {
-    /// Moves the waiters that share a key with `group` into it. Returns its keys.
-    fn gather(&mut self, group: &mut Vec<Waiter>) -> Vec<SpaceKey> {
-        let mut keys: BTreeSet<SpaceKey> = group.iter().flat_map(|(member, _)| member.keys.clone()).collect();
-        let add = |size, member: &Member| {
-            member.units.iter().fold(size, |(units, bytes), unit| (units + 1, bytes + unit.bytes))
-        };
-        let (mut size, mut taken) = (group.iter().map(|(member, _)| member).fold((0, 0), add), Vec::new());
-        for (id, (member, _)) in self.queue.iter().take(CANDIDATES_MAX) {
-            if size.0 >= UNITS_MAX || size.1 >= BYTES_MAX {
-                break;
-            }
-            if member.units[0].version == group[0].0.units[0].version
-                && member.keys.iter().any(|key| keys.contains(key))
-            {
-                keys.extend(member.keys.iter().cloned());
-                size = add(size, member);
-                taken.push(*id);
-            }
-        }
-        group.extend(taken.iter().filter_map(|id| self.queue.remove(id)));
-        keys.into_iter().collect()
-    }
-}
-
-/// Returns whether a unit may share a transaction with those of other clients.
-pub(super) fn may_join(client: &ClientRef, unit: &Pending) -> bool {
-    !unit.needs_server
-        && !unit.keys.is_empty()
-        && !unit.flags.has(Flags::SCANS_KEYS)
-        && unit.bytes <= BYTES_MAX
-        && client.borrow().tracks.is_none()
-}
 
 /// Hands a member back to its task, unless the server has stopped.
 fn release((member, sender): Waiter) {
@@ -97,7 +43,12 @@ fn release((member, sender): Waiter) {
 type Responses = Vec<Option<Vec<Response>>>;
 
 /// Runs the members on a worker.
-fn execute(transaction: &dyn Transaction, keys: &mut Keyspace, jobs: &mut [Job]) -> Result<Responses, Error> {
+fn execute(
+    transaction: &dyn Transaction,
+    keys: &mut Keyspace,
+    jobs: &mut [Job],
+    is_mixed: bool,
+) -> Result<Responses, Error> {
     let mut all: Responses = jobs.iter().map(|_| Some(Vec::new())).collect();
     loop {
         let mut unfit = Vec::new();
@@ -111,10 +62,12 @@ fn execute(transaction: &dyn Transaction, keys: &mut Keyspace, jobs: &mut [Job])
                 let Some(responses) = responses else { continue };
                 let progress =
                     |keys: &mut Keyspace| (keys.txn().changes().bytes(), keys.effects().notices.len());
-                let before = progress(keys);
+                let (before, ranges) = (progress(keys), keys.txn().changes().ranges().len());
                 let result = job.execute(keys, Some(TRIAL_SLICES));
                 let is_clean = progress(keys) == before && keys.budget().check().is_ok();
                 match result {
+                    // The commit would scan the range, which may be a collection of any size.
+                    _ if is_mixed && keys.txn().changes().ranges().len() > ranges => unfit.push(at),
                     _ if keys.txn().changes().bytes() > CHANGED_BYTES_MAX || keys.effects().is_flushed => {
                         return unfit.push(at);
                     }
@@ -135,61 +88,82 @@ fn execute(transaction: &dyn Transaction, keys: &mut Keyspace, jobs: &mut [Job])
 }
 
 impl Task {
-    /// Waits for the member's turn, and commits it together with other waiters. If it comes back with units, they are to
-    /// run alone, under `lease`. `None` if a worker has failed.
-    pub(super) async fn share(
-        &self,
-        member: Member,
-        ticket: &Ticket,
-        lease: &mut Option<Lease>,
-    ) -> Option<Member> {
+    /// Waits for the member's turn, and commits it together with other waiters, or else alone. Returns its units if they
+    /// have to be routed again, and `None` if a worker has failed.
+    pub(super) async fn share(&self, member: Member, ticket: &Rc<Ticket>) -> Option<Vec<Pending>> {
         let (sender, mut receiver) = oneshot::channel();
-        let id = {
-            let waiters = &mut *self.waiters.borrow_mut();
-            waiters.arrivals += 1;
-            waiters.queue.insert(waiters.arrivals, (member, sender));
-            waiters.arrivals
-        };
-        let released = tokio::select! {
-            biased;
-            _ = self.router.within(OWNER_WAIT_MS, ticket.granted()) => None,
-            member = &mut receiver => Some(member.ok()?),
-        };
-        let own = self.waiters.borrow_mut().queue.remove(&id);
-        if let Some(own) = own {
-            let mut group = vec![own];
-            self.lead(&mut group, lease).await?;
-            group.into_iter().for_each(release);
-            return receiver.await.ok();
-        }
-        let member = match released {
-            Some(member) => member,
-            None => receiver.await.ok()?,
-        };
-        // The members of a group that has broken up take turns, or they would all conflict.
-        if !member.units.is_empty() {
+        let needs_slot = self.waiters.borrow().may_mix(&member, self.router.now_ms());
+        let id = self.waiters.borrow_mut().push((member, sender), ticket.clone());
+        let turn = async {
             self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
+            if needs_slot && ticket.is_granted() { self.slots.acquire().await.ok() } else { None }
+        };
+        let (slot, released) = tokio::select! {
+            biased;
+            slot = turn => (slot, None),
+            member = &mut receiver => (None, Some(member.ok()?)),
+        };
+        let own = self.waiters.borrow_mut().remove(id);
+        let Some(own) = own else {
+            drop(slot);
+            let member = match released {
+                Some(member) => member,
+                None => receiver.await.ok()?,
+            };
+            // The members of a group that has broken up take turns, or they would all conflict.
+            if !member.units.is_empty() {
+                self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
+            }
+            return self.run_alone(member, None).await;
+        };
+        let may_mix = slot.is_some() && self.waiters.borrow().may_mix(&own.0, self.router.now_ms());
+        let mut group = vec![own];
+        let gathered = self.gather(&mut group, may_mix);
+        // A full group passes its slot on at once. Otherwise the slots would limit throughput.
+        let slot = slot.filter(|_| may_mix && !gathered.is_full);
+        let mut work = pin!(async move {
+            let mut lease = None;
+            self.lead(&mut group, gathered, &mut lease).await?;
+            group.into_iter().for_each(release);
+            let member = receiver.await.ok()?;
+            self.run_alone(member, lease).await
+        });
+        if slot.is_some()
+            && let Some(units) = self.router.within(SLOT_MS, work.as_mut()).await
+        {
+            return units;
         }
-        Some(member)
+        drop(slot);
+        work.await
     }
 
     /// Commits a group. The members that it leaves in `group` have no replies.
-    async fn lead(&self, group: &mut Vec<Waiter>, lease: &mut Option<Lease>) -> Option<()> {
+    async fn lead(
+        &self,
+        group: &mut Vec<Waiter>,
+        mut gathered: Gathered,
+        lease: &mut Option<Lease>,
+    ) -> Option<()> {
         let (version, deadline_ms) = (group[0].0.units[0].version, group[0].0.deadline_ms);
-        let keys = self.waiters.borrow_mut().gather(group);
-        if self.contention.borrow_mut().needs_lease(&keys, self.router.now_ms()) {
-            *lease = self.router.lease(None, &keys, Vec::new(), deadline_ms).await;
+        let is_mixed = gathered.is_mixed;
+        if !is_mixed && self.contention.borrow_mut().needs_lease(&gathered.keys, self.router.now_ms()) {
+            *lease = self.router.lease(None, &gathered.keys, Vec::new(), deadline_ms).await;
         }
         while !group.is_empty() {
-            let (keys, now_ms) = (self.waiters.borrow_mut().gather(group), self.router.now_ms());
+            if !is_mixed {
+                gathered = self.gather(group, false);
+            }
+            let (keys, now_ms) = (&gathered.keys, self.router.now_ms());
             if group.len() == 1 || group.iter().any(|(member, _)| member.deadline_ms <= now_ms) {
                 break;
             }
-            let Ok(transaction) =
-                self.router.begin(keys.clone(), Some(version), now_ms + SHARED_WAIT_MS).await
-            else {
-                break;
-            };
+            for (member, _) in group.iter() {
+                self.waiters.borrow_mut().note_begin(member.regions.as_ref(), now_ms);
+            }
+            let begin = self.router.begin(keys.clone(), Some(version), now_ms + SHARED_WAIT_MS);
+            let begun = if is_mixed { self.router.within(STALL_MS, begin).await } else { Some(begin.await) };
+            // Alone, only the members that an error concerns meet it again.
+            let Some(Ok(transaction)) = begun else { break };
             lease.iter().for_each(|lease| transaction.use_lease(lease));
             let runs_script =
                 group.iter().flat_map(|(member, _)| &member.units).any(|unit| unit.flags.has(Flags::SCRIPT));
@@ -206,20 +180,24 @@ impl Task {
             };
             let (mut jobs, own) = (Vec::from_iter(group.iter_mut().map(job)), transaction.clone());
             let work = move || {
-                let outcome =
-                    execute(&*own, &mut fork, &mut jobs).map(|responses| (responses, fork.commit()));
+                let outcome = execute(&*own, &mut fork, &mut jobs, is_mixed)
+                    .map(|responses| (responses, fork.commit()));
                 (fork, jobs, outcome)
             };
             let (mut fork, jobs, outcome) = worker.run(work).await?;
             self.server().keys.absorb(&mut fork);
             let is_conflict = matches!(outcome, Ok((_, Err(CommitError::Conflict))));
-            self.finish_group(group, (&mut fork, &keys), jobs, outcome.ok());
+            self.finish_group(group, (&mut fork, &gathered), jobs, outcome.ok());
             if !is_conflict {
+                break;
+            }
+            if is_mixed {
+                self.waiters.borrow_mut().note_conflict(keys.len());
                 break;
             }
             *lease = self
                 .router
-                .lease(lease.take(), &self.note_conflict(&keys, &fork), transaction.scanned(), deadline_ms)
+                .lease(lease.take(), &self.note_conflict(keys, &fork), transaction.scanned(), deadline_ms)
                 .await;
         }
         Some(())
@@ -229,7 +207,7 @@ impl Task {
     fn finish_group(
         &self,
         group: &mut Vec<Waiter>,
-        (fork, keys): (&mut Keyspace, &[SpaceKey]),
+        (fork, gathered): (&mut Keyspace, &Gathered),
         jobs: Vec<Job>,
         outcome: Option<(Responses, Result<u64, CommitError>)>,
     ) {
@@ -244,8 +222,19 @@ impl Task {
         };
         let all = all.unwrap_or_else(|| jobs.iter().map(|_| None).collect());
         if let Some(Ok(commit)) = committed {
-            self.note_commit(fork, keys, &Vec::from_iter(jobs.iter().flat_map(|job| &job.units)), true);
-            for ((member, _), _) in group.iter().zip(&all).filter(|(_, responses)| responses.is_some()) {
+            if !gathered.is_mixed {
+                let units = Vec::from_iter(jobs.iter().flat_map(|job| &job.units));
+                self.note_commit(fork.read_keys().chain(fork.written_keys()), &gathered.keys, &units, true);
+            }
+            for (((member, _), job), _) in
+                group.iter().zip(&jobs).zip(&all).filter(|(_, responses)| responses.is_some())
+            {
+                // The scheduler must not take the keys of unrelated clients for keys that are used together.
+                if gathered.is_mixed && !member.is_pipeline {
+                    let used = member.keys.iter().map(|(space, key)| (*space, &key[..]));
+                    self.note_commit(used, &member.keys, &Vec::from_iter(&job.units), false);
+                }
+                self.waiters.borrow_mut().note_commit(member.regions.as_ref());
                 let mut client = member.client.borrow_mut();
                 (client.deadline_ms, client.is_asking) = (None, true);
             }

@@ -4,7 +4,7 @@
 //! route        chooses the route of each unit
 //!   forward      sends units to the leader of their keys, and answers from its report
 //!   transaction  runs units in the gateway, at a snapshot
-//!   group        lets units that want the same keys share a commit; `contention` knows those keys
+//!   group        lets waiting clients share a commit; `waiters` chooses them, and `contention` knows the busy keys
 //! shared       the state that all gateways share
 //! members      messages, events and wake-ups between gateways
 //! peers        the subscribers and clients of the other gateways
@@ -39,6 +39,7 @@ use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::effects::Listeners;
+use tokio::sync::Semaphore;
 
 use self::inbound::follower::Follower;
 use self::inbound::role;
@@ -60,6 +61,7 @@ mod shared;
 mod signals;
 mod tracking;
 mod transaction;
+mod waiters;
 
 pub(crate) use self::inbound::check_complete;
 
@@ -74,7 +76,9 @@ struct Frontend {
     peers: RefCell<peers::Peers>,
     shared: RefCell<shared::SharedState>,
     detours: RefCell<route::Detours>,
-    waiters: RefCell<group::Waiters>,
+    waiters: RefCell<waiters::Waiters>,
+    /// See [`group::SLOTS`]. It is never closed.
+    slots: Semaphore,
     contention: RefCell<contention::Contention>,
     census: RefCell<census::Census>,
     memory: RefCell<memory::Memory>,
@@ -161,6 +165,7 @@ impl Connector for Unattached {
                 shared: shared::SharedState::new(state).into(),
                 detours: RefCell::default(),
                 waiters: RefCell::default(),
+                slots: Semaphore::new(group::SLOTS),
                 contention: RefCell::default(),
                 census: RefCell::default(),
                 is_following: Cell::new(false),

@@ -24,8 +24,8 @@ use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 
-use super::group::may_join;
 use super::peers::{PEER_WAIT_MS, concerns_peers};
+use super::waiters::may_join;
 use super::{Frontend, Task};
 use crate::frontend::shared::renew;
 

@@ -10,6 +10,7 @@
 //! 2. Scripts, transactions and large commands run on a worker, which finds their reads by speculation.
 //! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -28,9 +29,9 @@ use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_data::unit::SpaceKey;
 
-use super::group::{Member, may_join};
 use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED, wakes_clients};
 use super::shared::restore_login;
+use super::waiters::{Member, may_join};
 use super::{Frontend, Task};
 use crate::services::{Lease, Transaction};
 
@@ -63,7 +64,8 @@ impl Task {
         deadline_ms: u64,
     ) -> Option<Next> {
         let (started, keys) = (Instant::now(), declared_keys(&all[..count], &self.server().keys));
-        let ticket = all[..count].iter().any(Pending::writes).then(|| self.scheduler.owners.enqueue(&keys));
+        let ticket =
+            all[..count].iter().any(Pending::writes).then(|| Rc::new(self.scheduler.owners.enqueue(&keys)));
         // The commands of a plain pipeline have nothing in common. Under contention their leaders are faster.
         let is_pipeline = count > 1 && !all[..count].iter().any(Pending::is_compound);
         if is_pipeline && ticket.as_ref().is_some_and(|ticket| ticket.longest_queue() >= HOT_QUEUE) {
@@ -82,36 +84,31 @@ impl Task {
                 return Some(Next::Any);
             }
         }
-        let mut member = Member {
-            client: client.clone(),
-            units: all.drain(..count).collect(),
-            keys,
-            deadline_ms,
-            started,
-        };
-        let mut lease = None;
-        match &ticket {
-            Some(ticket) if !is_pipeline && member.units.iter().all(|unit| may_join(client, unit)) => {
-                member = self.share(member, ticket, &mut lease).await?
+        let units: Vec<Pending> = all.drain(..count).collect();
+        let joins = ticket.is_some() && units.iter().all(|unit| may_join(client, unit));
+        let regions = if joins { self.mixable_regions(&self.server(), &units, &keys) } else { None };
+        let member =
+            Member { client: client.clone(), units, keys, regions, is_pipeline, deadline_ms, started };
+        let again = match &ticket {
+            Some(ticket) if joins => self.share(member, ticket).await?,
+            Some(ticket) => {
+                self.router.within(OWNER_WAIT_MS, ticket.granted()).await;
+                self.run_alone(member, None).await?
             }
-            Some(ticket) => drop(self.router.within(OWNER_WAIT_MS, ticket.granted()).await),
-            None => {}
-        }
-        if !member.units.is_empty() {
-            all.splice(..0, self.run_alone(member, is_pipeline, lease).await?);
-        }
+            None => self.run_alone(member, None).await?,
+        };
+        all.splice(..0, again);
         Some(Next::Any)
     }
 
-    /// Runs the units of one client. Returns them if they have to be routed again.
-    async fn run_alone(
-        &self,
-        member: Member,
-        is_pipeline: bool,
-        mut lease: Option<Lease>,
-    ) -> Option<Vec<Pending>> {
-        let Member { ref client, mut units, keys, deadline_ms, started } = member;
+    /// Runs the units of one client, unless they have replies. Returns them if they have to be routed again.
+    pub(super) async fn run_alone(&self, member: Member, mut lease: Option<Lease>) -> Option<Vec<Pending>> {
+        let Member { ref client, mut units, keys, regions, is_pipeline, deadline_ms, started } = member;
         let count = units.len();
+        if count == 0 {
+            return Some(units);
+        }
+        self.waiters.borrow_mut().note_begin(regions.as_ref(), self.router.now_ms());
         for attempt in 1.. {
             let is_late = attempt > 1 && self.router.now_ms() >= deadline_ms;
             if self.router.shared_version() > units[0].version && !is_late {
@@ -142,12 +139,17 @@ impl Task {
             let mut ended = self.attempt(client, &transaction, (units, &keys)).await?;
             if ended.committed.is_err() || ended.ran.responses.is_err() {
                 restore_login(&self.server().state, client, user.as_ref());
+            } else if !ended.ran.responses.iter().flatten().any(is_unavailable) {
+                self.waiters.borrow_mut().note_commit(regions.as_ref());
             }
             self.announce_changes(&mut ended.ran.keys, &mut ended.committed).await;
             let (Ran { keys: fork, units: ran, .. }, mut contended) = (&ended.ran, Vec::new());
             match ended.committed {
                 _ if is_pipeline || ended.ran.responses.is_err() || fork.txn_ref().changes().is_empty() => {}
-                Ok(_) => self.note_commit(fork, &keys, &Vec::from_iter(ran), false),
+                Ok(_) => {
+                    let used = fork.read_keys().chain(fork.written_keys());
+                    self.note_commit(used, &keys, &Vec::from_iter(ran), false);
+                }
                 Err(CommitError::Conflict) => contended = self.note_conflict(&keys, fork),
                 Err(CommitError::Store(_)) => {}
             }
