@@ -18,7 +18,7 @@ fn status_and_info_name_the_store_that_holds_the_version_back() {
     let line = format!("cluster version 5 of {NEWEST_VERSION}, held back by store 2 ");
     wait_until("status names store 2", || nodes.ok("cluster status --wait --pd-addr @1").contains(&line));
     let server = Server::start("--pd-addr", &nodes.expand("@1"));
-    let shows = |field: &str| server.connect().all("INFO server").contains(field);
+    let shows = |field: &str| server.connect().ask("INFO server").contains(field);
     wait_until("INFO names store 2", || shows("nokv_cluster_version_held_back_by:2"));
     assert!(shows("nokv_cluster_version:5"));
 
@@ -36,7 +36,7 @@ fn stats_of_a_new_redis_database_show_the_optimized_format() {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_str().expect("text");
     let server = Server::start("--workdir", path);
-    assert_eq!(server.connect().all("HSET h a 1"), ":1");
+    assert_eq!(server.connect().ask("HSET h a 1"), ":1");
     assert_eq!(stats(path)["redis_format"], "optimized");
 }
 
