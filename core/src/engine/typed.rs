@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::envelope::{
     GROUP_MAX, SECTION_BATCH, SECTION_COPIES, SECTION_RAFT_ENTRIES, SECTION_RAFT_SNAPSHOT,
-    SECTION_RAFT_STATE, SECTION_USER,
+    SECTION_RAFT_STATE, SECTION_USER, Sections,
 };
 use nokv_formats::manifest::RaftPointer;
 
@@ -252,6 +252,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// As [`Engine::replay_group`].
     pub fn replay_groups(&self, visit: GroupsVisit<'_>) -> Result<()> {
         self.replay_typed(None, visit)
+    }
+
+    /// Visits the typed records in a part of one segment: from the WAL record at `from` to the one at offset `last`.
+    /// It takes no lock, and ignores Raft pointers.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] or an I/O error if the segment is damaged or released; errors from `visit`.
+    #[doc(hidden)]
+    pub fn read_typed(&self, from: Position, last: u64, visit: GroupsVisit<'_>) -> Result<()> {
+        self.wal.log().ok_or(Error::Closed)?.visit_bodies(from, last, &mut |at, body| {
+            Sections::new(body).try_for_each(|section| {
+                let section = section.map_err(|m| Error::malformed("log record", at.offset, m))?;
+                RecordKind::of(section.kind)
+                    .map_or(Ok(()), |kind| visit(section.group, kind, at, section.bytes))
+            })
+        })
     }
 
     fn replay_typed(&self, only: Option<u64>, visit: GroupsVisit<'_>) -> Result<()> {

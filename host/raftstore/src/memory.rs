@@ -68,7 +68,8 @@ impl RaftMemory {
 
     /// The sum of all limits, in bytes.
     pub fn total(self) -> usize {
-        let logs = crate::store::LOGS_KEPT_MAX * self.unit;
+        // An append that is read from the disk fits the smallest unit.
+        let logs = (crate::store::LOGS_KEPT + crate::store::FETCHES_MAX) * self.unit;
         let connections = (self.store_connections() + UNAUTHENTICATED) * CONNECTION_BYTES;
         logs + self.waiting_bytes() + self.store_bytes() + self.bus_bytes() + self.cache_bytes() + connections
     }

@@ -20,6 +20,8 @@ use crate::world::workers::SimWorkers;
 const RESERVE_BYTES: u64 = 16 << 20;
 /// Memtables up to this size mark a world with little memory.
 const SMALL_MEM_TABLE_BYTES: usize = 256 << 10;
+/// So little Raft log stays in memory that a replica misses more during a short outage.
+const LOG_CACHE_BYTES: usize = 16 << 10;
 
 /// A simulated machine. Its disk and clock outlive restarts of the store process.
 pub(crate) struct Node {
@@ -59,6 +61,8 @@ pub(crate) struct Node {
     /// The utilization in percent that the store is told. `None` imitates a driver that does not measure it.
     pub(crate) utilization: Option<u32>,
     pub(crate) automatic_splits: AutomaticSplits,
+    /// See [`crate::World::retain_logs`].
+    pub(crate) log_cache_bytes: Option<usize>,
     /// The fault injected into the disk, if any.
     pub(crate) disk: Disk,
     /// The store's up-to-date disk, saved here while fault injection runs the store on an older copy of that disk.
@@ -108,6 +112,7 @@ impl Node {
             level: CLUSTER_VERSION,
             utilization: None,
             automatic_splits: AutomaticSplits::default(),
+            log_cache_bytes: None,
             disk: Disk::Well,
             set_aside: None,
             crash: Arc::default(),
@@ -136,8 +141,6 @@ impl Node {
         // Not the shared `TestDb`: `World::store` publicly returns a store on `MemFs`.
         let db: Db<MemFs, BuiltinIndex> =
             Db::open_on(self.fs.clone(), options(self.clock.clone(), seed, world.mem_table_bytes))?;
-        // Keep so little Raft log that a replica needs a snapshot after a short outage.
-        let raft = RaftOptions { log_bytes_kept: 16 << 10, ..RaftOptions::of_node() };
         let (address, zone) =
             (self.address(), world.zones.get(self.id as usize - 1).cloned().unwrap_or_default());
         let options = StoreOptions {
@@ -145,7 +148,7 @@ impl Node {
             address,
             others,
             seed,
-            raft,
+            raft: RaftOptions::of_node(),
             split_bytes,
             history_ms,
             zone,
@@ -161,6 +164,7 @@ impl Node {
         }
         self.store = Some(store);
         self.report_load();
+        self.configure_logs();
         Ok(())
     }
 
@@ -170,6 +174,14 @@ impl Node {
         store.set_automatic_splits(self.automatic_splits);
         if let Some(percent) = self.utilization {
             store.set_utilization(percent);
+        }
+    }
+
+    /// Older builds send entries only from memory.
+    pub(crate) fn configure_logs(&mut self) {
+        let bytes = self.log_cache_bytes.filter(|_| self.level == CLUSTER_VERSION);
+        if let Some(store) = &mut self.store {
+            store.configure_logs(bytes.unwrap_or(LOG_CACHE_BYTES), bytes.is_some());
         }
     }
 

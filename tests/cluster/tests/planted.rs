@@ -65,6 +65,7 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::ValidatedCommitsMove => cases::a_pushed_transaction_validates_again,
         Bug::ScansAreNoReaders => cases::nothing_commits_in_a_range_below_its_validation,
         Bug::ConfirmationsIgnoreTheTerm => cases::a_deposed_leader_is_not_confirmed,
+        Bug::OverwrittenEntriesAreServed => cases::an_overwritten_entry_is_never_served,
         _ => return None,
     })
 }

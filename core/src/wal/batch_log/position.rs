@@ -1,6 +1,6 @@
 //! Reads batches by WAL position, and checks whether a position is a batch boundary.
 //!
-//! The engine must prevent segment deletion during these calls.
+//! A call fails if its segment is deleted meanwhile.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -47,24 +47,60 @@ impl<V: Vfs> BatchLog<V> {
         let (mut position, mut part) = (at, 0);
         loop {
             let path = self.segment_path(position.segment);
-            let corrupt =
-                || Error::corrupt(&path, position.offset, "expected a whole batch of this database");
             let mut frames = Frames::open(&self.tail.fs, &path)?;
-            let ParsedFrame::Record(found) = frames.parse_at(position.offset)? else { return Err(corrupt()) };
-            let payload = frames.payload(&found)?.ok_or_else(corrupt)?;
-            let (envelope, chunk) =
-                Envelope::decode(payload).map_err(|m| Error::malformed(&path, position.offset, m))?;
-            if (envelope.at, envelope.part, envelope.db_id) != (position, part, self.db_id) {
-                return Err(corrupt());
-            }
+            let (is_last, chunk, _) = self.part_at(&mut frames, &path, position, part)?;
             body.extend_from_slice(chunk);
-            if envelope.last_part {
+            if is_last {
                 return Ok(body);
             }
             // Each further part starts a segment.
             position = Position { segment: position.segment.saturating_add(1), offset: HEADER_BYTES as u64 };
             part += 1;
         }
+    }
+
+    /// Visits the bodies of the batches of one segment, from the one at `from` to the one at offset `last`. It holds one
+    /// batch in memory at a time. The segment may be deleted or recycled meanwhile, because each record names its position.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if a batch is missing or damaged; errors from `visit`; I/O errors.
+    pub(crate) fn visit_bodies(
+        &self,
+        from: Position,
+        last: u64,
+        visit: &mut dyn FnMut(Position, &[u8]) -> Result<()>,
+    ) -> Result<()> {
+        let path = self.segment_path(from.segment);
+        let (mut frames, mut at) = (Frames::open(&self.tail.fs, &path)?, from);
+        while at.offset <= last {
+            let (is_whole, chunk, end) = self.part_at(&mut frames, &path, at, 0)?;
+            if is_whole {
+                visit(at, chunk)?;
+            } else {
+                visit(at, &self.body_at(at)?)?;
+            }
+            at.offset = end;
+        }
+        Ok(())
+    }
+
+    /// Reads one part of a batch. Returns whether it is the last, its bytes, and the offset after it.
+    fn part_at<'f>(
+        &self,
+        frames: &'f mut Frames<V::File>,
+        path: &str,
+        at: Position,
+        part: u32,
+    ) -> Result<(bool, &'f [u8], u64)> {
+        let corrupt = || Error::corrupt(path, at.offset, "expected a whole batch of this database");
+        let ParsedFrame::Record(found) = frames.parse_at(at.offset)? else { return Err(corrupt()) };
+        let payload = frames.payload(&found)?.ok_or_else(corrupt)?;
+        let (envelope, chunk) =
+            Envelope::decode(payload).map_err(|m| Error::malformed(path, at.offset, m))?;
+        if (envelope.at, envelope.part, envelope.db_id) != (at, part, self.db_id) {
+            return Err(corrupt());
+        }
+        Ok((envelope.last_part, chunk, found.end))
     }
 
     fn segment_path(&self, segment: u32) -> String {

@@ -263,6 +263,12 @@ fn region_view(
         leader_raft.map(|raft| raft.bytes).or(reported.map(|report| report.bytes)).or(measured).unwrap_or(0);
 
     for (replica, (peer, claim)) in view.replicas.iter_mut().zip(&peers) {
+        if let (Some((_, leader)), Some(raft)) = (leader, leader_raft) {
+            let mut missing = leader.region.peers.iter().zip(&raft.missing_log_bytes);
+            replica.missing_log_bytes =
+                missing.find(|(of, _)| of.id == peer.id).map_or(0, |(_, bytes)| *bytes);
+            replica.needs_snapshot = raft.snapshot_peers.contains(&peer.id);
+        }
         let (Some(claim), Some(leader)) = (claim, leader) else { continue };
         let takes_part = follows(claim, leader)
             && claim.region.version > 0

@@ -136,6 +136,10 @@ pub struct ReplicaView {
     pub is_caught_up: bool,
     /// The committed entries that it has yet to apply; 0 if it has caught up, or if that is unknown.
     pub lag: u64,
+    /// Its leader has to send it a snapshot, or is doing so.
+    pub needs_snapshot: bool,
+    /// The approximate size of the log that its leader has yet to send, after any snapshot; 0 if unknown.
+    pub missing_log_bytes: u64,
     /// Commands that it serves per second.
     pub commands_per_second: u64,
 }

@@ -855,6 +855,9 @@ pub struct RaftRecord {
     pub generation: u64,
     #[prost(message, repeated, tag = "2")]
     pub entries: ::prost::alloc::vec::Vec<RaftEntry>,
+    /// The term of the entry before the first one; 0 = unknown.
+    #[prost(uint64, tag = "3")]
+    pub previous_term: u64,
 }
 /// A row of the control region: the timestamp window that the TSO has reserved, and the clocks at that moment.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2021,6 +2024,12 @@ pub struct ReplicaStatus {
     /// Commands that this replica has recently served per second.
     #[prost(uint64, tag = "11")]
     pub commands_per_second: u64,
+    /// Only at a leader: the peers that need a snapshot, or are receiving one.
+    #[prost(uint64, repeated, tag = "12")]
+    pub snapshot_peers: ::prost::alloc::vec::Vec<u64>,
+    /// Only at a leader: for each of the region's peers, the approximate size of the log that it lacks.
+    #[prost(uint64, repeated, tag = "13")]
+    pub missing_log_bytes: ::prost::alloc::vec::Vec<u64>,
 }
 /// What a store knows about one store of its cluster.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

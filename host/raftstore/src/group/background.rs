@@ -16,7 +16,7 @@ use crate::counters::{Recounted, recount};
 pub(crate) struct Slot<T>(Arc<OnceLock<Result<T>>>);
 
 impl<T> Slot<T> {
-    pub(super) fn pair() -> (Self, Self) {
+    pub(crate) fn pair() -> (Self, Self) {
         let shared = Arc::new(OnceLock::new());
         (Self(shared.clone()), Self(shared))
     }
@@ -26,12 +26,12 @@ impl<T> Slot<T> {
         Arc::strong_count(&self.0) > 1
     }
 
-    fn fill(self, result: Result<T>) {
+    pub(crate) fn fill(self, result: Result<T>) {
         self.0.get_or_init(|| result);
     }
 
     /// Takes the result once the scan has ended. It is `None` if the driver dropped the scan.
-    pub(super) fn poll(&mut self) -> Poll<Option<Result<T>>> {
+    pub(crate) fn poll(&mut self) -> Poll<Option<Result<T>>> {
         Arc::get_mut(&mut self.0).map_or(Poll::Pending, |result| Poll::Ready(result.take()))
     }
 }

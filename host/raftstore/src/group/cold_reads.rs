@@ -75,10 +75,34 @@ pub struct ColdReadId {
     number: u64,
 }
 
-/// A job that reads rows from the disk, so that a leader then finds them in memory.
+impl ColdReadId {
+    /// The id of a region's read of the Raft log.
+    pub(crate) const fn of_log(region: u64) -> Self {
+        Self { region, number: u64::MAX }
+    }
+}
+
+/// A job that reads from the disk for a leader.
 #[doc(hidden)]
 pub struct ColdRead {
-    number: u64,
+    pub(crate) id: ColdReadId,
+    pub(crate) job: Box<dyn FnOnce() + Send + Sync>,
+}
+
+impl ColdRead {
+    /// The id to report once the job has ended, in whatever way.
+    pub const fn id(&self) -> ColdReadId {
+        self.id
+    }
+
+    /// Runs the job, on any thread.
+    pub fn run(self) {
+        (self.job)();
+    }
+}
+
+/// Reads rows from the disk, so that a leader then finds them in memory.
+struct RowRead {
     data: Arc<dyn coprocessor::Applied>,
     evaluator: Option<Arc<dyn Evaluator>>,
     state: PeerState,
@@ -92,16 +116,11 @@ pub struct ColdRead {
     has_counters: bool,
 }
 
-impl ColdRead {
-    /// The id to report once the job has ended, in whatever way.
-    pub fn id(&self) -> ColdReadId {
-        ColdReadId { region: self.state.region.as_ref().map_or(0, |region| region.id), number: self.number }
-    }
-
-    /// Runs the job, on any thread. A failure is only logged: the request meets it again, and reports it.
-    pub fn run(self) {
+impl RowRead {
+    /// A failure is only logged: the request meets it again, and reports it.
+    fn run(self, region: u64) {
         if let Err(error) = self.read() {
-            tracing::warn!(region = self.id().region, %error, "reading rows for a waiting command failed");
+            tracing::warn!(region, %error, "reading rows for a waiting command failed");
         }
     }
 
@@ -243,7 +262,9 @@ impl Group {
         let time = (self.timestamps.max_read_ts(), clock_offset_ms);
         let ranges = std::mem::take(&mut self.leader.overlay.cache.cold_ranges);
         let has_counters = self.leader.overlay.tally.is_some();
-        pool.jobs().push(ColdRead { number, data, evaluator, state, time, command, ranges, has_counters });
+        let read = RowRead { data, evaluator, state, time, command, ranges, has_counters };
+        let id = ColdReadId { region: self.region().id, number };
+        pool.jobs().push(ColdRead { id, job: Box::new(move || read.run(id.region)) });
     }
 
     /// Reads the region's locks into the leader's cache, if that is due. Without them, commands look up each key.

@@ -231,6 +231,11 @@ impl Group {
         &self.raft
     }
 
+    /// The Raft node, to manage its log. Inputs that can change its role must go through the replica.
+    pub(crate) const fn raft_mut(&mut self) -> &mut Raft {
+        &mut self.raft
+    }
+
     /// Starts an election now.
     pub fn campaign(&mut self) {
         self.raft.campaign();

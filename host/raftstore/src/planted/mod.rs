@@ -172,6 +172,8 @@ bugs! {
     AppliedBeforeSync,
     /// Injected bug: a peer confirms a leader without comparing their terms, so a deposed leader returns stale data.
     ConfirmationsIgnoreTheTerm,
+    /// Injected bug: a leader sends the first entry that its disk has for an index, although a later one replaced it.
+    OverwrittenEntriesAreServed,
 }
 
 #[cfg(feature = "planted")]

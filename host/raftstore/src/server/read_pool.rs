@@ -1,4 +1,4 @@
-//! Runs the disk reads of parked commands on the read pool.
+//! Runs the disk reads of parked commands and of lagging followers on the read pool.
 
 use tokio::runtime::Handle;
 
@@ -30,7 +30,7 @@ impl ReadPool {
                 if let Err(error) = blocking.spawn_blocking(|| job.run()).await
                     && error.is_panic()
                 {
-                    tracing::error!(%error, "reading rows for a waiting command failed");
+                    tracing::error!(%error, "a job of the read pool failed");
                 }
                 inputs.send(Input::ColdReadEnded(id));
             });

@@ -45,7 +45,7 @@ struct PeerHealth {
 #[derive(Default)]
 pub(super) struct Health {
     state: Sickness,
-    free_bytes: Option<u64>,
+    pub free_bytes: Option<u64>,
     /// The last detected disk fault (slow or stalled), and the time in milliseconds until which the store stays
     /// degraded.
     recovering: Option<(Sickness, u64)>,

@@ -23,11 +23,8 @@ const FLUSH_TICKS: u64 = 300;
 const STAGGERED_BYTES_MIN: usize = 32 << 20;
 /// A received snapshot file is kept for at least this many ticks while its Raft message has not arrived.
 const FILE_TICKS: u64 = 400;
-/// Soft memory limit for all in-memory Raft logs together, as a multiple of the limit for one region.
-const LOGS_KEPT: usize = 4;
-/// Hard memory limit for all in-memory Raft logs together, as a multiple of the limit for one region. It applies
-/// however far followers lag.
-pub(crate) const LOGS_KEPT_MAX: usize = 16;
+/// Memory limit for all Raft log caches together, as a multiple of the limit for one region.
+pub(crate) const LOGS_KEPT: usize = 4;
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
     pub(super) fn tick(&mut self, now: Now, out: &mut Outbox<V, I>) -> Result<()> {
@@ -38,6 +35,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.ticks += 1;
         if self.ticks.is_multiple_of(HEALTH_TICKS) {
             self.check_health(now);
+            self.release_log_if_full(out);
         }
         self.watch_idle();
         self.tick_groups(now);
@@ -58,8 +56,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         self.dispatch_operators(now, out)?;
         if self.ticks.is_multiple_of(LOG_TICKS) {
-            self.trim_logs(LOGS_KEPT, true);
-            self.trim_logs(LOGS_KEPT_MAX, false);
+            self.trim_logs();
             self.log.cleanup_is_due = true;
             self.log.is_due |= self.identity.is_some();
         }
@@ -147,19 +144,18 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
     }
 
-    /// Truncates the in-memory Raft logs to a shared budget of `logs` times the per-region limit. Short logs leave
-    /// their unused share to the others.
-    fn trim_logs(&mut self, logs: usize, waits: bool) {
+    /// Shrinks the Raft log caches to their shared budget. Short logs leave their unused share to the others.
+    fn trim_logs(&mut self) {
         let groups = self
             .groups
             .iter_mut()
             .filter(|(id, group)| group.raft().log_bytes() > 0 && !self.snapshots.is_paused(id));
         let mut groups: Vec<_> = groups.map(|(_, group)| group).collect();
         groups.sort_by_key(|group| std::cmp::Reverse(group.raft().log_bytes()));
-        let mut left = self.options.raft.log_bytes_kept.saturating_mul(logs);
+        let mut left = self.options.raft.log_bytes_kept.saturating_mul(LOGS_KEPT);
         while let Some(shortest) = groups.pop() {
             let share = shortest.raft().log_bytes().min(left / (groups.len() + 1));
-            shortest.trim_log(share, waits);
+            shortest.trim_log(share, false);
             left -= share;
         }
     }

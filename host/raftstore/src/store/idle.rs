@@ -110,7 +110,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if !peers.any(|peer| self.is_silent(peer.store))
             && let Some(group) = self.groups.get_mut(&region)
         {
-            group.trim_log(0, true);
+            // A group hibernates only once all members on responsive stores have its whole log.
+            group.raft_mut().compact(u64::MAX);
         }
     }
 }

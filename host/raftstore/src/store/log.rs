@@ -15,6 +15,8 @@ use nokv_db::{Db, Error, MemIndex, Position, RecordKind, Result, Seq, TypedSecti
 use nokv_proto::Message;
 use nokv_proto::v1::{RaftEntry, RaftRecord, RaftVote};
 
+use super::log_index::LogIndex;
+use super::log_reads::LogReads;
 use super::sync_counters::{self, SyncCounters};
 use super::watchdog::Verdict;
 use super::{Outbox, Reclaim, Store};
@@ -33,30 +35,33 @@ pub(super) struct Record {
     kind: RecordKind,
     peer: u64,
     bytes: Vec<u8>,
-    /// The index of the last Raft entry in the record, if it has entries.
-    last: Option<u64>,
+    /// The indexes of the first and the last Raft entry in the record, if it has entries.
+    indexes: Option<(u64, u64)>,
 }
 
 impl Record {
     /// A record of a replica's term and vote, and optionally its commit index.
     pub fn vote(peer: u64, vote: RaftVote) -> Self {
-        Self { kind: RecordKind::RaftState, peer, bytes: vote.encode_to_vec(), last: None }
+        Self { kind: RecordKind::RaftState, peer, bytes: vote.encode_to_vec(), indexes: None }
     }
 
-    /// The records of a replica's entries, each within the size limit of `db`.
+    /// The records of a replica's entries, each within the size limit of `db`. `previous_term` is that of the entry
+    /// before them, or 0.
     pub fn entries<V: Vfs, I: MemIndex>(
         db: &Db<V, I>,
         (peer, generation): (u64, u64),
+        mut previous_term: u64,
         mut rest: Vec<RaftEntry>,
     ) -> impl Iterator<Item = Self> + use<V, I> {
         let bytes_max = record_bytes(db.options().mem_table_bytes);
         std::iter::from_fn(move || {
             let count = fitting(rest.iter().map(|entry| entry.data.len().max(1)), bytes_max);
-            let entries =
+            let entries: Vec<RaftEntry> =
                 if count < rest.len() { rest.drain(..count).collect() } else { std::mem::take(&mut rest) };
-            let last = Some(entries.last()?.index);
-            let bytes = RaftRecord { generation, entries }.encode_to_vec();
-            Some(Self { kind: RecordKind::RaftEntries, peer, bytes, last })
+            let indexes = Some((entries.first()?.index, entries.last()?.index));
+            let previous_term = std::mem::replace(&mut previous_term, entries.last()?.term);
+            let bytes = RaftRecord { generation, entries, previous_term }.encode_to_vec();
+            Some(Self { kind: RecordKind::RaftEntries, peer, bytes, indexes })
         })
     }
 }
@@ -149,11 +154,17 @@ pub(super) struct LogQueue {
     /// True if old segments are to be released with the next batch.
     pub cleanup_is_due: bool,
     pub retention: LogRetention,
+    pub index: LogIndex,
+    pub reads: LogReads,
+    /// Whether lagging followers are served from the disk.
+    pub is_retained: bool,
+    /// The position before which segments are kept only for them, if any are.
+    pub retained_before: Option<Position>,
     pub sync_counters: SyncCounters,
 }
 
 impl LogQueue {
-    pub const fn new(retention: LogRetention, sync_counters: SyncCounters) -> Self {
+    pub fn new(retention: LogRetention, index: LogIndex, sync_counters: SyncCounters) -> Self {
         Self {
             records: Vec::new(),
             bytes: 0,
@@ -163,6 +174,10 @@ impl LogQueue {
             is_due: false,
             cleanup_is_due: false,
             retention,
+            index,
+            reads: LogReads::default(),
+            is_retained: true,
+            retained_before: None,
             sync_counters,
         }
     }
@@ -199,9 +214,9 @@ impl LogQueue {
     /// Makes the queued records the batch in flight. `flushed` is the engine's flushed sequence number.
     fn seal(&mut self, flushed: Seq) {
         let bytes = self.sync_counters.next(flushed).encode_to_vec();
-        self.push(Record { kind: RecordKind::RaftState, peer: sync_counters::PEER, bytes, last: None });
+        self.push(Record { kind: RecordKind::RaftState, peer: sync_counters::PEER, bytes, indexes: None });
         let records = std::mem::take(&mut self.records);
-        let is_vote = |record: &&Record| record.last.is_none() && record.peer != sync_counters::PEER;
+        let is_vote = |record: &&Record| record.indexes.is_none() && record.peer != sync_counters::PEER;
         let votes = records.iter().filter(is_vote).map(|record| record.peer).collect();
         let batch = LogBatch { positions: Vec::with_capacity(records.len()), records };
         (self.in_flight, self.bytes, self.is_due) =
@@ -212,7 +227,11 @@ impl LogQueue {
     fn written(&mut self, mut batch: LogBatch) {
         assert_eq!(batch.positions.len(), batch.records.len(), "the batch is written");
         for (record, at) in batch.records.drain(..).zip(batch.positions) {
-            self.retention.stored(record.peer, at, record.last, record.kind == RecordKind::RaftState);
+            if let Some(indexes) = record.indexes {
+                self.index.add(record.peer, at, indexes, record.bytes.len());
+            }
+            let last = record.indexes.map(|(_, last)| last);
+            self.retention.stored(record.peer, at, last, record.kind == RecordKind::RaftState);
         }
         if self.records.is_empty() {
             self.records = batch.records;
@@ -248,7 +267,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return;
         }
         if std::mem::take(&mut self.log.cleanup_is_due) {
-            let unneeded = self.clean_log();
+            let unneeded = self.clean_log().map(|needed| self.retain_log(needed));
             out.reclaims.extend(unneeded.map(|before| Reclaim::of_log(self.db.clone(), before)));
         }
         self.log.seal(self.db.engine().flushed_seq());
@@ -288,7 +307,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             }
             self.log.retention.forget(peer);
             let Some((vote, generation, entries)) = needed else { continue };
-            self.log.extend(Record::entries(&self.db, (peer, generation), entries));
+            let previous_term = group.map_or(0, |group| group.raft().term_before(&entries));
+            self.log.extend(Record::entries(&self.db, (peer, generation), previous_term, entries));
             // ORDER: write the commit index after the entries that it covers.
             self.log.push(Record::vote(peer, vote));
         }

@@ -28,7 +28,7 @@
 //! |---|---|---|
 //! | replicas | the groups; what is remembered of peers without one | `groups.rs`, `absent.rs` |
 //! | run queue | which groups tick, hibernate or have work | `run_queue.rs` |
-//! | log | queued records, retention, sync counts | `log.rs` |
+//! | log | queued records, retention, sync counts; reads for followers | `log.rs`, `retained_log.rs`, `log_reads.rs` |
 //! | snapshots | exports, reserved ranges, paused replicas | `snapshot_table.rs` |
 //! | other stores | addresses and disk ids; open exchanges; evidence of copies | `directory.rs`, `contacts.rs`, `copies.rs` |
 //! | reports | what the next heartbeat needs | `reports.rs` |
@@ -50,7 +50,8 @@ use nokv_proto::v1::{GroupMessage, RaftBatch, StoreIdentity, StoreInfo};
 
 use crate::group::{Group, Now};
 use crate::memory::RaftMemory;
-pub(crate) use housekeeping::LOGS_KEPT_MAX;
+pub(crate) use housekeeping::LOGS_KEPT;
+pub(crate) use log_reads::FETCHES_MAX;
 
 /// Borrows the state that groups may read. It is a macro because a method would also borrow the groups.
 macro_rules! shared {
@@ -95,6 +96,8 @@ mod housekeeping;
 mod idle;
 mod init;
 pub(crate) mod log;
+mod log_index;
+mod log_reads;
 mod merges;
 mod offline;
 mod open;
@@ -108,6 +111,7 @@ mod reclaim;
 mod removal;
 mod reports;
 mod resources;
+mod retained_log;
 mod routing;
 mod run_queue;
 mod settings;

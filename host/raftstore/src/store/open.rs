@@ -4,6 +4,7 @@
 //! |---|---|
 //! | a hard state in both the row and the log | the higher term wins; for equal terms, the log wins |
 //! | log entries above the applied index | they form the tail of the Raft log |
+//! | log entries up to the applied index | they stay on disk for lagging followers; only their terms are loaded |
 //! | log entries of another generation | ignored, because a snapshot replaced them |
 //! | a commit index above the applied index | those entries are applied first, so that splits from before the crash are redone |
 //! | a state row with `installing` set | the received snapshot is installed first |
@@ -19,13 +20,14 @@ use super::addresses::AddressBook;
 use super::contacts::Contacts;
 use super::directory::Directory;
 use super::log::LogQueue;
+use super::log_index::LogIndex;
 use super::removal::last_known;
 use super::reports::Reports;
 use super::snapshot_table::SnapshotTable;
 use super::sync_counters::{self, SyncCounters};
 use super::{CLUSTER_VERSION, Store, StoreOptions};
 use crate::group::control;
-use crate::group::raft::{HardState, LogPosition, Start};
+use crate::group::raft::{HardState, LogPosition, Start, Terms};
 use crate::log_retention::LogRetention;
 use crate::planted::{self, Bug};
 use crate::rows::{self, Stored};
@@ -35,6 +37,10 @@ use crate::snapshot::{self, Install};
 #[derive(Debug, Default)]
 pub(super) struct ReplayedLog {
     generation: u64,
+    applied: u64,
+    /// The terms of all entries.
+    terms: Terms,
+    /// The entries above `applied`.
     pub entries: Vec<RaftEntry>,
     pub vote: Option<RaftVote>,
     pub commit: u64,
@@ -53,44 +59,34 @@ impl ReplayedLog {
         if record.generation != self.generation && !planted::is(Bug::OldLogJoinsSnapshot) {
             return;
         }
-        let mut behind = Vec::new();
-        if let (Some(first), Some(last)) = (record.entries.first(), record.entries.last()) {
+        let (Some(first), Some(last)) = (record.entries.first(), record.entries.last()) else { return };
+        let position = |entry: &RaftEntry| LogPosition { term: entry.term, index: entry.index };
+        let behind = self.terms.contains(position(last)).then(|| {
             let at = self.entries.partition_point(|entry| entry.index <= last.index);
-            let position = |entry: &RaftEntry| (entry.term, entry.index);
-            if at > 0 && position(&self.entries[at - 1]) == position(last) {
-                behind = self.entries.split_off(at);
-            }
-            let keep = self.entries.partition_point(|entry| entry.index < first.index);
-            self.entries.truncate(keep);
-            // A gap in the entry indexes means that the Raft log was compacted up to this record, so the entries before
-            // the gap are no longer needed.
-            if self.entries.last().is_some_and(|last| last.index + 1 != first.index) {
-                self.entries.clear();
-            }
+            (self.terms.clone(), self.entries.split_off(at))
+        });
+        self.entries.truncate(self.entries.partition_point(|entry| entry.index < first.index));
+        let before = LogPosition { term: record.previous_term, index: first.index.saturating_sub(1) };
+        // A gap in the entry indexes means that the Raft log was compacted up to this record, so the entries before
+        // the gap are no longer needed.
+        if self.terms.get(before.index).is_none() {
+            self.entries.clear();
+            self.terms = Terms::new(if before.term == 0 { position(first) } else { before });
         }
-        self.entries.extend(record.entries);
-        self.entries.append(&mut behind);
-    }
-
-    /// Returns the position just before the usable part of the log, and the entries after it.
-    pub fn log_of(self, applied: LogPosition) -> (LogPosition, Vec<RaftEntry>) {
-        let mut entries = self.entries;
-        // Unless the log contains the applied entry, entries at or below the applied index may be stale, so keep only
-        // later ones.
-        let is_joined =
-            entries.iter().any(|entry| (entry.term, entry.index) == (applied.term, applied.index));
-        if !is_joined {
-            entries.retain(|entry| entry.index > applied.index);
-            return (applied, entries);
+        record.entries.iter().for_each(|entry| self.terms.push(position(entry)));
+        self.entries.extend(record.entries.into_iter().filter(|entry| entry.index > self.applied));
+        if let Some((terms, entries)) = behind {
+            self.terms.extend(&terms);
+            self.entries.extend(entries);
         }
-        let first = entries.remove(0);
-        (LogPosition { term: first.term, index: first.index }, entries)
     }
 }
 
+/// `flushed` has the generation and the applied index of each known peer.
 fn replay<V: Vfs, I: MemIndex>(
     db: &Db<V, I>,
-    generations: &BTreeMap<u64, u64>,
+    flushed: &BTreeMap<u64, (u64, u64)>,
+    index: &mut LogIndex,
     log: &mut LogRetention,
 ) -> Result<(BTreeMap<u64, ReplayedLog>, StoredMarks)> {
     let mut sync_counters = sync_counters::Replayed::default();
@@ -102,9 +98,12 @@ fn replay<V: Vfs, I: MemIndex>(
             log.stored(peer, at, None, true);
             return Ok(());
         }
-        let generation = generations.get(&peer).copied().unwrap_or_default();
-        let of_peer =
-            logged.entry(peer).or_insert_with(|| ReplayedLog { generation, ..ReplayedLog::default() });
+        let (generation, applied) = flushed.get(&peer).copied().unwrap_or_default();
+        let of_peer = logged.entry(peer).or_insert_with(|| ReplayedLog {
+            generation,
+            applied,
+            ..ReplayedLog::default()
+        });
         match kind {
             RecordKind::RaftState => {
                 let vote = RaftVote::decode(bytes).map_err(damaged)?;
@@ -120,8 +119,11 @@ fn replay<V: Vfs, I: MemIndex>(
             }
             RecordKind::RaftEntries => {
                 let record = RaftRecord::decode(bytes).map_err(damaged)?;
-                if record.generation == generation {
-                    log.stored(peer, at, record.entries.last().map(|entry| entry.index), false);
+                if record.generation == generation
+                    && let (Some(first), Some(last)) = (record.entries.first(), record.entries.last())
+                {
+                    index.add(peer, at, (first.index, last.index), bytes.len());
+                    log.stored(peer, at, Some(last.index).filter(|last| *last > applied), false);
                 }
                 of_peer.take(record);
             }
@@ -158,9 +160,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Err(Error::InvalidArgument(what));
             }
         }
-        let mut log = LogRetention::default();
-        let generations = peers.iter().map(|(state, _)| (peer_of(state), state.generation)).collect();
-        let (mut logged, sync_counters) = replay(&db, &generations, &mut log)?;
+        let (mut log, mut index) = (LogRetention::default(), LogIndex::default());
+        let alive = peers.iter().map(|(state, applied)| (peer_of(state), (state.generation, applied.index)));
+        let flushed = removed.iter().map(|removed| (removed.peer, (0, u64::MAX))).chain(alive).collect();
+        let (mut logged, sync_counters) = replay(&db, &flushed, &mut index, &mut log)?;
         if sync_counters.lost > 0 {
             return Err(sync_counters::refusal(options.id, sync_counters.lost));
         }
@@ -181,7 +184,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             groups: Default::default(),
             absent: AbsentReplicas::new(&removed),
             run_queue: Default::default(),
-            log: LogQueue::new(log, SyncCounters::new(options.id, options.seed, sync_counters)),
+            log: LogQueue::new(log, index, SyncCounters::new(options.id, options.seed, sync_counters)),
             snapshots: SnapshotTable::new(options.seed),
             directory: Directory::new(AddressBook::open(&db, &options)?, &disks),
             contacts: Contacts::new(options.seed),
@@ -213,19 +216,24 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // to the Raft log as already flushed.
         self.log.retention.applied(peer, Seq(0), applied.index, vote == stored);
         let commit = logged.commit.max(applied.index);
-        let (before, entries) = logged.log_of(applied);
+        let ReplayedLog { entries, terms, .. } = logged;
         let commit = last_known(commit, &entries, applied.index);
         let start = Start {
             id: peer,
             members: state.members.clone().unwrap_or_default(),
             hard: HardState { term: vote.term, vote: vote.vote, commit },
             applied,
-            before,
+            before: applied,
             entries,
             options: self.options.raft.clone(),
             seed: self.options.seed,
         };
-        self.start_group(state, applied, start)
+        let region = state.region.as_ref().map_or(0, |region| region.id);
+        self.start_group(state, applied, start)?;
+        if let Some(group) = self.groups.get_mut(&region) {
+            group.raft_mut().recover_log(terms);
+        }
+        Ok(())
     }
 }
 
@@ -244,13 +252,28 @@ mod tests {
 
     fn record(entries: &[(u64, u64)]) -> RaftRecord {
         let entry = |&(term, index): &(u64, u64)| RaftEntry { term, index, ..RaftEntry::default() };
-        RaftRecord { generation: 0, entries: entries.iter().map(entry).collect() }
+        RaftRecord { entries: entries.iter().map(entry).collect(), ..RaftRecord::default() }
     }
 
+    /// Also checks that each applied index gives the same terms, and loads exactly the entries above it.
     fn replayed(records: &[&[(u64, u64)]]) -> Vec<(u64, u64)> {
+        let replay = |applied| {
+            let mut logged = ReplayedLog { applied, ..ReplayedLog::default() };
+            records.iter().for_each(|entries| logged.take(record(entries)));
+            let all: Vec<_> = (0..10).filter_map(|index| Some((logged.terms.get(index)?, index))).collect();
+            let loaded = logged.entries.iter().map(|entry| (entry.term, entry.index));
+            assert!(loaded.eq(all.iter().copied().filter(|(_, index)| *index > applied)), "{logged:?}");
+            all
+        };
+        (1..10).for_each(|applied| assert_eq!(replay(applied), replay(0)));
+        replay(0)
+    }
+
+    #[test]
+    fn replay_recovers_the_term_before_the_first_record() {
         let mut logged = ReplayedLog::default();
-        records.iter().for_each(|entries| logged.take(record(entries)));
-        logged.entries.iter().map(|entry| (entry.term, entry.index)).collect()
+        logged.take(RaftRecord { previous_term: 2, ..record(&[(3, 7)]) });
+        assert_eq!([5, 6, 7, 8].map(|index| logged.terms.get(index)), [None, Some(2), Some(3), None]);
     }
 
     #[test]

@@ -297,8 +297,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             start.hard = HardState { term: vote.term, vote: vote.vote, ..start.hard };
         }
         let vote = RaftVote { term: start.hard.term, vote: start.hard.vote, ..RaftVote::default() };
-        let raft =
+        let mut raft =
             Raft::new(start).map_err(|bad| Error::corrupt(format!("replica {peer}"), 0, bad.to_string()))?;
+        raft.configure_log(self.options.raft.log_bytes_kept, self.log.is_retained);
         self.groups.insert(region, Box::new(Group::new(state, raft, vote, applied)));
         self.wake(region);
         Ok(())

@@ -1,4 +1,4 @@
-//! The driver's side of the read pool. Without one, commands wait for the disk on the store's thread.
+//! The driver's side of the read pool. Without one, commands and reads of the log wait for the disk on the store's thread.
 
 use std::sync::Arc;
 
@@ -27,7 +27,9 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Reports that a job has ended. The next [`Store::work_on`] retries its request.
     #[doc(hidden)]
     pub fn cold_read_ended(&mut self, id: ColdReadId) {
-        if let Some(group) = self.groups.get_mut(&id.region) {
+        if id == ColdReadId::of_log(id.region) {
+            self.log_read_ended(id.region);
+        } else if let Some(group) = self.groups.get_mut(&id.region) {
             group.cold_read_ended(id);
             self.wake(id.region);
         }

@@ -43,6 +43,8 @@ struct Output {
     active: Vec<(u64, bool)>,
     /// The regions to run again after the log batch in flight, or after the next if there is none.
     waiting: Vec<u64>,
+    /// The regions with a follower that waits for entries from the disk.
+    fetching: Vec<u64>,
     elections: u64,
 }
 
@@ -84,6 +86,7 @@ impl<V: Vfs, I: MemIndex> Stage for RaftStage<'_, V, I> {
             self.send(group, messages, output);
         }
         output.active.push((region, has_progressed));
+        output.fetching.extend(group.raft().member_to_fetch_for().map(|_| region));
         if group.waits_for_log() {
             output.waiting.push(region);
         }
@@ -125,7 +128,8 @@ pub(super) fn add_records<V: Vfs, I: MemIndex>(
         entry.kind != RaftEntryKind::Normal as i32 || entry.data.first() == Some(&CLUSTER_STEP)
     };
     let commit = work.hard.filter(|_| work.entries.iter().any(changes_region)).map(|hard| hard.commit);
-    records.extend(Record::entries(db, (peer, group.state().generation), work.entries));
+    let previous_term = group.raft().term_before(&work.entries);
+    records.extend(Record::entries(db, (peer, group.state().generation), previous_term, work.entries));
     // ORDER: persist the commit index together with a membership change entry. A replica that has such an entry in its
     // log then always knows that the previous membership change is committed.
     records.extend(commit.map(|commit| Record::vote(peer, RaftVote { commit, ..vote })));
@@ -201,11 +205,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.log.extend(output.records);
             self.log.is_due |= output.needs_batch;
             self.log.waiting.extend(output.waiting);
+            self.log.reads.waiting.extend(output.fetching);
             self.run_queue.activate(output.active);
             self.activity.elections += output.elections;
             installs.extend(output.installs);
         }
         self.start_installs(installs, out);
+        self.start_log_reads();
         self.send_questions(now);
         Ok(())
     }

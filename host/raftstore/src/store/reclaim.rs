@@ -80,7 +80,7 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
             Task::Scan(scan, _running) => scan.run(db),
             // The next cleanup repeats it. If the failure is fatal, the engine refuses the next log batch.
             Task::Log(before) => {
-                if let Err(error) = db.wal().release_typed_before(before) {
+                if let Err(error) = release_log(db, before) {
                     tracing::warn!(%error, "failed to delete old segments of the log");
                 }
             }
@@ -102,6 +102,17 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
             }
         }
     }
+}
+
+fn release_log<V: Vfs, I: MemIndex>(db: &Db<V, I>, before: Position) -> Result<()> {
+    db.wal().release_typed_before(before)?;
+    // The watchdog's own passes delete a few segments each, and would take minutes for a log that was retained.
+    for _ in db.wal().segments().iter().filter(|segment| segment.number < before.segment) {
+        if db.wal_watchdog_step()?.remove_below.is_none() {
+            break;
+        }
+    }
+    Ok(())
 }
 
 fn compact<V: Vfs, I: MemIndex>(db: &Db<V, I>, range: &Region, is_short: bool) -> Result<()> {

@@ -49,7 +49,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut start = Start { options, members, ..Start::of_new_group(peer, &[], self.options.seed) };
         if let Some(logged) = self.absent.take_log(peer) {
             let commit = logged.commit;
-            (start.before, start.entries) = logged.log_of(LOG_START);
+            start.entries = logged.entries;
             start.hard.commit = last_known(commit, &start.entries, LOG_START.index);
         }
         self.log.retention.applied(peer, seq, LOG_START.index, false);

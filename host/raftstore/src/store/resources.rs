@@ -35,6 +35,10 @@ impl Resources {
         self.cache_memory.used() > 0
     }
 
+    pub fn read_pool(&self) -> Option<&ReadPool> {
+        self.read_pool.as_deref()
+    }
+
     pub fn take_cold_reads(&self) -> Vec<ColdRead> {
         self.read_pool.as_ref().map(|pool| std::mem::take(&mut *pool.jobs())).unwrap_or_default()
     }

@@ -48,6 +48,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // Release the replica's WAL records. The installed snapshot supersedes its old Raft log entries, and its hard
         // state has been flushed to the engine.
         self.log.retention.forget(group.peer());
+        self.log.index.forget(group.peer());
         let mut records = Vec::new();
         add_records(&self.db, group, group.vote(), work, &mut records);
         self.log.extend(records);

@@ -90,6 +90,9 @@ impl Plan {
             recorder: Recorder::default(),
             rng,
         };
+        if self.has(Part::TinyLogCache) {
+            simulation.clients.world.retain_logs(if self.seed.is_multiple_of(2) { 0 } else { 1 << 10 });
+        }
         let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload, has_copies)));
         let text =
             |panic: Box<dyn std::any::Any + Send>| panic.downcast().map(|text| *text).unwrap_or_default();

@@ -116,6 +116,8 @@ parts! {
         Backups,
         /// Half of the stores that [`Part::Kill`] ends shut down gracefully.
         Shutdowns,
+        /// Replicas cache almost no applied entries, and followers catch up from the log on disk instead of by snapshots.
+        TinyLogCache,
     }
 }
 

@@ -17,6 +17,16 @@ impl World {
         self.message_delay_ms = ms;
     }
 
+    /// Makes followers catch up from the log on disk, as on real nodes, with a log cache of `cache_bytes`. Without this,
+    /// a short outage leads to a snapshot.
+    #[doc(hidden)]
+    pub fn retain_logs(&mut self, cache_bytes: usize) {
+        for node in self.nodes.values_mut() {
+            node.log_cache_bytes = Some(cache_bytes);
+            node.configure_logs();
+        }
+    }
+
     /// Starts a store that is down. If the store is running, only cancels a scheduled power failure.
     ///
     /// # Panics

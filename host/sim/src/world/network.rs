@@ -1,6 +1,6 @@
 //! The simulated network: delivers the stores' output, and randomly drops, duplicates and delays messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_db::Result;
 use nokv_proto::v1::RaftBatch;
@@ -19,6 +19,9 @@ pub(super) struct Traffic {
     /// Links whose connections fail at once, as (sender, receiver).
     pub refused: BTreeSet<(u64, u64)>,
     batches: u64,
+    snapshot_delay_ms: u64,
+    /// See [`World::data_bytes_to`].
+    data_bytes: BTreeMap<u64, usize>,
 }
 
 impl World {
@@ -68,11 +71,13 @@ impl World {
             // Delay some snapshot transfers much longer than others, to simulate large snapshots.
             let late =
                 if self.rng.chance(self.options.faults.late) { 10 * self.options.faults.late_ms } else { 20 };
-            let after = 2 + self.rng.below(late);
+            let after = 2 + self.traffic.snapshot_delay_ms + self.rng.below(late);
             let event = if self.arrives(from, to) {
                 let now = self.now(from);
                 let Some(store) = self.store(from) else { return Ok(()) };
                 let batch = store.batch_to(to, vec![message], now);
+                *self.traffic.data_bytes.entry(to).or_default() +=
+                    frames.iter().map(|frame| frame.len()).sum::<usize>();
                 self.push(after, to, Scheduled::Snapshot(Box::new(batch), frames));
                 Event::SnapshotLeft { region, to: peer }
             } else {
@@ -107,6 +112,18 @@ impl World {
     /// The number of Raft batches sent so far.
     pub const fn batches(&self) -> u64 {
         self.traffic.batches
+    }
+
+    /// The bytes of Raft entries and snapshots sent to a store while it was reachable.
+    #[doc(hidden)]
+    pub fn data_bytes_to(&self, store: u64) -> usize {
+        self.traffic.data_bytes.get(&store).copied().unwrap_or(0)
+    }
+
+    /// Adds `ms` milliseconds to each later snapshot transfer.
+    #[doc(hidden)]
+    pub const fn delay_snapshots(&mut self, ms: u64) {
+        self.traffic.snapshot_delay_ms = ms;
     }
 
     fn now(&self, id: u64) -> Now {
@@ -156,6 +173,10 @@ impl World {
         if self.cuts.contains(&(from, to)) {
             return;
         }
+        let entries =
+            batch.messages.iter().flat_map(|message| &message.message).flat_map(|raft| &raft.entries);
+        *self.traffic.data_bytes.entry(to).or_default() +=
+            entries.map(|entry| entry.data.len()).sum::<usize>();
         let [first, double] = self.arrivals(self.options.faults.lost);
         if let Some(late) = double {
             self.push(1 + late, to, Scheduled::event(Event::Raft(batch.clone())));

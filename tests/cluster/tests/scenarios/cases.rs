@@ -13,6 +13,8 @@ use nokv_raftstore::store::Store;
 use nokv_sim::{Clients, Disk, World, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
+#[path = "catch_up.rs"]
+mod catch_up;
 #[path = "copies.rs"]
 mod copies;
 #[path = "leaders.rs"]
@@ -42,6 +44,7 @@ mod time;
 #[path = "untimed_reads.rs"]
 mod untimed_reads;
 
+pub use self::catch_up::*;
 pub use self::copies::*;
 pub use self::leaders::*;
 pub use self::log_writer::*;

@@ -35,6 +35,16 @@ scenarios! {
     a_transfer_completes_the_writes_that_wait_for_the_log
     a_hanging_disk_loses_its_leaders_and_then_falls_silent
     a_hanging_store_that_cannot_hand_over_stops_its_heartbeats
+    a_restarted_store_receives_only_what_it_missed
+    a_store_with_a_slow_disk_receives_no_entry_twice
+    a_new_leader_serves_the_log_that_it_retained_as_a_follower
+    a_restarted_leader_serves_its_log_without_loading_it
+    an_empty_store_receives_the_data_once
+    a_log_larger_than_its_region_is_released
+    disk_pressure_releases_the_retained_log
+    a_failed_log_read_falls_back_to_a_snapshot
+    a_crash_while_the_retained_log_is_released_loses_nothing
+    an_overwritten_entry_is_never_served
     an_emptied_disk_makes_no_majority
     an_older_disk_makes_no_majority
     a_refused_disk_stays_refused_until_all_are_trusted

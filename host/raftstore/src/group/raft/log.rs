@@ -1,9 +1,10 @@
-//! The in-memory copy of a member's persisted Raft log, from the last compaction on.
+//! A member's persisted Raft log: the terms of all its entries, and a cache of the newest entries.
 //!
 //! Who may call it: the Raft wrapper writes it; raft-rs reads it through its `Storage` trait.
 //!
 //! 1. Entry indexes are contiguous, and the term and index before the first entry are known.
 //! 2. No `Storage` method returns an error on which raft-rs panics: `Start` and `check` reject invalid logs.
+//! 3. Only applied entries leave the cache. raft-rs asks for those only to send them: see `catch_up.rs`.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +12,7 @@ use raft::eraftpb::{Entry, Snapshot};
 use raft::util::entry_approximate_size;
 use raft::{Error, GetEntriesContext, RaftState, StorageError};
 
-use super::LogPosition;
+use super::{LogPosition, Terms};
 
 /// Capacity, in entries, that compaction leaves allocated. A busy log is emptied often and would keep reallocating.
 const CAPACITY_KEPT: usize = 16;
@@ -19,7 +20,13 @@ const CAPACITY_KEPT: usize = 16;
 pub(super) struct Log {
     /// The initial Raft state. raft-rs reads it once, in its constructor.
     state: RaftState,
-    before: LogPosition,
+    terms: Terms,
+    /// Whether evicted entries can be read from the disk. Otherwise they are discarded.
+    pub is_retained: bool,
+    /// What to send in place of evicted entries. It is set only during one call into raft-rs.
+    pub fetched: Option<Vec<Entry>>,
+    /// The index before the first cached entry.
+    evicted: u64,
     entries: VecDeque<Entry>,
     bytes: usize,
     /// Snapshots offered to raft-rs, by receiving member. Each is removed once it is in a message.
@@ -28,8 +35,36 @@ pub(super) struct Log {
 
 impl Log {
     pub fn new(state: RaftState, before: LogPosition, entries: Vec<Entry>) -> Self {
-        let bytes = entries.iter().map(entry_approximate_size).sum();
-        Self { state, before, entries: entries.into(), bytes, offers: BTreeMap::new() }
+        let mut log = Self {
+            state,
+            terms: Terms::new(before),
+            is_retained: false,
+            fetched: None,
+            evicted: before.index,
+            entries: VecDeque::new(),
+            bytes: 0,
+            offers: BTreeMap::new(),
+        };
+        log.append(entries);
+        log
+    }
+
+    /// Extends the log backwards by entries that are only on disk, if their terms lead up to its start.
+    pub fn prepend(&mut self, mut older: Terms) {
+        let index = self.terms.before();
+        if let Some(term) = older.get(index).filter(|term| self.term_of(index) == Some(*term)) {
+            older.push(LogPosition { term, index });
+            older.extend(&self.terms);
+            self.terms = older;
+        }
+    }
+
+    pub const fn terms(&self) -> &Terms {
+        &self.terms
+    }
+
+    pub const fn evicted(&self) -> u64 {
+        self.evicted
     }
 
     pub const fn bytes(&self) -> usize {
@@ -37,16 +72,16 @@ impl Log {
     }
 
     pub fn first(&self) -> u64 {
-        self.before.index + 1
+        self.terms.before() + 1
     }
 
     pub fn last(&self) -> u64 {
-        self.before.index + self.entries.len() as u64
+        self.evicted + self.entries.len() as u64
     }
 
     /// The offset of a log index in `entries`. The next index to be appended maps to `entries.len()`.
     fn position(&self, index: u64) -> Option<usize> {
-        let position = usize::try_from(index.checked_sub(self.first())?).ok()?;
+        let position = usize::try_from(index.checked_sub(self.evicted + 1)?).ok()?;
         (position <= self.entries.len()).then_some(position)
     }
 
@@ -58,27 +93,36 @@ impl Log {
         self.bytes -= self.entries.drain(from..).map(|e| entry_approximate_size(&e)).sum::<usize>();
         for entry in entries {
             self.bytes += entry_approximate_size(&entry);
+            self.terms.push(LogPosition { term: entry.term, index: entry.index });
             self.entries.push_back(entry);
         }
     }
 
     /// Discards the entries up to and including `up_to`, and remembers the position of the last one.
     pub fn compact(&mut self, up_to: u64) {
-        while self.before.index < up_to
+        self.keep(0, up_to);
+        self.release(up_to);
+    }
+
+    /// Discards the entries up to and including `up_to` that are only on disk.
+    pub fn release(&mut self, up_to: u64) {
+        self.terms.start_at(up_to.min(self.evicted));
+    }
+
+    /// Evicts the oldest entries, but none above `applied`, until the cache holds at most `bytes`.
+    pub fn keep(&mut self, bytes: usize, applied: u64) {
+        while self.bytes > bytes
+            && self.evicted < applied
             && let Some(entry) = self.entries.pop_front()
         {
             self.bytes -= entry_approximate_size(&entry);
-            self.before = LogPosition { term: entry.term, index: entry.index };
+            self.evicted = entry.index;
+        }
+        if !self.is_retained {
+            self.release(self.evicted);
         }
         if self.entries.capacity() > CAPACITY_KEPT.max(4 * self.entries.len()) {
             self.entries.shrink_to(CAPACITY_KEPT.max(2 * self.entries.len()));
-        }
-    }
-
-    /// Discards the oldest entries, but none above `applied`, until the log holds at most `bytes`.
-    pub fn keep(&mut self, bytes: usize, applied: u64) {
-        while self.bytes > bytes && self.before.index < applied {
-            self.compact(self.before.index + 1);
         }
     }
 
@@ -92,10 +136,10 @@ impl Log {
     pub fn restart(&mut self, before: LogPosition) {
         self.entries.clear();
         self.bytes = 0;
-        self.before = before;
+        (self.terms, self.evicted) = (Terms::new(before), before.index);
     }
 
-    /// The entries in `from..=to` that fit into `bytes_max`. The first is returned regardless of its size.
+    /// The cached entries in `from..=to` that fit into `bytes_max`. The first is returned regardless of its size.
     pub fn read(&self, from: u64, to: u64, bytes_max: u64) -> impl Iterator<Item = &Entry> {
         let start = self.position(from).unwrap_or(self.entries.len());
         let mut bytes = 0;
@@ -107,10 +151,7 @@ impl Log {
 
     /// The term at `index`, which may also be the index just before the first entry.
     pub fn term_of(&self, index: u64) -> Option<u64> {
-        if index == self.before.index {
-            return Some(self.before.term);
-        }
-        self.position(index).and_then(|position| self.entries.get(position)).map(|entry| entry.term)
+        self.terms.get(index)
     }
 }
 
@@ -128,6 +169,11 @@ impl raft::Storage for Log {
     ) -> raft::Result<Vec<Entry>> {
         if low < self.first() {
             return Err(Error::Store(StorageError::Compacted));
+        }
+        if low <= self.evicted {
+            let fits = |entries: &&Vec<Entry>| entries.first().is_none_or(|first| first.index == low);
+            let fetched = self.fetched.as_ref().filter(fits).cloned();
+            return fetched.ok_or(Error::Store(StorageError::LogTemporarilyUnavailable));
         }
         Ok(self.read(low, high - 1, bytes_max.into().unwrap_or(u64::MAX)).cloned().collect())
     }

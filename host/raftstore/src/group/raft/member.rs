@@ -7,7 +7,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::{RaftEntry, RaftMembers, RaftMessage};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 use raft::util::entry_approximate_size;
-use raft::{Progress, ProgressState, RaftState, RawNode, StateRole};
+use raft::{Progress, RaftState, RawNode, StateRole};
 
 use super::check::check;
 use super::log::Log;
@@ -33,15 +33,12 @@ pub struct Raft {
     pub(super) reads: Reads,
     pub(super) sent: Sent,
     election: ElectionTimeout,
-    log_bytes_kept: usize,
+    pub(super) log_bytes_kept: usize,
     /// The highest index that all members are known to have persisted. A member added later gets a snapshot.
     pub(super) everywhere: u64,
     /// The members that were active at the last quorum check. raft-rs clears its own activity flags at that check.
-    active: Vec<u64>,
+    pub(super) active: Vec<u64>,
 }
-
-/// For lagging members, the log may grow to this multiple of `log_bytes_kept`. Beyond that they need a snapshot.
-const LAG_FACTOR: usize = 8;
 
 /// A member at most this many entries behind the commit index counts as caught up enough to become leader.
 const READY_ENTRIES: u64 = 256;
@@ -142,8 +139,11 @@ impl Raft {
     pub fn step(&mut self, message: RaftMessage) -> Result<(), BadMessage> {
         let Some(kind) = check(&self.node.raft, &message)? else { return Ok(()) };
         let reported = self.is_from_leader(&message).then_some(message.everywhere);
+        // An empty append finds out whether earlier ones were lost, and needs nothing from the disk.
+        self.node.mut_store().fetched = (kind == MessageType::MsgHeartbeatResponse).then(Vec::new);
         // The only remaining errors are responses from members that have been removed.
         let _ = self.node.step(convert::message_in(kind, message));
+        self.node.mut_store().fetched = None;
         if let Some(everywhere) = reported.or_else(|| self.stored_by_all()) {
             self.everywhere = everywhere;
             self.compact(everywhere);
@@ -216,20 +216,16 @@ impl Raft {
         assert!(index <= self.committed, "{index} is applied, but only {} committed", self.committed);
         if index > self.node.raft.raft_log.applied {
             self.node.advance_apply_to(index);
-            let needed = self.first_needed().min(index);
-            let kept = self.log_bytes_kept;
             self.everywhere = self.stored_by_all().unwrap_or(self.everywhere);
-            let log = self.node.mut_store();
-            log.compact(self.everywhere.min(index));
-            log.keep(kept, needed);
-            log.keep(kept.saturating_mul(LAG_FACTOR), index);
+            self.compact(self.everywhere);
+            self.trim(self.log_bytes_kept, false);
         }
     }
 
-    /// Discards applied entries until the in-memory Raft log holds at most `bytes`. If `waits` is true, keeps the
+    /// Evicts applied entries until the in-memory Raft log holds at most `bytes`. If `waits` is true, keeps the
     /// entries that active followers still need.
     pub fn trim(&mut self, bytes: usize, waits: bool) {
-        let needed = if waits { self.first_needed() } else { u64::MAX }.min(self.applied_index());
+        let needed = if waits { self.needed_after() } else { u64::MAX }.min(self.applied_index());
         self.node.mut_store().keep(bytes, needed);
     }
 
@@ -239,23 +235,6 @@ impl Raft {
         self.node.store().bytes()
     }
 
-    /// The highest index that every active follower has, or will have from its pending snapshot. Later entries are
-    /// kept, or a follower that lags under heavy writes would need one snapshot after another.
-    fn first_needed(&self) -> u64 {
-        if !self.leads() {
-            return u64::MAX;
-        }
-        let has = |progress: &Progress| match progress.state {
-            ProgressState::Snapshot => progress.pending_snapshot,
-            _ => progress.matched,
-        };
-        let counts = |id: u64, progress: &Progress| {
-            progress.recent_active || progress.state == ProgressState::Snapshot || self.active.contains(&id)
-        };
-        let others = self.node.raft.prs().iter().filter(|(id, p)| **id != self.id() && counts(**id, p));
-        others.map(|(_, progress)| has(progress)).min().unwrap_or(u64::MAX)
-    }
-
     /// Whether the unapplied entries hold more than `bytes`.
     #[must_use]
     pub fn lags(&self, bytes: usize) -> bool {
@@ -263,7 +242,7 @@ impl Raft {
     }
 
     /// The committed entries in `from..=to` that fit into `bytes_max`, but at least one. Empty if `from` is not
-    /// committed or has been compacted.
+    /// committed or has left the memory.
     #[must_use]
     pub fn entries(&self, from: u64, to: u64, bytes_max: usize) -> Vec<RaftEntry> {
         self.node
@@ -297,6 +276,7 @@ impl Raft {
 
     /// Raises the commit index to `index` without a quorum. Only for offline recovery: the member must not run again.
     pub(crate) fn assume_committed(&mut self, index: u64) {
+        self.configure_log(self.log_bytes_kept, false);
         self.committed = self.committed.max(index.min(self.last_index()));
         self.node.raft.raft_log.commit_to(self.committed);
     }

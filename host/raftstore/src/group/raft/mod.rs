@@ -18,6 +18,7 @@
 //! 5. A log starts after a position with term and index of at least 1. So a new member always starts from a snapshot,
 //!    which tells it the membership.
 
+mod catch_up;
 mod change;
 mod check;
 mod convert;
@@ -27,13 +28,16 @@ mod member;
 mod reads;
 mod snapshots;
 mod start;
+mod terms;
 mod work;
 
+pub(crate) use catch_up::Fetch;
 pub use change::{Change, MEMBERS_MAX};
 pub use check::BadMessage;
 pub(crate) use liveness::HeartbeatFilter;
 pub use member::{Dropped, Raft, Role};
 pub use start::{BadLog, RaftOptions, Start};
+pub(crate) use terms::Terms;
 pub(crate) use work::LogProgress;
 pub use work::{AfterPersist, Work};
 

@@ -22,7 +22,7 @@ pub struct RaftOptions {
     pub inflight_messages_max: usize,
     /// Maximum bytes of uncommitted proposals at a leader. A single proposal is always admitted.
     pub uncommitted_bytes_max: u64,
-    /// Bytes of log kept in memory for lagging members. A member that lags further needs a snapshot.
+    /// Bytes of log kept in memory for lagging members. A store reads older entries from its disk.
     pub log_bytes_kept: usize,
 }
 

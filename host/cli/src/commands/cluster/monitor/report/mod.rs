@@ -129,6 +129,27 @@ impl Report {
         })
     }
 
+    /// What the lagging voters or learners of a store have yet to receive, as the end of a sentence.
+    fn progress_of(&self, store: &StoreView, votes: bool) -> String {
+        let (mut snapshots, mut snapshot_bytes, mut log_bytes) = (0_u64, 0_u64, 0_u64);
+        for view in &self.0.regions {
+            let own = view.replicas.iter().find(|replica| replica.store == store.id());
+            if let Some(replica) =
+                own.filter(|replica| replica.is_voter() == votes && view.is_behind(replica))
+            {
+                snapshots += u64::from(replica.needs_snapshot);
+                snapshot_bytes += if replica.needs_snapshot { view.bytes } else { 0 };
+                log_bytes += replica.missing_log_bytes;
+            }
+        }
+        let parts = [
+            (snapshots > 0).then(|| format!("{} of {}", plural(snapshots, "snapshot"), size(snapshot_bytes))),
+            (log_bytes > 0).then(|| format!("{} of log", size(log_bytes))),
+        ];
+        let parts: Vec<String> = parts.into_iter().flatten().collect();
+        if parts.is_empty() { String::new() } else { format!("; it needs {}", parts.join(" and ")) }
+    }
+
     fn problems_of(&self, store: &StoreView) -> Vec<String> {
         if let Some(why) = &store.why_down {
             // Stores that have never met it know only how long they have been running without it.
@@ -156,8 +177,8 @@ impl Report {
                 0 => String::new(),
                 lag => format!(", with a lag of up to {lag} in the Raft log"),
             };
-            problems
-                .push(format!("has not caught up in {}{lag}", plural(store.totals.voters_behind, "region")));
+            let regions = plural(store.totals.voters_behind, "region");
+            problems.push(format!("has not caught up in {regions}{lag}{}", self.progress_of(store, true)));
         }
         problems
     }
@@ -215,7 +236,11 @@ impl Report {
         }
         for store in self.members().filter(|store| store.totals.learners_behind > 0) {
             let regions = plural(store.totals.learners_behind, "region");
-            caveats.push(format!("{} is copying {regions} as a learner", named(store)));
+            caveats.push(format!(
+                "{} is copying {regions} as a learner{}",
+                named(store),
+                self.progress_of(store, false)
+            ));
         }
         caveats.extend(self.0.regions.iter().flat_map(affinity_notes));
         let old = self.ids(|store| store.is_old);

@@ -97,6 +97,18 @@ all is well
 }
 
 #[test]
+fn status_shows_what_a_lagging_store_has_yet_to_receive() {
+    let mut report = four();
+    let replica = &mut report.0.regions[1].replicas[2];
+    (replica.is_caught_up, replica.needs_snapshot, replica.missing_log_bytes) = (false, true, 3 << 20);
+    report.0.stores[1].totals.voters_behind = 1;
+    assert_eq!(
+        report.problems()[0],
+        "store 2 at 10.0.0.2:20160 has not caught up in 1 region; it needs 1 snapshot of 1.50 KiB and 3.00 MiB of log"
+    );
+}
+
+#[test]
 fn troubles_name_what_is_missing() {
     let mut report = four();
     stop(&mut report, 2);
