@@ -8,7 +8,8 @@
 //! | for all segments, twice the sum of that | a small region must not pin the records of all others |
 //! | a quarter of the space that is left before the disk is short | data comes first |
 //!
-//! A region exceeds its size for a follower that is catching up, which could otherwise need snapshots without end.
+//! A follower that is catching up could need snapshots without end. So the log that it needs may exceed the region's
+//! size, and may take the disk down to one and a half reserves.
 //! No decision is stored: after a crash, a replica retains the entries that recovery finds.
 
 use nokv_db::{CfId, MemIndex, Position, Vfs};
@@ -20,10 +21,20 @@ use crate::garbage::SHORT_OF_SPACE_RESERVES;
 use crate::group::Group;
 use crate::region::upper;
 
-/// Retained segments take at most one part in so many of the spare disk space.
+/// Segments that no active follower needs take at most one part in so many of the spare disk space.
 const DISK_PARTS: u64 = 4;
 /// Bounds the index to about 12 MiB, which covers 64 GiB of one region's log.
 const SPANS_MAX: u64 = 1 << 18;
+
+/// How much the retained segments may take of `space`, which is their own size plus the free bytes.
+const fn disk_share(space: u64, reserve: u64, is_in_use: bool) -> u64 {
+    if is_in_use {
+        // Writes are refused below one reserve. The other half is for the writes until the next cleanup.
+        space.saturating_sub(reserve).saturating_sub(reserve / 2)
+    } else {
+        space.saturating_sub(reserve.saturating_mul(SHORT_OF_SPACE_RESERVES)) / DISK_PARTS
+    }
+}
 
 /// The oldest segment with applied entries that a replica keeps for other members.
 fn pinned_by(group: &Group, index: &LogIndex) -> Option<u32> {
@@ -78,11 +89,15 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let mut segments = self.db.wal().segments();
         segments.retain(|segment| segment.number < needed);
         let mut bytes: u64 = segments.iter().map(|segment| segment.file_bytes).sum();
-        let short = self.options.reserve_bytes.saturating_mul(SHORT_OF_SPACE_RESERVES);
-        let spare = self.health.free_bytes.unwrap_or(u64::MAX).saturating_add(bytes).saturating_sub(short);
+        let space = self.health.free_bytes.unwrap_or(u64::MAX).saturating_add(bytes);
+        let in_use = self.groups.values().filter_map(|group| {
+            self.log.index.first_segment(group.peer(), group.raft().needed_after().checked_add(1)?)
+        });
+        let in_use = in_use.min().unwrap_or(needed);
         let indexed = bytes.saturating_mul(SPANS_MAX) / self.log.index.span_count().max(1) as u64;
         for segment in segments {
-            if bytes <= bytes_max.min(spare / DISK_PARTS).min(indexed) {
+            let share = disk_share(space, self.options.reserve_bytes, segment.number >= in_use);
+            if bytes <= bytes_max.min(share).min(indexed) {
                 return segment.number;
             }
             bytes -= segment.file_bytes;

@@ -142,14 +142,23 @@ pub fn a_restarted_leader_serves_its_log_without_loading_it() -> Outcome {
     lab.returns_by_log(away, |_| Ok(0))
 }
 
-/// More than the region's size is written during the transfer.
 pub fn an_empty_store_receives_the_data_once() -> Outcome {
+    copy_to_an_empty_store(Disk::Well)
+}
+
+pub fn a_leader_that_is_short_of_space_sends_the_data_once() -> Outcome {
+    copy_to_an_empty_store(Disk::Free(300))
+}
+
+/// More than the region's size is written during the transfer.
+fn copy_to_an_empty_store(leader_disk: Disk) -> Outcome {
     let mut lab =
         Lab::retaining(WorldOptions { stores: 4, founders: 3, replicas: 3, ..WorldOptions::default() })?;
     let to = (1..=4).find(|id| lab.group(*id, DATA).is_none()).ok_or("no empty store")?;
     let leader = lab.leader(DATA);
     let from = (1..=4).find(|id| ![to, leader].contains(id)).ok_or("no follower")?;
     let before = lab.0.world.data_bytes_to(to);
+    lab.0.world.set_disk(leader, leader_disk);
     lab.0.world.delay_snapshots(CLEANUP_MS);
     let cluster = lab.0.client(ClusterOptions { deadline_ms: 20_000, ..ClusterOptions::default() });
     let moved = lab.start(async move { cluster.move_replica(DATA, from, to).await });
