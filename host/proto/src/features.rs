@@ -57,6 +57,8 @@ pub enum Feature {
     LargeRegions,
     /// Regions on the same stores share a leader store until one of those is busy.
     ColocatedLeaders,
+    /// Stores retain a Raft log that exceeds their memory. Earlier releases load all of it when they start.
+    LongRaftLogs,
 }
 
 impl Feature {
@@ -81,7 +83,11 @@ impl Feature {
             | Self::FrequentPinReports
             | Self::FieldExpiry => 5,
             Self::OptimizedFormat => 6,
-            Self::RedisSpaces | Self::ReplicatedGcProgress | Self::LargeRegions | Self::ColocatedLeaders => 7,
+            Self::RedisSpaces
+            | Self::ReplicatedGcProgress
+            | Self::LargeRegions
+            | Self::ColocatedLeaders
+            | Self::LongRaftLogs => 7,
         }
     }
 

@@ -7,12 +7,14 @@
 //! | for each region, its size plus a memtable | a snapshot is cheaper than more |
 //! | for all segments, twice the sum of that | a small region must not pin the records of all others |
 //! | a quarter of the space that is left before the disk is short | data comes first |
+//! | without [`Feature::LongRaftLogs`], 16 log caches | after a rollback, the earlier release loads it all |
 //!
 //! A follower that is catching up could need snapshots without end. So the log that it needs may exceed the region's
 //! size, and may take the disk down to one and a half reserves.
 //! No decision is stored: after a crash, a replica retains the entries that recovery finds.
 
 use nokv_db::{CfId, MemIndex, Position, Vfs};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::Sickness;
 
 use super::log_index::LogIndex;
@@ -25,6 +27,8 @@ use crate::region::upper;
 const DISK_PARTS: u64 = 4;
 /// Bounds the index to about 12 MiB, which covers 64 GiB of one region's log.
 const SPANS_MAX: u64 = 1 << 18;
+/// While a rollback is possible, retained segments take at most this multiple of `log_bytes_kept`.
+const ROLLBACK_CACHES_MAX: u64 = 16;
 
 /// How much the retained segments may take of `space`, which is their own size plus the free bytes.
 const fn disk_share(space: u64, reserve: u64, is_in_use: bool) -> u64 {
@@ -56,7 +60,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.log.is_retained
             && let bytes @ 1.. = self.limit_region_logs(first)
         {
-            let oldest = self.oldest_affordable_segment(first, bytes.saturating_mul(2));
+            let mut bytes_max = bytes.saturating_mul(2);
+            if !Feature::LongRaftLogs.is_in(self.cluster_version) {
+                let cache_bytes = self.options.raft.log_bytes_kept as u64;
+                bytes_max = bytes_max.min(cache_bytes.saturating_mul(ROLLBACK_CACHES_MAX));
+            }
+            let oldest = self.oldest_affordable_segment(first, bytes_max);
             for group in self.groups.values_mut() {
                 let lost = self.log.index.last_before(group.peer(), oldest);
                 group.raft_mut().release_log(lost);
