@@ -106,14 +106,18 @@ impl Scheduler {
 
     /// Takes the next step in transferring a region's leadership to another store.
     pub fn move_leader(&mut self, wanted: MoveLeader, now_ms: u64) -> AdminStatus {
-        let Some(status) = self.regions.get(&wanted.region) else { return AdminStatus::Pending };
+        let Some(status) = self.regions.get_mut(&wanted.region) else { return AdminStatus::Pending };
         if status.leader == wanted.to_store {
+            status.manual_leader = Some(wanted.to_store);
             return AdminStatus::Done;
         }
         let members = status.report.members.clone().unwrap_or_default();
         let peer = status.region.peers.iter().find(|peer| peer.store == wanted.to_store);
-        match peer.filter(|peer| members.voters.contains(&peer.id)) {
-            Some(peer) => self.submit(wanted.region, Action::Leader(peer.id), now_ms),
+        match peer.filter(|peer| members.voters.contains(&peer.id)).map(|peer| peer.id) {
+            Some(peer) => {
+                status.manual_leader = Some(wanted.to_store);
+                self.submit(wanted.region, Action::Leader(peer), now_ms)
+            }
             None => AdminStatus::Invalid("the region has no voter on that store"),
         }
     }

@@ -3,6 +3,7 @@
 //! 1. Data regions with their voters on the same stores are led by the one that already leads most of them. Each
 //!    transfer increases that lead, so the choice is stable.
 //! 2. While one of those stores is busy (see `store/utilization.rs`), `plan` balances their leaders by count instead.
+//! 3. A leader that an administrator chose is exempt from rule 1: it stays, and attracts no others.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,10 @@ use super::{RegionStatus, Scheduler};
 use crate::group::control;
 
 impl RegionStatus {
+    fn has_manual_leader(&self) -> bool {
+        self.manual_leader == Some(self.leader)
+    }
+
     fn voter_stores(&self) -> BTreeSet<u64> {
         let votes =
             |id: u64| self.report.members.as_ref().is_some_and(|members| members.voters.contains(&id));
@@ -34,12 +39,15 @@ impl Scheduler {
         let mut leaders = BTreeMap::new();
         for (stores, regions) in by_stores.iter().filter(|(stores, _)| !stores.iter().any(is_busy)) {
             let led = |id: u64| {
-                regions.iter().filter(|status| status.transferee.unwrap_or(status.leader) == id).count()
+                let automatic = regions.iter().filter(|status| !status.has_manual_leader());
+                automatic.filter(|status| status.transferee.unwrap_or(status.leader) == id).count()
             };
             let able =
                 stores.iter().copied().filter(|id| in_service(*id).is_some_and(|store| store.is_healthy));
             if let Some(store) = able.max_by_key(|id| (led(*id), Reverse(*id))) {
-                leaders.extend(regions.iter().map(|status| (status.region.id, store)));
+                leaders.extend(regions.iter().map(|status| {
+                    (status.region.id, if status.has_manual_leader() { status.leader } else { store })
+                }));
             }
         }
         leaders

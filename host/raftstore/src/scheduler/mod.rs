@@ -77,6 +77,8 @@ struct RegionStatus {
     /// The target store of the leader transfer that the scheduler last requested for this region. Cleared when the
     /// region's scheduling cooldown ends.
     transferee: Option<u64>,
+    /// The store that an administrator last chose to lead the region.
+    manual_leader: Option<u64>,
     /// The scheduler delays administrators' commands for this region until this time, in monotonic milliseconds.
     admin_cooldown_until: u64,
     /// An administrator's request to merge this region is valid until this time, in monotonic milliseconds.

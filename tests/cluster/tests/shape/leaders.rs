@@ -48,3 +48,14 @@ fn leaders_stay_spread_until_the_last_store_is_upgraded() {
     clients.world.start(3);
     assert!(leader_after(&mut clients, 10, 25).is_some());
 }
+
+#[test]
+fn move_leader_is_not_undone_and_moves_no_other_leader() {
+    let mut clients = regions(REGIONS as u64, WorldOptions::default());
+    let other = leader_after(&mut clients, 10, 15).expect("one store leads") % 3 + 1;
+    with(&mut clients, async move |cluster| cluster.move_leader(2, other).await).expect("a transfer");
+    assert_eq!(leader_after(&mut clients, 10, 40), None);
+    let groups = clients.world.store(other).expect("it runs").groups();
+    let leading = groups.filter(|group| group.region().id != 1 && group.leader_term().is_some());
+    assert_eq!(leading.map(|group| group.region().id).collect::<Vec<_>>(), [2]);
+}
