@@ -20,7 +20,7 @@ pub(super) struct Span {
     pub last_offset: u64,
     /// The lowest and the highest log index.
     low: u64,
-    high: u64,
+    pub high: u64,
     bytes: u64,
 }
 

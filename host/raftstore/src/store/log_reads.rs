@@ -1,12 +1,13 @@
 //! Reads entries for lagging followers from the shared log, on the read pool.
 //!
 //! 1. A region has one read at a time, and the regions take turns.
-//! 2. A read pins no segment. If it fails, the follower gets a snapshot.
+//! 2. A read pins no segment. If it fails, the log is released through the failed span, and the followers that need that
+//!    part get a snapshot.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::task::Poll;
 
-use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Vfs};
+use nokv_db::{Db, Error, MemIndex, RecordKind, Vfs};
 use nokv_proto::Message;
 use nokv_proto::v1::RaftRecord;
 
@@ -21,6 +22,12 @@ pub(crate) const FETCHES_MAX: usize = 12;
 /// The most bytes in each, unless it is a single entry.
 const FETCH_BYTES_MAX: u64 = 1 << 20;
 
+enum Outcome {
+    Fetched(Fetch),
+    /// The highest index of the span that could not be read, and why.
+    Failed(u64, Error),
+}
+
 #[derive(Default)]
 pub(super) struct LogReads {
     /// The regions that want a read.
@@ -28,7 +35,7 @@ pub(super) struct LogReads {
     /// The region whose turn was last.
     last: u64,
     /// The unfinished reads by region, each with the peer id of the leader.
-    running: BTreeMap<u64, (u64, Slot<Fetch>)>,
+    running: BTreeMap<u64, (u64, Slot<Outcome>)>,
     /// The regions whose appends may be unacknowledged.
     sending: BTreeSet<u64>,
 }
@@ -46,9 +53,9 @@ fn read<V: Vfs, I: MemIndex>(
     (peer, generation): (u64, u64),
     spans: &[Span],
     mut fetch: Fetch,
-) -> Result<Fetch> {
+) -> Outcome {
     for span in spans {
-        db.engine().read_typed(span.from, span.last_offset, &mut |group, kind, at, bytes| {
+        let result = db.engine().read_typed(span.from, span.last_offset, &mut |group, kind, at, bytes| {
             if (group, kind) == (peer, RecordKind::RaftEntries) && !fetch.is_complete() {
                 let record = RaftRecord::decode(bytes).map_err(|_| {
                     Error::corrupt(format!("log segment {}", at.segment), at.offset, "a Raft record")
@@ -58,12 +65,15 @@ fn read<V: Vfs, I: MemIndex>(
                 }
             }
             Ok(())
-        })?;
+        });
+        if let Err(error) = result {
+            return Outcome::Failed(span.high, error);
+        }
         if fetch.is_complete() {
             break;
         }
     }
-    Ok(fetch)
+    Outcome::Fetched(fetch)
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -96,7 +106,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let (db, peer, generation) = (self.db.clone(), group.peer(), group.state().generation);
         let (spans, (own, slot)) = (self.log.index.find(peer, fetch.next()), Slot::pair());
         self.log.reads.running.insert(region, (peer, own));
-        let job = Box::new(move || slot.fill(read(&db, (peer, generation), &spans, fetch)));
+        let job = Box::new(move || slot.fill(Ok(read(&db, (peer, generation), &spans, fetch))));
         Some(ColdRead { id: ColdReadId::of_log(region), job })
     }
 
@@ -106,15 +116,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let Some(group) = self.groups.get_mut(&region).filter(|group| runs && group.peer() == peer) else {
             return;
         };
-        let result = if let Poll::Ready(Some(result)) = slot.poll() { result } else { Err(Error::Closed) };
-        match result {
-            Ok(fetch) => {
+        let outcome = match slot.poll() {
+            Poll::Ready(Some(Ok(outcome))) => outcome,
+            // The job was dropped or has panicked, so its span is unknown.
+            _ => Outcome::Failed(u64::MAX, Error::Closed),
+        };
+        match outcome {
+            Outcome::Fetched(fetch) => {
                 group.raft_mut().send_fetched(fetch);
                 self.log.reads.sending.insert(region);
             }
-            Err(error) => {
-                tracing::warn!(region, %error, "failed to read the Raft log: lagging replicas get a snapshot");
-                group.raft_mut().release_log(u64::MAX);
+            Outcome::Failed(up_to, error) => {
+                tracing::error!(region, up_to, %error, "failed to read the Raft log: lagging replicas get a snapshot");
+                group.raft_mut().release_log(up_to);
             }
         }
     }

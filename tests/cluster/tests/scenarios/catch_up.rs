@@ -201,8 +201,9 @@ pub fn disk_pressure_releases_the_retained_log() -> Outcome {
     Ok(())
 }
 
-pub fn a_failed_log_read_falls_back_to_a_snapshot() -> Outcome {
-    let (mut lab, away) = Lab::after_outage()?;
+/// Like [`Lab::after_outage`], with damage in the first half of the missed log.
+fn with_damaged_logs() -> Result<(Lab, u64), String> {
+    let (lab, away) = Lab::after_outage()?;
     for id in (1..=3).filter(|id| *id != away) {
         let disk = lab.disk(id)?;
         let mut names: Vec<_> =
@@ -215,7 +216,25 @@ pub fn a_failed_log_read_falls_back_to_a_snapshot() -> Outcome {
             .write_at(&[0xff; 64], 100_000)
             .expect("damage");
     }
+    Ok((lab, away))
+}
+
+pub fn a_failed_log_read_falls_back_to_a_snapshot() -> Outcome {
+    let (mut lab, away) = with_damaged_logs()?;
     lab.returns_by_snapshot(away)
+}
+
+pub fn a_failed_log_read_keeps_the_later_entries() -> Outcome {
+    let (mut lab, away) = with_damaged_logs()?;
+    let leader = lab.leader(DATA);
+    lab.0.world.delay_snapshots(CLEANUP_MS);
+    lab.0.world.start(away);
+    lab.0.run(2_000);
+    if lab.leader_status()?.snapshot_peers.len() != 1 {
+        return Err("the status shows no snapshot".to_owned());
+    }
+    let raft = lab.group(leader, DATA).ok_or("no replica")?.raft();
+    at_most("first index", raft.first_index() as usize, raft.last_index() as usize - MIB / 2 / WRITE_BYTES)
 }
 
 /// The power fails at each of the first disk operations of a release: in the manifest edit, and between deletions.

@@ -46,6 +46,7 @@ scenarios! {
     a_crash_while_the_retained_log_is_released_loses_nothing
     a_leader_that_is_short_of_space_sends_the_data_once
     the_retained_log_stays_short_while_a_rollback_is_possible
+    a_failed_log_read_keeps_the_later_entries
     an_overwritten_entry_is_never_served
     an_emptied_disk_makes_no_majority
     an_older_disk_makes_no_majority

@@ -143,6 +143,11 @@ impl Raft {
     /// gets a snapshot.
     pub(crate) fn send_fetched(&mut self, fetch: Fetch) {
         if fetch.entries.is_empty() {
+            tracing::warn!(
+                peer = fetch.to,
+                index = fetch.next,
+                "the Raft log lacks an entry: the replica gets a snapshot"
+            );
             self.release_log(fetch.next);
         } else if self.leads() && self.node.raft.prs().get(fetch.to).is_some() {
             self.node.mut_store().fetched = Some(fetch.entries.into_iter().map(convert::entry_in).collect());
