@@ -24,6 +24,10 @@ pub const fn record_bytes(mem_table_bytes: usize) -> usize {
 }
 /// Maximum size in bytes of a replica's unapplied log. Above it, the replica accepts no more entries from its leader.
 pub const UNAPPLIED_BYTES_MAX: usize = 256 << 20;
+/// Returns a follower's limit for its unapplied log, which shrinks with the memory budget.
+pub(crate) fn unapplied_bytes(log_bytes_kept: usize) -> usize {
+    log_bytes_kept.saturating_mul(8).clamp(2 * COMMAND_BYTES_MAX, UNAPPLIED_BYTES_MAX)
+}
 /// Maximum lock TTL in milliseconds: the longest time that a crashed client's lock can block other writers.
 pub const LOCK_MS_MAX: u64 = 600_000;
 /// The response to a scan or multi-key read is truncated at this many bytes.
@@ -106,3 +110,16 @@ pub const RESERVE_BYTES: u64 = 512 << 20;
 pub const BOUNDARY_BYTES_MAX: usize = nokv_db::core::formats::key::KEY_BYTES_MAX - 16;
 /// Maximum number of regions in a cluster. At the limit, regions grow instead of splitting.
 pub const REGIONS_MAX: usize = 20_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unapplied_bytes_follows_the_log_cache_within_bounds() {
+        assert_eq!(
+            [0, 4 << 20, 32 << 20, usize::MAX].map(|kept| unapplied_bytes(kept) >> 20),
+            [16, 32, 256, 256]
+        );
+    }
+}

@@ -393,7 +393,13 @@ impl Group {
     /// Whether this replica's backlog of unapplied entries is too large. False if all of them are uncommitted, because
     /// then the replica is only waiting for other peers.
     fn lags(&self) -> bool {
-        self.has_unapplied() && self.raft.lags(limits::UNAPPLIED_BYTES_MAX)
+        // A leader's backlog consists of waiting requests, which the clients' memory quota bounds.
+        let bytes_max = if self.raft.leads() {
+            limits::UNAPPLIED_BYTES_MAX
+        } else {
+            limits::unapplied_bytes(self.raft.log_bytes_kept())
+        };
+        self.has_unapplied() && self.raft.lags(bytes_max)
     }
 
     /// After a change of role or term, discards leader state and fails the pending requests.

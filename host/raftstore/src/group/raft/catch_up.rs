@@ -73,6 +73,10 @@ impl Raft {
         self.trim(cache_bytes, false);
     }
 
+    pub(crate) const fn log_bytes_kept(&self) -> usize {
+        self.log_bytes_kept
+    }
+
     /// Adds the applied entries that recovery has found on disk.
     pub(crate) fn recover_log(&mut self, terms: Terms) {
         self.node.mut_store().prepend(terms);

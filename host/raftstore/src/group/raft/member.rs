@@ -305,7 +305,7 @@ impl Raft {
         }
     }
 
-    pub(super) fn leads(&self) -> bool {
+    pub(crate) fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
