@@ -26,11 +26,17 @@ pub struct AutomaticSplits {
 /// The thresholds for one heartbeat.
 pub(super) struct SplitPolicy {
     pub split_bytes: u64,
-    /// The largest result of a merge: half the split size, so that merges and splits do not undo each other.
+    /// The largest result of a merge.
     pub merge_bytes: u64,
     /// The size up to which keys that are used together stay in one region. It is never raised.
     pub affinity_bytes_max: u64,
     pub merges_busy_regions: bool,
+}
+
+/// The largest result of a merge. Its distance from the split size keeps merges and splits from undoing each other. A
+/// quarter of a raised size suffices: from twice the `configured` size up, that is no less than half of the latter.
+const fn merge_bytes(split_bytes: u64, configured: u64) -> u64 {
+    if split_bytes / 2 >= configured { split_bytes / 4 * 3 } else { split_bytes / 2 }
 }
 
 impl<V: Vfs, I: MemIndex> Store<V, I> {
@@ -76,9 +82,19 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         };
         SplitPolicy {
             split_bytes: decided.unwrap_or(configured.max(LARGE_SPLIT_BYTES)),
-            merge_bytes: decided.unwrap_or(configured) / 2,
+            merge_bytes: merge_bytes(decided.unwrap_or(configured), configured),
             affinity_bytes_max: configured.saturating_mul(SPLIT_SIZES_MAX),
             merges_busy_regions: automatic.load && self.utilization.allows_merges(leads_all),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn merge_bytes_is_three_quarters_only_of_a_raised_size() {
+        assert_eq!([256, 512, 2048].map(|split| merge_bytes(split, 256)), [128, 384, 1536]);
     }
 }
