@@ -56,6 +56,7 @@ impl Survey {
             stores: stores.into_values().collect(),
             regions,
             replicas: facts.overview.as_ref().map_or(stored, |overview| overview.replicas),
+            has_overview: facts.overview.is_some(),
             stopped_followers_ms: facts
                 .overview
                 .as_ref()

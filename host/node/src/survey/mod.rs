@@ -40,6 +40,8 @@ pub struct Survey {
     pub regions: Vec<RegionView>,
     /// The replication factor; 0 if it is unknown.
     pub replicas: u64,
+    /// Whether the scheduler has answered. If not, stopped backups are unknown.
+    pub has_overview: bool,
     /// For each `backup --follow` that has stopped: the age of its last stored change, in milliseconds.
     pub stopped_followers_ms: Vec<u64>,
     /// If no node has answered: the most telling error.

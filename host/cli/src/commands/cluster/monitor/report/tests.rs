@@ -259,3 +259,15 @@ fn every_metric_is_exported_with_help() {
         assert!(help.is_some_and(|help| !help.trim().is_empty()), "{name} has no HELP line");
     }
 }
+
+#[test]
+fn update_backup_warnings_keeps_a_warning_until_the_scheduler_answers() {
+    let mut known = Vec::new();
+    for (has_overview, stopped_followers_ms, count) in
+        [(true, vec![30_000], 1), (false, vec![], 1), (true, vec![], 0)]
+    {
+        Report(Survey { has_overview, stopped_followers_ms, ..Survey::default() })
+            .update_backup_warnings(&mut known);
+        assert_eq!(known.len(), count);
+    }
+}

@@ -37,7 +37,7 @@ impl Report {
     }
 
     /// The warnings that concern the whole cluster, and no single store.
-    pub(crate) fn backup_warnings(&self) -> Vec<String> {
+    fn backup_warnings(&self) -> Vec<String> {
         let describe = |ms: &u64| {
             format!(
                 "a backup --follow has stopped: its last stored change is {} old",
@@ -45,5 +45,12 @@ impl Report {
             )
         };
         self.0.stopped_followers_ms.iter().map(describe).collect()
+    }
+
+    /// Replaces the `known` warnings about backups, unless the scheduler has not answered.
+    pub(crate) fn update_backup_warnings(&self, known: &mut Vec<String>) {
+        if self.0.has_overview {
+            *known = self.backup_warnings();
+        }
     }
 }

@@ -114,9 +114,7 @@ impl View {
         let hints =
             (self.members)().iter().filter_map(|member| member["addr"].as_str().map(str::to_owned)).collect();
         let report = Report(self.surveyor.survey_until(hints, is_enough).await);
-        if report.0.control_leader().is_some() {
-            *self.backup_warnings.lock() = report.backup_warnings();
-        }
+        report.update_backup_warnings(&mut self.backup_warnings.lock());
         report
     }
 
