@@ -266,12 +266,27 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
         if scan.budget().is_none()
             && let Ok(ptr) = ValuePtr::decode(entry.value)
-            && let Some(head) = self.vlog.read_head(&ptr, key, len)
+            && let Some(head) = self.vlog.read_head(&ptr, key, len, ReadTier::Disk)
         {
             return Ok(head);
         }
         let value = self.value_within(key, &entry, scan.budget())?;
         Ok(value[..len.min(value.len())].to_vec())
+    }
+
+    /// Up to `len` unverified bytes from the start of the value behind `pointer`, and the length of the rest. With a
+    /// `budget`, it does not wait for the disk. `None` after any failure: a full read then reports it.
+    #[doc(hidden)]
+    pub fn pointer_head(
+        &self,
+        key: KeyRef<'_>,
+        pointer: &[u8],
+        len: usize,
+        budget: Option<&ReadBudget>,
+    ) -> Option<(Vec<u8>, u64)> {
+        let ptr = ValuePtr::decode(pointer).ok()?;
+        let head = self.vlog.read_head(&ptr, key, len, ReadTier::of(budget))?;
+        Some((head, (ptr.value_len as usize).saturating_sub(len) as u64))
     }
 
     #[inline]

@@ -411,8 +411,14 @@ impl<V: Vfs> ValueLog<V> {
 
     /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but not its
     /// checksum, which covers the whole value. Returns `None` on any failure: a full read then names the cause.
-    pub(crate) fn read_head(&self, ptr: &ValuePtr, key: KeyRef<'_>, len: usize) -> Option<Vec<u8>> {
-        let reader = self.reader(ptr.bucket, ptr.segment, ReadTier::Disk).ok()?;
+    pub(crate) fn read_head(
+        &self,
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        len: usize,
+        tier: ReadTier,
+    ) -> Option<Vec<u8>> {
+        let reader = self.reader(ptr.bucket, ptr.segment, tier).ok()?;
         let (file, _, size) = reader.parts();
         let whole = record_len(key.user_key.len(), ptr.value_len);
         if ptr.offset.checked_add(whole)? > size {
@@ -420,7 +426,11 @@ impl<V: Vfs> ValueLog<V> {
         }
         let mut buf =
             alloc::vec![0_u8; RECORD_HEADER_BYTES + key.user_key.len() + len.min(ptr.value_len as usize)];
-        file.read_exact_at(&mut buf, ptr.offset).ok()?;
+        if matches!(tier, ReadTier::Disk) {
+            file.read_exact_at(&mut buf, ptr.offset).ok()?;
+        } else if !file.try_read_exact_at(&mut buf, ptr.offset) {
+            return None;
+        }
         let (header, rest) = buf.split_first_chunk::<RECORD_HEADER_BYTES>()?;
         let head = rest.strip_prefix(key.user_key)?;
         (Record::claimed_len(header).ok()? == whole).then(|| head.to_vec())

@@ -16,8 +16,10 @@ use crate::group::coprocessor::Applied;
 use crate::rows;
 
 mod cached;
+mod head;
 
 pub(crate) use self::cached::{CachedRows, NonBlocking};
+pub(crate) use self::head::value_head;
 
 /// The applied state that a replica reads when it evaluates commands and collects garbage.
 pub trait Data {

@@ -11,7 +11,7 @@ use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::v1::{OldLock, Value};
 use nokv_proto::{Bytes, RESTORE_MARK};
 
-use super::{Data, Page, Row, decode_lock};
+use super::{Data, Page, Row, decode_lock, value_head};
 use crate::group::coprocessor::{Applied, outcome_of};
 use crate::read::value_of_entry;
 
@@ -30,6 +30,9 @@ pub(crate) trait NonBlocking: Applied {
 
     /// Like [`Data::newest`].
     fn try_newest(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<u64>;
+
+    /// Like [`Applied::value_head`].
+    fn try_value_head(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<Option<(Value, u64)>>;
 
     /// Calls `visit` with the newest entry of each key in a range, until it returns false.
     fn try_scan(&self, budget: &Arc<ReadBudget>, range: IterOptions, visit: Visitor<'_>) -> Result<()>;
@@ -58,6 +61,10 @@ impl<V: Vfs, I: MemIndex> NonBlocking for Db<V, I> {
     fn try_newest(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<u64> {
         let (mode, key) = (ReadMode::NonBlocking(budget), KeyRef::new(CfId::DEFAULT, key));
         Ok(self.engine().get_unread_in(mode, key, Version::MAX)?.map_or(0, |hit| hit.version.0))
+    }
+
+    fn try_value_head(&self, budget: &Arc<ReadBudget>, key: &[u8]) -> Result<Option<(Value, u64)>> {
+        value_head(self, Some(budget), key)
     }
 
     fn try_scan(&self, budget: &Arc<ReadBudget>, range: IterOptions, visit: Visitor<'_>) -> Result<()> {
@@ -196,6 +203,10 @@ impl Data for CachedRows {
 }
 
 impl Applied for CachedRows {
+    fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
+        self.watch(self.0.db.try_value_head(&self.0.budget, key))
+    }
+
     fn value(&self, key: &[u8]) -> Result<Option<Value>> {
         self.entry(CfId::DEFAULT, key, Version::MAX)?.map(value_of_entry).transpose()
     }

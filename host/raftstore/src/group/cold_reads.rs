@@ -153,7 +153,7 @@ impl RowRead {
                 && matches!(command, Command::Write(_) | Command::Commit(_))
                 && nokv_proto::spaces::key_of(key).is_some()
             {
-                self.data.value(key)?;
+                self.data.value_head(key)?;
             } else if needs_versions {
                 self.data.newest(key)?;
             }

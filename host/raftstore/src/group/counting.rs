@@ -130,7 +130,18 @@ impl Group {
             return Ok(());
         }
         for key in keys.filter(|key| spaces::key_of(key).is_some()) {
-            known.extend(replaced(key, overlay.value(key, &*ctx.data.applied())?.as_ref()));
+            if let Some(proposed) = overlay.newest(key) {
+                known.extend(replaced(key, Some(proposed)));
+                continue;
+            }
+            let (old, unread) = ctx.data.applied().value_head(key)?.unzip();
+            let old = old.map(|old| overlay.visible(key, old));
+            if let Some((key, version, mut share)) = replaced(key, old.as_ref()) {
+                if share.keys > 0 {
+                    share.bytes += unread.unwrap_or(0) as i64;
+                }
+                known.push((key, version, share));
+            }
         }
         known.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         known.dedup_by(|a, b| a.0 == b.0);

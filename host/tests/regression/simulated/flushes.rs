@@ -254,3 +254,22 @@ fn scans_counters_and_the_feed_agree_under_flushes_and_faults() {
         lab.clients.world.unfinished().unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}"));
     }
 }
+
+#[test]
+fn a_flush_of_a_few_large_strings_does_not_read_them() {
+    let mut lab = Lab::with(WorldOptions::default());
+    let (_, redis) = lab.gateway();
+    lab.clients.run(5_000);
+    lab.for_each(&redis, &format!("SET k# {}", "v".repeat(32 << 10)), 0..32);
+    lab.clients.run(5_000);
+    let read = |lab: &Lab| -> u64 {
+        lab.clients.world.running().map(|store| store.db().engine().fs().traffic()[0]).sum()
+    };
+    let before = read(&lab);
+    lab.ask(&redis, "FLUSHDB").expect("a flush");
+    let bytes = read(&lab) - before;
+    assert!(bytes < 256 << 10, "{bytes} bytes were read");
+    assert_eq!(lab.number(&redis, "DBSIZE"), 0);
+    lab.clients.run(5_000);
+    lab.clients.world.unfinished().expect("equal replicas");
+}

@@ -6,7 +6,7 @@ use nokv_percolator::FinalStatus;
 use nokv_proto::Bytes;
 use nokv_proto::v1::Value;
 
-use crate::data::Data;
+use crate::data::{Data, value_head};
 use crate::links;
 use crate::read::value_of;
 
@@ -20,6 +20,12 @@ pub trait Applied: Data + Send + Sync {
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt.
     fn value(&self, key: &[u8]) -> Result<Option<Value>>;
+
+    /// Like [`Applied::value`], but may omit the end of a string. Also returns the number of omitted bytes.
+    #[doc(hidden)]
+    fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
+        Ok(self.value(key)?.map(|value| (value, 0)))
+    }
 
     /// Calls `take` with the newest version of each key in `start..end`, until it returns false.
     ///
@@ -69,6 +75,10 @@ fn between((start, end): (&[u8], &[u8])) -> IterOptions {
 }
 
 impl<V: Vfs, I: MemIndex> Applied for Db<V, I> {
+    fn value_head(&self, key: &[u8]) -> Result<Option<(Value, u64)>> {
+        value_head(self, None, key)
+    }
+
     fn value(&self, key: &[u8]) -> Result<Option<Value>> {
         let entry = self.get_versioned_entry(CfId::DEFAULT, key, Version::MAX)?;
         entry.map(|entry| value_of(&entry.value, entry.version.0, entry.meta)).transpose()
