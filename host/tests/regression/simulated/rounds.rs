@@ -204,7 +204,7 @@ fn twenty_clients_share_their_rounds() {
          GET in four regions: 2 rounds, 4 Run, 1 Time
          SET in four regions: 2 rounds, 4 Run, 1 Time
          MGET: 2 rounds, 4 Get, 1 Time
-         MSET: 10 rounds, 12 Commit, 8 Get, 12 Prewrite, 4 Time",
+         MSET: 9 rounds, 12 Commit, 8 Get, 12 Prewrite, 4 Time",
     );
 }
 

@@ -81,7 +81,7 @@ impl Keyspace {
             }
             tags.retain(|tag| live.contains(tag));
         }
-        if !tags.is_empty() || stored.is_some() {
+        if stored.is_some() || (!tags.is_empty() && self.may_pack(of.kind)) {
             self.txn.set(Table::Scores, &row, order::encode(&tags));
         }
         Ok(())
