@@ -147,8 +147,9 @@ impl System for Nokv {
         }
         let even = regions / NODES..=regions.div_ceil(NODES);
         // The control region's leader need not be with the others.
-let is_placed = led.iter().any(|count| count + 1 >= regions) || led.iter().all(|count| even.contains(count));
-if led.iter().sum::<usize>() != regions || !is_placed {
+        let is_placed =
+            led.iter().any(|count| count + 1 >= regions) || led.iter().all(|count| even.contains(count));
+        if led.iter().sum::<usize>() != regions || !is_placed {
             return Ok(Some(format!("the nodes lead {led:?} of {regions} regions")));
         }
         let names = ["nokv_flush_pending_memtables", "nokv_compaction_backlog"];

@@ -61,7 +61,7 @@ pub struct Config {
 pub fn names() -> Vec<&'static str> {
     let mut names = vec!["null", "spin", "disk"];
     #[cfg(feature = "nokv")]
-    names.extend(["nokv-art", "nokv-skiplist", "nokv-art-hot"]);
+    names.extend(["nokv-art", "nokv-skiplist", "nokv-art-hot", "nokv-art-owned"]);
     #[cfg(feature = "rocksdb")]
     names.extend(["rocksdb", "rocksdb-tuned", "rocksdb-blob"]);
     #[cfg(feature = "fjall")]
@@ -85,7 +85,9 @@ pub fn open(name: &str, config: &Config) -> Result<Box<dyn Engine>, String> {
         "spin" => Box::new(null::Spin),
         "disk" => Box::new(disk::Disk::open(config)),
         #[cfg(feature = "nokv")]
-        "nokv-art" | "nokv-skiplist" | "nokv-art-hot" => Box::new(nokv::Nokv::open(name, config)?),
+        "nokv-art" | "nokv-skiplist" | "nokv-art-hot" | "nokv-art-owned" => {
+            Box::new(nokv::Nokv::open(name, config)?)
+        }
         #[cfg(feature = "rocksdb")]
         "rocksdb" | "rocksdb-tuned" | "rocksdb-blob" => Box::new(rocksdb::Rocks::open(name, config)),
         #[cfg(feature = "fjall")]

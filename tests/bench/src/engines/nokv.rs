@@ -1,11 +1,14 @@
-//! This database: `nokv-art`, `nokv-skiplist`, and `nokv-art-hot` with hot rings. Its defaults, but for cache, sync
-//! and what `--nokv` says.
+//! This database: `nokv-art`, `nokv-skiplist`, `nokv-art-hot` with hot rings, and `nokv-art-owned`, whose scans
+//! return owned rows. Its defaults, but for cache, sync and what `--nokv` says.
 
 use nokv::{Db, IterOptions, MemTableEngine, Options};
 
 use super::{Config, Engine};
 
-pub struct Nokv(Db);
+pub struct Nokv {
+    db: Db,
+    owns_rows: bool,
+}
 
 impl Nokv {
     pub fn open(name: &str, config: &Config) -> Result<Self, String> {
@@ -22,22 +25,29 @@ impl Nokv {
             },
             ..options
         };
-        Db::open(options).map(Self).map_err(|e| e.to_string())
+        Db::open(options)
+            .map(|db| Self { db, owns_rows: name.ends_with("-owned") })
+            .map_err(|e| e.to_string())
     }
 }
 
 impl Engine for Nokv {
     fn put(&self, key: &[u8], value: &[u8]) {
-        self.0.set(key, value).expect("nokv set");
+        self.db.set(key, value).expect("nokv set");
     }
 
     fn get(&self, key: &[u8], look: &mut dyn FnMut(&[u8])) -> bool {
-        let value = self.0.get(key).expect("nokv get");
+        let value = self.db.get(key).expect("nokv get");
         value.inspect(|value| look(value)).is_some()
     }
 
     fn scan(&self, from: &[u8], count: usize, look: &mut dyn FnMut(&[u8], &[u8])) -> usize {
-        let mut iter = self.0.iter(IterOptions::default()).expect("nokv iter");
+        if self.owns_rows {
+            let rows = self.db.iter(IterOptions { lower: Some(from.to_vec()), ..IterOptions::default() });
+            let rows = rows.expect("nokv iter").take(count).map(|row| row.expect("nokv row"));
+            return rows.inspect(|(key, value)| look(key, value)).count();
+        }
+        let mut iter = self.db.iter(IterOptions::default()).expect("nokv iter");
         iter.seek(from, nokv::CfId::DEFAULT).expect("nokv seek");
         let mut seen = 0;
         while seen < count {
@@ -53,10 +63,10 @@ impl Engine for Nokv {
     }
 
     fn settle(&self) {
-        self.0.wait_idle().expect("nokv idle");
+        self.db.wait_idle().expect("nokv idle");
     }
 
     fn stats(&self) -> String {
-        format!("{:#?}", self.0.stats())
+        format!("{:#?}", self.db.stats())
     }
 }
