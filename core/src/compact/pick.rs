@@ -164,6 +164,11 @@ impl<'a, T: TableInfo> Picker<'a, T> {
 
     /// A compaction for the level or ingest set that is furthest over its limit.
     pub(crate) fn most_urgent(&self, pressure: &Pressure) -> Option<Choice> {
+        self.urgent(pressure).next()
+    }
+
+    /// A compaction for each level and ingest set that is over its limit, the most urgent first.
+    pub(crate) fn urgent(&self, pressure: &Pressure) -> impl Iterator<Item = Choice> {
         let mut wants: Vec<(u64, LevelSet)> = Vec::new();
         for n in 0..=LAST {
             let at = usize::from(n);
@@ -173,7 +178,9 @@ impl<'a, T: TableInfo> Picker<'a, T> {
         wants.retain(|(score, _)| *score >= 1000);
         // Highest score first. Ties go to the upper level, which is the one that stalls writers.
         wants.sort_by(|a, b| b.0.cmp(&a.0).then(a.1.cmp(&b.1)));
-        wants.iter().find_map(|(score, level_set)| self.pick_for_level(*level_set, *score, pressure))
+        wants
+            .into_iter()
+            .filter_map(move |(score, level_set)| self.pick_for_level(level_set, score, pressure))
     }
 
     fn set(&self, level_set: LevelSet) -> Vec<&'a TableMeta> {

@@ -95,7 +95,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[inline]
     pub(super) fn note_appended(&self, log: &BatchLog<V>, Appended { start, end, .. }: Appended) {
         if start.segment != end.segment || start == Position::start_of(start.segment) {
-            self.measure_free_bytes();
+            self.note_new_segment();
         }
         if start.offset / PREALLOCATE_CHECK_BYTES != end.offset / PREALLOCATE_CHECK_BYTES
             && (self.schedule_populate(log) || log.wants_next())
@@ -210,7 +210,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let active_full = self.is_full(&view.active);
         let coming = if counts_flushes { sealed } else { 0 };
         if (sealed >= options.sealed_memtables_max && active_full)
-            || level0 + coming >= options.level0_stop_tables
+            // Without space, only deletes can make room for the compaction.
+|| (level0 + coming >= options.level0_stop_tables && !self.health.is_out_of_space())
         {
             return Stall::Stop;
         }

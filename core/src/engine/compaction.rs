@@ -58,6 +58,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     pub(crate) fn claim_compaction(&self) -> Option<Claim> {
+        let has_run_out = self.health.is_out_of_space();
+        if has_run_out {
+            self.measure_free_bytes();
+        }
         let mut install = self.install.lock();
         let view = self.view.load();
         let pressure = self.pressure(&view);
@@ -65,11 +69,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             let claim = Claim { choice: Choice::Idle, token: None, task: Task::RemoveDeadTables };
             return self.schedule.dropping_tables.try_set().then_some(claim);
         }
+        if self.waits_for_room(&install.busy) {
+            return None;
+        }
         let l0_tables = if self.level0_crowds_disk() { 1 } else { self.options.pick.l0_tables };
-        let options = crate::compact::PickOptions { l0_tables, ..self.options.pick };
+        let options = crate::compact::PickOptions { l0_tables, ..self.pick_options() };
         let picker = Picker::new(&view.tables, &install.busy, &options).heated(&pressure.heat);
-        let (choice, task) = match picker.most_urgent(&pressure).or_else(|| picker.for_scans(&pressure)) {
-            Some(choice) => (choice, Task::Compact),
+        let fits = |choice: &Choice| self.surely_fits(&view.tables, choice);
+        // The outputs may be far smaller than the inputs, so a larger compaction is tried until it has failed.
+        let urgent = picker
+            .urgent(&pressure)
+            .find(fits)
+            .or_else(|| picker.most_urgent(&pressure).filter(|_| !has_run_out));
+        let (choice, task) = match urgent.or_else(|| picker.for_scans(&pressure).filter(fits)) {
+            Some(choice) => (self.split_oversized(&view.tables, choice), Task::Compact),
             None => self.pick_reclaim(&view.tables, &picker, &pressure)?,
         };
         let token = install.busy.claim(&view.tables, &choice)?;
@@ -92,7 +105,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let install = self.install.lock();
         let view = self.view.load();
         let heat = LevelHeat::of(&view.tables, &heat);
-        scores(&view.tables, &install.busy, &self.options.pick).heated(&heat)
+        scores(&view.tables, &install.busy, &self.pick_options()).heated(&heat)
     }
 
     /// Runs one step of a manual range compaction. Returns true when it is complete.
@@ -134,7 +147,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_writable()?;
         let mut install = self.install.lock();
         let view = self.view.load();
-        let choice = Picker::new(&view.tables, &install.busy, &self.options.pick).range(range, up_to);
+        let choice = Picker::new(&view.tables, &install.busy, &self.pick_options()).range(range, up_to);
         if matches!(choice, Choice::Idle) && install.busy.running() > 0 {
             return Err(Error::Busy("compactions run"));
         }
@@ -211,7 +224,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             version_min: taken.iter().map(|t| t.meta().props.version_min).min().unwrap_or_default(),
             dropped: families.dropped(),
             // Level 0 is ordered by table, so it gets a single output.
-            split_bytes: if to.level == 0 { u64::MAX } else { self.options.table_bytes },
+            split_bytes: if to.level == 0 { u64::MAX } else { self.table_bytes() },
             is_cancelled: &|| self.health.is_stopping() || is_cancelled(),
         };
         let mut older = OlderTables::new(Self::possibly_older(&view.tables, inputs, to));

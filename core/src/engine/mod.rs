@@ -70,6 +70,7 @@ mod space;
 mod state;
 mod stats;
 mod stats_compaction;
+mod step_sizes;
 mod tree;
 mod typed;
 mod versions;

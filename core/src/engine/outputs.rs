@@ -134,10 +134,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let Some((low, high)) = span.filter(|_| to.level > 0 && !to.ingest && !joins) else {
             return Cuts::default();
         };
-        let needed = overlap_cuts(tables, to.level, low.as_ref()..=high.as_ref(), &self.options.pick);
+        let needed = overlap_cuts(tables, to.level, low.as_ref()..=high.as_ref(), &self.pick_options());
         let mut keys: Vec<Cut> = needed.map(|key| Cut { key: key.clone(), bytes_min: 0 }).collect();
         // A table of one family can be removed unread when that is cleared, and is not in the way of appended keys.
-        let bytes_min = self.options.table_bytes / OPTIONAL_CUT_SHARE;
+        let bytes_min = self.table_bytes() / OPTIONAL_CUT_SHARE;
         let start = |(_, cf)| Cut { key: KeyBuf { cf, user_key: Vec::new() }, bytes_min };
         keys.extend(
             self.families().iter().map(start).chain(cut_in_gap(taken, bytes_min / OPTIONAL_CUT_SHARE)),
@@ -150,7 +150,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// in key order beside a few rows of bookkeeping, which would make all flushed tables overlap. The part shares no key
     /// with anything older, so it may go to the last level at once. The ticket reserves its place there.
     pub(super) fn cut_of_flush(&self, memtable: &Memtable<I>) -> Result<Option<(Cut, Ticket)>> {
-        if memtable.has_range_deletes() || memtable.memory_bytes() < self.options.memtable_bytes / 2 {
+        let bytes = memtable.memory_bytes();
+        if memtable.has_range_deletes()
+            || bytes < self.options.memtable_bytes / 2
+            || self.is_oversized(bytes as u64)
+        {
             return Ok(None);
         }
         let mut own = memtable.index().cursor();

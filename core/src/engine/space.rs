@@ -11,6 +11,7 @@
 //! 5. WAL segments and memtables are limited to shares of the free space, so that flushes release the WAL in time. A
 //!    writer that outruns them waits instead of being refused.
 //! 6. On a small disk, level 0 is compacted while the result still fits, and writers wait for that.
+//! 7. Files and compactions are small enough for the reserve: see `step_sizes`.
 
 use alloc::string::ToString;
 
@@ -46,16 +47,22 @@ pub(crate) struct Space {
     is_crowded: AtomicBool,
     /// The bitwise complement of the free bytes at the last check, so that the default is no limit.
     not_free_bytes: AtomicU64,
+    /// The size of the tables and the value log at the last check.
+    stored_bytes: AtomicU64,
 }
 
 impl Space {
+    pub(super) fn last_stored_bytes(&self) -> u64 {
+        self.stored_bytes.load(Ordering::Relaxed)
+    }
+
     pub(super) fn last_free_bytes(&self) -> u64 {
         !self.not_free_bytes.load(Ordering::Relaxed)
     }
 }
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
-    /// The reserve for background work: enough to flush all memtables, plus a margin.
+    /// The reserve for background work: enough to flush all memtables and run one compaction, plus a margin.
     fn reserve_bytes(&self) -> u64 {
         let memtables: u64 = self
             .view
@@ -63,7 +70,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .memtables()
             .map(|memtable| memtable.memory_bytes().saturating_sub(memtable.filter_bytes()) as u64)
             .sum();
-        memtables.saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
+        // A cluster node must apply what is committed, so it refuses new data by a reserve of its own.
+        let step = if self.wal.log().is_some_and(|log| log.has_groups()) { 0 } else { self.step_bytes() };
+        (memtables + step).saturating_add(RESERVE_MARGIN_BYTES.min(self.options.wal_segment_bytes))
     }
 
     /// Checks that `bytes` of new data may be written.
@@ -84,8 +93,17 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.not_free_bytes.store(!free_bytes, Ordering::Relaxed);
         if let Some(log) = self.wal.log().filter(|_| free_bytes != u64::MAX) {
             log.set_size_limit(free_bytes / SEGMENT_SHARE);
+            self.space.stored_bytes.store(self.measure_stored_bytes(), Ordering::Relaxed);
+            self.vlog.set_size_limit(self.segment_bytes());
         }
         free_bytes
+    }
+
+    /// Called by a writer, so that the reserve also holds while no background step looks at it.
+    pub(super) fn note_new_segment(&self) {
+        if self.measure_free_bytes() < self.reserve_bytes() {
+            self.space.log_is_short.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Called after a flush. If the free space is unknown, only a failed allocation lowers the limit of segments, and
@@ -110,14 +128,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.space.last_free_bytes() / 2 < self.options.memtable_bytes as u64
     }
 
-    /// Whether level 0 has an eighth of the free space, and a rewrite of all tables would still fit or has begun.
+    /// Whether level 0 has an eighth of the free space of a small disk.
     #[inline]
     pub(super) fn level0_crowds_disk(&self) -> bool {
-        self.is_disk_small() && !self.health.is_out_of_space() && {
-            let (view, free) = (self.view.load(), self.space.last_free_bytes());
-            let level0 = view.tables.levels()[0].file_bytes();
-            level0 >= self.space_share() && (view.tables.file_bytes() < free || self.is_merging())
-        }
+        self.is_disk_small()
+            && !self.health.is_out_of_space()
+            && self.view.load().tables.levels()[0].file_bytes() >= self.space_share()
     }
 
     /// Whether the active memtable must be sealed before the next write. While flushes lack space, it may grow to its

@@ -167,8 +167,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let view = self.view.load();
         let heat = LevelHeat::of(&view.tables, &heat);
         let scores = match self.install.try_lock() {
-            Some(install) => scores(&view.tables, &install.busy, &self.options.pick),
-            None => scores(&view.tables, &BusySet::default(), &self.options.pick),
+            Some(install) => scores(&view.tables, &install.busy, &self.pick_options()),
+            None => scores(&view.tables, &BusySet::default(), &self.pick_options()),
         };
         scores.heated(&heat)
     }

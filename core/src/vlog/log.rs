@@ -109,6 +109,8 @@ pub struct ValueLog<V: Vfs> {
     rotations: Mutex<Vec<Rotation>>,
     has_rotations: AtomicBool,
     head_updates: AtomicU64,
+    /// The size at which a head is full.
+    size_limit: AtomicU64,
     /// Serialises syncs: the second finds most of the work done. Appends and reads never take it.
     pub(super) sync_lock: Mutex<()>,
 }
@@ -193,6 +195,7 @@ impl<V: Vfs> ValueLog<V> {
             rotations: Mutex::new(Vec::new()),
             has_rotations: AtomicBool::new(false),
             head_updates: AtomicU64::new(0),
+            size_limit: AtomicU64::new(opts.segment_bytes),
             sync_lock: Mutex::new(()),
         })
     }
@@ -309,7 +312,13 @@ impl<V: Vfs> ValueLog<V> {
     fn usable_head(&self, state: &Bucket<V>) -> Option<Arc<Segment<V>>> {
         let counted_out = self.opts.max_entries != 0 && state.entries >= self.opts.max_entries;
         let head = state.head.as_ref()?;
-        (!counted_out && head.end.load(Ordering::Relaxed) < self.opts.segment_bytes).then(|| head.clone())
+        (!counted_out && head.end.load(Ordering::Relaxed) < self.size_limit.load(Ordering::Relaxed))
+            .then(|| head.clone())
+    }
+
+    /// Makes segments smaller than the options ask for.
+    pub(crate) fn set_size_limit(&self, bytes: u64) {
+        self.size_limit.store(bytes, Ordering::Relaxed);
     }
 
     /// Creates the file of segment `number`. The caller holds the bucket's start turn.

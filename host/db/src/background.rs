@@ -209,6 +209,8 @@ pub(crate) fn run_step<V: Vfs, I: MemIndex>(
     listener: Option<&dyn EventListener>,
 ) -> bool {
     let what = format!("{work:?}");
+    // The inputs of a compaction differ from one attempt to the next.
+    let kind = if matches!(work, Work::Compact(_)) { "compaction" } else { &what };
     let started = engine.monotonic_ns();
     let result = engine.run_work(work);
     let took = Duration::from_nanos(engine.monotonic_ns().saturating_sub(started));
@@ -221,11 +223,11 @@ pub(crate) fn run_step<V: Vfs, I: MemIndex>(
     }
     match &result {
         Ok(()) => {
-            signals.succeeded(&what);
+            signals.succeeded(kind);
             tracing::debug!(step = what, ?took, "background step");
         }
-        Err(error) if signals.should_log_failure(&what, started) => {
-            tracing::error!(step = what, %error, "background step failed");
+        Err(error) if signals.should_log_failure(kind, started) => {
+            tracing::error!(step = kind, %error, "background step failed");
         }
         Err(error) => tracing::debug!(step = what, %error, "background step failed again"),
     }

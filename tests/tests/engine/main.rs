@@ -12,6 +12,7 @@ mod directory;
 mod error_kinds;
 mod fault;
 mod fault_found;
+mod full_volume;
 mod glimpse;
 mod golden;
 mod handle;

@@ -76,10 +76,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.gc.growth.reset(log_bytes, segment_bytes);
         }
         let mut picked = pick_automatic(&stats, options.discard_ratio, worth_bytes);
-        if self.is_short_of_space() {
+        if self.is_short_of_space() || self.is_disk_small() {
             // Live values are copied before any space is freed.
-            let free = self.directory.free_bytes();
-            picked.retain(|s| s.live <= free / 2);
+            let mut room = self.directory.free_bytes() / 2;
+            picked.retain(|s| room.checked_sub(s.live).map(|left| room = left).is_some());
         }
         if picked.is_empty() {
             return Ok(GcTick::Nothing);

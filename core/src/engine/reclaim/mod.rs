@@ -126,7 +126,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Whether the active memtable hides enough in the tables to pay for its flush. Looks up each sampled write once.
     pub(super) fn memtable_hides_much(&self, view: &View<V, I>) -> Result<bool> {
         let (tables, sample) = (&*view.tables, view.active.sample());
-        let cost = (view.active.memory_bytes() as u64).max(self.options.memtable_bytes as u64 / FLUSH_SHARE);
+        let full = (self.options.memtable_bytes as u64).min(self.space_share());
+        let cost = (view.active.memory_bytes() as u64).max(full / FLUSH_SHARE);
         let needed = (cost / 100).saturating_mul(self.gain_percent(tables)).max(1);
         if sum(tables.tables().map(stored_bytes)) < needed {
             return Ok(false);
