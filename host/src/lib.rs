@@ -50,7 +50,7 @@ pub mod cli {
     pub use nokv_cli::compat::*;
     pub use nokv_cli::{internal, main, run};
 }
-#[cfg(feature = "cluster")]
+#[cfg(feature = "client")]
 pub mod cluster;
 #[cfg(feature = "metrics")]
 #[doc(inline)]
