@@ -2,7 +2,7 @@
 //!
 //! Who may call it: `raft` and NoKV's wrapper around it. The root manifest patches it in, because protobuf 2 has a
 //! security advisory and its code generator needs `protoc`. Any other crate that needs the real protobuf 2 fails to
-//! build.
+//! build, so dependent programs should patch only `raft-proto`.
 #![forbid(unsafe_code)]
 
 use std::fmt;

@@ -9,6 +9,8 @@
 #![forbid(unsafe_code)]
 
 mod change;
+#[cfg(published_protobuf)]
+mod codec;
 pub mod eraftpb;
 
 pub use change::{ConfChangeI, new_conf_change_single};
