@@ -1,4 +1,5 @@
-//! Locks and cells: `parking_lot` and `arc-swap` with `std`, spin locks without.
+//! Locks and cells: `parking_lot` and `arc-swap` with `std`, spin locks without. The feature `fork-safe` replaces
+//! `parking_lot` by locks that work in a forked child.
 //!
 //! Built with `--cfg loom` or `--cfg shuttle` they are those of the checker of that name instead (`model`): the tests
 //! that run the engine over all or many schedules are built so, nothing else is.
@@ -8,6 +9,9 @@ pub use alloc::sync::Arc;
 pub(crate) use lazy::Lazy;
 pub(crate) use panics::{PanicFlag, PanicWatch, WatchedGuard, WatchedMutex, is_unwinding};
 
+#[cfg(feature = "fork-safe")]
+#[doc(hidden)]
+pub mod fork_safe;
 mod lazy;
 #[cfg(any(loom, shuttle))]
 pub mod model;
@@ -25,6 +29,16 @@ pub use real::{
     ArcCell, ArcGuard, ArcSlot, AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64,
     AtomicUsize, Fixed, Held, Mutex, MutexGuard, Ordering, RwLock, spin_loop, thread_number,
 };
+
+/// The locks that `nokv-db` sleeps on.
+#[cfg(feature = "std")]
+#[doc(hidden)]
+pub mod blocking {
+    #[cfg(all(feature = "fork-safe", not(feature = "keep-parking-lot")))]
+    pub use super::fork_safe::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+    #[cfg(any(not(feature = "fork-safe"), feature = "keep-parking-lot"))]
+    pub use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard};
+}
 
 /// An owned `Arc` that stands in for the `ArcSlot` guard in builds without `arc-swap`.
 #[cfg(any(loom, shuttle, not(feature = "std")))]

@@ -8,7 +8,7 @@ mod model;
 
 #[cfg(not(shuttle))]
 pub(crate) use {
-    parking_lot::{Condvar, Mutex, MutexGuard, RwLock},
+    nokv_core::sync::blocking::{Condvar, Mutex, MutexGuard, RwLock},
     std::hint::spin_loop,
     std::sync::atomic,
     std::thread,
@@ -27,7 +27,7 @@ pub(crate) type CloseLock = RwLock<()>;
 
 /// An in-flight call's shared guard of the [`CloseLock`].
 #[cfg(not(shuttle))]
-pub(crate) type CallGuard<'a> = parking_lot::RwLockReadGuard<'a, ()>;
+pub(crate) type CallGuard<'a> = nokv_core::sync::blocking::RwLockReadGuard<'a, ()>;
 
 /// The iteration count of a spin loop. It is 1 under the model checker, where each iteration multiplies the schedules.
 pub(crate) const fn spins(usual: u32) -> u32 {

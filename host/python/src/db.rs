@@ -144,9 +144,9 @@ impl Db {
         // The non-blocking reads also return expired entries.
         self.read(py, |db, mode| {
             let entry = db.get_stored_in(mode, CfId::DEFAULT, key)?;
-if entry.as_ref().is_some_and(|entry| db.is_chunked(CfId::DEFAULT, entry.meta, &entry.value)) {
-return if matches!(mode, ReadMode::Latest) { db.get(key) } else { Err(Error::WouldBlock) };
-}
+            if entry.as_ref().is_some_and(|entry| db.is_chunked(CfId::DEFAULT, entry.meta, &entry.value)) {
+                return if matches!(mode, ReadMode::Latest) { db.get(key) } else { Err(Error::WouldBlock) };
+            }
             let is_live = |at: u64| at > db.engine().now_ms();
             Ok(entry.filter(|entry| entry.expires_at.is_none_or(is_live)).map(|entry| entry.value))
         })

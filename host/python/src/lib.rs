@@ -35,3 +35,6 @@ fn _nokv(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<snapshot::Snapshot>()?;
     module.add_class::<transaction::Transaction>()
 }
+
+// Compiles only if the database uses the locks that work in a forked child.
+const _: fn() -> nokv_core::sync::fork_safe::Condvar = nokv_core::sync::blocking::Condvar::new;

@@ -155,7 +155,7 @@ except nokv.LockedError:
 
 
 def test_a_child_forked_beside_sleeping_and_busy_threads_opens_databases_of_its_own(run):
-    # With parking_lot's locks, most of these children crash: see locks/src/lib.rs.
+    # With parking_lot's locks, most of these children crash: see core/src/sync/fork_safe.rs.
     run("""
         import signal, threading
         def open_four(name):

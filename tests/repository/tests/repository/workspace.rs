@@ -570,3 +570,11 @@ fn the_lite_library_stays_small() {
     let crates = tree(&["-p", "nokv-lite", "-e", "normal,build", "--target", "x86_64-unknown-linux-gnu"]);
     assert!(crates.len() <= 40, "{crates:#?}");
 }
+
+/// A direct use of `parking_lot` would bypass the feature `fork-safe`.
+#[test]
+fn the_embedded_database_uses_parking_lot_only_through_the_core() {
+    let users =
+        tree(&["-p", "nokv-db", "--all-features", "-e", "normal", "-i", "parking_lot", "--depth", "1"]);
+    assert_eq!(Vec::from_iter(names(&users)), ["nokv-core", "parking_lot"]);
+}

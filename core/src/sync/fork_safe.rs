@@ -1,4 +1,5 @@
-//! Replaces `parking_lot` in the Python extension, so that a forked child can open databases of its own.
+//! The locks of the feature `fork-safe`, with which a forked child can open databases of its own. The Python extension
+//! uses them. They have the methods of `parking_lot` that the engine calls.
 //!
 //! `parking_lot` queues all sleeping threads in one table per process, linked through their thread-local storage. A
 //! forked child inherits the entries of the parent's background threads, and the C library frees that storage when the
@@ -7,6 +8,11 @@
 //! As in `parking_lot`, a panic poisons nothing. Unlike there, a wait may end without a notification; the engine's waits
 //! check their condition again.
 #![forbid(unsafe_code)]
+#![allow(
+    clippy::disallowed_types,
+    clippy::disallowed_methods,
+    reason = "only the host calls the timed waits"
+)]
 
 use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicUsize, Ordering};
