@@ -128,6 +128,8 @@ fn beside_a_redis_server_commands_say_how_to_ask_it() {
     let dir = dir.path();
     let mut server = Command::new(env!("CARGO_BIN_EXE_nokv"))
         .args(["redis", "--workdir", "db", "--addr", "127.0.0.1:0"])
+        // The default causes a warning where the limit of open files is low.
+        .args(["--maxclients", "100"])
         .current_dir(dir)
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())

@@ -105,9 +105,10 @@ fn script(lines: &[String], ports: &[(&str, u16)]) -> String {
             } else {
                 format!(" {flag} 127.0.0.1:6380")
             };
+            // A warning, such as that of a low limit of open files, may come before the server is ready.
             line = format!(
                 "{call}{addr} <&9 >.server.{number} 2>&1 & #{comment}\n\
-                 for i in $(seq 300); do [ -s .server.{number} ] && break; sleep 0.1; done; cat .server.{number}"
+                 for i in $(seq 300); do grep -qsv WARN .server.{number} && break; sleep 0.1; done; cat .server.{number}"
             );
         }
         for (name, port) in ports {

@@ -56,8 +56,8 @@ fn raise_open_files() -> u64 {
 fn ten_thousand_idle_connections() {
     const WANTED: u64 = 10_000;
     let open_files = raise_open_files();
-    // What else this test program and the server have open.
-    let count = WANTED.min(open_files.saturating_sub(600));
+    // The server reserves 672 descriptors for files, and concurrent tests in this process open over 500.
+    let count = WANTED.min(open_files.saturating_sub(800));
     let place = place();
     let server = server(place.path(), "maxclients 20000");
     assert!(others_are_served(server.at()) < Duration::from_secs(10));
