@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-use crate::workspace::root;
+use crate::workspace::{root, rust_files, source_folders};
 
 const DISTRIBUTED: &str = "distributed";
 
@@ -74,19 +74,9 @@ fn names() -> Vec<(String, String)> {
 
 /// `stem::function` of every test function of the project, and `stem::option` of every case of an option.
 fn tests() -> BTreeSet<String> {
-    fn walk(dir: &Path, visit: &mut dyn FnMut(&Path)) {
-        for entry in fs::read_dir(dir).expect("read").map(|e| e.expect("entry").path()) {
-            let name = entry.file_name().and_then(|n| n.to_str()).unwrap_or_default().to_owned();
-            if entry.is_dir() && name != "target" && !name.starts_with('.') {
-                walk(&entry, visit);
-            } else if name.ends_with(".rs") {
-                visit(&entry);
-            }
-        }
-    }
     let mut tests = BTreeSet::new();
-    walk(&root(), &mut |path| {
-        let text = fs::read_to_string(path).expect("source");
+    for path in source_folders().iter().flat_map(|folder| rust_files(folder)) {
+        let text = fs::read_to_string(&path).expect("source");
         let mut stem = path.file_stem().and_then(|s| s.to_str()).unwrap_or_default().to_owned();
         if ["mod", "tests", "lib", "main"].contains(&stem.as_str()) {
             let parent = path.parent().and_then(Path::file_name).and_then(|n| n.to_str());
@@ -110,7 +100,7 @@ fn tests() -> BTreeSet<String> {
             }
             is_test = false;
         }
-    });
+    }
     tests
 }
 

@@ -120,6 +120,23 @@ pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the workspace").to_owned()
 }
 
+/// The folders at the root that contain packages.
+pub(crate) fn source_folders() -> Vec<PathBuf> {
+    PACKAGES
+        .iter()
+        .filter(|(folder, ..)| !folder.contains('/'))
+        .map(|(folder, ..)| root().join(folder))
+        .collect()
+}
+
+/// The names at the root that Git tracks. Empty in an unpacked archive, or without Git.
+fn tracked_root_entries() -> BTreeSet<String> {
+    let output = Command::new("git").current_dir(root()).args(["ls-files", "-z"]).output();
+    let listing = output.map(|output| output.stdout).unwrap_or_default();
+    let paths = String::from_utf8_lossy(&listing);
+    paths.split_terminator('\0').filter_map(|path| path.split('/').next()).map(str::to_owned).collect()
+}
+
 fn manifest(folder: &str) -> toml::Table {
     let path = root().join(folder).join("Cargo.toml");
     let text = fs::read_to_string(&path).unwrap_or_else(|e| panic!("{}: {e}", path.display()));
@@ -148,7 +165,7 @@ fn dependencies(folder: &str) -> Vec<(String, bool)> {
     names
 }
 
-/// All Rust files below a folder, paths from the root; build output left out.
+/// All Rust files below a folder, paths from the root; build output and hidden entries left out.
 pub(crate) fn rust_files(folder: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut open = vec![folder.to_owned()];
@@ -156,6 +173,9 @@ pub(crate) fn rust_files(folder: &Path) -> Vec<PathBuf> {
         let Ok(entries) = fs::read_dir(&dir) else { continue };
         for entry in entries {
             let path = entry.expect("a readable directory").path();
+            if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) {
+                continue;
+            }
             if path.is_dir() {
                 if !path.ends_with("target") {
                     open.push(path);
@@ -265,12 +285,13 @@ fn the_root_holds_what_the_readme_lists_and_nothing_else() {
         .chain(FILES.iter().copied())
         .map(str::to_owned)
         .collect();
-    let found: BTreeSet<String> = fs::read_dir(root())
-        .expect("a readable root")
-        .map(|entry| entry.expect("a readable root").file_name().into_string().expect("a plain name"))
-        .filter(|name| name != ".git" && name != "target")
-        .collect();
-    assert_eq!(found, expected);
+    for name in &expected {
+        assert!(root().join(name).exists(), "{name} is missing");
+    }
+    // Hidden and untracked entries belong to the user: an editor's settings, or a database.
+    for name in tracked_root_entries() {
+        assert!(name.starts_with('.') || expected.contains(&name), "{name} does not belong at the root");
+    }
 }
 
 #[test]
@@ -295,7 +316,7 @@ fn members_are_the_packages() {
 /// package with programs. It skips folders whose names start with a dot.
 #[test]
 fn only_one_package_has_programs() {
-    let mut open = vec![root()];
+    let mut open = source_folders();
     let mut with_programs = Vec::new();
     while let Some(dir) = open.pop() {
         for entry in fs::read_dir(&dir).expect("a readable directory") {
