@@ -70,7 +70,39 @@ impl Parser {
     ///
     /// # Errors
     /// [`ProtocolError`]: the connection must be closed.
+    #[inline]
     pub fn parse(&mut self, bytes: &[u8], limits: &Limits) -> Result<Option<Request>, ProtocolError> {
+        if !self.is_bulk && self.at == 0 {
+            self.parse_short(bytes, limits);
+        }
+        if self.is_bulk && self.missing == 0 {
+            return Ok(Some(Request { len: self.at }));
+        }
+        self.parse_rest(bytes, limits)
+    }
+
+    /// The fast path for a new request. Stops before anything that is long, incomplete or invalid.
+    fn parse_short(&mut self, bytes: &[u8], limits: &Limits) {
+        let Some((mut missing, mut rest)) = short_header(bytes, b'*') else { return };
+        if missing > limits.args_max {
+            return;
+        }
+        self.args.reserve(missing.min(ARGS_RESERVE_MAX));
+        while missing > 0
+            && let Some((len, body)) = short_header(rest, b'$')
+            && len <= limits.bulk_bytes_max
+            && let Some(after) = body.get(len + 2..)
+        {
+            let start = bytes.len() - body.len();
+            self.args.push(start..start + len);
+            rest = after;
+            missing -= 1;
+        }
+        (self.is_bulk, self.missing, self.at) = (true, missing, bytes.len() - rest.len());
+    }
+
+    /// Continues any request from the parser's state.
+    fn parse_rest(&mut self, bytes: &[u8], limits: &Limits) -> Result<Option<Request>, ProtocolError> {
         if !self.is_bulk {
             match bytes.first() {
                 None => return Ok(None),
@@ -197,6 +229,21 @@ impl Parser {
         }
         self.is_inline = true;
         Ok(Some(Request { len: end + 1 }))
+    }
+}
+
+/// Reads a line of `mark` and up to three digits. Returns the number and the bytes after the line.
+#[inline]
+fn short_header(bytes: &[u8], mark: u8) -> Option<(usize, &[u8])> {
+    let digit = |byte: &u8| usize::from(*byte - b'0');
+    let (_, line) = bytes.split_first().filter(|(first, _)| **first == mark)?;
+    match line {
+        [a @ b'0'..=b'9', b'\r', _, rest @ ..] => Some((digit(a), rest)),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _, rest @ ..] => Some((digit(a) * 10 + digit(b), rest)),
+        [a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r', _, rest @ ..] => {
+            Some((digit(a) * 100 + digit(b) * 10 + digit(c), rest))
+        }
+        _ => None,
     }
 }
 
@@ -353,6 +400,23 @@ mod tests {
                 }
             }
             assert_eq!(found, whole);
+        }
+    }
+
+    #[test]
+    fn the_fast_path_agrees_with_the_general_parser() {
+        let numbers = ["", "0", "00", "01", "-1", "1", "2", "1x", "10", "11", "99", "100", "999", "1000"];
+        for (count, len) in numbers.into_iter().flat_map(|count| numbers.map(|len| (count, len))) {
+            let value = "v".repeat(len.parse().unwrap_or(0));
+            let bytes = format!("*{count}\r\n${len}\r\n{value}\r\n$1\r\na\r\n").into_bytes();
+            for limits in [Limits::USUAL, Limits { args_max: 10, bulk_bytes_max: 99 }] {
+                for end in 0..=bytes.len() {
+                    let (mut fast, mut general, bytes) =
+                        (Parser::default(), Parser::default(), &bytes[..end]);
+                    assert_eq!(fast.parse(bytes, &limits), general.parse_rest(bytes, &limits));
+                    assert_eq!((fast.at, fast.bulk, fast.args), (general.at, general.bulk, general.args));
+                }
+            }
         }
     }
 
