@@ -61,11 +61,18 @@ impl Spec {
 pub struct Catalog {
     /// Indexes into `specs`.
     by_name: HashMap<&'static [u8], usize, BuildHasherDefault<NameHasher>>,
+    /// The entries of `by_name` that have a [`short_name`].
+    by_short_name: HashMap<u64, usize, BuildHasherDefault<NameHasher>>,
     /// Each command is followed by its subcommands.
     specs: Vec<Spec>,
 }
 
-/// FNV-1a. The set of names is fixed, so hash flooding is impossible.
+/// A name of up to seven bytes as an integer. A leading 1 keeps names of different lengths distinct.
+fn short_name(name: impl ExactSizeIterator<Item = u8>) -> Option<u64> {
+    (name.len() < 8).then(|| name.fold(1u64, |short, byte| (short << 8) | u64::from(byte)))
+}
+
+/// FNV-1a, or one multiplication for a short name. The set of names is fixed, so hash flooding is impossible.
 struct NameHasher(u64);
 
 impl Default for NameHasher {
@@ -79,6 +86,10 @@ impl Hasher for NameHasher {
         for byte in bytes {
             self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
         }
+    }
+
+    fn write_u64(&mut self, short: u64) {
+        self.0 = short.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
     }
 
     /// Skips the length prefix of a slice: a key is a single name.
@@ -99,6 +110,7 @@ impl Catalog {
         assert_eq!(spec.index, self.specs.len(), "{} is out of order", spec.full);
         if !spec.is_subcommand {
             self.by_name.insert(spec.name.as_bytes(), spec.index);
+            self.by_short_name.extend(short_name(spec.name.bytes()).map(|short| (short, spec.index)));
         }
         self.specs.push(spec);
     }
@@ -112,6 +124,11 @@ impl Catalog {
                 self.by_name.insert(new.as_bytes(), place);
             }
         }
+        self.by_short_name = self
+            .by_name
+            .iter()
+            .filter_map(|(name, index)| Some((short_name(name.iter().copied())?, *index)))
+            .collect();
     }
 
     /// The command with a [`Spec::index`].
@@ -122,6 +139,9 @@ impl Catalog {
 
     /// Finds a top-level command by name, ignoring case.
     pub fn find(&self, name: &[u8]) -> Option<&Spec> {
+        if let Some(short) = short_name(name.iter().map(u8::to_ascii_lowercase)) {
+            return self.specs.get(*self.by_short_name.get(&short)?);
+        }
         let mut lower = [0u8; Self::NAME_BYTES_MAX];
         let lower = lower.get_mut(..name.len())?;
         lower.iter_mut().zip(name).for_each(|(lower, byte)| *lower = byte.to_ascii_lowercase());
