@@ -116,14 +116,16 @@ impl Ahead {
         if let Keys::Range { last: ..0, step, .. } = entry.command.keys {
             self.members.clear();
             self.keys.extend(every(1, step.max(1) as usize));
-        } else if let Some(key) = every(1, 1).next() {
+        } else if let Some(key) = args.get(1).map(|arg| at + arg.start..at + arg.end) {
             if self.keys.last().is_none_or(|last| bytes[last.clone()] != bytes[key.clone()]) {
                 self.members.clear();
                 self.keys.push(key);
             }
-            self.members.extend(
-                members_of(entry.command.name).into_iter().flat_map(|(first, step)| every(first, step)),
-            );
+            if args.len() > 2
+                && let Some((first, step)) = members_of(entry.command.name)
+            {
+                self.members.extend(every(first, step));
+            }
         }
         Some(len)
     }
