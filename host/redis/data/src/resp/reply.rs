@@ -318,7 +318,7 @@ pub fn double(number: f64) -> String {
         return if number.is_sign_negative() { "-0" } else { "0" }.to_owned();
     }
     if number.trunc() == number && number.abs() <= WHOLE_MAX {
-        return format!("{number:.0}");
+        return (number as i64).to_string();
     }
     let (digits, last) = super::digits::digits(number);
     let (sign, digits) = (if number < 0.0 { "-" } else { "" }, digits.to_string());
