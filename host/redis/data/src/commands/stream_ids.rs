@@ -3,7 +3,7 @@
 use super::args::is;
 use super::{Answer, Call, Fail, Reply};
 use crate::budget::Budget;
-use crate::resp::reply::Bulks;
+use crate::resp::reply::{Bulks, push_unsigned};
 use crate::store::keyspace::Collection;
 use crate::types::stream::groups::{self, Group};
 use crate::types::stream::{Entries, Id};
@@ -120,7 +120,12 @@ pub fn range_end(arg: &[u8]) -> Answer<Id> {
 
 /// An id as text.
 pub fn shown(id: Id) -> Reply {
-    Reply::Bulk(format!("{}-{}", id.ms, id.seq).into_bytes())
+    // Enough for a Unix time and a sequence number of ten digits.
+    let mut text = Vec::with_capacity(24);
+    push_unsigned(&mut text, id.ms);
+    text.push(b'-');
+    push_unsigned(&mut text, id.seq);
+    Reply::Bulk(text)
 }
 
 /// An entry in a reply.

@@ -266,9 +266,17 @@ fn integer(out: &mut Vec<u8>, mark: u8, n: i64) {
 
 /// Appends a number in decimal.
 pub fn push_integer(out: &mut Vec<u8>, n: i64) {
+    if n < 0 {
+        out.push(b'-');
+    }
+    push_unsigned(out, n.unsigned_abs());
+}
+
+/// As [`push_integer`], for an unsigned number.
+pub(crate) fn push_unsigned(out: &mut Vec<u8>, n: u64) {
     let mut digits = [0u8; 20];
     let mut at = digits.len();
-    let mut rest = n.unsigned_abs();
+    let mut rest = n;
     loop {
         at -= 1;
         digits[at] = b'0' + (rest % 10) as u8;
@@ -276,9 +284,6 @@ pub fn push_integer(out: &mut Vec<u8>, n: i64) {
         if rest == 0 {
             break;
         }
-    }
-    if n < 0 {
-        out.push(b'-');
     }
     out.extend_from_slice(&digits[at..]);
 }
