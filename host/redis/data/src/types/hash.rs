@@ -58,6 +58,15 @@ pub(crate) fn set_with(
     value: &[u8],
     expiry: Expiry,
 ) -> Answer<(bool, u64)> {
+    check_name(field)?;
+    // A packed hash has no field expiries, so one search is enough.
+    if matches!(expiry, Expiry::Keep | Expiry::At(0))
+        && let Some(is_new) = of.set_packed_field(field, value)
+    {
+        of.head.count += u64::from(is_new);
+        of.note_pair(field.len(), value.len());
+        return Ok((is_new, 0));
+    }
     let stored = stored_expiry(keys, of, field)?;
     let old = stored.unwrap_or(0);
     let is_over = old != 0 && old <= keys.now();

@@ -85,6 +85,16 @@ impl Collection<'_> {
         self.elements.packed.as_ref().is_some_and(|packed| packed.bytes() > bytes_max(self.kind))
     }
 
+    /// Sets a field of a hash that is packed and stays so. Returns whether the field is new, or `None` if nothing was
+    /// set. The caller updates the head.
+    pub(crate) fn set_packed_field(&mut self, field: &[u8], value: &[u8]) -> Option<bool> {
+        if self.is_outgrown_by(field, value) {
+            return None;
+        }
+        let exists = self.elements.packed.as_mut()?.replace(field, value);
+        Some(!exists && self.add_packed(field, value))
+    }
+
     /// Adds a new element if the collection is packed. Returns false if it is not.
     pub(in crate::store) fn add_packed(&mut self, part: &[u8], value: &[u8]) -> bool {
         let Some(packed) = &mut self.elements.packed else { return false };
