@@ -1,14 +1,23 @@
 //! Interfaces of earlier releases, kept so that programs still compile. They forward to their successors.
 
+use std::sync::Arc;
+
 pub(crate) use self::blocking_cluster::attach;
 use crate::acl::User;
 #[deprecated(note = "moved to `acl::selector::Which`")]
 pub use crate::acl::selector::Which;
+use crate::server::remote::Connector;
+use crate::store::backend::Backend;
 
 mod blocking_cluster;
 #[doc(hidden)]
 pub mod cluster;
 pub mod rdb;
+
+/// Recovers the connector of a remote backend, for the released signatures that pass only the backend.
+pub fn connector(backend: &Arc<dyn Backend>) -> Option<Box<dyn Connector>> {
+    backend.clone().connector()?.downcast().ok().map(|connector| *connector)
+}
 
 /// A user's rules are now in selectors. These methods read the root selector, as `ACL GETUSER` does for its
 /// `commands`, `keys` and `channels` fields.

@@ -2,6 +2,7 @@
 
 pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 
+pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
@@ -10,5 +11,5 @@ pub use crate::server::dispatch::{
 };
 pub use crate::server::remote::{
     Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,
-    Subscription, Topic, connector, peer_query,
+    Subscription, Topic, peer_query,
 };

@@ -201,6 +201,12 @@ impl<N: BlockingNet> Gateway<N> {
         }
     }
 
+    /// The connector that attaches a Redis server to this gateway.
+    #[doc(hidden)]
+    pub fn server_connector(self: Arc<Self>) -> Box<dyn nokv_redis::internal::Connector> {
+        crate::frontend::connector(self)
+    }
+
     /// Another blocking backend. It has no snapshot before [`Backend::begin`].
     pub(crate) fn standalone(&self) -> Self {
         Self::with(self.shared.clone(), Role::Standalone, None, Snapshot::none(Error::WouldBlock))
@@ -403,7 +409,7 @@ impl<N: BlockingNet> Backend for Gateway<N> {
     }
 
     fn connector(self: Arc<Self>) -> Option<Box<dyn std::any::Any>> {
-        Some(Box::new(crate::frontend::connector(self)))
+        Some(Box::new(self.server_connector()))
     }
 
     fn store_note(self: Arc<Self>, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {

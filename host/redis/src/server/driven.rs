@@ -56,7 +56,7 @@ impl Driven {
         let state = State::new(Config::default()).map_err(ServeError::Store)?;
         let shared =
             Shared::new(Server { keys, state, clock: Clock::of(&*backend) }, SyncHandle::needless(), spawn);
-        remote::attach(&shared, start_worker, None, timeout).await?;
+        remote::attach(&shared, crate::compat::connector(&backend), start_worker, None, timeout).await?;
         if shared.server.borrow().state.remote.is_none() {
             return Err(ServeError::Store("the store is no cluster".to_owned()));
         }

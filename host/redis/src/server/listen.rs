@@ -213,16 +213,36 @@ impl Bound {
     /// # Errors
     /// [`ServeError`].
     pub fn run(self, backend: Arc<dyn Backend>, stop: oneshot::Receiver<()>) -> Result<(), ServeError> {
+        let connector = crate::compat::connector(&backend);
+        self.run_with(backend, connector, stop)
+    }
+
+    /// As [`Bound::run`]. With the `connector` of a remote `backend`, the server is its gateway.
+    ///
+    /// # Errors
+    /// [`ServeError`].
+    #[doc(hidden)]
+    pub fn run_with(
+        self,
+        backend: Arc<dyn Backend>,
+        connector: Option<Box<dyn remote::Connector>>,
+        stop: oneshot::Receiver<()>,
+    ) -> Result<(), ServeError> {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         runtime.thread_name("nokv-redis-work").thread_stack_size(WORKER_STACK_BYTES);
         let runtime = runtime.enable_io().enable_time().build()?;
-        let result = LocalSet::new().block_on(&runtime, self.serve(backend, stop));
+        let result = LocalSet::new().block_on(&runtime, self.serve(backend, connector, stop));
         // A worker may be waiting for a region that is down.
         runtime.shutdown_timeout(GOODBYE);
         result
     }
 
-    async fn serve(self, backend: Arc<dyn Backend>, stop: oneshot::Receiver<()>) -> Result<(), ServeError> {
+    async fn serve(
+        self,
+        backend: Arc<dyn Backend>,
+        connector: Option<Box<dyn remote::Connector>>,
+        stop: oneshot::Receiver<()>,
+    ) -> Result<(), ServeError> {
         let to_load = start::wanted(&*backend, &self.config.dir, &self.config.dump_file)?;
         let packs = self.config.optimizes_format().map_or_else(|| start::is_new(&*backend), Ok)?;
         let mut keys = Keyspace::open(backend.clone(), now_ms())?;
@@ -254,8 +274,8 @@ impl Bound {
         let shared = Shared::new(server, syncer.handle(), |task| drop(tokio::task::spawn_local(task)));
         let bound = self.listeners.iter().chain(&self.encrypted).find_map(|l| l.local_addr().ok());
         let start_worker = |work| drop(tokio::task::spawn_blocking(work));
-        remote::attach(&shared, start_worker, bound.map(|at| at.ip()), tokio::time::sleep(BEFORE_SERVING))
-            .await?;
+        let timeout = tokio::time::sleep(BEFORE_SERVING);
+        remote::attach(&shared, connector, start_worker, bound.map(|at| at.ip()), timeout).await?;
         if let Some(name) = to_load {
             tokio::task::spawn_local(load::load_at_start(shared.clone(), name));
         }

@@ -9,7 +9,6 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use nokv_core::formats::redis::SPACES;
 
@@ -26,7 +25,6 @@ use crate::fail::Answer;
 use crate::rdb::file::Outcome;
 use crate::rdb::load::Loaded;
 use crate::settings::Setting;
-use crate::store::backend::Backend;
 use crate::store::effects::{Class, Effects, Listeners};
 
 pub use self::queries::peer_query;
@@ -61,20 +59,15 @@ pub trait Connector {
     ) -> Outcome<()>;
 }
 
-/// The connector of a backend, if it is remote.
-pub fn connector(backend: &Arc<dyn Backend>) -> Option<Box<dyn Connector>> {
-    backend.clone().connector()?.downcast().ok().map(|connector| *connector)
-}
-
 /// Gives a new server its scheduler, and attaches it to its backend if that is remote.
 pub(super) async fn attach(
     shared: &Rc<Shared>,
+    connector: Option<Box<dyn Connector>>,
     start_worker: impl Fn(Work) + 'static,
     bound: Option<IpAddr>,
     timeout: impl Future<Output = ()>,
 ) -> Answer<()> {
     let backend = shared.server.borrow_mut().keys.txn().backend().clone();
-    let connector = connector(&backend);
     Scheduler::install(shared, connector.is_some(), start_worker);
     match connector.filter(|_| shared.server.borrow().state.is_routed()) {
         Some(connector) => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,

@@ -194,7 +194,7 @@ pub fn follow(keys: &mut Keyspace, eviction: &Eviction) -> Answer<()> {
 pub(crate) fn configure(keys: &mut Keyspace, config: &Config) -> Answer<()> {
     let backend = keys.txn().backend().clone();
     // A gateway follows the settings once they are committed.
-    if super::remote::connector(&backend).is_some() {
+    if backend.clone().connector().is_some() {
         return Ok(());
     }
     check(&*backend, &config.eviction)?;

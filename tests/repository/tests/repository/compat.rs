@@ -16,6 +16,16 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "compat::attach",
         "a backend that implements only `Backend::cluster` must still be attached to its server",
     ),
+    (
+        "host/redis/src/server/listen.rs",
+        "compat::connector",
+        "the released `Bound::run` takes only a backend",
+    ),
+    (
+        "host/redis/src/server/driven.rs",
+        "compat::connector",
+        "the released `Driven::start` takes only a backend",
+    ),
 ];
 
 /// The path and code of each source file of the product, except those of `compat` modules.

@@ -184,7 +184,9 @@ impl<B: Backend> Session<'_, B> {
         std::thread::scope(|scope| {
             let watcher = scope.spawn(|| watch(&mut local, &end));
             #[cfg(feature = "redis")]
-            let served = signals::until_stop(&mut signals, |stopped| bound.run(gateway, stopped));
+            let served = signals::until_stop(&mut signals, |stopped| {
+                bound.run_with(gateway.clone(), Some(gateway.server_connector()), stopped)
+            });
             #[cfg(not(feature = "redis"))]
             let served: std::result::Result<(), std::convert::Infallible> = {
                 let _ = signals.forever().next();

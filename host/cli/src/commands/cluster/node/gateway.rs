@@ -276,7 +276,7 @@ fn serve(
     let gateway = Arc::new(nokv_redis_cluster::Gateway::new(client.clone()));
     backend.get_or_init(|| Arc::downgrade(&gateway));
     tracing::info!(target: LOG_TARGET, "the Redis gateway is serving");
-    let served = bound.run(gateway, stopped);
+    let served = bound.run_with(gateway.clone(), Some(gateway.server_connector()), stopped);
     client.close();
     served.map_err(|error| error.to_string())
 }
