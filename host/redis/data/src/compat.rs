@@ -2,6 +2,7 @@
 
 #[doc(hidden)]
 pub mod cluster;
+mod rows;
 
 pub mod geo {
     use crate::types::geo::GeoPoint;

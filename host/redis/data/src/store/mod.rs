@@ -4,7 +4,8 @@
 //! keyspace   keys with types, expiry, counts; what a command or a transaction changes
 //!   prefetch read-ahead hints for upcoming keys
 //!   txn      reads see own writes; commits if nothing changed meanwhile
-//!     backend  ordered tables with one atomic write: the embedded database
+//!     rows     ordered tables with one atomic write
+//!     backend  the whole store, embedded or a cluster: rows, clocks, placement, administration
 //! ```
 //!
 //! Terms used throughout:
@@ -29,6 +30,7 @@ mod numbers;
 mod prefetch;
 pub mod ranks;
 mod rebuild;
+pub(crate) mod rows;
 pub mod sizes;
 pub mod txn;
 pub mod uses;

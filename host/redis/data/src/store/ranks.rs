@@ -36,9 +36,10 @@ use self::fences::{Fences, RunPosition, SIZES, Sizes, runs_of};
 use self::own::Own;
 #[doc(hidden)]
 pub use self::stored::RankIndex;
-use super::backend::{Backend, Table, Unchanged};
+use super::backend::{Table, Unchanged};
 use super::changes::Changes;
 use super::keyspace::{Collection, Keyspace, part_of};
+use super::rows::RowStore;
 use super::txn::Txn;
 use super::writes::Writes;
 
@@ -186,7 +187,7 @@ impl Ranks {
     /// Finds a valid index for a collection with `stored` committed entries. Drops a stale one.
     fn valid(
         &mut self,
-        backend: &dyn Backend,
+        rows: &impl RowStore,
         table: Table,
         of: &Collection<'_>,
         stored: u64,
@@ -196,7 +197,7 @@ impl Ranks {
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let condition = Unchanged { table: Table::Keys(name.0), key: name.1.clone(), since: index.as_of };
         let is_of_it = index.table == table && index.prefix == prefix && index.fences.entries == stored;
-        if is_of_it && backend.is_unchanged(&condition)? {
+        if is_of_it && rows.is_unchanged(&condition)? {
             return Ok(Some(name));
         }
         self.remove(&name);
@@ -206,15 +207,15 @@ impl Ranks {
     /// Builds an index in one scan. Returns `None` if it would be too large or the collection changed concurrently.
     fn make(
         &mut self,
-        backend: &dyn Backend,
+        rows: &impl RowStore,
         table: Table,
         of: &Collection<'_>,
         stored: u64,
     ) -> Result<Option<Name>> {
         let prefix = redis::collection_prefix(of.space(), of.head.collection);
         let end = of.end();
-        let as_of = backend.seq();
-        let mut cursor = backend.scan(table, &prefix, Some(&end), false)?;
+        let as_of = rows.seq();
+        let mut cursor = rows.scan(table, &prefix, Some(&end), false)?;
         let (run, bytes_max) = (self.sizes.run_of(stored), self.sizes.bytes_max);
         let Some(runs) = runs_of(cursor.as_mut(), Box::default(), run, bytes_max / 2)? else {
             return Ok(None);
@@ -245,9 +246,9 @@ impl Ranks {
         }
         let own = Own::of(txn, table, (&prefix, &end), self.notes.entry(table).or_default())?;
         let Some(stored) = own.stored(of.head.count) else { return Ok(None) };
-        let backend = txn.backend().as_ref();
-        let name = match self.valid(backend, table, of, stored)? {
-            None if may_make(txn, of, changed)? => self.make(backend, table, of, stored)?,
+        let rows = txn.rows();
+        let name = match self.valid(rows, table, of, stored)? {
+            None if may_make(txn, of, changed)? => self.make(rows, table, of, stored)?,
             name => name,
         };
         Ok(name.map(|name| (name, own)))
@@ -256,7 +257,7 @@ impl Ranks {
     /// Returns the run that `find` selects, after splitting it if it has grown too large.
     fn settle(
         &mut self,
-        backend: &dyn Backend,
+        rows: &impl RowStore,
         name: &Name,
         find: impl Fn(&Fences) -> RunPosition,
     ) -> Result<Option<(RunPosition, &Index)>> {
@@ -268,7 +269,7 @@ impl Ranks {
         if index.fences.run(at).entries > 2 * run {
             let before = index.fences.bytes;
             let (lower, upper) = index.bounds(at);
-            let mut cursor = backend.scan(index.table, &lower, Some(&upper), false)?;
+            let mut cursor = rows.scan(index.table, &lower, Some(&upper), false)?;
             let fence = index.fences.run(at).fence.clone();
             let entries = index.fences.run(at).entries;
             let runs = runs_of(cursor.as_mut(), fence, run, usize::MAX)?.unwrap_or_default();
@@ -297,7 +298,7 @@ fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
     }
     // The transaction wrote this key, so it may have renamed or created the collection. Check that the committed
     // head names the same one.
-    let stored = txn.backend().get(heads, of.key)?.filter(|stored| stored.kind == of.kind as u8);
+    let stored = txn.rows().get(heads, of.key)?.filter(|stored| stored.kind == of.kind as u8);
     let head = stored.and_then(|stored| Head::decode(&stored.value).ok());
     Ok(head.is_some_and(|head| head.collection == of.head.collection))
 }

@@ -13,6 +13,7 @@ use nokv_core::{Error, Result};
 use super::backend::{Backend, CommitError, Conditions, Cursor, Measure, Stored, Table, Unchanged};
 use super::changes::{Changes, Put};
 use super::counts::Deltas;
+use super::rows::RowStore;
 use super::writes::Walk;
 
 /// A transaction. It can be used again after [`Txn::begin`].
@@ -83,6 +84,11 @@ impl Txn {
         &self.backend
     }
 
+    /// The committed rows, without this transaction's writes.
+    pub(crate) fn rows(&self) -> &impl RowStore {
+        &self.backend
+    }
+
     /// The sequence number at which the transaction began.
     pub const fn since(&self) -> u64 {
         self.since
@@ -120,18 +126,18 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.backend.get(table, key)
+        self.rows().get(table, key)
     }
 
     /// As [`Txn::get`], for a row of a collection, which needs no precondition.
     pub(super) fn get_untracked(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        self.changes.get(table, key).map_or_else(|| self.backend.get(table, key), |own| Ok(own.map(stored)))
+        self.changes.get(table, key).map_or_else(|| self.rows().get(table, key), |own| Ok(own.map(stored)))
     }
 
     fn own_entry(&self, table: Table, key: &[u8], own: Option<&Put>) -> Result<Option<Stored>> {
         match own {
             Some(put) if put.keeps_value() => {
-                Ok(self.backend.get(table, key)?.map(|old| with_expiry(old, put)))
+                Ok(self.rows().get(table, key)?.map(|old| with_expiry(old, put)))
             }
             own => Ok(own.map(stored)),
         }
@@ -141,12 +147,12 @@ impl Txn {
     pub(super) fn get_metadata(&mut self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
         match self.changes.get(table, key) {
             Some(Some(put)) if put.keeps_value() => {
-                Ok(self.backend.get_metadata(table, key)?.map(|(old, len)| (with_expiry(old, put), len)))
+                Ok(self.rows().get_metadata(table, key)?.map(|(old, len)| (with_expiry(old, put), len)))
             }
             Some(own) => Ok(own.map(|put| stored(put).with_len())),
             None => {
                 self.read.push(table, key, self.since);
-                self.backend.get_metadata(table, key)
+                self.rows().get_metadata(table, key)
             }
         }
     }
@@ -172,7 +178,7 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.backend.expiry_of(table, key)
+        self.rows().expiry_of(table, key)
     }
 
     /// Returns the metadata of `key`, if it exists, without loading the stored value.
@@ -183,14 +189,14 @@ impl Txn {
         if let Some(own) = self.changes.get(table, key) {
             let Some(put @ &Put { kind, expires_at, .. }) = own else { return Ok(None) };
             if put.keeps_value() {
-                return Ok(self.backend.measure(table, key)?.map(|old| Measure { expires_at, ..old }));
+                return Ok(self.rows().measure(table, key)?.map(|old| Measure { expires_at, ..old }));
             }
             return Ok(Some(Measure { kind, expires_at, len: put.value.len() as u64 }));
         }
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.backend.measure(table, key)
+        self.rows().measure(table, key)
     }
 
     /// Sets `key`.
@@ -207,7 +213,7 @@ impl Txn {
     /// fill and drain a queue thus leave no tombstones for later scans to skip.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
         let leaves_trace = self.leaves_traces && !matches!(table, Table::Elements | Table::Scores);
-        if !leaves_trace && self.changes.has_put(table, key) && self.backend.lacks(table, key) {
+        if !leaves_trace && self.changes.has_put(table, key) && self.rows().lacks(table, key) {
             self.changes.forget(table, key);
         } else {
             self.changes.delete(table, key);
@@ -230,7 +236,7 @@ impl Txn {
         upper: Option<&[u8]>,
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
-        let stored = self.backend.scan(table, lower, upper, reverse)?;
+        let stored = self.rows().scan(table, lower, upper, reverse)?;
         Ok(self.with_own_writes(stored, (table, lower, upper), reverse))
     }
 
@@ -241,7 +247,7 @@ impl Txn {
         lower: &[u8],
         upper: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor>> {
-        let stored = self.backend.scan_keys(table, lower, upper)?;
+        let stored = self.rows().scan_keys(table, lower, upper)?;
         Ok(self.with_own_writes(stored, (table, lower, upper), false))
     }
 
@@ -269,7 +275,7 @@ impl Txn {
         }
         let live = |expiry: Option<u64>| u64::from(expiry.is_some_and(|at| at == 0 || at > now));
         for key in written {
-            let before = if is_flushed { None } else { self.backend.expiry_of(table, key)? };
+            let before = if is_flushed { None } else { self.rows().expiry_of(table, key)? };
             let after = self.changes.get(table, key).flatten().map(|put| put.expires_at);
             count = (count + live(after)).saturating_sub(live(before));
         }
@@ -294,7 +300,7 @@ impl Txn {
     /// # Errors
     /// The cursor could not be opened. Nothing is deleted.
     pub fn take_range(&mut self, table: Table, lower: &[u8], upper: &[u8]) -> Result<Box<dyn Cursor>> {
-        let stored = self.backend.scan(table, lower, Some(upper), false)?;
+        let stored = self.rows().scan(table, lower, Some(upper), false)?;
         let own = Walk::over(self.changes.drain(table, lower, upper));
         let cursor = self.merged(stored, own, (table, lower, Some(upper)), false);
         self.changes.delete_range(table, lower, Some(upper));
@@ -319,9 +325,9 @@ impl Txn {
     /// [`CommitError`]: nothing was written.
     pub fn commit(&mut self) -> std::result::Result<u64, CommitError> {
         if !self.changes.is_empty() {
-            return self.backend.commit(&self.changes, &self.read);
+            return self.rows().commit(&self.changes, &self.read);
         }
-        Ok(self.backend.seq())
+        Ok(self.rows().seq())
     }
 
     /// Writes `changes` immediately, without preconditions. Only for unreferenced data, such as the elements of a
@@ -335,7 +341,7 @@ impl Txn {
 
     /// As `spill`, but returns the sequence number of the last write.
     pub(super) fn write_ahead(&mut self, changes: &Changes) -> Result<u64> {
-        match self.backend.commit(changes, &Conditions::NONE) {
+        match self.rows().commit(changes, &Conditions::NONE) {
             Ok(seq) => Ok(seq),
             Err(CommitError::Store(error)) => Err(error),
             Err(CommitError::Conflict) => Err(Error::Conflict),

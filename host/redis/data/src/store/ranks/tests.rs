@@ -1,4 +1,5 @@
 use super::*;
+use crate::store::backend::Backend;
 use crate::store::embedded::Embedded;
 use crate::testing::database;
 use nokv_core::formats::redis::Kind;
