@@ -166,6 +166,21 @@ fn ten_lines_deploy_a_secure_cluster_with_redis() {
     assert!(said.contains("read world on 3 nodes") && !said.contains("PONG"), "{said}");
 }
 
+#[cfg(feature = "cluster")]
+#[test]
+#[ignore = "needs redis-cli: .ci/full clients"]
+fn the_tutorial_restores_a_write_made_while_a_node_was_down() {
+    if !has("redis-cli") {
+        return eprintln!("the tutorial was NOT run: redis-cli is missing");
+    }
+    let page = &pages()["tutorial.md"];
+    let lines: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("$ ")).map(str::to_owned).collect();
+    let said = run(&lines).unwrap_or_else(|said| panic!("{said}"));
+    for output in ["3 stores (1 down)", "all is well", "restored backup 1: 2 keys", "still\there"] {
+        assert!(page.contains(output) && said.contains(output), "{output} is missing: {said}");
+    }
+}
+
 #[test]
 #[cfg_attr(windows, ignore = "needs bash")]
 fn every_shell_example_of_the_pages_runs() {
