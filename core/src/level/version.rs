@@ -83,11 +83,13 @@ impl<T: TableInfo> Source<'_, T> {
 #[derive(Debug, Clone)]
 pub struct Version<T> {
     levels: [Level<T>; LEVELS],
+    /// Bit n: level n has tables.
+    occupied: u32,
 }
 
 impl<T: TableInfo> Default for Version<T> {
     fn default() -> Self {
-        Self { levels: core::array::from_fn(|_| Level::default()) }
+        Self { levels: core::array::from_fn(|_| Level::default()), occupied: 0 }
     }
 }
 
@@ -127,7 +129,20 @@ impl<T: TableInfo> Version<T> {
                 _ => tables.sort_by(|a, b| a.meta().props.smallest.cmp(&b.meta().props.smallest)),
             }
         }
-        Self { levels }
+        let has_tables = |level: &Level<T>| !level.ingest.is_empty() || !level.tables.is_empty();
+        let occupied = levels.iter().rev().fold(0, |bits, level| bits << 1 | u32::from(has_tables(level)));
+        Self { levels, occupied }
+    }
+
+    /// The levels that have tables, from the top, with their numbers.
+    #[inline]
+    pub(crate) fn occupied_levels(&self) -> impl Iterator<Item = (usize, &Level<T>)> {
+        let mut left = self.occupied;
+        core::iter::from_fn(move || {
+            let n = left.trailing_zeros() as usize;
+            left &= left.wrapping_sub(1);
+            Some((n, self.levels.get(n)?))
+        })
     }
 
     /// The levels, from 0.

@@ -97,7 +97,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
     #[inline]
     pub(crate) fn prefetch_filters(&self, key: KeyRef<'_>, hash: u64) {
         self.memtables().for_each(|memtable| memtable.prefetch_filter(hash));
-        for (n, level) in self.tables.levels().iter().enumerate() {
+        for (n, level) in self.tables.occupied_levels() {
             let single = if n == 0 { &level.tables } else { &level.ingest };
             single.iter().for_each(|table| table.prefetch_filter(hash));
             if n > 0 && !level.tables.is_empty() {
@@ -116,7 +116,7 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         key: KeyRef<'_>,
         mut visit: impl FnMut(&'v Arc<Table<V>>) -> Result<bool>,
     ) -> Result<()> {
-        for (n, level) in self.tables.levels().iter().enumerate() {
+        for (n, level) in self.tables.occupied_levels() {
             if n == 0 {
                 for table in &*level.tables {
                     if covers(table, key) && !visit(table)? {
