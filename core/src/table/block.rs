@@ -89,13 +89,13 @@ impl Block {
 
     /// Verifies a stored block, trailer included, and takes its bytes over.
     pub(crate) fn load(mut stored: Vec<u8>, origin: BlockOrigin<'_>) -> Result<Self> {
-        let (tag, _) = unseal(&stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
-        if origin.codec(tag)? == Compression::None {
-            stored.truncate(stored.len().saturating_sub(TRAILER_BYTES));
-            let layout = Layout::parse(&stored).map_err(|m| origin.malformed(m))?;
-            return Ok(Self::new(stored, layout));
+        if stored.len().checked_sub(TRAILER_BYTES).is_none_or(|at| stored[at] != Compression::None as u8) {
+            return Self::copy(&stored, Vec::new(), origin);
         }
-        Self::copy(&stored, Vec::new(), origin)
+        let (_, body) = unseal(&stored, origin.uid, origin.offset).map_err(|m| origin.malformed(m))?;
+        stored.truncate(body.len());
+        let layout = Layout::parse(&stored).map_err(|m| origin.malformed(m))?;
+        Ok(Self::new(stored, layout))
     }
 
     /// Verifies a stored block and copies or decompresses it into `bytes`, overwriting them.
@@ -161,6 +161,7 @@ impl Block {
     }
 
     /// The range of `part` within the block, if it is a subslice, such as an entry's value.
+    #[inline]
     pub fn range_of(&self, part: &[u8]) -> Option<Range<usize>> {
         let start = (part.as_ptr() as usize).checked_sub(self.bytes.as_ptr() as usize)?;
         let end = start.checked_add(part.len())?;
@@ -168,6 +169,7 @@ impl Block {
     }
 
     /// Bytes of memory it holds.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.bytes.capacity() + size_of::<Self>() + 2 * size_of::<usize>()
     }

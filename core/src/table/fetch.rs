@@ -21,6 +21,9 @@ use crate::vfs::Vfs;
 /// Maximum size of one read of neighbouring blocks.
 const COALESCED_READ_BYTES_MAX: u64 = 128 << 10;
 
+/// Blocks up to this size are read onto the stack. That covers compressed blocks of the default size.
+const STACK_BYTES: usize = if cfg!(feature = "std") { 3840 } else { 0 };
+
 /// The stored bytes of consecutive blocks.
 pub(super) struct Run {
     offset: u64,
@@ -87,7 +90,13 @@ impl<V: Vfs> Table<V> {
             return Ok(block);
         }
         let (offset, len) = self.block_extent(partition, i)?;
-        let block = Block::load(self.read_stored(offset, len, tier)?, self.origin(offset))?;
+        let block = match [0; STACK_BYTES].get_mut(..len) {
+            Some(stored) => {
+                self.read_at(offset, stored, tier)?;
+                Block::copy(stored, Vec::new(), self.origin(offset))?
+            }
+            None => Block::load(self.read_stored(offset, len, tier)?, self.origin(offset))?,
+        };
         self.check_continuation(partition, i, offset, block.layout())?;
         Ok(self.cache(partition, i, Arc::new(block)))
     }
