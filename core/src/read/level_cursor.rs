@@ -40,6 +40,17 @@ impl<V: Vfs> LevelCursor<V> {
         self.open.as_ref().map(|(_, cursor)| cursor.table())
     }
 
+    #[inline]
+    pub(super) fn cursor(&self) -> Option<&TableCursor<V>> {
+        self.open.as_ref().map(|(_, cursor)| cursor)
+    }
+
+    /// The caller must leave it valid.
+    #[inline]
+    pub(super) fn cursor_mut(&mut self) -> Option<&mut TableCursor<V>> {
+        self.open.as_mut().map(|(_, cursor)| cursor)
+    }
+
     /// The first table that has `key` or a later one.
     fn first_reaching(&self, key: KeyRef<'_>) -> usize {
         self.tables.partition_point(|t| t.meta().props.largest.as_ref() < key)

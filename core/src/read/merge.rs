@@ -245,22 +245,7 @@ impl<C: Cursor> MergeCursor<C> {
                 self.at.clear();
                 return stepped;
             }
-            match (self.slot(n), self.heap.first().copied()) {
-                (Some(_), None) => {}
-                (Some(slot), Some(top)) => match self.order(&slot, &top) {
-                    // The common case: the next key is in the same source, and in no other.
-                    Ordering::Less => {}
-                    Ordering::Greater => {
-                        self.sift_down(slot);
-                        self.gather_from(top);
-                    }
-                    Ordering::Equal => {
-                        self.push(n);
-                        self.gather();
-                    }
-                },
-                (None, _) => self.gather(),
-            }
+            self.reorder(n);
             return Ok(());
         }
         let at = core::mem::take(&mut self.at);
@@ -276,6 +261,42 @@ impl<C: Cursor> MergeCursor<C> {
         result?;
         self.gather();
         Ok(())
+    }
+
+    /// In a forward merge, the only source on the current key, and the source with the nearest other key. The caller may
+    /// advance the first. If that reaches the key of the second, it must call [`MergeCursor::end_run`].
+    #[inline(always)]
+    pub(super) fn run(&mut self) -> Option<(&mut C, Option<&C>)> {
+        let (&[n], Direction::Forward) = (&self.at[..], self.direction) else { return None };
+        let Some(top) = self.heap.first() else { return Some((&mut self.sources[n as usize], None)) };
+        let [first, second] = self.sources.get_disjoint_mut([n as usize, top.source as usize]).ok()?;
+        Some((first, Some(second)))
+    }
+
+    #[inline]
+    pub(super) fn end_run(&mut self) {
+        self.reorder(self.at[0]);
+    }
+
+    /// Finds the next key after source `n`, the only one on the current key, has moved.
+    #[inline]
+    fn reorder(&mut self, n: u32) {
+        match (self.slot(n), self.heap.first().copied()) {
+            (Some(_), None) => {}
+            (Some(slot), Some(top)) => match self.order(&slot, &top) {
+                // The common case: the next key is in the same source, and in no other.
+                Ordering::Less => {}
+                Ordering::Greater => {
+                    self.sift_down(slot);
+                    self.gather_from(top);
+                }
+                Ordering::Equal => {
+                    self.push(n);
+                    self.gather();
+                }
+            },
+            (None, _) => self.gather(),
+        }
     }
 
     /// Puts the cleared buffer back. This leaves the cursor invalid if an error follows.

@@ -4,7 +4,7 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, NEVER, Seq, Version};
+use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, Version};
 
 use crate::cursor::Cursor;
 use crate::error::Result;
@@ -15,6 +15,7 @@ use crate::read::covers::Covers;
 use crate::read::dead_spans::DeadSpan;
 use crate::read::level_cursor::LevelCursor;
 use crate::read::merge::{MergeBuffers, MergeCursor};
+use crate::read::point::Value;
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
 use crate::sync::Arc;
@@ -58,6 +59,17 @@ macro_rules! each {
             SourceCursor::Level($c) => $e,
         }
     };
+}
+
+impl<V: Vfs, I: MemIndex> SourceCursor<V, I> {
+    #[inline(always)]
+    fn table_cursor(&mut self) -> Option<&mut TableCursor<V>> {
+        match self {
+            Self::Mem(_) => None,
+            Self::Table(cursor) => Some(cursor),
+            Self::Level(level) => level.cursor_mut(),
+        }
+    }
 }
 
 impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
@@ -129,7 +141,7 @@ fn sources_in<V: Vfs, I: MemIndex>(
     if planted::is(Bug::IteratorSkipsSealed) {
         sources.truncate(1);
     }
-    for (n, level) in view.tables.levels().iter().enumerate() {
+    for (n, level) in view.tables.occupied_levels() {
         let single = if n == 0 { &level.tables } else { &level.ingest };
         let overlapping = single.iter().filter(|table| !is_before(table) && !is_after(table));
         sources.extend(overlapping.map(|table| SourceCursor::Table(table.cursor_from(options, tier))));
@@ -138,6 +150,15 @@ fn sources_in<V: Vfs, I: MemIndex>(
         }
     }
     sources
+}
+
+/// Whether a key's first entry is what a read returns, if no other source and no range delete has the key.
+#[inline(always)]
+fn is_visible_value(entry: &EntryRef<'_>, bounds: Bounds, now_ms: u64) -> bool {
+    entry.kind.has_value()
+        && entry.version <= bounds.version
+        && entry.seq <= bounds.seq
+        && !entry.is_expired(now_ms)
 }
 
 /// What a scan covers.
@@ -281,6 +302,24 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.merge.source(self.visible_source?).1.entry()
     }
 
+    /// The current row, if its value is stored inline with the metadata byte 0. The value may share its block.
+    ///
+    /// # Errors
+    /// [`crate::Error::WouldBlock`] if the value exceeds the budget.
+    #[doc(hidden)]
+    #[inline]
+    pub fn plain_row(&self) -> Option<Result<(Vec<u8>, Value)>> {
+        let (_, source) = self.merge.source(self.visible_source?);
+        let entry = source.entry().filter(|entry| entry.kind == Kind::Put && entry.meta == 0)?;
+        let block = match source {
+            SourceCursor::Mem(_) => None,
+            SourceCursor::Table(cursor) => cursor.block(),
+            SourceCursor::Level(level) => level.cursor().and_then(TableCursor::block),
+        };
+        let row = |()| (source.key().user_key.to_vec(), Value::of_row(entry.value, block));
+        Some(self.spend_value(entry.value.len()).map(row))
+    }
+
     /// Seeks to the first entry.
     pub fn seek_first(&mut self) -> Result<()> {
         self.clear();
@@ -328,7 +367,25 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
         self.clear();
         let was_older = self.merge.source(0).0 > 0;
-        self.merge.next_key()?;
+        // While one table is ahead of all other sources, rows come straight from its block.
+        if let Some((source, nearest)) = self.merge.run()
+            && let Some(cursor) = source.table_cursor()
+            && cursor.next_in_block()
+        {
+            let key = cursor.key();
+            if nearest.is_some_and(|nearest| key >= nearest.key()) {
+                self.merge.end_run();
+            } else if self.range.upper.as_ref().is_none_or(|upper| key < upper.as_ref())
+                && self.covers.is_empty()
+                && cursor.entry().is_some_and(|entry| is_visible_value(&entry, self.bounds, self.now_ms))
+            {
+                spend_rows(self.budget(), 1)?;
+                self.visible_source = Some(0);
+                return Ok(());
+            }
+        } else {
+            self.merge.next_key()?;
+        }
         self.switches += u64::from(was_older && self.merge.valid() && self.merge.source(0).0 == 0);
         self.find_forward()
     }
@@ -373,7 +430,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
     fn stops_at_key<const FORWARD: bool>(&mut self) -> Result<bool> {
         let is_past = !self.merge.valid()
             || if FORWARD {
-                self.range.upper.as_ref().is_some_and(|upper| self.merge.key() >= upper.as_ref())
+                matches!(&self.range.upper, Some(upper) if self.merge.key() >= upper.as_ref())
             } else {
                 self.merge.key() < self.range.lower.as_ref()
             };
@@ -498,7 +555,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             && entry.version <= self.bounds.version
             && entry.seq <= self.bounds.seq
         {
-            if entry.kind.has_value() && entry.expires_at == NEVER && self.covers.is_empty() {
+            if is_visible_value(&entry, self.bounds, self.now_ms) && self.covers.is_empty() {
                 self.visible_source = Some(0);
                 return Ok(true);
             }

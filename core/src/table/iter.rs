@@ -120,6 +120,16 @@ impl<V: Vfs> TableCursor<V> {
         self.walk.block.as_ref()
     }
 
+    /// Moves to the next key if that is the next entry of this block. The cursor must be valid.
+    #[inline]
+    pub(crate) fn next_in_block(&mut self) -> bool {
+        let (next, walk) = (self.walk.next, &mut self.walk);
+        walk.block
+            .as_ref()
+            .is_some_and(|block| next < block.layout().entries_end() && !block.view().is_older(next))
+            && walk.enter(&self.table, next).is_ok()
+    }
+
     /// Number of the block and offset in it of the key's first entry.
     pub(super) fn head(&self) -> (usize, usize) {
         (self.walk.head_number, self.walk.head_at)
@@ -420,12 +430,7 @@ impl<V: Vfs> Cursor for TableCursor<V> {
     #[inline]
     fn next_key(&mut self) -> Result<()> {
         debug_assert!(self.walk.valid);
-        // Fast path: the next entry is in this block and has a new key.
-        if let Some(block) = &self.walk.block
-            && self.walk.next < block.layout().entries_end()
-            && !block.view().is_older(self.walk.next)
-            && self.walk.enter(&self.table, self.walk.next).is_ok()
-        {
+        if self.next_in_block() {
             return Ok(());
         }
         self.moved(|this, open| this.step(open))

@@ -266,6 +266,11 @@ impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
         if let Err(error) = moved {
             return Some(Err(error));
         }
+        if !self.key_only
+            && let Some(row) = self.scan.plain_row()
+        {
+            return Some(row);
+        }
         let key = self.key()?.to_vec();
         match self.value() {
             Ok(value) => value.map(|value| Ok((key, value))),
