@@ -17,12 +17,16 @@ use core::ptr::NonNull;
 
 use nokv_core::arena::entries::EntryPosition;
 use nokv_core::formats::{EntryRef, KeyRef, Seq};
-use nokv_core::{Cursor, Result};
+use nokv_core::{Cursor, Result, prefetch};
 
 use crate::bitmap::KeyBitmap;
 use crate::key::{Branch, TreeKey};
 use crate::node::{Any, InnerRef, LeafRef, Node, NodeRef};
 use crate::tree::Art;
+
+const VALUE_PREFETCH_BYTES: usize = 256;
+/// The depth of a path that needs no second allocation.
+const PATH_STEPS: usize = 12;
 
 /// The direction of iteration.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -109,6 +113,7 @@ impl ArtCursor {
             match at.get() {
                 Node::Leaf(leaf) => break Some((leaf.node().raw(), leaf.entries().first())),
                 Node::Inner(inner) => {
+                    inner.prefetch_children();
                     // An inner node always has children.
                     let mut bitmap = KeyBitmap::NOTHING;
                     let Some((branch, child)) = direction.child(inner, None, &mut bitmap) else { break None };
@@ -118,6 +123,10 @@ impl ArtCursor {
             }
         };
         self.set_position(found);
+        // In a merge, rows of other sources come first.
+        prefetch::bytes(
+            self.entry().map_or(&[], |entry| &entry.value[..entry.value.len().min(VALUE_PREFETCH_BYTES)]),
+        );
     }
 
     /// Moves to the next leaf beyond the saved path, which must be current.
@@ -126,6 +135,7 @@ impl ArtCursor {
         while let Some(step) = self.path.last_mut() {
             let inner = inner_of(tree, *step);
             if let Some((branch, child)) = direction.child(inner, Some(step.branch), &mut step.bitmap) {
+                inner.prefetch_children();
                 let child = child.raw();
                 step.branch = branch;
                 return self.descend(child, direction);
@@ -149,6 +159,7 @@ impl ArtCursor {
         self.path.clear();
         let tree = &*self.tree;
         let Some(mut at) = tree.root() else { return self.set_position(None) };
+        self.path.reserve(PATH_STEPS);
         let (leaf, missing) = loop {
             match at.get() {
                 Node::Leaf(leaf) => break (leaf, None),
@@ -161,6 +172,7 @@ impl ArtCursor {
                     };
                     self.path.push(Step { inner: inner.node().raw(), branch, bitmap: KeyBitmap::NOTHING });
                     at = child;
+                    at.prefetch();
                 }
             }
         };
@@ -204,6 +216,9 @@ impl ArtCursor {
                 // Scans usually continue, so prefetch the following sibling.
                 if let Some((_, behind)) = direction.child(inner, Some(branch), &mut step.bitmap) {
                     behind.prefetch();
+                    if let Node::Inner(behind) = behind.get() {
+                        behind.prefetch_children();
+                    }
                 }
                 let child = child.raw();
                 step.branch = branch;

@@ -243,7 +243,8 @@ pub fn load(slot: &Slot) -> Option<NodeRef<'_>> {
     NonNull::new(slot.load(Ordering::Acquire)).map(|node| NodeRef { node, arena: PhantomData })
 }
 
-/// Points `slot` to `node`. Requires the lock of the node that contains the slot.
+/// Points `slot` to `node`. Requires the lock of the node that contains the slot, if any.
+#[inline]
 pub fn store(slot: &Slot, node: NodeRef<'_>) {
     slot.store(node.node.as_ptr(), Ordering::Release);
 }
@@ -489,7 +490,7 @@ impl<'a> InnerRef<'a> {
     }
 
     /// The slot of `branch`, if it was ever filled, and its child.
-    #[inline]
+    #[inline(always)]
     pub fn child(self, branch: Branch) -> Option<(&'a Slot, NodeRef<'a>)> {
         let slot = match branch.to_byte() {
             None => Some(&self.head().terminal),
@@ -501,6 +502,21 @@ impl<'a> InnerRef<'a> {
             },
         }?;
         Some((slot, load(slot)?))
+    }
+
+    /// Prefetches the children of a small node, which a scan is about to visit.
+    #[inline]
+    pub fn prefetch_children(self) {
+        let slots: &[Slot] = match self.body() {
+            _ if !prefetch::WORKS || cfg!(any(loom, shuttle)) => return,
+            Body::Four(node) => &node.slots,
+            Body::Sixteen(node) => &node.slots,
+            Body::FortyEight(_) | Body::Full(_) => return,
+        };
+        slots.iter().map_while(load).for_each(|child| {
+            prefetch::line(child.node.addr().get());
+            prefetch::line(child.node.addr().get().wrapping_add(prefetch::LINE_BYTES));
+        });
     }
 
     /// The first child, after `branch` if one is given. `bitmap` must be empty or belong to this node.
