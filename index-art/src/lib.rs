@@ -40,6 +40,7 @@ mod cursor;
 mod key;
 mod marks;
 mod node;
+mod recent;
 mod tree;
 
 pub use cursor::ArtCursor;

@@ -15,6 +15,7 @@ use crate::cursor::ArtCursor;
 use crate::key::{Branch, TreeKey};
 use crate::marks::TombstoneMarks;
 use crate::node::{self, InnerRef, LeafRef, Node, NodeRef, Slot};
+use crate::recent::RecentLeaves;
 
 /// How many node locks there are.
 const LOCKS: usize = 16;
@@ -35,6 +36,7 @@ pub struct Art {
     /// The number of inserts that are currently clearing tombstone marks.
     reviving: CachePadded<AtomicUsize>,
     marks: TombstoneMarks,
+    recent: RecentLeaves,
 }
 
 /// A slot and its containing node. The root slot has no parent.
@@ -68,6 +70,9 @@ impl Art {
 
     #[inline]
     fn find(&self, key: TreeKey<'_>) -> Option<LeafRef<'_>> {
+        if let Some(leaf) = self.recent.get(key) {
+            return Some(leaf);
+        }
         let mut at = self.root()?;
         loop {
             match at.get() {
@@ -222,7 +227,7 @@ impl Art {
         let mut made = None;
         let mut leaf = || *made.get_or_insert_with(|| LeafRef::new(&self.leaves, key, entry));
         loop {
-            match self.plan(key) {
+            match self.recent.get(key).map_or_else(|| self.plan(key), |leaf| Ok(Plan::Found(leaf))) {
                 // If another writer added the key first, any leaf that we allocated stays unused.
                 Ok(Plan::Found(found)) => return found.add_entry(NewEntry::new(&self.leaves, entry)),
                 Ok(plan) => {
@@ -273,6 +278,7 @@ impl MemIndex for Art {
             inserts: CachePadded(AtomicUsize::new(0)),
             reviving: CachePadded(AtomicUsize::new(0)),
             marks: TombstoneMarks::default(),
+            recent: RecentLeaves::new(bytes),
         }
     }
 
@@ -294,7 +300,10 @@ impl MemIndex for Art {
 
     /// Descends one level for all keys at a time, so that their cache misses overlap.
     fn prefetch(&self, keys: &[KeyRef<'_>]) {
-        let mut path_nodes = [self.root(); KEYS_MAX];
+        let mut path_nodes = [None; KEYS_MAX];
+        for (key, node) in keys.iter().zip(&mut path_nodes) {
+            *node = self.root().filter(|_| self.recent.get(TreeKey::new(*key)).is_none());
+        }
         let mut goes_on = true;
         while core::mem::take(&mut goes_on) {
             for (key, slot_ref) in keys.iter().zip(&mut path_nodes) {
@@ -307,7 +316,10 @@ impl MemIndex for Art {
                         slot_ref.unwrap_or(inner.leaf().node()).prefetch();
                         goes_on |= slot_ref.is_some();
                     }
-                    Some(Node::Leaf(leaf)) => leaf.entries().prefetch(),
+                    Some(Node::Leaf(leaf)) => {
+                        leaf.entries().prefetch();
+                        self.recent.put(TreeKey::new(*key), leaf);
+                    }
                     None => {}
                 }
             }
@@ -319,7 +331,10 @@ impl MemIndex for Art {
     }
 
     fn memory_bytes(&self) -> usize {
-        size_of::<Self>() + self.inners.memory_bytes() + self.leaves.memory_bytes()
+        size_of::<Self>()
+            + self.inners.memory_bytes()
+            + self.leaves.memory_bytes()
+            + self.recent.memory_bytes()
     }
 
     fn wants_memory(&self) -> bool {
