@@ -165,6 +165,17 @@ impl<'a> Reader<'a> {
     /// Takes a length varint and then that many bytes; the length is checked against what remains.
     #[inline]
     pub fn prefixed(&mut self, what: &'static str) -> Result<&'a [u8], Malformed> {
+        if let Some([len @ ..0x80, rest @ ..]) = self.whole.get(self.at..)
+            && let Some(bytes) = rest.get(..usize::from(*len))
+        {
+            self.at += 1 + bytes.len();
+            return Ok(bytes);
+        }
+        self.prefixed_long(what)
+    }
+
+    #[inline(never)]
+    fn prefixed_long(&mut self, what: &'static str) -> Result<&'a [u8], Malformed> {
         let start = self.at;
         let len = self.varint(what)?;
         match usize::try_from(len) {

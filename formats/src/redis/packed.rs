@@ -54,6 +54,7 @@ pub(super) fn split(value: &[u8]) -> Result<(Head, &[u8]), Malformed> {
 }
 
 /// Reads one element. Returns `None` at the end, or if it is cut short.
+#[inline]
 fn read<'a>(reader: &mut Reader<'a>) -> Option<(&'a [u8], &'a [u8])> {
     Some((reader.prefixed(WHAT).ok()?, reader.prefixed(WHAT).ok()?))
 }
@@ -167,6 +168,10 @@ impl Packed {
     /// Changes the value of an element, which keeps its place. Returns false if it does not exist.
     pub fn replace(&mut self, part: &[u8], value: &[u8]) -> bool {
         let Some(old) = self.find(|other| other == part) else { return false };
+        if old.len() == Self::bytes_of(part, value) {
+            self.0[old.end - value.len()..old.end].copy_from_slice(value);
+            return true;
+        }
         let at = old.start;
         self.0.drain(old);
         self.insert_at(at, part, value);
