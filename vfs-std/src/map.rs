@@ -26,7 +26,6 @@ use std::sync::{Arc, OnceLock};
 
 use memmap2::{Advice, MmapOptions, MmapRaw, UncheckedAdvice};
 use nokv_core::vfs::{IoError, IoErrorKind, IoResult, VfsMap};
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::root::Root;
 use crate::sys::{from_errno, from_io};
@@ -46,9 +45,14 @@ const AHEAD_BYTES_MAX: u64 = 128 << 10;
 /// The smallest page size.
 const PAGE_BYTES: u64 = 4096;
 
-/// The coarse clock costs a few nanoseconds.
+/// The coarse clock costs a few nanoseconds. It is read through libc, because rustix's way crashes under Valgrind.
 fn now_ms() -> u64 {
-    let now = clock_gettime(ClockId::MonotonicCoarse);
+    let mut now = std::mem::MaybeUninit::<libc::timespec>::zeroed();
+    // SAFETY: the call writes only to `now`, and zeros are a valid `timespec`. Linux always has this clock.
+    let now = unsafe {
+        libc::clock_gettime(libc::CLOCK_MONOTONIC_COARSE, now.as_mut_ptr());
+        now.assume_init()
+    };
     now.tv_sec as u64 * 1000 + now.tv_nsec as u64 / 1_000_000
 }
 
@@ -86,7 +90,8 @@ impl StdMap {
         }
         let len = usize::try_from(len).map_err(|_| IoError::new(IoErrorKind::InvalidInput))?;
         let map = MmapOptions::new().len(len).map_raw(&**file).map_err(from_io)?;
-        let map = Self::of(map, Arc::clone(file), root);
+        // A page fault reads ahead in large pieces, which would be wrong if small flushes follow.
+        let map = Self { positional: POSITIONAL_STORES.into(), ..Self::of(map, Arc::clone(file), root) };
         if map.populate(0, 0) { Ok(map) } else { Err(IoError::new(IoErrorKind::Unsupported)) }
     }
 
@@ -146,6 +151,15 @@ impl StdMap {
             self.small_flushes.store(now, Ordering::Relaxed);
             let _ = self.map.advise(if now == 2 { Advice::Random } else { Advice::Normal });
         }
+    }
+
+    /// A positional store. The kernel caches what one call writes as one piece, so zeros, which reserve space for small
+    /// stores, are written page by page.
+    fn write(&self, offset: u64, bytes: &[u8]) -> IoResult<()> {
+        let piece =
+            if nokv_core::formats::bytes::used_len(bytes) == 0 { PAGE_BYTES as usize } else { bytes.len() };
+        let mut pieces = bytes.chunks(piece).zip((offset..).step_by(piece));
+        pieces.try_for_each(|(bytes, at)| crate::file::write_all(&self.file, bytes, at))
     }
 
     /// Takes the pages of a range out of the map in one step. A flush would do it page by page, in up to ten times the time.
@@ -217,7 +231,7 @@ impl VfsMap for StdMap {
         self.memory().address(offset, bytes.len());
         if !self.may_touch(offset, offset + bytes.len() as u64) {
             // Both ways lead to the same page cache.
-            return crate::file::write_all(&self.file, bytes, offset).map_err(|error| self.fail(error));
+            return self.write(offset, bytes).map_err(|error| self.fail(error));
         }
         // SAFETY: `self` keeps the mapping, which is writable, and hands out no slice of it. Callers store no overlapping
         // ranges at once (contract of `VfsMap`), so no other copy touches these bytes.
