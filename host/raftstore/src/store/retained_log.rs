@@ -32,12 +32,15 @@ const ROLLBACK_CACHES_MAX: u64 = 16;
 
 /// How much the retained segments may take of `space`, which is their own size plus the free bytes.
 const fn disk_share(space: u64, reserve: u64, is_in_use: bool) -> u64 {
-    if is_in_use {
-        // Writes are refused below one reserve. The other half is for the writes until the next cleanup.
-        space.saturating_sub(reserve).saturating_sub(reserve / 2)
-    } else {
-        space.saturating_sub(reserve.saturating_mul(SHORT_OF_SPACE_RESERVES)) / DISK_PARTS
+    let spare = space.saturating_sub(reserve.saturating_mul(SHORT_OF_SPACE_RESERVES));
+    if !is_in_use {
+        return spare / DISK_PARTS;
     }
+    // More than the spare space costs the cluster its history, so that is only for a disk on which a follower could
+    // otherwise never catch up. Writes are refused below one reserve.
+    let usable = if spare >= reserve { spare } else { space.saturating_sub(reserve) };
+    // The rest is for the writes until the next cleanup.
+    usable.saturating_sub(reserve / 2)
 }
 
 /// The oldest segment with applied entries that a replica keeps for other members.
