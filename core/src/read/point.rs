@@ -17,9 +17,6 @@ use crate::vfs::Vfs;
 /// Values from this length on are pinned in their block, not copied.
 pub const PINNED_BYTES_MIN: usize = 1024;
 
-/// A scanned value is pinned if it is at least this fraction of its block. That bounds the memory of a kept row.
-const PINNED_ROW_SHARE: usize = 20;
-
 /// A value that is either owned or pinned in its block.
 #[derive(Clone)]
 pub struct Value(Repr);
@@ -44,20 +41,8 @@ impl Value {
 
     /// From an entry of `block`: pinned if it is large, else copied.
     #[inline]
-    fn of_block(value: &[u8], block: &Arc<Block>) -> Self {
+    pub(super) fn of_block(value: &[u8], block: &Arc<Block>) -> Self {
         if value.len() >= PINNED_BYTES_MIN
-            && let Some(range) = block.range_of(value)
-        {
-            return Self(Repr::Pinned(block.clone(), range));
-        }
-        Self::owned(value.to_vec())
-    }
-
-    /// From a scanned row, whose neighbours are likely to share the block.
-    #[inline]
-    pub(super) fn of_row(value: &[u8], block: Option<&Arc<Block>>) -> Self {
-        if let Some(block) = block
-            && value.len() >= block.memory_bytes() / PINNED_ROW_SHARE
             && let Some(range) = block.range_of(value)
         {
             return Self(Repr::Pinned(block.clone(), range));

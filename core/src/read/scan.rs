@@ -302,7 +302,8 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         self.merge.source(self.visible_source?).1.entry()
     }
 
-    /// The current row, if its value is stored inline with the metadata byte 0. The value may share its block.
+    /// The current row, if its value is stored inline with the metadata byte 0. A large value shares its block.
+    /// A small one is copied, because a kept row would otherwise hold many times its size.
     ///
     /// # Errors
     /// [`crate::Error::WouldBlock`] if the value exceeds the budget.
@@ -316,7 +317,13 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             SourceCursor::Table(cursor) => cursor.block(),
             SourceCursor::Level(level) => level.cursor().and_then(TableCursor::block),
         };
-        let row = |()| (source.key().user_key.to_vec(), Value::of_row(entry.value, block));
+        let row = |()| {
+            let copied = || Value::owned(entry.value.to_vec());
+            (
+                source.key().user_key.to_vec(),
+                block.map_or_else(copied, |block| Value::of_block(entry.value, block)),
+            )
+        };
         Some(self.spend_value(entry.value.len()).map(row))
     }
 

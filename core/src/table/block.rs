@@ -169,7 +169,6 @@ impl Block {
     }
 
     /// Bytes of memory it holds.
-    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.bytes.capacity() + size_of::<Self>() + 2 * size_of::<usize>()
     }
