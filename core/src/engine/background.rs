@@ -209,10 +209,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let options = &self.options;
         let active_full = self.is_full(&view.active);
         let coming = if counts_flushes { sealed } else { 0 };
-        if (sealed >= options.sealed_memtables_max && active_full)
-            // Without space, only deletes can make room for the compaction.
-|| (level0 + coming >= options.level0_stop_tables && !self.health.is_out_of_space())
-        {
+        // Without space for the compaction, only deletes can help. The reserve then limits the other writes.
+        let is_level0_full = level0 + coming >= options.level0_stop_tables && !self.space.has_merge_run_out();
+        if (sealed >= options.sealed_memtables_max && active_full) || is_level0_full {
             return Stall::Stop;
         }
         // 0 at the slowdown mark, 1 at the stop mark.

@@ -58,10 +58,10 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     pub(crate) fn claim_compaction(&self) -> Option<Claim> {
-        let has_run_out = self.health.is_out_of_space();
-        if has_run_out {
+        if self.space.has_merge_run_out() {
             self.measure_free_bytes();
         }
+        let has_run_out = self.space.has_merge_run_out();
         let mut install = self.install.lock();
         let view = self.view.load();
         let pressure = self.pressure(&view);
@@ -75,6 +75,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let l0_tables = if self.level0_crowds_disk() { 1 } else { self.options.pick.l0_tables };
         let options = crate::compact::PickOptions { l0_tables, ..self.pick_options() };
         let picker = Picker::new(&view.tables, &install.busy, &options).heated(&pressure.heat);
+        let picker = if has_run_out { picker.within(self.output_bytes_max()) } else { picker };
         let fits = |choice: &Choice| self.surely_fits(&view.tables, choice);
         // The outputs may be far smaller than the inputs, so a larger compaction is tried until it has failed.
         let urgent = picker
@@ -188,7 +189,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let result = match choice {
             Choice::Idle => Ok(()),
             Choice::Move { tables, to, .. } => self.move_tables(tables, *to),
-            Choice::Merge { inputs, to, .. } => self.merge_tables(inputs, *to, &mut Stay, is_cancelled),
+            Choice::Merge { inputs, to, .. } => {
+                let merged = self.merge_tables(inputs, *to, &mut Stay, is_cancelled);
+                self.note_merge(&merged);
+                merged
+            }
         };
         let took = self.clock.monotonic_ns().saturating_sub(started);
         self.counters.compacted(took);

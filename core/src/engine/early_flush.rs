@@ -121,7 +121,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if self.check_directory().is_err() || self.health.check_writable().is_err() {
             return;
         }
-        self.measure_free_bytes();
+        self.poll_free_space();
         if let Err(error) = self.trim_log_if_quiet() {
             self.health.poison_if_fatal(&error);
         }

@@ -49,9 +49,16 @@ pub(crate) struct Space {
     not_free_bytes: AtomicU64,
     /// The size of the tables and the value log at the last check.
     stored_bytes: AtomicU64,
+    /// If the last merge ran out of space, the free bytes from which it is worth another try; otherwise 0.
+    retry_from_bytes: AtomicU64,
 }
 
 impl Space {
+    #[inline]
+    pub(super) fn has_merge_run_out(&self) -> bool {
+        self.last_free_bytes() < self.retry_from_bytes.load(Ordering::Relaxed)
+    }
+
     pub(super) fn last_stored_bytes(&self) -> u64 {
         self.stored_bytes.load(Ordering::Relaxed)
     }
@@ -106,6 +113,26 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         }
     }
 
+    pub(super) fn note_merge(&self, result: &Result<()>) {
+        let retry_from = match result {
+            Err(error) if error.is_no_space() => self.measure_free_bytes().saturating_mul(2).max(1),
+            Err(_) => return,
+            Ok(()) => 0,
+        };
+        self.space.retry_from_bytes.store(retry_from, Ordering::Relaxed);
+    }
+
+    /// Called at each idle check. Notices that space has come back.
+    pub(super) fn poll_free_space(&self) {
+        let free_bytes = self.measure_free_bytes();
+        if self.space.log_is_short.load(Ordering::Relaxed)
+            && !self.health.is_out_of_space()
+            && self.wal.log().is_some_and(|log| free_bytes >= self.reserve_bytes() + log.next_bytes())
+        {
+            self.space.log_is_short.store(false, Ordering::Relaxed);
+        }
+    }
+
     /// Called after a flush. If the free space is unknown, only a failed allocation lowers the limit of segments, and
     /// this raises it again slowly.
     pub(super) fn note_log_released(&self) {
@@ -132,6 +159,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[inline]
     pub(super) fn level0_crowds_disk(&self) -> bool {
         self.is_disk_small()
+            && !self.space.has_merge_run_out()
             && !self.health.is_out_of_space()
             && self.view.load().tables.levels()[0].file_bytes() >= self.space_share()
     }

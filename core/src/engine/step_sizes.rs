@@ -16,15 +16,14 @@ const FILE_SHARE: u64 = 64;
 const FILE_BYTES_MIN: u64 = 128 << 10;
 /// The room for a step is this fraction of the stored bytes, up to [`STEP_TABLES`] full tables.
 const STEP_SHARE: u64 = 8;
-const STEP_TABLES: u64 = 4;
+const STEP_TABLES: u64 = 8;
 /// A compaction reads up to this many times `base_bytes`.
 const STEP_BASES: u64 = 4;
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The size of all tables and value-log segments.
     pub(super) fn measure_stored_bytes(&self) -> u64 {
-        let values: u64 = self.vlog.segments().iter().map(|segment| segment.size).sum();
-        self.view.load().tables.file_bytes() + values
+        self.view.load().tables.file_bytes() + self.vlog.file_bytes()
     }
 
     /// The free space that one compaction or collection needs.
@@ -60,14 +59,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.options.value_log_segment_bytes.min(self.file_bytes_max())
     }
 
-    /// Whether a copy of the inputs would leave space for the flushes that run meanwhile.
+    /// Whether a copy of the inputs would fit.
     pub(super) fn surely_fits(&self, tables: &Tables<V>, choice: &Choice) -> bool {
         let Choice::Merge { inputs, .. } = choice else { return true };
         let bytes = inputs
             .iter()
             .filter_map(|input| tables.find(input.id))
             .map(|source| source.table.meta().file_bytes);
-        bytes.sum::<u64>() <= self.space.last_free_bytes() / 4 * 3
+        bytes.sum::<u64>() <= self.output_bytes_max()
+    }
+
+    /// Leaves space for the flushes that run beside a compaction.
+    pub(super) fn output_bytes_max(&self) -> u64 {
+        self.space.last_free_bytes() / 4 * 3
     }
 
     /// Whether a compaction must wait for the space that another step is about to release.

@@ -316,6 +316,16 @@ impl<V: Vfs> ValueLog<V> {
             .then(|| head.clone())
     }
 
+    /// The size of all segments. Waits for no I/O.
+    pub(crate) fn file_bytes(&self) -> u64 {
+        let of_bucket = |state: &Mutex<Bucket<V>>| {
+            let state = state.lock();
+            state.sealed.values().sum::<u64>()
+                + state.head.as_ref().map_or(0, |head| head.end.load(Ordering::Relaxed))
+        };
+        self.buckets.iter().map(of_bucket).sum::<u64>() + self.retired.lock().values().sum::<u64>()
+    }
+
     /// Makes segments smaller than the options ask for.
     pub(crate) fn set_size_limit(&self, bytes: u64) {
         self.size_limit.store(bytes, Ordering::Relaxed);

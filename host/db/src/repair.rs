@@ -32,6 +32,9 @@ pub fn plan<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
                 file: path.clone(),
                 pid: u32::try_from(error.code).ok().filter(|pid| *pid != 0),
             },
+            IoErrorKind::InvalidInput => {
+                Error::InvalidArgument(format!("{path} is a symbolic link: repair a copy of the files"))
+            }
             _ => Error::io("lock", &path, error),
         })?),
         Err(_) => None,

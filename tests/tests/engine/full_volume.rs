@@ -44,6 +44,26 @@ fn assert_deletes_make_room(key: fn(u64) -> [u8; 8], value_bytes: usize) {
     );
 }
 
+#[test]
+fn range_delete_makes_room_after_another_file_took_the_reserve() {
+    let fs = MemFs::new();
+    let db = open(&fs);
+    let mut rng = Rng::new(1);
+    for n in 0..24_000 {
+        db.set(&scattered(n), &rng.bytes(1000)).unwrap();
+        if n % 6000 == 5999 {
+            db.flush().unwrap();
+        }
+    }
+    db.engine().close().unwrap();
+    fs.set_capacity(fs.used() + (3 << 20));
+    let db = open(&fs);
+    db.delete_range(Default::default(), &[0], &[0xff; 9]).unwrap();
+    db.flush().unwrap();
+    pause(&db);
+    assert!(fill(&db, scattered, 0, 1000) > 18_000);
+}
+
 fn scattered(n: u64) -> [u8; 8] {
     n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes()
 }

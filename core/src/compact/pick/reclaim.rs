@@ -48,7 +48,8 @@ impl<'a, T: TableInfo> Picker<'a, T> {
                 if stays { garbage(tables[&input.id]).own() } else { garbage(tables[&input.id]).total() }
             };
             let metas: Vec<_> = inputs.iter().map(|input| tables[&input.id].meta()).collect();
-            pays(sum(inputs.iter().map(gain)), self.cost(&metas, *to))
+            let (gain, cost) = (sum(inputs.iter().map(gain)), self.cost(&metas, *to));
+            pays(gain, cost) && cost.saturating_sub(gain) <= self.output_bytes_max
         };
         self.version.sources().find_map(|source| {
             let (meta, mut found) = (source.table.meta(), garbage(source.table));

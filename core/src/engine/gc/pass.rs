@@ -42,6 +42,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         GcLoad { score: scores.max(), backlog: self.view.load().sealed.len() + scores.due() }
     }
 
+    /// Compactions come first, unless they may be waiting for the space that GC frees.
+    fn gc_plan(&self) -> GcPlan {
+        let is_urgent = self.is_short_of_space() || self.space.has_merge_run_out();
+        GcPlan::new(
+            &self.options.gc,
+            if is_urgent { GcLoad { score: 0, backlog: 0 } } else { self.gc_load() },
+        )
+    }
+
     /// Picks victim segments and queues jobs for them. Seals the memtable if it may shadow many values, so that the
     /// next pass counts that garbage.
     ///
@@ -84,7 +93,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if picked.is_empty() {
             return Ok(GcTick::Nothing);
         }
-        match GcPlan::new(options, self.gc_load()) {
+        match self.gc_plan() {
             GcPlan::Skip => {
                 self.gc.counters.skipped();
                 self.signals.value_log(&ValueLogStep::Skipped);
@@ -130,7 +139,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if waiting == 0 || self.health.is_stopping() || self.health.check_writable().is_err() {
             return None;
         }
-        let allowed = GcPlan::new(&self.options.gc, self.gc_load()).parallelism();
+        let allowed = self.gc_plan().parallelism();
         for _ in 0..waiting {
             let mut job = self.gc.take_job(allowed)?;
             match self.gc_next_action(&mut job) {
