@@ -5,11 +5,11 @@
 //!
 //! | Stage | Threads | Work | File |
 //! |---|---|---|---|
-//! | Network | `nokv-net` | sockets, TLS, decoding and encoding | `server/calls.rs` |
+//! | Network | `nokv-net` | sockets, TLS, decoding and encoding | `server/calls/mod.rs` |
 //! | Coordinator | `nokv-store` | routes inputs to groups; ticks, heartbeats, splits, merges and snapshots | `store/routing.rs`, `store/housekeeping.rs` |
 //! | Raft and apply | `nokv-raft` | evaluates commands, steps Raft, encodes log records, writes committed entries | `store/ready.rs`, `store/apply.rs` |
 //! | Log | `nokv-wal` | appends and syncs one batch for all groups | `store/log.rs` |
-//! | Cold reads | `nokv-read` | scans, and reads and commands that miss the cache | `server/calls.rs`, `group/cold_reads.rs` |
+//! | Cold reads | `nokv-read` | scans, and reads and commands that miss the cache | `server/calls/mod.rs`, `group/cold_reads.rs` |
 //!
 //! Stores flush at 75 to 100 % of the memtable size, by store id, so that replicas do not load their disks at the same time.
 //! The event loop still makes some file system calls itself: it appends large values to the value log, asks for the free space,
@@ -20,7 +20,7 @@
 //!
 //! | Topic | Approach | File |
 //! |---|---|---|
-//! | Scheduling | A pure function maps a region's current state to its next operator. | `scheduler/plan.rs` |
+//! | Scheduling | A pure function maps a region's current state to its next operator. | `scheduler/plan/mod.rs` |
 //! | Split thresholds | Regions are large while every store holds all of them. Load splits only a saturated leader. | `scheduler/split_size.rs`, `store/split_policy.rs` |
 //! | Leader placement | Regions on the same stores share a leader store until one of those is busy. | `scheduler/leaders.rs`, `store/utilization.rs` |
 //! | Merge | The right region freezes; one log entry of the left region commits the merge. | `group/merge.rs` |
@@ -29,7 +29,7 @@
 //! | Shared ReadIndex | A question lists regions and terms. Each region counts its own voters, and asks only the fastest quorum. | `group/confirm.rs`, `store/confirm.rs` |
 //! | Failover | Two connection failures in a row, or a restart, start pre-votes at once. Voters that still hear the leader ignore them. | `store/failover.rs`, `group/contact.rs` |
 //! | Idle regions | One heartbeat per pair of stores replaces the regions' Raft heartbeats. | `store/idle.rs` |
-//! | MVCC GC | A region rejects reads below the safe point before it deletes old versions. It deletes faster when it falls behind. | `group/gc.rs` |
+//! | MVCC GC | A region rejects reads below the safe point before it deletes old versions. It deletes faster when it falls behind. | `group/gc/mod.rs` |
 //! | Finding garbage | Background scans read only the SSTables with recent versions; the span of the expiring keys up to five times per GC lifetime. | `garbage.rs` |
 //! | Freeing space | Disk pressure shortens the GC lifetime. A store compacts a region or a subrange once much of it is deleted. | `scheduler/gc.rs`, `store/reclaim.rs` |
 //! | Counting Redis keys | The entry that changes a key also stores the region's totals. | `group/counting.rs` |

@@ -12,7 +12,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "the released method `Backend::cluster` returns this trait",
     ),
     (
-        "host/redis/src/server/remote.rs",
+        "host/redis/src/server/remote/mod.rs",
         "compat::attach",
         "a backend that implements only `Backend::cluster` must still be attached to its server",
     ),

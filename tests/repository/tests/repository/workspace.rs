@@ -92,13 +92,13 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
 
 /// The files where unsafe code may stand, each with the reason at its top.
 pub(crate) const UNSAFE_FILES: &[&str] = &[
-    "core/src/arena.rs",
+    "core/src/arena/mod.rs",
     "core/src/arena/entries.rs",
     "core/src/arena/pages.rs",
     "core/src/hotring/once.rs",
     "core/src/prefetch.rs",
     "host/cli/src/process/memory/glibc.rs",
-    "index-art/src/cursor.rs",
+    "index-art/src/cursor/mod.rs",
     "index-art/src/node.rs",
     "index-skiplist/src/cursor.rs",
     "index-skiplist/src/node.rs",

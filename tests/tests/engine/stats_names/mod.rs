@@ -157,7 +157,7 @@ fn full_with_engine() -> StatsSnapshot {
 const SOURCES: [&str; 3] = [
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../host/db/src/stats/snapshot.rs")),
     include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../host/db/src/stats/extra.rs")),
-    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../host/db/src/stats/hot_key.rs")),
+    include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../host/db/src/stats/hot_key/mod.rs")),
 ];
 
 /// Maps whose keys are fixed. The doc comment of the map defines each key in a list item.

@@ -11,8 +11,8 @@
 //! | the `HEXPIRE` family, `HINCRBYFLOAT` | commands emitted by the handlers, which know the changed fields |
 //! | `BLPOP`, `BLMOVE`, `LMPOP`, `ZMPOP`, ... | the non-blocking command on the key that was popped |
 //! | `GETDEL`, `GETSET` | `DEL`, `SET` |
-//! | `XCLAIM`, `XAUTOCLAIM` | see `effects/streams.rs` |
-//! | commands and options that Redis 7.4 or Valkey lacks | the resulting value, see `effects/values.rs` |
+//! | `XCLAIM`, `XAUTOCLAIM` | see `streams.rs` |
+//! | commands and options that Redis 7.4 or Valkey lacks | the resulting value, see `values.rs` |
 //! | other stream commands | the handler's `Stream::replacement` |
 //!
 //! Lookups here run inside the command's transaction and see its writes.

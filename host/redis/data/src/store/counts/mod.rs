@@ -1,6 +1,6 @@
 //! The exact counters of a single-writer backend: keys, expiries and data size by space.
 //!
-//! An embedded database commits them with the data (`embedded/ledger.rs`). If another program has written to it, a
+//! An embedded database commits them with the data (`../embedded/ledger.rs`). If another program has written to it, a
 //! background thread counts the keys as of startup, while later changes accumulate here.
 //!
 //! A key without an expiry is counted by its entry, and any other key by its row in `redis.expiries`. While no server

@@ -118,7 +118,7 @@ fn prelude(lua: &mut Lua) {
         }
     }
     let program =
-        lua.load(include_bytes!("library/prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
+        lua.load(include_bytes!("prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
     let helpers: [(&str, Function); 8] = [
         ("gsub", search::match_at),
         ("gsub", search::checked),

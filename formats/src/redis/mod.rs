@@ -8,21 +8,21 @@
 //!                                                                list: part = position u64, the element
 //!                                                                sorted set: part = member, score f64
 //!                                                                Bloom filter: see `bloom.rs`, and its blocks
-//!                                                                large string: see `redis/chunked.rs`
+//!                                                                large string: see `chunked.rs`
 //! family redis.scores    space u8, collection u64, score u64,    nothing
-//!                        member                                  hash, set: see `redis/order.rs`
+//!                        member                                  hash, set: see `order.rs`
 //! family redis.expiries  space u8, unix_ms u64, key              type u8, collection u64
 //! family redis.system    name                                    see below
 //!
 //! head   := form u8 = 1, flags u8, zero u16, longest u32, collection u64, count u64, [first u64, last u64], [bytes u64]
 //!         of a stream: the same without what is in brackets, then its state
-//!         of a small collection: see `redis/packed.rs`
+//!         of a small collection: see `packed.rs`
 //!         with a flag from 8 on: form = 3, written only where packed collections are allowed
 //! spaces := 16 x u8, [2u8]     system "spaces": which space each database has; the last byte allows packed
 //!                              collections, and makes releases without them refuse the database
 //! counts := seq u64, 16 x u64  system "counts": keys of each space, valid if `seq` is the last write before it
 //! sizes  := as counts          system "sizes": bytes of each space, written before the counts
-//! counters                     system "#" + number u8: see `redis/counters.rs`; they replace counts and sizes
+//! counters                     system "#" + number u8: see `counters.rs`; they replace counts and sizes
 //! next   := u64                system "next": no collection has this number or a higher one
 //! building := space u8         system "building" + collection u64: elements of a collection that has no head yet
 //! stale  := space u8, key      system "stale" + collection u64: a key whose popped elements may still have rows

@@ -5,7 +5,7 @@
 //! 2. Every change to a collection must save its head, even if the head is unchanged.
 //! 3. Effects are published after the commit. A failed transaction has none.
 //! 4. A transaction reads at a single time, [`Keyspace::now`]. Keys that expired by then are invisible;
-//!    `keyspace/expiry.rs` deletes them.
+//!    `expiry.rs` deletes them.
 
 use std::sync::Arc;
 
