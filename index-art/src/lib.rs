@@ -28,7 +28,7 @@
 //!    A writer whose check fails starts again from the root: another writer won the race.
 //! 6. A reader that starts after an insert returned loads every slot after it, so it follows the new path. One
 //!    that runs concurrently may still be in a replaced node: it sees that part of the tree as it was, which is
-//!    within what [`MemIndex`] promises. A cursor that kept its path validates it (see `cursor.rs`).
+//!    within what [`MemIndex`] promises. A cursor that kept its path validates it (see `cursor/mod.rs`).
 //! 7. Node locks are a fixed set of mutexes that nodes share by address; two are taken in the order of the
 //!    set, and under them only the arena's own lock is taken, so no cycle is possible.
 #![no_std]

@@ -3,7 +3,7 @@
 #[path = "flash/chip.rs"]
 #[expect(dead_code, reason = "power cuts are not used here")]
 mod chip;
-#[path = "../../../tests/tests/budget/counting.rs"]
+#[path = "../../../tests/engine/tests/budget/counting.rs"]
 #[expect(dead_code, reason = "only the peak is used here")]
 mod counting;
 

@@ -30,7 +30,7 @@
 //! | Failover | Two connection failures in a row, or a restart, start pre-votes at once. Voters that still hear the leader ignore them. | `store/failover.rs`, `group/contact.rs` |
 //! | Idle regions | One heartbeat per pair of stores replaces the regions' Raft heartbeats. | `store/idle.rs` |
 //! | MVCC GC | A region rejects reads below the safe point before it deletes old versions. It deletes faster when it falls behind. | `group/gc/mod.rs` |
-//! | Finding garbage | Background scans read only the SSTables with recent versions; the span of the expiring keys up to five times per GC lifetime. | `garbage.rs` |
+//! | Finding garbage | Background scans read only the SSTables with recent versions; the span of the expiring keys up to five times per GC lifetime. | `garbage/mod.rs` |
 //! | Freeing space | Disk pressure shortens the GC lifetime. A store compacts a region or a subrange once much of it is deleted. | `scheduler/gc.rs`, `store/reclaim.rs` |
 //! | Counting Redis keys | The entry that changes a key also stores the region's totals. | `group/counting.rs` |
 //! | Flushing Redis keys | A range tombstone in the region's state hides them; range deletes follow at the safe point. | `tombstones.rs`, `group/clear.rs`, `group/purge.rs` |

@@ -431,7 +431,7 @@ fn what_is_in_the_log_only_is_shown_by_check_and_what_is_cut_of_it_by_repair_too
 
 #[test]
 fn wal_dump_of_the_vectors() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/vectors/walfs");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat/vectors/walfs");
     let list: Json =
         serde_json::from_str(&fs::read_to_string(root.join("vectors.json")).expect("the vectors"))
             .expect("JSON");

@@ -124,7 +124,8 @@ fn number(value: &Json, path: &str) -> u64 {
 
 /// The names of the reference that are always there.
 fn reference_names() -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests/engine/stats_names/reference.txt");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/engine/tests/engine/stats_names/reference.txt");
     let text = fs::read_to_string(path).expect("the list of names");
     let names = text.lines().filter(|l| !l.starts_with('#') && !l.ends_with('?') && !l.contains(['*', '[']));
     names.map(str::to_owned).collect()
@@ -200,7 +201,7 @@ fn stats_of_a_running_process_have_every_name_with_the_numbers_of_its_workload()
 }
 
 #[test]
-#[cfg_attr(windows, ignore = "sends SIGINT; tests/windows.py sends Ctrl-C instead")]
+#[cfg_attr(windows, ignore = "sends SIGINT; tests/program/scripts/windows.py sends Ctrl-C instead")]
 fn ctrl_c_ends_a_workload_cleanly() {
     let dir = tempfile::tempdir().expect("a temporary directory");
     let db = dir.path().join("db").to_str().expect("text").to_owned();
@@ -236,7 +237,8 @@ fn ctrl_c_ends_a_workload_cleanly() {
 /// Names of the reference below lists, maps and rings: they are there once there is a level, a family, a hot key, a
 /// head.
 fn reference_names_of_parts() -> Vec<String> {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/tests/engine/stats_names/reference.txt");
+    let path =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/engine/tests/engine/stats_names/reference.txt");
     let text = fs::read_to_string(path).expect("the list of names");
     let is_of_part = |l: &&str| !l.starts_with('#') && (l.contains(['*', '[']) || l.contains("_ring."));
     text.lines().filter(is_of_part).map(|l| l.trim_end_matches('?').to_owned()).collect()

@@ -233,7 +233,7 @@ fn verify_shows_every_segment_and_ends_with_1_on_damage() {
 
 #[test]
 fn the_vectors_verify_as_what_they_are() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/vectors/walfs");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/compat/vectors/walfs");
     for (name, code) in [
         ("basic", 0),
         ("rotated", 0),

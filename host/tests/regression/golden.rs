@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 
 use crate::fixture::{Nodes, Server, files, ok, start_alone};
 
-const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/golden");
+const ARCHIVES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat/golden");
 
 pub fn unpack(name: &str, dir: &Path) {
     let status =

@@ -1,4 +1,4 @@
-//! A store below `Vfs` wrappers, and its conversion to files. `tests/tests/store.rs` opens it with `Db`.
+//! A store below `Vfs` wrappers, and its conversion to files. `tests/engine/tests/store.rs` opens it with `Db`.
 
 use nokv_core::vfs::IoErrorKind;
 use nokv_core::{Error, Result, Store, Vfs};
@@ -51,9 +51,10 @@ fn a_forwarding_wrapper_gives_the_same_results_and_the_same_image() {
 
 #[test]
 fn a_wrapper_reads_the_golden_images_without_changing_them() {
-    for image in
-        [&include_bytes!("v2.img")[..], include_bytes!("../../../../tests/golden/flash/firmware-256k.img")]
-    {
+    for image in [
+        &include_bytes!("v2.img")[..],
+        include_bytes!("../../../../tests/compat/golden/flash/firmware-256k.img"),
+    ] {
         let chip = Chip::with_image(image.to_vec());
         assert!(contents(&open_wrapped(&chip, Mode::Forwards).unwrap()) == contents(&open(&chip).unwrap()));
         assert!(chip.state().bytes == image);

@@ -10,7 +10,7 @@ use crate::wrapper::{Mode, Wrapper};
 use crate::{KIB, is_full_run, put};
 
 /// What the firmware of commit adea1254 left on its chip.
-const FIRMWARE: &[u8] = include_bytes!("../../../../tests/golden/flash/firmware-256k.img");
+const FIRMWARE: &[u8] = include_bytes!("../../../../tests/compat/golden/flash/firmware-256k.img");
 
 fn open_files<const W: usize, const E: usize>(chip: &Chip<W, 1, E>) -> Store<Wrapper<FlashVfs>> {
     let capacity = chip.state().bytes.len() as u64;

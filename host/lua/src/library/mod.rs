@@ -117,8 +117,7 @@ fn prelude(lua: &mut Lua) {
             Ok(())
         }
     }
-    let program =
-        lua.load(include_bytes!("prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
+    let program = lua.load(include_bytes!("prelude.lua"), LIBRARY_SOURCE).expect("the prelude is a program");
     let helpers: [(&str, Function); 8] = [
         ("gsub", search::match_at),
         ("gsub", search::checked),

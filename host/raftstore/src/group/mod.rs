@@ -22,7 +22,7 @@
 //! | reads | requests that wait for ReadIndex or for the disk | `reads.rs` |
 //! | applied state | the region's metadata and the applied index | `applied.rs` |
 //! | control duties | the TSO, scheduler and message bus | `duties.rs` |
-//! | background work | GC progress; load statistics | `gc.rs`, `counting.rs`, `purge.rs`, `stats.rs` |
+//! | background work | GC progress; load statistics | `gc/`, `counting.rs`, `purge.rs`, `stats.rs` |
 //!
 //! 1. The log holds the results of commands, never the commands. Applying an entry reads nothing and cannot be refused.
 //! 2. An entry records the term and index for which it was evaluated. Every replica skips an entry that ends up at

@@ -1,14 +1,14 @@
-//! Firmware that prints the RAM and code of the store that a feature `link-*` selects, on the driver of `tests/firmware`.
+//! Firmware that prints the RAM and code of the store that a feature `link-*` selects, on the driver of `tests/engine/firmware`.
 //!
 //! The store is a local variable, so heap and stack are all of its RAM. A store without a heap needs the same RAM for any
 //! number of keys, and stops after 1,000.
 #![no_std]
 #![no_main]
 
-#[path = "../../../firmware/examples/firmware/chip.rs"]
+#[path = "../../../engine/firmware/examples/firmware/chip.rs"]
 #[expect(dead_code, reason = "the watchdog is not used here")]
 mod chip;
-#[path = "../../../firmware/examples/firmware/memory.rs"]
+#[path = "../../../engine/firmware/examples/firmware/memory.rs"]
 mod memory;
 
 use nokv_bench_flash::{Direct, Ekv, Nokv, Sequential, Subject, key, value};

@@ -1,7 +1,7 @@
-//! `tests/parity/README.md` against the original's names and our tests.
+//! `tests/compat/parity/README.md` against the original's names and our tests.
 //!
 //! A row has one or more names of the original in its first cell, each in backticks.
-//! - Every name of `tests/parity/names.txt` (all public names of the original's reference texts) is in its section exactly
+//! - Every name of `tests/compat/parity/names.txt` (all public names of the original's reference texts) is in its section exactly
 //!   once, and the page has no other names.
 //! - Every row says what its names are here, and names tests that exist. Only in the section of distributed names may a row
 //!   say "none" and why, and have no test.
@@ -56,13 +56,16 @@ fn sections(page: &str) -> BTreeMap<String, Vec<Row>> {
 }
 
 fn page() -> BTreeMap<String, Vec<Row>> {
-    sections(&fs::read_to_string(root().join("tests/parity/README.md")).expect("tests/parity/README.md"))
+    sections(
+        &fs::read_to_string(root().join("tests/compat/parity/README.md"))
+            .expect("tests/compat/parity/README.md"),
+    )
 }
 
 fn names() -> Vec<(String, String)> {
     let mut section = String::new();
     let mut names = Vec::new();
-    for line in include_str!("../../../parity/names.txt").lines() {
+    for line in include_str!("../../../compat/parity/names.txt").lines() {
         if let Some(name) = line.strip_prefix('[') {
             section = name.trim_end_matches(']').to_owned();
         } else if !line.is_empty() && !line.starts_with('#') {

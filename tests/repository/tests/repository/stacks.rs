@@ -28,7 +28,10 @@ fn each_package_belongs_to_one_command() {
 fn every_selection_of_packages_resolves_the_same_features() {
     let all = tree(&["--workspace", "--all-features"]);
     let different: Vec<_> = tree(&["-p", FEATURES]).difference(&all).cloned().collect();
-    assert!(different.is_empty(), "enable the missing features in tests/features/Cargo.toml: {different:#?}");
+    assert!(
+        different.is_empty(),
+        "enable the missing features in tests/support/features/Cargo.toml: {different:#?}"
+    );
 }
 
 #[test]

@@ -14,7 +14,7 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("index-skiplist", "nokv-index-skiplist", 2),
     ("index-art", "nokv-index-art", 2),
     ("vfs-mem", "nokv-vfs-mem", 2),
-    ("tests/conformance", "nokv-conformance", 3),
+    ("tests/support/conformance", "nokv-conformance", 3),
     ("vfs-std", "nokv-vfs-std", 4),
     ("core/flash", "nokv-flash", 5),
     ("host/db", "nokv-db", 5),
@@ -35,14 +35,14 @@ pub(crate) const PACKAGES: &[(&str, &str, u8)] = &[
     ("host/backup", "nokv-backup", 13),
     ("host/cli", "nokv-cli", 14),
     ("host", "nokv", 15),
-    ("tests/kit", "nokv-testkit", 6),
-    ("tests/harness", "nokv-harness", 7),
-    ("tests", "nokv-tests", 8),
+    ("tests/support/kit", "nokv-testkit", 6),
+    ("tests/support/harness", "nokv-harness", 7),
+    ("tests/engine", "nokv-tests", 8),
     ("tests/cluster", "nokv-cluster-tests", 9),
     ("tests/redis", "nokv-redis-tests", 10),
-    ("tests/product", "nokv-product-tests", 16),
-    ("tests/pages", "nokv-pages", 16),
-    ("tests/features", "nokv-test-features", 17),
+    ("tests/program", "nokv-product-tests", 16),
+    ("tests/program/manual", "nokv-pages", 16),
+    ("tests/support/features", "nokv-test-features", 17),
     ("tests/repository", "nokv-repository-tests", 0),
 ];
 
@@ -51,7 +51,7 @@ const SHIMS: &[&str] =
     &["host/raftstore/shims/fxhash", "host/raftstore/shims/protobuf", "host/raftstore/shims/raft-proto"];
 
 /// Folders at the root that are no package.
-const OTHER_FOLDERS: &[&str] = &["docs", ".cargo", ".ci"];
+const OTHER_FOLDERS: &[&str] = &["docs", "tests", ".cargo", ".ci"];
 
 /// Files at the root.
 const FILES: &[&str] = &[
@@ -84,10 +84,10 @@ const SET_DEPENDENCIES: &[(&str, &str, &str)] = &[
     ("proptest", "formats", "round trips of every format"),
     ("proptest", "core", "readers against models"),
     ("proptest", "host/cli", "round trips of the text formats"),
-    ("proptest", "tests/features", "the features of its dependencies"),
+    ("proptest", "tests/support/features", "the features of its dependencies"),
     ("proptest", "host/redis", "pipelines and configuration files"),
     ("proptest", "host/redis/data", "packed values, scores, patterns"),
-    ("proptest", "tests", "laws and models"),
+    ("proptest", "tests/engine", "laws and models"),
 ];
 
 /// The files where unsafe code may stand, each with the reason at its top.
@@ -107,9 +107,9 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "tests/bench/examples/wal/floor.rs",
     "tests/bench/src/engines/lmdb.rs",
     // Counting allocators.
-    "tests/firmware/examples/firmware/memory.rs",
-    "tests/tests/budget/counting.rs",
-    "tests/tests/hostile/meter.rs",
+    "tests/engine/firmware/examples/firmware/memory.rs",
+    "tests/engine/tests/budget/counting.rs",
+    "tests/engine/tests/hostile/meter.rs",
     "vfs-std/src/exclusive.rs",
     "vfs-std/src/map.rs",
     "vfs-std/src/sys/windows/api.rs",
@@ -122,11 +122,8 @@ pub(crate) fn root() -> PathBuf {
 
 /// The folders at the root that contain packages.
 pub(crate) fn source_folders() -> Vec<PathBuf> {
-    PACKAGES
-        .iter()
-        .filter(|(folder, ..)| !folder.contains('/'))
-        .map(|(folder, ..)| root().join(folder))
-        .collect()
+    let names: BTreeSet<&str> = PACKAGES.iter().filter_map(|(folder, ..)| folder.split('/').next()).collect();
+    names.into_iter().map(|name| root().join(name)).collect()
 }
 
 /// The names at the root that Git tracks. Empty in an unpacked archive, or without Git.
@@ -397,8 +394,8 @@ fn set_dependencies_are_declared_where_the_table_says() {
 #[test]
 fn every_declared_dependency_is_used() {
     let mut unused = Vec::new();
-    // `tests/features` has no code: it declares dependencies to enable their features.
-    for (folder, _, _) in PACKAGES.iter().filter(|(folder, _, _)| *folder != "tests/features") {
+    // `tests/support/features` has no code: it declares dependencies to enable their features.
+    for (folder, _, _) in PACKAGES.iter().filter(|(folder, _, _)| *folder != "tests/support/features") {
         // `nokv-lite` has the sources of `nokv-db`.
         let base = root().join(folder.trim_end_matches("/lite"));
         let code_below = |parts: &[&str]| -> Vec<String> {
@@ -409,7 +406,7 @@ fn every_declared_dependency_is_used() {
         // Examples in the docs are tests, too.
         let mut docs: Vec<String> = rust_files(&base.join("src")).iter().map(|f| read(f)).collect();
         // This package compiles the examples of the manual.
-        if *folder == "tests/pages" {
+        if *folder == "tests/program/manual" {
             let pages = std::fs::read_dir(root().join("docs")).unwrap().map(|entry| entry.unwrap().path());
             docs.extend(
                 pages.filter(|page| page.extension().is_some_and(|ext| ext == "md")).map(|page| read(&page)),
@@ -420,7 +417,8 @@ fn every_declared_dependency_is_used() {
             let in_tests = tests.iter().any(|code| names_crate(code, &name))
                 || (only_tests && docs.iter().any(|text| names_crate(text, &name)));
             // The suites are the product of the package of tests.
-            if !in_sources && !(in_tests && (only_tests || ["tests", "tests/redis"].contains(folder))) {
+            if !in_sources && !(in_tests && (only_tests || ["tests/engine", "tests/redis"].contains(folder)))
+            {
                 unused.push(format!("{folder}: {name}"));
             }
         }
@@ -481,6 +479,7 @@ fn the_lints_are_shared() {
         ("rust", "missing_docs"),
         ("clippy", "disallowed_types"),
         ("clippy", "disallowed_methods"),
+        ("clippy", "self_named_module_files"),
     ] {
         assert_eq!(lints[group][lint].as_str(), Some("deny"), "{lint}");
     }
@@ -510,8 +509,8 @@ fn the_lints_are_shared() {
 #[test]
 fn unsafe_stands_in_named_files_only() {
     let mut found = BTreeSet::new();
-    for (folder, _, _) in PACKAGES {
-        for path in rust_files(&root().join(folder)) {
+    for folder in source_folders() {
+        for path in rust_files(&folder) {
             let text = read(&path);
             let code = code_of(&text);
             let lifts = ["allow(unsafe_code", "expect(unsafe_code"].iter().any(|lint| code.contains(lint));

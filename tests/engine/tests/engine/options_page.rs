@@ -1,0 +1,36 @@
+//! The configuration page matches the option table. `NOKV_BLESS=1` regenerates it.
+
+use std::path::Path;
+
+#[test]
+fn the_page_is_made_from_the_table() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let page = nokv_db::options_page();
+    if std::env::var_os("NOKV_BLESS").is_some() {
+        std::fs::write(&path, &page).unwrap();
+    }
+    let stored = std::fs::read_to_string(&path).unwrap_or_default();
+    assert!(
+        stored == page,
+        "docs/configuration.md does not match the option table: run this test with NOKV_BLESS=1"
+    );
+}
+
+#[test]
+fn every_option_stands_in_the_page_once() {
+    let page = nokv_db::options_page();
+    for field in nokv_db::OPTION_FIELDS {
+        let rows = page.lines().filter(|line| line.starts_with(&format!("| `{}` |", field.name)));
+        assert_eq!(rows.count(), 1, "{}", field.name);
+    }
+}
+
+#[test]
+fn options_are_called_what_the_table_says() {
+    let (_, section) = include_str!("../../../compat/parity/README.md").split_once("\n## Options\n").unwrap();
+    let section = section.split("\n## ").next().unwrap();
+    for field in nokv_db::OPTION_FIELDS.iter().filter(|field| !field.original.is_empty()) {
+        let row = format!("\n| `{}` | `{}` |", field.original, field.name);
+        assert!(section.contains(&row), "the parity page lacks {row}");
+    }
+}
