@@ -10,7 +10,7 @@
 //!    compaction, segments by rotation, the manifest and `CURRENT` by a rewrite. Both formats may coexist.
 //! 4. Write the new format only when an option enables it, so that a downgrade stays possible until then. Change the
 //!    default one minor version later.
-//! 5. In the same commit, add golden files in a new directory `tests/golden/vN` (written with `NOKV_GOLDEN=write`), a
+//! 5. In the same commit, add golden files in a new directory `tests/compat/golden/vN` (written with `NOKV_GOLDEN=write`), a
 //!    test that opens them, and a fuzz target for the decoder. Never rewrite existing golden files.
 //!
 //! `walfs` segments and index files must stay compatible with the original NoKV. A change to them needs a new kind of

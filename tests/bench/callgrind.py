@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from servers import Failure
+from resp import Failure
 from workloads import output_of
 
 ALLOCATORS = {"malloc", "calloc", "realloc", "posix_memalign", "aligned_alloc", "memalign"}

@@ -18,12 +18,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parent / "redis"))
-sys.path.append(str(Path(__file__).resolve().parents[1] / "apps"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "support/python"))
 
 from callgrind import Callgrind
-from resp import Client, ReplyError
+from resp import Failure, ReplyError, TextClient, encode
 from run import program
-from servers import Failure, RedisServer, unwind_on_sigterm
+from servers import RedisServer, unwind_on_sigterm
 from workloads import COMMANDS, RANDOM, SAME, VALUE
 
 HERE = Path(__file__).resolve().parent
@@ -44,11 +44,10 @@ def requests(words: list[str], numbers: Iterable[int]) -> Iterator[bytes]:
     for number in numbers:
         text = "\n".join(words).replace(VALUE, "v" * 100).replace(RANDOM, SAME, 1).replace(SAME, f"{number:012}")
         for command in re.sub(RANDOM, lambda _: f"{rng.randrange(KEYS):012}", text).split("\n;\n"):
-            parts = command.encode().split(b"\n")
-            yield b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
+            yield encode(command.split("\n"))
 
 
-def send(client: Client, commands: list[bytes]) -> None:
+def send(client: TextClient, commands: list[bytes]) -> None:
     """Sends each pipeline in one write and awaits its replies, so that the server's batches are always the same."""
     for first in range(0, len(commands), PIPELINE):
         pipeline = commands[first : first + PIPELINE]
@@ -62,7 +61,7 @@ def run_redis(nokv: str, name: str, callgrind: Callgrind, folder: Path) -> int:
     with contextlib.ExitStack() as stack:
         command = [*callgrind.command, nokv, "redis", "--workdir", folder / "db", "--memory", "2GiB"]
         server = RedisServer(stack, command, folder / "server.log")
-        client = stack.enter_context(Client(server.port))
+        client = stack.enter_context(TextClient(server.port))
         send(client, list(requests(FILLS.get(name, COMMANDS[name]), range(KEYS))))
         callgrind.start(server.child.pid)
         send(client, commands)

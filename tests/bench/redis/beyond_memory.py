@@ -15,15 +15,15 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from subprocess import SubprocessError
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "apps"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import workloads
 from disk_load import KEY, KEY_BYTES, Writer, disk_bytes, drop_page_cache, random_keys, settle, usage
 from measure import Target, measure
 from memory_cap import MIB, MemoryCap, heap_mib, sampling
-from resp import Client, ReplyError
+from resp import Failure, ReplyError, TextClient
 from run import program
-from servers import Cluster, Failure, RedisServer, unwind_on_sigterm
+from servers import Cluster, RedisServer, unwind_on_sigterm
 
 Rows = Iterator[tuple[str, float]]
 
@@ -86,7 +86,7 @@ def crash(name: str, args: argparse.Namespace, server: RedisServer, db: Path) ->
     drop_page_cache(db)
     server.start()
     server.wait_ready()
-    with Client(server.port, workloads.TIMEOUT_SECONDS) as client:
+    with TextClient(server.port, workloads.TIMEOUT_SECONDS) as client:
         count = client.call("DBSIZE")
         yield "MiB read after `kill -9`, until `DBSIZE` answers", usage(server).read_bytes / MIB
         # The hot key is one more. Kvrocks counts only on `DBSIZE SCAN`.

@@ -14,8 +14,8 @@ from pathlib import Path
 
 from measure import Work
 from memory_cap import MIB, counter
-from resp import Client
-from servers import Failure, Process
+from resp import Failure, TextClient
+from servers import Process
 
 # The keys that valkey-benchmark reads as `k:__rand_int__`.
 KEY = b"k:%012d"
@@ -53,7 +53,7 @@ class Writer:
     def send(self, batches: Iterable[list[int]]) -> int:
         command = b"*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%%s\r\n" % (KEY_BYTES, KEY, self.value_bytes)
         total = in_flight = 0
-        with Client(self.port, 120) as client:
+        with TextClient(self.port, 120) as client:
             # The replies are read one pipeline late, so that the server works while the next one is built.
             for batch in itertools.chain(batches, [[]]):
                 client.socket.sendall(b"".join([command % (n, random.randbytes(self.value_bytes)) for n in batch]))

@@ -15,21 +15,16 @@ import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "apps"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
-from resp import Client
-from servers import Cluster, Failure, unwind_on_sigterm
+from resp import Failure, TextClient, encode
+from servers import Cluster, unwind_on_sigterm
 
 PIPELINE = 500
 BYSTANDER_KEYS = 1000
 
 
-def encode(*words: object) -> bytes:
-    parts = [str(word).encode() for word in words]
-    return b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts)
-
-
-def pipeline(client: Client, commands: Sequence[bytes]) -> None:
+def pipeline(client: TextClient, commands: Sequence[bytes]) -> None:
     client.socket.sendall(b"".join(commands))
     for _ in commands:
         client.read()
@@ -40,12 +35,12 @@ def fill(port: int, keys: int, at: int) -> None:
         for number in range(first, min(first + PIPELINE, keys)):
             key = f"e:{number:012}"
             if number % 10:
-                yield encode("SET", key, "x" * 64, "EXAT", at)
+                yield encode(["SET", key, "x" * 64, "EXAT", at])
             else:
-                yield encode("HSET", key, "a", 1, "b", 2, "c", 3)
-                yield encode("EXPIREAT", key, at)
+                yield encode(["HSET", key, "a", 1, "b", 2, "c", 3])
+                yield encode(["EXPIREAT", key, at])
 
-    with Client(port) as client:
+    with TextClient(port) as client:
         for first in range(0, keys, PIPELINE):
             pipeline(client, list(commands(first)))
 
@@ -60,11 +55,11 @@ class Bystander(threading.Thread):
         self.stop = threading.Event()
 
     def run(self) -> None:
-        with Client(self.port) as client:
+        with TextClient(self.port) as client:
             while not self.stop.is_set():
                 keys = [f"b:{self.number}:{(self.done + n) % BYSTANDER_KEYS}" for n in range(self.depth)]
-                pipeline(client, [encode("SET", key, "x" * 64) for key in keys])
-                pipeline(client, [encode("GET", key) for key in keys])
+                pipeline(client, [encode(["SET", key, "x" * 64]) for key in keys])
+                pipeline(client, [encode(["GET", key]) for key in keys])
                 self.done += 2 * self.depth
 
 
@@ -76,7 +71,7 @@ def rate(bystanders: Sequence[Bystander], seconds: float) -> float:
     return (sum(one.done for one in bystanders) - before) / (time.monotonic() - began)
 
 
-def expired(client: Client) -> int:
+def expired(client: TextClient) -> int:
     lines = str(client.call("INFO", "stats")).splitlines()
     return next(int(line.split(":")[1]) for line in lines if line.startswith("expired_keys:"))
 
@@ -116,7 +111,7 @@ def main() -> int:
         time.sleep(1)
         before = rate(bystanders, args.seconds)
         time.sleep(max(0, at - time.time()))
-        client = stack.enter_context(Client(port))
+        client = stack.enter_context(TextClient(port))
         during = [rate(bystanders, 1)]
         while (gone := expired(client)) < args.keys and len(during) < args.timeout:
             during.append(rate(bystanders, 1))

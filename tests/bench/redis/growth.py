@@ -16,12 +16,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "apps"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
-from expiry import encode, pipeline
+from expiry import pipeline
 from families import FAMILIES, Family, Probe
-from resp import Client, ReplyError
-from servers import Cluster, Failure, Process, RedisServer, unwind_on_sigterm
+from resp import Failure, ReplyError, TextClient, encode
+from servers import Cluster, Process, RedisServer, unwind_on_sigterm
 
 PIPELINE = 200
 # A probe ends after so many calls, or after so much CPU time and at least three calls.
@@ -42,13 +42,13 @@ class Cost:
 
 def commands(template: str, size: int, i: int = 0, **more: int) -> list[bytes]:
     text = template.format(n=size, i=i, j=i + size, down=999_999_999 - i, **more)
-    return [encode(*command.split()) for command in text.split(";") if command]
+    return [encode(command.split()) for command in text.split(";") if command]
 
 
 class Database:
     """A new server or cluster with the data of one family."""
 
-    def __init__(self, client: Client, processes: Sequence[Process], family: Family, size: int) -> None:
+    def __init__(self, client: TextClient, processes: Sequence[Process], family: Family, size: int) -> None:
         self.client, self.processes, self.family, self.size = client, processes, family, size
         self.churned = 0
         self.calls = itertools.count()
@@ -104,7 +104,7 @@ def database(nokv: str, is_cluster: bool, family: Family, size: int) -> Iterator
             cluster.wait_healthy()
         else:
             server = RedisServer(stack, [nokv, "redis", "--workdir", folder / "db"], folder / "server.log")
-        yield Database(stack.enter_context(Client(server.port)), [server, *nodes], family, size)
+        yield Database(stack.enter_context(TextClient(server.port)), [server, *nodes], family, size)
 
 
 def measure(args: argparse.Namespace, family: Family, size_factor: int, churn_factor: int) -> list[Cost]:

@@ -19,13 +19,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "apps"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 from disk_load import KEY, KEY_BYTES
 from memory_cap import MIB, counter, heap_mib, sampling
-from resp import Client, ReplyError
+from resp import Failure, ReplyError, TextClient
 from run import program
-from servers import Cluster, Failure, Process, free_port, unwind_on_sigterm
+from servers import Cluster, Process, free_port, unwind_on_sigterm
 from steady_writes import Loader, SteadyWrites
 
 LOAD_STEP_BYTES = 64 * MIB
@@ -198,7 +198,7 @@ class Run:
             if wrong := self.loader.wrong_keys(expected):
                 raise Failure(f"{len(wrong)} of {len(expected)} {what} are lost or wrong, such as {wrong[:5]}")
             self.say(f"verified all {len(expected)} {what}")
-        with Client(self.gateway.port, 300) as client:
+        with TextClient(self.gateway.port, 300) as client:
             count, least = client.call("DBSIZE"), self.keys + len(acknowledged)
         # A failed write may have been applied.
         if count not in range(least, least + len(self.steady.errors) + 1):

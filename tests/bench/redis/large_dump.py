@@ -16,12 +16,14 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "move"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "redis/move"))
 
 import dataset
 from dataset import DATABASES, DAY_MS, Command, Contents
 from memory_cap import MIB, MemoryCap, heap_mib, sampling
-from servers import Client, Error, Failure, Process, Servers, free_ports, wait_for
+from resp import Client, Error, Failure
+from servers import Process, RedisServer, Servers, wait_for
 
 KINDS = ["hash", "list", "set", "zset", "stream"]
 # Collections with this prefix are read in pages. Each has this share of the dump.
@@ -165,17 +167,18 @@ def compare(source: Client, copy: Client) -> int:
 def run(args: argparse.Namespace, servers: Servers, cap: MemoryCap) -> Iterator[str]:
     """Yields the result of each step."""
 
-    def start(name: str, command: Sequence[object], port: int = 0) -> Process:
+    def new_log(name: str) -> Path:
         (servers.folder / name).mkdir()
-        process = Process([*command, "--port", port] if port else command, servers.folder / name, port)
-        servers.callback(process.kill)
-        return process
+        return servers.folder / name / "log"
 
-    def connect(server: Process) -> Client:
+    def start(name: str, command: Sequence[object]) -> RedisServer:
+        return RedisServer(servers, command, new_log(name), wait=False)
+
+    def connect(server: RedisServer) -> Client:
         wait_for(server.answers, f"{server.folder.name} to answer", TIMEOUT_SECONDS)
         return servers.enter_context(Client(server.port, timeout=TIMEOUT_SECONDS))
 
-    redis = start("redis", [args.redis, "--bind", "127.0.0.1", "--save", ""], *free_ports(1))
+    redis = start("redis", [args.redis, "--bind", "127.0.0.1", "--save", ""])
     source, dump, db = connect(redis), redis.folder / "dump.rdb", servers.folder / "db"
     fill(source, args.megabytes * 10**6, args.seed)
     source.must("SAVE")
@@ -185,7 +188,8 @@ def run(args: argparse.Namespace, servers: Servers, cap: MemoryCap) -> Iterator[
     yield f"Redis {source.info('server')['redis_version']} wrote a dump of {dump.stat().st_size / 1e6:,.0f} MB"
 
     if args.by == "import":
-        importer = start("import", cap.wrap([servers.nokv, "import", "--workdir", db, "--format", "rdb", dump]))
+        command = cap.wrap([servers.nokv, "import", "--workdir", db, "--format", "rdb", dump])
+        importer = Process(servers, command, new_log("import"))
         with sampling(lambda: heap_mib(importer.child.pid)) as heap:
             if importer.child.wait():
                 importer.check_running()
@@ -193,7 +197,7 @@ def run(args: argparse.Namespace, servers: Servers, cap: MemoryCap) -> Iterator[
     else:
         db.mkdir()
         dump.rename(db / dump.name)
-    nokv = start("nokv", cap.wrap([servers.nokv, "redis", "--workdir", db, *cap.fallback_flags()]), *free_ports(1))
+    nokv = start("nokv", cap.wrap([servers.nokv, "redis", "--workdir", db, *cap.fallback_flags()]))
     with sampling(lambda: heap_mib(nokv.child.pid)) as heap:
         copy = connect(nokv)
         heap.append(heap_mib(nokv.child.pid))

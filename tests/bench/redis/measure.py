@@ -7,8 +7,8 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import astuple, dataclass
 
-from resp import Client
-from servers import Failure, Process
+from resp import Failure, TextClient
+from servers import Process
 
 BYSTANDER_KEY = "bystander"
 BYSTANDER_PAUSE_SECONDS = 0.005
@@ -40,7 +40,7 @@ class Sample:
     bystander_ms: float
 
 
-def longest_get_ms(client: Client, stop: threading.Event) -> float:
+def longest_get_ms(client: TextClient, stop: threading.Event) -> float:
     longest = 0.0
     while True:
         start = time.monotonic()
@@ -54,7 +54,7 @@ def longest_get_ms(client: Client, stop: threading.Event) -> float:
 def measure(target: Target, load: Callable[[], Work]) -> Sample:
     """Runs `load` while another client reads a key that the load does not use."""
     stop = threading.Event()
-    with Client(target.port) as client, ThreadPoolExecutor(1) as pool:
+    with TextClient(target.port) as client, ThreadPoolExecutor(1) as pool:
         client.call("SET", BYSTANDER_KEY, 1)
         bystander = pool.submit(longest_get_ms, client, stop)
         cpu = -sum(process.cpu_seconds() for process in target.processes)

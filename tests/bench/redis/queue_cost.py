@@ -13,8 +13,10 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from resp import Client
-from servers import Cluster, Failure, RedisServer, unwind_on_sigterm
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
+
+from resp import Failure, TextClient
+from servers import Cluster, RedisServer, unwind_on_sigterm
 
 WORKERS = 16
 JOBS_PER_WORKER = 150
@@ -40,7 +42,7 @@ def keys(*names: str) -> list[str]:
 
 
 def work(port: int) -> None:
-    with Client(port) as client:
+    with TextClient(port) as client:
         for _ in range(JOBS_PER_WORKER):
             job = client.call("EVAL", TAKE, 3, *keys("wait", "active", "events"), PREFIX)
             client.call("EVAL", FINISH, 3, *keys("active", "completed", "events"), PREFIX, job)
@@ -63,7 +65,7 @@ def main() -> None:
         cluster = Cluster(stack, os.path.abspath(sys.argv[1]), Path(folder))
         cluster.wait_healthy()
         gateways = [cluster.gateway(f"gateway{nth}") for nth in (1, 2)]
-        client, jobs = stack.enter_context(Client(gateways[0].port)), 3 * WORKERS * JOBS_PER_WORKER
+        client, jobs = stack.enter_context(TextClient(gateways[0].port)), 3 * WORKERS * JOBS_PER_WORKER
         for first in range(1, jobs, 100):
             data = [os.urandom(500).hex() for _ in range(100)]
             client.call("EVAL", ADD, 1, *keys("wait"), PREFIX, first, first + 99, *data)

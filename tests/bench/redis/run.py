@@ -22,13 +22,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[2] / "apps"))
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import workloads
 from measure import Sample, Target, summarize
 from report import Table
-from resp import ReplyError
-from servers import Cluster, Failure, RedisServer, unwind_on_sigterm
+from resp import Failure, ReplyError
+from servers import Cluster, RedisServer, unwind_on_sigterm
 
 
 @dataclass

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from disk_load import KEY
 from memory_cap import MIB
-from resp import Client, ReplyError
+from resp import ReplyError, TextClient
 
 CONNECTIONS = 4
 BATCH_BYTES = 800_000
@@ -35,7 +35,7 @@ class Loader:
 
         def send(first: int) -> None:
             pairs = (((KEY % n).decode(), self.value(n)) for n in numbers[first : first + size])
-            with Client(self.port, 120) as client:
+            with TextClient(self.port, 120) as client:
                 client.call("MSET", *itertools.chain.from_iterable(pairs))
 
         with ThreadPoolExecutor(CONNECTIONS) as pool:
@@ -44,7 +44,7 @@ class Loader:
     def wrong_keys(self, expected: Sequence[tuple[str, int]]) -> list[str]:
         """Takes pairs of a key and the number of its value. Returns the keys that are missing or differ."""
         wrong = []
-        with Client(self.port) as client:
+        with TextClient(self.port) as client:
             for first in range(0, len(expected), 200):
                 batch = expected[first : first + 200]
                 values = client.call("MGET", *(key for key, _ in batch))
@@ -81,7 +81,7 @@ class SteadyWrites:
     def run(self, connection: int) -> None:
         while not self.stop.wait(self.interval):
             try:
-                with Client(self.loader.port) as client:
+                with TextClient(self.loader.port) as client:
                     while not self.stop.is_set():
                         due = time.monotonic() + self.interval
                         self.write(connection, client)
@@ -89,7 +89,7 @@ class SteadyWrites:
             except (OSError, ReplyError) as error:
                 self.errors.append(str(error))
 
-    def write(self, connection: int, client: Client) -> None:
+    def write(self, connection: int, client: TextClient) -> None:
         with self.lock:
             number = next(self.numbers)
             self.waiting_since.setdefault(connection, time.monotonic())

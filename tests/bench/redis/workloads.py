@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from measure import Sample, Target, Work, measure
-from resp import Client
-from servers import Failure, dependencies
+from resp import Failure, TextClient
+from servers import dependencies
 
 # Placeholders of valkey-benchmark: a random number of 12 digits, the same number throughout a sequence, and a value.
 RANDOM, SAME, VALUE = "__rand_int__", "__rand_1st__", "__data__"
@@ -91,7 +91,7 @@ def repeat(target: Target, load: Load, words: Sequence[str], keys: int) -> Sampl
 def leaderboard(target: Target, load: Load) -> dict[str, Sample]:
     """Raises a player's score, reads a player's score or rank, and reads the top ten."""
     key, scores = f"leaderboard:{uuid.uuid4()}", random.Random(1)
-    with Client(target.port) as client:
+    with TextClient(target.port) as client:
         for first in range(0, PLAYERS, 1000):
             pairs = [(scores.randrange(100_000), f"{player:012}") for player in range(first, first + 1000)]
             client.call("ZADD", key, *(word for pair in pairs for word in pair))
@@ -119,7 +119,7 @@ def bullmq(target: Target, load: Load) -> dict[str, Sample]:
 def sunionstore(target: Target, load: Load) -> dict[str, Sample]:
     """One SUNIONSTORE of two disjoint sets. An operation is a member of the result."""
     prefix = f"union:{uuid.uuid4()}:"
-    with Client(target.port, TIMEOUT_SECONDS) as client:
+    with TextClient(target.port, TIMEOUT_SECONDS) as client:
         for batch, first in enumerate(range(0, load.members, 1000)):
             members = range(first, min(first + 1000, load.members))
             client.call("SADD", prefix + "ab"[batch % 2], *(f"member:{member}" for member in members))

@@ -7,18 +7,21 @@ write fails or is lost, or if no snapshot was needed. It prints the longest paus
 """
 
 import argparse
+import contextlib
 import os
-import random
 import re
 import shutil
-import socket
-import subprocess
 import sys
 import tempfile
 import threading
 import time
 import urllib.request
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
+
+from resp import Client, Failure
+from servers import Process, RedisServer, admin, free_port, unwind_on_sigterm
 
 NODES = (1, 2, 3)
 # One writer for each region. The ballast goes into the first.
@@ -27,23 +30,12 @@ BALLAST_VALUE_BYTES = 100_000
 BALLAST_KEYS = 100
 
 
-class Redis:
-    def __init__(self, port: int) -> None:
-        self.stream = socket.create_connection(("127.0.0.1", port), 120).makefile("rwb")
-
-    def ask(self, *words: bytes) -> bytes:
-        """Returns the first line of the reply."""
-        self.stream.write(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%s\r\n" % (len(w), w) for w in words))
-        self.stream.flush()
-        return self.stream.readline().rstrip()
-
-
 class Writer(threading.Thread):
     """Increments one key. Each reply must be the next number, so a lost or repeated write shows."""
 
     def __init__(self, port: int, key: str) -> None:
         super().__init__(daemon=True)
-        self.redis, self.key = Redis(port), key.encode()
+        self.redis, self.key = Client(port), key.encode()
         self.count, self.longest = 0, 0.0
         self.failure: str | None = None
         self.must_stop = False
@@ -52,61 +44,41 @@ class Writer(threading.Thread):
         while not self.must_stop:
             begun = time.monotonic()
             try:
-                reply = self.redis.ask(b"INCR", self.key)
+                reply = self.redis.call("INCR", self.key)
             except OSError as error:
-                reply = str(error).encode()
+                reply = error
             self.longest = max(self.longest, time.monotonic() - begun)
-            if reply != b":%d" % (self.count + 1):
+            if reply != self.count + 1:
                 self.failure = f"write {self.count + 1} of {self.key!r}: {reply!r}"
                 return
             self.count += 1
             time.sleep(0.005)
 
 
-def free_ports(count: int) -> list[int]:
-    """Ports below the range of outgoing connections, so that they are still free at a restart."""
-    ports: set[int] = set()
-    while len(ports) < count:
-        port = random.randrange(21000, 32000)
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        ports.add(port)
-    return list(ports)
+class Cluster(contextlib.ExitStack):
+    """Nodes that serve metrics, and restart from their directories alone."""
 
-
-class Cluster:
     def __init__(self, nokv: str, folder: Path, snapshot_rate: int) -> None:
+        super().__init__()
         self.nokv, self.folder, self.snapshot_rate = nokv, folder, snapshot_rate
-        self.redis_port, *ports = free_ports(1 + 2 * len(NODES))
-        self.address = {n: f"127.0.0.1:{ports.pop()}" for n in NODES}
-        self.metrics = {n: f"127.0.0.1:{ports.pop()}" for n in NODES}
+        self.address = {n: f"127.0.0.1:{free_port()}" for n in NODES}
+        self.metrics = {n: f"127.0.0.1:{free_port()}" for n in NODES}
         self.all = ",".join(self.address.values())
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
-
-    def spawn(self, name: str, *args: str) -> None:
-        with (self.folder / f"{name}.log").open("ab") as log:
-            self.running[name] = subprocess.Popen([self.nokv, *args], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+        self.running: dict[int, Process] = {}
 
     def start(self, n: int, *flags: str) -> None:
         usual = ["--metrics-addr", self.metrics[n], "--snapshot-rate", str(self.snapshot_rate)]
-        self.spawn(f"n{n}", "serve", "--workdir", str(self.folder / f"n{n}"), *usual, *flags)
+        command = [self.nokv, "serve", "--workdir", self.folder / f"n{n}", *usual, *flags]
+        self.running[n] = Process(self, command, self.folder / f"n{n}.log")
 
     def stop(self, n: int) -> None:
-        node = self.running.pop(f"n{n}")
-        node.terminate()
-        if node.wait() != 0:
-            sys.exit(f"node {n} exited with code {node.returncode}")
+        if code := self.running.pop(n).stop():
+            sys.exit(f"node {n} exited with code {code}")
 
     def admin(self, *args: str) -> None:
-        command = [self.nokv, "cluster", *args, "--timeout", "10m", "--pd-addr", self.all]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        if done.returncode != 0:
-            sys.exit(f"nokv cluster {args[0]}: {done.stdout}{done.stderr}")
+        admin(self.nokv, self.all, *args, "--timeout", "10m")
 
-    def form(self) -> Redis:
+    def form(self) -> RedisServer:
         for n in NODES:
             peers = [f"--peer={other}={self.address[other]}" for other in NODES if other != n]
             self.start(n, "--store-id", str(n), "--addr", self.address[n], *peers)
@@ -114,13 +86,7 @@ class Cluster:
         for prefix in PREFIXES[1:]:
             self.admin("split", prefix)
         self.admin("status", "--wait")
-        self.spawn("redis", "redis", "--pd-addr", self.all, "--addr", f"127.0.0.1:{self.redis_port}")
-        for _ in range(600):
-            try:
-                return Redis(self.redis_port)
-            except OSError:
-                time.sleep(0.1)
-        sys.exit("the Redis server does not start")
+        return RedisServer(self, [self.nokv, "redis", "--pd-addr", self.all], self.folder / "redis.log")
 
     def snapshot_bytes(self, n: int) -> int:
         opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -130,8 +96,9 @@ class Cluster:
 
 
 def campaign(cluster: Cluster, rounds: int, missed_bytes: int) -> None:
-    ballast = cluster.form()
-    writers = [Writer(cluster.redis_port, f"{prefix}:count") for prefix in PREFIXES]
+    gateway = cluster.form()
+    ballast = Client(gateway.port)
+    writers = [Writer(gateway.port, f"{prefix}:count") for prefix in PREFIXES]
     for writer in writers:
         writer.start()
     longest, snapshots = 0.0, 0
@@ -140,9 +107,7 @@ def campaign(cluster: Cluster, rounds: int, missed_bytes: int) -> None:
             cluster.stop(n)
             if n == NODES[number % len(NODES)]:
                 for i in range(missed_bytes // BALLAST_VALUE_BYTES):
-                    reply = ballast.ask(b"SET", b"b:%d" % (i % BALLAST_KEYS), os.urandom(BALLAST_VALUE_BYTES))
-                    if reply != b"+OK":
-                        sys.exit(f"a write failed: {reply!r}")
+                    ballast.must("SET", b"b:%d" % (i % BALLAST_KEYS), os.urandom(BALLAST_VALUE_BYTES))
                 # The leader keeps its log for a follower until it has missed several heartbeats.
                 time.sleep(4)
             cluster.start(n)
@@ -180,12 +145,12 @@ def main() -> None:
     folder = Path(tempfile.mkdtemp(prefix="nokv-restarts-"))
     cluster = Cluster(str(Path(args.nokv).resolve()), folder, args.snapshot_rate)
     print(f"logs and data are in {folder}, which stays after a failure", flush=True)
+    unwind_on_sigterm()
     try:
-        campaign(cluster, args.rounds, args.missed_bytes)
-    finally:
-        for process in cluster.running.values():
-            process.kill()
-            process.wait()
+        with cluster:
+            campaign(cluster, args.rounds, args.missed_bytes)
+    except Failure as failure:
+        sys.exit(str(failure))
     shutil.rmtree(folder)
 
 

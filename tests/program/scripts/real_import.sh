@@ -70,6 +70,7 @@ say() { printf '%-34s %s\n' "$1" "$2"; }
 mib() { awk -v b="$1" 'BEGIN { printf "%.1f MiB", b / 1048576 }'; }
 bytes_of() { du -sb --apparent-size "$1" | cut -f1; }
 json_field() { python3 -c 'import json, sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
+published() { "$NOKV" stats --workdir "$1" --json | python3 -c 'import json, sys; print(json.load(sys.stdin)["engine"]["seqs"]["published"])'; }
 seconds() { date +%s.%N; }
 took() { awk -v a="$1" -v b="$(seconds)" 'BEGIN { printf "%.2f s", b - a }'; }
 
@@ -81,7 +82,8 @@ say "directory" "$(mib "$(bytes_of "$db")"), of it the log $(mib "$(bytes_of "$d
 start=$(seconds)
 "$NOKV" export --workdir "$db" --format jsonl >"$work/export"
 say "export" "$(took "$start")"
-say "export against the file" "$(python3 "$compare" "$file" "$field" -1 <"$work/export")"
+result=$(python3 "$compare" "$file" "$field" -1 <"$work/export")
+say "export against the file" "$result"
 
 # get and scan give what the export gave.
 python3 - "$NOKV" "$db" "$work/export" <<'PY'
@@ -117,16 +119,19 @@ import=$!
 exec 3>"$work/pipe"
 head -c $(($(stat -c %s "$file") * 3 / 4)) "$file" >&3 &
 feeder=$!
-until [ -e "$killed/CURRENT" ] && [ "$("$NOKV" stats --workdir "$killed" --json 2>/dev/null | json_field published_seq 2>/dev/null || echo 0)" -gt 1000 ]; do
-  kill -0 "$import"
+for _ in $(seq 300); do
+  [ "$(published "$killed" 2>/dev/null || echo 0)" -le 1000 ] || break
+  sleep 0.1
 done
 kill -9 "$import"
 exec 3>&-
 wait "$import" "$feeder" 2>/dev/null || true
-count=$("$NOKV" stats --workdir "$killed" --json | json_field published_seq)
+count=$(published "$killed")
+[ "$count" -gt 1000 ]
 "$NOKV" check --workdir "$killed" >/dev/null
 "$NOKV" export --workdir "$killed" --format jsonl >"$work/export-killed"
-say "after kill -9, read-only" "$(python3 "$compare" "$file" "$field" "$count" <"$work/export-killed")"
+result=$(python3 "$compare" "$file" "$field" "$count" <"$work/export-killed")
+say "after kill -9, read-only" "$result"
 "$NOKV" compact --workdir "$killed" >/dev/null
 "$NOKV" export --workdir "$killed" --format jsonl | cmp - "$work/export-killed"
 "$NOKV" check --workdir "$killed" >/dev/null

@@ -3,10 +3,9 @@
 Arguments: the program, a Chromium, a directory for data, and maybe one for pictures.
 """
 
+import contextlib
 import json
 import os
-import re
-import socket
 import subprocess
 import sys
 import threading
@@ -14,9 +13,13 @@ import time
 import urllib.request
 from pathlib import Path
 
-from playwright.sync_api import expect, sync_playwright
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
-NOKV, CHROMIUM, DATA = sys.argv[1], sys.argv[2], Path(sys.argv[3])
+from playwright.sync_api import expect, sync_playwright
+from resp import Client
+from servers import Process
+
+NOKV, CHROMIUM, DATA = sys.argv[1], sys.argv[2], Path(sys.argv[3]).absolute()
 SHOTS = Path(sys.argv[4]) if len(sys.argv) > 4 else None
 MARKUP = '<img src=x onerror="document.title=1">&amp;'
 HIDDEN = "not-for-the-page"
@@ -26,54 +29,28 @@ DESKTOP = {"width": 1280, "height": 900}
 expect.set_options(timeout=15_000)
 
 
-class Process:
-    """A program of this test; it ends with the `with` block."""
-
-    def __init__(self, name, *args):
-        self.log = DATA / f"{name}.log"
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen([NOKV, *args], stdout=log, stderr=subprocess.STDOUT)
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.process.terminate()
-        self.process.wait(30)
-
-    def find(self, pattern):
-        """What it said, once it has."""
-        end = time.monotonic() + 60
-        while time.monotonic() < end and self.process.poll() is None:
-            if found := re.search(pattern, self.log.read_text()):
-                return found[1]
-            time.sleep(0.05)
-        sys.exit(f"{pattern} was not said:\n{self.log.read_text()}")
+@contextlib.contextmanager
+def running(name, *args):
+    """Runs the program until the `with` block ends."""
+    with contextlib.ExitStack() as stack:
+        process = Process(stack, [NOKV, *args], DATA / f"{name}.log")
+        stack.callback(process.stop)
+        yield process
 
 
 class Load:
     """Clients' commands, until the `with` block ends."""
 
     def __init__(self, at):
-        host, port = at.rsplit(":", 1)
-        self.stream = socket.create_connection((host, int(port)))
-        self.replies = self.stream.makefile("rb")
+        self.client = Client(int(at.rsplit(":", 1)[1]))
         self.go = True
         self.thread = threading.Thread(target=self.run)
 
-    def command(self, *args):
-        args = [arg.encode() for arg in args]
-        self.stream.sendall(b"*%d\r\n" % len(args) + b"".join(b"$%d\r\n%s\r\n" % (len(a), a) for a in args))
-        reply = self.replies.readline()
-        if reply[:1] == b"$" and reply != b"$-1\r\n":
-            self.replies.read(int(reply[1:]) + 2)
-        assert reply[:1] != b"-", reply
-
     def run(self):
-        self.command("CONFIG", "SET", "slowlog-log-slower-than", "0")
+        self.client.must("CONFIG", "SET", "slowlog-log-slower-than", "0")
         while self.go:
-            self.command("SET", MARKUP, HIDDEN)
-            self.command("GET", MARKUP)
+            self.client.must("SET", MARKUP, HIDDEN)
+            self.client.must("GET", MARKUP)
             time.sleep(0.002)
 
     def __enter__(self):
@@ -83,7 +60,7 @@ class Load:
     def __exit__(self, *_):
         self.go = False
         self.thread.join()
-        self.stream.close()
+        self.client.close()
 
 
 def number(page, name):
@@ -117,7 +94,8 @@ def assert_fits(page):
     """Nothing is wider than the screen, nor cut by the card that it is in."""
     wide = page.evaluate(
         """() => [document.documentElement, ...document.querySelectorAll("header, .health, .card, .card *:not(svg *)")]
-            .filter((element) => element.scrollWidth > element.clientWidth + 1 && getComputedStyle(element).display !== "inline")
+            .filter((element) => element.scrollWidth > element.clientWidth + 1
+                && getComputedStyle(element).display !== "inline")
             .map((element) => `${element.localName}#${element.id} ${element.textContent.slice(0, 40)}`)"""
     )
     assert not wide, f"too wide: {wide}"
@@ -134,7 +112,7 @@ def look_at_server(browser):
     config.write_text("hot_ring_enabled = true\n")
     complaints = []
     flags = ["--addr", "127.0.0.1:0", "--metrics-addr", "0", "--config", str(config)]
-    with Process("redis", "redis", "--workdir", str(DATA / "db"), *flags) as server:
+    with running("redis", "redis", "--workdir", str(DATA / "db"), *flags) as server:
         url = server.find(r"(http://127\.0\.0\.1:\d+)")
         with Load(server.find(r"serves .* at (127\.0\.0\.1:\d+)")):
             page = open_page(browser, url, complaints, color_scheme="light", viewport=DESKTOP)
@@ -179,7 +157,8 @@ def assert_named(page):
         assert len(found) >= least, f"{len(found)} of {role}"
         for element in found:
             name = element.evaluate(
-                """(e) => e.getAttribute("aria-label") ?? document.getElementById(e.getAttribute("aria-labelledby"))?.textContent
+                """(e) => e.getAttribute("aria-label")
+                    ?? document.getElementById(e.getAttribute("aria-labelledby"))?.textContent
                     ?? e.textContent"""
             )
             assert name.strip(), f"a {role} has no name"
@@ -189,7 +168,7 @@ def look_at_cluster(browser):
     complaints = []
     directory = DATA / "cluster"
     flags = ["--redis-addr", "127.0.0.1:0", "--metrics-addr", "0"]
-    with Process("cluster", "cluster", "--workdir", str(directory), *flags) as cluster:
+    with running("cluster", "cluster", "--workdir", str(directory), *flags) as cluster:
         url = cluster.find(r"(http://127\.0\.0\.1:\d+)")
         told = json.loads((directory / "cluster.json").read_text())
         with Load(told["redis"]):

@@ -9,7 +9,6 @@ import json
 import random
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tarfile
@@ -17,7 +16,10 @@ import tempfile
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
+
+from resp import Client, Error, Status
 
 LINUX = [sys.argv[1]]
 WINDOWS = ["wine", sys.argv[2]]
@@ -39,27 +41,12 @@ def run(program: Program, db: Path, *args: str, stdin: str = "") -> str:
     return done.stdout.decode()
 
 
-def read_reply(stream: BinaryIO) -> object:
-    line = stream.readline()
-    assert line.endswith(b"\r\n"), line
-    if line[:1] not in b"$*" or line[1:2] == b"-":
-        return line
-    count = int(line[1:])
-    return stream.read(count + 2)[:-2] if line[:1] == b"$" else [read_reply(stream) for _ in range(count)]
-
-
-class Server:
+class Server(Client):
     def __init__(self, process: subprocess.Popen[bytes]) -> None:
         assert process.stdout
         self.process = process
         port = int(process.stdout.readline().split()[-1])
-        self.socket = socket.create_connection(("127.0.0.1", port), TIMEOUT_S)
-        self.replies = self.socket.makefile("rb")
-
-    def call(self, *words: str) -> object:
-        parts = (b"$%d\r\n%s\r\n" % (len(word), word) for word in map(str.encode, words))
-        self.socket.sendall(b"*%d\r\n" % len(words) + b"".join(parts))
-        return read_reply(self.replies)
+        super().__init__(port, timeout=TIMEOUT_S)
 
 
 @contextlib.contextmanager
@@ -105,7 +92,7 @@ def move(work: Path) -> str:
         verify(reader, checkpoint, expected)
         with serve(writer, db) as server:
             for key, value in new_records(rng, 200).items():
-                assert server.call("SET", key, value) == b"+OK\r\n"
+                assert server.call("SET", key, value) == Status(b"OK")
                 expected[key] = value
         db = Path(shutil.copytree(db, work / f"données {turn}"))
         verify(reader, db, expected)
@@ -123,7 +110,8 @@ def golden(work: Path) -> str:
         with serve(program, home / "db") as server:
             replies.append([server.call(*command.split(" ")) for command in commands])
     for command, on_linux, on_windows in zip(commands, *replies, strict=True):
-        assert on_linux == on_windows and not repr(on_windows).startswith("b'-ERR"), (command, on_linux, on_windows)
+        failed = isinstance(on_windows, Error) and on_windows.code == b"ERR"
+        assert on_linux == on_windows and not failed, (command, on_linux, on_windows)
     return f"the Redis data of commit 2c43f6e2 gives the same {len(commands)} replies"
 
 
@@ -131,7 +119,7 @@ def ctrl_c(work: Path) -> str:
     """Wine turns SIGINT into CTRL_C_EVENT."""
     db = work / "stopped"
     with serve(WINDOWS, db) as server:
-        assert server.call("SET", "k", "v") == b"+OK\r\n"
+        assert server.call("SET", "k", "v") == Status(b"OK")
         server.process.send_signal(signal.SIGINT)
         _, notes = server.process.communicate(timeout=TIMEOUT_S)
         assert server.process.returncode == 0 and b"all its writes are on disk" in notes, notes

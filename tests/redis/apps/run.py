@@ -3,22 +3,25 @@
 
     run.py PROGRAM [NAME...]      PROGRAM: nokv, or redis-server as the reference; NAME: one of the programs below
 
-Each program does real work: jobs of a queue, a cache, locks, sessions, monitoring. A queue has 60 jobs; one of them lasts
-until the server was killed and started again on its data. At the end every job has to be done. A program whose packages
-this machine lacks is skipped with a note; REQUIRE_APPS=1 makes that an error.
+Each program does real work: jobs of a queue, a cache, locks, sessions, monitoring. A queue has 60 jobs; one of them
+lasts until the server was killed and started again on its data. At the end every job has to be done. A program whose
+packages this machine lacks is skipped with a note; REQUIRE_APPS=1 makes that an error.
 """
 
+import contextlib
 import os
 import pathlib
 import shutil
-import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "support/python"))
+
 import redis
+from resp import Failure
+from servers import RedisServer, free_port, wait_for
 
 HERE = pathlib.Path(__file__).resolve().parent
 JOBS = 60
@@ -27,54 +30,25 @@ LONG = 20
 PATIENCE = 60
 
 
-class Server:
+class Server(RedisServer):
     """The server under test, on a free port that it keeps over restarts."""
 
-    def __init__(self, program, folder):
-        self.program, self.folder = program, folder
-        with socket.socket() as probe:
-            probe.bind(("127.0.0.1", 0))
-            self.port = probe.getsockname()[1]
-        self.process = None
-        self.start()
-
-    def start(self):
-        data = self.folder / "data"
-        data.mkdir(exist_ok=True)
-        if "redis-server" in os.path.basename(self.program):
-            command = [self.program, "--port", str(self.port), "--dir", str(data), "--appendonly", "yes", "--save", ""]
+    def __init__(self, stack, program, folder):
+        data = folder / "data"
+        data.mkdir()
+        if "redis-server" in os.path.basename(program):
+            command = [program, "--dir", data, "--appendonly", "yes", "--save", ""]
         else:
-            command = [self.program, "redis", "--workdir", str(data), "--addr", f"127.0.0.1:{self.port}"]
-        log = open(self.folder / "server.log", "ab")
-        self.process = subprocess.Popen(command, stdout=log, stderr=log)
-        wait_for(self.answers, "a server that answers")
-
-    def answers(self):
-        if self.process.poll() is not None:
-            raise SystemExit((self.folder / "server.log").read_text(errors="replace"))
-        try:
-            return self.client().ping()
-        except redis.RedisError:
-            return False
+            command = [program, "redis", "--workdir", data]
+        super().__init__(stack, command, folder / "server.log")
 
     def client(self):
         return redis.Redis(port=self.port, decode_responses=True)
 
-    def kill(self):
-        self.process.send_signal(signal.SIGKILL)
-        self.process.wait()
-
     def kill_and_restart(self):
         self.kill()
         self.start()
-
-
-def wait_for(is_so, what, patience=PATIENCE):
-    until = time.monotonic() + patience
-    while not is_so():
-        if time.monotonic() > until:
-            raise AssertionError(f"waited {patience} s for {what}")
-        time.sleep(0.02)
+        self.wait_ready()
 
 
 class Skipped(Exception):
@@ -88,7 +62,14 @@ def queue(server, folder, producer, worker, env=None):
     """
     done = folder / "done"
     done.mkdir()
-    env = {**os.environ, "PORT": str(server.port), "JOBS": str(JOBS), "LONG": str(LONG), "FOLDER": str(folder), **(env or {})}
+    env = {
+        **os.environ,
+        "PORT": str(server.port),
+        "JOBS": str(JOBS),
+        "LONG": str(LONG),
+        "FOLDER": str(folder),
+        **(env or {}),
+    }
     made = subprocess.run(producer, cwd=HERE, env=env, capture_output=True, text=True, timeout=PATIENCE)
     assert made.returncode == 0, f"no jobs were enqueued: {made.stderr[-2000:]}"
     log = open(folder / "worker.log", "wb")
@@ -111,7 +92,7 @@ def queue(server, folder, producer, worker, env=None):
         server.kill_and_restart()
         (folder / "go").touch()
         wait_for(all_done, f"all {JOBS} jobs")
-    except AssertionError:
+    except (Failure, AssertionError):
         print("not done:", sorted(set(range(JOBS)) - {int(f.name) for f in done.iterdir()}), file=sys.stderr)
         print((folder / "worker.log").read_text(errors="replace")[-3000:], file=sys.stderr)
         raise
@@ -189,9 +170,7 @@ def exporter(server, folder):
     client = server.client()
     for i in range(10):
         client.set(f"key:{i}", "v", ex=1000)
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        at = f"127.0.0.1:{probe.getsockname()[1]}"
+    at = f"127.0.0.1:{free_port()}"
     log = open(folder / "exporter.log", "wb")
     command = [program, "-redis.addr", f"redis://127.0.0.1:{server.port}", "-web.listen-address", at]
     process = subprocess.Popen(command, stdout=log, stderr=log)
@@ -214,6 +193,7 @@ def exporter(server, folder):
         server.kill()
         assert figures()["redis_up"] == "0"
         server.start()
+        server.wait_ready()
         assert figures()["redis_up"] == "1"
     finally:
         process.terminate()
@@ -235,7 +215,9 @@ def redis_cli(server, folder):
     assert "errors: 0, replies: 2000" in cli("--pipe", input=lines)
     assert "Sampled 1001 keys" in cli("--bigkeys")
     assert "Sampled 1001 keys" in cli("--memkeys")
-    stat = subprocess.Popen(["redis-cli", "-p", str(server.port), "--stat", "-i", "0.01"], stdout=subprocess.PIPE, text=True)
+    stat = subprocess.Popen(
+        ["redis-cli", "-p", str(server.port), "--stat", "-i", "0.01"], stdout=subprocess.PIPE, text=True
+    )
     lines = [stat.stdout.readline() for _ in range(4)]
     stat.terminate()
     stat.wait()
@@ -270,18 +252,19 @@ def main():
     failed = False
     for name in names:
         folder = pathlib.Path(tempfile.mkdtemp())
-        server = Server(program, folder)
+        stack = contextlib.ExitStack()
+        server = Server(stack, program, folder)
         started = time.monotonic()
         try:
             print(f"{name}: {APPS[name](server, folder)} ({time.monotonic() - started:.0f} s)", flush=True)
         except Skipped as why:
             print(f"{name}: NOT run, {why}", file=sys.stderr)
             failed |= os.environ.get("REQUIRE_APPS") == "1"
-        except (AssertionError, KeyError, subprocess.SubprocessError, redis.RedisError) as error:
+        except (Failure, AssertionError, KeyError, subprocess.SubprocessError, redis.RedisError) as error:
             print(f"{name}: FAILED, {type(error).__name__} {error}", file=sys.stderr)
             failed = True
         finally:
-            server.kill()
+            stack.close()
             shutil.rmtree(folder, ignore_errors=True)
     raise SystemExit(failed)
 

@@ -12,8 +12,10 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from resp import Client
-from servers import Cluster, Failure, Process, dependencies, unwind_on_sigterm, wait_for
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
+
+from resp import Failure, TextClient
+from servers import Cluster, Process, dependencies, unwind_on_sigterm, wait_for
 
 SPLIT_MIB = 2
 JOB_BYTES = 2048
@@ -40,7 +42,7 @@ def socketio(cluster: Cluster, ports: list[int]) -> str:
 
 
 def await_jobs(app: Process, port: int, count: int) -> None:
-    with Client(port, 60) as client:
+    with TextClient(port, 60) as client:
 
         def are_done() -> bool:
             app.check_running()

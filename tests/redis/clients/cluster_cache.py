@@ -1,36 +1,28 @@
 """maxmemory and CLIENT TRACKING through several gateways: python cluster_cache.py PROGRAM."""
 
-import socket
 import sys
 import threading
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import gateways
 import redis
 from gateways import World, same, until
+from resp import TextClient
 
 VALUE = "x" * 1000
 LIMIT = 200_000
 NO_ROOM = "command not allowed when used memory > 'maxmemory'."
 
 
-class Raw:
+class Raw(TextClient):
     """A connection that shows replies and pushes in the order of their arrival."""
 
     def __init__(self, gateway, *commands):
-        self.socket = socket.create_connection(gateway.address, timeout=gateways.TIMEOUT)
-        self.input = self.socket.makefile("rb")
+        super().__init__(gateway.port, gateways.TIMEOUT)
         for command in commands:
             self.ask(command)
-
-    def read(self):
-        line = self.input.readline().decode().strip()
-        if line[0] == "_" or line in ("$-1", "*-1"):
-            return None
-        if line[0] == "$":
-            return self.input.read(int(line[1:]) + 2)[:-2].decode()
-        if line[0] in "*>%":
-            return [self.read() for _ in range(int(line[1:]) * (2 if line[0] == "%" else 1))]
-        return line[1:]
 
     def ask(self, command):
         self.socket.sendall(command.encode() + b"\r\n")
@@ -232,7 +224,7 @@ def eviction_outlives_gateways(world, one, two):
     a.hset("old", mapping={str(n): VALUE for n in range(50)})
     third = world.gateway()
     cache, events = tracker(third), Raw(third, "SUBSCRIBE __keyevent@0__:evicted")
-    same(cache.ask("HLEN old"), "50")
+    same(cache.ask("HLEN old"), 50)
     fill(a, "first", 600)
     cache.expect("old")
     until("an event", lambda: events.read()[2] == "old")

@@ -2,14 +2,16 @@
 
 import contextlib
 import pathlib
-import re
 import socket
 import subprocess
+import sys
 import tempfile
 import threading
-import time
+
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "support/python"))
 
 import redis
+from servers import Process, wait_for
 
 TIMEOUT = 60
 checks = 0
@@ -23,34 +25,19 @@ def same(found, wanted):
 
 
 def until(what, look):
-    """Returns the first true result of `look`."""
-    end = time.monotonic() + TIMEOUT
-    while not (found := look()):
-        if time.monotonic() > end:
-            raise AssertionError(f"timed out: {what}")
-        time.sleep(0.02)
-    return found
+    return wait_for(look, what, TIMEOUT)
 
 
-class Server:
+class Server(Process):
     """A process that prints its address."""
 
-    def __init__(self, args, log, pattern):
-        with log.open("w") as output:
-            self.process = subprocess.Popen(args, stdout=output, stderr=output)
-        self.log, self.pattern = log, pattern
-
-    def wait(self):
-        self.port = int(until(f"an address in {self.log}", lambda: re.search(self.pattern, self.log.read_text()))[1])
+    def __init__(self, stack, command, log, pattern):
+        super().__init__(stack, command, log)
+        self.port = int(self.find(pattern))
         self.address = ("127.0.0.1", self.port)
-        return self
 
     def client(self, **options):
         return redis.Redis(*self.address, decode_responses=True, socket_timeout=TIMEOUT, **options)
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
 
 
 class Link:
@@ -90,9 +77,7 @@ class World(contextlib.ExitStack):
 
     def run(self, pattern, *args):
         self.count += 1
-        server = Server([self.program, *args], self.root / f"{self.count}.log", pattern)
-        self.callback(server.kill)
-        return server.wait()
+        return Server(self, [self.program, *args], self.root / f"{self.count}.log", pattern)
 
     def start_cluster(self):
         self.link = Link()

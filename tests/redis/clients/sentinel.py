@@ -68,7 +68,7 @@ def failover(world, doomed, name, password, protocol):
 def ioredis(world, doomed, script, name, password):
     survivor = world.gateway()
     await_sentinels(doomed, name, 1, password)
-    subprocess.run(["node", script, name, password, str(doomed.port), str(doomed.process.pid)], check=True)
+    subprocess.run(["node", script, name, password, str(doomed.port), str(doomed.child.pid)], check=True)
     return survivor
 
 

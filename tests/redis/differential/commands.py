@@ -19,11 +19,15 @@ import sys
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 from limits import across_limits, ordered_writes
 from replies import agree, pairs_of, plain
-from servers import Client, Error, Process, Servers, Status, wait_for
+from resp import Client, Error, Status
+from servers import RedisServer, Servers, wait_for
 from templates import CHUNKS, EXPIRING, QUEUES, REDIS, VALKEY, Command, Generator
 
 ROUND_COMMANDS = 250
@@ -51,10 +55,10 @@ class Pair:
 
     name: str
     families: dict[str, str]
-    real: Process
-    ours: Process
+    real: RedisServer
+    ours: RedisServer
     # Each is a master, a replica of it, and the server that the replica is compared with.
-    replicas: list[tuple[Process, Process, Process]] = field(default_factory=list)
+    replicas: list[tuple[RedisServer, RedisServer, RedisServer]] = field(default_factory=list)
 
 
 def shown(command: Command) -> str:
@@ -109,7 +113,9 @@ def reads_of(client: Client, is_replica: bool) -> list[Command]:
     return reads
 
 
-def compare_keys(expected: Process, actual: Process, where: str, is_replica: bool, is_redis: bool = True) -> None:
+def compare_keys(
+    expected: RedisServer, actual: RedisServer, where: str, is_replica: bool, is_redis: bool = True
+) -> None:
     with Client(expected.port) as theirs, Client(actual.port) as ours:
         for db in 0, 1:
             for client in theirs, ours:
@@ -120,7 +126,7 @@ def compare_keys(expected: Process, actual: Process, where: str, is_replica: boo
                     raise Difference(command, a, b, f"{where}, database {db}")
 
 
-def catch_up(master: Process, replica: Process) -> None:
+def catch_up(master: RedisServer, replica: RedisServer) -> None:
     """Waits until the replica has applied the master's stream. It must not have needed another full sync."""
     with Client(master.port) as source, Client(replica.port) as copy:
         offset = int(source.info("replication")["master_repl_offset"])
@@ -282,7 +288,7 @@ def start(servers: Servers, targets: list[str]) -> list[list[Pair]]:
     # A high `hz` makes blocking commands time out promptly.
     options = ["--hz", 500, "--locale-collate", "C", "--repl-diskless-sync-delay", 0]
 
-    def follow(master: Process, replica: Process) -> Process:
+    def follow(master: RedisServer, replica: RedisServer) -> RedisServer:
         with Client(replica.port) as client:
             client.must("REPLICAOF", "127.0.0.1", master.port)
         catch_up(master, replica)

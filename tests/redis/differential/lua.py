@@ -13,11 +13,15 @@ import os
 import random
 import re
 import sys
+from pathlib import Path
 from typing import Any
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import lua_language
 import lua_libraries
-from servers import Client, Error, Servers, Typed
+from resp import Client, Error, Typed
+from servers import Servers
 
 REAL = ("redis-8.8", "valkey-9.1")
 KEYS = ("{t}a", "{t}b", "{t}c")

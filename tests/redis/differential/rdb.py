@@ -8,7 +8,10 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from servers import Client, Error, Failure, Process, Servers, real_program, wait_for
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
+
+from resp import Client, Error, Failure
+from servers import RedisServer, Servers, real_program, wait_for
 
 LATER = 4102444800000
 FAST_SYNC = ("--repl-diskless-sync-delay", 0)
@@ -54,12 +57,12 @@ def value(client: Client, key: bytes) -> Any:
             return client.must("XRANGE", key, "-", "+"), client.must("XPENDING", key, "group")
 
 
-def contents(process: Process) -> dict[bytes, Any]:
+def contents(process: RedisServer) -> dict[bytes, Any]:
     with Client(process.port) as client:
         return {key: (value(client, key), client.must("PEXPIRETIME", key)) for key in client.must("KEYS", "*")}
 
 
-def follow(replica: Process, master: Process) -> None:
+def follow(replica: RedisServer, master: RedisServer) -> None:
     with Client(replica.port) as client:
         client.must("REPLICAOF", "127.0.0.1", master.port)
         wait_for(lambda: client.info("replication")["master_link_status"] == "up", "the full sync", 30)

@@ -8,7 +8,7 @@ import re
 from dataclasses import dataclass
 from typing import Any
 
-from servers import Error, Typed
+from resp import Error, Typed
 
 UNORDERED = set(b"KEYS HKEYS HVALS SMEMBERS SINTER SUNION SDIFF SPOP SRANDMEMBER".split())
 TIMES_MS = set(b"PTTL PEXPIRETIME HPTTL HPEXPIRETIME".split())

@@ -5,11 +5,9 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parent.parent / "differential"))
-from servers import Client, Error, Failure
+from resp import Client, Error, Failure
 
 Command = list[object]
 Contents = dict[tuple[int, bytes], Any]

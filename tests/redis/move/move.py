@@ -14,24 +14,26 @@ import tempfile
 import time
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
+
 import dataset
-from dataset import Client, Error, Failure
-from servers import Process, Servers, real_program, wait_for
+from resp import Client, Error, Failure
+from servers import RedisServer, Servers, real_program, wait_for
 
 MASTER_OPTIONS = ["--repl-diskless-sync-delay", 0, "--repl-backlog-size", "256mb"]
 
 
-def replication(server: Process) -> dict[str, str]:
+def replication(server: RedisServer) -> dict[str, str]:
     with Client(server.port) as client:
         return client.info("replication")
 
 
-def call(server: Process, *words: object) -> object:
+def call(server: RedisServer, *words: object) -> object:
     with Client(server.port) as client:
         return client.call(*words)
 
 
-def must(server: Process, *words: object) -> object:
+def must(server: RedisServer, *words: object) -> object:
     with Client(server.port) as client:
         return client.must(*words)
 
@@ -41,7 +43,7 @@ def expect_error(reply: object, text: bytes) -> None:
         raise Failure(f"expected an error with {text!r}, got {reply!r}")
 
 
-def catch_up(master: Process, replica: Process, seconds: float = 120) -> None:
+def catch_up(master: RedisServer, replica: RedisServer, seconds: float = 120) -> None:
     """Waits until the replica has all that the master has written so far."""
     offset = int(replication(master)["master_repl_offset"])
 
@@ -56,9 +58,9 @@ def catch_up(master: Process, replica: Process, seconds: float = 120) -> None:
         raise Failure(f"{failure}: {replication(replica)}") from None
 
 
-def follower(gateways: list[Process]) -> Process:
+def follower(gateways: list[RedisServer]) -> RedisServer:
     """Waits until a gateway says that it is connected to the master itself."""
-    found: list[Process] = []
+    found: list[RedisServer] = []
 
     def is_known() -> bool:
         for gateway in gateways:
@@ -72,7 +74,7 @@ def follower(gateways: list[Process]) -> Process:
     return found[0]
 
 
-def restart(gateway: Process) -> None:
+def restart(gateway: RedisServer) -> None:
     def listens() -> bool:
         gateway.check_running()
         try:
@@ -85,7 +87,7 @@ def restart(gateway: Process) -> None:
     wait_for(listens, "the gateway to restart")
 
 
-def inject_faults(master: Process, gateways: list[Process]) -> None:
+def inject_faults(master: RedisServer, gateways: list[RedisServer]) -> None:
     """Kills the follower in the full sync and in the stream, and suspends it until another one has taken over."""
     restart(follower(gateways))
     catch_up(master, follower(gateways))
@@ -107,7 +109,7 @@ def load_dump(servers: Servers, name: str, dump: Path) -> dataset.Contents:
     return found
 
 
-def move_back(servers: Servers, name: str, ours: Process, cluster: str | None) -> list[Path]:
+def move_back(servers: Servers, name: str, ours: RedisServer, cluster: str | None) -> list[Path]:
     """Takes a dump in each way that there is."""
     folder, target = Path(tempfile.mkdtemp(dir=servers.folder)), name.split("-")[0]
     must(ours, "CONFIG", "SET", "nokv-rdb-target", target)

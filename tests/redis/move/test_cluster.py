@@ -8,11 +8,16 @@ import os
 import signal
 import socket
 import subprocess
+import sys
 import unittest
+from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[2] / "support/python"))
 
 import dataset
 from move import MASTER_OPTIONS, call, catch_up, expect_error, follower, must, replication, restart
-from servers import Client, Servers, Status, encode, free_ports, real_program, wait_for
+from resp import Client, Status, encode
+from servers import Servers, free_port, real_program, wait_for
 
 MASTER = "redis-7.4"
 
@@ -202,7 +207,7 @@ class MoveIntoCluster(unittest.TestCase):
         older.start()
         wait_for(older.answers, "the older gateway")
         importing = self.start_import(self.dump())
-        setting = ["--port", str(free_ports(1)[0]), "--replicaof", "localhost", str(self.master.port)]
+        setting = ["--port", str(free_port()), "--replicaof", "localhost", str(self.master.port)]
         configured = subprocess.run(
             [current, "redis", "--cluster", self.cluster, *setting], capture_output=True, timeout=60
         )

@@ -15,11 +15,11 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).resolve().parents[1]))
+sys.path.append(str(Path(__file__).resolve().parents[3] / "support/python"))
 
 from apps import APPS, SPLITS
-from resp import ReplyError
-from servers import Failure, unwind_on_sigterm
+from resp import Failure, ReplyError
+from servers import unwind_on_sigterm
 from trial import Trial
 
 LAYOUTS = ["natural", "cut"]

@@ -13,8 +13,8 @@ from pathlib import Path
 import tap
 from apps import HERE, App
 from history import History
-from resp import Client
-from servers import Cluster, Failure, Process, RedisServer
+from resp import Failure, TextClient
+from servers import Cluster, Process, RedisServer
 
 # How long a killed process stays down: longer than an election.
 DOWN_SECONDS = 1.5
@@ -83,7 +83,7 @@ class Trial:
         return [int(line) for line in self.done_file.read_text().split("\n")[:-1]]
 
     def backlog(self) -> int:
-        with Client(self.gateways[1].port) as client:
+        with TextClient(self.gateways[1].port) as client:
             return sum(int(str(client.call(*command.split()))) for command in self.app.backlog)
 
     def wait(self, condition: Callable[[], bool], what: str, pause: float = 0.005) -> None:
