@@ -35,6 +35,8 @@ const FRAME_HEAD: usize = 8;
 /// Sanity limit on the length of a frame in a snapshot file, in bytes. A data frame exceeds [`PIECE_BYTES`] by at most
 /// one entry.
 const FRAME_BYTES_MAX: usize = 2 << 30;
+/// A received file is written back in steps of this size. One sync of gigabytes would stall the Raft log.
+const WRITE_BACK_BYTES: u64 = 4 << 20;
 /// The subdirectory of the database that holds received snapshots.
 const FOLDER: &str = "snapshots";
 const ENDING: &str = ".snapshot";
@@ -183,6 +185,9 @@ impl<V: Vfs> Receive<V> {
         }
         self.file.write_at(bytes, offset).map_err(|e| Error::io("write", &self.part, e))?;
         self.bytes += bytes.len() as u64;
+        if offset / WRITE_BACK_BYTES != self.bytes / WRITE_BACK_BYTES {
+            self.file.write_back().map_err(|e| Error::io("write", &self.part, e))?;
+        }
         Ok(())
     }
 

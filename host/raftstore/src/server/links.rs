@@ -48,6 +48,7 @@ pub(super) struct Links {
     credentials: Credentials,
     pub budget: Arc<Budget>,
     links: BTreeMap<u64, Link>,
+    transfers: transfer::Running,
 }
 
 /// Opens a new connection to a store.
@@ -63,7 +64,7 @@ pub(super) async fn connect(
 
 impl Links {
     pub fn new(network: Handle, inputs: Inputs, credentials: Credentials, budget: Arc<Budget>) -> Self {
-        Self { network, inputs, credentials, budget, links: BTreeMap::new() }
+        Self { network, inputs, credentials, budget, links: BTreeMap::new(), transfers: Default::default() }
     }
 
     /// Returns the stream to a store, replacing it if the address has changed or its task has ended.
@@ -96,6 +97,7 @@ impl Links {
 
     /// Queues Raft batches for sending. If a store's queue is full, drops its batches and reports it as unreachable.
     pub fn send<V: Vfs, I: MemIndex>(&mut self, store: &Store<V, I>, raft_batches: Vec<RaftBatch>) {
+        self.transfers.cancel_stale(|region| store.term_as_leader(region));
         let mut broken = None;
         for batch in raft_batches {
             let to = batch.to_store;
@@ -150,7 +152,7 @@ impl Links {
         let batches = self.link(to.store, &address).batches.clone();
         let (inputs, batch) = (self.inputs.clone(), store.batch_to(to.store, vec![message], now));
         let (credentials, budget) = (self.credentials.clone(), self.budget.clone());
-        self.network.spawn(async move {
+        let task = self.network.spawn(async move {
             if let Err(error) = transfer::send((&address, &credentials), &budget, &batch, export).await {
                 tracing::warn!(store = to.store, %error, "failed to send a snapshot");
                 inputs.send(Input::Event(lost, None));
@@ -163,6 +165,7 @@ impl Links {
                 inputs.send(Input::Event(lost, None));
             }
         });
+        self.transfers.add(region, to.id, store.term_as_leader(region), task.abort_handle());
     }
 }
 

@@ -192,10 +192,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.reports.send_soon();
         }
         health.free_bytes = engine.fs().free_space(engine.dir()).ok().filter(|free| *free != u64::MAX);
+        health.recovering.take_if(|(_, until_ms)| now.mono_ms >= *until_ms);
         let state = match (health.free_bytes, health.recovering) {
             (Some(free), _) if free < self.options.reserve_bytes / 2 => Sickness::Exhausted,
             (Some(free), _) if free < self.options.reserve_bytes => Sickness::Full,
-            (_, Some((state, until_ms))) if now.mono_ms < until_ms => state,
+            (_, Some((state, _))) => state,
             _ if hangs => Sickness::Slow,
             _ => Sickness::Well,
         };
@@ -217,8 +218,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         if self.health.state == Sickness::Well {
             return;
         }
+        // A new leader would start a snapshot anew. One long sync is not worth that, and often is caused by it.
+        let is_brief = self.health.state == Sickness::Slow && self.health.recovering.is_none();
+        let may_move = |group: &Group| {
+            group.leader_term().is_some() && !(is_brief && group.raft().is_sending_snapshot())
+        };
         let mut moves = Vec::new();
-        for (region, group) in self.groups.iter().filter(|(_, group)| group.leader_term().is_some()) {
+        for (region, group) in self.groups.iter().filter(|(_, group)| may_move(group)) {
             let (ready, voters) = (group.raft().ready(), &group.raft().members().voters);
             let healthy =
                 group.region().peers.iter().filter(|peer| self.health.of(peer.store) == Some(Sickness::Well));

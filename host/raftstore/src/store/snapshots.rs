@@ -56,6 +56,12 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
+    /// The term in which this store leads the region, even if it cannot serve requests yet.
+    #[cfg(feature = "server")]
+    pub(crate) fn term_as_leader(&self, region: u64) -> Option<u64> {
+        self.groups.get(&region)?.raft().term_as_leader()
+    }
+
     /// Exports a snapshot for a follower that needs entries which are no longer in the log.
     pub(super) fn offer_snapshot(&mut self, region: u64) -> Result<()> {
         let Some(group) = self.groups.get_mut(&region) else { return Ok(()) };

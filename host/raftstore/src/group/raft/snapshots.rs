@@ -27,6 +27,16 @@ impl Sent {
 }
 
 impl Raft {
+    #[cfg(feature = "server")]
+    pub(crate) fn term_as_leader(&self) -> Option<u64> {
+        self.leads().then_some(self.node.raft.term)
+    }
+
+    /// Whether the data of a snapshot is in transit.
+    pub(crate) fn is_sending_snapshot(&self) -> bool {
+        self.sent.0.values().any(Option::is_none)
+    }
+
     /// An active member that needs a snapshot and has none offered or in transit.
     #[must_use]
     pub fn snapshot_wanted(&self, is_excluded: impl Fn(u64) -> bool) -> Option<u64> {

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | the connection breaks | the transfer resumes at the first unacknowledged chunk |
 //! | no progress for [`super::ServerOptions::snapshot_patience`] | the sender aborts; the partial file is removed after twice that time |
+//! | the leader changes | the transfer is cancelled, and the new leader starts its own |
 //! | the sender crashes | the partial file is removed after the same time, or when the replica's next snapshot begins |
 //! | the receiver crashes | the partial file is removed at startup, the next chunk is rejected, and Raft requests a new snapshot |
 //! | one side supports only the `Snapshot` RPC | a single stream without acknowledgements, which cannot be resumed |
@@ -21,9 +22,11 @@ use tokio::time::{Instant, sleep_until};
 use crate::limits;
 
 mod receive;
+mod running;
 mod send;
 
 pub(super) use receive::Parts;
+pub(super) use running::Running;
 pub(super) use send::send;
 
 /// Maximum number of unacknowledged chunks per transfer.
