@@ -59,6 +59,7 @@ pub enum Stall {
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next step of background work, claimed for the caller; `None` when there is nothing to do now.
     /// `small_only` asks for short steps (flush, log) and leaves compactions to other threads.
+    #[inline(never)]
     pub fn next_work(&self, small_only: bool) -> Option<Work<I>> {
         if self.health.check_writable().is_err() {
             return None;
@@ -109,6 +110,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// Returns the step's error.
+    #[inline(never)]
     pub fn run_work(&self, work: Work<I>) -> Result<()> {
         let _watch = self.health.panics.watch();
         let result = match work {

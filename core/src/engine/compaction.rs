@@ -169,6 +169,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         install.busy.claim(&view.tables, &choice)
     }
 
+    #[inline(never)]
     pub(crate) fn run_compaction(&self, claim: Claim, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
         let result = match claim.task {
             Task::Compact => self.compact(&claim.choice, is_cancelled),
@@ -212,6 +213,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Merges `inputs` into `to`. Used by automatic and manual compaction and by value-log GC.
+    #[inline(never)]
     pub(crate) fn merge_tables(
         &self,
         inputs: &[Input],

@@ -117,6 +117,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The host calls this about once a second while no flush is due. Seals the memtable if it keeps much space from
     /// being reclaimed.
+    #[inline(never)]
     pub fn look_when_idle(&self) {
         if self.check_directory().is_err() || self.health.check_writable().is_err() {
             return;

@@ -184,6 +184,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// Appends `edits` to the manifest. Any error except a recoverable disk-full error makes the database
     /// read-only.
+    #[inline(never)]
     pub(crate) fn record(&self, install: &mut Install<V>, edits: &[Edit], must_sync: bool) -> Result<()> {
         self.health.check_open()?;
         self.health.panics.check()?;

@@ -486,6 +486,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// As [`Engine::sync_to`].
+    #[inline(never)]
     pub fn sync_log(&self) -> Result<()> {
         let Some(batch_log) = self.wal.log() else { return Ok(()) };
         if planted::is(Bug::SyncDoesNothing) {
@@ -508,6 +509,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// [`Error::Busy`] while as many as allowed are sealed already.
+    #[inline(never)]
     pub fn rotate_memtable(&self) -> Result<()> {
         self.health.check_writable()?;
         let mut commit = self.commit.lock();

@@ -202,6 +202,7 @@ fn after(interval: Duration) -> Instant {
 }
 
 /// Runs one background step, logs it and notifies the listener. Returns false if the step failed.
+#[inline(never)]
 pub(crate) fn run_step<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,
     signals: &HostSignals,

@@ -246,9 +246,9 @@ impl Db {
     /// # Errors
     /// [`Error::InvalidArgument`] for invalid options. [`Error::Locked`] if another process has the database open.
     /// [`Error::Corrupt`] or [`Error::Io`] if its files cannot be read; they are left unchanged.
-    // Optimised builds do not share generic code between packages: without `inline` the whole engine would be compiled
-    // here and again in each package that uses it.
-    #[cfg_attr(not(debug_assertions), inline)]
+    // Optimised builds share a generic function between packages only if it is `inline(never)`. The large entry points
+    // are, so that this function compiles them once for the local file system.
+    #[inline(never)]
     pub fn open(options: Options) -> Result<Self> {
         Self::open_on(StdFs::new(), options)
     }
@@ -273,6 +273,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         Self::open_in(&SharedCache::new(&options), fs, index, options)
     }
 
+    #[inline(never)]
     fn open_in(cache: &SharedCache, fs: V, index: I::Config, options: Options) -> Result<Self> {
         options.validate()?;
         let dir = options.dir()?;

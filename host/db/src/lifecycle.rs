@@ -82,6 +82,7 @@ impl<V: Vfs, I: MemIndex> Inner<V, I> {
         self.signals.bump();
     }
 
+    #[inline(never)]
     pub(crate) fn close(&self) -> Result<()> {
         if self.callback_threads.lock().contains(&thread_id()) {
             return Err(Error::InvalidArgument(

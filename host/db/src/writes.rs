@@ -144,6 +144,7 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.write_batch(batch, options, true)
     }
 
+    #[inline(never)]
     fn write_batch(
         &self,
         mut batch: WriteBatch,

@@ -56,6 +56,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     ///
     /// # Errors
     /// [`Error::ReadOnly`], [`Error::Closed`], or an error from rotating the memtable.
+    #[inline(never)]
     pub fn gc_tick(&self) -> Result<GcTick> {
         self.health.check_writable()?;
         if self.health.is_stopping() {
@@ -134,6 +135,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
 
     /// The next step of an automatic collection, claimed for the caller; `None` when there is none now, because
     /// none is due, writers or flushes must come first, or the load is too high.
+    #[inline(never)]
     pub fn next_collection(&self) -> Option<Work<I>> {
         let waiting = self.gc.queue_len();
         if waiting == 0 || self.health.is_stopping() || self.health.check_writable().is_err() {

@@ -81,6 +81,7 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The next action of `job`; `None` while it is blocked by writers, flushes or compactions.
+    #[inline(never)]
     pub(super) fn gc_next_action(&self, job: &mut Job) -> Result<Option<Action>> {
         if !self.in_flight.passed(job.barrier) {
             return Ok(None);
@@ -126,6 +127,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Runs what [`Engine::gc_next_action`] gave.
+    #[inline(never)]
     pub(super) fn gc_run_action(
         &self,
         job: &mut Job,

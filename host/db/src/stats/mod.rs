@@ -90,6 +90,7 @@ impl<V: Vfs, I: MemIndex> Clone for StatsCollector<V, I> {
 
 impl<V: Vfs, I: MemIndex> StatsCollector<V, I> {
     /// Computes a snapshot of the statistics, as [`Db::stats`] does.
+    #[inline(never)]
     pub fn snapshot(&self) -> StatsSnapshot {
         self.db.stats()
     }

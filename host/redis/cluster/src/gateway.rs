@@ -157,6 +157,16 @@ pub struct Gateway<N: Net = Wire> {
     pub(crate) fence: Option<Fence>,
 }
 
+impl Gateway {
+    /// A new gateway, and the same as a backend. Not generic, so that it is compiled with this package's optimisation level.
+    #[doc(hidden)]
+    #[inline(never)]
+    pub fn on_wire(client: Client) -> (Arc<Self>, Arc<dyn Backend>) {
+        let gateway = Arc::new(Self::new(client));
+        (gateway.clone(), gateway)
+    }
+}
+
 impl<N: BlockingNet> Gateway<N> {
     /// Creates a gateway to the cluster that `client` is connected to.
     pub fn new(client: Client<N>) -> Self {
@@ -203,6 +213,7 @@ impl<N: BlockingNet> Gateway<N> {
 
     /// The connector that attaches a Redis server to this gateway.
     #[doc(hidden)]
+    #[inline(never)]
     pub fn server_connector(self: Arc<Self>) -> Box<dyn nokv_redis::internal::Connector> {
         crate::frontend::connector(self)
     }

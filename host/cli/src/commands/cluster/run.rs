@@ -2,8 +2,6 @@
 
 use std::io::Write;
 use std::path::Path;
-#[cfg(feature = "redis")]
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -165,7 +163,7 @@ impl<B: Backend> Session<'_, B> {
         text += &format!("  nokv get --pd-addr {first} hello\n");
         text += &format!("  {} lists all addresses\n", dir.join(FILE).display());
         #[cfg(feature = "redis")]
-        let gateway = Arc::new(nokv_redis_cluster::Gateway::new(client.clone()));
+        let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(client.clone());
         #[cfg(feature = "redis")]
         let counters: page::Counters = {
             let gateway = gateway.clone();
@@ -185,7 +183,7 @@ impl<B: Backend> Session<'_, B> {
             let watcher = scope.spawn(|| watch(&mut local, &end));
             #[cfg(feature = "redis")]
             let served = signals::until_stop(&mut signals, |stopped| {
-                bound.run_with(gateway.clone(), Some(gateway.server_connector()), stopped)
+                bound.run_with(rows, Some(gateway.server_connector()), stopped)
             });
             #[cfg(not(feature = "redis"))]
             let served: std::result::Result<(), std::convert::Infallible> = {

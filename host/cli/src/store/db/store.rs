@@ -270,8 +270,7 @@ impl Store for FileStore {
 
     #[cfg(feature = "redis")]
     fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>> {
-        let embedded = nokv_redis::store::embedded::Embedded::new(self.db.clone());
-        Ok(std::sync::Arc::new(embedded.map_err(|error| self.fail(&error))?))
+        nokv_redis::store::embedded::on_files(self.db.clone()).map_err(|error| self.fail(&error))
     }
 
     fn manifest(&self) -> Result<Json> {

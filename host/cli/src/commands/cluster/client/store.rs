@@ -369,10 +369,10 @@ impl Store for ClusterStore {
 
     #[cfg(feature = "redis")]
     fn redis(&self) -> Result<Arc<dyn nokv_redis::store::backend::Backend>> {
-        let gateway = Arc::new(nokv_redis_cluster::Gateway::new(self.client.clone()));
+        let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(self.client.clone());
         let counted = Arc::downgrade(&gateway);
         self.counters.get_or_init(|| Box::new(move || counted.upgrade()?.metrics()));
-        Ok(gateway)
+        Ok(rows)
     }
 
     fn compact(&self, _: &Progress) -> Result<Json> {

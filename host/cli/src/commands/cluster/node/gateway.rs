@@ -273,10 +273,10 @@ fn serve(
     if !wait_for_cluster(&client, &mut stopped) {
         return Ok(());
     }
-    let gateway = Arc::new(nokv_redis_cluster::Gateway::new(client.clone()));
+    let (gateway, rows) = nokv_redis_cluster::Gateway::on_wire(client.clone());
     backend.get_or_init(|| Arc::downgrade(&gateway));
     tracing::info!(target: LOG_TARGET, "the Redis gateway is serving");
-    let served = bound.run_with(gateway.clone(), Some(gateway.server_connector()), stopped);
+    let served = bound.run_with(rows, Some(gateway.server_connector()), stopped);
     client.close();
     served.map_err(|error| error.to_string())
 }

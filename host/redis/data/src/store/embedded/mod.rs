@@ -62,6 +62,16 @@ enum Reads<V: Vfs, I: MemIndex> {
     At(RwLock<Snapshot<V, I>>),
 }
 
+/// As [`Embedded::new`], but not generic, so that it is compiled with this package's optimisation level.
+///
+/// # Errors
+/// As [`Embedded::new`].
+#[doc(hidden)]
+#[inline(never)]
+pub fn on_files(db: Db) -> Result<Arc<dyn Backend>> {
+    Ok(Arc::new(Embedded::new(db)?))
+}
+
 impl<V: Vfs, I: MemIndex> Embedded<V, I> {
     /// Wraps `db` and creates any missing column families.
     ///
