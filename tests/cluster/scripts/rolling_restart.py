@@ -68,6 +68,8 @@ class Cluster(contextlib.ExitStack):
 
     def start(self, n: int, *flags: str) -> None:
         usual = ["--metrics-addr", self.metrics[n], "--snapshot-rate", str(self.snapshot_rate)]
+        # With so large a reserve, no node retains its log on disk for one that is down.
+        usual += ["--reserve-bytes", str(shutil.disk_usage(self.folder).free // 3)]
         command = [self.nokv, "serve", "--workdir", self.folder / f"n{n}", *usual, *flags]
         self.running[n] = Process(self, command, self.folder / f"n{n}.log")
 

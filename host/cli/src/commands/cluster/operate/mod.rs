@@ -47,6 +47,18 @@ struct Admin {
 }
 
 impl Admin {
+    /// The cluster cannot distinguish an unknown region from one that is merged or has not reported yet, so check here.
+    fn require_region(&self, region: u64) -> Result<()> {
+        let overview = self.overview()?;
+        if region != nokv_raftstore::group::control::REGION
+            && overview.covers_all_keys()
+            && overview.0.regions.iter().flat_map(|r| &r.region).all(|r| r.id != region)
+        {
+            return Err(self.fail(&ClusterError::Invalid(format!("the cluster has no region {region}"))));
+        }
+        Ok(())
+    }
+
     fn new(addresses: &[String], deadline: DeadlineArgs) -> Result<Self> {
         let timeout = deadline.timeout;
         let deadline_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
@@ -153,6 +165,7 @@ impl<B: Backend> Session<'_, B> {
             ClusterCommand::Move(args) => {
                 let &super::subcommands::MoveArgs { region, from, to, .. } = args;
                 let admin = open(&args.deadline)?;
+                admin.require_region(region)?;
                 admin.wait(admin.client.cluster().move_replica(region, from, to))?;
                 let text = format!("region {region} has its replica on store {to} now, not on store {from}");
                 self.done(text, json!({"region": region, "from": from, "to": to}))
@@ -160,6 +173,7 @@ impl<B: Backend> Session<'_, B> {
             ClusterCommand::Lead(args) => {
                 let (region, store) = (args.region, args.store);
                 let admin = open(&args.deadline)?;
+                admin.require_region(args.region)?;
                 admin.wait(admin.client.cluster().move_leader(region, store))?;
                 let text = format!("store {store} leads region {region}");
                 self.done(text, json!({"region": region, "leader": store}))
@@ -239,13 +253,7 @@ impl<B: Backend> Session<'_, B> {
     }
 
     fn merge(&mut self, admin: &Admin, region: u64) -> Result<()> {
-        // The cluster cannot distinguish an unknown region from one that is already merged, so check here.
-        let overview = admin.overview()?;
-        if overview.covers_all_keys()
-            && overview.0.regions.iter().flat_map(|r| &r.region).all(|r| r.id != region)
-        {
-            return Err(admin.fail(&ClusterError::Invalid(format!("the cluster has no region {region}"))));
-        }
+        admin.require_region(region)?;
         admin.wait(admin.client.cluster().merge(region))?;
         self.done(format!("region {region} is part of its left neighbour now"), json!({ "region": region }))
     }

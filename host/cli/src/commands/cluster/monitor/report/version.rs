@@ -17,7 +17,7 @@ impl Report {
             return Some(format!("cluster version {version}"));
         }
         let are_down = self.0.stores.iter().all(|store| !ids.contains(&store.id()) || !store.is_up());
-        let cause = if are_down { "down, but not removed" } else { "an older release, or --level" };
+        let cause = if are_down { "down, but not removed" } else { "an older release, or --cluster-version" };
         Some(format!(
             "cluster version {version} of {NEWEST_VERSION}, held back by {} ({cause})",
             stores(&ids)
