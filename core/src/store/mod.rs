@@ -45,9 +45,10 @@ pub struct Store<V: Vfs> {
 }
 
 /// Matches test `HAS_RAW_STORE` too, so that firmware on flash links no code that writes files.
+#[allow(clippy::large_enum_variant, reason = "a program has one store, which need not be on the heap")]
 enum Backend<V: Vfs> {
     Raw(Box<dyn RawStore>),
-    Files(Box<FileStore<V>>),
+    Files(FileStore<V>),
 }
 
 impl<V: Vfs> Store<V> {
@@ -73,7 +74,7 @@ impl<V: Vfs> Store<V> {
         let backend = match raw {
             Some(raw) => Backend::Raw(raw),
             None if V::HAS_RAW_STORE => unreachable!(),
-            None => Backend::Files(Box::new(FileStore::open(&fs, dir, limits, &[])?)),
+            None => Backend::Files(FileStore::open(&fs, dir, limits, &[])?),
         };
         Ok(Self { limits, backend })
     }

@@ -1,6 +1,5 @@
-//! `simulate [--copies] [--tiny-log-cache] FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every
-//! failure, then the statistics of the runs that passed. `--copies` also starts copies of the nodes beside the real ones.
-//! `--tiny-log-cache` enables `Part::TinyLogCache` for every seed, instead of about half of them.
+//! `simulate [--copies] FIRST [LAST]`: one simulation run for each seed in this range, on all cores. Prints every failure, then
+//! the statistics of the runs that passed. `--copies` also starts copies of the nodes beside the real ones.
 //!
 //! Unlike the test campaign (`product_campaigns cluster`), this program continues after a failure, changes no file and builds much
 //! faster.
@@ -11,7 +10,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use nokv_sim::simulation::{Part, Plan, Stats};
+use nokv_sim::simulation::{Plan, Stats};
 
 /// Successful client operations per run.
 const OPERATIONS: u64 = 2_000;
@@ -20,21 +19,18 @@ pub(crate) fn main() -> ExitCode {
     let numbers: Vec<u64> = std::env::args().skip(1).filter_map(|arg| arg.parse().ok()).collect();
     let (Some(&first), Some(&last)) = (numbers.first(), numbers.last()) else {
         eprintln!(
-            "usage: simulate [--copies] [--tiny-log-cache] FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
+            "usage: simulate [--copies] FIRST [LAST]\nRuns one cluster simulation for each seed from FIRST to LAST."
         );
         return ExitCode::from(2);
     };
     let run = if std::env::args().any(|arg| arg == "--copies") { Plan::run_with_copies } else { Plan::run };
-    let extra = std::env::args().any(|arg| arg == "--tiny-log-cache").then_some(Part::TinyLogCache);
     let (next, failed) = (AtomicU64::new(first), AtomicU64::new(0));
     let (tally, since) = (Mutex::new(Stats::default()), Instant::now());
     let work = || {
         while let seed = next.fetch_add(1, Ordering::Relaxed)
             && seed <= last
         {
-            let mut plan = Plan::from_seed(seed, OPERATIONS);
-            plan.parts.extend(extra.filter(|part| !plan.parts.contains(part)));
-            match run(&plan) {
+            match run(&Plan::from_seed(seed, OPERATIONS)) {
                 Ok(report) => {
                     tally.lock().expect("no thread panics while it holds the statistics").merge(&report.tally)
                 }

@@ -14,7 +14,8 @@ const FOUND: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/cluster/te
 /// # Panics
 /// When something does not hold in one. It is shrunk first, and left as a test.
 pub fn run_all(scale: Scale) -> u64 {
-    let seeds: Vec<u64> = (1..=scale.pick(20, 20_000)).collect();
+    let seeds: Vec<u64> =
+        (1..=scale.pick(10, 10_000)).flat_map(|n| [n, Plan::TINY_LOG_CACHE_SEEDS + n]).collect();
     let stats = Mutex::new(Stats::default());
     let count =
         run_cases("cluster", &seeds, u64::to_string, |seed| match Plan::from_seed(*seed, OPERATIONS).run() {

@@ -90,7 +90,7 @@ impl Plan {
             recorder: Recorder::default(),
             rng,
         };
-        if self.has(Part::TinyLogCache) {
+        if self.seed >= Self::TINY_LOG_CACHE_SEEDS {
             simulation.clients.world.retain_logs(if self.seed.is_multiple_of(2) { 0 } else { 1 << 10 });
         }
         let result = catch_unwind(AssertUnwindSafe(|| simulation.run(workload, has_copies)));

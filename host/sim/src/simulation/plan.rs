@@ -116,15 +116,13 @@ parts! {
         Backups,
         /// Half of the stores that [`Part::Kill`] ends shut down gracefully.
         Shutdowns,
-        /// Replicas cache almost no applied entries, and followers catch up from the log on disk instead of by snapshots.
-        TinyLogCache,
     }
 }
 
 /// The complete input of a simulation run. Equal plans produce equal runs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
-    /// Determines the cluster topology and all random choices.
+    /// Determines the cluster topology and all random choices. See also [`Plan::TINY_LOG_CACHE_SEEDS`].
     pub seed: u64,
     /// Fault injection continues until this many client operations have succeeded.
     pub operations: u64,
@@ -133,6 +131,10 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// From this seed on, replicas cache almost no applied entries, and followers catch up from the log on disk instead
+    /// of by snapshots. It is not a [`Part`], because that enum is released and exhaustive.
+    pub const TINY_LOG_CACHE_SEEDS: u64 = 1_000_000;
+
     /// Creates a plan whose workloads, faults and conditions are chosen at random from `seed`.
     pub fn from_seed(seed: u64, operations: u64) -> Self {
         let mut rng = Rng::new(!seed);

@@ -87,12 +87,9 @@ fn run(plan: &Plan) -> Result<Report, Failure> {
 /// Runs the simulation runs of all seeds, prints those that fail and the statistics of the others, and leaves a test of the first failure.
 fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Stats {
     let (seeds, stats, failed) = (Mutex::new(seeds), Mutex::new(Stats::default()), Mutex::new(Vec::new()));
-    let extra = std::env::var_os("NOKV_TINY_LOG_CACHE").map(|_| Part::TinyLogCache);
     let work = || {
         for seed in std::iter::from_fn(|| seeds.lock().next()) {
-            let mut plan = Plan::from_seed(seed, operations);
-            plan.parts.extend(extra.filter(|part| !plan.parts.contains(part)));
-            match run(&plan) {
+            match run(&Plan::from_seed(seed, operations)) {
                 Ok(report) => stats.lock().merge(&report.tally),
                 Err(failure) => {
                     println!("{failure}");

@@ -145,7 +145,7 @@ scenarios! {
 #[test]
 fn simulations_pass_and_repeat_exactly() {
     let simulate = |seed| Plan::from_seed(seed, 400).run().unwrap_or_else(|what| panic!("{what}"));
-    let reports: Vec<_> = (1..=6).map(simulate).collect();
+    let reports: Vec<_> = (1..=6).chain((Plan::TINY_LOG_CACHE_SEEDS..).take(2)).map(simulate).collect();
     assert!(reports.iter().all(|report| report.tally.get("all: operations") >= 400));
     assert_eq!(simulate(1), reports[0]);
 }
