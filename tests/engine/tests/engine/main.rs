@@ -39,6 +39,7 @@ mod read_modes;
 mod reference_api;
 mod repair;
 mod scan_compaction;
+mod scan_runs;
 mod serializable;
 mod short_runs;
 mod slow_calls;
