@@ -112,7 +112,7 @@ def row(name: str, new: Mapping[str, float], old: Mapping[str, float]) -> str:
 
 def arguments() -> argparse.Namespace:
     known = [*ENGINE, *COMMANDS]
-    built = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[1] / "target"), "measure")
+    built = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[1] / "target"), "release")
     parser = argparse.ArgumentParser(description=__doc__, epilog="workloads: " + " ".join(known))
     add = parser.add_argument
     add("names", metavar="WORKLOAD", nargs="*", default=known, help="`engine` and `redis` select groups (default: all)")
