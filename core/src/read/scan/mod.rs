@@ -9,148 +9,21 @@ use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, Seq, Version};
 use crate::cursor::Cursor;
 use crate::error::Result;
 use crate::index::MemIndex;
-use crate::planted::{self, Bug};
 use crate::read::budget::{ReadBudget, ReadTier, spend_rows, spend_value};
 use crate::read::covers::Covers;
-use crate::read::dead_spans::DeadSpan;
-use crate::read::level_cursor::LevelCursor;
 use crate::read::merge::{MergeBuffers, MergeCursor};
 use crate::read::point::Value;
 use crate::read::resolve::{Bounds, Next, Resolver};
 use crate::read::view::View;
 use crate::sync::Arc;
-use crate::table::{CursorOptions, Table, TableCursor};
+use crate::table::{CursorOptions, TableCursor};
 use crate::vfs::Vfs;
 
-/// Sampling interval for attributing skipped keys to their sources.
-const COUNTED_ONE_IN: u64 = 64;
-/// Deleted keys in a row that a scan steps over one by one. Then it asks the memtable where they end.
-const TOMBSTONES_BEFORE_SEEK: u64 = 8;
-/// Number of dead keys skipped in older sources between [`DeadSpan`] lookups.
-const DEAD_KEYS_PER_LOOKUP: u64 = 8;
-/// Minimum run of dead keys that is recorded as a span.
-const DEAD_KEYS_TO_RECORD: u64 = 3 * DEAD_KEYS_PER_LOOKUP;
+mod dead_keys;
+mod source;
 
-/// The keys that one move has stepped over.
-#[derive(Default)]
-struct DeadRun {
-    keys: u64,
-    /// Those that a source other than the active memtable holds.
-    older_keys: u64,
-    /// The first and the last key at which it looked for a span.
-    ends: Option<(KeyBuf, KeyBuf)>,
-}
-
-/// A cursor over any source of a view.
-pub enum SourceCursor<V: Vfs, I: MemIndex> {
-    /// A memtable.
-    Mem(I::Cursor),
-    /// A table of level 0 or of an ingest set.
-    Table(TableCursor<V>),
-    /// The sorted tables of a level.
-    Level(LevelCursor<V>),
-}
-
-macro_rules! each {
-    ($self:expr, $c:ident => $e:expr) => {
-        match $self {
-            SourceCursor::Mem($c) => $e,
-            SourceCursor::Table($c) => $e,
-            SourceCursor::Level($c) => $e,
-        }
-    };
-}
-
-impl<V: Vfs, I: MemIndex> SourceCursor<V, I> {
-    #[inline(always)]
-    fn table_cursor(&mut self) -> Option<&mut TableCursor<V>> {
-        match self {
-            Self::Mem(_) => None,
-            Self::Table(cursor) => Some(cursor),
-            Self::Level(level) => level.cursor_mut(),
-        }
-    }
-}
-
-impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
-    #[inline(always)]
-    fn valid(&self) -> bool {
-        each!(self, c => c.valid())
-    }
-    fn seek_first(&mut self) -> Result<()> {
-        each!(self, c => c.seek_first())
-    }
-    fn seek_last(&mut self) -> Result<()> {
-        each!(self, c => c.seek_last())
-    }
-    fn seek(&mut self, key: KeyRef<'_>) -> Result<()> {
-        each!(self, c => c.seek(key))
-    }
-    fn prepare_seek(&mut self, key: KeyRef<'_>) {
-        each!(self, c => c.prepare_seek(key));
-    }
-    fn seek_for_prev(&mut self, key: KeyRef<'_>) -> Result<()> {
-        each!(self, c => c.seek_for_prev(key))
-    }
-    #[inline(always)]
-    fn next_key(&mut self) -> Result<()> {
-        each!(self, c => c.next_key())
-    }
-    fn prev_key(&mut self) -> Result<()> {
-        each!(self, c => c.prev_key())
-    }
-    fn next_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
-        each!(self, c => c.next_living(seq, limit))
-    }
-    fn prev_living(&mut self, seq: Seq, limit: Option<KeyRef<'_>>) -> Result<()> {
-        each!(self, c => c.prev_living(seq, limit))
-    }
-    #[inline(always)]
-    fn key(&self) -> KeyRef<'_> {
-        each!(self, c => c.key())
-    }
-    #[inline(always)]
-    fn entry(&self) -> Option<EntryRef<'_>> {
-        each!(self, c => c.entry())
-    }
-    #[inline]
-    fn next_entry(&mut self) -> Result<()> {
-        each!(self, c => c.next_entry())
-    }
-}
-
-/// Cursors over all sources of `view`, newest first.
-pub fn sources<V: Vfs, I: MemIndex>(view: &View<V, I>, options: CursorOptions) -> Vec<SourceCursor<V, I>> {
-    let all = ScanRange { lower: KeyBuf::default(), upper: None };
-    sources_in(view, &all, options, ReadTier::Disk)
-}
-
-/// Cursors over all memtables, and over the tables and levels that overlap `range`.
-fn sources_in<V: Vfs, I: MemIndex>(
-    view: &View<V, I>,
-    range: &ScanRange,
-    options: CursorOptions,
-    tier: ReadTier,
-) -> Vec<SourceCursor<V, I>> {
-    let is_before = |table: &Arc<Table<V>>| table.meta().props.largest < range.lower;
-    let is_after = |table: &Arc<Table<V>>| {
-        range.upper.as_ref().is_some_and(|upper| table.meta().props.smallest >= *upper)
-    };
-    let mut sources: Vec<SourceCursor<V, I>> = Vec::with_capacity(view.sealed.len() + 2);
-    sources.extend(view.memtables().map(|m| SourceCursor::Mem(m.index().cursor())));
-    if planted::is(Bug::IteratorSkipsSealed) {
-        sources.truncate(1);
-    }
-    for (n, level) in view.tables.occupied_levels() {
-        let single = if n == 0 { &level.tables } else { &level.ingest };
-        let overlapping = single.iter().filter(|table| !is_before(table) && !is_after(table));
-        sources.extend(overlapping.map(|table| SourceCursor::Table(table.cursor_from(options, tier))));
-        if n > 0 && level.tables.get(level.tables.partition_point(is_before)).is_some_and(|t| !is_after(t)) {
-            sources.push(SourceCursor::Level(LevelCursor::from_tier(level.tables.clone(), options, tier)));
-        }
-    }
-    sources
-}
+use source::sources_in;
+pub use source::{SourceCursor, sources};
 
 /// Whether a key's first entry is what a read returns, if no other source and no range delete has the key.
 #[inline(always)]
@@ -425,11 +298,7 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         if self.stops_at_key::<FORWARD>()? {
             return Ok(());
         }
-        let mut run = DeadRun::default();
-        let found = self.skip_dead_run::<FORWARD>(&mut run);
-        // Also after an error: the next non-blocking scan gets further.
-        self.record(run);
-        found
+        self.skip_dead_keys::<FORWARD>()
     }
 
     /// Returns true if the merge is past the range or on a visible key, which then becomes current.
@@ -446,89 +315,6 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
         }
         spend_rows(self.budget(), 1)?;
         self.resolve()
-    }
-
-    /// Steps over the merge's key, which is dead, and over the dead ones that follow.
-    fn skip_dead_run<const FORWARD: bool>(&mut self, run: &mut DeadRun) -> Result<()> {
-        loop {
-            self.skip();
-            run.keys += 1;
-            if let Some(end) = self.end_of_dead_span::<FORWARD>(run) {
-                self.merge.skip_older_to(end.as_ref())?;
-            } else {
-                let seq = self.bounds.seq;
-                match (FORWARD, run.keys > TOMBSTONES_BEFORE_SEEK && self.is_deleted_in_memtable()) {
-                    (true, true) => {
-                        self.merge.next_living(seq, self.range.upper.as_ref().map(KeyBuf::as_ref))?
-                    }
-                    (true, false) => self.merge.next_key()?,
-                    (false, true) => self.merge.prev_living(seq, Some(self.range.lower.as_ref()))?,
-                    (false, false) => self.merge.prev_key()?,
-                }
-            }
-            if self.stops_at_key::<FORWARD>()? {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Adds the merge's key to `run`. Now and then looks for a span around it, and gives its far end if that lies ahead.
-    fn end_of_dead_span<const FORWARD: bool>(&self, run: &mut DeadRun) -> Option<KeyBuf> {
-        let (oldest, _) = self.merge.source(self.merge.width() - 1);
-        if oldest == 0 {
-            return None;
-        }
-        run.older_keys += 1;
-        if !run.older_keys.is_multiple_of(DEAD_KEYS_PER_LOOKUP) {
-            return None;
-        }
-        let key = self.merge.key();
-        run.ends.get_or_insert_with(|| (key.to_buf(), KeyBuf::default())).1.set(key);
-        let spans = self.view.active.dead_spans().lock();
-        let span = spans.around(key, self.view.id, self.bounds.seq, self.now_ms)?;
-        let end = if FORWARD { &span.high } else { &span.low };
-        (end.as_ref() != key).then(|| end.clone())
-    }
-
-    /// Lets later scans skip `run`, if it is long and this scan sees all entries of the older sources.
-    fn record(&self, run: DeadRun) {
-        let Bounds { version, seq } = self.bounds;
-        let active = &self.view.active;
-        if run.older_keys >= DEAD_KEYS_TO_RECORD
-            && version == Version::MAX
-            && seq.0 >= active.first_seq().0.saturating_sub(1)
-            && let Some((first, last)) = run.ends
-        {
-            let (low, high) = if first <= last { (first, last) } else { (last, first) };
-            let span = DeadSpan { low, high, view_id: self.view.id, seq, now_ms: self.now_ms };
-            active.dead_spans().lock().add(span);
-        }
-    }
-
-    /// Counts the current key as skipped.
-    #[inline]
-    fn skip(&mut self) {
-        self.skipped += 1;
-        if self.skipped.is_multiple_of(COUNTED_ONE_IN) {
-            self.count_skipped();
-        }
-    }
-
-    /// Attributes skips to their sources, so that heavily skipped ones are flushed or compacted early.
-    #[cold]
-    fn count_skipped(&self) {
-        self.covers.add_skipped(self.merge.key(), COUNTED_ONE_IN);
-        for i in 0..self.merge.width() {
-            match self.merge.source(i) {
-                (n, SourceCursor::Mem(_)) => {
-                    self.view.memtables().nth(n).into_iter().for_each(|m| m.add_skipped(COUNTED_ONE_IN));
-                }
-                (_, SourceCursor::Table(cursor)) => cursor.table().add_skipped(COUNTED_ONE_IN),
-                (_, SourceCursor::Level(cursor)) => {
-                    cursor.table().into_iter().for_each(|table| table.add_skipped(COUNTED_ONE_IN));
-                }
-            }
-        }
     }
 
     /// Charges the sources with what this scan paid for merging them, so that a range that is scanned often is flushed
@@ -571,14 +357,6 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
             }
         }
         self.resolve_all()
-    }
-
-    /// Whether the current key exists only in one unversioned memtable, as a tombstone.
-    fn is_deleted_in_memtable(&self) -> bool {
-        let (n, source) = self.merge.source(0);
-        self.merge.width() == 1
-            && self.is_plain(n)
-            && source.entry().is_some_and(|entry| entry.kind == Kind::Delete && entry.seq <= self.bounds.seq)
     }
 
     /// Is source `n` a memtable whose entries are all of version MAX?

@@ -1,0 +1,134 @@
+//! How writers wait while flushes and compactions are behind.
+
+use std::time::{Duration, Instant};
+
+use nokv_core::engine::Stall;
+use nokv_core::{Error, MemIndex, Result, Vfs};
+
+use super::{CommitQueue, Reply, WOULD_WAIT};
+use crate::pacing::{DELAY_NS_MAX, Debt};
+use crate::sync::now;
+use crate::waiting::WaitContext;
+
+impl<I: MemIndex> CommitQueue<I> {
+    /// Calls `again` to retry the WAL append of the group-commit leader's batch for as long as the engine returns
+    /// `Busy`. Between attempts, waits for the engine to make progress.
+    #[inline]
+    pub(super) fn retry_while_busy<V: Vfs, T>(
+        &self,
+        target: &WaitContext<'_, V, I>,
+        deadline: Option<Instant>,
+        no_wait: bool,
+        mut epoch: u64,
+        mut logged: Result<T>,
+        mut again: impl FnMut() -> Result<T>,
+    ) -> Result<T> {
+        if !matches!(logged, Err(Error::Busy(_))) {
+            return logged;
+        }
+        let since = self.clock.monotonic_ns();
+        while matches!(logged, Err(Error::Busy(_))) {
+            if let Err(error) = self.wait_while_busy(target, deadline, no_wait, epoch) {
+                logged = Err(error);
+                break;
+            }
+            epoch = target.signals.epoch();
+            logged = again();
+        }
+        self.counters.waited(self.clock.monotonic_ns().saturating_sub(since));
+        logged
+    }
+
+    /// Blocks the group-commit leader, whose batch the engine rejected with `Busy`, until a retry may succeed.
+    #[cold]
+    fn wait_while_busy<V: Vfs>(
+        &self,
+        target: &WaitContext<'_, V, I>,
+        deadline: Option<Instant>,
+        no_wait: bool,
+        epoch: u64,
+    ) -> Result<()> {
+        if !target.engine.is_drained() {
+            // Wait for the logged batches to reach the memtable. The wait is short, because their writers insert them
+            // without needing to be the group-commit leader.
+            target.signals.wait_published(|| target.engine.is_drained() || target.engine.has_panicked());
+            return Ok(());
+        }
+        if no_wait {
+            return Err(WOULD_WAIT);
+        }
+        self.reject_no_wait_requests();
+        target.wait_for_work(epoch, deadline)
+    }
+
+    /// Marks the leader as stalled on background work, and fails queued and future `no_wait` requests with `Busy`.
+    fn reject_no_wait_requests(&self) {
+        let mut state = self.state.lock();
+        state.is_stalled = true;
+        state.waiting.retain(|request| {
+            if request.params.no_wait {
+                request.mailbox.send(Reply::Outcome(Err(WOULD_WAIT)));
+            }
+            !request.params.no_wait
+        });
+    }
+}
+
+/// Applies the write stall: delays or blocks the writer while flushes and compactions are behind.
+#[inline]
+pub(super) fn slow_down<V: Vfs, I: MemIndex>(
+    target: &WaitContext<'_, V, I>,
+    bytes: usize,
+    deadline: Option<Instant>,
+    debt: Option<&Debt>,
+) -> Result<()> {
+    match target.engine.stall() {
+        Stall::None => Ok(()),
+        Stall::Slow { ns_per_kib }
+            if debt.is_some_and(|debt| debt.try_add(ns_per_kib * (bytes as u64).div_ceil(1024))) =>
+        {
+            Ok(())
+        }
+        stall => wait_for_debt(target, bytes, deadline, stall),
+    }
+}
+
+#[cold]
+fn wait_for_debt<V: Vfs, I: MemIndex>(
+    target: &WaitContext<'_, V, I>,
+    bytes: usize,
+    deadline: Option<Instant>,
+    mut stall: Stall,
+) -> Result<()> {
+    use std::cell::Cell;
+    thread_local!(static OWED: Cell<u64> = const { Cell::new(0) });
+    loop {
+        let epoch = target.signals.epoch();
+        match stall {
+            Stall::None => return Ok(()),
+            Stall::Slow { .. } if target.periodic.is_some() => {
+                // Without background threads, run one flush or compaction step instead of sleeping. Ignore its error,
+                // which surfaces in the call that needs the step's result.
+                let _ = target.run_step();
+                return Ok(());
+            }
+            Stall::Slow { ns_per_kib } => {
+                // Accumulate delays per thread until they reach 1 ms; shorter sleeps are not worthwhile.
+                let owed = OWED.get() + ns_per_kib * (bytes as u64).div_ceil(1024);
+                if owed < 1_000_000 {
+                    OWED.set(owed);
+                    return Ok(());
+                }
+                OWED.set(0);
+                let until = now() + Duration::from_nanos(owed.min(DELAY_NS_MAX));
+                if deadline.is_some_and(|d| d < until) {
+                    return Err(Error::DeadlineExceeded);
+                }
+                target.signals.wait_change(epoch, Some(until));
+                return Ok(());
+            }
+            Stall::Stop => target.wait_for_work(epoch, deadline)?,
+        }
+        stall = target.engine.stall();
+    }
+}
