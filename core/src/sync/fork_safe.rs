@@ -167,6 +167,7 @@ impl<T> RwLock<T> {
         RwLockReadGuard { guard: unpoisoned(self.inner.read()), _counted: None }
     }
 
+    /// Nests only inside other recursive reads. Inside [`RwLock::read`], it deadlocks with a waiting writer.
     pub fn read_recursive(&self) -> RwLockReadGuard<'_, T> {
         *self.recursive.count.lock() += 1;
         let counted = Counted(&self.recursive);

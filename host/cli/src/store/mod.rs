@@ -202,6 +202,13 @@ pub trait Backend {
     ) -> Result<WalEnd>;
 }
 
+/// The backend of a Redis server, and its connector if it is a cluster.
+#[cfg(feature = "redis")]
+pub(crate) type RedisStore = (
+    std::sync::Arc<dyn nokv_redis::store::backend::Backend>,
+    Option<Box<dyn nokv_redis::internal::Connector>>,
+);
+
 /// An open database as the commands see it. All keys are in the default column family.
 pub trait Store {
     /// The live value of `key`.
@@ -391,6 +398,17 @@ pub trait Store {
     /// Returns the engine's error if the backend cannot be set up.
     #[cfg(feature = "redis")]
     fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>>;
+
+    /// As [`Store::redis`], with the connector that makes the server a gateway. The default serves stores that were
+    /// written before this method.
+    ///
+    /// # Errors
+    /// As [`Store::redis`].
+    #[cfg(feature = "redis")]
+    #[doc(hidden)]
+    fn redis_with_connector(&self) -> Result<RedisStore> {
+        self.redis().map(|backend| (backend.clone(), nokv_redis::internal::connector(&backend)))
+    }
 
     /// Checks that the Redis server did not stop in the middle of loading a file.
     ///

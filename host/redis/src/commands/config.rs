@@ -149,11 +149,11 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     if is_shared && let Some(user) = &default {
         call.change_remote(Change::CheckUser(user))?;
     }
-    room::configure(call.keys, &config)?;
+    room::configure(call.keys, &config, call.state.remote_status.is_gateway)?;
     let old = std::mem::replace(&mut call.state.config, config);
     if let Err((name, what)) = ask_system(call.state, &old) {
         call.state.config = old;
-        room::configure(call.keys, &call.state.config)?;
+        room::configure(call.keys, &call.state.config, call.state.remote_status.is_gateway)?;
         return Err(Fail::text(format!(
             "ERR CONFIG SET failed (possibly related to argument '{name}') - {what}"
         )));

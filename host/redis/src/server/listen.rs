@@ -258,7 +258,7 @@ impl Bound {
         state.loading = to_load.is_some().then(Arc::default);
         state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);
-        room::configure(&mut keys, &state.config)?;
+        room::configure(&mut keys, &state.config, connector.is_some())?;
         state.sync = Some(syncer.handle());
         state.leave_files(descriptors::needed_by(&*backend).saturating_add(self.descriptors_kept));
         state.tcp_port = self.listeners.first().and_then(|l| l.local_addr().ok()).map_or(0, |at| at.port());

@@ -64,3 +64,17 @@ fn deprecated_items_are_defined_in_compat() {
     let files: Vec<_> = files.map(|(file, _)| file).collect();
     assert!(files.is_empty(), "move the deprecated items to the package's compat module: {files:#?}");
 }
+
+#[test]
+fn data_commands_do_not_use_the_backend() {
+    let is_command = |file: &Path| {
+        ["commands", "types"]
+            .iter()
+            .any(|folder| file.starts_with(Path::new("host/redis/data/src").join(folder)))
+    };
+    let commands: Vec<_> = product_code().into_iter().filter(|(file, _)| is_command(file)).collect();
+    assert!(!commands.is_empty());
+    for (file, code) in commands {
+        assert!(!code.contains(".backend()"), "{}: use the keyspace or its rows", file.display());
+    }
+}

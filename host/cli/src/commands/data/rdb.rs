@@ -239,9 +239,9 @@ fn store_keys(
     loaded: &mut Loaded,
 ) -> std::result::Result<(), Trouble> {
     let refused = |failure: Failure| Trouble::Taker(Fail::text(failure.to_string()));
-    let backend = store.redis().map_err(refused)?;
+    let (backend, connector) = store.redis_with_connector().map_err(refused)?;
     let now = now_ms();
-    if let Some(connector) = nokv_redis::internal::connector(&backend) {
+    if let Some(connector) = connector {
         let reopen = || Ok(reopen().map_err(|failure| Fail::text(failure.to_string()))? as Box<dyn Read>);
         return connector.import(&mut input, &reopen, now, loaded);
     }

@@ -275,7 +275,7 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
         std::io::ErrorKind::AddrInUse => {
             "another program uses this port: choose another one with --addr HOST:PORT (--redis-addr for nokv cluster and nokv serve)"
         }
-        std::io::ErrorKind::InvalidInput => "docs/redis-compatibility.md lists the settings",
+        std::io::ErrorKind::InvalidInput => "docs/redis.md explains addresses, users and TLS",
         std::io::ErrorKind::PermissionDenied => {
             "ports below 1024 need special permissions: choose another one with --addr"
         }
@@ -326,7 +326,7 @@ impl<B: Backend> Session<'_, B> {
         }
         let store = self.open_records(dir, Access::Serve)?;
         let metrics = self.serve(&store, &args.service)?;
-        let backend = store.redis()?;
+        let (backend, connector) = store.redis_with_connector()?;
         // A storage error is ignored here: it also stops the server below.
         if let Ok(Some(warning)) = bound.warning(&*backend) {
             // Always print the warning to standard error, regardless of the log settings.
@@ -365,7 +365,8 @@ impl<B: Backend> Session<'_, B> {
         let pid_file = process::PidFile::write(pid_file.as_deref());
         process::notify_ready();
         let is_cluster = backend.is_shared();
-        let served = signals::until_stop(&mut signals, |stopped| bound.run(backend.clone(), stopped));
+        let served =
+            signals::until_stop(&mut signals, |stopped| bound.run_with(backend.clone(), connector, stopped));
         // The last flush must not drop expired keys that the stored counters include.
         backend.keep_expired_from(0);
         drop(backend);

@@ -89,7 +89,7 @@ impl Call<'_> {
         } else {
             self.session.settings.bulk_bytes_max
         };
-        match self.keys.txn_ref().backend().value_bytes_max() {
+        match self.keys.value_bytes_max() {
             Some(most) if bytes > most && most < client_max => Err(Fail::text(format!(
                 "ERR string exceeds maximum allowed size (the cluster's limit of {most} bytes)"
             ))),

@@ -86,7 +86,7 @@ fn select(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn time(call: &mut Call<'_>) -> Answer<Reply> {
-    let of_store = call.keys.txn().backend().wall_us().map(std::time::Duration::from_micros);
+    let of_store = call.keys.wall_us().map(std::time::Duration::from_micros);
     let since = of_store.unwrap_or_else(since_epoch);
     Ok(Reply::Array(vec![
         Reply::bulk(since.as_secs().to_string()),

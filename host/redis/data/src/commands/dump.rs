@@ -97,10 +97,11 @@ pub fn payload(call: &mut Call<'_>, key: &[u8]) -> Answer<Option<Vec<u8>>> {
     }
     let target = call.session.settings.rdb_target;
     if let Some(of) = hash_expiry::written_type(&collection.head, target) {
+        let offset_ms = call.keys.clock_offset_ms();
         let (mut value, (txn, budget)) = (vec![of], call.keys.txn_and_budget());
         let scan =
             |table, from: &[u8]| txn.scan(table, &collection.element(from), Some(&collection.end()), false);
-        let to_unix = |time: u64| time.saturating_add_signed(txn.backend().clock_offset_ms()).max(1);
+        let to_unix = |time: u64| time.saturating_add_signed(offset_ms).max(1);
         hash_expiry::write(&collection.head, target, scan, to_unix, &mut |bytes| {
             value.extend_from_slice(bytes);
             grown(budget, value.len(), bytes.len())

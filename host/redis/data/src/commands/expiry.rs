@@ -159,7 +159,7 @@ fn set(call: &mut Call<'_>, unit_ms: i64, is_relative: bool) -> Answer<Reply> {
         .checked_mul(unit_ms)
         .and_then(|at| at.checked_add(base))
         .ok_or_else(|| Fail::text(format!("ERR invalid expire time in '{}' command", call.command.name)))?;
-    let at = if is_relative { at } else { at.saturating_sub(call.keys.txn().backend().clock_offset_ms()) };
+    let at = if is_relative { at } else { at.saturating_sub(call.keys.clock_offset_ms()) };
     let slot = call.keys.metadata_slot(call.db, key)?;
     if slot.found.is_none() || !condition.holds(slot.expires_at(), at) {
         return Ok(Reply::Int(0));

@@ -112,7 +112,7 @@ fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {
         }
         let count = hll.count()?;
         // Cache the cardinality, unless the database rejects writes: the read must still succeed then.
-        if call.keys.txn().backend().failure().is_none() {
+        if call.keys.is_writable() {
             update(call, string, &old, hll)?;
         }
         return Ok(Reply::count(count));

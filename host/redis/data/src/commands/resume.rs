@@ -35,15 +35,15 @@ impl Call<'_> {
     /// Saves the position reached by a call with cursor `from`. Returns the new cursor.
     pub(crate) fn hold_cursor(&self, scope: Scope, from: u64, position: Vec<u8>) -> Answer<u64> {
         let cursors = self.host.cursors()?;
-        let backend = self.keys.txn_ref().backend().clone();
-        if !backend.is_shared() {
+        if !self.keys.is_remote() {
             return Ok(cursors.hold(scope, from, position));
         }
         // Storing the position waits for the cluster, so a tentative attempt stops here and reruns on a worker.
         self.keys.budget_ref().check_tentative(usize::MAX)?;
         let cursor = cursors.hold(scope.clone(), from, position.clone());
         // Only log a failure, so that `SCAN` still works on a cluster that rejects writes.
-        if let Err(error) = backend.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS) {
+        if let Err(error) = self.keys.store_note(&name(&scope, cursor), &position, self.keys.now() + KEPT_MS)
+        {
             tracing::debug!(target: LOG_TARGET, %error, "other servers will have to search for a cursor");
         }
         Ok(cursor)
@@ -72,7 +72,7 @@ impl Call<'_> {
         if let Some(position) = cursors.position(scope, cursor) {
             return Ok(Some(position));
         }
-        if let Some(position) = self.keys.txn_ref().backend().clone().read_note(&name(scope, cursor))? {
+        if let Some(position) = self.keys.read_note(&name(scope, cursor))? {
             return Ok(Some(position));
         }
         let mut names = walk(self.keys, &cursors.paused_search(scope, cursor).unwrap_or_default())?;

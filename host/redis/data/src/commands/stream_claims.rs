@@ -108,7 +108,7 @@ fn xclaim(call: &mut Call<'_>) -> Answer<Reply> {
     let now = call.wall_ms();
     // A master's times come from its own clock, which may be ahead.
     let last = if call.session.is_master { u64::MAX } else { now };
-    let offset_ms = call.keys.txn().backend().clock_offset_ms();
+    let offset_ms = call.keys.clock_offset_ms();
     let options = Options::read(&args[5 + wanted.len()..], (now, offset_ms), last)?;
     super::args::check_name(args[3])?;
     group.row.last = group.row.last.max(options.last);

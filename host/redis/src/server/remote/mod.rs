@@ -68,6 +68,7 @@ pub(super) async fn attach(
     timeout: impl Future<Output = ()>,
 ) -> Answer<()> {
     let backend = shared.server.borrow_mut().keys.txn().backend().clone();
+    shared.server.borrow_mut().state.remote_status.is_gateway = connector.is_some();
     Scheduler::install(shared, connector.is_some(), start_worker);
     match connector.filter(|_| shared.server.borrow().state.is_routed()) {
         Some(connector) => connector.attach(shared.clone(), bound, Box::pin(timeout)).await?,
@@ -183,6 +184,8 @@ pub struct Peer {
 /// What a server knows of its remote store. Without one, all is empty.
 #[derive(Default)]
 pub struct RemoteStatus {
+    /// Whether the server was started with a [`Connector`].
+    pub(crate) is_gateway: bool,
     /// This server, as its peers know it.
     pub own: Peer,
     /// The other servers; `None` while they cannot be reached.

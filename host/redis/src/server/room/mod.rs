@@ -191,13 +191,12 @@ pub fn follow(keys: &mut Keyspace, eviction: &Eviction) -> Answer<()> {
 }
 
 /// Applies the eviction settings of `config` to the server's keys.
-pub(crate) fn configure(keys: &mut Keyspace, config: &Config) -> Answer<()> {
-    let backend = keys.txn().backend().clone();
+pub(crate) fn configure(keys: &mut Keyspace, config: &Config, is_gateway: bool) -> Answer<()> {
     // A gateway follows the settings once they are committed.
-    if backend.clone().connector().is_some() {
+    if is_gateway {
         return Ok(());
     }
-    check(&*backend, &config.eviction)?;
+    check(&**keys.txn().backend(), &config.eviction)?;
     keys.uses().ignore_reads(config.evicts_by_modification());
     follow(keys, &config.eviction)
 }

@@ -48,6 +48,7 @@ mod random_key;
 mod room;
 mod scans;
 mod stale;
+mod store;
 mod strings;
 mod transaction;
 
@@ -60,10 +61,6 @@ pub use packed::packed_elements;
 #[doc(hidden)]
 pub use strings::join_chunks;
 pub(crate) use strings::{Parts, pad};
-
-fn shifted(ms: u64, by_ms: i64) -> u64 {
-    if ms == 0 { 0 } else { ms.saturating_add_signed(by_ms).max(1) }
-}
 
 /// The keys of all databases, and the current transaction on them.
 pub struct Keyspace {
@@ -202,18 +199,6 @@ impl Keyspace {
     /// The transaction's time in milliseconds on the backend's clock: Unix time, apart from a cluster's clock offset.
     pub const fn now(&self) -> u64 {
         self.now
-    }
-
-    /// Converts a client's Unix time to the backend's clock. Only 0 maps to 0.
-    #[doc(hidden)]
-    pub fn store_time(&self, unix_ms: u64) -> u64 {
-        shifted(unix_ms, self.txn.backend().clock_offset_ms().saturating_neg())
-    }
-
-    /// Converts a time on the backend's clock to Unix time, for a reply.
-    #[doc(hidden)]
-    pub fn wall_time(&self, store_ms: u64) -> u64 {
-        shifted(store_ms, self.txn.backend().clock_offset_ms())
     }
 
     /// The transaction.

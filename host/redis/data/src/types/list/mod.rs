@@ -210,7 +210,7 @@ pub fn take(keys: &mut Keyspace, of: &mut Collection<'_>, side: Side, n: u64) ->
     let n = n.min(of.head.count);
     let Some((first, last)) = of.head.ends else { return Ok(Vec::new()) };
     let mut taken = Vec::new();
-    if n == 1 && !keys.txn().backend().reads_ahead() {
+    if n == 1 && !keys.reads_ahead() {
         let at = if side == Side::Left { first } else { last };
         taken.push(keys.get_element(of, &at.to_be_bytes())?.ok_or(MISSING)?.value);
     } else if n > 0 {

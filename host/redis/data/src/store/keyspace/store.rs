@@ -1,0 +1,58 @@
+//! What commands may ask of the store besides its rows: clocks, limits and shared notes.
+
+use nokv_core::Result;
+
+use super::Keyspace;
+
+fn shifted(ms: u64, by_ms: i64) -> u64 {
+    if ms == 0 { 0 } else { ms.saturating_add_signed(by_ms).max(1) }
+}
+
+impl Keyspace {
+    /// Wall time minus the time of the store's clock.
+    pub(crate) fn clock_offset_ms(&self) -> i64 {
+        self.txn.backend().clock_offset_ms()
+    }
+
+    /// Converts a client's Unix time to the store's clock. Only 0 maps to 0.
+    #[doc(hidden)]
+    pub fn store_time(&self, unix_ms: u64) -> u64 {
+        shifted(unix_ms, self.clock_offset_ms().saturating_neg())
+    }
+
+    /// Converts a time on the store's clock to Unix time, for a reply.
+    #[doc(hidden)]
+    pub fn wall_time(&self, store_ms: u64) -> u64 {
+        shifted(store_ms, self.clock_offset_ms())
+    }
+
+    /// Wall time in Unix microseconds, if the store supplies it.
+    pub(crate) fn wall_us(&self) -> Option<u64> {
+        self.txn.backend().wall_us()
+    }
+
+    /// The maximum value length, if it is below Redis's string limit.
+    pub(crate) fn value_bytes_max(&self) -> Option<usize> {
+        self.txn.backend().value_bytes_max()
+    }
+
+    /// Returns whether the store accepts writes.
+    pub(crate) fn is_writable(&self) -> bool {
+        self.txn.backend().failure().is_none()
+    }
+
+    /// Returns whether a scan caches the rows that follow it.
+    pub(crate) fn reads_ahead(&self) -> bool {
+        self.txn.backend().reads_ahead()
+    }
+
+    /// Stores a record outside the transaction, which all servers of a cluster can read until `expires_at`.
+    pub(crate) fn store_note(&self, name: &[u8], note: &[u8], expires_at: u64) -> Result<()> {
+        self.txn.backend().clone().store_note(name, note, expires_at)
+    }
+
+    /// Reads a record of [`Keyspace::store_note`].
+    pub(crate) fn read_note(&self, name: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.txn.backend().clone().read_note(name)
+    }
+}
