@@ -100,6 +100,7 @@ impl Arena {
     }
 
     /// Bytes that the arena holds, headers and unused rest included.
+    #[inline]
     pub fn memory_bytes(&self) -> usize {
         self.memory_bytes.load(Ordering::Relaxed)
     }

@@ -63,6 +63,7 @@ impl Space {
         self.stored_bytes.load(Ordering::Relaxed)
     }
 
+    #[inline]
     pub(super) fn last_free_bytes(&self) -> u64 {
         !self.not_free_bytes.load(Ordering::Relaxed)
     }

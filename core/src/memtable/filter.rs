@@ -98,6 +98,7 @@ impl KeyFilter {
         word_of(self.words(), hash).load(Ordering::Acquire) & bits == bits
     }
 
+    #[inline]
     pub(super) fn memory_bytes(&self) -> usize {
         size_of_val(self.words())
     }

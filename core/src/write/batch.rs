@@ -125,6 +125,7 @@ impl WriteBatch {
     /// # Errors
     /// As [`WriteBatch::put`].
     #[doc(hidden)]
+    #[inline]
     pub fn put_bookkeeping(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
         let value_bytes_max = self.value_bytes_max;
         self.put(cf, key, value)?;
@@ -200,6 +201,7 @@ impl WriteBatch {
     ///
     /// Keep a snapshot at `since` open until the write. Otherwise a compaction may already have dropped the tombstone
     /// that would prove a change, so a key without a plain value is conservatively reported as a conflict.
+    #[inline]
     pub fn require_unchanged(&mut self, cf: CfId, key: &[u8], since: Seq) {
         self.condition_keys.extend_from_slice(key);
         self.conditions.push((cf, self.condition_keys.len(), since));
@@ -276,6 +278,7 @@ impl WriteBatch {
     }
 
     /// Empties the batch and keeps its memory.
+    #[inline]
     pub fn clear(&mut self) {
         self.ops.clear();
         self.conditions.clear();

@@ -22,6 +22,7 @@ pub const CHUNK_BYTES: usize = 2048;
 pub const KIND: Kind = Kind::Bloom;
 
 /// The head in a key's entry, if it is that of a chunked string.
+#[inline]
 pub fn head_of(kind: u8, value: &[u8]) -> Option<Head> {
     if kind != KIND as u8 {
         return None;

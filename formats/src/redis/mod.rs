@@ -277,6 +277,7 @@ pub fn score_from_bits(bits: u64) -> f64 {
 }
 
 /// The key in `redis.expiries` of a key that expires.
+#[inline]
 pub fn expiry_key(space: u8, unix_ms: u64, key: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(9 + key.len());
     out.push(space);

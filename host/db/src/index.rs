@@ -164,6 +164,7 @@ impl MemIndex for BuiltinIndex {
         }
     }
 
+    #[inline]
     fn memory_bytes(&self) -> usize {
         each!(Self, self, x => x.memory_bytes(), 0)
     }

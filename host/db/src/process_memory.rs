@@ -21,6 +21,7 @@ pub static PROCESS_MEMORY: OnceLock<ProcessMemory> = OnceLock::new();
 
 /// The limit of a buffer or cache that only some workloads fill: `bytes`, and at most an eighth of the process's budget.
 #[doc(hidden)]
+#[inline]
 pub fn within_budget(bytes: usize) -> usize {
     PROCESS_MEMORY.get().map_or(bytes, |memory| (memory.budget_bytes / 8).min(bytes as u64) as usize)
 }

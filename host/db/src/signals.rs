@@ -87,6 +87,7 @@ impl HostSignals {
     }
 
     /// Returns the wake-up epoch: a counter that every engine event increments.
+    #[inline]
     pub(crate) fn epoch(&self) -> u64 {
         *self.epoch.lock()
     }

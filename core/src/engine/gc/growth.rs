@@ -63,6 +63,7 @@ impl Growth {
     }
 
     /// The throttling factor, from 0 to 1, for `replaced` bytes of values overwritten within the memtables.
+    #[inline]
     pub(crate) fn debt(&self, replaced: u64) -> f64 {
         let threshold = self.threshold.load(Ordering::Relaxed);
         let from = threshold.saturating_mul(THROTTLE_START);

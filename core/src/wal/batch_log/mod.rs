@@ -100,6 +100,7 @@ impl Section<'_> {
         self.parts.iter().map(|p| p.len() as u64).sum()
     }
 
+    #[inline]
     fn head(&self) -> [u8; SECTION_HEAD_BYTES] {
         section_head(self.kind, self.group, self.len())
     }
@@ -574,11 +575,13 @@ fn count<V: Vfs>(state: &mut State<V>, first_seq: Seq, start: Position, sections
     sections.iter().for_each(|s| state.tally.add(start, s.kind, s.group));
 }
 
+#[inline]
 fn body_len(sections: &[Section<'_>]) -> u64 {
     sections.iter().map(|s| SECTION_HEAD_BYTES as u64 + s.len()).sum()
 }
 
 /// Bytes of the frame of a whole batch.
+#[inline]
 fn frame_of(body_len: u64) -> Option<u64> {
     let payload = usize::try_from(body_len).ok()?.checked_add(ENVELOPE_BYTES)?;
     frame_len(payload).map(|len| len as u64)

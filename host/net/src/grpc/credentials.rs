@@ -167,6 +167,20 @@ impl Credentials {
     /// # Errors
     /// [`ConnectError`] if the connection or the TLS handshake fails. No request has been sent.
     pub async fn connect(&self, address: &str, keep_alive: Duration) -> Result<Connection, ConnectError> {
+        self.connect_boxed(address, keep_alive).await
+    }
+
+    /// An `async fn` is compiled again in each crate that awaits it, and this one contains an HTTP/2 client.
+    #[inline(never)]
+    fn connect_boxed<'a>(
+        &'a self,
+        address: &'a str,
+        keep_alive: Duration,
+    ) -> std::pin::Pin<Box<dyn Future<Output = Result<Connection, ConnectError>> + Send + 'a>> {
+        Box::pin(self.open_channel(address, keep_alive))
+    }
+
+    async fn open_channel(&self, address: &str, keep_alive: Duration) -> Result<Connection, ConnectError> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|_| unreachable("invalid address: expected HOST:PORT"))?
             .http2_keep_alive_interval(keep_alive)

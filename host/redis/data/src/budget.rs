@@ -87,6 +87,7 @@ impl Budget {
     /// Lowers the limit for a tentative attempt: a first run of the request that must stay short. Exceeding the limit
     /// then fails with [`nokv_core::Error::WouldBlock`], and the request runs again elsewhere, with its full budget.
     #[must_use]
+    #[inline]
     pub fn tentative(self, memory_max: usize) -> Self {
         Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
     }
@@ -102,6 +103,7 @@ impl Budget {
     /// Charges CPU work in advance, where neither memory nor the rows read account for it. `effort` is roughly in
     /// nanoseconds. Only a tentative attempt has a limit.
     #[doc(hidden)]
+    #[inline]
     pub fn spend(&mut self, effort: usize) -> Answer<()> {
         let Some(left) = self.effort_left else { return Ok(()) };
         self.effort_left = Some(left.saturating_sub(effort));
@@ -128,6 +130,7 @@ impl Budget {
     }
 
     /// Fails if any earlier charge was refused.
+    #[inline]
     pub fn check(&self) -> Answer<()> {
         self.refusal.clone().map_or(Ok(()), Err)
     }
@@ -217,6 +220,7 @@ impl Budget {
     }
 
     /// Charges a finished part of the reply, and returns it.
+    #[inline]
     pub fn reply(&mut self, reply: Reply) -> Answer<Reply> {
         self.measure(&reply).map(|()| reply)
     }
@@ -280,6 +284,7 @@ impl Budget {
     }
 
     /// Resets the per-command counters.
+    #[inline]
     pub fn start_command(&mut self) {
         if self.read > 0 || self.reread > 0 {
             (self.read, self.reread) = (0, 0);

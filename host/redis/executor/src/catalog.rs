@@ -149,6 +149,7 @@ impl Catalog {
     }
 
     /// Finds the command or subcommand of `args`, without checking the arity.
+    #[inline]
     pub fn named(&self, args: &[&[u8]]) -> Option<&Spec> {
         let command = self.find(args.first()?)?;
         args.get(1).and_then(|name| self.subcommand(command, name)).or(Some(command))

@@ -76,7 +76,7 @@ pub fn load(
 /// As [`load`].
 #[doc(hidden)]
 pub fn load_from(
-    input: impl Read,
+    mut input: impl Read,
     from: u64,
     keys: &mut Keyspace,
     (now, expired): (u64, Expired),
@@ -86,7 +86,7 @@ pub fn load_from(
     // To keep expired keys, load at time 0, when nothing has expired.
     let at = if expired == Expired::Kept { 0 } else { now };
     let mut loader = Loader { keys, now: at, expired, pending: 0, has_libraries: false, loaded };
-    let result = loader.all(input, from, look);
+    let result = loader.all(&mut input, from, look);
     let committed = match &result {
         // Do not commit after these errors: the batch may end in the middle of a key, or may be committed already.
         Err(Trouble::Taker(Fail::Store(
@@ -118,7 +118,7 @@ struct Loader<'l> {
 impl Loader<'_> {
     fn all(
         &mut self,
-        input: impl Read,
+        input: &mut dyn Read,
         from: u64,
         look: &mut dyn FnMut(&Loaded) -> Answer<()>,
     ) -> Outcome<()> {

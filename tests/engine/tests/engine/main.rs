@@ -3,6 +3,7 @@
 
 mod cache_warming;
 mod changes;
+mod chunked_strings;
 mod concurrent;
 mod crash;
 mod crash_found;

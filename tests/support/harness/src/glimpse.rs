@@ -14,6 +14,7 @@ use nokv_core::MemIndex;
 use nokv_core::engine::{Engine, Member};
 use nokv_core::formats::{EntryRef, KeyRef};
 use nokv_index_skiplist::Skiplist;
+use nokv_testkit::AnyFs;
 use nokv_vfs_mem::MemFs;
 
 use crate::campaign::{Scale, picked_of, run_cases};
@@ -23,7 +24,7 @@ use crate::crash::verify::compare;
 use crate::laws::index::Course;
 
 /// Not the shared `TestEngine`: the campaign needs an index that calls it between two inserts.
-type Db = Engine<MemFs, Watched>;
+type Db = Engine<AnyFs, Watched>;
 
 thread_local! {
     /// Who looks; not there while it looks.
@@ -71,7 +72,7 @@ impl MemIndex for Watched {
 }
 
 fn open(fs: &MemFs) -> Arc<Db> {
-    Engine::open(fs.clone(), DIR, tiny(()), environment()).expect("open")
+    Engine::open(AnyFs::new(fs.clone()), DIR, tiny(()), environment()).expect("open")
 }
 
 /// Who looks, and what it should see.

@@ -223,6 +223,7 @@ impl Effects {
     }
 
     /// Records a write to a key.
+    #[inline]
     pub fn touch(&mut self, db: u8, key: &[u8]) {
         self.stream.writes += 1;
         if self.is_watched {

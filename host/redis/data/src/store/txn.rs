@@ -44,6 +44,7 @@ impl Txn {
     }
 
     /// Switches between the backend and its [non-blocking view](Backend::nonblocking). Returns false if it has none.
+    #[inline]
     pub(super) fn set_blocking(&mut self, is_blocking: bool) -> bool {
         if self.other.is_none() {
             self.other = self.backend.nonblocking();
@@ -69,6 +70,7 @@ impl Txn {
 
     /// Records that a command runs in the transaction. See [`Changes::uses_reserve`].
     #[doc(hidden)]
+    #[inline]
     pub fn note_command(&mut self, is_denyoom: bool) {
         self.changes.note_command(is_denyoom);
     }

@@ -573,7 +573,12 @@ pub fn check(input: impl Read) -> Outcome<Checked> {
 ///
 /// # Errors
 /// As [`check`], or the error of `accept`.
-pub fn check_with(input: impl Read, accept: &mut dyn FnMut(&Record) -> Answer<()>) -> Outcome<Checked> {
+pub fn check_with(mut input: impl Read, accept: &mut dyn FnMut(&Record) -> Answer<()>) -> Outcome<Checked> {
+    check_records(&mut input, accept)
+}
+
+/// Not generic, so that the decoders are compiled once.
+fn check_records(input: &mut dyn Read, accept: &mut dyn FnMut(&Record) -> Answer<()>) -> Outcome<Checked> {
     let mut reader = FileReader::new(input)?;
     let mut checked = Checked::default();
     while let Some(record) = reader.next_record()? {

@@ -47,6 +47,7 @@ impl Counted {
 impl Keyspace {
     /// Sets the budget at the start of a request.
     #[doc(hidden)]
+    #[inline]
     pub fn set_budget(&mut self, budget: Budget) {
         (self.budget, self.counted) = (budget, Counted::default());
     }

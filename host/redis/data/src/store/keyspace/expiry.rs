@@ -277,6 +277,7 @@ impl Keyspace {
 
     /// Enables or disables tracking of the expiries that a replica's own clients set. The master's commands run
     /// at time 0, which distinguishes them.
+    #[inline]
     pub fn note_own(&mut self, is_replica: bool) {
         if is_replica != self.own.is_some() {
             self.own = is_replica.then(Own::new);

@@ -95,6 +95,7 @@ impl Keyspace {
 
     /// Chooses whether reads may wait for the disk or the network. If not, they fail with
     /// [`nokv_core::Error::WouldBlock`]. Returns false if the backend cannot tell; it then always blocks.
+    #[inline]
     pub fn set_blocking(&mut self, may_block: bool) -> bool {
         self.txn.set_blocking(may_block)
     }

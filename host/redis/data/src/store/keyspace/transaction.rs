@@ -40,6 +40,7 @@ impl Keyspace {
     }
 
     /// As [`Keyspace::starts`], but also sets the time against which expiries are checked.
+    #[inline]
     pub fn starts_at(&mut self, now: u64, writes: bool) {
         self.now = now;
         self.starts(writes);
