@@ -18,6 +18,9 @@ use crate::store::effects::Listeners;
 const CUT_OFF_MS: u64 = 3000;
 /// After this long without contact, which outlasts a Raft election, the gateway disconnects its clients.
 const DISCONNECT_MS: u64 = 6000;
+/// Ticks until `+switch-master` is published. A client's search for the master often reveals the departure, and ioredis
+/// stops reconnecting for good if the message arrives during that search.
+const SWITCH_DELAY_TICKS: u8 = 2;
 const SWITCH_CHANNEL: &[u8] = b"+switch-master";
 const UNKNOWN_MASTER: Fail = Fail::of("ERR No such master with that name");
 
@@ -112,6 +115,8 @@ pub(crate) struct Sentinel {
     named: Option<(Address, bool)>,
     /// The other gateways, as last heard.
     gateways: Vec<Peer>,
+    /// Unpublished `+switch-master` messages, each with the ticks that it still waits.
+    switches: Vec<(u8, String)>,
 }
 
 fn is_our_name(call: &Call<'_>) -> bool {
@@ -256,7 +261,7 @@ impl State {
         self.remote_statistics().map_or(0, |statistics| statistics.silence_ms)
     }
 
-    /// Updates the list of the other gateways, and publishes `+switch-master` if the master changed or a gateway left.
+    /// Updates the list of the other gateways, and queues `+switch-master` if the master changed or a gateway left.
     /// `own` is this gateway.
     pub(crate) fn announce_departures(&mut self, own: &Peer, gateways: &[Peer]) {
         if self.sentinel.gateways == gateways {
@@ -278,7 +283,18 @@ impl State {
         {
             let message =
                 format!("{} {host} {port} {new_host} {new_port}", self.config.sentinel_master_name());
-            self.deliver(Listeners::Channels, SWITCH_CHANNEL, message.as_bytes());
+            self.sentinel.switches.push((SWITCH_DELAY_TICKS, message));
+        }
+    }
+
+    /// Publishes the `+switch-master` messages that are due. Called on each tick.
+    pub(crate) fn publish_switches(&mut self) {
+        for (ticks, message) in std::mem::take(&mut self.sentinel.switches) {
+            if ticks > 1 {
+                self.sentinel.switches.push((ticks - 1, message));
+            } else {
+                self.deliver(Listeners::Channels, SWITCH_CHANNEL, message.as_bytes());
+            }
         }
     }
 
@@ -315,12 +331,16 @@ mod tests {
         assert!(replicas.contains("g3:1") && !replicas.contains("g1:1"), "{replicas}");
         let listener = bench.connect();
         bench.run_as(&listener, "SUBSCRIBE +switch-master");
-        bench.server.state.set_peers(Some(vec![peer(0), peer(2)]));
-        assert!(replies(&listener).contains("mymaster g1 1 g2 1"));
-        bench.server.state.set_peers(Some(vec![peer(0), peer(2), peer(4)]));
-        assert_eq!(replies(&listener), "");
-        bench.server.state.set_peers(Some(vec![peer(0), peer(2), peer(4), peer(1)]));
-        assert!(replies(&listener).contains("mymaster g2 1 g1 1"));
+        let mut published = |numbers: &[u64]| {
+            bench.server.state.set_peers(Some(numbers.iter().copied().map(peer).collect()));
+            bench.server.state.publish_switches();
+            assert_eq!(replies(&listener), "", "a message waits for at least one whole tick");
+            bench.server.state.publish_switches();
+            replies(&listener)
+        };
+        assert!(published(&[0, 2]).contains("mymaster g1 1 g2 1"));
+        assert_eq!(published(&[0, 2, 4]), "");
+        assert!(published(&[0, 2, 4, 1]).contains("mymaster g2 1 g1 1"));
     }
 
     #[test]

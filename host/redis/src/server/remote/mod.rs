@@ -374,6 +374,7 @@ impl Server {
     pub(super) fn tick_remote(&mut self) {
         if let Some(remote) = self.state.remote.clone() {
             self.state.leave_if_cut_off();
+            self.state.publish_switches();
             self.state.invalidate_expired(self.clock.unix_ms());
             remote.tick(self);
             self.serve_overdue();
