@@ -195,7 +195,8 @@ fn nothing_is_read_before_first_use() {
 #[test]
 fn reading_many_tables_keeps_indexes_and_blocks_within_the_cache() {
     let capacity = 300 << 10;
-    let (_, tables) = tables(200, 3, capacity);
+    // Partitions are smaller on 32 bits, so more of them fit.
+    let (_, tables) = tables(if usize::BITS == 32 { 300 } else { 200 }, 3, capacity);
     let shared = tables[0].shared.clone();
     for table in tables.iter().chain(&tables) {
         read_all(table);
