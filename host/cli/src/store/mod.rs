@@ -399,8 +399,8 @@ pub trait Store {
     #[cfg(feature = "redis")]
     fn redis(&self) -> Result<std::sync::Arc<dyn nokv_redis::store::backend::Backend>>;
 
-    /// As [`Store::redis`], with the connector that makes the server a gateway. The default serves stores that were
-    /// written before this method.
+    /// As [`Store::redis`], with the connector that makes the server a gateway. The default asks the backend,
+    /// so that a store of another program can return a gateway from [`Store::redis`].
     ///
     /// # Errors
     /// As [`Store::redis`].
