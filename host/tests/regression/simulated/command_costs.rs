@@ -1,7 +1,7 @@
 //! The bytes that a command reads and writes on a store grow no faster with its object than Redis documents.
 
 #[path = "../../../redis/src/tests/command_costs/check.rs"]
-mod check;
+pub mod check;
 
 use nokv_sim::WorldOptions;
 

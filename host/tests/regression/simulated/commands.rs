@@ -26,13 +26,16 @@ pub enum Kind {
     Queues,
     Swaps,
     Crowds,
+    Flushes,
+    Caches,
+    AnyCommand,
 }
 
-pub const KINDS: [Kind; 13] = {
+pub const KINDS: [Kind; 16] = {
     use Kind::*;
     [
         Strings, Lists, Increments, Watches, Transfers, Expiries, Msets, Pipelines, ListScans, Counts,
-        Queues, Swaps, Crowds,
+        Queues, Swaps, Crowds, Flushes, Caches, AnyCommand,
     ]
 };
 
@@ -60,6 +63,9 @@ impl WorkloadState {
                 Kind::Transfers if self.below(2) == 0 => self.transfer(&mut redis).await,
                 Kind::Transfers => self.add_up(&mut redis).await,
                 Kind::Expiries => self.expire(&mut redis).await,
+                Kind::Flushes => self.use_flushed(&mut redis).await,
+                Kind::Caches => self.increment_cached(&mut redis).await,
+                Kind::AnyCommand => self.use_any_command(&mut redis, kinds.len() == 1).await,
             };
             if let Err(failed) = answer {
                 self.context.count(&format!("Redis operations that failed: {failed:?}"), 1);
@@ -83,7 +89,9 @@ impl WorkloadState {
             let last = redis.ask(format!("GET {}", self.name("counter", key))).await?.number();
             self.history.lock().counters.entry(key).or_default().last = last;
         }
-        self.add_up(redis).await
+        self.add_up(redis).await?;
+        redis.ask(format!("SELECT {}", super::flushed::DATABASE)).await?;
+        self.read_flushed(redis).await
     }
 
     /// One, or enough for a pipeline.

@@ -8,8 +8,8 @@ use super::workload::{GROUPS, WorkloadState, name};
 
 /// The number of keys in database 1 is a counter, with this id in the history.
 const COUNT: u64 = COUNTERS;
-/// Databases 2 to 15 are swapped in pairs.
-const PAIRS: u64 = 7;
+/// Databases 2 to 11 are swapped in pairs.
+const PAIRS: u64 = 5;
 
 /// One client at a time changes the current pair of databases. The first change puts a marker into one of them, and
 /// each later one swaps them.

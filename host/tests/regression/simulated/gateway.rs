@@ -56,12 +56,14 @@ pub fn serve(client: &Client<Process>, mut port: UnboundedReceiver<DuplexStream>
     server.finish();
 }
 
-/// A reply that is no error.
+/// A reply that reports no fault.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
     Nil,
     Word(String),
     Many(Vec<Reply>),
+    /// See [`Connection::accept_errors`].
+    Error(String),
 }
 
 impl Reply {
@@ -71,7 +73,7 @@ impl Reply {
             Self::Nil => 0,
             // Debts wrap around.
             Self::Word(word) => word.parse::<i64>().expect(word) as u64,
-            Self::Many(_) => panic!("{self:?} is no number"),
+            Self::Many(_) | Self::Error(_) => panic!("{self:?} is no number"),
         }
     }
 
@@ -97,17 +99,25 @@ pub enum Failed {
 pub type Answer<T = Reply> = Result<T, Failed>;
 
 /// A client that yields to the simulator while it waits, which the blocking `nokv_testkit::resp::Client` cannot do.
-pub struct Connection(BufReader<DuplexStream>);
+pub struct Connection {
+    stream: BufReader<DuplexStream>,
+    accepts_errors: bool,
+}
 
 impl Connection {
     pub fn to(port: &Port) -> Option<Self> {
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
-        port.send(far).ok().map(|()| Self(BufReader::new(near)))
+        port.send(far).ok().map(|()| Self { stream: BufReader::new(near), accepts_errors: false })
+    }
+
+    /// From now on, the ordinary errors of commands, such as a wrong type, are replies.
+    pub const fn accept_errors(&mut self) {
+        self.accepts_errors = true;
     }
 
     /// Sends all commands at once.
     pub async fn pipeline(&mut self, commands: &[String]) -> Vec<Answer> {
-        if self.0.write_all(format!("{}\n", commands.join("\n")).as_bytes()).await.is_err() {
+        if self.stream.write_all(format!("{}\n", commands.join("\n")).as_bytes()).await.is_err() {
             return vec![Err(Failed::Refused); commands.len()];
         }
         let mut answers = Vec::new();
@@ -123,7 +133,7 @@ impl Connection {
 
     /// Gives the first line of the reply, which may be any error.
     pub async fn ask_for_line(&mut self, command: &str) -> Answer<String> {
-        self.0.write_all(format!("{command}\n").as_bytes()).await.map_err(|_| Failed::Refused)?;
+        self.stream.write_all(format!("{command}\n").as_bytes()).await.map_err(|_| Failed::Refused)?;
         self.line().await
     }
 
@@ -134,19 +144,19 @@ impl Connection {
     }
 
     async fn line(&mut self) -> Answer<String> {
-        let mut line = String::new();
-        self.0.read_line(&mut line).await.expect("text");
-        line.strip_suffix("\r\n").map(str::to_owned).ok_or(Failed::Unknown)
+        let mut line = Vec::new();
+        self.stream.read_until(b'\n', &mut line).await.expect("a read from memory");
+        String::from_utf8_lossy(&line).strip_suffix("\r\n").map(str::to_owned).ok_or(Failed::Unknown)
     }
 
-    async fn reply(&mut self) -> Answer {
+    pub async fn reply(&mut self) -> Answer {
         let head = self.line().await?;
         let is_damage = head.contains("corrupt") || head.contains("damaged");
         match head.split_at(1) {
             ("$" | "*", "-1") => Ok(Reply::Nil),
             ("$", length) => {
                 let mut text = vec![0; length.parse::<usize>().expect(length)];
-                self.0.read_exact(&mut text).await.map_err(|_| Failed::Unknown)?;
+                self.stream.read_exact(&mut text).await.map_err(|_| Failed::Unknown)?;
                 self.line().await.map(|_| Reply::Word(String::from_utf8_lossy(&text).into_owned()))
             }
             ("+" | ":", word) => Ok(Reply::Word(word.to_owned())),
@@ -162,6 +172,9 @@ impl Connection {
             _ if head.contains("this write is unknown") => Err(Failed::Unknown),
             _ if head.starts_with("-TRYAGAIN") || head.starts_with("-ERR storage") && !is_damage => {
                 Err(Failed::Refused)
+            }
+            ("-", error) if self.accepts_errors && !is_damage && !error.contains("internal") => {
+                Ok(Reply::Error(error.to_owned()))
             }
             _ => panic!("no fault explains the reply {head}"),
         }

@@ -1,12 +1,15 @@
 //! Runs the production Redis gateway and backup code in the cluster simulator, under fault injection. See
 //! `tests/README.md`.
 
+mod any_command;
 mod backups;
+mod caches;
 mod command_costs;
 mod commands;
 mod costs;
 mod counts;
 mod databases;
+mod flushed;
 mod flushes;
 mod forwarding;
 mod found;
@@ -78,6 +81,9 @@ impl HealthyCluster {
 /// A simulation run with the kinds of commands that its seed draws.
 fn run(plan: &Plan) -> Result<Report, Failure> {
     let (mut rng, mut kinds) = (Rng::new(plan.seed.rotate_left(32)), Vec::new());
+    if plan.seed.is_multiple_of(8) {
+        kinds.push(commands::Kind::AnyCommand);
+    }
     while kinds.is_empty() {
         kinds.extend(KINDS.iter().filter(|_| rng.chance(650)));
     }
@@ -124,6 +130,8 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
         "Redis: splits among its rows",
         "Redis: elements delivered to blocking commands",
         "Redis: databases swapped",
+        "Redis: flushes",
+        "Redis: increments from a cache",
         "Redis units: Multi",
         "Redis units: Eval",
         "Redis units: EvalSha",

@@ -12,12 +12,12 @@ use nokv_sim::simulation::{Failure, Plan, Report, Workload, WorkloadContext};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::unbounded_channel;
 
-use super::Verdict;
 use super::backups::{Archive, rows};
 use super::commands::Kind;
 use super::gateway::{Answer, Connection, Failed, Port, serve};
 use super::history::History;
 use super::process::{IMMORTAL, Process, options};
+use super::{Verdict, any_command, flushed};
 
 /// Keys of each kind are spread over so many prefixes, so that any split falls among them.
 pub const GROUPS: u64 = 6;
@@ -191,7 +191,17 @@ impl WorkloadState {
     /// only a writer meets that of a key that was just read.
     async fn remove_locks(&self) -> nokv_client::Result<()> {
         self.context.net.sleep(options().lock_ms).await;
-        let deletes: Vec<_> = self.history.lock().names.iter().map(|name| delete(key(name))).collect();
+        let keys = |name: &String| {
+            let spaces = match name.split(':').nth(1) {
+                Some("any") => &any_command::DATABASES[..],
+                Some("stamp" | "moved") => &[flushed::DATABASE],
+                _ => &[0],
+            };
+            Vec::from_iter(spaces.iter().map(|space| {
+                if *space == 0 { key(name) } else { [&[201, *space as u8], name.as_bytes()].concat().into() }
+            }))
+        };
+        let deletes: Vec<_> = self.history.lock().names.iter().flat_map(keys).map(delete).collect();
         for some in deletes.chunks(100) {
             self.cluster.write(some.to_vec()).await?;
         }

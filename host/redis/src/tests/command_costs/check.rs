@@ -30,10 +30,10 @@ pub trait Target {
 
 /// One measured command.
 pub struct Case {
-    objects: &'static str,
+    pub objects: &'static str,
     is_linear: [bool; 2],
-    preparation: &'static str,
-    command: String,
+    pub preparation: &'static str,
+    pub command: String,
 }
 
 impl Case {
@@ -66,7 +66,7 @@ pub fn cases() -> Vec<Case> {
 }
 
 /// Each object's name, and the steps that build it.
-fn definitions() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub fn definitions() -> impl Iterator<Item = (&'static str, &'static str)> {
     let lines = TABLE.lines().take_while(|line| !line.starts_with('['));
     lines.filter(|line| !line.starts_with("//")).filter_map(|line| line.split_once(" = "))
 }
