@@ -115,3 +115,15 @@ fn a_library_of_another_server_is_not_overwritten() {
     }
     assert_eq!(two.ask("FCALL f 0"), ":1");
 }
+
+#[test]
+fn client_ids_and_cursors_of_a_gateway_survive_conversion_to_a_lua_number() {
+    let world = World::for_redis(1);
+    let server = world.server();
+    let mut redis = server.connect();
+    assert_eq!(redis.ask("MSET a 1 b 1 c 1"), "+OK");
+    let (id, page) = (redis.ask("CLIENT ID"), redis.ask("SCAN 0 COUNT 2"));
+    for number in [&id[1..], page[1..].strip_suffix(" [a b]]").expect("the first keys")] {
+        assert_eq!(redis.ask(&format!("EVAL return(tostring(ARGV[1]+0)) 0 {number}")), number);
+    }
+}

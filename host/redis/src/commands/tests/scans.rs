@@ -74,3 +74,31 @@ fn a_full_scan_of_others_leaves_a_cursor_alone() {
     assert_eq!(steps, 300);
     assert!(bench.run(&format!("SCAN {mine} COUNT 1")).contains("nnn"));
 }
+
+#[test]
+fn a_scan_returns_each_name_once_if_lua_converts_its_cursor_to_a_number() {
+    let kinds = [
+        ("'SCAN'", "SET m# v"),
+        ("'SSCAN', 'k'", "SADD k m#"),
+        ("'HSCAN', 'k'", "HSET k m# v"),
+        ("'ZSCAN', 'k'", "ZADD k 1 m#"),
+    ];
+    for (scan, add) in kinds {
+        let mut bench = Bench::new();
+        (0..600).for_each(|n| drop(bench.run(&add.replace('#', &format!("{n:03}")))));
+        for text in ["tostring(page[1] + 0)", "cjson.encode(page[1] + 0)"] {
+            let script = format!(
+                "local page = redis.call({scan}, ARGV[1] + 0, 'COUNT', 200) return {{{text}, page[2]}}"
+            );
+            let (mut cursor, mut seen) = ("0".to_owned(), Vec::new());
+            for _ in 0..3 {
+                let reply = bench.run(&format!("EVAL \"{script}\" 0 {cursor}")).replace(['[', ']'], "");
+                let mut words = reply.split_whitespace().map(str::to_owned);
+                cursor = words.next().expect("a cursor");
+                seen.extend(words.filter(|word| word.starts_with('m')));
+            }
+            let names: Vec<String> = (0..600).map(|n| format!("m{n:03}")).collect();
+            assert_eq!((cursor.as_str(), seen), ("0", names), "{scan}: {text}");
+        }
+    }
+}
