@@ -14,6 +14,7 @@ use nokv_redis_data::commands::{self as data, Session, Wait};
 use nokv_redis_data::unit::{Args, Multi};
 
 use crate::catalog::{Catalog, Spec};
+use crate::changes;
 use crate::commands::args::check_name;
 use crate::commands::{Flags, Keys};
 use crate::fail::{Answer, Fail};
@@ -163,11 +164,22 @@ impl Executor<'_> {
         if !is_use(spec.name, spec.flags, self.site.is_no_touch()) {
             self.keys.spare_uses();
         }
-        let result = if self.keys.effects().stream.is_on && !self.session.is_master {
+        let stream = &self.keys.effects().stream;
+        let (writes_before, changes_before) = (stream.writes, stream.changes);
+        let result = if stream.is_on && !self.session.is_master {
             self.replicated(spec, args, |executor| executor.handle(spec, args, in_exec, ready))
         } else {
             self.handle(spec, args, in_exec, ready)
         };
+        let stream = &mut self.keys.effects().stream;
+        // The commands of a script are counted one by one.
+        if stream.writes != writes_before
+            && stream.changes == changes_before
+            && !spec.flags.has(Flags::SCRIPT)
+            && let Ok(reply) = &result
+        {
+            stream.changes += changes::of_write(spec.name, args, reply);
+        }
         if self.session.is_master {
             return strictly(result, args, in_exec);
         }

@@ -8,6 +8,7 @@
 //!   multi        EXEC: WATCH conditions, then the queued commands
 //!   scripts      Lua scripts and functions; their commands go back through the executor
 //!   replication  the form in which commands reach replicas
+//!   changes      how many changes a write counts as
 //!   journal      statistics, MONITOR lines and log lines of a unit, for after its commit
 //!   site         where a unit runs, and the traits through which the server is plugged in
 //!   catalog      commands by name
@@ -20,6 +21,7 @@
 pub mod batch;
 #[doc(hidden)]
 pub mod catalog;
+mod changes;
 mod compat;
 #[doc(hidden)]
 pub mod executor;

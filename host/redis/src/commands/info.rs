@@ -116,14 +116,15 @@ fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
 
 fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let durable = call.state.sync.as_ref().map(|sync| sync.durable()).unwrap_or_default();
-    let seq = call.keys.txn().backend().seq();
+    // Include the earlier commands of this transaction or pipeline.
+    let changes = call.state.saver.changes + call.keys.effects().stream.changes;
     let status = |is_good: bool| if is_good { "ok" } else { "err" };
     let (saver, loading) = (&call.state.saver, &call.state.loading);
     let or_none =
         |seconds: Option<u64>| seconds.map_or(-1, |seconds| i64::try_from(seconds).unwrap_or(i64::MAX));
     line(out, format_args!("loading:{}", u8::from(loading.is_some())));
     line(out, format_args!("async_loading:0"));
-    line(out, format_args!("rdb_changes_since_last_save:{}", seq.saturating_sub(saver.seq)));
+    line(out, format_args!("rdb_changes_since_last_save:{changes}"));
     line(out, format_args!("rdb_bgsave_in_progress:{}", u8::from(saver.is_busy())));
     line(out, format_args!("rdb_last_save_time:{}", saver.at_unix));
     line(out, format_args!("rdb_last_bgsave_status:{}", status(saver.failure.is_none())));

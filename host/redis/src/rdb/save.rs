@@ -42,6 +42,8 @@ struct Running {
     since: Instant,
     /// The seq of the last write in the snapshot.
     seq: u64,
+    /// [`Saver::changes`] when the snapshot was taken.
+    changes: u64,
 }
 
 /// The state of `SAVE` and `BGSAVE`, and the result of the last save.
@@ -58,6 +60,9 @@ pub struct Saver {
     pub at_unix: u64,
     /// The seq of the last write in that save.
     pub seq: u64,
+    /// The committed changes since the snapshot of that save, or since startup.
+    #[doc(hidden)]
+    pub changes: u64,
     /// The duration of the last save, in seconds.
     pub seconds: Option<u64>,
     /// The number of successful saves.
@@ -164,7 +169,8 @@ fn start(keys: &mut Keyspace, state: &mut State) -> Answer<bool> {
         .name("nokv-redis-save".to_owned())
         .spawn(run)
         .map_err(|error| not_written(&error))?;
-    state.saver.running = Some(Running { thread, result, stop, since: Instant::now(), seq });
+    let changes = state.saver.changes;
+    state.saver.running = Some(Running { thread, result, stop, since: Instant::now(), seq, changes });
     Ok(true)
 }
 
@@ -235,6 +241,7 @@ impl Server {
             match &result {
                 Ok(written) => {
                     (saver.at_unix, saver.seq) = (now_ms() / 1000, seq);
+                    saver.changes -= running.changes;
                     saver.saves += 1;
                     saver.left_out = written.left_out;
                     tracing::info!(keys = written.keys, bytes = written.bytes, "a dump is written");

@@ -1,6 +1,6 @@
 //! Several servers on one cluster act as one.
 
-use crate::fixture::{CONTROL, Redis, World, key, leader, move_leader, until};
+use crate::fixture::{CONTROL, Redis, Server, World, key, leader, move_leader, until};
 
 #[test]
 fn messages_arrive_once_and_in_order_while_the_control_region_changes_its_leader() {
@@ -125,5 +125,23 @@ fn client_ids_and_cursors_of_a_gateway_survive_conversion_to_a_lua_number() {
     let (id, page) = (redis.ask("CLIENT ID"), redis.ask("SCAN 0 COUNT 2"));
     for number in [&id[1..], page[1..].strip_suffix(" [a b]]").expect("the first keys")] {
         assert_eq!(redis.ask(&format!("EVAL return(tostring(ARGV[1]+0)) 0 {number}")), number);
+    }
+}
+
+#[test]
+fn a_gateway_counts_its_changes_until_a_save() {
+    let (world, dir) = (World::for_redis(1), tempfile::tempdir().expect("a directory"));
+    let settings = ["--dir", dir.path().to_str().expect("UTF-8")];
+    let server = Server::with_settings("--pd-addr", &world.addresses.join(","), &settings);
+    let mut redis = server.connect();
+    for (commands, changes) in [
+        ("SET a 1\nGET a\nLPUSH a wrong\nHSET h f v", 2),
+        ("MULTI\nINCR a\nGET a\nEXEC", 3),
+        ("SAVE", 0),
+        ("DEL a", 1),
+    ] {
+        redis.pipeline(commands);
+        let info = redis.ask("INFO persistence");
+        assert!(info.contains(&format!("rdb_changes_since_last_save:{changes}\r")), "{commands}: {info}");
     }
 }

@@ -77,8 +77,12 @@ impl Frontend {
         let done = report.replies.len().min(count);
         let mut execution = server.state.execution(&server.keys, client, false);
         (execution.session.hits, execution.session.misses) = (report.hits, report.misses);
+        // A leader does not report its changes, so each successful write command counts as one.
         for (name, calls) in report.calls {
             let entry = server.state.table.by_full_name(&name);
+            if entry.is_some_and(|entry| entry.flags.has(Flags::WRITE) && !entry.flags.has(Flags::SCRIPT)) {
+                server.state.saver.changes += calls.calls.saturating_sub(calls.failed);
+            }
             execution.journal.calls.extend(entry.map(|entry| (entry, calls)));
         }
         execution.journal.errors = report.errors;
@@ -92,8 +96,11 @@ impl Frontend {
         report.notifications.iter().for_each(|notification| server.state.publish_notification(notification));
         let wakes = server.state.has_blocked();
         for (unit, reply) in units.drain(..done).zip(report.replies) {
-            if wakes && unit.writes() && !unit.is_compound() {
-                report.written.extend(unit.keys.iter().cloned());
+            if unit.writes() && !unit.is_compound() {
+                server.state.saver.changes += u64::from(!reply.starts_with(b"-"));
+                if wakes {
+                    report.written.extend(unit.keys.iter().cloned());
+                }
             }
             self.note_leader(server, client, &unit, region, true);
             execution.session.selected = report.selected.filter(|_| unit.selects);

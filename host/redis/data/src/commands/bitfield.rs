@@ -222,7 +222,7 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
     let mut string = call.keys.parts(call.db, key)?;
     let grows = grow(call, &mut string, last)?;
     let mut replies = Vec::with_capacity(steps.len());
-    let mut has_changed = false;
+    let mut changes = 0;
     for step in steps {
         let Step { of, at, action, overflow } = step;
         let mut bytes = string.read(call.keys, step.bytes())?;
@@ -239,7 +239,7 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
             replies.push(Reply::Nil);
             continue;
         };
-        has_changed |= grows || new != old;
+        changes += u64::from(grows || new != old);
         if new != old {
             of.write(&mut bytes, at % 8, new);
             string.write(call.keys, step.bytes().start, &bytes)?;
@@ -247,10 +247,11 @@ fn bitfield(call: &mut Call<'_>) -> Answer<Reply> {
         replies.push(number(if gives_old { old } else { new }));
     }
     // The string keeps its new length even if no field was written.
-    if has_changed || grows {
+    if changes > 0 || grows {
         string.save(call.keys)?;
     }
-    if has_changed {
+    if changes > 0 {
+        call.count_changes(changes);
         call.event(Class::STRING, "setbit", key);
     }
     Ok(Reply::Array(replies))

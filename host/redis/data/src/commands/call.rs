@@ -113,6 +113,11 @@ impl Call<'_> {
         self.keys.event(class, name, self.db, key);
     }
 
+    /// Reports the command's number of changes. Needed only if its arguments and reply do not show that number.
+    pub(super) const fn count_changes(&mut self, changes: u64) {
+        self.keys.effects().stream.changes += changes;
+    }
+
     /// Replicas run `commands` in place of this command, after those of earlier calls.
     pub(super) fn replicate_as(&mut self, commands: impl FnOnce() -> Vec<Vec<Vec<u8>>>) {
         let stream = &mut self.keys.effects().stream;

@@ -90,17 +90,18 @@ fn pfadd(call: &mut Call<'_>) -> Answer<Reply> {
     let key = call.args[1];
     let string = call.keys.parts(call.db, key)?;
     let (found, old) = load(call, &string)?;
-    let mut has_changed = found.is_none();
+    let mut changes = u64::from(found.is_none());
     let mut hll = found.unwrap_or_default();
     for element in &call.args[2..] {
-        has_changed |= hll.add(element, call.session.settings.hll_sparse_bytes_max)?;
+        changes += u64::from(hll.add(element, call.session.settings.hll_sparse_bytes_max)?);
     }
-    if has_changed {
+    if changes > 0 {
+        call.count_changes(changes);
         hll.set_stale();
         update(call, string, &old, hll)?;
         call.event(Class::STRING, "pfadd", key);
     }
-    Ok(Reply::flag(has_changed))
+    Ok(Reply::flag(changes > 0))
 }
 
 fn pfcount(call: &mut Call<'_>) -> Answer<Reply> {

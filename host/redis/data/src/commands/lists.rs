@@ -275,6 +275,7 @@ fn rpushx(call: &mut Call<'_>) -> Answer<Reply> {
 pub fn pop_from(call: &mut Call<'_>, of: &mut Collection<'_>, side: Side, n: u64) -> Answer<Vec<Reply>> {
     let taken = list::take(call.keys, of, side, n)?;
     if !taken.is_empty() {
+        call.count_changes(taken.len() as u64);
         save_smaller(call, of, pop_event(side))?;
     }
     Ok(taken.into_iter().map(Reply::Value).collect())
@@ -382,6 +383,7 @@ fn ltrim(call: &mut Call<'_>) -> Answer<Reply> {
         }
         None => list::cut(call.keys, &mut of, Side::Left, count)?,
     }
+    call.count_changes(count.saturating_sub(of.head.count));
     save_smaller(call, &of, "ltrim")?;
     Ok(Reply::Ok)
 }

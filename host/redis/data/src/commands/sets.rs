@@ -263,9 +263,11 @@ fn smove(call: &mut Call<'_>) -> Answer<Reply> {
     if !set::remove(call.keys, &mut source, member)? {
         return Ok(Reply::Int(0));
     }
+    call.count_changes(1);
     save_smaller(call, &source, "srem")?;
     let mut target = call.keys.collection_or_new(call.db, to, Kind::Set)?;
     if set::add(call.keys, &mut target, member)? {
+        call.count_changes(1);
         call.keys.save(&target)?;
         call.event(Class::SET, "sadd", to);
     }
@@ -348,6 +350,7 @@ fn spop(call: &mut Call<'_>) -> Answer<Reply> {
             call.keys.delete_element(&mut of, member);
         }
     }
+    call.count_changes(picked.len() as u64);
     save_smaller(call, &of, "spop")?;
     let mut members = bulks(picked);
     Ok(if count.is_some() { Reply::Set(members) } else { members.pop().unwrap_or(Reply::Nil) })

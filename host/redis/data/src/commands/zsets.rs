@@ -276,7 +276,7 @@ pub(super) fn put_scored(call: &mut Call<'_>, options: Options, members: Vec<(f6
         Some(of) => of,
         None => call.keys.new_collection(call.db, key, Kind::SortedSet),
     };
-    let (mut added, mut changed) = (0, 0);
+    let (mut added, mut changed) = (0_i64, 0_i64);
     let mut result = otherwise;
     for (score, member) in members {
         let done = add(call, &mut of, options, score, member)?;
@@ -287,6 +287,7 @@ pub(super) fn put_scored(call: &mut Call<'_>, options: Options, members: Vec<(f6
         }
     }
     if added + changed > 0 {
+        call.count_changes((added + changed).unsigned_abs());
         call.keys.save(&of)?;
         call.event(Class::SORTED_SET, if options.incr { "zincr" } else { "zadd" }, key);
     }

@@ -131,6 +131,7 @@ fn pop(call: &mut Call<'_>, of: &mut Collection<'_>, end: End, count: u64) -> An
     } else {
         zset::remove_which(call.keys, of, which)?;
     }
+    call.count_changes(count);
     notify_removed(call, if reverse { "zpopmax" } else { "zpopmin" }, of);
     Ok(popped)
 }

@@ -139,6 +139,9 @@ pub struct Stream {
     pub said: Vec<Said>,
     /// Number of key writes made by commands so far.
     pub writes: u64,
+    /// The transaction's changes, as Redis counts them for `rdb_changes_since_last_save`.
+    #[doc(hidden)]
+    pub changes: u64,
     unit: u64,
     /// Command nesting depth, for example 2 for a command inside `EXEC`.
     depth: u32,
@@ -216,6 +219,7 @@ impl Effects {
         self.counts = CountChanges::default();
         self.expired = 0;
         self.stream.said.clear();
+        self.stream.changes = 0;
         self.stream.depth = 0;
         self.stream.is_paused = false;
         self.evicted = 0;

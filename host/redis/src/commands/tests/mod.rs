@@ -4,6 +4,7 @@ mod bitfield;
 mod bits;
 mod blocking_lists;
 mod bloom;
+mod changes;
 mod chunked;
 mod collections;
 mod conditions;

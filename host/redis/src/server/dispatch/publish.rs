@@ -185,6 +185,7 @@ impl State {
         if !effects.stream.said.is_empty() {
             self.feed(&std::mem::take(&mut effects.stream.said));
         }
+        self.saver.changes += std::mem::take(&mut effects.stream.changes);
         self.counters.expired += std::mem::take(&mut effects.expired);
         self.counters.evicted += std::mem::take(&mut effects.evicted);
         self.counters.freed_lazily += std::mem::take(&mut effects.freed_lazily);

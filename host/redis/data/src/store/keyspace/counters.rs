@@ -48,6 +48,12 @@ impl Keyspace {
     }
 
     pub(super) fn count_flush(&mut self, space: u8) {
+        let (pending, at) = (&self.effects.counts, usize::from(space));
+        let stored = if pending.zeroed[at] { Some(0) } else { self.counts.of(space).ok().flatten() };
+        // Each removed key is a change. If their number is unknown, the transaction counts as at least one.
+        let at_least = u64::from(stored.is_none());
+        let removed = stored.and_then(|keys| u64::try_from(keys + pending[at]).ok()).unwrap_or(0);
+        self.effects.stream.changes = at_least.max(self.effects.stream.changes + removed);
         self.effects.counts.zero(space);
         *self.expiry_totals(space) = Totals::ZERO;
     }

@@ -45,6 +45,7 @@ impl Keyspace {
             redis::SYSTEM_SPACES,
             encode_spaces(&self.spaces_now, self.allows_packed),
         );
+        self.effects.stream.changes += 1;
         self.effects.swapped.push((a, b));
     }
 
