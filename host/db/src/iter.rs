@@ -6,6 +6,7 @@ use nokv_core::read::point::Value;
 use nokv_core::read::scan::Scan;
 use nokv_core::{MemIndex, Result, Vfs};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Entry;
 use super::chunked::{self, HEAD_META};
@@ -53,6 +54,10 @@ impl IterOptions {
 ///
 /// Use it as a Rust iterator (in the direction of [`IterOptions::reverse`]), or as a cursor: `seek`, `next_entry`,
 /// `prev_entry`, `valid`, `key`, `value`.
+///
+/// The two uses mix. After `seek`, `rewind`, `next_entry` or `prev_entry`, a loop starts with the row that the cursor is
+/// on. If that row was already read with `key`, `value`, `with_value`, `entry`, `version` or `meta`, the loop starts
+/// with the following one. `valid` reads no row.
 pub struct Iter<V: Vfs, I: MemIndex> {
     engine: Arc<Engine<V, I>>,
     scan: Scan<V, I>,
@@ -62,6 +67,9 @@ pub struct Iter<V: Vfs, I: MemIndex> {
     joins: bool,
     /// True until the iterator is first positioned. While true, `Iterator::next` starts by seeking to the first key.
     fresh: bool,
+    /// Whether the cursor has moved to a row that the caller has not read. `Iterator::next` then yields it without
+    /// advancing. Atomic only because reads take `&self` and the iterator is `Sync`.
+    is_unread: AtomicBool,
     /// The number of times the iterator has advanced, used to choose which advances are timed.
     steps: u64,
     _pin: Pin<V, I>,
@@ -76,7 +84,8 @@ impl<V: Vfs, I: MemIndex> Drop for Iter<V, I> {
 impl<V: Vfs, I: MemIndex> Iter<V, I> {
     pub(crate) fn new(engine: Arc<Engine<V, I>>, scan: Scan<V, I>, key_only: bool, reverse: bool) -> Self {
         let pin = engine.pin_view(PinOwner::Iterator, scan.view().clone(), scan.seq());
-        Self { engine, scan, key_only, reverse, joins: true, fresh: true, steps: 0, _pin: pin }
+        let is_unread = AtomicBool::new(false);
+        Self { engine, scan, key_only, reverse, joins: true, fresh: true, is_unread, steps: 0, _pin: pin }
     }
 
     /// Makes the iterator also return expired entries that are still stored, and the heads of chunked strings as they
@@ -94,20 +103,27 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         self
     }
 
+    /// The scan, for reading the current row. `Iterator::next` does not yield that row afterwards.
+    #[inline]
+    fn read_row(&self) -> &Scan<V, I> {
+        self.is_unread.store(false, Ordering::Relaxed);
+        &self.scan
+    }
+
     /// The MVCC version of the current entry. Does not read the value.
     pub fn version(&self) -> Option<Version> {
-        self.scan.entry().map(|entry| entry.version)
+        self.read_row().entry().map(|entry| entry.version)
     }
 
     /// The application-defined metadata byte of the current entry. Does not read the value.
     pub fn meta(&self) -> Option<u8> {
-        self.scan.entry().map(|entry| entry.meta)
+        self.read_row().entry().map(|entry| entry.meta)
     }
 
     /// The expiry time of the current entry in Unix milliseconds; 0 if it never expires.
     #[doc(hidden)]
     pub fn expires_at(&self) -> u64 {
-        self.scan.entry().map_or(0, |entry| entry.expires_at)
+        self.read_row().entry().map_or(0, |entry| entry.expires_at)
     }
 
     #[inline]
@@ -129,6 +145,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// `Corrupt` or `Io` if a block cannot be read.
     pub fn rewind(&mut self) -> Result<()> {
         self.fresh = false;
+        *self.is_unread.get_mut() = true;
         if self.reverse { self.scan.seek_last() } else { self.scan.seek_first() }
     }
 
@@ -138,6 +155,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// `Corrupt` or `Io` if a block cannot be read.
     pub fn seek(&mut self, key: &[u8], cf: CfId) -> Result<()> {
         self.fresh = false;
+        *self.is_unread.get_mut() = true;
         let key = KeyRef::new(cf, key);
         if self.reverse { self.scan.seek_for_prev(key) } else { self.scan.seek(key) }
     }
@@ -152,6 +170,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// # Errors
     /// `Corrupt` or `Io` if a block cannot be read.
     pub fn next_entry(&mut self) -> Result<()> {
+        *self.is_unread.get_mut() = true;
         self.step(Scan::next)
     }
 
@@ -160,12 +179,13 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// # Errors
     /// `Corrupt` or `Io` if a block cannot be read.
     pub fn prev_entry(&mut self) -> Result<()> {
+        *self.is_unread.get_mut() = true;
         self.step(Scan::prev)
     }
 
     /// The current key; `None` if the iterator is not valid.
     pub fn key(&self) -> Option<&[u8]> {
-        self.scan.key().map(|key| key.user_key)
+        self.read_row().key().map(|key| key.user_key)
     }
 
     /// The current value, which is empty with `key_only`; `None` if the iterator is not valid.
@@ -174,10 +194,10 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// `Corrupt` or `Io` if the value cannot be read from the value log.
     pub fn value(&self) -> Result<Option<Value>> {
         if self.key_only {
-            return Ok(self.scan.entry().map(|_| Value::owned(Vec::new())));
+            return Ok(self.read_row().entry().map(|_| Value::owned(Vec::new())));
         }
         match self.joined()? {
-            None => self.engine.scan_value(&self.scan),
+            None => self.engine.scan_value(self.read_row()),
             string => Ok(string),
         }
     }
@@ -201,7 +221,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// # Errors
     /// As [`Iter::value`].
     pub fn with_value(&self, look: &mut dyn FnMut(&[u8])) -> Result<bool> {
-        match self.scan.entry() {
+        match self.read_row().entry() {
             Some(entry) if !self.key_only && entry.kind == Kind::Put && entry.meta != HEAD_META => {
                 self.scan.spend_value(entry.value.len())?;
                 look(entry.value);
@@ -218,7 +238,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// `Corrupt` if the entry's value-log pointer is malformed.
     #[doc(hidden)]
     pub fn value_len(&self) -> Result<u64> {
-        self.scan.entry().map_or(Ok(0), |entry| super::reads::value_len(entry.kind, entry.value))
+        self.read_row().entry().map_or(Ok(0), |entry| super::reads::value_len(entry.kind, entry.value))
     }
 
     /// Up to `len` bytes from the start of the current value. See [`Engine::scan_value_head`].
@@ -227,7 +247,7 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
     /// As [`Iter::value`].
     #[doc(hidden)]
     pub fn value_head(&self, len: usize) -> Result<Vec<u8>> {
-        self.engine.scan_value_head(&self.scan, len)
+        self.engine.scan_value_head(self.read_row(), len)
     }
 
     /// The current value with its metadata.
@@ -258,11 +278,14 @@ impl<V: Vfs, I: MemIndex> Iterator for Iter<V, I> {
     type Item = Result<(Vec<u8>, Value)>;
 
     fn next(&mut self) -> Option<Self::Item> {
+        let is_unread = *self.is_unread.get_mut();
         let moved = match (self.fresh, self.reverse) {
             (true, _) => self.rewind(),
+            _ if is_unread => Ok(()),
             (false, false) => self.step(Scan::next),
             (false, true) => self.step(Scan::prev),
         };
+        *self.is_unread.get_mut() = false;
         if let Err(error) = moved {
             return Some(Err(error));
         }
