@@ -13,12 +13,12 @@
 //! 5. In the same commit, add golden files in a new directory `tests/compat/golden/vN` (written with `NOKV_GOLDEN=write`), a
 //!    test that opens them, and a fuzz target for the decoder. Never rewrite existing golden files.
 //!
-//! `walfs` segments and index files must stay compatible with the original NoKV. A change to them needs a new kind of
-//! file.
+//! `walfs` segments and index files must stay compatible with <https://github.com/ankur-anand/walfs>. A change to
+//! them needs a new kind of file.
 
-/// `walfs` segment header, as the original writes it.
+/// `walfs` segment header, as walfs writes it.
 pub const WALFS_HEADER: u32 = 1;
-/// The intent record of a `walfs` truncation. The original NoKV does not have it.
+/// The intent record of a `walfs` truncation. The walfs project does not have it.
 pub const WALFS_TRUNCATION: u32 = 1;
 /// Log envelope of the engine's own records.
 pub const ENVELOPE: u16 = 1;

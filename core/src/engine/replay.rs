@@ -23,6 +23,7 @@ use crate::sync::Arc;
 use crate::vfs::{DirEntry, Vfs, join};
 use crate::vlog::ValueLog;
 use crate::wal::batch_log::SEGMENT_EXT;
+use crate::wal::origin::copy_unless_own;
 use crate::wal::survey::read_segment;
 use crate::wal::{
     BatchLog, BatchLogConfig, BatchLogRecord, RecoverFrom, RecoveryReport, Tally, is_own_file_name,
@@ -232,6 +233,9 @@ fn make_log<V: Vfs>(
             continue;
         }
         let path = join(wal_dir, &entry.name);
+        if parse_segment_file_name(&entry.name, SEGMENT_EXT).is_some() && copy_unless_own(fs, &path)? {
+            fs.sync_dir(wal_dir).at("sync", wal_dir)?;
+        }
         fs.unlink(&path).at("unlink", &path)?;
     }
     fs.sync_dir(dir).at("sync", dir)?;

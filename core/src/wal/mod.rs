@@ -72,6 +72,7 @@ pub mod log;
 mod lookup;
 mod open;
 mod options;
+pub(crate) mod origin;
 mod owner;
 mod point_reader;
 mod populate;

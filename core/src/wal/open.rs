@@ -14,6 +14,7 @@ use nokv_formats::walfs::{
 
 use super::log::{LOCK_FILE_NAME, Log, Mode, OpenReport};
 use super::options::{LogOptions, OnDamage, check_marker};
+use super::origin::{MAGIC_BYTES, copy_unknown};
 use super::owner::refuse_database_log;
 use super::segment::{Segment, copy_before_write, make_dir, zero_file};
 use super::survey::{SegmentInfo, Surveyed, Verdict, classify, list_segments, log_index_of, survey_segment};
@@ -66,7 +67,9 @@ impl<V: Vfs> Log<V> {
         })?;
         let mut surveyed = survey(&fs, dir, &options.ext)?;
         check_markers(&surveyed, &options)?;
+        surveyed.iter().try_for_each(|s| s.origin.refuse_foreign(&s.path))?;
         if let Some(truncation) = pending(&fs, dir)? {
+            copy_unknown(&fs, &surveyed)?;
             // ORDER: the truncation intent is durable before anything is removed.
             fs.sync_dir(dir).at("sync_dir", dir)?;
             finish(&fs, &config, &truncation)?;
@@ -82,6 +85,7 @@ impl<V: Vfs> Log<V> {
                 (segment, Some(damage), behind)
             }
         };
+        copy_unknown(&fs, &surveyed)?;
         if damage.is_none() {
             remove_temporaries(&fs, dir, &options.ext)?;
         }
@@ -189,7 +193,8 @@ pub(crate) fn remove_after<V: Vfs>(
             copy_before_write(fs, dir, &last.path)?;
         }
         let file = fs.open(&last.path, OpenMode::ReadWrite).at("open", &last.path)?;
-        zero_file(&file, &last.path, 0, last.file_bytes)?;
+        // The magic number stays, or a crash could leave what looks like a foreign file.
+        zero_file(&file, &last.path, last.file_bytes.min(MAGIC_BYTES as u64), last.file_bytes)?;
         remove_segment(fs, dir, ext, last.number)?;
     }
     Ok(())

@@ -17,7 +17,7 @@ pub enum OnDamage {
     /// Return [`Error::Corrupt`] and change nothing.
     #[default]
     Refuse,
-    /// Truncate the log at the corruption, discarding all later records.
+    /// Truncate the log at the corruption, discarding all later records. A file of another format is still refused.
     Cut,
 }
 

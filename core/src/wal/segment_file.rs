@@ -18,6 +18,7 @@ use nokv_formats::walfs::{
 
 use super::open::{config_of, fresh, open_surveyed};
 use super::options::{LogOptions, OnDamage, check_marker};
+use super::origin::copy_unknown;
 use super::owner::refuse_database_log;
 use super::read::read_payload;
 use super::readers::Readers;
@@ -434,6 +435,7 @@ fn of_open<V: Vfs>(open: Rotated<V>) -> Opened<V> {
 }
 
 fn resume<V: Vfs>(fs: &V, config: &Config, s: Surveyed, options: &LogOptions) -> Result<Opened<V>> {
+    s.origin.refuse_foreign(&s.path)?;
     let mut all = [s];
     super::open::rebuild_headers(&mut all, options.marker);
     let verdict = classify(&all);
@@ -448,6 +450,7 @@ fn resume<V: Vfs>(fs: &V, config: &Config, s: Surveyed, options: &LogOptions) ->
     if options.read_only || (header.is_sealed() && verdict == Verdict::Clean) {
         return Ok((s.info(), header, None));
     }
+    copy_unknown(fs, core::slice::from_ref(&s))?;
     fs.sync_dir(&config.dir).at("sync_dir", &config.dir)?;
     Ok(of_open(open_surveyed(fs, config, &s)?))
 }

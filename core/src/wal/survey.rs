@@ -9,6 +9,7 @@ use nokv_formats::walfs::{
     FRAME_HEAD_BYTES, FRAME_OVERHEAD_BYTES, HEADER_BYTES, Position, SegmentHeader, parse_segment_file_name,
 };
 
+use super::origin::{Origin, WALFS_SEGMENT};
 use crate::error::{Error, IoContext, Result};
 use crate::frames::{FrameLocation, Frames, ParsedFrame};
 use crate::vfs::{OpenMode, Vfs, VfsFile, join};
@@ -136,6 +137,7 @@ pub(crate) struct Surveyed {
     pub path: String,
     pub file_bytes: u64,
     pub links: u32,
+    pub origin: Origin,
     pub header: core::result::Result<SegmentHeader, Malformed>,
     /// Was the header damaged, and made up from the records?
     pub header_rebuilt: bool,
@@ -188,6 +190,7 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
         path: found.path.to_string(),
         file_bytes: found.file_bytes,
         links: found.links,
+        origin: Origin::Own,
         header: Err(Malformed::new(0, "a segment header of 64 bytes")),
         header_rebuilt: false,
         raw_first_index: 0,
@@ -217,6 +220,11 @@ pub(crate) fn survey_segment<V: Vfs>(fs: &V, found: &SegmentFile, trust_seal: bo
     surveyed.header = SegmentHeader::decode(head);
     surveyed.raw_first_index =
         head.get(44..).and_then(|b| b.first_chunk()).map_or(0, |b| u64::from_le_bytes(*b));
+    surveyed.origin = Origin::of(&mut frames)?;
+    if surveyed.origin == Origin::Foreign {
+        surveyed.damage = Some(Damage { offset: surveyed.end, what: WALFS_SEGMENT, behind: 0 });
+        return Ok(surveyed);
+    }
     let first_index = surveyed.header.as_ref().map_or(0, |h| h.first_log_index);
     let may_be_recycled = may_be_recycled(&mut frames, found.number)?;
     let is_old = |frames: &mut Frames<V::File>, location: &FrameLocation| -> Result<bool> {
@@ -304,8 +312,8 @@ pub(crate) enum Verdict {
 
 /// Classifies the end of a general log, whose records carry no durable position. Invalid data is a torn tail if no
 /// valid record follows it, or if it lies past every header's write offset. A record beyond the last possible log
-/// index is always corruption. (The original walfs advances the write offset on every append, this one only after a
-/// sync; both are treated as proof of durability.)
+/// index is always corruption, and so is a foreign file. (The original walfs advances the write offset on every
+/// append, this one only after a sync; both are treated as proof of durability.)
 pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
     let mut previous: Option<u32> = None;
     let claim = segments.iter().filter_map(Surveyed::durable_claim).max().unwrap_or_default();
@@ -323,8 +331,10 @@ pub(crate) fn classify(segments: &[Surveyed]) -> Verdict {
         let segment = s.number;
         let before_claim = Position { segment, offset: damage.offset } < claim;
         // With a rebuilt header, the durable position is unknown, not zero.
-        let is_torn =
-            !s.is_sealed() && !s.indexes_exhausted() && (behind == 0 || !(s.header_rebuilt || before_claim));
+        let is_torn = s.origin != Origin::Foreign
+            && !s.is_sealed()
+            && !s.indexes_exhausted()
+            && (behind == 0 || !(s.header_rebuilt || before_claim));
         return if is_torn {
             Verdict::Torn { segment, damage, behind }
         } else {

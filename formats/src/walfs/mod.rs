@@ -1,4 +1,4 @@
-//! Files of the walfs log, byte for byte as the original writes them.
+//! Files of the walfs log, byte for byte as <https://github.com/ankur-anand/walfs> writes them.
 //!
 //! ```text
 //! segment  := header (64), frame*, zeros up to the file's size         file NNNNNNNNN.wal, first number 1

@@ -251,6 +251,23 @@ fn the_vectors_verify_as_what_they_are() {
 }
 
 #[test]
+fn append_dump_and_verify_refuse_a_file_of_another_format_and_leave_it() {
+    let dir = Dir::new();
+    let (log, segment) = (dir.path("log"), dir.path("log/000000001.wal"));
+    let foreign = b"\0\0\0\x07\0record".repeat(500);
+    fs::create_dir(&log).expect("a writable directory");
+    fs::write(&segment, &foreign).expect("a writable directory");
+    for args in
+        [&["wal", "append", &log, "--value", "new"][..], &["wal", "dump", &log], &["wal", "verify", &log]]
+    {
+        let ended = nokv(args);
+        assert_ne!(ended.code, Some(0), "{args:?}");
+        assert!((ended.out + &ended.err).contains("another format"), "{args:?}");
+        assert_eq!(fs::read(&segment).expect("the file is there"), foreign, "{args:?}");
+    }
+}
+
+#[test]
 fn a_directory_without_segments_is_named_as_such() {
     let dir = Dir::new();
     let empty = dir.path("empty");

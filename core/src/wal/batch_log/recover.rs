@@ -40,6 +40,7 @@ use crate::planted::{self, Bug};
 use crate::sync::Arc;
 use crate::vfs::{IoErrorKind, Vfs, VfsFile, join};
 use crate::wal::open::{fresh, remove_after};
+use crate::wal::origin::{Origin, copy_unknown, copy_unless_own};
 use crate::wal::segment::{Segment, copy_before_write};
 use crate::wal::survey::{SegmentFile, SegmentInfo, Surveyed, is_old_record, list_segments};
 use crate::wal::tail::{Config, Rotated, Tail, remove_spares};
@@ -428,6 +429,8 @@ fn walk<V: Vfs>(
         }
         let mut frames = Frames::with_window(fs, &found.path, window_bytes)?;
         let header = SegmentHeader::decode(frames.bytes(0, HEADER_BYTES)?);
+        let origin = Origin::of(&mut frames)?;
+        origin.refuse_foreign(&found.path)?;
         if last_number.is_some_and(|n: u32| n.checked_add(1) != Some(found.number)) {
             walk.break_at(walk.at, "the next segment: its file is missing");
         }
@@ -440,6 +443,7 @@ fn walk<V: Vfs>(
             path: found.path.to_string(),
             file_bytes: found.file_bytes,
             links: found.links,
+            origin,
             header,
             header_rebuilt: false,
             raw_first_index: 0,
@@ -544,6 +548,9 @@ impl<V: Vfs> BatchLog<V> {
         };
         let (walk, mut segments, stale, _) = walk(fs, dir, config, from, WINDOW_BYTES, visit)?;
         before_writing()?;
+        copy_unknown(fs, &segments)?;
+        // Files below the floor are deleted later without being read.
+        stale.iter().try_for_each(|file| copy_unless_own(fs, &file.path).map(drop))?;
         let tail_config = config.tail_config(dir);
         // ORDER: sync directory entries left unsynced by the previous process before depending on them.
         fs.sync_dir(dir).at("sync_dir", dir)?;

@@ -3,6 +3,7 @@
 
 mod batch_log_crash;
 mod batch_log_recycling;
+mod foreign_files;
 mod hostile_found;
 mod journal;
 mod journal_kill;

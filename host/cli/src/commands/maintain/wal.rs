@@ -210,7 +210,9 @@ fn no_segments(log: &WalDir) -> Failure {
         true => {
             format!("this is the directory of a database; its log is in {}", log.dir.join("wal").display())
         }
-        false => "check the name, and --ext if the files have another extension".to_owned(),
+        false => "give the directory of a walfs log, and --ext if its files have another extension; \
+                  logs of other formats, such as NoKV 0.7's, cannot be read"
+            .to_owned(),
     };
     Failure::new(format!("there are no log segments (NNNNNNNNN{})", log.ext), dir.to_string(), next)
 }
