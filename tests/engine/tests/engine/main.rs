@@ -2,6 +2,7 @@
 #![allow(missing_docs)]
 
 mod cache_warming;
+mod call_order;
 mod changes;
 mod chunked_strings;
 mod concurrent;
