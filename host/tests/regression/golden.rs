@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use nokv::redis::store::backend::Backend;
+use nokv::redis::store::embedded::Embedded;
 use nokv::{CfId, Db, Options};
 use nokv_core::formats::redis::{FAMILY_KEYS, Head};
 use serde_json::{Value as Json, json};
@@ -100,6 +102,24 @@ fn packed_collections_of_a_killed_cluster_and_its_backups_are_read() {
     restore("127.0.0.171", "packed/backup-format-3", "--at latest", "expected-3.txt");
 }
 
+#[test]
+fn a_killed_cluster_of_version_7_opens_with_its_counters_and_its_flush() {
+    let nodes = open_cluster("127.0.0.207", "e1318dea/cluster-7");
+    check_writes_to_0_3_0(&Server::start("--pd-addr", &nodes.expand("@1,@2,@3")));
+}
+
+/// Checks that writes continue from the counters and order rows of release 0.3.0, and revive no flushed row.
+fn check_writes_to_0_3_0(server: &Server) {
+    let mut redis = server.connect();
+    let before = redis.ask("HKEYS ordered:hash");
+    assert_eq!(redis.ask("HSET ordered:hash 0-new v"), ":1");
+    assert_eq!(redis.ask("HKEYS ordered:hash"), before.replace(']', " 0-new]"));
+    assert_eq!(
+        redis.pipeline("SELECT 2\nSET k1 again NX\nHSET flushed:hash f v\nHLEN flushed:hash\nDBSIZE"),
+        ["+OK", "+OK", ":1", ":2", ":3"]
+    );
+}
+
 /// Restores the backups of an archive into a new cluster, and checks its content.
 fn restore(host: &str, archive: &str, flags: &str, expected: &str) {
     let mut nodes = Nodes::new(host);
@@ -181,6 +201,11 @@ fn the_nodes_of_version_5_are_recovered_with_all_transactions_checked() {
 }
 
 #[test]
+fn the_nodes_of_version_7_are_recovered_without_their_flushed_keys() {
+    recover("127.0.0.208", "e1318dea/cluster-7", &[1, 3]);
+}
+
+#[test]
 fn a_killed_redis_server_has_every_type() {
     for archive in ["2c43f6e2/redis", "adea1254/redis", "packed/redis"] {
         let dir = tempfile::tempdir().expect("a directory");
@@ -188,6 +213,30 @@ fn a_killed_redis_server_has_every_type() {
         let server = Server::start("--workdir", dir.path().join("db").to_str().expect("UTF-8"));
         compare(&server, &dir.path().join("expected.txt"));
     }
+}
+
+#[test]
+fn a_killed_redis_server_keeps_its_counters_order_and_cursors() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("e1318dea/redis", dir.path());
+    let db = dir.path().join("db").display().to_string();
+    ok(&["check", "--workdir", &db]);
+    let server = Server::start("--workdir", &db);
+    compare(&server, &dir.path().join("expected.txt"));
+    check_writes_to_0_3_0(&server);
+}
+
+#[test]
+fn the_counter_rows_of_a_killed_redis_server_load_without_a_recount() {
+    let dir = tempfile::tempdir().expect("a directory");
+    unpack("e1318dea/redis", dir.path());
+    let db = Db::open(Options::new(dir.path().join("db"))).expect("a database");
+    let backend = Embedded::new(db).expect("the families");
+    let loaded = backend.counter_store().expect("a counter store").load().expect("a read");
+    let totals = loaded.expect("the rows account for every write");
+    let counts =
+        [0, 1, 2, 3, 7].map(|space| totals[space]).map(|of| (of.keys, of.expiring, of.volatile_hashes));
+    assert_eq!(counts, [(30, 6, 1), (27, 4, 0), (2, 0, 0), (0, 0, 0), (27, 4, 0)]);
 }
 
 #[test]
