@@ -6,7 +6,7 @@
 use crate::v1::{StoreInfo, StoreState};
 
 /// The highest cluster version that this build supports.
-pub const NEWEST_VERSION: u32 = 7;
+pub const NEWEST_VERSION: u32 = 8;
 
 /// A behaviour that all stores must support before any uses it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +59,8 @@ pub enum Feature {
     ColocatedLeaders,
     /// Stores retain a Raft log that exceeds their memory. Earlier releases load all of it when they start.
     LongRaftLogs,
+    /// A flush of Redis spaces locks them in all regions, and commits at one timestamp.
+    AtomicFlush,
 }
 
 impl Feature {
@@ -88,6 +90,7 @@ impl Feature {
             | Self::LargeRegions
             | Self::ColocatedLeaders
             | Self::LongRaftLogs => 7,
+            Self::AtomicFlush => 8,
         }
     }
 

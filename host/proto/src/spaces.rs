@@ -42,19 +42,28 @@ impl Selection {
         Self { spaces, of_keys: true }
     }
 
+    /// The elements and expiries of some spaces. Their ranges include those of the keys.
+    pub const fn rows(spaces: u32) -> Self {
+        Self { spaces, of_keys: false }
+    }
+
     /// Returns whether `space` is selected.
     pub const fn has_space(self, space: u8) -> bool {
         space < COUNT && self.spaces >> space & 1 == 1
     }
 
+    /// Returns whether the row with this key is in a selected space, whatever its kind.
+    pub const fn is_in_spaces(self, row: &[u8]) -> bool {
+        match row {
+            [DEFAULT, ..] => self.has_space(0),
+            [KEYS, space @ 1..COUNT, ..] | [ELEMENTS..=EXPIRIES, space, ..] => self.has_space(*space),
+            _ => false,
+        }
+    }
+
     /// Returns whether the row with this key is selected.
     pub fn contains(self, row: &[u8]) -> bool {
-        let space = match row {
-            [DEFAULT, ..] => 0,
-            [KEYS, space @ 1..COUNT, ..] | [ELEMENTS..=EXPIRIES, space, ..] => *space,
-            _ => return false,
-        };
-        self.has_space(space) && key_of(row).is_some() == self.of_keys
+        self.is_in_spaces(row) && key_of(row).is_some() == self.of_keys
     }
 
     /// The ranges within `start..end` that hold the selected rows, in order. An empty `end` is no bound.

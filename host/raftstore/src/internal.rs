@@ -10,7 +10,7 @@ pub use crate::server::{diagnostics::Diagnostics, local::LocalCalls, messages::n
 pub use crate::store::log::LogBatch;
 pub use crate::store::split_policy::AutomaticSplits;
 pub use crate::store::workers::{Job, Workers};
-pub use crate::tombstones::Tombstones;
+pub use crate::tombstones::{Tombstones, tombstones_of_flush};
 
 pub mod links {
     pub use crate::links::*;

@@ -50,6 +50,7 @@ mod affinity;
 mod compat;
 mod counters;
 pub mod data;
+mod flush_locks;
 mod garbage;
 pub mod group;
 #[doc(hidden)]

@@ -4,11 +4,12 @@
 //! apply it: point reads, scans, the change feed, coprocessor requests, conflict checks and offline recovery.
 //!
 //! 1. Tombstones are part of the region's state, so snapshots, splits and merges carry them.
-//! 2. Once a tombstone is proposed, no version up to its `up_to` is added to the rows that it covers (`group/clear.rs`).
+//! 2. Once a tombstone is proposed, no version up to its `up_to` is added to the rows that it covers (`group/flush.rs`).
 //! 3. It is removed after the safe point has passed it and the hidden versions are gone (`group/purge.rs`).
 
+use nokv_proto::Bytes;
 use nokv_proto::spaces::Selection;
-use nokv_proto::v1::{Region, SpaceTombstone, Value};
+use nokv_proto::v1::{FlushLock, Region, SpaceTombstone, Value};
 
 pub(crate) const fn selection_of(tombstone: &SpaceTombstone) -> Selection {
     Selection { spaces: tombstone.spaces, of_keys: tombstone.of_keys }
@@ -18,6 +19,26 @@ fn covers(tombstone: &SpaceTombstone, key: &[u8]) -> bool {
     *tombstone.start <= *key
         && (tombstone.end.is_empty() || *key < *tombstone.end)
         && selection_of(tombstone).contains(key)
+}
+
+/// The tombstones that replace the lock of a flush which has committed at `commit`.
+pub fn tombstones_of_flush(lock: &FlushLock, commit: u64) -> [SpaceTombstone; 2] {
+    [true, false].map(|of_keys| SpaceTombstone {
+        id: lock.start,
+        start: lock.range_start.clone(),
+        end: lock.range_end.clone(),
+        spaces: lock.spaces,
+        of_keys,
+        up_to: commit.saturating_sub(1),
+        commit,
+    })
+}
+
+/// The part of a key range that lies in `region`, if any. An empty end is no bound.
+pub(crate) fn clip((start, end): (&Bytes, &Bytes), region: &Region) -> Option<(Bytes, Bytes)> {
+    let end = [end, &region.end].into_iter().filter(|end| !end.is_empty()).min();
+    let start = start.max(&region.start);
+    end.is_none_or(|end| start < end).then(|| (start.clone(), end.cloned().unwrap_or_default()))
 }
 
 /// The tombstones of a region.
@@ -63,11 +84,10 @@ impl Tombstones<'_> {
 
     /// The parts that lie in `region`.
     pub(crate) fn within(self, region: &Region) -> Vec<SpaceTombstone> {
-        let clip = |tombstone: &SpaceTombstone| {
-            let end = [&tombstone.end, &region.end].into_iter().filter(|end| !end.is_empty()).min();
-            let start = (&tombstone.start).max(&region.start).clone();
-            SpaceTombstone { start, end: end.cloned().unwrap_or_default(), ..*tombstone }
+        let part = |tombstone: &SpaceTombstone| {
+            let (start, end) = clip((&tombstone.start, &tombstone.end), region)?;
+            Some(SpaceTombstone { start, end, ..*tombstone })
         };
-        self.0.iter().map(clip).filter(|part| part.end.is_empty() || part.start < part.end).collect()
+        self.0.iter().filter_map(part).collect()
     }
 }

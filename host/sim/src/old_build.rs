@@ -64,6 +64,7 @@ pub(crate) fn strip_request(request: &mut Request) {
             | Command::DeferPushes(_)
             | Command::CountKeys(_)
             | Command::ClearSpaces(_)
+            | Command::PrepareFlush(_)
             | Command::Configure(_)
             | Command::NewStoreId(_)
             | Command::Enlist(_),

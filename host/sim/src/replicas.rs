@@ -186,6 +186,11 @@ pub(crate) fn leftovers(world: &World, is_swept: bool) -> Result<Option<String>,
         if let Some(row) = rows(db, families, (&[0], &[]), 1)?.pop().or(stray_row(store)?) {
             return Ok(Some(format!("store {id} still has {}", shown(Some(&row)))));
         }
+        if let Some(lock) =
+            store.groups().flat_map(|group| &group.state().flushes).find_map(|of| of.locks.first())
+        {
+            return Ok(Some(format!("store {id} still has {lock:?}")));
+        }
         if is_swept && let Some(row) = old_version(db)? {
             return Ok(Some(format!("store {id} still has the old version {}", shown(Some(&row)))));
         }

@@ -7,9 +7,11 @@ use nokv_client::space::FIRST_KEY;
 use nokv_client::{Bytes, ClockOffset};
 use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
 use nokv_db::{Db, Error, Options, StdFs};
+use nokv_percolator::FinalStatus;
 use nokv_proto::features::Feature;
-use nokv_proto::v1::TimeWindow;
+use nokv_proto::v1::{FlushLock, SpaceTombstone, TimeWindow};
 use nokv_raftstore::group::control;
+use nokv_raftstore::internal::tombstones_of_flush;
 use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Store, trust_disks};
@@ -47,7 +49,8 @@ pub(super) struct Replica {
     pub(super) range: KeyRange,
     /// The region version, and the term and index of the last entry.
     rank: (u64, u64, u64),
-    pub(super) tombstones: Vec<nokv_proto::v1::SpaceTombstone>,
+    pub(super) tombstones: Vec<SpaceTombstone>,
+    flush_locks: Vec<FlushLock>,
     /// The GC safe point.
     pub(super) readable_from: u64,
     /// Status records of transactions that started below this timestamp may be gone.
@@ -119,6 +122,7 @@ impl Survivors {
                         range: KeyRange { start: region.start.clone(), end: region.end.clone() },
                         rank: (region.version, last.term, last.index),
                         tombstones: state.tombstones.clone(),
+                        flush_locks: state.flushes.iter().flat_map(|of| of.locks.clone()).collect(),
                         readable_from: state.readable_from,
                         outcomes_from: state.outcomes_from,
                     });
@@ -127,14 +131,31 @@ impl Survivors {
                 }
             }
         }
-        Ok(Self {
+        Self {
             parts: best_copies(&replicas),
             cluster,
             stores: stores.iter().map(|store| store.info().id).collect(),
             window,
             has_links: stores.iter().any(|store| Feature::CommitLinks.is_in(store.cluster_version())),
             _locks: Vec::new(),
-        })
+        }
+        .with_committed_flushes()
+    }
+
+    /// Replaces the locks of flushes that have committed by their tombstones.
+    fn with_committed_flushes(mut self) -> Result<Self> {
+        for at in 0..self.parts.len() {
+            let mut tombstones = Vec::new();
+            for lock in self.parts[at].replica.iter().flat_map(|replica| &replica.flush_locks) {
+                if let Some(FinalStatus::Committed(commit)) = self.status(&lock.primary, lock.start)? {
+                    tombstones.extend(tombstones_of_flush(lock, commit));
+                }
+            }
+            if let Some(replica) = &mut self.parts[at].replica {
+                replica.tombstones.append(&mut tombstones);
+            }
+        }
+        Ok(self)
     }
 
     /// The key ranges of which no survivor has a copy.

@@ -44,6 +44,7 @@ mod bootstrap;
 mod crossings;
 mod feed;
 mod finished;
+mod flush;
 mod gateway;
 mod group;
 mod identify;

@@ -150,10 +150,9 @@ impl<N: Net> Cluster<N> {
         backoff: &Backoff,
     ) -> std::result::Result<Answer, AttemptError> {
         let reads = matches!(request.command, Some(Command::Get(_) | Command::Scan(_) | Command::Run(_)));
-        let is_versioned = reads || matches!(request.command, Some(Command::ClearSpaces(_)));
         let request = Request {
             shared_version: Some(self.shared_version()),
-            under_version: if is_versioned { self.under } else { request.under_version },
+            under_version: if reads { self.under } else { request.under_version },
             cluster: self.inner.id.load(Ordering::Relaxed),
             region: route.region.id,
             region_version: route.region.version,

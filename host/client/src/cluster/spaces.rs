@@ -1,5 +1,5 @@
-//! Operations on whole Redis spaces, for gateways: counting, sampling and clearing their keys. Each costs a request per
-//! region, whatever the number of keys.
+//! Operations on whole Redis spaces, for gateways: counting and sampling their keys. Each costs a request per region,
+//! whatever the number of keys.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use nokv_proto::Bytes;
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{ClearSpaces, CountKeys, Lock, Region, Scan};
+use nokv_proto::v1::{CountKeys, Lock, Region, Scan};
 
-use super::lock_resolver::{Reader, locked};
+use super::lock_resolver::Reader;
 use super::region_cache::Route;
 use super::send::{AttemptError, TxnRefusal, protocol, run_all};
 use super::{Cluster, Span};
@@ -23,10 +23,6 @@ use crate::net::Net;
 /// How often, and for how long, a region that is counting its keys is asked again. This extends the deadline.
 const POLL_MS: u64 = 25;
 const COUNTING_MS_MAX: u64 = 60_000;
-/// How long a flush keeps new writers out.
-const LEASE_MS: u64 = 1000;
-/// How often a flush clears the keys if writes arrive between the commits of its regions.
-const ROUNDS_MAX: usize = 3;
 
 /// The counters of one region; see `KeyTotals` in `store.proto`.
 #[doc(hidden)]
@@ -39,15 +35,15 @@ pub struct RegionTotals {
 }
 
 /// Collects one answer from each region of a selection.
-struct Gather {
+pub(super) struct Gather {
     rows: Selection,
     /// By region id and version.
     answers: BTreeMap<(u64, u64), Answer>,
-    backoff: Backoff,
+    pub(super) backoff: Backoff,
     counting_ms: u64,
 }
 
-enum Gathered {
+pub(super) enum Gathered {
     /// The answers of regions that cover the selection without overlap.
     All(Vec<(Route, Answer)>),
     Locked(Vec<Lock>),
@@ -64,7 +60,8 @@ impl<N: Net> Cluster<N> {
     /// Reads the counters of the regions with keys of `spaces`, which has a bit for each. Returns `None` if the cluster's
     /// version or the token does not allow that, or the counters are not ready in time.
     pub async fn count_keys(&self, at: u64, spaces: u32) -> Result<Option<Vec<RegionTotals>>> {
-        let (mut gather, mut reader) = (self.begin_gather(Selection::keys(spaces)), Reader::at(at));
+        let (mut gather, mut reader) =
+            (self.begin_gather(Selection::keys(spaces), self.backoff()), Reader::at(at));
         let answers = loop {
             let count = Command::CountKeys(CountKeys { at, spaces, pushed: reader.bypassed() });
             match self.gather(&mut gather, &count).await {
@@ -94,78 +91,6 @@ impl<N: Net> Cluster<N> {
         answers.into_iter().map(decode).collect::<Result<_>>().map(Some)
     }
 
-    /// Deletes all keys of `spaces`. Returns the timestamp for [`Cluster::clear_rows`], and the last commit timestamp.
-    /// After [`ClusterError::OutcomeUnknown`], any of the regions may have been cleared; after other errors, none.
-    ///
-    /// A collection that is renamed into a region which is already cleared would keep its key and lose its rows. So this
-    /// looks for a timestamp without any key. If writers prevent that despite the lease, that risk remains.
-    pub async fn clear_keys(&self, spaces: u32) -> Result<(u64, u64)> {
-        let lease = self.checked_timestamps(1, &self.backoff()).await?;
-        let span = |(start, end): (Vec<u8>, Vec<u8>)| Span {
-            start: start.into(),
-            end: end.into(),
-            ..Span::default()
-        };
-        let spans: Vec<Span> = Selection::keys(spaces).ranges(&[], &[]).into_iter().map(span).collect();
-        let is_empty = |region: &RegionTotals| {
-            let mut totals = (0..).zip(&region.totals);
-            region.is_snapshot
-                && totals.all(|(space, totals)| totals.keys == 0 || !Selection::keys(spaces).has_space(space))
-        };
-        let rounds = async {
-            let (mut first, mut last) = (0, 0);
-            for _ in 0..ROUNDS_MAX {
-                (first, last) = self.clear(spaces, 0, (&spans, lease)).await?;
-                if first == last
-                    || self.count_keys(last, spaces).await?.is_some_and(|all| all.iter().all(is_empty))
-                {
-                    return Ok((last, last));
-                }
-            }
-            Ok((first, last))
-        };
-        let cleared = rounds.await;
-        self.release_ranges(&spans, lease);
-        cleared.map_err(|why| ClusterError::OutcomeUnknown { start: lease, why: Box::new(why) })
-    }
-
-    /// Deletes the elements and expiries of `spaces` that were committed up to a timestamp.
-    pub async fn clear_rows(&self, spaces: u32, up_to: u64) -> Result<()> {
-        self.clear(spaces, up_to.max(1), (&[], 0)).await.map(drop)
-    }
-
-    /// Sends `ClearSpaces` to each region, under a lease. Returns the lowest and the highest commit timestamp.
-    async fn clear(
-        &self,
-        spaces: u32,
-        rows_up_to: u64,
-        (spans, lease): (&[Span], u64),
-    ) -> Result<(u64, u64)> {
-        let mut gather = self.begin_gather(Selection { spaces, of_keys: rows_up_to == 0 });
-        let start = self.get_timestamps(2, rows_up_to, &gather.backoff).await?;
-        let clear = Command::ClearSpaces(ClearSpaces { start, spaces, rows_up_to });
-        let answers = loop {
-            self.lease_ranges(spans, lease, LEASE_MS).await?;
-            let locks = match self.gather(&mut gather, &clear).await? {
-                Gathered::All(answers) => break answers,
-                Gathered::Locked(locks) => locks,
-                Gathered::Counting(route) => return Err(ClusterError::Busy(route.address.to_string())),
-            };
-            if let Some(alive) = self.resolve_finished(locks, &gather.backoff).await?.pop() {
-                gather.backoff.wait(&self.inner.net, 0, locked(alive)).await?;
-            }
-        };
-        let (mut first, mut last) = (u64::MAX, start);
-        for (route, answer) in answers {
-            let Answer::Written(written) = answer else {
-                return Err(protocol(&route.address, "expected a commit"));
-            };
-            (first, last) = (first.min(written.commit), last.max(written.commit));
-        }
-        self.advance_tso(last, &gather.backoff).await?;
-        Ok((first.min(last), last))
-    }
-
     /// Draws a candidate for a random key from the first region of `span`.
     pub async fn sample_key(&self, span: &Span, seed: u64) -> Result<Option<Bytes>> {
         let (start, end) = (span.start.clone(), span.end.clone());
@@ -178,12 +103,12 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    fn begin_gather(&self, rows: Selection) -> Gather {
-        Gather { rows, answers: BTreeMap::new(), backoff: self.backoff(), counting_ms: 0 }
+    pub(super) const fn begin_gather(&self, rows: Selection, backoff: Backoff) -> Gather {
+        Gather { rows, answers: BTreeMap::new(), backoff, counting_ms: 0 }
     }
 
     /// Sends `command` to the regions that have not answered in their current version.
-    async fn gather(&self, gather: &mut Gather, command: &Command) -> Result<Gathered> {
+    pub(super) async fn gather(&self, gather: &mut Gather, command: &Command) -> Result<Gathered> {
         loop {
             let routes = self.routes_of(gather.rows, &mut gather.backoff).await?;
             let backoff = &gather.backoff;
@@ -202,7 +127,6 @@ impl<N: Net> Cluster<N> {
             for (answer, route) in run_all(tries).await {
                 match answer {
                     Ok(Answer::KeyTotals(answer)) if answer.totals.is_empty() => counting = Some(route),
-                    Ok(Answer::Written(answer)) if answer.commit == 0 => counting = Some(route),
                     Ok(answer) => drop(gather.answers.insert(id_of(&route), answer)),
                     Err(AttemptError::Retry(other)) => retry = Some(other.max_delay(retry)),
                     Err(AttemptError::Refused(TxnRefusal::Locked(lock))) => locks.push(lock),
@@ -226,7 +150,7 @@ impl<N: Net> Cluster<N> {
     }
 
     /// The regions that hold `rows`, in key order and without overlap.
-    async fn routes_of(&self, rows: Selection, backoff: &mut Backoff) -> Result<Vec<Route>> {
+    pub(super) async fn routes_of(&self, rows: Selection, backoff: &mut Backoff) -> Result<Vec<Route>> {
         let (mut routes, mut from) = (Vec::new(), Bytes::new());
         while let Some((key, _)) = rows.ranges(&from, &[]).into_iter().next() {
             let route = self.locate(&Bytes::from(key), backoff).await?;

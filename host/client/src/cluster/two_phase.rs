@@ -29,9 +29,9 @@ use crate::options::{DEADLOCK_WAIT_MS, ONE_PHASE_BYTES, REQUEST_KEYS_MAX};
 
 /// A key that the transaction has locked, with the size in bytes of the write that commits it.
 #[derive(Debug, Clone)]
-struct LockedKey {
-    key: Bytes,
-    bytes: usize,
+pub(super) struct LockedKey {
+    pub(super) key: Bytes,
+    pub(super) bytes: usize,
 }
 
 impl LockedKey {
@@ -76,10 +76,23 @@ impl<N: Net> Cluster<N> {
         pending: &PendingWrite,
         backoff: &mut Backoff,
     ) -> Result<u64> {
-        let decided = match self.prewrite(pending, backoff).await {
-            Ok(prewritten) => self.commit_primary_batch(pending, prewritten, backoff).await,
-            Err(error) => Err(error),
+        let decided = async {
+            let ttl_ms = self.lock_ttl_ms(pending, backoff);
+            let prewritten = self.prewrite(pending, &pending.mutations, ttl_ms, backoff).await?;
+            let commit = self.checked_timestamps(1, backoff).await?;
+            self.commit_primary_batch(pending, commit, prewritten, backoff).await
         };
+        let decided = decided.await;
+        self.finish_two_phase(pending, decided, backoff).await
+    }
+
+    /// Resolves the remaining locks, given the result of [`Cluster::commit_primary_batch`] or an earlier error.
+    pub(super) async fn finish_two_phase(
+        &self,
+        pending: &PendingWrite,
+        decided: Result<(u64, Vec<LockedKey>)>,
+        backoff: &Backoff,
+    ) -> Result<u64> {
         let (start, primary) = (pending.start, pending.primary().clone());
         match decided {
             Ok((commit, rest)) => {
@@ -101,9 +114,8 @@ impl<N: Net> Cluster<N> {
         }
     }
 
-    /// Locks all keys. Returns one written key of each prewrite, as many as a status record keeps. An empty key stands
-    /// for the rest.
-    async fn prewrite(&self, pending: &PendingWrite, backoff: &mut Backoff) -> Result<Vec<Bytes>> {
+    /// The time to live of locks that are taken now, counted from the start timestamp.
+    pub(super) fn lock_ttl_ms(&self, pending: &PendingWrite, backoff: &Backoff) -> u64 {
         let net = &self.inner.net;
         let age_ms = net.now_ms().saturating_sub(pending.begun_ms);
         // Validation scans the ranges twice, and reading them once took at most the transaction's age.
@@ -112,8 +124,20 @@ impl<N: Net> Cluster<N> {
         } else {
             0
         };
-        let ttl_ms = age_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms);
-        let mut remaining = pending.mutations.clone();
+        age_ms.saturating_add(validation_ms).saturating_add(self.inner.options.lock_ms)
+    }
+
+    /// Locks the keys of `mutations`, which are among those of `pending`. Returns one written key of each prewrite, as
+    /// many as a status record keeps. An empty key stands for the rest.
+    pub(super) async fn prewrite(
+        &self,
+        pending: &PendingWrite,
+        mutations: &[Mutation],
+        ttl_ms: u64,
+        backoff: &mut Backoff,
+    ) -> Result<Vec<Bytes>> {
+        let net = &self.inner.net;
+        let mut remaining = mutations.to_vec();
         let mut yield_at = None;
         let (mut prewritten, mut bytes) = (Vec::new(), 0);
         while !remaining.is_empty() {
@@ -177,16 +201,16 @@ impl<N: Net> Cluster<N> {
         run_all(tries.collect()).await
     }
 
-    /// Commits the primary key together with other keys in its region. Returns the commit timestamp and the keys that
-    /// are still locked.
-    async fn commit_primary_batch(
+    /// Commits the primary key together with other keys in its region, at or above `commit`. Returns the commit
+    /// timestamp and the keys that are still locked.
+    pub(super) async fn commit_primary_batch(
         &self,
         pending: &PendingWrite,
+        commit: u64,
         prewritten: Vec<Bytes>,
         backoff: &mut Backoff,
     ) -> Result<(u64, Vec<LockedKey>)> {
-        let mut attempt =
-            Attempt { commit: self.checked_timestamps(1, backoff).await?, lost: false, prewritten };
+        let mut attempt = Attempt { commit, lost: false, prewritten };
         match self.retry_primary_batch(pending, &mut attempt, backoff).await {
             // After a lost commit response, only a rollback proves that the transaction did not commit. The leader also
             // rolls back a stale transaction. Report any other error as an unknown outcome.
@@ -240,7 +264,7 @@ impl<N: Net> Cluster<N> {
             bytes += Item::bytes(mutation);
             let comes_along =
                 route.covers(&mutation.key) && keys.len() < REQUEST_KEYS_MAX && bytes <= ONE_PHASE_BYTES;
-            if keys.is_empty() || comes_along {
+            if keys.is_empty() || (comes_along && !pending.commits_primary_alone) {
                 keys.push(mutation.key.clone());
             } else {
                 rest.push(LockedKey::of(mutation));
@@ -284,7 +308,7 @@ impl<N: Net> Cluster<N> {
     /// Commits or rolls back `keys`, in all regions in parallel: a rollback need not start at the primary key, because
     /// only this client could commit it. Runs in the background unless too many tasks are running. Locks that remain
     /// after a failure are resolved by the clients that find them.
-    async fn finish(&self, resolution: Resolution, keys: Vec<LockedKey>, backoff: &Backoff) {
+    pub(super) async fn finish(&self, resolution: Resolution, keys: Vec<LockedKey>, backoff: &Backoff) {
         if keys.is_empty() {
             return;
         }

@@ -44,6 +44,8 @@ pub struct Txn<N: Net> {
     ranges: Vec<RangeCheck>,
     /// See [`Txn::use_lease`]; 0 if none.
     lease: u64,
+    /// See [`Txn::flush_spaces`].
+    flushed: u32,
     /// Expiry times of the values that the transaction has read, by key.
     expiring: BTreeMap<Bytes, u64>,
     /// The commit deadline in milliseconds of cluster time, if any. See [`Txn::commit_before`].
@@ -87,6 +89,7 @@ impl<N: Net> Cluster<N> {
             is_serializable: false,
             ranges: Vec::new(),
             lease: 0,
+            flushed: 0,
             expiring: BTreeMap::new(),
             deadline_ms: None,
         }
@@ -134,6 +137,13 @@ impl<N: Net> Txn<N> {
     #[doc(hidden)]
     pub const fn use_lease(&mut self, id: u64) {
         self.lease = id;
+    }
+
+    /// Makes the commit delete all rows of the Redis `spaces`, which has a bit for each. The transaction's other writes
+    /// apply on top of that. Below cluster version 8 the commit fails with [`ClusterError::Invalid`].
+    #[doc(hidden)]
+    pub const fn flush_spaces(&mut self, spaces: u32) {
+        self.flushed |= spaces;
     }
 
     /// Makes the commit fail unless its timestamp is before `deadline_ms`, in cluster time. Use it for the expiry of a
@@ -279,9 +289,19 @@ impl<N: Net> Txn<N> {
     /// new transaction and repeat the reads.
     pub async fn commit(self) -> Result<u64> {
         let Self {
-            cluster, reader, begun_ms, writes, mut checks, ranges, lease, expiring, deadline_ms, ..
+            cluster,
+            reader,
+            begun_ms,
+            writes,
+            mut checks,
+            ranges,
+            lease,
+            flushed,
+            expiring,
+            deadline_ms,
+            ..
         } = self;
-        if writes.is_empty() {
+        if writes.is_empty() && flushed == 0 {
             return Ok(reader.at);
         }
         let relied_on =
@@ -296,13 +316,13 @@ impl<N: Net> Txn<N> {
             ..Mutation::default()
         });
         let mutations = writes.into_values().chain(checks).collect();
-        cluster
-            .commit_txn(
-                (reader.at, begun_ms),
-                mutations,
-                Conditions { deadline_ms, ranges, reads_checks, lease },
-            )
-            .await
+        let (begun, conditions) =
+            ((reader.at, begun_ms), Conditions { deadline_ms, ranges, reads_checks, lease });
+        if flushed == 0 {
+            cluster.commit_txn(begun, mutations, conditions).await
+        } else {
+            Box::pin(cluster.commit_flush(begun, flushed, mutations, conditions)).await
+        }
     }
 }
 

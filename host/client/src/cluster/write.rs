@@ -53,7 +53,8 @@ pub(super) struct PendingWrite {
     pub(super) start: u64,
     /// The monotonic time ([`Net::now_ms`]) at which the start timestamp was requested. Lock TTLs count from this time.
     pub(super) begun_ms: u64,
-    /// The write's mutations, sorted by key and without duplicate keys. Never empty.
+    /// The write's mutations, without duplicate keys. Never empty. They are sorted by key, but see
+    /// [`PendingWrite::lead_with`].
     pub(super) mutations: Vec<Mutation>,
     bytes: usize,
     pub(super) conditions: Conditions,
@@ -63,6 +64,8 @@ pub(super) struct PendingWrite {
     lost: bool,
     /// See [`Cluster::on_reserve`].
     uses_reserve: bool,
+    /// No other key is committed together with the primary key.
+    pub(super) commits_primary_alone: bool,
 }
 
 /// The result of one write attempt.
@@ -94,10 +97,27 @@ impl PendingWrite {
             return Err(ClusterError::TooLarge(WRITE_BYTES_MAX as u64));
         }
         let conditions = Conditions::default();
-        Ok(Self { start, begun_ms, mutations, bytes, conditions, blind, lost: false, uses_reserve: false })
+        Ok(Self {
+            start,
+            begun_ms,
+            mutations,
+            bytes,
+            conditions,
+            blind,
+            lost: false,
+            uses_reserve: false,
+            commits_primary_alone: false,
+        })
     }
 
-    /// Returns the primary key, which is the smallest key.
+    /// Makes `key` the primary key of a two-phase commit, and commits it alone.
+    pub(super) fn lead_with(&mut self, key: &Bytes) {
+        let at = self.mutations.partition_point(|mutation| mutation.key < *key);
+        self.mutations[..=at].rotate_right(1);
+        self.commits_primary_alone = true;
+    }
+
+    /// Returns the primary key, which is the first key.
     pub(super) fn primary(&self) -> &Bytes {
         &self.mutations[0].key
     }
@@ -145,27 +165,40 @@ impl<N: Net> Cluster<N> {
         if mutations.is_empty() {
             return Ok(start);
         }
-        self.execute_write(PendingWrite::new((start, begun_ms), mutations, true)?, &mut backoff).await
+        let pending = PendingWrite::new((start, begun_ms), mutations, true)?;
+        self.execute_write(PendingWrite { uses_reserve: self.uses_reserve, ..pending }, &mut backoff).await
     }
 
-    /// Commits the mutations of a transaction that read the snapshot at `start`.
+    /// Commits the mutations of a transaction. `begun` is its start timestamp, and the time before that was requested.
     pub(super) async fn commit_txn(
         &self,
-        (start, begun_ms): (u64, u64),
+        begun: (u64, u64),
         mutations: Vec<Mutation>,
         conditions: Conditions,
     ) -> Result<u64> {
+        self.execute_write(self.pending_txn(begun, mutations, conditions)?, &mut self.backoff()).await
+    }
+
+    /// Fails if the transaction can no longer commit.
+    pub(super) fn pending_txn(
+        &self,
+        begun: (u64, u64),
+        mutations: Vec<Mutation>,
+        conditions: Conditions,
+    ) -> Result<PendingWrite> {
         self.check_shared_version()?;
         if self.inner.net.now_ms() >= self.until_ms {
             return Err(ClusterError::DeadlinePassed);
         }
-        let pending = PendingWrite { conditions, ..PendingWrite::new((start, begun_ms), mutations, false)? };
-        self.execute_write(pending, &mut self.backoff()).await
+        Ok(PendingWrite {
+            conditions,
+            uses_reserve: self.uses_reserve,
+            ..PendingWrite::new(begun, mutations, false)?
+        })
     }
 
     /// Runs the write with retries. Reports a failure after a lost response as an unknown outcome.
     async fn execute_write(&self, mut pending: PendingWrite, backoff: &mut Backoff) -> Result<u64> {
-        pending.uses_reserve = self.uses_reserve;
         match self.retry_write(&mut pending, backoff).await {
             // After a lost response, only a conflict, a rollback or a stale version proves that the write did not
             // commit. Report any other error as an unknown outcome.

@@ -685,6 +685,34 @@ pub struct PeerState {
     pub tombstones: ::prost::alloc::vec::Vec<SpaceTombstone>,
     #[prost(message, optional, tag = "161")]
     pub gc_progress: ::core::option::Option<GcProgress>,
+    #[prost(message, optional, tag = "170")]
+    pub flushes: ::core::option::Option<Flushes>,
+}
+/// A region's state in the flush protocol. Needs cluster version 8.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Flushes {
+    #[prost(message, repeated, tag = "1")]
+    pub locks: ::prost::alloc::vec::Vec<FlushLock>,
+    /// The commit timestamp of the last flush.
+    #[prost(uint64, tag = "2")]
+    pub last_commit: u64,
+}
+/// Stands for a transaction's lock on each row of some Redis spaces. See `PrepareFlush`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FlushLock {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub primary: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub ttl_ms: u64,
+    #[prost(uint32, tag = "4")]
+    pub spaces: u32,
+    /// The covered key range, within that of the region; an empty end is the end of the key space.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub range_start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub range_end: ::prost::bytes::Bytes,
 }
 /// How far garbage collection has come in a region, so that a new leader need not read all of it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -699,7 +727,7 @@ pub struct GcProgress {
 /// An MVCC range tombstone. From `commit` on, a version up to `up_to` of a row that it covers reads as deleted at `commit`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SpaceTombstone {
-    /// `ClearSpaces.start`.
+    /// The start timestamp of the flush.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// The covered key range, within that of the region; an empty end is the end of the key space.
@@ -735,13 +763,15 @@ pub struct RegionCounters {
     #[prost(uint64, tag = "4")]
     pub newest: u64,
 }
-/// Replaces `PeerState.tombstones`, and the region's counters if they are given.
+/// Replaces `PeerState.tombstones`, and the region's counters and `PeerState.flushes` if they are given.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetTombstones {
     #[prost(message, repeated, tag = "1")]
     pub tombstones: ::prost::alloc::vec::Vec<SpaceTombstone>,
     #[prost(message, optional, tag = "2")]
     pub counters: ::core::option::Option<RegionCounters>,
+    #[prost(message, optional, tag = "170")]
+    pub flushes: ::core::option::Option<Flushes>,
 }
 /// Row "a" + peer id: the apply state, written atomically with each applied batch.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1216,7 +1246,7 @@ pub struct Request {
     pub uses_reserve: bool,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1251,6 +1281,8 @@ pub mod request {
         CountKeys(super::CountKeys),
         #[prost(message, tag = "161")]
         ClearSpaces(super::ClearSpaces),
+        #[prost(message, tag = "170")]
+        PrepareFlush(super::PrepareFlush),
         /// Commands for the control region's leader.
         #[prost(message, tag = "20")]
         Time(super::Time),
@@ -1728,7 +1760,7 @@ pub struct KeyTotals {
     pub tombstones: u32,
 }
 /// Deletes the region's rows of some Redis spaces with one `SpaceTombstone`. The response is a Written, whose `commit` is
-/// 0 while the region is counting its keys: ask again. Needs cluster version 7.
+/// 0 while the region is counting its keys: ask again. Needs cluster version 7. Only gateways of 0.3.0 send it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClearSpaces {
     /// A timestamp that identifies the command, so that it takes effect once.
@@ -1740,6 +1772,21 @@ pub struct ClearSpaces {
     /// If 0, deletes all Redis keys. Otherwise deletes the elements and expiries that were committed up to this timestamp.
     #[prost(uint64, tag = "3")]
     pub rows_up_to: u64,
+}
+/// Locks all rows of some Redis spaces in the region, like a Prewrite that deletes them. The primary key must be locked
+/// already. A Commit or Rollback of any of these rows resolves all. The response is a Written: the transaction must commit
+/// above its `commit`. Needs cluster version 8.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrepareFlush {
+    #[prost(uint64, tag = "1")]
+    pub start: u64,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub primary: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub ttl_ms: u64,
+    /// A bit for each Redis space.
+    #[prost(uint32, tag = "4")]
+    pub spaces: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Time {

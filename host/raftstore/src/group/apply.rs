@@ -118,8 +118,9 @@ impl Group {
                                 &counters.encode_to_vec(),
                             )?;
                         }
-                        self.applied
-                            .stage(PeerState { tombstones: set.tombstones, ..self.applied.state().clone() });
+                        let old = self.applied.state().clone();
+                        let flushes = set.flushes.or_else(|| old.flushes.clone());
+                        self.applied.stage(PeerState { tombstones: set.tombstones, flushes, ..old });
                     }
                     Step::Freeze(left) => self.set_frozen(Some(left)),
                     Step::GiveUp(_) => self.set_frozen(None),
@@ -134,6 +135,7 @@ impl Group {
     /// # Errors
     /// Returns the engine's error if a read fails or a row is corrupt. The store must then stop.
     pub fn applied(&mut self, last: LogPosition, ctx: &StoreContext<'_>) -> Result<()> {
+        self.follow_flushes();
         let next = self.applied.staged().and_then(|state| state.region.as_ref());
         if next.is_some_and(|next| next.end != self.region().end) {
             // The key range changed, so GC progress, load statistics and the cache no longer apply.

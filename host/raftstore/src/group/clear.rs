@@ -1,4 +1,5 @@
-//! Evaluates `ClearSpaces`, which adds a [range tombstone](crate::tombstones) to the region.
+//! Evaluates `ClearSpaces`, which adds a [range tombstone](crate::tombstones) to the region. Gateways of 0.3.0 flush
+//! with it, region by region; `flush.rs` has the current protocol.
 //!
 //! 1. The tombstone commits above every read of the region. One over keys also commits above all their versions, and hides
 //!    them all, so that no key survives whose value was computed from a flushed one.
@@ -9,6 +10,7 @@
 
 use nokv_db::Result;
 use nokv_db::core::formats::redis::counters::Totals;
+use nokv_percolator::Lock;
 use nokv_proto::features::Feature;
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::refusal::Why;
@@ -26,7 +28,7 @@ const TOMBSTONES_MAX: usize = 1024;
 impl Group {
     pub(super) fn clear_spaces(&mut self, clear: &ClearSpaces, ctx: &StoreContext<'_>) -> Result<Answer> {
         if !Feature::RedisSpaces.is_in(ctx.level) {
-            return Ok(unsupported());
+            return Ok(unsupported(Feature::RedisSpaces));
         }
         let &ClearSpaces { start: id, spaces, rows_up_to } = clear;
         let (start, end) = (self.region().start.clone(), self.region().end.clone());
@@ -44,7 +46,8 @@ impl Group {
             return Ok(refused(Why::Invalid(what.to_owned())));
         }
         let rows = Selection { spaces, of_keys };
-        if let Some(refusal) = self.refuse_if_locked(rows, |lock| of_keys || lock.start <= rows_up_to, ctx)? {
+        let blocks = |lock: &Lock| of_keys || lock.start <= rows_up_to;
+        if let Some(refusal) = self.refuse_if_selection_locked(rows, blocks, ctx)? {
             return Ok(refusal);
         }
         let (mut commit, mut counters) = (id.max(self.timestamps.max_read_ts()) + 1, None);
@@ -61,7 +64,7 @@ impl Group {
         }
         let up_to = if of_keys { commit - 1 } else { rows_up_to };
         tombstones.push(SpaceTombstone { id, start, end, spaces, of_keys, up_to, commit });
-        self.propose_tombstones(SetTombstones { tombstones, counters });
+        self.propose_tombstones(SetTombstones { tombstones, counters, flushes: None });
         Ok(refused(Why::Busy(0)))
     }
 

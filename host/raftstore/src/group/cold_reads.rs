@@ -32,7 +32,6 @@ use super::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
 use crate::data::{CachedRows, Data, NonBlocking};
 use crate::read::point;
 use crate::region::upper;
-use crate::tombstones::Tombstones;
 
 /// How often a request is parked before it may wait for the disk. The caches need not admit what a job has read.
 const MISSES_MAX: u32 = 2;
@@ -125,8 +124,9 @@ impl RowRead {
     }
 
     fn read(&self) -> Result<()> {
-        let has_keys =
-            |command: &&Command| !matches!(command, Command::CountKeys(_) | Command::ClearSpaces(_));
+        let has_keys = |command: &&Command| {
+            !matches!(command, Command::CountKeys(_) | Command::ClearSpaces(_) | Command::PrepareFlush(_))
+        };
         let Some(command) = self.command.as_ref().filter(has_keys) else {
             let region = self.state.region.as_ref().unwrap_or(&NO_REGION);
             return self.data.locks(&region.start, upper(region)).map(drop);
@@ -381,8 +381,7 @@ impl Group {
         }
         points.begin();
         let may_be_locked = |key: &[u8]| self.leader.overlay.may_have_applied_lock(key);
-        let tombstones = Tombstones(&self.state().tombstones);
-        point::get_unless_foreign(get, permit.handed, tombstones, may_be_locked, &|cf, key, at| {
+        point::get_unless_foreign(get, permit.handed, self.state(), may_be_locked, &|cf, key, at| {
             points.entry(cf, key, at)
         })
         .ok()

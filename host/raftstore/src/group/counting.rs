@@ -25,9 +25,11 @@ use nokv_proto::{Bytes, Message};
 
 use super::background::{BackgroundScan, Slot};
 use super::evaluate::push_op;
+use super::flush::last_flush;
 use super::tally::{Replaced, Tally, replaced};
 use super::{Group, StoreContext};
 use crate::counters::{CounterRow, Recounted, encode_totals};
+use crate::flush_locks::FlushLocks;
 use crate::refusal::{lock_of, refused};
 use crate::region::upper;
 use crate::rows;
@@ -42,8 +44,8 @@ pub(super) struct Counting {
     scan: Option<Slot<Option<Box<Recounted>>>>,
 }
 
-pub(super) fn unsupported() -> Answer {
-    refused(Why::Invalid(format!("this command needs cluster version {}", Feature::RedisSpaces.since())))
+pub(super) fn unsupported(feature: Feature) -> Answer {
+    refused(Why::Invalid(format!("this command needs cluster version {}", feature.since())))
 }
 
 impl Group {
@@ -60,8 +62,9 @@ impl Group {
             self.leader.counting.is_wanted = ctx.data.counters(rows::COUNTERS_WANTED)?.is_some();
         }
         self.leader.overlay.tombstones.clone_from(&self.applied.state().tombstones);
-        // Writes must commit above the tombstones.
-        self.timestamps.on_read(Tombstones(&self.leader.overlay.tombstones).last_commit());
+        self.leader.overlay.flush_locks = FlushLocks::of(self.applied.state()).0.to_vec();
+        // Writes must commit above the flushes.
+        self.timestamps.on_read(last_flush(self.applied.state()));
         self.leader.counting.is_loaded = true;
         Ok(())
     }
@@ -235,7 +238,7 @@ impl Group {
     /// Answers like a read at `count.at`.
     pub(super) fn count_keys(&mut self, count: &CountKeys, ctx: &StoreContext<'_>) -> Result<Answer> {
         if !Feature::RedisSpaces.is_in(ctx.level) {
-            return Ok(unsupported());
+            return Ok(unsupported(Feature::RedisSpaces));
         }
         let tombstones = self.state().tombstones.len() as u32;
         let Some(tally) = self.complete_counters() else {
@@ -246,21 +249,40 @@ impl Group {
         let is_snapshot = exact.is_some() && count.at >= self.state().readable_from;
         self.timestamps.on_read(count.at);
         let reader = Reader { at: Some(count.at), pushed: &count.pushed };
-        let locked =
-            self.refuse_if_locked(Selection::keys(count.spaces), |lock| blocks_read(lock, &reader), ctx)?;
+        let locked = self.refuse_if_selection_locked(
+            Selection::keys(count.spaces),
+            |lock| blocks_read(lock, &reader),
+            ctx,
+        )?;
         Ok(locked.unwrap_or(Answer::KeyTotals(KeyTotals { totals, is_snapshot, tombstones })))
     }
 
-    /// Returns the refusal for the first lock of a selected row that `blocks`, in the newest proposed state.
-    pub(super) fn refuse_if_locked(
+    /// Like [`Group::refuse_if_locked`], but also for the lock of a flush.
+    pub(super) fn refuse_if_selection_locked(
         &self,
         rows: Selection,
         blocks: impl Fn(&Lock) -> bool,
         ctx: &StoreContext<'_>,
     ) -> Result<Option<Answer>> {
+        for (start, end) in rows.ranges(&self.region().start, &self.region().end) {
+            let mut flushes = FlushLocks::of(self.state()).overlapping(&start, &end);
+            if let Some((key, lock)) = flushes.find(|(_, lock)| blocks(lock)) {
+                return Ok(Some(refused(Why::Locked(lock_of(&key, &lock)))));
+            }
+        }
+        self.refuse_if_locked(|key| rows.contains(key), blocks, ctx)
+    }
+
+    /// Returns the refusal for the first lock of a selected row that `blocks`, in the newest proposed state.
+    pub(super) fn refuse_if_locked(
+        &self,
+        is_selected: impl Fn(&[u8]) -> bool,
+        blocks: impl Fn(&Lock) -> bool,
+        ctx: &StoreContext<'_>,
+    ) -> Result<Option<Answer>> {
         let overlay = &self.leader.overlay;
         let first_of = |keys: &mut dyn Iterator<Item = &Bytes>| -> Result<Option<Answer>> {
-            for key in keys.filter(|key| rows.contains(key)) {
+            for key in keys.filter(|key| is_selected(key)) {
                 let lock = overlay.lock(key).map_or_else(|| ctx.data.lock(key), |lock| Ok(lock.clone()))?;
                 if let Some(lock) = lock.filter(&blocks) {
                     return Ok(Some(refused(Why::Locked(lock_of(key, &lock)))));

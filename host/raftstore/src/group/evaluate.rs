@@ -11,6 +11,7 @@ use nokv_proto::v1::{Mutation, Value};
 
 use super::overlay::Overlay;
 use crate::data::{Data, encode_lock};
+use crate::flush_locks::FlushLocks;
 use crate::planted::{self, Bug};
 use crate::tombstones::Tombstones;
 
@@ -150,6 +151,7 @@ impl Rows for Evaluation<'_> {
 /// command, and shares the mutations' values with the overlay instead of copying them.
 pub(super) struct Writing<'a, 'b> {
     rows: &'a mut Evaluation<'b>,
+    start: u64,
     /// The mutations that follow the last one written. The rules write them in order.
     rest: std::slice::Iter<'a, Mutation>,
     /// The bytes to reserve in the Raft entry at the first change.
@@ -159,10 +161,14 @@ pub(super) struct Writing<'a, 'b> {
 
 impl<'a, 'b> Writing<'a, 'b> {
     /// Only versions above the timestamp `above` may affect the command's result.
-    pub(super) fn new(rows: &'a mut Evaluation<'b>, mutations: &'a [Mutation], above: u64) -> Self {
+    pub(super) fn new(
+        rows: &'a mut Evaluation<'b>,
+        (start, mutations): (u64, &'a [Mutation]),
+        above: u64,
+    ) -> Self {
         let status = mutations.first().map_or(0, |first| OP_BYTES + first.key.len() + rows.reply.len());
         let puts = mutations.iter().map(|mutation| OP_BYTES + mutation.key.len() + mutation.value.len());
-        Self { rows, rest: mutations.iter(), bytes: status + puts.sum::<usize>(), above }
+        Self { rows, start, rest: mutations.iter(), bytes: status + puts.sum::<usize>(), above }
     }
 }
 
@@ -170,7 +176,9 @@ impl Rows for Writing<'_, '_> {
     type Error = Error;
 
     fn lock(&self, key: &[u8]) -> Result<Option<Lock>> {
-        self.rows.lock(key)
+        let flush =
+            || FlushLocks(&self.rows.overlay.flush_locks).on(key).filter(|lock| lock.start != self.start);
+        Ok(self.rows.lock(key)?.or_else(flush))
     }
 
     fn newest(&self, key: &[u8]) -> Result<u64> {

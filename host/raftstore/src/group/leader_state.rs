@@ -2,6 +2,7 @@
 
 use super::coprocessor::Contended;
 use super::counting::Counting;
+use super::flush::RowsSinceFlush;
 use super::leases::Leases;
 use super::overlay::Overlay;
 use super::purge::Purge;
@@ -23,7 +24,13 @@ impl LeaderState {
     /// Drops what holds for only one term of leadership: proposed writes and the cache.
     pub fn reset(&mut self) {
         self.overlay.clear();
+        self.forget_proposed();
+    }
+
+    /// Drops what was derived from proposed writes, because some of them may never be applied.
+    pub fn forget_proposed(&mut self) {
         self.overlay.cache.clear();
+        self.overlay.since_flush = RowsSinceFlush::default();
         self.unload_spaces();
     }
 

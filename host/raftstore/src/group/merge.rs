@@ -16,7 +16,7 @@
 //!    before it writes.
 
 use nokv_proto::v1::region_step::Step;
-use nokv_proto::v1::{Borders, Epoch, GcProgress, Order, PeerState, Region};
+use nokv_proto::v1::{Borders, Epoch, Flushes, GcProgress, Order, PeerState, Region};
 
 use super::Group;
 use crate::affinity;
@@ -70,6 +70,12 @@ impl Group {
             region: Some(Region { end: range.end.clone(), version, ..own }),
             affinities,
             tombstones: [&self.state().tombstones[..], &right.tombstones].concat(),
+            flushes: self.state().flushes.clone().into_iter().chain(right.flushes).reduce(|left, right| {
+                Flushes {
+                    locks: [left.locks, right.locks].concat(),
+                    last_commit: left.last_commit.max(right.last_commit),
+                }
+            }),
             borders: Some(Borders { right: right.borders.unwrap_or_default().right, ..self.borders() }),
             gc_progress: self.state().gc_progress.zip(right.gc_progress).map(|(left, right)| GcProgress {
                 seen: left.seen.min(right.seen),

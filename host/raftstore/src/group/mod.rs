@@ -65,6 +65,7 @@ mod counting;
 mod dead_ranges;
 mod duties;
 mod evaluate;
+mod flush;
 mod follower_read;
 mod gc;
 mod idle;

@@ -14,8 +14,8 @@ use nokv_db::{Error, Result};
 use nokv_proto::v1::order::What;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::{
-    Borders, NewMembers, Order, PeerState, RaftEntry, RaftMembers, Region, RegionReport, RegionSplit,
-    RegionStep,
+    Borders, Flushes, NewMembers, Order, PeerState, RaftEntry, RaftMembers, Region, RegionReport,
+    RegionSplit, RegionStep,
 };
 use nokv_proto::{Bytes, Message};
 
@@ -23,6 +23,7 @@ use super::proposals::Barrier;
 use super::raft::Change;
 use super::{Group, StoreContext};
 use crate::affinity;
+use crate::flush_locks::FlushLocks;
 use crate::tombstones::Tombstones;
 
 impl Group {
@@ -154,7 +155,13 @@ impl Group {
         // An affinity that is split anyway is dropped. Otherwise a short prefix would bind all later regions under it.
         let stored = affinity::decode(&self.applied.state().affinities);
         let affinities = affinity::encode(stored.filter(|prefix| !affinity::separates(&right.start, prefix)));
+        let flushes_in = |region: &Region| {
+            let flushes = self.state().flushes.as_ref()?;
+            Some(Flushes { locks: FlushLocks(&flushes.locks).within(region), ..*flushes })
+        };
+        let (left_flushes, right_flushes) = (flushes_in(&left), flushes_in(&right));
         self.applied.stage(PeerState {
+            flushes: left_flushes,
             tombstones: Tombstones(&self.state().tombstones).within(&left),
             region: Some(left),
             borders,
@@ -163,6 +170,7 @@ impl Group {
         });
         Some(PeerState {
             tombstones: Tombstones(&self.state().tombstones).within(&right),
+            flushes: right_flushes,
             region: Some(right),
             members: split.members,
             affinities,

@@ -12,9 +12,10 @@ use std::ops::Bound::{Excluded, Included};
 use nokv_percolator::{FinalStatus, Lock};
 use nokv_proto::Bytes;
 use nokv_proto::internal::Arena;
-use nokv_proto::v1::{SpaceTombstone, Value};
+use nokv_proto::v1::{FlushLock, SpaceTombstone, Value};
 
 use super::coprocessor::{Applied, LeaderCache};
+use super::flush::RowsSinceFlush;
 use super::tally::Tally;
 use crate::planted::{self, Bug};
 use crate::tombstones::Tombstones;
@@ -41,8 +42,10 @@ pub struct Overlay {
     /// Holds the keys. It is released whenever the overlay becomes empty.
     arena: Arena,
     pub(super) cache: LeaderCache,
-    /// A copy of the region's range tombstones.
+    /// A copy of the region's range tombstones and flush locks.
     pub(super) tombstones: Vec<SpaceTombstone>,
+    pub(super) flush_locks: Vec<FlushLock>,
+    pub(super) since_flush: RowsSinceFlush,
     /// The region's counters, unless they are absent.
     pub(super) tally: Option<Box<Tally>>,
     /// While a purge scans: the keys with versions that it may miss.
@@ -56,6 +59,8 @@ impl Overlay {
             keys: self.keys.clone(),
             order: self.order.clone(),
             tombstones: self.tombstones.clone(),
+            flush_locks: self.flush_locks.clone(),
+            since_flush: self.since_flush.clone(),
             tally: self.tally.clone(),
             written: self.written.clone(),
             ..Self::default()
@@ -139,6 +144,7 @@ impl Overlay {
         if let Some(written) = &mut self.written {
             written.insert(key.to_vec());
         }
+        self.since_flush.note(key, version.deleted);
         self.pending(key, index).newest = Some(version);
     }
 

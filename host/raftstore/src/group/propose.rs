@@ -103,8 +103,7 @@ impl Group {
                 self.proposals.set_barrier(Barrier { index: self.raft.last_index(), admits_reads: false });
                 // Restart MVCC garbage collection, because the dropped proposal may have contained its deletes.
                 self.gc = GcState::default();
-                self.leader.overlay.cache.clear();
-                self.leader.unload_spaces();
+                self.leader.forget_proposed();
                 if let Some(control) = &mut self.duties.control {
                     control.dropped();
                 }

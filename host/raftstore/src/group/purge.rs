@@ -128,8 +128,7 @@ impl Group {
     fn begin_purge(&self) -> Purge {
         let (tombstones, region) = (Vec::from_iter(self.due_tombstones().cloned()), self.region());
         let spaces = tombstones.iter().fold(0, |spaces, tombstone| spaces | tombstone.spaces);
-        // The ranges of the elements include those of the keys.
-        let mut ranges = Selection { spaces, of_keys: false }.ranges(&region.start, &region.end);
+        let mut ranges = Selection::rows(spaces).ranges(&region.start, &region.end);
         ranges.reverse();
         Purge { tombstones, ranges, scan: None }
     }
@@ -156,7 +155,7 @@ impl Group {
         let Some(range) = purge.ranges.last().cloned() else {
             let mut tombstones = self.state().tombstones.clone();
             tombstones.retain(|tombstone| !purge.tombstones.contains(tombstone));
-            self.propose_tombstones(SetTombstones { tombstones, counters: None });
+            self.propose_tombstones(SetTombstones { tombstones, counters: None, flushes: None });
             return Ok(None);
         };
         let scan = (may_start && !self.is_overloaded()).then(|| {

@@ -17,6 +17,7 @@ use nokv_proto::v1::{CheckTxn, Commit, OldLock, Rollback, Verdict};
 
 use super::call::RequestOptions;
 use super::{Group, INTERNAL_TICKET, StoreContext};
+use crate::flush_locks::FlushLocks;
 use crate::planted::{self, Bug};
 use crate::region::{covers, upper};
 
@@ -55,7 +56,8 @@ impl Group {
         let known = self.gc.locks.iter().position(|lock| Some(lock) == verdict.lock.as_ref());
         let Some(lock) = known.map(|at| self.gc.locks.remove(at)) else { return Ok(()) };
         let page = ctx.data.locks(&lock.key, upper(self.region()))?;
-        for OldLock { key, primary, start } in page.found {
+        let flushes: Vec<_> = FlushLocks::of(self.state()).as_old_locks().collect();
+        for OldLock { key, primary, start } in flushes.into_iter().chain(page.found) {
             if (start, &primary) == (lock.start, &lock.primary) && self.serves() {
                 let command = match verdict.commit {
                     0 => Command::Rollback(Rollback { start, primary, keys: vec![key] }),

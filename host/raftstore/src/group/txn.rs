@@ -39,6 +39,7 @@ impl Group {
             Command::Run(run) => return self.run_coprocessor(run, options.clock_offset_ms, ctx),
             Command::CountKeys(count) => return self.count_keys(count, ctx),
             Command::ClearSpaces(clear) => return self.clear_spaces(clear, ctx),
+            Command::PrepareFlush(prepare) => return self.prepare_flush(prepare, ctx),
             Command::Write(write) => {
                 let written = write.mutations.iter().filter(|m| m.kind() != v1::MutationKind::Check);
                 self.prepare_counters(Vec::new(), written.map(|m| &m.key), ctx)?;
@@ -48,6 +49,9 @@ impl Group {
         }
         if let Some(why) = self.too_old(command, ctx)? {
             return Ok(refused(why));
+        }
+        if let Some(answer) = self.meet_flush(command, ctx)? {
+            return Ok(answer);
         }
         if let Command::Write(v1::Write { start, mutations, .. })
         | Command::Prewrite(v1::Prewrite { start, mutations, .. }) = command
@@ -78,7 +82,7 @@ impl Group {
                     if planted::is(Bug::CommitsBelowReads) { 0 } else { self.timestamps.max_read_ts() };
                 let blind = write.blind || planted::is(Bug::ConflictsAreIgnored);
                 let above = if blind { write.start.max(max_read_ts) } else { write.start };
-                let writing = &mut Writing::new(rows, &write.mutations, above);
+                let writing = &mut Writing::new(rows, (write.start, &write.mutations), above);
                 rules::write_before(writing, write.start, &list, blind, (max_read_ts, options.deadline_ms))
                     .and_then(|written| {
                         let Some(rules::Written { commit, .. }) = written else {
@@ -97,7 +101,7 @@ impl Group {
                     Ok(list) => list,
                     Err(what) => return invalid(what),
                 };
-                let writing = &mut Writing::new(rows, &prewrite.mutations, prewrite.start);
+                let writing = &mut Writing::new(rows, (prewrite.start, &prewrite.mutations), prewrite.start);
                 rules::prewrite(writing, prewrite.start, &prewrite.primary, &list, prewrite.ttl_ms)
                     .map(|()| Answer::Prewritten(Prewritten {}))
             }
@@ -144,6 +148,13 @@ impl Group {
             }
             _ => return invalid("this region does not accept this kind of command"),
         };
+        // A flush waits for this transaction's locks in other regions, and would conflict with it anyway.
+        if let (Command::Prewrite(prewrite), Err(rules::Refusal::Locked { key, lock })) = (command, &result)
+            && prewrite.start < lock.start
+            && self.leader.overlay.flush_locks.iter().any(|flush| flush.start == lock.start)
+        {
+            return Ok(refused(Why::Conflict(v1::Conflict { key: key.clone().into(), version: lock.start })));
+        }
         if let Err(rules::Refusal::Conflict { key, version }) = &result {
             let age_ms =
                 rules::unix_ms(self.timestamps.max_issued_ts().saturating_sub(timestamp_of(command)));

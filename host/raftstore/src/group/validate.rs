@@ -155,6 +155,9 @@ fn defect(command: &Command, is_control: bool, time_limit: u64) -> Option<&'stat
         Command::Prewrite(prewrite) => {
             (Some(&prewrite.primary), rules::unix_ms(prewrite.start).saturating_add(prewrite.ttl_ms))
         }
+        Command::PrepareFlush(prepare) => {
+            (Some(&prepare.primary), rules::unix_ms(prepare.start).saturating_add(prepare.ttl_ms))
+        }
         Command::Commit(commit) => (Some(&commit.primary), 0),
         Command::Rollback(rollback) => (Some(&rollback.primary), 0),
         Command::CheckTxn(check) => (Some(&check.primary), 0),
@@ -192,6 +195,7 @@ pub(super) fn timestamp_of(command: &Command) -> u64 {
         Command::CountKeys(count) => count.at,
         Command::ClearSpaces(clear) => clear.start.saturating_add(1),
         Command::Prewrite(prewrite) => prewrite.start,
+        Command::PrepareFlush(prepare) => prepare.start,
         Command::Commit(commit) => commit.commit.max(commit.start),
         Command::Rollback(rollback) => rollback.start,
         Command::CheckTxn(check) => check.now.max(check.push).max(check.start),

@@ -133,7 +133,9 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let (lower, upper) = (Some(asked.start.to_vec()), end.map(|end| end.to_vec()));
         let reader = Reader { at: Some(asked.at), pushed: &asked.pushed };
         let range = IterOptions { lower, upper, ..Default::default() };
-        if let Some(refusal) = self.fence(asked.with_attached, &range)? {
+        if let Some(refusal) =
+            self.fence(asked.with_attached, &range)?.or_else(|| self.flush_lock(&reader, &range))
+        {
             return Ok(refusal);
         }
         if let Some(lock) = self.first_lock(&reader, &range, asked.with_attached())? {

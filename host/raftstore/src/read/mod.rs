@@ -10,10 +10,11 @@ use nokv_db::{CfId, Db, Entry, Error, IterOptions, MemIndex, Result, Snapshot, V
 use nokv_percolator::{Reader, blocks_read};
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{self, Pair, Pairs, PeerState, Region, RegionChanged, SpaceTombstone};
+use nokv_proto::v1::{self, Pair, Pairs, PeerState, Region, RegionChanged};
 use nokv_proto::{Bytes, attached};
 
 use crate::data::decode_lock;
+use crate::flush_locks::FlushLocks;
 use crate::group::{Permit, Read};
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -44,28 +45,30 @@ const DISK_READ_BYTES: u64 = 4 << 10;
 /// Returns the engine's error if the read fails.
 pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer> {
     let snapshot = db.snapshot()?;
-    let (region, tombstones) = match region_for(permit, rows::state_at(db, &snapshot, permit.peer)?) {
+    let (region, state) = match region_for(permit, rows::state_at(db, &snapshot, permit.peer)?) {
         Ok(found) => found,
         Err(why) => return Ok(refused(why)),
     };
-    let look = SnapshotReader { db, snapshot: &snapshot, tombstones: Tombstones(&tombstones) };
+    let look = SnapshotReader {
+        db,
+        snapshot: &snapshot,
+        tombstones: Tombstones(&state.tombstones),
+        flushes: FlushLocks::of(&state),
+    };
     if look.is_foreign(&permit.read)? {
         return Ok(refused(Why::RolledBack(true)));
     }
     match &permit.read {
-        Read::Get(get) => point::get(get, permit.handed, look.tombstones, |_| true, &|cf, key, at| {
-            db.get_at(&snapshot, cf, key, at)
-        }),
+        Read::Get(get) => {
+            point::get(get, permit.handed, &state, |_| true, &|cf, key, at| db.get_at(&snapshot, cf, key, at))
+        }
         Read::Scan(scan) => look.scan(scan, &region),
         Read::Changes(changes) => look.changes(changes, &region, permit.peer),
     }
 }
 
-/// Returns the region and tombstones of the replica with this stored state, or why it cannot serve the read any more.
-fn region_for(
-    permit: &Permit,
-    state: Option<PeerState>,
-) -> std::result::Result<(Region, Vec<SpaceTombstone>), Why> {
+/// Returns the region of the replica with this stored state and the rest of that state, or why it cannot serve the read any more.
+fn region_for(permit: &Permit, state: Option<PeerState>) -> std::result::Result<(Region, PeerState), Why> {
     let at = match &permit.read {
         Read::Get(get) => get.at,
         Read::Scan(scan) => scan.at,
@@ -81,11 +84,9 @@ fn region_for(
     // While a snapshot is being installed, the replica's data is incomplete and must not be read.
     match state
         .filter(|state| state.installing == 0)
-        .and_then(|state| Some((state.region?, state.tombstones)))
+        .and_then(|mut state| Some((state.region.take()?, state)))
     {
-        Some((region, tombstones)) if (region.id, region.version) == permit.region => {
-            Ok((region, tombstones))
-        }
+        Some((region, state)) if (region.id, region.version) == permit.region => Ok((region, state)),
         Some((region, _)) => Err(Why::RegionChanged(RegionChanged { regions: vec![region] })),
         None => Err(Why::UnknownRegion(permit.region.0)),
     }
@@ -95,6 +96,7 @@ struct SnapshotReader<'a, V: Vfs, I: MemIndex> {
     db: &'a Db<V, I>,
     snapshot: &'a Snapshot<V, I>,
     tombstones: Tombstones<'a>,
+    flushes: FlushLocks<'a>,
 }
 
 /// Decodes a row of the column family `default`.
@@ -156,6 +158,14 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         Ok(is_fenced.then(|| refused(Why::Invalid(why.to_owned()))))
     }
 
+    /// Refuses a read of a range that a flush has locked.
+    fn flush_lock(&self, reader: &Reader<'_>, range: &IterOptions) -> Option<Answer> {
+        let (start, end) = (range.lower.as_deref().unwrap_or_default(), range.upper.as_deref());
+        let mut locks = self.flushes.overlapping(start, end.unwrap_or_default());
+        let (key, lock) = locks.find(|(_, lock)| blocks_read(lock, reader))?;
+        Some(refused(Why::Locked(lock_of(&key, &lock))))
+    }
+
     /// Returns the first lock that blocks the read, in scan direction.
     fn first_lock(
         &self,
@@ -215,6 +225,9 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         }
         if scan.sample_seed != 0 {
             return self.sample(&lower, end.as_deref(), scan.sample_seed);
+        }
+        if let Some(refusal) = self.flush_lock(&reader, &options) {
+            return Ok(refusal);
         }
         let most = if scan.limit == 0 { limits::ANSWER_PAIRS_MAX } else { scan.limit as usize };
         let most = most.min(limits::ANSWER_PAIRS_MAX);

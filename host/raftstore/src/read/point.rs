@@ -8,10 +8,11 @@ use nokv_percolator::{Reader, blocks_read};
 use nokv_proto::RESTORE_MARK;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Get, Values};
+use nokv_proto::v1::{Get, PeerState, Values};
 
 use super::{bound, origin, region_for, value_of_entry};
 use crate::data::{NonBlocking, decode_lock};
+use crate::flush_locks::FlushLocks;
 use crate::group::{Permit, Read};
 use crate::planted::{self, Bug};
 use crate::refusal::{lock_of, refused};
@@ -44,9 +45,7 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
     let attempt = || {
         let state = rows::state_of(lookup(rows::FAMILY, &rows::state_key(permit.peer), Version::MAX)?)?;
         match region_for(permit, state) {
-            Ok((_, tombstones)) => {
-                get_unless_foreign(get, permit.handed, Tombstones(&tombstones), |_| true, lookup)
-            }
+            Ok((_, state)) => get_unless_foreign(get, permit.handed, &state, |_| true, lookup),
             Err(why) => Ok(refused(why)),
         }
     };
@@ -66,7 +65,7 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
 pub(crate) fn get_unless_foreign(
     request: &Get,
     max_issued_ts: u64,
-    tombstones: Tombstones<'_>,
+    state: &PeerState,
     may_be_locked: impl Fn(&[u8]) -> bool,
     lookup: Lookup<'_>,
 ) -> Result<Answer> {
@@ -74,14 +73,14 @@ pub(crate) fn get_unless_foreign(
     if origin::precedes_restore(request.at, mark)? {
         return Ok(refused(Why::RolledBack(true)));
     }
-    get(request, max_issued_ts, tombstones, may_be_locked, lookup)
+    get(request, max_issued_ts, state, may_be_locked, lookup)
 }
 
 /// Reads the keys of `get`. Looks for a lock only on those that `may_be_locked`.
 pub(super) fn get(
     get: &Get,
     max_issued_ts: u64,
-    tombstones: Tombstones<'_>,
+    state: &PeerState,
     may_be_locked: impl Fn(&[u8]) -> bool,
     lookup: Lookup<'_>,
 ) -> Result<Answer> {
@@ -93,6 +92,9 @@ pub(super) fn get(
         if bytes >= limits::ANSWER_BYTES {
             break;
         }
+        if let Some(lock) = FlushLocks::of(state).on(key).filter(|lock| blocks_read(lock, &reader)) {
+            return Ok(refused(Why::Locked(lock_of(key, &lock))));
+        }
         if may_be_locked(key)
             && let Some(entry) = lookup(CfId::LOCK, key, Version::MAX)?
         {
@@ -102,7 +104,8 @@ pub(super) fn get(
             }
         }
         let value = lookup(CfId::DEFAULT, key, bound(get.at))?.map(value_of_entry).transpose()?;
-        let value = value.map(|value| tombstones.apply(key, value, get.at)).unwrap_or_default();
+        let value =
+            value.map(|value| Tombstones(&state.tombstones).apply(key, value, get.at)).unwrap_or_default();
         if value.version > max_issued_ts && !planted::is(Bug::NobodyPasses) {
             values.pass = values.pass.max(value.version);
         }

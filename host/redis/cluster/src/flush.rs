@@ -1,51 +1,48 @@
-//! `FLUSHDB` and `FLUSHALL` of much data, by range tombstones: two Raft entries per region instead of a delete per row.
+//! `FLUSHDB` and `FLUSHALL`. A flush is part of its transaction's atomic commit: see `Txn::flush_spaces`.
+//!
+//! A cluster below version 8, and a token that may not write all keys, allow only deletes row by row:
 //!
 //! | step | if the gateway dies after it |
 //! |---|---|
-//! | a. each region deletes its keys, atomically | some regions are empty; the rows of their collections are unreachable |
-//! | b. each region deletes the elements and expiries up to a timestamp at which a has left no key | done |
+//! | a. the transaction deletes the first [`PIECE_BYTES`] of keys. If those are all, it conflicts with new keys | the rows of their collections are unreachable |
+//! | b. further commits delete the other keys that existed at its snapshot | the same |
+//! | c. further commits delete the elements and expiries, except those of keys that were renamed past b | done |
 //!
-//! A key that is written later has newer rows, so step b spares them. The next flush deletes what a dead gateway
-//! has left. `commit.rs` deletes the keys instead of step a if they are few, or if the transaction does more than flush.
+//! The next flush deletes what a dead gateway has left.
 
-use nokv_client::BlockingNet;
-use nokv_core::formats::redis::SPACES;
-use nokv_db::Result;
+use std::collections::{BTreeSet, HashSet};
+use std::ops::Bound::{Included, Unbounded};
+
+use nokv_client::{BlockingNet, Bytes, Mutation, Span};
+use nokv_core::formats::redis::{Head, Kind, SPACES, SYSTEM_BUILDING, collection_prefix, split_building};
+use nokv_db::{Error, Result};
+use nokv_proto::attached;
 use nokv_proto::spaces::Selection;
-use nokv_redis::store::backend::Table;
+use nokv_redis::planted::{self, Bug};
+use nokv_redis::store::backend::{Backend, CommitError, Conditions, Table};
 use nokv_redis::store::changes::{Changes, DeletedRange};
 
-use crate::counts::sum;
+use crate::commit::store_error;
 use crate::gateway::Gateway;
 
-/// Fewer keys are deleted in one transaction, and the other rows of less data one by one.
-const KEYS_MIN: i64 = 4096;
-const BYTES_MIN: i64 = 1 << 20;
-/// A region with this many tombstones gets no more until garbage collection has removed some.
-const TOMBSTONES_MAX: u32 = 256;
+/// Step a deletes about this many bytes of keys.
+const PIECE_BYTES: usize = 4 << 20;
+const ROW_TABLES: [Table; 3] = [Table::Elements, Table::Scores, Table::Expiries];
 
-/// A flush that is worth range tombstones.
-#[derive(Clone, Copy)]
-pub(crate) struct LargeFlush {
-    /// A bit for each space.
-    pub(crate) spaces: u32,
-    pub(crate) has_many_keys: bool,
-}
-
-/// Returns whether a range covers a whole table or a whole Redis database. Such a range need not be deleted atomically.
+/// Returns whether a range covers a whole table or a whole Redis database.
 pub(crate) fn is_flush(range: &DeletedRange) -> bool {
     range.lower.len() <= 1 && range.upper.as_ref().is_none_or(|upper| upper.len() <= 1)
 }
 
-/// The spaces that `changes` flush, if their range deletes do exactly that.
-fn flushed_spaces(changes: &Changes) -> Option<u32> {
+/// The spaces that `changes` flush, with a bit for each, if their flushing range deletes do exactly that.
+pub(crate) fn flushed_spaces(changes: &Changes) -> Option<u32> {
     let mut spaces = 0;
-    for range in changes.ranges() {
+    for range in changes.ranges().iter().filter(|range| is_flush(range)) {
         match range.table {
             Table::Keys(space) if range.lower.is_empty() && range.upper.is_none() => {
                 spaces |= 1_u32.checked_shl(space.into())?
             }
-            Table::Elements | Table::Scores | Table::Expiries if is_flush(range) => {}
+            Table::Elements | Table::Scores | Table::Expiries => {}
             _ => return None,
         }
     }
@@ -53,23 +50,134 @@ fn flushed_spaces(changes: &Changes) -> Option<u32> {
         (0..SPACES as u8)
             .all(|space| changes.hides(table, &[space]) == Selection::keys(spaces).has_space(space))
     };
-    (spaces != 0 && [Table::Elements, Table::Scores, Table::Expiries].into_iter().all(matches))
-        .then_some(spaces)
+    (spaces != 0 && ROW_TABLES.into_iter().all(matches)).then_some(spaces)
 }
 
 impl<N: BlockingNet> Gateway<N> {
-    pub(crate) fn large_flush(&self, changes: &Changes, at: u64) -> Result<Option<LargeFlush>> {
-        let Some(spaces) = flushed_spaces(changes) else { return Ok(None) };
-        let regions = self.reader.wait(self.shared.cluster().count_keys(at, spaces))?.unwrap_or_default();
-        let flushed = (0..SPACES as u8).filter(|space| Selection::keys(spaces).has_space(*space));
-        let (keys, bytes) =
-            flushed.map(|space| sum(&regions, space)).fold((0_i64, 0_i64), |(keys, bytes), totals| {
-                (keys.saturating_add(totals.keys), bytes.saturating_add(totals.bytes))
-            });
-        let tombstones = regions.iter().map(|region| region.tombstones).max().unwrap_or(0);
-        // After a large flush, a scan for the rows to delete would step over all the hidden ones.
-        let has_many_keys = keys >= KEYS_MIN || (keys == 0 && (1..TOMBSTONES_MAX / 8).contains(&tombstones));
-        let is_large = has_many_keys || bytes >= BYTES_MIN;
-        Ok((is_large && tombstones < TOMBSTONES_MAX).then_some(LargeFlush { spaces, has_many_keys }))
+    /// Commits `mutations`, and carries out the flushing range deletes of `changes` row by row.
+    pub(crate) fn flush_by_rows(
+        &self,
+        changes: &Changes,
+        mutations: Vec<Mutation>,
+        unchanged: &Conditions,
+    ) -> std::result::Result<u64, CommitError> {
+        let at = self.at().map_err(store_error)?;
+        let (mut deletes, mut left) = (Vec::new(), Vec::new());
+        for range in changes.ranges().iter().filter(|range| is_flush(range)) {
+            if !ROW_TABLES.contains(&range.table) {
+                left.extend(self.delete_first_keys(range, at, &mut deletes).map_err(store_error)?);
+            }
+        }
+        deletes.extend(mutations);
+        let own: HashSet<Bytes> = deletes.iter().map(|mutation| mutation.key.clone()).collect();
+        let commit = self.commit_mutations(changes, deletes, unchanged, 0)?;
+        // The flush has committed, so it goes on whatever becomes of the shared state.
+        let rest = self.unversioned();
+        let finished = || {
+            left.into_iter().try_for_each(|span| rest.delete_each(at, span, |key| !own.contains(key)))?;
+            rest.delete_flushed_rows(changes, at, &own)
+        };
+        finished().map_err(|error| {
+            let what = format!("the flush has begun, but deleting the remaining keys failed: {error}");
+            CommitError::Store(Error::OutcomeUnknown(what))
+        })?;
+        Ok(commit)
+    }
+
+    /// Adds the deletes of step a. Returns the part of the range that remains.
+    fn delete_first_keys(
+        &self,
+        range: &DeletedRange,
+        at: u64,
+        deletes: &mut Vec<Mutation>,
+    ) -> Result<Option<Span>> {
+        let (whole, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
+        let rest = self.delete_range(whole.clone(), at, PIECE_BYTES, deletes)?;
+        if rest.is_none() && !self.is_loader && !planted::is(Bug::FlushesMissNewKeys) {
+            self.reader.note_scanned(at, &whole, None);
+        }
+        Ok(rest)
+    }
+
+    /// Step c. Skips the rows that the same command wrote (`own`).
+    fn delete_flushed_rows(&self, changes: &Changes, at: u64, own: &HashSet<Bytes>) -> Result<()> {
+        let used = self.used_collections(changes)?;
+        let is_used = |key: &Bytes| {
+            let mut below = used.range::<Bytes, _>((Unbounded, Included(key)));
+            below.next_back().is_some_and(|prefix| key.starts_with(prefix))
+        };
+        for range in changes.ranges().iter().filter(|range| is_flush(range)) {
+            // The keys are already deleted, and other clients may have created them again.
+            let has_keys = !ROW_TABLES.contains(&range.table);
+            let (span, _) = self.layout.span(range.table, &range.lower, range.upper.as_deref())?;
+            self.delete_each(at, Span { with_attached: true, ..span }, |key| {
+                (!has_keys || attached::split(key).is_some()) && !own.contains(key) && !is_used(key)
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The prefixes of the rows of the collections that are under construction, or that a flushed space still has.
+    fn used_collections(&self, changes: &Changes) -> Result<BTreeSet<Bytes>> {
+        self.catch_up();
+        let mut prefixes = BTreeSet::new();
+        let mut add = |space: u8, number: u64| -> Result<()> {
+            for table in [Table::Elements, Table::Scores] {
+                prefixes.insert(self.layout.key(table, &collection_prefix(space, number))?);
+            }
+            Ok(())
+        };
+        let mut records = self.scan(Table::System, SYSTEM_BUILDING, None, false)?;
+        while records.advance()? && records.key().starts_with(SYSTEM_BUILDING) {
+            let malformed = |m| Error::malformed("the record of a collection under construction", 0, m);
+            let (space, number) =
+                split_building(records.key(), &records.entry()?.value).map_err(malformed)?;
+            add(space, number)?;
+        }
+        self.layout.follow_scans();
+        for range in changes.ranges().iter().filter(|range| is_flush(range)) {
+            let Table::Keys(space) = range.table else { continue };
+            let mut keys = self.scan(range.table, &[], None, false)?;
+            while keys.advance()? {
+                let entry = keys.entry()?;
+                if Kind::from_byte(entry.kind).is_some_and(|kind| !kind.is_single())
+                    && let Ok(head) = Head::decode(&entry.value)
+                {
+                    add(space, head.collection)?;
+                }
+            }
+        }
+        // No later commit depends on these scans.
+        self.reader.clear();
+        Ok(prefixes)
+    }
+
+    /// Deletes the rows of `span` that exist at `at` and are `wanted`, with a commit for each page.
+    fn delete_each(&self, at: u64, span: Span, wanted: impl Fn(&Bytes) -> bool) -> Result<()> {
+        let mut rest = Some(Span { keys_only: true, ..span });
+        while let Some(span) = rest {
+            let page = self.reader.wait(self.shared.cluster().scan(at, &span, 0))?;
+            let keys = page.pairs.into_iter().map(|pair| pair.key).filter(&wanted);
+            let deletes: Vec<Mutation> = keys.map(nokv_client::delete).collect();
+            if !deletes.is_empty() {
+                self.commit_page(deletes)?;
+            }
+            rest = page.rest;
+        }
+        Ok(())
+    }
+
+    /// A loader that has lost its fence must not delete what its successor has written.
+    fn commit_page(&self, deletes: Vec<Mutation>) -> Result<()> {
+        if self.fence.is_some() {
+            self.catch_up();
+        }
+        let Some(fence) = self.fenced(&Conditions::NONE)? else {
+            return Ok(self.reader.wait(self.shared.cluster().write(deletes)).map(drop)?);
+        };
+        self.commit_after(&self.reader.cluster, deletes, &fence, 0).map(drop).map_err(|error| match error {
+            CommitError::Conflict => Error::Conflict,
+            CommitError::Store(error) => error,
+        })
     }
 }

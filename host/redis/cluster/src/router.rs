@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use nokv_client::space::front::{self, NOTES};
 use nokv_client::space::user_key;
-use nokv_client::{BlockingNet, Mutation, Span};
+use nokv_client::{BlockingNet, Bytes, Mutation, Span};
 use nokv_db::Result;
 use nokv_redis::internal::{Later, UnitBatch, UnitReport};
 use nokv_redis::store::backend::{Backend, Table};
@@ -272,6 +272,15 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
             }
         }
         earliest
+    }
+
+    fn versions_read(&self) -> Vec<(u64, SpaceKey)> {
+        let named = |(row, version): (Bytes, u64)| {
+            nokv_proto::spaces::key_of(&row).map(|(space, name)| (version, (space, name.to_vec())))
+        };
+        let mut versions: Vec<_> = self.reader.versions().into_iter().filter_map(named).collect();
+        versions.sort_unstable();
+        versions
     }
 
     fn nonempty_spaces(&self) -> Result<Vec<u8>> {

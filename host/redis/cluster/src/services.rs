@@ -180,6 +180,9 @@ pub trait Transaction: Backend {
     /// The names of the keys with an expiry that it has read, each with that time.
     fn expiries_read(&self) -> HashMap<Vec<u8>, u64>;
 
+    /// The keys that it has read, each after the commit timestamp of its last write or delete.
+    fn versions_read(&self) -> Vec<(u64, SpaceKey)>;
+
     /// Lets this transaction write into the ranges of a lease.
     fn use_lease(&self, lease: &Lease);
 

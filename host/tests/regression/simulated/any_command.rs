@@ -41,8 +41,8 @@ impl WorkloadState {
         self.name("any", 2 * object as u64 + self.below(2))
     }
 
-    /// Runs one case, often after it has built the object. `FLUSHALL` needs a run without other kinds of operations.
-    pub async fn use_any_command(&self, redis: &mut Connection, may_flush_all: bool) -> Answer<()> {
+    /// Runs one case, often after it has built the object.
+    pub async fn use_any_command(&self, redis: &mut Connection) -> Answer<()> {
         let objects: Vec<_> = definitions().collect();
         let case = &CASES[self.below(CASES.len() as u64) as usize];
         let wanted = self.one_of(&case.objects.split(", ").collect::<Vec<_>>());
@@ -53,7 +53,7 @@ impl WorkloadState {
         }
         steps.extend(case.preparation.split_terminator("; ").chain([&case.command[..]]));
         if self.below(2) == 0 {
-            steps.push(if may_flush_all && self.below(30) == 0 { "FLUSHALL" } else { self.one_of(&GENERIC) });
+            steps.push(self.one_of(&GENERIC));
         }
         let may_swap = self.shares_state().await;
         let is_skipped = |step: &&str| {
@@ -70,13 +70,20 @@ impl WorkloadState {
             string_bytes: self.one_of(&STRING_BYTES),
             unique: 100_000 + self.context.tick(),
         };
-        let commands: Vec<_> = steps.into_iter().filter(|s| !is_skipped(s)).map(|s| words.fill(s)).collect();
+        let mut commands: Vec<_> =
+            steps.into_iter().filter(|s| !is_skipped(s)).map(|s| words.fill(s)).collect();
+        // This stands for `FLUSHALL`, which would delete the keys of the other workloads too.
+        if self.below(40) == 0 {
+            commands.extend(DATABASES.iter().flat_map(|db| [format!("SELECT {db}"), "FLUSHDB".to_owned()]));
+        }
         if commands.is_empty() {
             return Ok(());
         }
         redis.accept_errors();
         redis.ask(format!("SELECT {}", DATABASES[side])).await?;
-        match self.below(3) {
+        // A simulated gateway has no timer for the timeout of a blocking command.
+        let blocks = ["BL", "BR", "BZ"].iter().any(|name| case.command.starts_with(name));
+        match if blocks { 0 } else { self.below(3) } {
             0 => redis.multi(&commands).await.map(drop),
             1 => super::commands::all(redis.pipeline(&commands).await),
             _ => {

@@ -1,23 +1,26 @@
 //! Clients that cache under `CLIENT TRACKING`, and update a counter by `WATCH`, a read from their cache, and `EXEC`.
 
+use std::sync::Arc;
+
 use nokv_client::Net;
 
 use super::commands::COUNTERS;
 use super::gateway::{Answer, Connection, Reply};
+use super::lab::{Lab, Shared};
 use super::workload::WorkloadState;
 
 /// A client-side cache of one key.
-pub struct Cache {
+struct Cache {
     key: String,
     value: Option<u64>,
     /// The connection that tracks, and the one that gets its invalidations.
-    pub reader: Connection,
+    reader: Connection,
     listener: Connection,
 }
 
 impl Cache {
     /// Both connections must lead to one gateway.
-    pub async fn open([mut reader, mut listener]: [Connection; 2], key: &str, options: &str) -> Answer<Self> {
+    async fn open([mut reader, mut listener]: [Connection; 2], key: &str, options: &str) -> Answer<Self> {
         let id = listener.ask("CLIENT ID".to_owned()).await?.number();
         listener.ask("SUBSCRIBE __redis__:invalidate".to_owned()).await?;
         reader.ask(format!("CLIENT TRACKING ON REDIRECT {id} {options}")).await?;
@@ -25,7 +28,7 @@ impl Cache {
     }
 
     /// Applies all invalidations that the gateway has sent so far, and reads the key unless it is cached.
-    pub async fn get(&mut self) -> Answer<u64> {
+    async fn get(&mut self) -> Answer<u64> {
         let mut message = self.listener.ask("PING".to_owned()).await?;
         while message.parts()[0].word() != "pong" {
             self.value = None;
@@ -39,7 +42,7 @@ impl Cache {
 
     /// Increments the key through `watcher`, or through the tracking connection. Returns whether `EXEC` has run, and the
     /// new value. The outer error means that `EXEC` was not sent.
-    pub async fn increment(&mut self, mut watcher: Option<&mut Connection>) -> Answer<Answer<Option<u64>>> {
+    async fn increment(&mut self, mut watcher: Option<&mut Connection>) -> Answer<Answer<Option<u64>>> {
         watcher.as_deref_mut().unwrap_or(&mut self.reader).ask(format!("WATCH {}", self.key)).await?;
         let next = self.get().await? + 1;
         self.value = None;
@@ -74,4 +77,82 @@ impl WorkloadState {
         }
         Ok(())
     }
+}
+
+/// Lets a client with a cache take turns with another writer. Returns how many `EXEC` have failed.
+fn take_turns(lab: &mut Lab, mut cache: Cache, writer: &Shared, watcher: Option<Shared>) -> u64 {
+    let writer = writer.clone();
+    lab.wait(async move {
+        let (mut writer, mut failures) = (writer.lock().await, 0);
+        for turn in 1..=5 {
+            cache.get().await.expect("a value");
+            assert_eq!(writer.ask("INCR n".to_owned()).await.expect("a count").number(), 2 * turn - 1);
+            let mut watcher = if let Some(watcher) = &watcher { Some(watcher.lock().await) } else { None };
+            while cache
+                .increment(watcher.as_deref_mut())
+                .await
+                .and_then(|answer| answer)
+                .expect("replies")
+                .is_none()
+            {
+                failures += 1;
+            }
+        }
+        failures
+    })
+}
+
+fn open_cache(lab: &mut Lab, options: &'static str) -> Cache {
+    let connections = [(); 2].map(|()| Arc::into_inner(lab.connect()).expect("one owner").into_inner());
+    lab.wait(async move { Cache::open(connections, "n", options).await }).expect("tracking")
+}
+
+#[test]
+fn watch_delivers_owed_invalidations_wherever_the_writer_and_the_cache_are() {
+    for options in ["", "NOLOOP", "BCAST", "BCAST PREFIX n NOLOOP"] {
+        for (is_writer_apart, is_watcher_apart) in
+            [(false, false), (true, false), (false, true), (true, true)]
+        {
+            let mut lab = Lab::new();
+            let (far_writer, far_watcher) = (lab.gateway().1, lab.connect());
+            let near_writer = lab.gateway().1;
+            let cache = open_cache(&mut lab, options);
+            let writer = if is_writer_apart { far_writer } else { near_writer };
+            let failures = take_turns(&mut lab, cache, &writer, is_watcher_apart.then_some(far_watcher));
+            assert_eq!((lab.number(&writer, "GET n"), failures), (10, 0), "{options}");
+        }
+    }
+}
+
+#[test]
+fn exec_fails_while_a_gateway_with_caches_does_not_answer() {
+    let mut lab = Lab::new();
+    let (_, watcher) = lab.gateway();
+    let (stalled, _) = lab.gateway();
+    let _cache = open_cache(&mut lab, "BCAST");
+    lab.ask(&watcher, "SET n 1").expect("a write");
+    stalled.set_bus_lag(60_000);
+    lab.clients.run(1_100);
+    let exec = |lab: &mut Lab| lab.pipeline(&watcher, &["WATCH n", "MULTI", "SET n 2", "EXEC"]).0.remove(3);
+    assert_eq!(exec(&mut lab), Ok(Reply::Nil));
+    lab.clients.run(8_000);
+    assert_ne!(exec(&mut lab).expect("a reply"), Reply::Nil);
+}
+
+#[test]
+fn watch_delivers_a_swap_to_the_caches_of_another_gateway() {
+    let mut lab = Lab::new();
+    let (_, watcher) = lab.gateway();
+    lab.pipeline(&watcher, &["SET n 1", "SELECT 1", "SET n 20", "SELECT 0"]);
+    let (slow, _) = lab.gateway();
+    lab.clients.run(9_000);
+    let mut cache = open_cache(&mut lab, "");
+    let written = lab.wait(async move {
+        let mut watcher = watcher.lock().await;
+        assert_eq!(cache.get().await, Ok(1));
+        slow.set_time_lag(300);
+        watcher.ask("SWAPDB 0 1".to_owned()).await.expect("a swap");
+        cache.increment(Some(&mut watcher)).await
+    });
+    assert_eq!(written, Ok(Ok(Some(21))));
 }

@@ -65,7 +65,7 @@ impl WorkloadState {
                 Kind::Expiries => self.expire(&mut redis).await,
                 Kind::Flushes => self.use_flushed(&mut redis).await,
                 Kind::Caches => self.increment_cached(&mut redis).await,
-                Kind::AnyCommand => self.use_any_command(&mut redis, kinds.len() == 1).await,
+                Kind::AnyCommand => self.use_any_command(&mut redis).await,
             };
             if let Err(failed) = answer {
                 self.context.count(&format!("Redis operations that failed: {failed:?}"), 1);

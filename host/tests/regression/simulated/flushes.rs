@@ -8,8 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use futures_util::future::select;
 use nokv::cluster::backup::Survivors;
 use nokv_client::{Bytes, Cluster, ClusterError, ClusterOptions, Net, Position, Span, put};
-use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{Prewrite, Request};
 use nokv_sim::{Faults, Rng, SimNet, WorldOptions};
 use nokv_vfs_mem::MemFs;
 
@@ -115,38 +113,6 @@ fn a_flush_that_a_swap_has_overtaken_empties_the_database_and_not_its_old_space(
 }
 
 #[test]
-fn a_key_that_is_written_between_the_commits_of_a_flush_is_deleted_too() {
-    let (mut lab, redis) = filled(900_000);
-    // The lock of a dead client delays the flush of the second region.
-    let cluster = lab.cluster.clone();
-    let start = lab.wait(async move { cluster.timestamps(1).await }).expect("a timestamp");
-    lab.version("k003000");
-    let region = lab.cluster.known_region(&key("z")).expect("a route");
-    let prewrite = Prewrite { start, primary: key("z"), mutations: vec![put(key("z"), "v")], ttl_ms: 2_200 };
-    let (cluster, command) = (lab.cluster.id(), Some(Command::Prewrite(prewrite)));
-    let request = Request {
-        cluster,
-        region: region.id,
-        region_version: region.version,
-        command,
-        timeout_ms: 1000,
-        ..Request::default()
-    };
-    for store in lab.clients.world.stores() {
-        let (net, request) = (lab.cluster.net().clone(), request.clone());
-        lab.wait(async move { net.call(&store.address, request).await }).expect("a response");
-    }
-    let flushed = lab.start(&lab.connect(), &["FLUSHDB"]);
-    lab.clients.run(200);
-    // It could be a renamed collection with older rows. A write that has waited for a second passes the lease.
-    let cluster = lab.cluster.clone();
-    lab.wait(async move { cluster.write(vec![put(key("a"), "head")]).await }).expect("a write");
-    assert_eq!(lab.number(&redis, "EXISTS a sorted"), 2);
-    assert!(lab.wait(flushed).expect("an answer").0[0].is_ok());
-    assert_eq!(lab.number(&redis, "DBSIZE"), 0);
-}
-
-#[test]
 fn recovery_from_disks_omits_flushed_keys() {
     let (mut lab, redis) = filled(900_000);
     lab.pipeline(&redis, &["FLUSHALL", "SET k000010 2"]);
@@ -158,6 +124,12 @@ fn recovery_from_disks_omits_flushed_keys() {
     );
 }
 
+async fn flush(cluster: &Cluster<SimNet>) -> Result<u64, ClusterError> {
+    let mut txn = cluster.begin().await?;
+    txn.flush_spaces(1);
+    txn.commit().await
+}
+
 /// Writes a run of neighboring keys, or single keys of several regions, or flushes. Faults may fail any of these.
 async fn write_at_random(cluster: Cluster<SimNet>, mut rng: Rng, flushes: bool) {
     let row = |account: Bytes, n: u64| put([&account[..], &[n as u8]].concat(), "v");
@@ -165,7 +137,7 @@ async fn write_at_random(cluster: Cluster<SimNet>, mut rng: Rng, flushes: bool) 
         cluster.net().sleep(rng.below(if flushes { 6_000 } else { 100 })).await;
         let first = account(rng.below(ACCOUNTS));
         let _ = match rng.below(8) {
-            _ if flushes => cluster.clear_keys(1).await.map(|(first, _)| first),
+            _ if flushes => flush(&cluster).await,
             0 => cluster.write((0..80).map(|n| row(first.clone(), n)).collect()).await,
             1 => cluster.write(vec![nokv_client::delete(row(first, 0).key)]).await,
             _ => cluster.write(vec![row(first, rng.below(80)), row(account(rng.below(ACCOUNTS)), 80)]).await,

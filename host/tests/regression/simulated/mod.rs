@@ -9,6 +9,7 @@ mod commands;
 mod costs;
 mod counts;
 mod databases;
+mod flush_atomicity;
 mod flushed;
 mod flushes;
 mod forwarding;
@@ -81,9 +82,6 @@ impl HealthyCluster {
 /// A simulation run with the kinds of commands that its seed draws.
 fn run(plan: &Plan) -> Result<Report, Failure> {
     let (mut rng, mut kinds) = (Rng::new(plan.seed.rotate_left(32)), Vec::new());
-    if plan.seed.is_multiple_of(8) {
-        kinds.push(commands::Kind::AnyCommand);
-    }
     while kinds.is_empty() {
         kinds.extend(KINDS.iter().filter(|_| rng.chance(650)));
     }

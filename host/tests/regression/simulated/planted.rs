@@ -21,6 +21,8 @@ fn test(bug: Bug, seed: u64) -> Verdict {
         Bug::SnapshotsAreStale => return scenarios::read_after_write(),
         Bug::GroupsIgnoreWatches => return super::groups::watches(),
         Bug::GroupsIgnoreConflicts => Kind::Crowds,
+        Bug::WatchesOvertakeInvalidations => Kind::Caches,
+        Bug::FlushesMissNewKeys => Kind::Flushes,
         Bug::WatchIsIgnored => Kind::Watches,
         Bug::ReadsAreNotValidated => Kind::Lists,
         Bug::ScansAreNotValidated => Kind::Counts,

@@ -286,7 +286,7 @@ impl Group {
         );
         let written = mutations(&writes).map_err(rules::Refusal::Invalid).and_then(|list| {
             rules::write_before(
-                &mut Admitted(&mut Writing::new(rows, &writes, u64::MAX)),
+                &mut Admitted(&mut Writing::new(rows, (run.start, &writes), u64::MAX)),
                 run.start,
                 &list,
                 true,

@@ -34,6 +34,7 @@ pub(super) use self::pass::{GcPage, GcPass};
 use super::background::{BackgroundScan, Slot};
 use super::evaluate::{Evaluation, push_op};
 use super::{Group, StoreContext};
+use crate::flush_locks::FlushLocks;
 use crate::garbage::{ExpiringKeys, Findings, Sampler};
 use crate::limits::ENTRY_BYTES;
 use crate::planted::{self, Bug};
@@ -329,7 +330,7 @@ impl Group {
             ExpiringKeys::Nowhere
         };
         let region = self.region();
-        GcPass {
+        let mut pass = GcPass {
             to,
             start: region.start.clone(),
             end: region.end.clone(),
@@ -341,6 +342,9 @@ impl Group {
             locks: Vec::new(),
             oldest_lock: to.versions,
             findings,
-        }
+        };
+        // A flush that is prepared later has started above the safe point.
+        FlushLocks::of(self.state()).as_old_locks().for_each(|lock| pass.note_lock(lock));
+        pass
     }
 }

@@ -110,7 +110,7 @@ impl GcPass {
         Ok(GcPage { pass: self, deletes, finished, cost })
     }
 
-    fn note_lock(&mut self, lock: OldLock) {
+    pub(super) fn note_lock(&mut self, lock: OldLock) {
         if lock.start >= self.to.versions || planted::is(Bug::OutcomesGoBeforeLocks) {
             return;
         }

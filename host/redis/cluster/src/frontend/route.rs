@@ -253,7 +253,9 @@ impl Task {
             (answer, Some(self.last_request()).filter(|last| *last != before))
         };
         // What it has changed holds at all gateways before the reply. `is_asking` holds back messages meanwhile.
-        if let Some(request) = sent.filter(|_| concerns_peers(unit.entry, &args)) {
+        if let Some(request) =
+            sent.filter(|_| concerns_peers(unit.entry, &args) || unit.entry.command.name == "tracking")
+        {
             self.await_peers(request, PEER_WAIT_MS).await;
         }
         self.server().write_response(client, &unit, Response::Answer(answer));

@@ -8,6 +8,8 @@
 //! 3. If the feed fails or lags by [`LAG_MS_MAX`], all caches are flushed. Until it works again, every read
 //!    is invalidated right after its reply.
 //! 4. A key that was read with an expiry is invalidated at that time, even if it is deleted later.
+//! 5. `WATCH` does not wait for the feed: it delivers the versions that it reads, [at all gateways](super::peers). So does
+//!    the write of a `NOLOOP` client, because its own version would hide an earlier one from a later `WATCH`.
 
 use std::cell::RefMut;
 use std::collections::{BTreeSet, HashMap};
@@ -16,10 +18,12 @@ use std::hash::{BuildHasher, RandomState};
 use nokv_redis::commands::Flags;
 use nokv_redis::fail::Answer;
 use nokv_redis::internal::Pending;
+use nokv_redis::planted::{self, Bug};
 use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::state::State;
 use nokv_redis::server::tracking::Changed;
 use nokv_redis::store::effects::Effects;
+use nokv_redis_data::unit::SpaceKey;
 
 use super::route::OWNER_WAIT_MS;
 use super::signals::Signal;
@@ -33,6 +37,9 @@ const PAUSE_MS_MIN: u64 = 20;
 const PAUSE_MS_MAX: u64 = 250;
 /// The longest time that one poll may take.
 const LAG_MS_MAX: u64 = 3000;
+/// The longest time from a commit to its invalidations, or to the flush of all caches: a poll that has just missed it,
+/// a pause, and another poll.
+pub(super) const OWED_MS_MAX: u64 = 2 * LAG_MS_MAX + PAUSE_MS_MAX + 1000;
 /// The pause after a failure.
 const RETRY_MS: u64 = 500;
 /// The keys in one generation of recent changes.
@@ -48,6 +55,8 @@ pub(super) struct ChangeLog {
     forgotten: u64,
     /// All caches were flushed after this commit.
     flushed: u64,
+    /// The feed has delivered all commits up to this timestamp.
+    delivered: u64,
     /// The commits and keys that this gateway has invalidated, and that the feed has not delivered yet.
     own: BTreeSet<(u64, u64)>,
     /// The tracked reads of this gateway's last transaction. A script need not declare them.
@@ -85,8 +94,9 @@ impl Frontend {
     /// Starts to follow the change feed, unless that is under way. Every later snapshot is newer than its position.
     pub(super) fn start_feed(&self) {
         if self.log().is_none() {
-            self.change_log.replace(Some(ChangeLog::default()));
             let after = self.router.newest_timestamp();
+            self.change_log.replace(Some(ChangeLog { delivered: after, ..ChangeLog::default() }));
+            self.announce_tracking(true);
             self.spawn(|task| async move { task.follow_changes(after).await });
         }
     }
@@ -102,6 +112,30 @@ impl Frontend {
             read: Vec::new(),
             are_all: true,
         });
+    }
+
+    /// Flushes the caches for a `SWAPDB` up to the timestamp `swapped`, unless that is done.
+    pub(super) fn deliver_swap(&self, state: &mut State, swapped: u64) {
+        if self.log().is_some_and(|log| log.flushed < swapped) {
+            self.flush_caches(state, swapped);
+        }
+    }
+
+    /// Sends the invalidations for these versions of keys ahead of the feed, unless they have been sent.
+    pub(super) fn deliver_changes(&self, state: &mut State, versions: Vec<(u64, SpaceKey)>) {
+        let Some(mut log) =
+            self.log().filter(|log| !log.is_blind && !planted::is(Bug::WatchesOvertakeInvalidations))
+        else {
+            return;
+        };
+        let (sent, mut written) = (log.delivered.max(log.flushed), Vec::new());
+        for (version, (space, key)) in versions.into_iter().filter(|(version, _)| *version > sent) {
+            let hash = log.note(version, &key);
+            if log.own.insert((version, hash)) {
+                written.push((state.tracking.was_read_before(&key, version), (space, key)));
+            }
+        }
+        state.invalidate_remote_writes(written);
     }
 
     /// Prepares the invalidations for a transaction of this gateway, which has committed at `commit`.
@@ -138,8 +172,9 @@ impl Frontend {
         let read = self.log().map(|log| log.read.clone()).unwrap_or_default();
         let keys: BTreeSet<&Vec<u8>> =
             reads.flat_map(|unit| &unit.keys).map(|(_, key)| key).chain(&read).collect();
+        let is_announced = self.is_tracking_announced();
         for key in keys {
-            if self.log().is_none_or(|log| log.is_outdated(key, snapshot)) {
+            if !is_announced || self.log().is_none_or(|log| log.is_outdated(key, snapshot)) {
                 state.invalidate_for(id, key);
             } else if let Some(expires_at) = expiries.get(key) {
                 state.invalidate_at(id, key, snapshot, *expires_at);
@@ -156,6 +191,7 @@ impl Frontend {
                 written.push((state.tracking.was_read_before(&key, commit), (space, key)));
             }
         }
+        log.delivered = log.delivered.max(changes.until);
         log.own = log.own.split_off(&(changes.until + 1, 0));
         state.invalidate_remote_writes(written);
     }
@@ -199,6 +235,7 @@ impl Task {
             self.router.sleep(RETRY_MS).await;
         }
         self.change_log.take();
+        self.announce_tracking(false);
     }
 
     /// Reads the feed up to the present. A new feed starts after `after`, or at the current timestamp.

@@ -10,6 +10,7 @@
 //! 2. Scripts, transactions and large commands run on a worker, which finds their reads by speculation.
 //! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
 
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
@@ -153,7 +154,17 @@ impl Task {
                 Err(CommitError::Conflict) => contended = self.note_conflict(&keys, fork),
                 Err(CommitError::Store(_)) => {}
             }
-            match self.finish_transaction(&mut self.server(), client, &*transaction, ended, started) {
+            let unprotected = self.deliver_owed(client, &*transaction, &ended, &keys).await;
+            let again = self.finish_transaction(&mut self.server(), client, &*transaction, ended, started);
+            for (db, key) in unprotected {
+                client
+                    .borrow_mut()
+                    .watched
+                    .get_mut(db, &key)
+                    .into_iter()
+                    .for_each(|watch| watch.is_dirty = true);
+            }
+            match again {
                 Some(again) => units = again,
                 None => return Some(Vec::new()),
             }
@@ -165,6 +176,31 @@ impl Task {
             lease = self.router.lease(lease, &contended, transaction.scanned(), deadline_ms).await;
         }
         Some(units)
+    }
+
+    /// Sends the invalidations that must precede the replies: see [`super::tracking`]. Returns the databases and keys
+    /// whose watches must fail, because a client of another gateway may still cache an old value.
+    async fn deliver_owed(
+        &self,
+        client: &ClientRef,
+        transaction: &dyn Transaction,
+        Ended { ran, committed, .. }: &Ended,
+        keys: &[SpaceKey],
+    ) -> Vec<(u8, Vec<u8>)> {
+        let watch = ran.units.first().filter(|unit| is_watch(unit));
+        let hides_writes = client.borrow().tracks.as_ref().is_some_and(|tracks| tracks.no_loop)
+            && ran.units.iter().any(Pending::writes);
+        let Some(at) = committed.as_ref().ok().filter(|_| watch.is_some() || hides_writes) else {
+            return Vec::new();
+        };
+        let mut versions = transaction.versions_read();
+        if watch.is_some() {
+            let watched = HashSet::<_>::from_iter(keys);
+            versions.retain(|(_, key)| watched.contains(key));
+        }
+        let is_delivered = watch.is_none() || self.deliver_at_peers(&versions, *at).await;
+        self.deliver_changes(&mut self.server().state, versions);
+        watch.filter(|_| !is_delivered).map_or_else(Vec::new, |unit| unit.keys.to_vec())
     }
 
     /// Begins a transaction for background work.

@@ -199,6 +199,16 @@ impl<N: BlockingNet> Reader<N> {
         expiring.map(|(key, value)| (key.clone(), value.expires_at)).collect()
     }
 
+    /// The cached rows, each with its version.
+    pub(crate) fn versions(&self) -> Vec<(Bytes, u64)> {
+        let cache = self.cache.lock();
+        cache
+            .rows
+            .iter()
+            .filter_map(|((_, key), row)| Some((key.clone(), row.as_ref().ok()?.version)))
+            .collect()
+    }
+
     /// One page of a scan at `at`.
     pub(crate) fn scan(&self, at: u64, span: &Span, limit: u32) -> Result<Page> {
         let (id, mut cache) = ((at, span.clone(), limit), self.cache.lock());

@@ -111,10 +111,10 @@ impl Tracking {
         [self.keys.len(), self.items, self.prefixes.len()]
     }
 
-    /// Returns whether a client may cache a key that it has read.
+    /// Returns whether a client may cache a key: it has read the key, or has a prefix of it.
     #[doc(hidden)]
     pub fn has(&self, key: &[u8]) -> bool {
-        self.keys.contains_key(key)
+        self.keys.contains_key(key) || self.prefixes.keys().any(|prefix| key.starts_with(prefix))
     }
 
     /// Returns whether a client may cache what a key held before a commit.

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use nokv_db::core::formats::key::KEY_BYTES_MAX;
-use nokv_percolator::unix_ms;
+use nokv_percolator::{Lock, unix_ms};
 use nokv_proto::internal::Arena;
 use nokv_proto::v1::{self, Mutation, MutationKind, PeerState, Value};
 use nokv_proto::{Bytes, attached};
@@ -16,6 +16,7 @@ use nokv_proto::{Bytes, attached};
 use super::applied::Applied;
 use super::cache::LeaderCache;
 use super::touched::Touched;
+use crate::flush_locks::FlushLocks;
 use crate::group::NO_REGION;
 use crate::group::overlay::Overlay;
 use crate::group::tally::{Replaced, replaced};
@@ -279,6 +280,9 @@ impl CoprocessorRows {
             return Err(NeedsTransaction);
         }
         self.touch(key);
+        if let Some(lock) = FlushLocks(&self.overlay.flush_locks).on(key) {
+            return self.meet_lock(key, &lock);
+        }
         let is_unlocked = match self.cache.locked() {
             Some(locked) => !locked.contains(key),
             None => self.reads.contains_key(key) || self.writes.contains_key(key),
@@ -288,8 +292,11 @@ impl CoprocessorRows {
 
     fn check_lock(&mut self, key: &[u8]) -> Result<(), NeedsTransaction> {
         let lock = self.overlay.lock(key).map_or_else(|| self.applied.lock(key), |lock| Ok(lock.clone()))?;
-        let Some(lock) = lock else { return Ok(()) };
-        self.obstacle = Some(Obstacle::Locked(lock_of(key, &lock)));
+        lock.map_or(Ok(()), |lock| self.meet_lock(key, &lock))
+    }
+
+    fn meet_lock(&mut self, key: &[u8], lock: &Lock) -> Result<(), NeedsTransaction> {
+        self.obstacle = Some(Obstacle::Locked(lock_of(key, lock)));
         // The reply may include the lock, so charge for its size.
         self.spend(key.len() + lock.primary.len())?;
         Err(NeedsTransaction)

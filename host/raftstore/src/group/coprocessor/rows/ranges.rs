@@ -7,6 +7,7 @@ use nokv_proto::Bytes;
 use nokv_proto::v1::{MutationKind, Value};
 
 use super::{BUDGET_BYTES, CoprocessorRows, NeedsTransaction, Page, ROW_BYTES, value_of};
+use crate::flush_locks::FlushLocks;
 use crate::group::coprocessor::range_index::Progress;
 
 const fn bounds<'a>((start, end): (&'a [u8], &'a [u8])) -> (Bound<&'a [u8]>, Bound<&'a [u8]>) {
@@ -33,6 +34,10 @@ impl CoprocessorRows {
 
     /// Checks that no key in a range is locked.
     fn check_locks(&mut self, range: (&[u8], &[u8])) -> Result<(), NeedsTransaction> {
+        let flush = FlushLocks(&self.overlay.flush_locks).overlapping(range.0, range.1).next();
+        if let Some((key, lock)) = flush {
+            return self.meet_lock(&key, &lock);
+        }
         if let Some(locked) = self.cache.locked() {
             let first = locked.range::<[u8], _>(bounds(range)).next().cloned();
             return first.map_or(Ok(()), |key| self.check_lock(&key));

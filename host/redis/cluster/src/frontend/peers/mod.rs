@@ -15,11 +15,13 @@ use nokv_redis::internal::{Subscription, Topic, borrowed, peer_query};
 use nokv_redis::server::state::State;
 use tokio::sync::Notify;
 
+use self::caches::{Caches, DEPARTURE_MS};
 use self::message::{Body, Message};
 use self::mirror::{Mirror, bytes_of};
 use super::Frontend;
 use crate::messages::BusEvent;
 
+mod caches;
 mod message;
 mod mirror;
 mod waits;
@@ -48,6 +50,8 @@ struct Link {
     answered: u64,
     /// It is not waited for until it has answered this request.
     overdue: u64,
+    /// Its last request that said that its clients track, or 0.
+    tracks_since: u64,
 }
 
 #[derive(Default)]
@@ -65,6 +69,7 @@ pub(super) struct Peers {
     must_resend: bool,
     /// The time of the last repair, and the last request before it.
     repaired: (u64, u64),
+    caches: Caches,
 }
 
 /// Returns whether a command changes subscriptions, or needs the clients of other gateways.
@@ -136,6 +141,7 @@ impl Frontend {
             bytes += bytes_of(name);
             bytes <= HELD_BYTES_MAX
         }));
+        self.repeat_tracking();
         self.send_request(Body::Complete { since });
     }
 
@@ -189,10 +195,13 @@ impl Frontend {
         let listed: BTreeSet<u64> = members.iter().map(|peer| peer.number).collect();
         let now_ms = self.router.now_ms();
         {
-            let Peers { links, progress, .. } = &mut *self.peers.borrow_mut();
+            let Peers { links, progress, caches, .. } = &mut *self.peers.borrow_mut();
             links.retain(|number, link| {
                 let stays = listed.contains(number) || now_ms < link.created_ms + UNLISTED_MS;
                 if !stays {
+                    if link.tracks_since != 0 {
+                        caches.departed_until_ms = now_ms + DEPARTURE_MS;
+                    }
                     link.mirror.sweep(&mut state.remote_status.subscribers, u64::MAX);
                     progress.notify_waiters();
                 }
@@ -251,7 +260,12 @@ impl Frontend {
                     return;
                 }
             }
-            Body::Complete { since } => link.mirror.sweep(&mut state.remote_status.subscribers, since),
+            Body::Complete { since } => {
+                link.mirror.sweep(&mut state.remote_status.subscribers, since);
+                if link.tracks_since < since && link.mirror.is_complete {
+                    link.tracks_since = 0;
+                }
+            }
             Body::Query { acts, words } => query = Some((words, acts)),
             Body::Answer { to, text } if to == peers.own => {
                 link.answered = link.answered.max(request);
@@ -271,8 +285,11 @@ impl Frontend {
             }
         }
         drop(guard);
-        let mut text =
-            query.map(|(words, acts)| state.answer_peer(&borrowed(&words), acts)).unwrap_or_default();
+        let mut text = query.map_or_else(String::new, |(words, acts)| {
+            let words = borrowed(&words);
+            self.answer_for_caches(state, (from, request), &words)
+                .unwrap_or_else(|| state.answer_peer(&words, acts))
+        });
         if let Some(fitting) = text.as_bytes().get(..ANSWER_BYTES_MAX) {
             let end = fitting.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
             text.truncate(end);

@@ -84,21 +84,25 @@ impl Task {
                 let known = &client.borrow().peer_answers;
                 known.len() < QUERIES_MAX && !known.contains_key(&words)
             };
-            if !is_new || !self.send_query(query, false) {
-                continue;
-            }
-            let request = self.last_request();
-            self.peers.borrow_mut().answers.insert(request, Vec::new());
             // Health checks use `INFO`.
-            self.await_peers(
-                request,
-                if entry.command.name == "info" { FRESH_WAIT_MS } else { PEER_WAIT_MS },
-            )
-            .await;
-            let peers = &mut *self.peers.borrow_mut();
-            let answers = peers.answers.remove(&request).unwrap_or_default();
-            peers.answer_bytes -= answers.iter().map(String::len).sum::<usize>();
-            client.borrow_mut().peer_answers.insert(words, answers);
+            let wait_ms = if entry.command.name == "info" { FRESH_WAIT_MS } else { PEER_WAIT_MS };
+            if is_new && let Some(answers) = self.ask_peers(query, wait_ms).await {
+                client.borrow_mut().peer_answers.insert(words, answers);
+            }
         }
+    }
+
+    /// The answers that arrive within `wait_ms`, or `None` if the query was not sent.
+    pub(super) async fn ask_peers(&self, query: &[&[u8]], wait_ms: u64) -> Option<Vec<String>> {
+        if !self.send_query(query, false) {
+            return None;
+        }
+        let request = self.last_request();
+        self.peers.borrow_mut().answers.insert(request, Vec::new());
+        self.await_peers(request, wait_ms).await;
+        let peers = &mut *self.peers.borrow_mut();
+        let answers = peers.answers.remove(&request).unwrap_or_default();
+        peers.answer_bytes -= answers.iter().map(String::len).sum::<usize>();
+        Some(answers)
     }
 }

@@ -296,6 +296,7 @@ impl Frontend {
         let old = server.keys.spaces();
         if old != spaces {
             self.flush_caches(&mut server.state, guard);
+            self.note_swap(guard);
             self.census.borrow_mut().invalidate();
         }
         server.keys.set_spaces(spaces);
