@@ -72,11 +72,15 @@ impl Families {
 }
 
 /// Is `name` fit for a family: a letter, digit, `_` or `-`, then up to 127 of those or `.`?
-fn check_name(name: &str) -> Result<()> {
-    let mut bytes = name.bytes();
+pub(crate) fn is_family_name(name: &[u8]) -> bool {
+    let mut bytes = name.iter().copied();
     let plain = |b: u8| b.is_ascii_alphanumeric() || b == b'_' || b == b'-';
     let first = bytes.next().is_some_and(plain);
-    if first && name.len() <= 128 && bytes.all(|b| plain(b) || b == b'.') {
+    first && name.len() <= 128 && bytes.all(|b| plain(b) || b == b'.')
+}
+
+fn check_name(name: &str) -> Result<()> {
+    if is_family_name(name.as_bytes()) {
         return Ok(());
     }
     Err(Error::InvalidArgument(alloc::format!(

@@ -81,6 +81,7 @@ pub use background::{Stall, Work};
 pub use check::CheckReport;
 pub use compaction::table_name;
 pub use families::Families;
+pub(crate) use families::is_family_name;
 pub use gc::{
     Collection, Contradiction, GcReport, GcStats, GcStep, GcTick, HeadInfo, Refusal, SegmentId, ValueLogStep,
 };

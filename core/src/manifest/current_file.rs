@@ -237,7 +237,7 @@ pub(crate) fn sync_dir<V: Vfs>(fs: &V, dir: &str) -> Result<()> {
 }
 
 /// The whole file, which is refused as damaged if it is longer than `bytes_max`.
-pub(super) fn read_whole<V: Vfs>(fs: &V, path: &str, bytes_max: u64) -> Result<Vec<u8>> {
+pub(crate) fn read_whole<V: Vfs>(fs: &V, path: &str, bytes_max: u64) -> Result<Vec<u8>> {
     let file = fs.open(path, OpenMode::Read).at("open", path)?;
     let size = file.size().at("get size of", path)?;
     let Some(size) = usize::try_from(size).ok().filter(|_| size <= bytes_max) else {

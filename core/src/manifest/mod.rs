@@ -61,6 +61,7 @@
 //! they only added tables of writes that bypassed the WAL, those writes vanish without an error. Recording the
 //! manifest's length in the WAL would close this gap.
 
+mod correct;
 pub(crate) mod current_file;
 pub(crate) mod replay;
 mod salvage;

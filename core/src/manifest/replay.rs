@@ -3,10 +3,12 @@
 //! Read-only. Used by `store`, `salvage`, `current_file` and [`crate::Store`].
 
 use alloc::format;
+use alloc::vec::Vec;
 
 use nokv_formats::manifest::{Group, UNKNOWN_EDIT, UNKNOWN_FORMAT};
 use nokv_formats::{Malformed, TableId};
 
+use super::correct::{corrected, read_rest};
 use super::state::ManifestState;
 use crate::error::{Error, Result};
 use crate::frames::{Frames, ParsedFrame};
@@ -32,6 +34,8 @@ pub(super) struct Prefix {
     pub whole_bytes: u64,
     /// Why it ends there, if not at the end of the file.
     pub problem: Option<(u64, &'static str)>,
+    /// The offsets of the groups in which one bit was corrected.
+    pub corrected: Vec<u64>,
 }
 
 /// Folds the groups of the manifest `file` of the database `db_id`.
@@ -125,6 +129,7 @@ pub(crate) fn check_group_identity(
 }
 
 /// Replays the longest prefix that [`replay`] would accept, for repair. Without `db_id`, uses the id in group 0.
+/// A group with one wrong bit is corrected.
 ///
 /// # Errors
 /// `Unsupported` for groups of a later format.
@@ -134,10 +139,15 @@ pub(super) fn replay_prefix<F: VfsFile>(
     db_id: Option<u64>,
 ) -> Result<Prefix> {
     let (mut state, mut at, mut groups) = (ManifestState::default(), 0u64, 0u64);
-    let mut problem = None;
+    let (mut problem, mut corrections) = (None, Vec::new());
     while at < frames.len() {
-        let decoded = frame(frames, at)?
-            .and_then(|(data, end)| Ok((Group::decode_data(data).map_err(|m| m.what)?, end)));
+        let decoded = match frame(frames, at)? {
+            Ok((data, end)) => Group::decode_data(data).map(|group| (group, end)).map_err(|m| m.what),
+            Err(what) => corrected(&read_rest(frames, at)?)
+                .and_then(|(data, len)| Some((Group::decode_data(&data).ok()?, at + len as u64)))
+                .inspect(|_| corrections.push(at))
+                .ok_or(what),
+        };
         let (group, end) = match decoded {
             Ok(decoded) => decoded,
             Err(what @ (UNKNOWN_EDIT | UNKNOWN_FORMAT)) => {
@@ -166,7 +176,8 @@ pub(super) fn replay_prefix<F: VfsFile>(
         groups += 1;
         at = end;
     }
-    Ok(Prefix { state, groups, whole_bytes: at, problem })
+    corrections.retain(|start| *start < at);
+    Ok(Prefix { state, groups, whole_bytes: at, problem, corrected: corrections })
 }
 
 /// Classifies the invalid frame at `at`. It is a torn tail unless a later valid group records it as synced.

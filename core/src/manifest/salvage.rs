@@ -2,12 +2,15 @@
 //!
 //! Used only by repair. A normal open fails instead.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
+use nokv_formats::CfId;
 use nokv_formats::current::{CleanClose, Current, NAME, SLOTS};
 
+use super::correct::{corrected, family_names, read_rest};
 use super::current_file;
 use super::replay::{Prefix, parse_name, replay_prefix};
 use super::state::ManifestState;
@@ -43,6 +46,8 @@ pub(crate) struct Found {
     pub torn: bool,
     /// What is wrong; empty if the manifest opens.
     pub problems: Vec<Problem>,
+    /// The names of column families in the unreadable parts of manifests. No checksum confirms them.
+    pub family_names: BTreeMap<CfId, String>,
 }
 
 /// Finds the newest state that can be read.
@@ -53,8 +58,15 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
     let cause = match Manifest::open(fs.clone(), dir, true) {
         Ok(opened) => {
             let state = Some(opened.manifest.state().clone());
-            let torn = opened.torn_at.is_some();
-            return Ok(Found { state, clean: opened.clean, torn, ..Found::default() });
+            let found = Found { state, clean: opened.clean, ..Found::default() };
+            let Some(at) = opened.torn_at else { return Ok(found) };
+            let path = join(dir, &manifest_name(current_file::read(fs, dir)?.manifest));
+            let tail = read_rest(&mut open_frames(fs, &path)?, at)?;
+            if corrected(&tail).is_none() {
+                return Ok(Found { torn: true, family_names: family_names(&tail), ..found });
+            }
+            // A torn write lacks more than one bit.
+            Error::corrupt(path, at, "the last edit group has a wrong bit")
         }
         Err(error) if is_damage(&error) => error,
         Err(error) => return Err(error),
@@ -80,7 +92,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
     }
     for number in numbers {
         let named = current.as_ref().is_some_and(|current| current.manifest == number);
-        if let Some(state) = try_manifest(fs, dir, number, current.as_ref(), &cause, &mut found.problems)? {
+        if let Some(state) = try_manifest(fs, dir, number, current.as_ref(), &cause, &mut found)? {
             if !named && current.is_some() {
                 let path = join(dir, &manifest_name(number));
                 found.problems.push(Problem {
@@ -94,7 +106,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
             break;
         }
     }
-    found.cut = found.state.is_none() || found.problems.len() > of_current;
+    found.cut = found.state.is_none() || found.problems.iter().skip(of_current).any(|it| !it.lost.is_empty());
     if let (Some(state), Some(clean)) = (&mut found.state, &found.clean) {
         state.last_seq = state.last_seq.max(clean.last_seq);
     }
@@ -142,8 +154,9 @@ fn try_manifest<V: Vfs>(
     number: u64,
     current: Option<&Current>,
     cause: &Error,
-    problems: &mut Vec<Problem>,
+    found: &mut Found,
 ) -> Result<Option<ManifestState>> {
+    let problems = &mut found.problems;
     let path = join(dir, &manifest_name(number));
     let problem =
         |what: String, lost: &str, keep| Problem { file: path.clone(), what, lost: lost.to_string(), keep };
@@ -156,8 +169,11 @@ fn try_manifest<V: Vfs>(
         }
         Err(error) => return Err(error),
     };
-    let Prefix { state, groups, whole_bytes, problem: broken } =
+    let Prefix { state, groups, whole_bytes, problem: broken, corrected } =
         replay_prefix(&path, &mut frames, current.map(|current| current.db_id))?;
+    for (id, name) in family_names(&read_rest(&mut frames, whole_bytes)?) {
+        found.family_names.entry(id).or_insert(name);
+    }
     if groups == 0 {
         let what = broken.map_or("at least one group", |(_, what)| what);
         let lost = "all changes to the LSM tree that no other manifest records";
@@ -165,11 +181,20 @@ fn try_manifest<V: Vfs>(
         return Ok(None);
     }
     let named = current.is_some_and(|current| current.manifest == number);
+    if let Some(at) = corrected.first() {
+        let what = match corrected.len() {
+            1 => format!("correct one wrong bit in the edit group at byte {at}"),
+            n => format!("correct one wrong bit in each of {n} edit groups, from byte {at} on"),
+        };
+        problems.push(problem(what, "", true));
+    }
+    let clean = current.and_then(|current| current.clean.as_ref());
+    let is_restored = !corrected.is_empty() && clean.is_none_or(|clean| clean.manifest_bytes == whole_bytes);
     if let Some((at, what)) = broken {
         let behind = frames.len().saturating_sub(whole_bytes);
         let what = format!("use its first {groups} edit groups: expected {what} at byte {at}");
         problems.push(problem(what, &format!("the edits in the {behind} bytes from there on"), true));
-    } else if named {
+    } else if named && !is_restored {
         // All groups are valid but opening failed, so the file does not match the clean shutdown record.
         let what = format!("use its {groups} edit groups: {cause}");
         problems.push(problem(what, "later edits, if any", true));

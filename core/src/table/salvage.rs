@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use nokv_formats::block::{HEADER_BYTES, TRAILER_BYTES, split_raw_len};
 use nokv_formats::entry::stamp_order;
 use nokv_formats::key::KEY_BYTES_MAX;
+use nokv_formats::redis::losses::LostRange;
 use nokv_formats::table::{FOOTER_BYTES, Footer, Index, decode_range_deletes};
 use nokv_formats::{
     EntryRef, KeyBuf, KeyRef, Kind, Malformed, RangeDelete, Seq, TableMeta, Version, crc, varint,
@@ -37,6 +38,8 @@ pub(crate) struct Salvaged {
     pub entries: u64,
     /// The range deletes; `None` if there are some that cannot be read.
     pub ranges: Option<Vec<RangeDelete>>,
+    /// The key ranges of the entries that were not delivered.
+    pub gaps: Vec<LostRange>,
 }
 
 /// Visitor for salvaged entries.
@@ -48,8 +51,15 @@ pub(crate) type Take<'t> = &'t mut dyn FnMut(KeyRef<'_>, &EntryRef<'_>) -> Resul
 /// Errors from `take`; I/O errors other than unreadable data.
 pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'_>) -> Result<Salvaged> {
     let bytes = read_best_effort(fs, path)?;
-    let mut walk =
-        Walk { path, meta, take, last: KeyBuf::default(), stamp: None, found: Salvaged::default() };
+    let mut walk = Walk {
+        path,
+        meta,
+        take,
+        last: KeyBuf::default(),
+        stamp: None,
+        in_gap: false,
+        found: Salvaged::default(),
+    };
     let footer = footer_of(&bytes).filter(|footer| footer.uid == meta.props.uid);
     let index = footer.as_ref().and_then(|footer| index_of(&bytes, footer));
     let blocks_end = match (&footer, index) {
@@ -62,7 +72,11 @@ pub(crate) fn salvage<V: Vfs>(fs: &V, path: &str, meta: &TableMeta, take: Take<'
             None
         }
     };
+    walk.close_gap(meta.props.largest.as_ref());
     let mut found = walk.found;
+    if found.entries >= meta.props.entries() {
+        found.gaps.clear();
+    }
     found.ranges = ranges_of(&bytes, meta, footer.as_ref(), blocks_end);
     Ok(found)
 }
@@ -184,10 +198,26 @@ struct Walk<'a> {
     take: Take<'a>,
     last: KeyBuf,
     stamp: Option<(Version, Seq)>,
+    /// Whether entries may have been skipped since `last`.
+    in_gap: bool,
     found: Salvaged,
 }
 
 impl Walk<'_> {
+    /// Records the skipped entries, if any. They may include newer versions of `next`.
+    fn close_gap(&mut self, next: KeyRef<'_>) {
+        if core::mem::take(&mut self.in_gap) {
+            let mut first = self.meta.props.smallest.clone();
+            if self.stamp.is_some() && self.last.as_ref() < next {
+                first.set(self.last.as_ref());
+                first.user_key.push(0);
+            } else if self.stamp.is_some() {
+                first.set(next);
+            }
+            self.found.gaps.push(LostRange { first, last: next.to_buf() });
+        }
+    }
+
     fn by_index(&mut self, bytes: &[u8], index: &Index) -> Result<()> {
         for i in 0..index.blocks() {
             let Some((offset, len)) = index.block(i) else { continue };
@@ -197,6 +227,7 @@ impl Walk<'_> {
                 Some(block) => self.entries(&block)?,
                 None => false,
             };
+            self.in_gap |= !taken;
             if taken { self.found.blocks += 1 } else { self.found.bad_blocks += 1 }
         }
         Ok(())
@@ -217,19 +248,22 @@ impl Walk<'_> {
                     if self.entries(&block)? {
                         self.found.blocks += 1
                     } else {
+                        self.in_gap = true;
                         self.found.bad_blocks += 1
                     }
                     at = end;
                 }
-                (Some(end), None) => at = end,
+                (Some(end), None) => (at, self.in_gap) = (end, true),
                 (None, _) => {
                     lost_from.get_or_insert(at);
+                    self.in_gap = true;
                     at += 1;
                 }
             }
         }
         if lost_from.is_some() || self.found.entries < self.meta.props.entries() {
             self.found.bad_blocks += 1;
+            self.in_gap = true;
         }
         Ok(())
     }
@@ -256,12 +290,13 @@ impl Walk<'_> {
                 entry.seq = seq;
             }
             if self.fits(key.as_ref(), &entry) {
+                self.close_gap(key.as_ref());
                 (self.take)(key.as_ref(), &entry)?;
                 self.last.set(key.as_ref());
                 self.stamp = Some((entry.version, entry.seq));
                 self.found.entries += 1;
             } else {
-                whole = false;
+                (whole, self.in_gap) = (false, true);
             }
             at = next;
         }

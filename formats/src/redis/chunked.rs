@@ -10,7 +10,8 @@
 
 use alloc::vec::Vec;
 
-use super::{Head, Kind};
+use super::Kind;
+use super::value::StoredValue;
 use crate::bytes::Malformed;
 
 /// The longest string of Redis.
@@ -21,18 +22,9 @@ pub const CHUNK_BYTES: usize = 2048;
 /// The type byte of the entry.
 pub const KIND: Kind = Kind::Bloom;
 
-/// The head in a key's entry, if it is that of a chunked string.
-#[inline]
-pub fn head_of(kind: u8, value: &[u8]) -> Option<Head> {
-    if kind != KIND as u8 {
-        return None;
-    }
-    Head::decode(value).ok().filter(|head| head.has(Head::CHUNKED_STRING))
-}
-
-/// The type that clients see, given a key's entry.
+/// The type that clients see, given a key's entry. A head that does not decode has the type of its entry.
 pub fn type_of(kind: u8, value: &[u8]) -> Option<Kind> {
-    if head_of(kind, value).is_some() { Some(Kind::String) } else { Kind::from_byte(kind) }
+    StoredValue::decode(kind, value).map(|value| value.kind()).ok().or(Kind::from_byte(kind))
 }
 
 /// The part of the chunk that holds the byte at `offset`.
@@ -46,13 +38,21 @@ pub fn offset_of(part: &[u8]) -> Option<usize> {
     usize::try_from(index).ok()?.checked_mul(CHUNK_BYTES)
 }
 
-/// A string of zeros with the length in `head`, for [`copy_chunk`].
+/// A string of zeros with the length of a [`ChunkedString`](StoredValue::ChunkedString), for [`copy_chunk`].
 ///
 /// # Errors
 /// [`Malformed`] if the length is missing or too large.
-pub fn zeroed(head: &Head) -> Result<Vec<u8>, Malformed> {
-    let len = head.bytes.filter(|len| *len <= STRING_BYTES_MAX).and_then(|len| usize::try_from(len).ok());
-    len.map(|len| alloc::vec![0; len]).ok_or(Malformed::new(0, "length of a chunked string"))
+pub fn zeroed(len: Option<u64>) -> Result<Vec<u8>, Malformed> {
+    checked_len(len).map(|len| alloc::vec![0; len])
+}
+
+/// Validates the stored length of a string.
+///
+/// # Errors
+/// [`Malformed`] if it is missing or too large.
+pub fn checked_len(len: Option<u64>) -> Result<usize, Malformed> {
+    let len = len.filter(|len| *len <= STRING_BYTES_MAX).and_then(|len| usize::try_from(len).ok());
+    len.ok_or(Malformed::new(0, "length of a chunked string"))
 }
 
 /// Copies a chunk to its position in the string.
@@ -69,12 +69,12 @@ pub fn copy_chunk(string: &mut [u8], part: &[u8], chunk: &[u8]) -> Result<(), Ma
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::redis::value::OwnedRows;
 
     #[test]
     fn joining_rejects_invalid_lengths_and_chunks() {
-        let head = |bytes| Head { collection: 7, count: 1, longest: 0, flags: 16, ends: None, bytes };
-        assert!(zeroed(&head(None)).is_err() && zeroed(&head(Some(STRING_BYTES_MAX + 1))).is_err());
-        let mut string = zeroed(&head(Some(2050))).expect("a length");
+        assert!(zeroed(None).is_err() && zeroed(Some(STRING_BYTES_MAX + 1)).is_err());
+        let mut string = zeroed(Some(2050)).expect("a length");
         assert!(copy_chunk(&mut string, &part_at(2048), b"abc").is_err());
         assert!(copy_chunk(&mut string, &[1], b"a").is_err());
         copy_chunk(&mut string, &part_at(2048), b"ab").expect("a chunk");
@@ -91,9 +91,13 @@ mod tests {
             &[0, 0, 1, 0, 0, 0, 0, 0], // length
         ];
         let value = golden.concat();
-        let head = Head { collection: 7, count: 1, longest: 0, flags: 16, ends: None, bytes: Some(65_536) };
-        assert_eq!((head_of(6, &value), type_of(6, &value)), (Some(head), Some(Kind::String)));
-        assert_eq!((head_of(0, &value), type_of(6, &value[1..])), (None, Some(Kind::Bloom)));
+        let rows = OwnedRows { collection: 7, weight: 65_568 };
+        let string = StoredValue::ChunkedString { rows, len: Some(65_536) };
+        assert_eq!(StoredValue::decode(6, &value), Ok(string));
+        assert_eq!(
+            (StoredValue::collection(0, &value), StoredValue::collection(6, &value[1..])),
+            (None, None)
+        );
         assert_eq!(
             (part_at(4097), offset_of(&[0, 0, 0, 2]), offset_of(&[2])),
             ([0, 0, 0, 2], Some(4096), None)

@@ -36,7 +36,7 @@
 //! as its number does (sign bit flipped for numbers from 0, all bits for those below). The entry's own byte says
 //! the type: see [`Kind`]; its expiry is that of the key. `first` and `last` are described at `Head::ends`. Only
 //! streams have `state`, and a stream may be empty. Each key with an expiry has exactly one entry in
-//! `redis.expiries`.
+//! `redis.expiries`. `value.rs` decodes the value of a key.
 
 use alloc::vec::Vec;
 
@@ -47,10 +47,16 @@ pub mod chunked;
 #[doc(hidden)]
 pub mod counters;
 #[doc(hidden)]
+pub mod families;
+#[doc(hidden)]
+pub mod losses;
+#[doc(hidden)]
 pub mod order;
 #[doc(hidden)]
 pub mod packed;
 pub mod stream;
+#[doc(hidden)]
+pub mod value;
 
 /// The number of databases, and of the key spaces that they map to.
 pub const SPACES: usize = 16;

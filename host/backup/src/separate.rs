@@ -7,7 +7,8 @@ use nokv_core::formats::redis::{self, SYSTEM_BUILDING};
 use nokv_db::Result;
 use nokv_proto::attached;
 use nokv_redis_cluster::rows::{
-    COLOCATED, CollectionRef, Expiry, elements_of, field_expiry, homed_kind, name_of, number_of_row,
+    COLOCATED, CollectionRef, Expiry, collection_of, elements_of, field_expiry, homed_kind, name_of,
+    number_of_row,
 };
 
 /// Byte offsets of the collection number in a collection's header and in the value of an expiry row.
@@ -26,8 +27,8 @@ pub(super) fn rows_of(pair: &Pair) -> Result<Vec<Span>> {
     let (Some((space, key)), Some(value)) = (name_of(&pair.key), &pair.value) else { return Ok(Vec::new()) };
     let span = |start, end| Span { start, end, with_attached: true, ..Span::default() };
     let mut rows = Vec::new();
-    let head = attached::without_home(&pair.key, value.meta as u8, &value.value);
-    let first_field = head.and_then(|(kind, head)| field_expiry::first_of(kind, head));
+    let head = collection_of(&pair.key, value.meta as u8, &value.value);
+    let first_field = head.and_then(|head| head.field_expiries()).map(|expiries| expiries.first_ms);
     let times = field_expiry::index_time(first_field, value.expires_at).into_iter().chain([value.expires_at]);
     for time in times.filter(|time| *time != 0 && key.len() <= redis::NAME_BYTES_MAX) {
         let Expiry { colocated, separate } = Expiry::of(&redis::expiry_key(space, time, key))?;

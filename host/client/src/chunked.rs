@@ -1,7 +1,8 @@
 //! Joins the Redis server's [chunked strings](chunked) for readers of the default column family. The head and its chunks
 //! are read at one timestamp.
 
-use nokv_formats::redis::{Head, chunked, collection_prefix};
+use nokv_formats::redis::value::StoredValue;
+use nokv_formats::redis::{chunked, collection_prefix};
 use nokv_proto::v1::Value;
 use nokv_proto::{Bytes, attached};
 
@@ -13,7 +14,7 @@ use crate::space::{after_prefix, default_key, front};
 /// The location of a chunked string.
 #[derive(Debug)]
 pub struct Chunks {
-    head: Head,
+    len: Option<u64>,
     /// The rows of the chunks. Their keys are the start of this range, then the part.
     pub span: Span,
 }
@@ -29,15 +30,17 @@ impl Chunks {
             return None;
         }
         let (kind, head) = attached::without_home(key, value.meta as u8, &value.value)?;
-        let (name, head) = (default_key(key)?, chunked::head_of(kind, head)?);
-        let prefix = collection_prefix(0, head.collection);
+        let StoredValue::ChunkedString { rows, len } = StoredValue::collection(kind, head)? else {
+            return None;
+        };
+        let (name, prefix) = (default_key(key)?, collection_prefix(0, rows.collection));
         let Some((home, _)) = attached::split_home(&value.value) else {
-            return Some(Self { head, span: front::ELEMENTS.span(&prefix, b"", None) });
+            return Some(Self { len, span: front::ELEMENTS.span(&prefix, b"", None) });
         };
         let owner = [&key[..1], home.unwrap_or(name)].concat();
         let start = Bytes::from(attached::key(&owner, attached::ELEMENT, &prefix));
         let end = after_prefix(&start);
-        Some(Self { head, span: Span { start, end, with_attached: true, ..Span::default() } })
+        Some(Self { len, span: Span { start, end, with_attached: true, ..Span::default() } })
     }
 
     /// A string of zeros, for [`Chunks::copy`].
@@ -45,7 +48,7 @@ impl Chunks {
     /// # Errors
     /// [`ClusterError::Invalid`] if the head is corrupt.
     pub fn zeroed(&self) -> Result<Vec<u8>> {
-        chunked::zeroed(&self.head).map_err(corrupt)
+        chunked::zeroed(self.len).map_err(corrupt)
     }
 
     /// Copies a row of [`Chunks::span`] to its position in `string`.

@@ -12,7 +12,7 @@
 
 use nokv_formats::CfId;
 use nokv_formats::key::KEY_BYTES_MAX;
-use nokv_formats::redis::{Head, Kind, chunked};
+use nokv_formats::redis::value::StoredValue;
 use nokv_formats::shown::Shown;
 use nokv_proto::v1::Value;
 use nokv_proto::{Bytes, attached};
@@ -134,18 +134,7 @@ pub fn default_key(key: &[u8]) -> Option<&[u8]> {
 /// collection is an internal header, which only the Redis server can use.
 pub fn redis_collection(key: &[u8], value: &Value) -> Option<&'static str> {
     let (kind, head) = attached::without_home(key, value.meta as u8, &value.value)?;
-    let name = match Kind::from_byte(kind)? {
-        Kind::String | Kind::Json => return None,
-        Kind::List => "a list",
-        Kind::Set => "a set",
-        Kind::SortedSet => "a sorted set",
-        Kind::Hash => "a hash",
-        Kind::Bloom if chunked::head_of(kind, head).is_some() => "a chunked string",
-        Kind::Bloom => "a Bloom filter",
-        Kind::Stream => "a stream",
-    };
-    // Also require a valid collection header: other programs may use the same metadata byte for their own values.
-    Head::decode(head).is_ok().then_some(name)
+    StoredValue::collection(kind, head).map(|value| value.description())
 }
 
 /// Formats a region boundary for display, such as `user:1` or `family 3: a`. Non-text bytes are escaped as `\xff`.

@@ -4,8 +4,9 @@
 //! 2. An entry counts as a head only if it decodes as one and the database has the Redis server's families.
 //! 3. Reads of stored entries, such as [`Db::get_stored`], return the head.
 
-use nokv_core::engine::{Engine, ReadMode, prefix_end};
-use nokv_core::formats::redis::{FAMILY_ELEMENTS, Head, chunked, collection_prefix};
+use nokv_core::engine::{Engine, ReadMode};
+use nokv_core::formats::redis::value::{OwnedRows, StoredValue};
+use nokv_core::formats::redis::{FAMILY_ELEMENTS, chunked};
 use nokv_core::formats::{CfId, KeyRef, Version};
 use nokv_core::read::point::Value;
 use nokv_core::read::scan::{Scan, ScanRange};
@@ -17,31 +18,33 @@ use super::{Db, Entry, IterOptions};
 /// The metadata byte of a head.
 pub(crate) const HEAD_META: u8 = chunked::KIND as u8;
 
-/// Decodes a value that has [`HEAD_META`]. Also returns the column family of the chunks.
-#[cold]
-pub(crate) fn head_of<V: Vfs, I: MemIndex>(
-    engine: &Engine<V, I>,
+/// The location and the length of a chunked string.
+pub(crate) struct Chunks {
     cf: CfId,
-    value: &[u8],
-) -> Option<(Head, CfId)> {
-    let head = chunked::head_of(HEAD_META, value).filter(|_| cf == CfId::DEFAULT)?;
-    Some((head, engine.families().get(FAMILY_ELEMENTS)?))
+    rows: OwnedRows,
+    len: Option<u64>,
 }
 
-/// Reads the string of `head` from the state that `scan` sees.
+/// Decodes a value that has [`HEAD_META`].
+#[cold]
+pub(crate) fn head_of<V: Vfs, I: MemIndex>(engine: &Engine<V, I>, cf: CfId, value: &[u8]) -> Option<Chunks> {
+    let value = StoredValue::collection(HEAD_META, value).filter(|_| cf == CfId::DEFAULT)?;
+    let StoredValue::ChunkedString { rows, len } = value else { return None };
+    Some(Chunks { cf: engine.families().get(FAMILY_ELEMENTS)?, rows, len })
+}
+
+/// Reads a string from the state that `scan` sees.
 #[cold]
 pub(crate) fn join<V: Vfs, I: MemIndex>(
     engine: &Engine<V, I>,
     scan: &Scan<V, I>,
-    (head, cf): (Head, CfId),
+    Chunks { cf, rows, len }: Chunks,
 ) -> Result<Value> {
     let corrupt = |malformed| Error::malformed("a chunked string", 0, malformed);
-    let mut string = chunked::zeroed(&head).map_err(corrupt)?;
-    let prefix = collection_prefix(0, head.collection);
-    let range = ScanRange {
-        lower: KeyRef::new(cf, &prefix).to_buf(),
-        upper: prefix_end(&prefix).map(|end| KeyRef::new(cf, &end).to_buf()),
-    };
+    let mut string = chunked::zeroed(len).map_err(corrupt)?;
+    let (prefix, end) = rows.bounds(0);
+    let range =
+        ScanRange { lower: KeyRef::new(cf, &prefix).to_buf(), upper: Some(KeyRef::new(cf, &end).to_buf()) };
     let mut chunks =
         Scan::new(scan.view().clone(), range, scan.seq(), engine.now_ms(), CursorOptions::default())?;
     chunks.seek_first()?;

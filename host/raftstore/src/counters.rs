@@ -2,8 +2,9 @@
 //!
 //! They cover the newest version of each key, even if it has expired. `group/counting.rs` keeps them current.
 
-use nokv_db::core::formats::redis::counters::{ENTRY_BYTES, Totals};
-use nokv_db::core::formats::redis::{Head, Kind, SPACES};
+use nokv_db::core::formats::redis::SPACES;
+use nokv_db::core::formats::redis::counters::Totals;
+use nokv_db::core::formats::redis::value::{StoredValue, totals_of};
 use nokv_db::{Db, Error, IterOptions, MemIndex, Result, Version, Vfs};
 use nokv_proto::spaces::{self, Selection};
 use nokv_proto::v1::{RegionCounters, Value};
@@ -18,18 +19,9 @@ pub(crate) fn share_of(key: &[u8], name: &[u8], version: &Value) -> Totals {
     if version.deleted || version.version == 0 {
         return Totals::ZERO;
     }
-    let head = attached::without_home(key, version.meta as u8, &version.value).and_then(|(kind, value)| {
-        Some((Kind::from_byte(kind).filter(|kind| !kind.is_single())?, Head::decode(value).ok()?))
-    });
-    let weight = head.map_or(version.value.len() as u64, |(_, head)| head.weight());
-    let is_volatile =
-        matches!(head, Some((Kind::Hash, head)) if head.has(Head::EXPIRING_FIELDS) && head.ends.is_some());
-    Totals {
-        keys: 1,
-        bytes: weight.saturating_add(name.len() as u64 + ENTRY_BYTES) as i64,
-        volatile_hashes: is_volatile.into(),
-        ..if version.expires_at == 0 { Totals::ZERO } else { Totals::of_expiry(version.expires_at) }
-    }
+    let head = attached::without_home(key, version.meta as u8, &version.value);
+    let collection = head.and_then(|(kind, head)| StoredValue::collection(kind, head));
+    totals_of(name, collection.as_ref(), version.value.len() as u64, version.expires_at)
 }
 
 pub(crate) fn encode_totals(totals: &[Totals]) -> Vec<Bytes> {

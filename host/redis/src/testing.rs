@@ -12,6 +12,7 @@ use super::resp::reply::Protocol;
 use super::server::client::{Client, ClientRef};
 use super::server::exec::{Clock, Server, now_ms};
 use super::server::state::State;
+use super::store::check::faults_of;
 use super::store::counts::Counts;
 use super::store::embedded::Embedded;
 use super::store::keyspace::Keyspace;
@@ -40,6 +41,12 @@ pub fn keyspace_with(db: TestDb) -> Keyspace {
         std::thread::yield_now();
     }
     keys
+}
+
+/// Asserts that the checker finds no fault in the committed data.
+#[track_caller]
+pub fn assert_sound(keys: &mut Keyspace) {
+    assert_eq!(faults_of(&**keys.txn().backend(), now_ms()).expect("a check"), [""; 0]);
 }
 
 /// A server that runs commands for a client or two.
@@ -147,7 +154,7 @@ impl Bench {
         self.check_counters();
     }
 
-    /// Asserts that the server's counters equal a recount.
+    /// Asserts that the server's counters equal a recount, and that its data is sound.
     #[track_caller]
     pub fn check_counters(&mut self) {
         let keys = &mut self.server.keys;
@@ -156,6 +163,13 @@ impl Bench {
         for (db, space) in (0..).zip(keys.spaces()) {
             assert_eq!(keys.totals(db).expect("totals"), Some(counted[usize::from(space)]), "database {db}");
         }
+        self.check_data();
+    }
+
+    /// Asserts that the checker finds no fault.
+    #[track_caller]
+    pub fn check_data(&mut self) {
+        assert_sound(&mut self.server.keys);
     }
 
     /// Runs [`Bench::script`] on a new server that stores collections as rows, and on one that packs them.

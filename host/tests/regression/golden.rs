@@ -71,6 +71,7 @@ fn compare_cluster(nodes: &Nodes, at: &str, expected: &str) {
     let plain = [0, 1, 2, 3, 4, 5].map(|n| format!("plain:{n}\tvalue-{n}\n")).concat();
     assert_eq!(nodes.ok(&format!("scan --prefix plain: --pd-addr {at}")), plain);
     compare(&Server::start("--pd-addr", &nodes.expand(at)), &nodes.dir.path().join(expected));
+    nodes.ok(&format!("check --pd-addr {at}"));
 }
 
 #[test]

@@ -357,6 +357,7 @@ def main() -> int:
                     check_expiry(pair, rng)
                 elif turn == 1 and pair.name != "rows":
                     check_order(pair, rng)
+        servers.check()
     print(", ".join(f"{name}: {count}" for name, count in sorted(counts.items())))
     print(f"differences: {differences.total()}", *(f"{name.decode()} {n}" for name, n in differences.items()))
     return 1 if differences else 0

@@ -133,6 +133,7 @@ def main() -> int:
                         print(f"program {batch[at]}, RESP{protocol}: {body}")
                         for name, result in zip((*REAL, "nokv"), results, strict=True):
                             print(f"  {name:10} {result!r}", flush=True)
+        servers.check()
     print(f"{options.programs} Lua programs of seed {options.seed}: {failed} differ")
     return 1 if failed else 0
 

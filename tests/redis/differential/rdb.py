@@ -166,6 +166,7 @@ def main() -> int:
             try:
                 with Servers(Path(sys.argv[1])) as servers:
                     case(servers, name)
+                    servers.check()
                 result = "ok"
             except Failure as failure:
                 result, failures = f"FAILED: {failure}", failures + 1

@@ -505,6 +505,7 @@ fn one(
             threads.into_iter().map(|thread| thread.join().map_err(|_| "a client panicked".to_owned())?);
         ends.collect::<Result<(), String>>()
     })?;
+    crate::process::check_data(temp_dir)?;
     Ok(seen)
 }
 

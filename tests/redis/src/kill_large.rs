@@ -73,7 +73,8 @@ pub fn run(seed: u64, sync: &str, kills: u64) -> (u64, u64) {
                 std::thread::sleep(until.saturating_duration_since(Instant::now()));
                 server.kill()?;
                 worker.join().map_err(|_| "the client panicked".to_owned())?
-            })
+            })?;
+            crate::process::check_data(temp_dir.path())
         };
         one().unwrap_or_else(|error| {
             panic!("appendfsync {sync}, after {open} kills, NOKV_REDIS_SEED={seed}: {error}")

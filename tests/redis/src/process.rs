@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nokv_db::{Db, Options};
-use nokv_redis::store::embedded::Embedded;
+use nokv_redis::store::embedded::{Embedded, faults};
 use nokv_redis::{Bound, Config, conf_file};
 
 use nokv_harness::real::options::{file_system, options};
@@ -85,6 +85,16 @@ impl ServerProcess {
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).expect("the system tells");
         line.trim().trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
     }
+}
+
+/// Runs the checker of Redis data on the database `db` below `temp_dir`, whose server has ended.
+///
+/// # Errors
+/// Its faults.
+pub fn check_data(temp_dir: &Path) -> Result<(), String> {
+    let db = Db::open(Options { read_only: true, ..Options::new(temp_dir.join("db")) });
+    let faults = db.and_then(|db| faults(&db)).map_err(|error| format!("the check fails: {error}"))?;
+    if faults.is_empty() { Ok(()) } else { Err(faults.join("; ")) }
 }
 
 /// The process, from the arguments behind `redis`; ends when it is killed, or by SHUTDOWN.

@@ -201,6 +201,8 @@ class Servers(contextlib.ExitStack):
         unwind_on_sigterm()
         self.nokv = Path(nokv).absolute()
         self.folder = Path(self.enter_context(tempfile.TemporaryDirectory(prefix="nokv-servers-")))
+        self._embedded: list[RedisServer] = []
+        self._clusters: list[str] = []
 
     def real(self, name: str, *options: object) -> RedisServer:
         program = real_program(name)
@@ -209,11 +211,24 @@ class Servers(contextlib.ExitStack):
         return self._serve(name, [program, "--bind", "127.0.0.1", "--save", "", *options])
 
     def embedded(self, *options: object) -> RedisServer:
-        return self._serve("embedded", [self.nokv, "redis", "--workdir", "db", *options])
+        self._embedded.append(self._serve("embedded", [self.nokv, "redis", "--workdir", "db", *options]))
+        return self._embedded[-1]
 
     def cluster(self, nodes: int = 3) -> str:
         """Starts and initializes a cluster. Returns its addresses, as `--cluster` and `gateway` take them."""
-        return Cluster(self, str(self.nokv), self._new_folder("cluster"), nodes=nodes).addresses
+        self._clusters.append(Cluster(self, str(self.nokv), self._new_folder("cluster"), nodes=nodes).addresses)
+        return self._clusters[-1]
+
+    def check(self) -> None:
+        """Kills the embedded servers, and runs `nokv check` on their directories and on the clusters."""
+        for server in self._embedded:
+            server.kill()
+        folders = [server.folder / "db" for server in self._embedded]
+        targets = [("--workdir", str(folder)) for folder in folders if folder.exists()]
+        for target in targets + [("--cluster", addresses) for addresses in self._clusters]:
+            result = subprocess.run([self.nokv, "check", *target], capture_output=True, text=True)
+            if result.returncode:
+                raise Failure(f"nokv check {' '.join(target)}: {result.stdout[:2000]}{result.stderr[-500:]}")
 
     def admin(self, addresses: str, *words: str) -> str:
         return admin(self.nokv, addresses, *words)

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use nokv_formats::vlog::{SegmentHeader, record_len};
 use nokv_formats::{EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableId, TableMeta, Version};
 
+use super::families::has_redis;
 use super::log::read_log;
 use super::survey::{plan_repair, repair_mark, table_path, tables_of};
 use super::values::Values;
@@ -94,7 +95,11 @@ impl<V: Vfs> Repair<'_, V> {
         for at in &work.headers {
             self.write_header(state.db_id, *at)?;
         }
-        // ORDER: the damaged files have their new names before the old ones may go.
+        if has_redis(&state) {
+            work.losses.store(fs, dir)?;
+            dirs.insert(dir.to_string());
+        }
+        // ORDER: the damaged files have their new names, and the losses are recorded, before the new manifest counts.
         for dir in &dirs {
             self.sync_dir(dir)?;
         }

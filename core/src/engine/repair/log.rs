@@ -2,10 +2,10 @@
 
 use alloc::vec::Vec;
 
+use nokv_formats::Seq;
 use nokv_formats::batch::{Op, Ops};
 use nokv_formats::envelope::SECTION_BATCH;
 use nokv_formats::walfs::Position;
-use nokv_formats::{CfId, Seq};
 
 use super::LogBounds;
 use crate::engine::{RecordKind, WAL_DIR};
@@ -92,9 +92,4 @@ fn decode<'a>(record: &BatchLogRecord<'a>) -> Result<(Vec<Op<'a>>, u64)> {
         }
     }
     Ok((ops, typed))
-}
-
-/// Records the column family of `op`.
-pub(super) fn note_family(families: &mut alloc::collections::BTreeSet<CfId>, op: &Op<'_>) {
-    families.insert(op.key.cf);
 }

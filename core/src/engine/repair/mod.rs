@@ -11,17 +11,20 @@
 //! 3. A WAL that cannot be replayed is replaced by a table built from its valid prefix.
 //! 4. If manifest edits are lost, unlisted tables are adopted. Unless they are all newer than the rest, all tables
 //!    go into one ingest set, where the highest seq wins regardless of order.
+//! 5. If the database has Redis data, the key ranges that lose entries are left in a file: see `losses.rs`.
 //!
 //! | step of applying | crash after it leaves |
 //! |---|---|
 //! | a. new tables, durable | orphan tables; planning again gives the same plan |
 //! | b. headers of value-log segments rewritten, each by a rename | the same plan without that step |
-//! | c. damaged files linked (or copied) to their new names, durable | the same plan |
+//! | c. damaged files linked (or copied) to their new names, and the file of lost ranges, durable | the same plan |
 //! | d. a new manifest, then `CURRENT`, durable | the repaired database, old names beside the new ones |
 //! | e. the old names unlinked | nothing to do |
 
 mod apply;
+mod families;
 mod log;
+mod losses;
 mod survey;
 mod values;
 
@@ -86,6 +89,8 @@ struct Work {
     aside: Vec<String>,
     /// Files that are kept under another name too, because they are replaced.
     copied: Vec<String>,
+    /// The key ranges that lose entries.
+    losses: losses::Losses,
 }
 
 /// Where a log starts, and what is known about its end.

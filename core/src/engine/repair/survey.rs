@@ -1,16 +1,19 @@
 //! Planning: reads everything, writes nothing.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use nokv_formats::envelope::Envelope;
+use nokv_formats::redis::losses::LostRange;
 use nokv_formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_formats::walfs::{HEADER_BYTES, parse_segment_file_name, segment_file_name};
 use nokv_formats::{CfId, EntryRef, KeyBuf, Kind, Seq, TableId, TableMeta, TableProps};
 
-use super::log::{note_family, read_log};
+use super::families::{Named, SeenFamilies, has_redis, may_hide_redis};
+use super::log::read_log;
+use super::losses::Losses;
 use super::values::Values;
 use super::{LogBounds, RepairPlan, RepairStep, Rewrite, Work};
 use crate::cursor::Cursor;
@@ -48,6 +51,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
             headers: Vec::new(),
             aside: Vec::new(),
             copied: Vec::new(),
+            losses: Losses::default(),
         },
     };
     for problem in found.problems {
@@ -67,7 +71,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         plan,
         values: Values::new(fs, dir),
         shared: Arc::new(TableShared::new(0, 8)),
-        families: BTreeSet::new(),
+        families: SeenFamilies::default(),
         rebuilt,
     };
     // Missing tables mean that the torn tail lost more than the last, unfinished edit.
@@ -80,7 +84,11 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     survey.check_tables()?;
     survey.check_log(LogBounds { floor: survey.plan.work.state.wal_floor, clean: found.clean })?;
     survey.check_value_log()?;
-    survey.name_families();
+    survey.name_families(&found.family_names)?;
+    if has_redis(&survey.plan.work.state) && !survey.plan.work.losses.is_empty() {
+        let what = "then check the Redis data, and name and delete the keys that have lost rows";
+        survey.step(dir.to_string(), what, "those keys, if any; their other rows are saved in a file");
+    }
     Ok(survey.plan)
 }
 
@@ -177,7 +185,7 @@ struct Survey<'a, V: Vfs> {
     values: Values<'a, V>,
     shared: Arc<TableShared>,
     /// Column families seen in adopted tables and in the WAL.
-    families: BTreeSet<CfId>,
+    families: SeenFamilies,
     /// No manifest is left at all.
     rebuilt: bool,
 }
@@ -225,6 +233,7 @@ impl<V: Vfs> Survey<'_, V> {
                     let lost = "its entries, if a lost manifest edit listed it";
                     self.step(path.clone(), format!("leave it out: {error}"), lost);
                     self.plan.work.aside.push(path);
+                    self.plan.work.losses.add(LostRange::everything());
                 }
                 Err(error) => return Err(error),
             }
@@ -283,27 +292,30 @@ impl<V: Vfs> Survey<'_, V> {
     }
 
     fn note_families(&mut self, meta: &TableMeta) -> Result<()> {
-        self.families.extend([meta.props.smallest.cf, meta.props.largest.cf]);
+        [meta.props.smallest.cf, meta.props.largest.cf].into_iter().for_each(|id| self.families.note_id(id));
         let mut cursor = self.table(meta).cursor(CursorOptions::COMPACTION);
         cursor.seek_first()?;
         while cursor.valid() {
-            self.families.insert(cursor.key().cf);
+            self.families.note(cursor.key());
             cursor.next_key()?;
         }
         Ok(())
     }
 
-    /// Names families `recovered-<id>` if the edit that created them is lost.
-    fn name_families(&mut self) {
-        for id in core::mem::take(&mut self.families) {
-            if self.plan.work.state.families.contains_key(&id) {
-                continue;
-            }
-            let name = format!("recovered-{}", id.0);
-            let path = join(self.dir, "CURRENT");
-            self.step(path, format!("name column family {} {name}", id.0), "its name");
-            self.plan.work.state.families.insert(id, Family { name, dropped_at: None });
+    /// Names the families whose edits are lost.
+    fn name_families(&mut self, salvaged: &BTreeMap<CfId, String>) -> Result<()> {
+        if may_hide_redis(&self.plan.work.state) {
+            let tables: Vec<_> = self.plan.work.state.tables().map(|(_, _, meta)| meta.clone()).collect();
+            tables.iter().try_for_each(|meta| self.note_families(meta))?;
         }
+        for Named { id, name, source } in self.families.name(&mut self.plan.work.state, salvaged) {
+            let (path, what) = (join(self.dir, "CURRENT"), format!("name column family {} {name}", id.0));
+            match source {
+                Some(source) => self.step(path, format!("{what}: {source}"), ""),
+                None => self.step(path, what, "its name"),
+            }
+        }
+        Ok(())
     }
 
     /// Raises the WAL floor past segments that a lost edit released.
@@ -376,7 +388,7 @@ impl<V: Vfs> Survey<'_, V> {
         while cursor.valid() {
             while let Some(entry) = cursor.entry() {
                 if self.values.is_lost(cursor.key(), &entry)? {
-                    lost.add(cursor.key());
+                    lost.add(cursor.key(), &mut self.plan.work.losses);
                 }
                 cursor.next_entry()?;
             }
@@ -395,6 +407,8 @@ impl<V: Vfs> Survey<'_, V> {
     fn drop_missing(&mut self, path: String, meta: &TableMeta) {
         let lost = format!("all of its {}", content(&meta.props));
         self.step(path, "leave it out: it is missing", lost);
+        let (first, last) = (meta.props.smallest.clone(), meta.props.largest.clone());
+        self.plan.work.losses.add(LostRange { first, last });
     }
 
     fn plan_salvage(
@@ -406,14 +420,15 @@ impl<V: Vfs> Survey<'_, V> {
         cause: &Error,
     ) -> Result<()> {
         let mut lost = LostKeys::default();
-        let values = &mut self.values;
+        let (values, losses) = (&mut self.values, &mut self.plan.work.losses);
         let salvaged = salvage(self.fs, &path, meta, &mut |key, entry: &EntryRef<'_>| {
             if values.is_lost(key, entry)? {
-                lost.add(key);
+                lost.add(key, losses);
             }
             Ok(())
         })?;
-        let Salvaged { blocks, bad_blocks, entries, ranges } = salvaged;
+        let Salvaged { blocks, bad_blocks, entries, ranges, gaps } = salvaged;
+        gaps.into_iter().for_each(|gap| self.plan.work.losses.add(gap));
         self.plan.work.aside.push(path.clone());
         let has_ranges = ranges.as_ref().is_some_and(|ranges| !ranges.is_empty());
         if entries == 0 && !has_ranges {
@@ -450,12 +465,16 @@ impl<V: Vfs> Survey<'_, V> {
         }
         let state = &self.plan.work.state;
         let (db_id, flushed, mut last) = (state.db_id, state.flushed_seq, state.last_seq);
-        let (values, families) = (&mut self.values, &mut self.families);
+        let (values, families, losses) = (&mut self.values, &mut self.families, &mut self.plan.work.losses);
         let mut lost = LostKeys::default();
         let mut first_lost = None;
         let log = read_log(self.fs, self.dir, db_id, &bounds, &mut |start, op, seq| {
             last = last.max(seq);
-            note_family(families, op);
+            if op.kind == Kind::RangeDelete {
+                families.note_id(op.key.cf);
+            } else {
+                families.note(op.key);
+            }
             let entry = EntryRef {
                 version: op.version,
                 seq,
@@ -465,7 +484,7 @@ impl<V: Vfs> Survey<'_, V> {
                 value: op.value,
             };
             if op.kind == Kind::Pointer && seq > flushed && values.is_lost(op.key, &entry)? {
-                lost.add(op.key);
+                lost.add(op.key, losses);
                 first_lost.get_or_insert(start);
             }
             Ok(())
@@ -482,6 +501,7 @@ impl<V: Vfs> Survey<'_, V> {
         let mut parts = Vec::new();
         if let (Some(first), false) = (gap, self.plan.steps.is_empty()) {
             parts.push(format!("the earlier writes {} to {}", flushed.0 + 1, first.0 - 1));
+            self.plan.work.losses.add(LostRange::everything());
         }
         let what = match log.corruption {
             Some(Error::Corrupt { file, offset, what }) => {
@@ -594,7 +614,8 @@ struct LostKeys {
 }
 
 impl LostKeys {
-    fn add(&mut self, key: nokv_formats::KeyRef<'_>) {
+    fn add(&mut self, key: nokv_formats::KeyRef<'_>, losses: &mut Losses) {
+        losses.add_key(key);
         self.count += 1;
         if self.first.len() < 3 {
             self.first.push(key.to_buf());

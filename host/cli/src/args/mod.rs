@@ -301,12 +301,15 @@ Example:
     /// Verifies the checksums and invariants of all SSTables and of the unflushed part of the WAL. The exit code is 1
     /// if there is corruption. Writes nothing. Prints a note if the WAL has a torn tail that the next open will
     /// truncate.
+    ///
+    /// Also checks Redis data, and names the keys that disagree with their elements or expiries. With --cluster, it checks
+    /// only that, at one snapshot of the running cluster.
     Check,
 
     /// Repair a corrupt database; a dry run without --apply
     ///
     /// Prints the steps needed to open the database again, and the data that each step loses. Copy the directory before
-    /// you use --apply.
+    /// you use --apply. Redis keys that have lost elements are named and deleted.
     Repair(Repair),
 
     /// Run a full compaction and reclaim disk space

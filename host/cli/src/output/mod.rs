@@ -240,7 +240,11 @@ pub fn check(out: &mut dyn Write, report: &CheckReport, json: bool) -> io::Resul
         return json_line(out, &value);
     }
     for finding in &report.damage {
-        writeln!(out, "{}: byte {}: {}", finding.file, finding.offset, finding.what)?;
+        if finding.is_in_redis_data() {
+            writeln!(out, "{}: {}", finding.file, finding.what)?;
+        } else {
+            writeln!(out, "{}: byte {}: {}", finding.file, finding.offset, finding.what)?;
+        }
     }
     answer(out, &report.summary, false)?;
     if report.damage.is_empty() { writeln!(out, "no damage") } else { Ok(()) }

@@ -190,6 +190,12 @@ pub trait Backend {
     /// The directory cannot be read, or a step of the plan failed.
     fn repair(&self, dir: &Path, apply: bool, progress: &Progress) -> Result<RepairReport>;
 
+    /// What to do after [`Backend::check`] has found damage.
+    #[doc(hidden)]
+    fn advice_on_damage(&self) -> &'static str {
+        "nokv repair shows what can be saved, and changes nothing"
+    }
+
     /// Visits the records of a log directory in order, up to the end or the first corruption. Writes nothing.
     ///
     /// # Errors
@@ -446,6 +452,13 @@ pub struct Finding {
     pub offset: u64,
     /// What is wrong.
     pub what: String,
+}
+
+impl Finding {
+    /// Returns whether `file` names a Redis database or key instead of a file.
+    pub(crate) fn is_in_redis_data(&self) -> bool {
+        self.offset == 0 && self.file.starts_with("Redis data")
+    }
 }
 
 /// The result of `check`.

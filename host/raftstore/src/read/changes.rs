@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use nokv_db::core::engine::Entries;
-use nokv_db::core::formats::redis::{self, Head};
+use nokv_db::core::formats::redis::value::StoredValue;
 use nokv_db::core::formats::{EntryRef, KeyRef, NEVER, ValuePtr, cluster};
 use nokv_db::core::read::merge::MergeCursor;
 use nokv_db::core::read::scan::SourceCursor;
@@ -110,10 +110,8 @@ fn sources<V: Vfs, I: MemIndex>(
 
 /// Converts a write of a Redis collection's header into a delete. Other changes are returned unchanged.
 fn without_head(change: Change) -> Change {
-    let is_head =
-        attached::without_home(&change.key, change.meta as u8, &change.value).is_some_and(|(kind, head)| {
-            redis::Kind::from_byte(kind).is_some_and(|kind| !kind.is_single()) && Head::decode(head).is_ok()
-        });
+    let is_head = attached::without_home(&change.key, change.meta as u8, &change.value)
+        .is_some_and(|(kind, head)| StoredValue::collection(kind, head).is_some());
     if is_head {
         Change { key: change.key, commit: change.commit, deleted: true, ..Change::default() }
     } else {

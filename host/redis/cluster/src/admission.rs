@@ -2,13 +2,13 @@
 //! snapshot. Callers check all data before they change anything.
 
 use nokv_client::PAIR_BYTES_MAX;
-use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, Head, Kind, NAME_BYTES_MAX, chunked};
+use nokv_db::core::formats::redis::value::StoredValue;
+use nokv_db::core::formats::redis::{COLLECTION_PREFIX_BYTES, Kind, NAME_BYTES_MAX};
 use nokv_proto::attached;
 use nokv_proto::features::Feature;
 use nokv_redis::rdb::Element;
-use nokv_redis::store::field_expiry::first_of;
 
-use crate::rows::{is_optimized, owner_of};
+use crate::rows::{collection_of, owner_of};
 
 /// The overhead that the cluster client adds to key and value when it checks the size limit.
 const MUTATION_BYTES: usize = 32;
@@ -17,13 +17,11 @@ const ELEMENT_KEY_BYTES: usize = attached::MARK.len() + 1 + COLLECTION_PREFIX_BY
 
 /// The lowest cluster version that may store a row; 0 for any.
 pub fn required_version(key: &[u8], meta: u32, value: &[u8]) -> u32 {
-    let Some((kind, head)) = attached::without_home(key, meta as u8, value) else { return 0 };
-    let has_stale_rows = matches!(Kind::from_byte(kind), Some(Kind::List | Kind::Stream))
-        && Head::decode(head).is_ok_and(|head| head.has(Head::STALE_ROWS));
-    if has_stale_rows || is_optimized(key, meta, value) {
-        return Feature::OptimizedFormat.since();
+    match collection_of(key, meta as u8, value) {
+        Some(value) if value.is_optimized() => Feature::OptimizedFormat.since(),
+        Some(value) if value.field_expiries().is_some() => Feature::FieldExpiry.since(),
+        _ => 0,
     }
-    first_of(kind, head).map_or(0, |_| Feature::FieldExpiry.since())
 }
 
 /// Checks the size of a row. A chunked string counts with its length, because commands also write it whole.
@@ -31,8 +29,10 @@ pub fn required_version(key: &[u8], meta: u32, value: &[u8]) -> u32 {
 /// # Errors
 /// The limit that the row exceeds.
 pub fn check_row(key: &[u8], meta: u8, value: &[u8]) -> Result<(), String> {
-    let length =
-        attached::without_home(key, meta, value).and_then(|(kind, head)| chunked::head_of(kind, head)?.bytes);
+    let length = match collection_of(key, meta, value) {
+        Some(StoredValue::ChunkedString { len, .. }) => len,
+        _ => None,
+    };
     check_size(key.len(), length.map_or(value.len(), |length| usize::try_from(length).unwrap_or(usize::MAX)))
 }
 

@@ -7,6 +7,7 @@
 use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use nokv_core::Error;
 use nokv_core::formats::redis::stream::State;
 use nokv_core::formats::redis::{self, Head, Kind, SPACES, SYSTEM_FUNCTION, SYSTEM_SPACES, chunked};
 
@@ -148,8 +149,9 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
             if expires_at != 0 && expires_at <= source.now && source.stream_db.is_none() {
                 continue;
             }
-            let stored = cursor.entry()?;
-            let of = written_type(&stored, source.target)?.unwrap_or(TYPE_MODULE);
+            let named = |fail| of_key(db, cursor.key(), fail);
+            let stored = cursor.entry().map_err(|error| named(error.into()))?;
+            let of = written_type(&stored, source.target).map_err(named)?.unwrap_or(TYPE_MODULE);
             if std::mem::take(&mut is_first) {
                 out.push(&[OP_DATABASE, db as u8])?;
             }
@@ -158,7 +160,7 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
                 out.push(&source.wall_ms(expires_at).to_le_bytes())?;
             }
             out.push(&[dialect::type_byte(of)])?;
-            write_key(source, *space, cursor.key(), &stored, &mut out)?;
+            write_key(source, *space, cursor.key(), &stored, &mut out).map_err(named)?;
             keys += 1;
         }
     }
@@ -167,6 +169,17 @@ pub fn write(source: &Source, to: &mut dyn Write, stop: &AtomicBool) -> Answer<W
     out.push(&crc.to_le_bytes())?;
     out.to.flush().map_err(|error| not_written(&error))?;
     Ok(Written { keys, bytes: out.bytes, left_out: 0 })
+}
+
+/// Adds the key to the error for its damaged value.
+fn of_key(db: usize, key: &[u8], fail: Fail) -> Fail {
+    let line = fail.line();
+    match (&fail, line.strip_prefix("ERR storage: ")) {
+        (Fail::Said(_) | Fail::Store(Error::Corrupt { .. }), Some(what)) => {
+            Fail::text(format!("ERR storage: key {} of database {db}: {what}", key.escape_ascii()))
+        }
+        _ => fail.clone(),
+    }
 }
 
 /// The `TYPE_*` constant that a key is written as.
@@ -185,7 +198,7 @@ fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
     let mut libraries = source.view.scan(Table::System, SYSTEM_FUNCTION, None)?;
     let has_libraries = libraries.advance()? && libraries.key().starts_with(SYSTEM_FUNCTION);
     let mut version = if has_libraries { functions::VERSION } else { VERSION };
-    for space in source.spaces()? {
+    for (db, space) in source.spaces()?.into_iter().enumerate() {
         let mut cursor = source.view.scan(Table::Keys(space), &[], None)?;
         while cursor.advance()? {
             if stop.load(Ordering::Relaxed) {
@@ -194,7 +207,8 @@ fn version(source: &Source, stop: &AtomicBool) -> Answer<u16> {
             // Only hashes and streams can need a newer RDB version, depending on their contents. Other values may
             // be large, so they are not loaded.
             if matches!(Kind::from_byte(cursor.measure()?.kind), Some(Kind::Hash | Kind::Stream)) {
-                let of = written_type(&cursor.entry()?, source.target)?;
+                let of = written_type(&cursor.entry()?, source.target)
+                    .map_err(|fail| of_key(db, cursor.key(), fail))?;
                 version = version.max(of.map_or(VERSION, dialect::version_of));
             }
         }
@@ -279,9 +293,5 @@ fn write_key(source: &Source, space: u8, key: &[u8], stored: &Stored, out: &mut 
     if count == head.count {
         return Ok(());
     }
-    let name = key.escape_ascii();
-    Err(Fail::text(format!(
-        "ERR storage: key {name} has {count} elements and says that it has {}",
-        head.count
-    )))
+    Err(Fail::text(format!("ERR storage: it has {count} elements and says that it has {}", head.count)))
 }

@@ -10,8 +10,10 @@ use nokv_db::Options;
 use nokv_testkit::{Rng, TestDb};
 use nokv_vfs_mem::{CrashImage, CrashMode, MemFs};
 
+use crate::server::exec::now_ms;
 use crate::store::backend::{Backend, Conditions, Table};
 use crate::store::changes::{Changes, Put};
+use crate::store::check::faults_of;
 use crate::store::counts::Counts;
 use crate::store::embedded::Embedded;
 use crate::testing::{Bench, database_with, keyspace_with};
@@ -39,6 +41,7 @@ fn stored(fs: &MemFs) -> Option<[Totals; SPACES]> {
     let backend = backend(&open(&fs.kill_clone()));
     let totals = backend.counter_store().expect("counters").load().expect("the rows")?;
     assert_eq!(totals, Counts::scan(&backend).expect("a scan"));
+    assert_eq!(faults_of(&*backend, now_ms()).expect("a check"), [""; 0]);
     Some(totals)
 }
 

@@ -1,6 +1,8 @@
 //! Tests of the store and the memory budget that need a server.
 
+mod all_forms;
 mod budget;
+mod check;
 mod command_costs;
 mod costs;
 mod counters;
@@ -8,4 +10,5 @@ mod eviction;
 mod keyspace;
 mod ranks;
 mod rebuild;
+mod repair;
 mod sizes;

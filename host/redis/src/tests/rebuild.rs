@@ -191,6 +191,7 @@ fn a_crash_at_any_moment_leaves_all_or_nothing() {
         assert!(count == COUNT || count == 100, "{count}");
         seen[usize::from(count == 100)] = true;
         assert_eq!(stored(&mut keys), (count, count, 0));
+        crate::testing::assert_sound(&mut keys);
     }
     assert!(seen[0]);
 }

@@ -172,6 +172,8 @@ impl Run {
         }
         self.ballast.check();
         self.hosts.assert_alive();
+        let faults = nokv_redis_cluster::rows::faults(&self.observer).expect("a check of the Redis data");
+        assert_eq!(faults, [""; 0]);
         let rows = replicas::compare(&mut self.hosts, &self.observer);
         println!("\nThe replicas are equal in {rows} rows, and no lock is left.");
         for host in STORES.chain(GATEWAYS) {

@@ -114,6 +114,7 @@ fn replies_are_those_of_a_server_on_a_directory() {
     ours.stream().shutdown(std::net::Shutdown::Write).expect("half a close");
     assert_eq!([ours.reply(), ours.reply()], [":1", ":2"]);
     assert!(ours.reply().starts_with("-ERR Protocol error"));
+    assert_eq!(nokv_redis_cluster::rows::faults(&world.client).expect("a check"), [""; 0]);
 }
 
 /// Each server keeps an index of ranks for itself, which the other one's writes outdate.

@@ -1,5 +1,6 @@
 //! Redis servers on a cluster.
 
+mod check;
 mod chunked;
 mod colocated;
 mod command_line;

@@ -151,6 +151,7 @@ fn replies_events_and_messages_wait_for_the_sync() {
 fn is_there_after_a_cut(fs: &MemFs, key: &str) -> bool {
     let after = fs.crash_clone(1, CrashMode::Posix, CrashImage::None);
     let db = open_db(after, Options::new("db")).expect("it opens after a power cut");
+    assert_eq!(nokv_redis::store::embedded::faults(&db).expect("a check"), [""; 0]);
     db.get(key.as_bytes()).expect("a read").is_some()
 }
 

@@ -87,6 +87,7 @@ impl Ours {
         self.stop = None;
         if let Some(thread) = self.thread.take() {
             thread.join().expect("no panic").expect("a good end");
+            assert_eq!(nokv_redis::store::embedded::faults(&self.db).expect("a check"), [""; 0]);
             self.db.close().expect("a good end");
         }
     }

@@ -305,7 +305,7 @@ fn names_database(cli: &Cli) -> bool {
 /// Returns whether the command accepts `--cluster`.
 fn takes_cluster(command: &Command) -> bool {
     #[cfg(feature = "redis")]
-    if matches!(command, Command::Redis(_)) {
+    if matches!(command, Command::Redis(_) | Command::Check) {
         return true;
     }
     matches!(command, Command::Cluster(args) if args.command.is_some())

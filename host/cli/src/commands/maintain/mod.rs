@@ -28,7 +28,7 @@ impl<B: Backend> Session<'_, B> {
             1 => "there is damage in one place".to_owned(),
             n => format!("there is damage in {n} places"),
         };
-        let next = "nokv repair shows what can be saved, and changes nothing";
+        let next = self.backend.advice_on_damage();
         Err(Failure::new(what, dir.display().to_string(), next).with_exit(Exit::Negative))
     }
 

@@ -8,6 +8,8 @@
 mod failures;
 #[cfg(feature = "cluster")]
 mod key_names;
+#[cfg(feature = "redis")]
+pub(crate) mod redis_data;
 #[cfg(feature = "cluster")]
 mod replicas;
 #[cfg(feature = "cluster")]
@@ -164,6 +166,8 @@ impl Backend for Files {
             Ok(true) => open_read_only(dir),
             Err(error) => not_a_database(dir).map_or(Ok(Err(error)), Err)?,
         };
+        #[cfg_attr(not(feature = "redis"), expect(unused_mut, reason = "only the Redis check fills it"))]
+        let mut of_redis = CheckReport { damage: Vec::new(), summary: json!({}), notes: Vec::new() };
         let report = opened.and_then(|db| {
             let total = db.stats().table_bytes();
             let opened = db.engine().open_report();
@@ -178,6 +182,11 @@ impl Backend for Files {
                 done += bytes;
                 progress.at(done, Some(total));
             })?;
+            // Damaged files would fail the reads.
+            #[cfg(feature = "redis")]
+            if report.problems.is_empty() {
+                redis_data::add_check(&mut of_redis, |report| redis_data::check(&db, report))?;
+            }
             db.close()?;
             Ok(report)
         });
@@ -188,8 +197,10 @@ impl Backend for Files {
                 summary["separate_values"] = report.values.into();
                 summary["checked_bytes"] = report.bytes.into();
                 // The open has already verified the checksums of all unflushed WAL records.
-                if let (Some(fields), Json::Object(log)) = (summary.as_object_mut(), log) {
-                    fields.extend(log);
+                for more in [log, of_redis.summary] {
+                    if let (Some(fields), Json::Object(more)) = (summary.as_object_mut(), more) {
+                        fields.extend(more);
+                    }
                 }
                 report.problems
             }
@@ -200,7 +211,9 @@ impl Backend for Files {
             }
             Err(error) => return Err(failure(dir, &error)),
         };
-        Ok(CheckReport { damage: problems.iter().map(|e| finding(dir, e)).collect(), summary, notes })
+        notes.extend(of_redis.notes);
+        let damage = problems.iter().map(|e| finding(dir, e)).chain(of_redis.damage).collect();
+        Ok(CheckReport { damage, summary, notes })
     }
 
     fn repair(&self, dir: &Path, apply: bool, _: &Progress) -> Result<RepairReport> {
@@ -228,7 +241,13 @@ impl Backend for Files {
             what: s.what.clone(),
             lost: s.lost.clone(),
         };
-        Ok(RepairReport { steps: plan.steps.iter().map(step).collect(), applied, notes })
+        #[cfg_attr(not(feature = "redis"), expect(unused_mut, reason = "only the Redis repair adds to it"))]
+        let mut report = RepairReport { steps: plan.steps.iter().map(step).collect(), applied, notes };
+        #[cfg(feature = "redis")]
+        if applied || plan.is_empty() {
+            redis_data::add_repair(dir, apply, &mut report).map_err(|e| failure(dir, &e))?;
+        }
+        Ok(report)
     }
 
     fn wal_dump(

@@ -7,7 +7,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use nokv_core::engine::table_name;
-use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, Head, Kind, chunked};
+use nokv_core::formats::redis::value::{StoredValue, has_head};
+use nokv_core::formats::redis::{self, FAMILY_ELEMENTS, chunked};
 use nokv_core::formats::vlog::SEGMENT_HEADER_BYTES;
 use nokv_core::vlog::segment_path;
 use nokv_db::{BuiltinIndex, CfId, Db, Error, Expiry, Iter, IterOptions, Seq, WriteBatch, WriteOptions};
@@ -55,20 +56,10 @@ impl FileStore {
         Ok(())
     }
 
-    /// If the meta byte marks a Redis collection, whose elements are stored separately, returns the name of its type.
-    fn collection(&self, meta: u8) -> Option<&'static str> {
-        let name = match Kind::from_byte(meta)? {
-            // A JSON document is stored entirely in the value.
-            Kind::String | Kind::Json => return None,
-            Kind::List => "a list",
-            Kind::Set => "a set",
-            Kind::SortedSet => "a sorted set",
-            Kind::Hash => "a hash",
-            Kind::Bloom => "a Bloom filter",
-            Kind::Stream => "a stream",
-        };
-        // If no Redis server ever used the database, the meta byte is application-defined.
-        self.db.cf(FAMILY_ELEMENTS).map(|_| name)
+    /// Returns whether the meta byte marks a Redis collection, whose value is an internal head. If no Redis server ever
+    /// used the database, the byte is application-defined.
+    fn is_collection(&self, meta: u8) -> bool {
+        has_head(meta) && self.db.cf(FAMILY_ELEMENTS).is_some()
     }
 }
 
@@ -112,7 +103,9 @@ impl Store for FileStore {
         let Some(entry) = self.db.get_entry(CfId::DEFAULT, key).map_err(|e| self.fail(&e))? else {
             return Ok(None);
         };
-        if let Some(name) = self.collection(entry.meta) {
+        if self.is_collection(entry.meta) {
+            let name = StoredValue::collection(entry.meta, &entry.value)
+                .map_or("a collection", |it| it.description());
             let place = format!("key {} in {}", key.escape_ascii(), self.dir);
             return Err(Failure::new(
                 format!("the key holds {name} of the Redis server"),
@@ -148,7 +141,7 @@ impl Store for FileStore {
             } else {
                 None
             };
-            if old.is_some_and(|(expires_at, meta, _)| expires_at != 0 || self.collection(meta).is_some()) {
+            if old.is_some_and(|(expires_at, meta, _)| expires_at != 0 || self.is_collection(meta)) {
                 // In its own batch, because the deletes for many keys could exceed the size limit.
                 self.replace(key, false, |own| own.put(CfId::DEFAULT, key, value))?;
             } else {
@@ -195,7 +188,7 @@ impl Store for FileStore {
         let mut iter = self.db.iter(IterOptions { no_cache: true, ..range }).map_err(fail)?;
         iter.rewind().map_err(fail)?;
         while let Some(key) = iter.key() {
-            let is_shown = |meta: u8| key_only || self.collection(meta).is_none();
+            let is_shown = |meta: u8| key_only || !self.is_collection(meta);
             // A chunked string has the meta byte of a collection until it is joined.
             if iter.meta().is_some_and(|meta| meta == chunked::KIND as u8 || is_shown(meta))
                 && let Some(entry) = iter.entry().map_err(fail)?
@@ -406,12 +399,11 @@ impl FileStore {
             batch.delete(expiries, &redis::expiry_key(SPACE, old.expires_at(), key))?;
         }
         // Another program may use the same meta byte for a value that is no head.
-        if self.collection(meta).is_some()
+        if has_head(meta)
             && let Some(head) = self.db.get_stored(CfId::DEFAULT, key)?
-            && let Ok(Head { collection, .. }) = Head::decode(&head.value)
-            && let Some(next) = collection.checked_add(1)
+            && let Some(rows) = StoredValue::collection(meta, &head.value).and_then(|head| head.rows())
         {
-            let [lower, upper] = [collection, next].map(|number| redis::collection_prefix(SPACE, number));
+            let (lower, upper) = rows.bounds(SPACE);
             self.delete_rows(elements, &lower, &upper, batch)?;
             self.delete_rows(scores, &lower, &upper, batch)?;
         }

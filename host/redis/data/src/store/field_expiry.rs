@@ -14,6 +14,7 @@
 //! 3. The index row exists unless the key expires no later than `first`. So it never collides with the key's own row.
 
 use nokv_core::formats::Malformed;
+use nokv_core::formats::redis::value::StoredValue;
 use nokv_core::formats::redis::{COLLECTION_PREFIX_BYTES, Head, Kind};
 
 /// The latest expiry of a field that Redis accepts, in Unix milliseconds.
@@ -56,7 +57,10 @@ pub const fn first(head: &Head) -> Option<u64> {
 
 /// As [`first`], given the type byte and value of any key.
 pub fn first_of(kind: u8, value: &[u8]) -> Option<u64> {
-    if kind == Kind::Hash as u8 { first(&Head::decode(value).ok()?) } else { None }
+    if kind != Kind::Hash as u8 {
+        return None;
+    }
+    Some(StoredValue::collection(kind, value)?.field_expiries()?.first_ms)
 }
 
 /// The time of a hash's index row, if it has one. `expires_at` is the expiry of its key.

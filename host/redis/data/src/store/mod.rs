@@ -19,6 +19,8 @@
 pub mod backend;
 pub mod build;
 pub mod changes;
+#[doc(hidden)]
+pub mod check;
 pub mod counts;
 pub mod effects;
 pub mod embedded;

@@ -9,12 +9,11 @@
 
 use std::sync::Arc;
 
-use nokv_core::formats::redis::{Head, Kind};
+use nokv_core::formats::redis::value::weight_of;
 
 use super::backend::{Backend, Stored};
 use super::counts::Counts;
 use super::effects::CountChanges;
-use super::keyspace::weight_of_head;
 use super::txn::Txn;
 use crate::fail::Answer;
 
@@ -29,9 +28,7 @@ pub const fn of_key(key: &[u8]) -> u64 {
 /// The accounted size of a key, including its value or elements.
 #[doc(hidden)]
 pub fn of_entry(key: &[u8], stored: &Stored) -> u64 {
-    let is_collection = Kind::from_byte(stored.kind).is_some_and(|kind| !kind.is_single());
-    let head = is_collection.then(|| Head::decode(&stored.value).ok()).flatten();
-    of_key(key) + head.map_or(stored.value.len() as u64, |head| weight_of_head(&head))
+    of_key(key) + weight_of(stored.kind, &stored.value)
 }
 
 /// Bytes by space, for a program that tracks them apart from a keyspace.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use nokv_core::Result;
-use nokv_core::formats::redis::chunked::head_of;
+use nokv_core::formats::redis::value::StoredValue;
 use nokv_vfs_mem::MemFs;
 
 use super::stale_rows::{optimized, rdb_file, rows};
@@ -22,7 +22,9 @@ fn in_database_1(mut bench: Bench) -> Bench {
 
 fn is_chunked(bench: &mut Bench, space: u8, key: &str) -> bool {
     let stored = bench.server.keys.txn().backend().get(Table::Keys(space), key.as_bytes()).expect("a read");
-    stored.is_some_and(|stored| head_of(stored.kind, &stored.value).is_some())
+    stored.is_some_and(|stored| {
+        matches!(StoredValue::decode(stored.kind, &stored.value), Ok(StoredValue::ChunkedString { .. }))
+    })
 }
 
 fn text(len: usize) -> String {

@@ -167,7 +167,9 @@ fn assert_atomic(case: &Case, count: usize) {
     assert!(old != new, "{}: {reply}", case.name);
     let (images, mut outcomes) = (std::mem::take(&mut *images.lock()), [false; 2]);
     for (nth, image) in images.into_iter().enumerate() {
-        let state = case.drain(&mut case.open(&image, true), count);
+        let mut bench = case.open(&image, true);
+        bench.check_data();
+        let state = case.drain(&mut bench, count);
         assert!(state == old || state == new, "{}: image {nth}", case.name);
         outcomes[usize::from(state == new)] = true;
     }

@@ -1,8 +1,9 @@
 //! Values at each limit at which their stored form changes. With and without the optimized format, a server that
 //! crashes after every write must give the replies of one that has only rows and never crashes.
 
-use nokv_core::formats::redis::chunked::{CHUNK_BYTES, head_of};
+use nokv_core::formats::redis::chunked::CHUNK_BYTES;
 use nokv_core::formats::redis::packed::is_packed;
+use nokv_core::formats::redis::value::StoredValue;
 use nokv_vfs_mem::MemFs;
 
 use super::stale_rows::{optimized, rows};
@@ -37,6 +38,7 @@ impl Pair {
     fn step(&mut self, write: &str, read: &str) {
         self.run(write);
         self.run(read);
+        self.crashing.check_data();
         self.fs = self.fs.kill_clone();
         self.crashing = Bench::on(keyspace(&self.fs));
         self.run("SELECT 1");
@@ -140,7 +142,10 @@ fn a_string_at_its_limit_and_at_the_ends_of_chunks() {
             pair.step(write, "GET k");
             let stored = pair.stored();
             assert_eq!(
-                head_of(stored.kind, &stored.value).is_some(),
+                matches!(
+                    StoredValue::decode(stored.kind, &stored.value),
+                    Ok(StoredValue::ChunkedString { .. })
+                ),
                 is_optimized && step >= 2,
                 "step {step}"
             );

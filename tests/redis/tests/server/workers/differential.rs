@@ -93,6 +93,9 @@ fn compare(seed: u64, steps: usize) {
     });
     assert_eq!(got, expected, "seed {seed}");
     cold.assert_equals_replica(&replica);
+    for server in [cold, warm, &replica] {
+        assert_eq!(nokv_redis::store::embedded::faults(&server.db).expect("a check"), [""; 0], "seed {seed}");
+    }
 }
 
 #[test]

@@ -156,8 +156,29 @@ impl Backend for Clusters {
         Ok(store)
     }
 
+    #[cfg(feature = "redis")]
+    fn check(&self, addresses: &Path, _: &Progress) -> Result<CheckReport> {
+        let store = self.open(addresses, Access::Read)?;
+        // Reports an unavailable cluster with the usual advice.
+        store.mark()?;
+        let mut report =
+            CheckReport { damage: Vec::new(), summary: serde_json::json!({}), notes: Vec::new() };
+        crate::store::db::redis_data::add_check(&mut report, |report| {
+            nokv_redis_cluster::rows::check(&store.client, report).map(Some)
+        })
+        .map_err(|error| {
+            Failure::new(error.to_string(), store.addresses.clone(), "see nokv cluster status")
+        })?;
+        Ok(report)
+    }
+
+    #[cfg(not(feature = "redis"))]
     fn check(&self, dir: &Path, _: &Progress) -> Result<CheckReport> {
         Self::unsupported(dir)
+    }
+
+    fn advice_on_damage(&self) -> &'static str {
+        "delete the named keys with DEL, and write them again or restore a backup"
     }
 
     fn repair(&self, dir: &Path, _: bool, _: &Progress) -> Result<RepairReport> {

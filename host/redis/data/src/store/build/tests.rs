@@ -203,5 +203,6 @@ fn any_moment_of_a_crash_leaves_all_or_nothing() {
         assert!(whole.iter().all(|count| *count == MEMBERS), "{whole:?}");
         let all = whole.len() * MEMBERS as usize;
         assert_eq!(stored(&mut keys), (all, all, 0));
+        assert_eq!(crate::store::check::faults_of(&**keys.txn().backend(), 0).expect("a check"), [""; 0]);
     }
 }

@@ -6,7 +6,8 @@ use std::sync::{Arc, Weak};
 
 use nokv_core::Error;
 use nokv_core::formats::redis::counters::Totals;
-use nokv_core::formats::redis::{self, Kind, SPACES};
+use nokv_core::formats::redis::value::has_head;
+use nokv_core::formats::redis::{self, SPACES};
 
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Backend, Cursor, Table};
@@ -77,7 +78,7 @@ impl Recount {
         for (space, (sum, mut cursor)) in totals.iter_mut().zip(self.keys).enumerate() {
             while cursor.advance()? {
                 let measure = cursor.measure()?;
-                if Kind::from_byte(measure.kind).is_none_or(Kind::is_single) {
+                if !has_head(measure.kind) {
                     sum.bytes += (sizes::of_key(cursor.key()) + measure.len) as i64;
                 } else {
                     let head = cursor.entry()?;

@@ -1,6 +1,7 @@
 //! The mapping from tables to column families and key prefixes.
 
 use nokv_core::formats::batch::Op;
+use nokv_core::formats::redis::families::NAMES;
 use nokv_core::formats::{CfId, KeyRef, Kind, Version, redis};
 use nokv_core::write::WriteBatch;
 use nokv_core::{MemIndex, Result, Vfs};
@@ -26,18 +27,29 @@ pub(super) struct TableLocation {
     pub(super) prefix: Option<u8>,
 }
 
+/// Stands for a family that does not exist. No family has this id.
+const MISSING: CfId = CfId(u32::MAX);
+
 impl ColumnFamilies {
+    /// Looks up the column families, and creates none.
+    pub(super) fn existing<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Self {
+        Self::from(NAMES.map(|name| db.cf(name).unwrap_or(MISSING)))
+    }
+
+    const fn from([keys, elements, scores, expiries, system]: [CfId; 5]) -> Self {
+        Self { keys, elements, scores, expiries, system }
+    }
+
+    pub(super) fn has(&self, table: Table) -> bool {
+        self.of(table).cf != MISSING
+    }
+
     /// Looks up the column families, and creates those that are missing.
     pub(super) fn open<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Self> {
-        let family = |name: &str| db.cf(name).map_or_else(|| db.create_cf(name), Ok);
-        let [keys, elements, scores, expiries, system] = [
-            family(redis::FAMILY_KEYS)?,
-            family(redis::FAMILY_ELEMENTS)?,
-            family(redis::FAMILY_SCORES)?,
-            family(redis::FAMILY_EXPIRIES)?,
-            family(redis::FAMILY_SYSTEM)?,
-        ];
-        Ok(Self { keys, elements, scores, expiries, system })
+        for name in NAMES.iter().filter(|name| db.cf(name).is_none()) {
+            db.create_cf(name)?;
+        }
+        Ok(Self::existing(db))
     }
 
     pub(super) const fn of(&self, table: Table) -> TableLocation {

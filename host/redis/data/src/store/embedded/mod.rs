@@ -25,14 +25,18 @@ use nokv_db::stats::{MemorySnapshot, RedisMetrics};
 use nokv_db::{Db, IterOptions, Snapshot, WriteOptions};
 
 mod cursor;
+mod inspect;
 mod layout;
 mod ledger;
+mod repair;
 #[cfg(test)]
 mod tests;
 
 use cursor::Walk;
 use layout::{ColumnFamilies, TableLocation};
 use ledger::Ledger;
+#[doc(hidden)]
+pub use {inspect::check, inspect::faults, repair::repair};
 
 /// A write batch buffer larger than this is not kept for reuse.
 const KEPT_BYTES_MAX: usize = 64 << 10;
@@ -73,13 +77,33 @@ pub fn on_files(db: Db) -> Result<Arc<dyn Backend>> {
 }
 
 impl<V: Vfs, I: MemIndex> Embedded<V, I> {
-    /// Wraps `db` and creates any missing column families.
+    /// Wraps `db` and creates any missing column families. After a repair of the engine, it first deletes and logs the
+    /// keys that have lost rows.
     ///
     /// # Errors
-    /// A column family could not be created.
+    /// A column family could not be created. [`Error::Corrupt`] if there is Redis data without its system family.
     pub fn new(db: Db<V, I>) -> Result<Self> {
+        if db.engine().repair_losses()?.is_some() {
+            if db.options().read_only {
+                return Err(Error::corrupt(
+                    db.engine().dir(),
+                    0,
+                    "the repair of the Redis data has not finished",
+                ));
+            }
+            repair(&db, &mut |finding| {
+                tracing::warn!(%finding, action = finding.repair().0, "finishing the repair of the Redis data");
+                Ok(())
+            })?;
+        } else if inspect::lacks_system_family(&db)? {
+            return Err(Error::corrupt(db.engine().dir(), 0, inspect::NO_SYSTEM_FAMILY));
+        }
         let places = ColumnFamilies::open(&db)?;
-        Ok(Self { db, places, ledger: Arc::default(), batch: Mutex::default(), reads: Reads::Blocking })
+        Ok(Self::over(db, places))
+    }
+
+    fn over(db: Db<V, I>, places: ColumnFamilies) -> Self {
+        Self { db, places, ledger: Arc::default(), batch: Mutex::default(), reads: Reads::Blocking }
     }
 
     /// Another backend over the same database.

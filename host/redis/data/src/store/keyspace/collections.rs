@@ -8,7 +8,7 @@ use nokv_core::{Error, Result};
 
 use super::held::collection_end;
 use super::order::has_order_row;
-use super::{Collection, Elements, Found, Keyspace, state_of, weight_of_head};
+use super::{Collection, Elements, Found, Keyspace, state_of};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{CommitError, Table, Unchanged};
 use crate::store::build::record_name;
@@ -110,7 +110,7 @@ impl Keyspace {
         self.effects.stream.writes += 1;
         let Collection { db, key, kind, expires_at, exists, space, elements, .. } = collection;
         let head = collection.stored_head();
-        let weight = weight_of_head(&head);
+        let weight = head.weight();
         let before = elements.weight.replace(weight);
         let first = field_expiry::first(&head);
         self.count_volatile_hash(*space, elements.first_expiry.get(), first);

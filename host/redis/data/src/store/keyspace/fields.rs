@@ -151,7 +151,11 @@ impl Keyspace {
         let Some((first, fields)) = of.head.ends.filter(|_| is_stale) else { return Ok(()) };
         let mut cursor = self.fields_by_time(of, 0..=u64::MAX)?;
         if !cursor.advance()? {
-            return Err(Fail::of("ERR storage: a hash has fewer field expiries than its head says"));
+            // An error would fail every write to the key, including `DEL`, and stop active expiry at it.
+            tracing::warn!(key = %of.key.escape_ascii(), "a hash has lost field expiries: run nokv check");
+            of.head.ends = None;
+            self.set_resume(of, None);
+            return Ok(());
         }
         let (time, field) = split_by_time(part_of(cursor.key()))?;
         of.head.ends = Some((time, fields));

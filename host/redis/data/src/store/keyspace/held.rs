@@ -5,6 +5,7 @@ use std::cell::{Cell, RefCell};
 use nokv_core::formats::Malformed;
 use nokv_core::formats::redis::packed::Packed;
 use nokv_core::formats::redis::stream::State;
+use nokv_core::formats::redis::value::StoredValue;
 use nokv_core::formats::redis::{self, Head, Kind, chunked};
 use nokv_core::read::point::Value;
 
@@ -39,10 +40,10 @@ impl Found {
     /// The length of a string or document, also if it is unread or chunked.
     #[doc(hidden)]
     pub fn value_len(&self) -> Option<u64> {
-        match chunked::head_of(self.kind as u8, &self.value) {
-            Some(head) => head.bytes,
-            None if self.is_unread() => Some(self.weight),
-            None => self.kind.is_single().then_some(self.value.len() as u64),
+        match StoredValue::collection(self.kind as u8, &self.value) {
+            Some(StoredValue::ChunkedString { len, .. }) => len,
+            _ if self.is_unread() => Some(self.weight),
+            _ => self.kind.is_single().then_some(self.value.len() as u64),
         }
     }
 }
@@ -124,11 +125,6 @@ impl Elements {
             old_rows: RefCell::new(Vec::new()),
         }
     }
-}
-
-/// The accounted size of a collection, excluding its key.
-pub(in crate::store) const fn weight_of_head(head: &Head) -> u64 {
-    head.weight()
 }
 
 /// Returns whether the collection may have rows in [`Table::Scores`].

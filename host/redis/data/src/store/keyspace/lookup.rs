@@ -1,9 +1,10 @@
 //! Key lookups, which hide expired keys and decode the stored entry.
 
 use nokv_core::Error;
-use nokv_core::formats::redis::{Head, Kind, NAME_BYTES_MAX};
+use nokv_core::formats::redis::value::StoredValue;
+use nokv_core::formats::redis::{Kind, NAME_BYTES_MAX};
 
-use super::{Found, Keyspace, Slot, weight_of_head};
+use super::{Found, Keyspace, Slot};
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Stored, Table};
 
@@ -128,7 +129,7 @@ fn found_with_len((stored, len): (Stored, u64)) -> Answer<Found> {
     let weight = match kind {
         kind if kind.is_single() => len,
         // A corrupt head is reported later, when it is used.
-        _ => Head::decode(&stored.value).map_or(0, |head| weight_of_head(&head)),
+        _ => StoredValue::collection(stored.kind, &stored.value).map_or(0, |value| value.weight()),
     };
     Ok(Found { kind, expires_at: stored.expires_at, value: stored.value, weight })
 }

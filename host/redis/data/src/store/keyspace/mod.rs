@@ -53,7 +53,7 @@ mod strings;
 mod transaction;
 
 pub use held::{Collection, Found, Slot, part_of};
-pub(in crate::store) use held::{Elements, has_scores, state_of, weight_of_head};
+pub(in crate::store) use held::{Elements, has_scores, state_of};
 #[doc(hidden)]
 pub use order::in_redis_order;
 #[doc(hidden)]

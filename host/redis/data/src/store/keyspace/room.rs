@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 
+use nokv_core::formats::redis::value::StoredValue;
 use nokv_core::formats::redis::{self, Kind, SPACES};
 use nokv_core::read::point::Value;
 
@@ -103,7 +104,8 @@ impl Keyspace {
             (Value::owned(Vec::new()), measure.len)
         } else {
             let Some(stored) = self.txn.get(table, key)? else { return Ok(None) };
-            let weight = redis::Head::decode(&stored.value).map_or(0, |head| super::weight_of_head(&head));
+            let weight =
+                StoredValue::collection(stored.kind, &stored.value).map_or(0, |value| value.weight());
             (stored.value, weight)
         };
         Ok(Some(Found { kind, expires_at: measure.expires_at, value, weight }))

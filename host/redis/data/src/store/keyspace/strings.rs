@@ -12,7 +12,6 @@ use nokv_core::formats::redis::{Head, Kind};
 use nokv_core::read::point::Value;
 
 use super::{Collection, Found, Keyspace, Slot, found, part_of};
-use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
 use crate::store::backend::{Cursor, Table};
 
@@ -22,12 +21,11 @@ const WHOLE_BYTES_MAX: usize = 2 * CHUNK_BYTES;
 const CORRUPT: Fail = Fail::of("ERR storage: a string has an invalid length or chunk");
 
 fn is_chunked(found: &Found) -> bool {
-    chunked::head_of(found.kind as u8, &found.value).is_some()
+    found.kind == chunked::KIND && found.visible_kind() == Kind::String
 }
 
 fn length_of(head: &Head) -> Answer<usize> {
-    let len = head.bytes.and_then(|bytes| usize::try_from(bytes).ok());
-    len.filter(|len| *len <= STRING_BYTES_MAX).ok_or(CORRUPT)
+    chunked::checked_len(head.bytes).map_err(|_| CORRUPT)
 }
 
 /// Copies the bytes that two pieces of a string share, given the offsets at which they start.

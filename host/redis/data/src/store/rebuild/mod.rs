@@ -22,7 +22,7 @@ use nokv_core::{Error, Result};
 use super::backend::{CommitError, Table};
 use super::build::Build;
 use super::changes::{Changes, Put};
-use super::keyspace::{Collection, Elements, Keyspace, has_scores, part_of, state_of, weight_of_head};
+use super::keyspace::{Collection, Elements, Keyspace, has_scores, part_of, state_of};
 
 mod layouts;
 
@@ -66,7 +66,7 @@ impl Changed {
     fn is_small(&self) -> bool {
         self.kind != Kind::Bloom
             && self.head.count <= MOVED_ELEMENTS_MAX
-            && weight_of_head(&self.head) <= MOVED_BYTES_MAX
+            && self.head.weight() <= MOVED_BYTES_MAX
             && (self.head.longest as usize) < redis::NAME_BYTES_MAX / 2
     }
 }

@@ -8,11 +8,17 @@
 
 use nokv_client::space::{cluster_key, default_key, front};
 use nokv_client::{Bytes, Span, Value};
-use nokv_db::core::formats::redis::{self, Head, Kind};
+use nokv_db::core::formats::redis;
+use nokv_db::core::formats::redis::value::{StoredValue, has_head};
 use nokv_db::{CfId, Error, Result};
 pub use nokv_proto::attached::HOMED_KIND;
 use nokv_proto::attached::{self, HOME_BYTES_MAX};
 pub use nokv_redis::store::field_expiry;
+
+mod check;
+
+#[doc(hidden)]
+pub use check::{check, faults};
 
 /// The bit in a collection's number that marks its rows as co-located. The numbers are timestamps, which reach this bit
 /// in 500 years.
@@ -22,17 +28,21 @@ pub const COLOCATED: u64 = 1 << 62;
 /// cannot read them.
 #[doc(hidden)]
 pub fn is_optimized(key: &[u8], meta: u32, value: &[u8]) -> bool {
-    attached::without_home(key, meta as u8, value).is_some_and(|(kind, head)| {
-        let is_packed = redis::packed::is_packed(head)
-            && Kind::from_byte(kind).is_some_and(|kind| !kind.is_single())
-            && Head::decode(head).is_ok();
-        is_packed || redis::chunked::head_of(kind, head).is_some()
-    })
+    matches!(
+        collection_of(key, meta as u8, value),
+        Some(StoredValue::Packed { .. } | StoredValue::ChunkedString { .. })
+    )
+}
+
+/// Decodes a row of a cluster if it is the head of a Redis key.
+#[doc(hidden)]
+pub fn collection_of<'v>(key: &[u8], meta: u8, value: &'v [u8]) -> Option<StoredValue<'v>> {
+    attached::without_home(key, meta, value).and_then(|(kind, head)| StoredValue::collection(kind, head))
 }
 
 /// If `value` is the header of a co-located collection, returns its kind byte without the [`HOMED_KIND`] bits.
 pub fn homed_kind(value: &Value) -> Option<u8> {
-    Kind::from_byte(value.meta as u8 ^ HOMED_KIND).filter(|kind| !kind.is_single()).map(|kind| kind as u8)
+    Some(value.meta as u8 ^ HOMED_KIND).filter(|kind| has_head(*kind))
 }
 
 /// Returns the cluster key of a Redis key in the Redis space `space`.
@@ -70,8 +80,7 @@ impl<'a> CollectionRef<'a> {
     /// Returns the number of the collection that a decoded value refers to, if that collection is co-located.
     pub fn number(self, kind: u8, value: &[u8]) -> Option<u64> {
         let number = match self {
-            Self::Head(_) if Kind::from_byte(kind)?.is_single() => return None,
-            Self::Head(_) => Head::decode(value).ok()?.collection,
+            Self::Head(_) => StoredValue::collection(kind, value)?.rows()?.collection,
             Self::Expiry(_) => redis::split_expiry_value(value).ok()?.1,
             Self::Build(name) => redis::split_building(name, value).ok()?.1,
         };
@@ -122,12 +131,11 @@ pub fn elements_of<'a>(space: u8, name: &'a [u8], value: &'a Value) -> Result<Op
         });
         return Ok(Some(Elements { number, home: Some(home), spans }));
     }
-    let has_rows = Kind::from_byte(value.meta as u8).is_some_and(|kind| !kind.is_single())
-        && !redis::packed::is_packed(&value.value);
-    Ok(Head::decode(&value.value).ok().filter(|_| has_rows).map(|head| {
-        let prefix = redis::collection_prefix(space, head.collection);
+    let rows = StoredValue::collection(value.meta as u8, &value.value).and_then(|value| value.rows());
+    Ok(rows.map(|rows| {
+        let prefix = redis::collection_prefix(space, rows.collection);
         let spans = [front::ELEMENTS, front::SCORES].map(|table| table.span(&prefix, b"", None));
-        Elements { number: head.collection, home: None, spans }
+        Elements { number: rows.collection, home: None, spans }
     }))
 }
 
