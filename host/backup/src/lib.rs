@@ -30,6 +30,7 @@ mod separate;
 mod shift_expiry;
 mod tables;
 mod take;
+mod users;
 
 pub use archive::Period;
 pub use export::{export, export_at};

@@ -3,10 +3,10 @@
 //! | step | state after an interruption following this step |
 //! |---|---|
 //! | a. verify all files of the backup, and that the cluster version allows its data | the cluster is unchanged |
-//! | b. if the cluster is empty, write a marker that names the backup | the cluster refuses backups and any other restore |
-//! | c. write the keys in batches | as after b; the next run writes all keys again |
+//! | b. if the cluster is empty, write a marker that names the backup, and the [users](super::users) | the cluster refuses backups and any other restore |
+//! | c. announce the users to running gateways; write the keys in batches | as after b; the next run writes all keys again |
 //! | d. for a point in time, write the stored changes in commit order | as after b; the next run repeats c and d |
-//! | e. delete the marker | the restore is complete |
+//! | e. delete the marker, and announce the other shared state | the restore is complete |
 //!
 //! The marker fences earlier runs. Each run rewrites it, and its version is the id of the run. Each write of steps c
 //! to e is a transaction that checks this version. A write that arrives after a later run has finished conflicts with
@@ -28,6 +28,7 @@ use super::families::is_server_metadata;
 use super::manifest::FORMAT_COLOCATED;
 use super::shift_expiry::shift_expiry;
 use super::tables::Content;
+use super::users::{Users, guard, is_restored_first};
 use super::{BATCH_BYTES, Backup, BackupError, Backups, Progress, Result, scan};
 
 /// The per-row overhead that is added to key and value when a batch is sized.
@@ -60,7 +61,7 @@ pub(super) fn check_not_restoring(client: &Client<impl BlockingNet>, at: u64) ->
 /// Writes the restore marker (step b) in a transaction, so that only one of two competing restores starts. Returns the
 /// run id and the offset to apply to expiries. The marker stores that offset, because a later run must write the same
 /// keys even if the cluster's clock offset has changed.
-fn claim(client: &Client<impl BlockingNet>, point: &Point) -> Result<(u64, ClockOffset)> {
+fn claim(client: &Client<impl BlockingNet>, point: &Point, mut users: Users) -> Result<(u64, ClockOffset)> {
     let Backup { number, timestamp, .. } = point.backup;
     let name = match point.at {
         at if at == timestamp => format!("backup {number} (timestamp {timestamp})"),
@@ -70,13 +71,17 @@ fn claim(client: &Client<impl BlockingNet>, point: &Point) -> Result<(u64, Clock
     let mut shift_ms = point.offset.0.saturating_sub(client.cluster().clock_offset().0);
     match client.wait(txn.get(RESTORE_MARK))? {
         Some(mark) => shift_ms = shift_in(&mark.value, &name).ok_or_else(|| unfinished(&mark.value))?,
-        None => scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
-            if !is_server_metadata(&pair.key) {
-                return Err(BackupError::HasData(describe(&pair.key)));
-            }
-            txn.delete(pair.key);
-            Ok(())
-        })?,
+        None => {
+            scan(client, txn.start(), Span { keys_only: true, ..Span::default() }, |pair| {
+                if is_server_metadata(&pair.key) {
+                    txn.delete(pair.key);
+                } else if !users.keep(&pair.key) {
+                    return Err(BackupError::HasData(describe(&pair.key)));
+                }
+                Ok(())
+            })?;
+            users.write(&mut txn)?;
+        }
     }
     let mark = if shift_ms == 0 { name } else { format!("{name}{SHIFT}{shift_ms}") };
     txn.put(RESTORE_MARK, Bytes::from(mark));
@@ -118,6 +123,19 @@ fn write(client: &Client<impl BlockingNet>, run: u64, batches: Vec<Vec<Mutation>
     let written =
         client.wait(try_join_all(batches.into_iter().map(|batch| write_batch(client, run, batch))))?;
     if written.contains(&false) { Err(BackupError::TakenOver) } else { Ok(()) }
+}
+
+/// Makes running gateways load the shared state as of `version`, before they run another command.
+fn announce(client: &Client<impl BlockingNet>, version: u64) -> Result<()> {
+    /// Below cluster version 5, gateways poll the shared state once a second.
+    const POLL_WAIT_MS: u64 = 2500;
+    let cluster = client.cluster();
+    Ok(client.wait(async {
+        if !cluster.announce(version).await? {
+            cluster.net().sleep(POLL_WAIT_MS).await;
+        }
+        Ok(())
+    })?)
 }
 
 fn next_batch<V: Vfs>(content: &mut Content<'_, V>, shift: ClockOffset) -> Result<Vec<Mutation>> {
@@ -205,9 +223,12 @@ impl<V: Vfs> Backups<V> {
         written: Progress<'_>,
     ) -> Result<u64> {
         let (backup, mut changes) = (&point.backup, 0);
-        let mut version = self.verify_content(backup, verified)?;
+        let mut users = Users::default();
+        let mut version = self.verify_rows(backup, verified, |key, value| users.note(key, value))?;
         let has_colocated_changes = self.replay(point, |change| {
             version = version.max(required_version(&change.key, change.meta, &change.value));
+            let Change { value, deleted, .. } = change;
+            users.note(&change.key, &Value { value, deleted, ..Value::default() });
             changes += 1;
             verified(backup.keys + changes);
             Ok(())
@@ -218,12 +239,15 @@ impl<V: Vfs> Backups<V> {
         if backup.format >= FORMAT_COLOCATED || has_colocated_changes {
             client.wait(client.cluster().allow_attached()).map_err(with_version_cap)?;
         }
-        let (run, shift) = claim(client, point)?;
+        let (run, shift) = claim(client, point, users)?;
+        // ORDER: no data before the gateways know the users.
+        announce(client, run)?;
         let (mut content, mut rows) = (self.content(backup)?, 0);
         while rows < backup.keys {
-            let batches =
+            let mut batches =
                 (0..BATCHES).map(|_| next_batch(&mut content, shift)).collect::<Result<Vec<_>>>()?;
             rows += batches.iter().map(|batch| batch.len() as u64).sum::<u64>();
+            batches.iter_mut().for_each(|batch| batch.retain(|row| !is_restored_first(&row.key)));
             write(client, run, batches)?;
             written(rows);
         }
@@ -232,7 +256,7 @@ impl<V: Vfs> Backups<V> {
         self.replay(point, |Change { key, deleted, value, meta, expires_at, .. }| {
             rows += 1;
             // The feed has the marker if the source was restored while it was followed.
-            if key != RESTORE_MARK {
+            if key != RESTORE_MARK && !is_restored_first(&key) {
                 let mutation =
                     mutation_of(key, Value { deleted, value, meta, expires_at, version: 0 }, shift);
                 bytes += bytes_of(&mutation);
@@ -247,7 +271,8 @@ impl<V: Vfs> Backups<V> {
         })?;
         write(client, run, batches_of(newest))?;
         // ORDER: delete the marker only after every batch has been acknowledged.
-        write(client, run, vec![vec![delete(RESTORE_MARK)]])?;
+        write(client, run, vec![vec![delete(RESTORE_MARK), guard()?]])?;
+        announce(client, client.wait(client.cluster().timestamps(1))?)?;
         Ok(changes)
     }
 }

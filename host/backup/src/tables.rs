@@ -215,9 +215,20 @@ impl<V: Vfs> Backups<V> {
 
     /// Reads and verifies all rows of a backup. Returns the cluster version that they need.
     pub(super) fn verify_content(&self, backup: &Backup, progress: Progress<'_>) -> Result<u32> {
+        self.verify_rows(backup, progress, |_, _| {})
+    }
+
+    /// Like [`Backups::verify_content`], and shows each row to `each`.
+    pub(super) fn verify_rows(
+        &self,
+        backup: &Backup,
+        progress: Progress<'_>,
+        mut each: impl FnMut(&Bytes, &Value),
+    ) -> Result<u32> {
         let (mut content, mut version) = (self.content(backup)?, 0_u32);
         while let Some((key, value)) = content.next()? {
             version = version.max(required_version(&key, value.meta, &value.value));
+            each(&key, &value);
             progress(content.keys);
         }
         Ok(version)

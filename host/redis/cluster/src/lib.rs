@@ -64,5 +64,6 @@ pub use gateway::Gateway;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admission::{check_row, required_version};
+    pub use crate::frontend::SharedRow;
     pub use crate::services::{Router, Target};
 }

@@ -33,6 +33,8 @@ pub struct Acl {
     pub all_channels: bool,
     /// The names of the users that the configuration or `aclfile` defines explicitly.
     declared: Vec<String>,
+    /// The last `requirepass` that `ACL SETUSER` has replaced.
+    pub(crate) outdated_password: Option<String>,
 }
 
 /// An entry of `ACL LOG`.
@@ -92,7 +94,14 @@ impl Acl {
 
     fn empty(all_channels: bool) -> Self {
         let users = [(DEFAULT.to_owned(), Rc::new(User::everything(DEFAULT)))].into();
-        Self { users, log: Default::default(), next_refusal: 0, all_channels, declared: Vec::new() }
+        Self {
+            users,
+            log: Default::default(),
+            next_refusal: 0,
+            all_channels,
+            declared: Vec::new(),
+            outdated_password: None,
+        }
     }
 
     fn is_declared(&self, name: &str) -> bool {

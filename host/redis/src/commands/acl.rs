@@ -3,7 +3,7 @@
 use super::args::{integer, is};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
 use crate::acl::categories::{Categories, NAMES};
-use crate::acl::user::hex;
+use crate::acl::user::{hash, hex};
 use crate::acl::{DEFAULT, Denied, Selector};
 use crate::server::remote::Change;
 
@@ -230,14 +230,18 @@ fn get(call: &mut Call<'_>) -> Answer<Reply> {
     let [commands, keys, channels] = rights(&user.root);
     let selectors = user.selectors.iter().map(|selector| Reply::Map(rights(selector).into()));
     let passwords = user.passwords.iter().map(|hash| Reply::bulk(hex(hash))).collect();
-    Ok(Reply::Map(vec![
+    let mut fields = vec![
         (Reply::Text("flags"), Reply::Set(user.flags().into_iter().map(Reply::Text).collect())),
         (Reply::Text("passwords"), Reply::Array(passwords)),
         commands,
         keys,
         channels,
         (Reply::Text("selectors"), Reply::Array(selectors.collect())),
-    ]))
+    ];
+    fields.extend(
+        call.state.routed().map(|remote| (Reply::Text("owner"), Reply::Text(remote.owner_of(&user.name)))),
+    );
+    Ok(Reply::Map(fields))
 }
 
 /// The `commands`, `keys` and `channels` fields of a selector, for `ACL GETUSER`.
@@ -282,7 +286,9 @@ fn load(call: &mut Call<'_>) -> Answer<Reply> {
 fn save(call: &mut Call<'_>) -> Answer<Reply> {
     let file = acl_file(call)?;
     if call.state.is_routed() {
-        call.change_remote(Change::SaveUsers)?;
+        call.change_remote(Change::Begin)?;
+        let users: Vec<_> = call.state.acl.all().cloned().collect();
+        call.change_remote(Change::SaveUsers(&users))?;
     }
     call.state.acl.save(&file).map_err(|error| {
         tracing::warn!(file = %file.display(), %error, "the users were not saved");
@@ -334,8 +340,13 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let user = call.state.acl.set(name, &call.args[3..]).map_err(Fail::text)?;
     if name == DEFAULT {
-        // Otherwise `CONFIG GET` would show an outdated password.
-        call.state.config.password = None;
+        // `CONFIG GET` must not show an outdated password.
+        let outdated = call
+            .state
+            .config
+            .password
+            .take_if(|password| !user.passwords.contains(&hash(password.as_bytes())));
+        call.state.acl.outdated_password = outdated.or(call.state.acl.outdated_password.take());
     }
     call.state.replace_user(call.client, name, Some(&user));
     Ok(Reply::Ok)

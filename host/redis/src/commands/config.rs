@@ -57,6 +57,7 @@ pub const COMMANDS: &[Command] = &[Command {
         Command {
             name: "rewrite",
             arity: 2,
+            flags: ADMIN.and(Flags::CHANGES_SHARED),
             handler: rewrite,
             since: "2.8.0",
             summary: "Persists the effective configuration to file.",
@@ -248,11 +249,21 @@ fn reset_statistics(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
-    let (config, users) = &call
+    if call.state.is_routed() {
+        call.change_remote(Change::Begin)?;
+    }
+    let (mut config, mut users) = call
         .state
         .routed()
         .and_then(|remote| remote.own_configuration(call.state))
         .unwrap_or_else(|| (call.state.config.clone(), call.state.acl.all().cloned().collect()));
+    if config.acl_file.is_some() {
+        users.clear();
+        // Only `ACL SAVE` stores the default user. Until then, no restart may find it without a password.
+        if config.password.is_none() && call.state.acl.at_start().is_none() {
+            config.password.clone_from(&call.state.acl.outdated_password);
+        }
+    }
     let Some(file) = &config.file else {
         return Err(Fail::of("ERR The server is running without a config file"));
     };
@@ -266,9 +277,11 @@ fn rewrite(call: &mut Call<'_>) -> Answer<Reply> {
             "ERR Rewriting config file: users are defined in an included file, which is not rewritten: use aclfile",
         ));
     }
-    let users = users.iter().filter(|_| config.acl_file.is_none());
-    let users: Vec<_> = users.map(|user| user.words()).collect();
-    conf_file::replace(file, &conf_file::rewritten(&text, config, &users)).map_err(fail)?;
+    let lines: Vec<_> = users.iter().map(|user| user.words()).collect();
+    conf_file::replace(file, &conf_file::rewritten(&text, &config, &lines)).map_err(fail)?;
+    if call.state.is_routed() {
+        call.change_remote(Change::SaveUsers(&users))?;
+    }
     Ok(Reply::Ok)
 }
 

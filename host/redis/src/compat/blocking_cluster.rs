@@ -148,6 +148,10 @@ impl Remote for BlockingCluster {
         None
     }
 
+    fn owner_of(&self, _: &str) -> &'static str {
+        "files"
+    }
+
     fn statistics(&self) -> Statistics {
         Statistics::default()
     }

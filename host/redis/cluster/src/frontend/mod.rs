@@ -43,6 +43,7 @@ use tokio::sync::Semaphore;
 
 use self::inbound::follower::Follower;
 use self::inbound::role;
+pub use self::shared::SharedRow;
 use crate::messages::BusEvent;
 use crate::services::Router;
 
@@ -213,7 +214,7 @@ impl Remote for Frontend {
             Change::PutUser(user) => shared.store_user(call, user),
             Change::DeleteUser(name) => shared.delete_user(call, name),
             Change::LoadUsers(file, invalid) => shared.load_users(call, file)?.map_err(invalid)?,
-            Change::SaveUsers => shared.adopt_saved_users(call)?,
+            Change::SaveUsers(users) => shared.save_users(call, users),
             Change::Setting(setting) => shared.store_setting(call, setting),
             Change::Password(user, old) => shared.store_password(call, user, old),
             Change::PutScript(text) => shared::store_script(call, text),
@@ -291,6 +292,10 @@ impl Remote for Frontend {
 
     fn own_configuration(&self, state: &State) -> Option<(Config, Vec<Rc<User>>)> {
         Some(self.shared.borrow().own_configuration(state))
+    }
+
+    fn owner_of(&self, user: &str) -> &'static str {
+        self.shared.borrow().owner_of(user)
     }
 
     fn statistics(&self) -> Statistics {

@@ -369,6 +369,7 @@ impl Frontend {
 fn changes_shared_state(entry: &Entry, args: &[&[u8]]) -> bool {
     entry.command.flags.has(Flags::CHANGES_SHARED)
         && (entry.parent.is_none_or(|parent| parent.name != "config")
+            || entry.command.name == "rewrite"
             || nokv_redis::commands::config::sets_shared_setting(args))
 }
 

@@ -111,6 +111,9 @@ pub trait Remote {
     /// What `CONFIG REWRITE` writes, if that is not the server's current configuration.
     fn own_configuration(&self, state: &State) -> Option<(Config, Vec<Rc<User>>)>;
 
+    /// Whether the servers' files or the store own an existing user.
+    fn owner_of(&self, user: &str) -> &'static str;
+
     /// The last known statistics.
     fn statistics(&self) -> Statistics;
 
@@ -148,7 +151,8 @@ pub enum Change<'c> {
     DeleteUser(&'c str),
     /// `ACL LOAD`. The function builds the error reply for an invalid file.
     LoadUsers(&'c Path, fn(String) -> crate::fail::Fail),
-    SaveUsers,
+    /// These users are about to be written to a file of this server.
+    SaveUsers(&'c [Rc<User>]),
     /// Stores this setting's current value, from the server's configuration, in the cluster.
     Setting(&'c Setting),
     /// `CONFIG SET requirepass`: the new default user, and the old password.

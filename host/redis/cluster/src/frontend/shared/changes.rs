@@ -16,6 +16,7 @@ use nokv_redis::server::state::State;
 use nokv_redis::settings::Setting;
 use nokv_redis::store::backend::{Table, Unchanged};
 
+use super::owners::ALWAYS;
 use super::rows::{self, Rows};
 use super::{GUARD, SharedState};
 
@@ -52,14 +53,26 @@ impl SharedState {
         }
     }
 
-    /// What `CONFIG REWRITE` writes on a gateway: users and shared settings stay as its own configuration had them.
+    /// What `CONFIG REWRITE` writes on a gateway: the users that its files own, and its own values of shared settings.
     /// Copies of the cluster's values would override later changes.
     pub(crate) fn own_configuration(&self, state: &State) -> (Config, Vec<Rc<User>>) {
         let own = &self.own;
-        let mut config = Config { password: own.config.password.clone(), ..state.config.clone() };
+        // Beside an `aclfile`, the line of the password is the definition that the cluster's row replaces.
+        let current = state.config.password.as_ref().filter(|_| own.config.acl_file.is_none());
+        let password = own.config.password.as_ref().map(|password| current.unwrap_or(password).clone());
+        let mut config = Config { password, ..state.config.clone() };
         own.configure(&Rows::new(), &mut config);
         config.replicated.master.clone_from(&own.config.replicated.master);
-        (config, own.users.clone())
+        (config, own.users.iter().filter_map(|user| state.acl.get(&user.name).cloned()).collect())
+    }
+
+    /// What `ACL GETUSER` shows as the owner of a user.
+    pub(crate) fn owner_of(&self, name: &str) -> &'static str {
+        if self.own.belongs_to_files(self.staged.as_ref().unwrap_or(&self.rows), name) {
+            "files"
+        } else {
+            "cluster"
+        }
     }
 
     /// Before a change: shows the users and settings of the transaction's snapshot, and makes the transaction conflict
@@ -92,38 +105,71 @@ impl SharedState {
         }
     }
 
-    /// Stores a user or a setting, which replaces the gateway's own definition.
-    fn store_definition(&mut self, call: &mut Call<'_>, key: Vec<u8>, value: Option<Vec<u8>>) {
-        if let Some(own) = self.own.rows.get(&key) {
-            let adopted = rows::adopted_key(&key, own);
-            self.store_row(call, adopted, Some(Vec::new()));
-        }
-        self.store_row(call, key, value);
-    }
-
     /// Creates or replaces a user.
     pub(crate) fn store_user(&mut self, call: &mut Call<'_>, user: User) {
-        if call.state.acl.get(&user.name).is_none() {
-            let created = call.keys.txn().since().to_be_bytes().to_vec();
-            self.store_row(call, rows::created_key(&user.name), Some(created));
-        }
-        if user.name == DEFAULT && !rows::is_open(&user) {
-            self.store_row(call, rows::PROTECTED.to_vec(), Some(rows::encode_user(&user)));
-        }
-        self.store_definition(call, rows::user_key(&user.name), Some(rows::encode_user(&user)));
-        call.state.acl.insert(user);
+        self.change_user(call, &user.name.clone(), Some(user), false);
     }
 
     pub(crate) fn delete_user(&mut self, call: &mut Call<'_>, name: &str) {
-        self.store_row(call, rows::created_key(name), None);
-        self.store_definition(call, rows::user_key(name), None);
-        call.state.acl.remove(name);
+        self.change_user(call, name, None, false);
     }
 
-    /// Stores the value that a shared setting has in the server's configuration.
+    /// Stores or deletes a user. `is_in_file`: a file has exactly this definition now, and owns the user.
+    fn change_user(&mut self, call: &mut Call<'_>, name: &str, new: Option<User>, is_in_file: bool) {
+        let Some(stored) = &self.staged else { return };
+        let (now, key, old) =
+            (call.keys.txn().since(), rows::user_key(name), call.state.acl.get(name).cloned());
+        let (mut owner, own) = (rows::ownership(stored, name), self.own.user(name));
+        let row = new.as_ref().map(rows::encode_user);
+        let mut replaced = Vec::new();
+        if is_in_file {
+            owner.hand_to_files(now);
+            replaced.extend(own.map(|(_, definition)| (definition, now)));
+            replaced.extend(row.as_ref().map(|row| (rows::definition_hash(&key, row), ALWAYS)));
+        } else if let Some((_, definition)) = own {
+            if owner.visible_until == ALWAYS {
+                // Gateways that have the user from the cluster keep it until they restart.
+                owner.visible_until = if stored.contains_key(&key) { now } else { 0 };
+            }
+            let is_replaced = owner.replaces(&definition, self.own.started) == Some(true);
+            replaced.extend((!is_replaced).then_some((definition, ALWAYS)));
+        } else if old.is_none() && new.is_some() {
+            owner.visible_until = ALWAYS;
+        }
+        // A file that says `off` takes the user away only while it says so.
+        let is_created_off = is_in_file && old.is_none() && new.as_ref().is_some_and(|new| !new.is_on);
+        let before = if is_created_off { new.as_ref() } else { old.as_deref() };
+        owner.note_change((own.map(|(user, _)| user), before), new.as_ref(), now);
+        for (definition, until) in replaced {
+            self.store_row(call, rows::adopted_key(&definition), Some(Vec::new()));
+            if let Some(dropped) = owner.replace(definition, until) {
+                self.store_row(call, rows::adopted_key(&dropped), None);
+            }
+        }
+        // A user that only the cluster has ever had leaves no row behind.
+        let is_forgotten = new.is_none() && old.is_some() && !owner.has_files();
+        self.store_row(call, rows::owner_key(name), (!is_forgotten).then(|| owner.encode()));
+        if old.is_none() || new.is_none() {
+            self.store_row(call, rows::created_key(name), new.is_some().then(|| now.to_be_bytes().to_vec()));
+        }
+        if name == DEFAULT && new.as_ref().is_some_and(|user| !rows::is_open(user)) {
+            self.store_row(call, rows::PROTECTED.to_vec(), row.clone());
+        }
+        self.store_row(call, key, row);
+        match new {
+            Some(user) => drop(call.state.acl.insert(user)),
+            None => drop(call.state.acl.remove(name)),
+        }
+    }
+
+    /// Stores the value that a shared setting has in the server's configuration. It replaces the gateway's own one.
     pub(crate) fn store_setting(&mut self, call: &mut Call<'_>, setting: &Setting) {
-        let value = setting.get(&call.state.config);
-        self.store_definition(call, rows::setting_key(setting.name), Some(value.into_bytes()));
+        let (key, value) = (rows::setting_key(setting.name), setting.get(&call.state.config));
+        if let Some(own) = self.own.rows.get(&key) {
+            let adopted = rows::adopted_key(&rows::definition_hash(&key, own));
+            self.store_row(call, adopted, Some(Vec::new()));
+        }
+        self.store_row(call, key, Some(value.into_bytes()));
     }
 
     /// Stores the default user that `CONFIG SET requirepass` has made. `old` is the password before.
@@ -146,8 +192,7 @@ impl SharedState {
         gone.remove(DEFAULT);
         for user in users {
             gone.remove(&user.name);
-            self.adopt(call, &user);
-            self.store_user(call, user);
+            self.change_user(call, &user.name.clone(), Some(user), true);
         }
         for name in gone {
             self.delete_user(call, &name);
@@ -155,24 +200,16 @@ impl SharedState {
         Ok(Ok(()))
     }
 
-    /// `ACL SAVE`: the file gets copies of the cluster's users, which must not override them after a restart.
-    pub(crate) fn adopt_saved_users(&mut self, call: &mut Call<'_>) -> Answer<()> {
-        self.stage(call)?;
-        for user in call.state.acl.all().cloned().collect::<Vec<_>>() {
-            let key = rows::user_key(&user.name);
-            let is_copy = self
-                .staged
-                .as_ref()
-                .is_some_and(|rows| rows.contains_key(&key) && self.own.overriding(rows, &key).is_none());
-            if is_copy {
-                self.adopt(call, &user);
+    /// Hands the users that `ACL SAVE` or `CONFIG REWRITE` writes to the file.
+    pub(crate) fn save_users(&mut self, call: &mut Call<'_>, users: &[Rc<User>]) {
+        for user in users {
+            let Some(stored) = &self.staged else { return };
+            // Otherwise it comes from this gateway's own configuration, which other gateways must not get.
+            let is_stored =
+                stored.get(&rows::user_key(&user.name)).is_some_and(|row| *row == rows::encode_user(user));
+            if is_stored && self.own.follows(stored, &user.name) {
+                self.change_user(call, &user.name, Some(User::clone(user)), true);
             }
         }
-        Ok(())
-    }
-
-    fn adopt(&mut self, call: &mut Call<'_>, user: &User) {
-        let key = rows::adopted_key(&rows::user_key(&user.name), &rows::encode_user(user));
-        self.store_row(call, key, Some(Vec::new()));
     }
 }

@@ -3,6 +3,7 @@
 //! ```text
 //! mod       versions: loading and announcing
 //! rows      the rows of users and settings; precedence of a gateway's own configuration
+//! owners    whether a user belongs to files or to the cluster
 //! changes   how commands change them
 //! clients   new connections, refusals, and clients whose user has changed
 //! scripts   the script cache
@@ -46,10 +47,12 @@ use crate::services::Transaction;
 
 mod changes;
 mod clients;
+mod owners;
 mod rows;
 mod scripts;
 
 pub(super) use self::clients::restore_login;
+pub use self::rows::SharedRow;
 pub(super) use self::scripts::store_script;
 
 pub(super) const GUARD: &[u8] = b"shared";
@@ -257,6 +260,10 @@ impl Frontend {
     fn apply_rows(&self, state: &mut State, new: Rows) {
         let mut cell = self.shared.borrow_mut();
         let (shared, was_open) = (&mut *cell, state.acl.at_start().is_some());
+        if shared.own.started == 0 {
+            shared.own.started = self.router.newest_timestamp();
+            shared.own.warn_of_restrictions(&new);
+        }
         let old = std::mem::replace(&mut shared.rows, new);
         let (own, new) = (&shared.own, &shared.rows);
         if old.get(rows::SCRIPT_EPOCH) != new.get(rows::SCRIPT_EPOCH) {
@@ -265,7 +272,7 @@ impl Frontend {
         }
         let is_recreated = |name: &String| {
             let created = rows::created_key(name);
-            old.get(&created) != new.get(&created) && own.overriding(&old, &rows::user_key(name)).is_none()
+            old.get(&created) != new.get(&created) && own.follows(&old, name)
         };
         let recreated: BTreeSet<_> =
             state.acl.all().map(|user| user.name.clone()).filter(is_recreated).collect();

@@ -4,27 +4,30 @@
 //! shared/user/NAME      (length:u32be word)*   the words of ACL LIST after the name; passwords are SHA-256 hashes
 //! shared/created/NAME   timestamp:u64be        tells a user from a deleted one of the same name
 //! shared/setting/NAME   text                   as CONFIG GET shows it
+//! shared/owner/NAME     see `owners.rs`
 //! shared/adopted/HASH   empty                  HASH = SHA-256(key 0x00 value) of a gateway's own definition
 //! shared/protected      as a user              the default user when it last required a password, or was off
 //! shared/scripts        timestamp:u64be        the epoch of the script cache: the last SCRIPT FLUSH
 //! ```
-//! 1. A user or setting that a gateway's own configuration defines applies there, whatever the cluster stores.
-//! 2. A change through that gateway makes the cluster *adopt* the definition. From then on, the cluster's row
-//!    applies at all gateways with the same definition, also after a restart. An edited definition is a new
-//!    one, so 1 applies again.
+//! 1. A setting that a gateway's own configuration defines applies there, until a change through that gateway makes the
+//!    cluster *adopt* that value. The cluster's row then applies at all gateways with the same own value.
+//! 2. `owners.rs` has the rule for users. Release 0.3.0 adopted them like settings. Its rows hold for the definitions
+//!    that no owner row lists, and are still written for its gateways.
 //! 3. No row lets clients in without a password where the gateway's own configuration requires one. The last
 //!    password that the cluster stored applies there instead, because the one in the file may have been revoked.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use nokv_redis::acl::user::hash;
+use nokv_redis::acl::user::{Hash, hash};
 use nokv_redis::acl::{DEFAULT, User};
 use nokv_redis::config::Config;
 use nokv_redis::fail::Answer;
 use nokv_redis::server::state::State;
 use nokv_redis::settings::{self, Setting};
 use nokv_redis::store::backend::Cursor;
+
+use super::owners::{ALWAYS, Ownership};
 
 const LOG_TARGET: &str = "nokv_redis::cluster::shared::rows";
 
@@ -34,6 +37,41 @@ pub(super) const END: &[u8] = b"shared0";
 pub(super) const SCRIPT_EPOCH: &[u8] = b"shared/scripts";
 pub(super) const PROTECTED: &[u8] = b"shared/protected";
 const USER: &[u8] = b"shared/user/";
+const CREATED: &[u8] = b"shared/created/";
+const OWNER: &[u8] = b"shared/owner/";
+const SETTING: &[u8] = b"shared/setting/";
+const ADOPTED: &[u8] = b"shared/adopted/";
+
+/// What a row of the system table is to a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SharedRow<'a> {
+    /// A part of the user with this name.
+    User(&'a [u8]),
+    /// It decides whether a gateway's own definition applies.
+    Adopted,
+    /// A setting.
+    Setting,
+    /// Its commit timestamp is the version of the shared state.
+    Guard,
+}
+
+impl<'a> SharedRow<'a> {
+    /// The key of [`SharedRow::Guard`].
+    pub const GUARD: &'static [u8] = super::GUARD;
+    /// A new value under this key disconnects the clients of the default user.
+    pub const DEFAULT_CREATED: &'static [u8] = b"shared/created/default";
+
+    /// Returns `None` for any other row.
+    pub fn of(key: &'a [u8]) -> Option<Self> {
+        match key {
+            Self::GUARD => Some(Self::Guard),
+            PROTECTED => Some(Self::User(DEFAULT.as_bytes())),
+            _ if key.starts_with(ADOPTED) => Some(Self::Adopted),
+            _ if key.starts_with(SETTING) => Some(Self::Setting),
+            _ => [USER, CREATED, OWNER].iter().find_map(|prefix| key.strip_prefix(*prefix)).map(Self::User),
+        }
+    }
+}
 
 pub(super) type Rows = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -50,15 +88,28 @@ pub(super) fn user_key(name: &str) -> Vec<u8> {
 }
 
 pub(super) fn created_key(name: &str) -> Vec<u8> {
-    [b"shared/created/", name.as_bytes()].concat()
+    [CREATED, name.as_bytes()].concat()
+}
+
+pub(super) fn owner_key(name: &str) -> Vec<u8> {
+    [OWNER, name.as_bytes()].concat()
+}
+
+pub(super) fn ownership(rows: &Rows, name: &str) -> Ownership {
+    rows.get(&owner_key(name)).map_or_else(Ownership::default, |row| Ownership::decode(row))
 }
 
 pub(super) fn setting_key(name: &str) -> Vec<u8> {
-    [b"shared/setting/", name.as_bytes()].concat()
+    [SETTING, name.as_bytes()].concat()
 }
 
-pub(super) fn adopted_key(key: &[u8], value: &[u8]) -> Vec<u8> {
-    [&b"shared/adopted/"[..], &hash(&[key, b"\0", value].concat())].concat()
+/// Identifies a gateway's own definition of a row.
+pub(super) fn definition_hash(key: &[u8], value: &[u8]) -> Hash {
+    hash(&[key, b"\0", value].concat())
+}
+
+pub(super) fn adopted_key(definition: &Hash) -> Vec<u8> {
+    [ADOPTED, definition].concat()
 }
 
 /// The names of the users among some rows.
@@ -104,6 +155,8 @@ pub(super) struct Own {
     pub(super) rows: Rows,
     pub(super) config: Config,
     pub(super) users: Vec<Rc<User>>,
+    /// The timestamp at which the gateway first loaded the shared state, or 0 before that.
+    pub(super) started: u64,
 }
 
 impl Own {
@@ -116,16 +169,66 @@ impl Own {
             .map(|setting| (setting_key(setting.name), setting.get(&config).into_bytes()))
             .chain(users.iter().map(|user| (user_key(&user.name), encode_user(user))))
             .collect();
-        Self { rows, config, users }
+        Self { rows, config, users, started: 0 }
     }
 
-    /// The gateway's own value of a row, unless the cluster has adopted it.
+    /// The gateway's own value of a setting, unless the cluster has adopted it.
     pub(super) fn overriding(&self, stored: &Rows, key: &[u8]) -> Option<&Vec<u8>> {
-        self.rows.get(key).filter(|value| !stored.contains_key(&adopted_key(key, value)))
+        self.rows.get(key).filter(|value| !stored.contains_key(&adopted_key(&definition_hash(key, value))))
     }
 
     fn effective<'r>(&'r self, stored: &'r Rows, key: &[u8]) -> Option<&'r Vec<u8>> {
         self.overriding(stored, key).or_else(|| stored.get(key))
+    }
+
+    /// The definition of a user in the gateway's files, and its hash.
+    pub(super) fn user(&self, name: &str) -> Option<(&User, Hash)> {
+        let key = user_key(name);
+        let definition = definition_hash(&key, self.rows.get(&key)?);
+        Some((self.users.iter().find(|user| user.name == name)?, definition))
+    }
+
+    /// Whether this gateway takes a user from the cluster's row, and not from its files.
+    pub(super) fn follows(&self, stored: &Rows, name: &str) -> bool {
+        self.user(name).is_none_or(|(_, definition)| {
+            let replaces = ownership(stored, name).replaces(&definition, self.started);
+            replaces.unwrap_or_else(|| stored.contains_key(&adopted_key(&definition)))
+        })
+    }
+
+    /// Whether files own a user that this gateway has.
+    pub(super) fn belongs_to_files(&self, stored: &Rows, name: &str) -> bool {
+        self.user(name).is_some() || (name != DEFAULT && ownership(stored, name).visible_until != ALWAYS)
+    }
+
+    fn effective_user(&self, stored: &Rows, name: &str) -> Option<User> {
+        let (owner, own) = (ownership(stored, name), self.user(name).map(|(user, _)| user));
+        let in_cluster = || {
+            let user = decode_user(name, stored.get(&user_key(name))?).unwrap_or_else(|error| {
+                tracing::warn!(target: LOG_TARGET, user = name, %error, "a stored user cannot be read, and is disabled at this gateway");
+                User::nothing(name)
+            });
+            Some(user)
+        };
+        match own {
+            // Without its stored definition, the default user would need no password.
+            None => in_cluster().filter(|_| name == DEFAULT || self.started <= owner.visible_until),
+            Some(own) if self.follows(stored, name) => {
+                let is_off = !own.is_on && owner.honours_off(self.started);
+                in_cluster().map(|user| User { is_on: user.is_on && !is_off, ..user })
+            }
+            Some(own) => owner.restrict(own.clone()),
+        }
+    }
+
+    /// Warns of each definition in the gateway's files that names something which a command has taken away.
+    pub(super) fn warn_of_restrictions(&self, stored: &Rows) {
+        for own in &self.users {
+            let restricted = ownership(stored, &own.name).restrict(User::clone(own));
+            if restricted.as_ref() != Some(own) {
+                tracing::warn!(target: LOG_TARGET, user = own.name, "a command has deleted this user, switched it off or revoked a password that this gateway's files still name: that holds until ACL SETUSER or ACL LOAD undoes it");
+            }
+        }
     }
 
     /// If `user` would let clients in that the gateway's own default user keeps out, returns the latter.
@@ -138,12 +241,7 @@ impl Own {
     pub(super) fn effective_users(&self, stored: &Rows) -> Vec<User> {
         let mut users = BTreeMap::from([(DEFAULT, User::everything(DEFAULT))]);
         for name in user_names(stored).chain(user_names(&self.rows)) {
-            let Some(row) = self.effective(stored, &user_key(name)) else { continue };
-            let user = decode_user(name, row).unwrap_or_else(|error| {
-                tracing::warn!(target: LOG_TARGET, user = name, %error, "a stored user cannot be read, and is disabled at this gateway");
-                User::nothing(name)
-            });
-            users.insert(name, user);
+            users.extend(self.effective_user(stored, name).map(|user| (name, user)));
         }
         let last = stored
             .get(PROTECTED)

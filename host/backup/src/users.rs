@@ -1,0 +1,76 @@
+//! The Redis users of a restore. They are written and announced before any data, so that a running gateway never serves
+//! that data without the restored passwords.
+//!
+//! A user that the target cluster has already keeps its definition there. The backup's may have a revoked password.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use nokv_client::space::front::SYSTEM;
+use nokv_client::{BlockingNet, Bytes, Mutation, Txn, Value, put};
+use nokv_redis_cluster::internal::SharedRow;
+
+/// What a row is to the state that gateways share.
+pub(super) fn shared_row(key: &[u8]) -> Option<SharedRow<'_>> {
+    SharedRow::of(SYSTEM.strip(key)?)
+}
+
+/// Returns whether [`Users`] restores this row.
+pub(super) fn is_restored_first(key: &[u8]) -> bool {
+    matches!(shared_row(key), Some(SharedRow::User(_) | SharedRow::Adopted | SharedRow::Guard))
+}
+
+/// The write that makes gateways load the shared state again, once its commit timestamp is announced.
+pub(super) fn guard() -> nokv_client::Result<Mutation> {
+    Ok(put(SYSTEM.key(SharedRow::GUARD)?, ""))
+}
+
+/// The rows of the users at the point that is restored. Every gateway holds them in memory too.
+#[derive(Default)]
+pub(super) struct Users {
+    rows: BTreeMap<Bytes, Bytes>,
+    /// The names of the users that the target has.
+    kept: BTreeSet<Vec<u8>>,
+}
+
+impl Users {
+    /// Takes note of a row of the backup, or of a later change.
+    pub(super) fn note(&mut self, key: &Bytes, value: &Value) {
+        if !is_restored_first(key) {
+            return;
+        }
+        if value.deleted {
+            self.rows.remove(key);
+        } else {
+            self.rows.insert(Bytes::copy_from_slice(key), Bytes::copy_from_slice(&value.value));
+        }
+    }
+
+    /// Takes note of a row of the target. Returns whether it is shared state, which does not count as data.
+    pub(super) fn keep(&mut self, key: &[u8]) -> bool {
+        let row = shared_row(key);
+        if let Some(SharedRow::User(name)) = row {
+            self.kept.insert(name.to_vec());
+        }
+        row.is_some()
+    }
+
+    /// Adds the rows to the transaction that starts the restore.
+    pub(super) fn write<N: BlockingNet>(self, txn: &mut Txn<N>) -> nokv_client::Result<()> {
+        let mut has_default = false;
+        for (key, value) in self.rows {
+            match shared_row(&key) {
+                Some(SharedRow::User(name)) if self.kept.contains(name) => continue,
+                Some(SharedRow::User(name)) => has_default |= name == b"default",
+                _ => {}
+            }
+            txn.put(key, value);
+        }
+        if has_default {
+            // Clients that are connected already have given no password.
+            txn.put(SYSTEM.key(SharedRow::DEFAULT_CREATED)?, txn.start().to_be_bytes().to_vec().into());
+        }
+        // This also conflicts with a concurrent change of a user.
+        txn.write(guard()?);
+        Ok(())
+    }
+}
