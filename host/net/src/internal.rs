@@ -5,6 +5,10 @@ pub use crate::grpc::listen::{Connections, LocalConnection, serve_within};
 #[cfg(feature = "grpc")]
 pub use crate::grpc::quota::{StoreLimits, UNAUTHENTICATED_MIN};
 #[cfg(feature = "tls")]
+pub use crate::pem::crl::RevocationList;
+#[cfg(feature = "tls")]
+pub use crate::pem::revoked::{is_revoked, until_revoked};
+#[cfg(feature = "tls")]
 pub use crate::pem::{explain_handshake, server_identity, x509};
 #[cfg(any(feature = "grpc", feature = "tls"))]
 pub use crate::reloaded;

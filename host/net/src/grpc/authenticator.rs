@@ -7,6 +7,7 @@
 //! | TLS and tokens | [`Caller::Store`] | by its token | by its token, unless certificates are required |
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -16,6 +17,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{Notify, watch};
 use tonic::codegen::http::HeaderMap;
 
+use super::tls::revocation_version;
 use super::{Caller, CredentialFiles, Credentials, Grant, PeerIdentity, invalid};
 use crate::reloaded::{self, Reloaded};
 
@@ -58,6 +60,7 @@ impl fmt::Debug for Authenticator {
 
 /// The authentication state of one connection.
 pub(super) struct Peer {
+    pub address: SocketAddr,
     identity: PeerIdentity,
     /// The tokens used on this connection, with the permissions they had at first use.
     used: Mutex<Tokens>,
@@ -66,8 +69,8 @@ pub(super) struct Peer {
 }
 
 impl Peer {
-    pub fn new(identity: PeerIdentity) -> Self {
-        Self { identity, used: Mutex::default(), authenticated: Notify::new() }
+    pub fn new(address: SocketAddr, identity: PeerIdentity) -> Self {
+        Self { address, identity, used: Mutex::default(), authenticated: Notify::new() }
     }
 }
 
@@ -139,10 +142,11 @@ impl Authenticator {
         peer.used.lock().iter().all(|(hash, grant)| tokens.get().get(hash) == Some(grant))
     }
 
-    /// Polls the certificate and token files, and signals `changed` after each reload.
+    /// Polls the certificate and token files, and signals `changed` after each reload or revocation.
     pub(super) async fn watch(self, changed: watch::Sender<()>) {
         let Some(tls) = &self.credentials.tls else { return };
         let (mut last_tls, mut last_tokens) = (tls.get(), self.tokens.as_ref().map(|tokens| tokens.get()));
+        let mut last_revocations = revocation_version();
         loop {
             crate::expiry::log_warnings();
             reloaded::next_check().await;
@@ -150,6 +154,9 @@ impl Authenticator {
             if let Some((tokens, last)) = self.tokens.as_ref().zip(last_tokens.as_mut()) {
                 is_changed |= has_changed(tokens, last).await;
             }
+            // A revocation also holds if the reload that found it has failed.
+            let revocations = revocation_version();
+            is_changed |= std::mem::replace(&mut last_revocations, revocations) != revocations;
             if is_changed {
                 changed.send_replace(());
             }

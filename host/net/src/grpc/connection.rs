@@ -176,7 +176,10 @@ impl Server {
                 }
                 Caller::Token(Arc::new(Grant { name: "anonymous".to_owned(), rights: Vec::new() }))
             }
-            Err(reason) => return Err(Status::unauthenticated(reason)),
+            Err(reason) => {
+                tracing::debug!(from = %peer.address, method = ?request.uri().path(), reason, "refused a call");
+                return Err(Status::unauthenticated(reason));
+            }
         };
         Ok((&**service.ok_or_else(|| Status::unimplemented("there is no such service"))?, caller))
     }

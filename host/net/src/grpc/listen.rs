@@ -6,6 +6,7 @@
 //!    revoked or changed, or the [`ConnectionQuota`] evicts it.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,7 +106,7 @@ impl Connections {
                 let ended = tokio::select! {
                     biased;
                     _ = closed => Err(io::Error::other("evicted by the connection quota")),
-                    ended = serve_connection(socket, &server, &slot.0, changes) => ended,
+                    ended = serve_connection(socket, from, &server, &slot.0, changes) => ended,
                 };
                 drop(slot);
                 if let Err(error) = ended {
@@ -139,19 +140,29 @@ async fn handshake(
 
 async fn serve_connection(
     socket: TcpStream,
+    from: SocketAddr,
     server: &Server,
     account: &Account,
     mut changes: watch::Receiver<()>,
 ) -> io::Result<()> {
     changes.mark_unchanged();
     let until = Instant::now() + AUTH_TIMEOUT;
-    let (io, identity) = timeout_at(until, handshake(socket, &server.authenticator)).await??;
-    let peer = Peer::new(identity);
+    let (io, identity) =
+        timeout_at(until, handshake(socket, &server.authenticator)).await?.inspect_err(|error| {
+            // Other kinds are network errors, such as that of a port probe.
+            if error.kind() == io::ErrorKind::InvalidData {
+                tracing::debug!(%from, %error, "refused a TLS handshake");
+            }
+        })?;
+    let peer = Peer::new(from, identity);
     let revoked =
         async { while changes.changed().await.is_ok() && server.authenticator.is_still_valid(&peer) {} };
     tokio::select! {
         biased;
-        () = revoked, if !server.authenticator.is_open() => Err(io::ErrorKind::PermissionDenied.into()),
+        () = revoked, if !server.authenticator.is_open() => {
+            tracing::warn!(%from, "closing a connection whose certificate or token is no longer valid");
+            Err(io::ErrorKind::PermissionDenied.into())
+        }
         ended = server.run(io, &peer, account) => ended.map_err(io::Error::other),
         Err(late) = timeout_at(until, peer.authenticated.notified()) => Err(late.into()),
     }

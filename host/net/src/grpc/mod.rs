@@ -11,6 +11,7 @@
 //! rights          permissions on key ranges
 //! reloaded        reloads files when they change
 //! tls             TLS handshakes
+//! outgoing        ends a connection to a store whose certificate is revoked
 //! ```
 
 use std::io;
@@ -24,6 +25,8 @@ mod credentials;
 mod headers;
 mod inbound;
 pub(crate) mod listen;
+#[cfg(feature = "tls")]
+mod outgoing;
 pub(crate) mod quota;
 mod rights;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]

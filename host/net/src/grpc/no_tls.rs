@@ -11,6 +11,10 @@ pub(super) enum Tls {}
 
 pub(super) enum Certificate {}
 
+pub(super) const fn revocation_version() -> u64 {
+    0
+}
+
 impl Certificate {
     pub const fn is_store(&self) -> bool {
         match *self {}

@@ -20,8 +20,10 @@ use tokio_rustls::rustls::{ClientConfig, Error};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::credentials::unreachable;
+use super::outgoing::Outgoing;
 use super::{ConnectError, Io, STORE_NAME};
 use crate::pem::flaws::{ADVICE, Usage, describe};
+pub(super) use crate::pem::revoked::version as revocation_version;
 use crate::pem::verify::Verifier;
 use crate::pem::{self, PemFile};
 
@@ -107,16 +109,17 @@ impl Tls {
         // In TLS 1.3 the server verifies our certificate after our handshake completes. Wait for its alert or its
         // HTTP/2 settings.
         stream.fill_buf().await.map_err(explain)?;
-        Ok(Box::new(stream))
+        Ok(Box::new(Outgoing::new(stream)))
     }
 
     pub async fn accept(&self, socket: TcpStream) -> io::Result<(Box<dyn Io>, Option<Certificate>)> {
-        let stream = self.acceptor.as_ref().ok_or(io::ErrorKind::Unsupported)?.accept(socket).await?;
+        let acceptor = self.acceptor.as_ref().ok_or(io::ErrorKind::Unsupported)?;
+        let stream = acceptor.accept(socket).await.map_err(pem::explain_handshake)?;
         let certificate = stream.get_ref().1.peer_certificates().and_then(Certificate::of);
         Ok((Box::new(stream), certificate))
     }
 
-    /// Returns whether the certificate is still valid under the current CAs and time.
+    /// Returns whether the certificate is still valid under the current CAs, revocations and time.
     pub fn trusts(&self, certificate: &Certificate) -> bool {
         self.verifier
             .verify_client_cert(&certificate.own, &certificate.intermediates, UnixTime::now())

@@ -10,6 +10,7 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::PemFile;
+use super::crl::RevocationList;
 use super::x509::Certificate;
 
 const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -50,8 +51,24 @@ impl PemFile<'_> {
 
     /// Returns the file's certificates, of which there is at least one.
     pub(super) fn certificates(self) -> io::Result<Vec<CertificateDer<'static>>> {
+        self.certificates_in(&self.contents()?)
+    }
+
+    /// Returns the certificates and the revocation lists of a CA file.
+    pub(super) fn certificates_and_lists(
+        self,
+    ) -> io::Result<(Vec<CertificateDer<'static>>, Vec<RevocationList>)> {
         let contents = self.contents()?;
-        let all = match &contents {
+        let certificates = self.certificates_in(&contents)?;
+        let Contents::Pem(text) = &contents else { return Ok((certificates, Vec::new())) };
+        let lists = RevocationList::all_from_pem(text).ok_or_else(|| {
+            self.invalid_file("a revocation list in it is incomplete, damaged, indirect or not in PEM")
+        })?;
+        Ok((certificates, lists))
+    }
+
+    fn certificates_in(self, contents: &Contents) -> io::Result<Vec<CertificateDer<'static>>> {
+        let all = match contents {
             Contents::Pem(text) => CertificateDer::pem_slice_iter(text.as_bytes())
                 .collect::<Result<Vec<_>, _>>()
                 .map_err(|_| self.refuse("it is not valid PEM"))?,
@@ -59,7 +76,7 @@ impl PemFile<'_> {
                 Certificate::from_der(bytes).map(|_| bytes.clone().into()).into_iter().collect()
             }
         };
-        if all.is_empty() { Err(self.lacks("certificate", &contents)) } else { Ok(all) }
+        if all.is_empty() { Err(self.lacks("certificate", contents)) } else { Ok(all) }
     }
 
     /// Returns the file's first private key.

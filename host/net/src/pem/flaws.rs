@@ -108,6 +108,7 @@ pub(crate) fn describe(error: &Error) -> String {
             return "has expired, or is not valid yet".to_owned();
         }
         Error::AlertReceived(Alert::UnknownCA | Alert::DecryptError) => &Flaw::UnknownIssuer,
+        Error::AlertReceived(Alert::CertificateRevoked) => &Flaw::Revoked,
         other => return format!("is not accepted: {other}"),
     };
     match flaw {
@@ -115,6 +116,7 @@ pub(crate) fn describe(error: &Error) -> String {
         Flaw::NotValidYetContext { not_before, time } => {
             format!("is not valid yet (it starts at {}, and the clock says {})", date(*not_before), date(*time))
         }
+        Flaw::Revoked => "is revoked".to_owned(),
         // A bad signature means that the issuer has the name of a trusted CA but a different key.
         Flaw::UnknownIssuer | Flaw::BadSignature => {
             "is signed by an untrusted certificate authority, or lacks an intermediate certificate".to_owned()

@@ -15,9 +15,11 @@ use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use tokio_rustls::rustls::{Error, RootCertStore, ServerConfig};
 
+pub(crate) mod crl;
 mod dates;
 mod decode;
 pub(crate) mod flaws;
+pub(crate) mod revoked;
 pub(crate) mod verify;
 #[doc(hidden)]
 pub mod x509;
@@ -54,10 +56,12 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Reads the trusted certificate authority (CA) certificates.
+/// Reads the trusted certificate authority (CA) certificates. Revocation lists in the file apply to every
+/// [`verifier`] of this process from then on.
 ///
 /// # Errors
-/// Fails if the file cannot be read, or contains no valid certificate with a supported key.
+/// Fails if the file cannot be read, contains no valid certificate with a supported key, or contains a revocation list
+/// that is damaged or from another CA.
 pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
     trusted(file).map(|(roots, _)| roots)
 }
@@ -65,7 +69,8 @@ pub fn ca_certificates(file: PemFile<'_>) -> io::Result<Arc<RootCertStore>> {
 /// Like [`ca_certificates`], and also returns the certificates themselves.
 #[doc(hidden)]
 pub fn trusted(file: PemFile<'_>) -> io::Result<(Arc<RootCertStore>, Vec<CertificateDer<'static>>)> {
-    let certificates = file.certificates()?;
+    let (certificates, lists) = file.certificates_and_lists()?;
+    revoked::apply(file, &lists, &certificates)?;
     // A bundle may include CAs with unsupported keys beside the one that is used.
     let flaw = |der: &CertificateDer<'_>| flaws::of_key(der, flaws::VERIFYING_BITS_MAX);
     if let Some([first, ..]) = certificates.iter().map(flaw).collect::<Option<Vec<_>>>().as_deref() {

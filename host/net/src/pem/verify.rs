@@ -8,6 +8,7 @@
 //! 3. Signatures are checked by webpki, with the algorithms of all other certificates. The peer's key always comes from
 //!    webpki's parser, so two parsers cannot disagree about which key was trusted.
 //! 4. Version 1 has no subject alternative names, so it never identifies a node.
+//! 5. No certificate in a chain of any form may be revoked.
 
 use std::sync::Arc;
 
@@ -28,6 +29,7 @@ use x509_cert::der::{Encode, Tag};
 use x509_cert::ext::pkix::KeyUsage;
 
 use super::flaws::{self, Usage};
+use super::revoked::is_revoked;
 use super::x509::{Certificate, is_signed, wrap_key};
 
 /// Verifies clients and servers against one set of CAs.
@@ -54,6 +56,13 @@ fn is_issuer(ca: &TrustAnchor<'_>, certificate: &Certificate) -> bool {
     let name = AnyRef::new(Tag::Sequence, &ca.subject).and_then(|name| name.to_der());
     name.is_ok_and(|name| certificate.fields().issuer().to_der().is_ok_and(|issuer| issuer == name))
         && wrap_key(&ca.subject_public_key_info).is_some_and(|key| certificate.is_signed_by(&key))
+}
+
+fn check_revocation(own: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+    if is_revoked(std::slice::from_ref(own)) || is_revoked(intermediates) {
+        return Err(CertificateError::Revoked.into());
+    }
+    Ok(())
 }
 
 impl Verifier {
@@ -114,9 +123,10 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.clients.verify_client_cert(own, intermediates, now).or_else(|error| {
-            self.reconsider(own, Usage::Client, now, error).map(|()| ClientCertVerified::assertion())
-        })
+        if let Err(error) = self.clients.verify_client_cert(own, intermediates, now) {
+            self.reconsider(own, Usage::Client, now, error)?;
+        }
+        check_revocation(own, intermediates).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -170,6 +180,7 @@ impl ServerCertVerifier for Verifier {
             self.algorithms.all,
         )
         .or_else(|error| self.reconsider(own, Usage::Server, now, error))?;
+        check_revocation(own, intermediates)?;
         verify_server_name(&parsed, name).map(|()| ServerCertVerified::assertion())
     }
 

@@ -78,6 +78,16 @@ impl Certificate {
         self.fields().subject_public_key_info().subject_public_key.raw_bytes()
     }
 
+    /// Returns the public key with its algorithm, in DER.
+    pub(super) fn encoded_key(&self) -> Option<Vec<u8>> {
+        self.fields().subject_public_key_info().to_der().ok()
+    }
+
+    /// Returns the serial number, as revocation lists encode it.
+    pub fn serial(&self) -> &[u8] {
+        self.fields().serial_number().as_bytes()
+    }
+
     /// Returns the end of the validity period, in seconds since the Unix epoch.
     pub fn expires(&self) -> u64 {
         self.fields().validity().not_after.to_unix_duration().as_secs()
@@ -135,7 +145,6 @@ impl Certificate {
 
     /// Returns whether the certificate names `ca` as its issuer, and has its signature.
     pub fn is_issued_by(&self, ca: &Self) -> bool {
-        self.names_issuer(ca)
-            && ca.fields().subject_public_key_info().to_der().is_ok_and(|key| self.is_signed_by(&key.into()))
+        self.names_issuer(ca) && ca.encoded_key().is_some_and(|key| self.is_signed_by(&key.into()))
     }
 }

@@ -424,12 +424,30 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket
         () = connection::close_requested(&client) => Err(io::ErrorKind::ConnectionAborted.into()),
     };
     match stream {
-        Ok(stream) => connection::serve(shared, client, stream).await,
+        Ok(stream) => {
+            // In a task of its own, so that requests do not poll it.
+            let watcher = Tls::revocation(&stream)
+                .map(|revocation| tokio::task::spawn_local(close_after(revocation, client.clone())));
+            connection::serve(shared, client, stream).await;
+            if let Some(watcher) = watcher {
+                watcher.abort();
+            }
+        }
         Err(error) => {
-            tracing::warn!(client = client.borrow().id, %error, "TLS handshake failed; closing the connection");
+            let (id, from) = (client.borrow().id, client.borrow().peer.clone());
+            tracing::warn!(client = id, %from, %error, "TLS handshake failed; closing the connection");
             shared.server.borrow_mut().forget(&client);
         }
     }
+}
+
+/// Closes the connection when its certificate is revoked.
+async fn close_after(revocation: impl Future<Output = ()>, client: ClientRef) {
+    revocation.await;
+    let mut client = client.borrow_mut();
+    let (id, from) = (client.id, client.peer.as_str());
+    tracing::warn!(client = id, from, "closing a connection whose certificate is revoked");
+    client.end(Close::Now);
 }
 
 impl Server {

@@ -31,4 +31,9 @@ impl Tls {
     pub(super) async fn accept(&self, _: Socket) -> io::Result<Socket> {
         match *self {}
     }
+
+    /// Never called.
+    pub(super) const fn revocation(_: &Socket) -> Option<std::future::Pending<()>> {
+        None
+    }
 }

@@ -1,15 +1,18 @@
 //! Encrypted connections, by rustls: TLS 1.2 and 1.3.
 //!
 //! The files are checked every second and on SIGHUP. New connections use their last valid content.
+//! A connection ends when a list in the CA file revokes its certificate.
 //! `no_tls.rs` stands for this one in a build without the feature `tls`.
 
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use nokv_net::internal::{is_revoked, until_revoked};
 use nokv_net::pem::{self, PemFile};
 use nokv_net::reloaded::{self, Reloaded};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::server::TlsStream;
 
 use super::socket::Socket;
@@ -53,16 +56,19 @@ impl Tls {
 
     fn read(config: &TlsConfig) -> io::Result<TlsAcceptor> {
         let (cert, key) = (named("tls-cert-file", &config.cert)?, named("tls-key-file", &config.key)?);
+        // ORDER: read the CA file first. Its revocations must apply even if the server's own files are invalid.
+        let ca = config.ca_cert.as_deref().filter(|_| config.clients != TlsClients::No);
+        let ca = ca.map(|ca| pem::trusted(PemFile("tls-ca-cert-file", ca)));
         let identity = pem::server_identity(cert, key)?;
         let (clients, trusted) = if config.clients == TlsClients::No {
             (None, Vec::new())
         } else {
-            let Some(ca) = &config.ca_cert else {
+            let Some(ca) = ca else {
                 let what = "tls-auth-clients needs tls-ca-cert-file: who signs the clients' certificates; tls-auth-clients \
                             no asks for none";
                 return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
             };
-            let (roots, trusted) = pem::trusted(PemFile("tls-ca-cert-file", ca))?;
+            let (roots, trusted) = ca?;
             (Some(pem::verifier(roots, config.clients == TlsClients::Optional)?), trusted)
         };
         let config = pem::server(identity.clone(), clients)?;
@@ -75,7 +81,18 @@ impl Tls {
     /// # Errors
     /// The peer does not speak TLS, or presents no valid certificate.
     pub(super) async fn accept(&self, stream: Socket) -> io::Result<TlsStream<Socket>> {
-        self.acceptor.get().accept(stream).await.map_err(pem::explain_handshake)
+        let stream = self.acceptor.get().accept(stream).await.map_err(pem::explain_handshake)?;
+        // A resumed session skips the verifier.
+        if stream.get_ref().1.peer_certificates().is_some_and(is_revoked) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "the client's certificate is revoked"));
+        }
+        Ok(stream)
+    }
+
+    /// Returns a future that completes when the client's certificate is revoked; `None` if it has presented none.
+    pub(super) fn revocation(stream: &TlsStream<Socket>) -> Option<impl Future<Output = ()> + use<>> {
+        let chain: Vec<CertificateDer<'static>> = stream.get_ref().1.peer_certificates()?.to_vec();
+        Some(async move { until_revoked(&chain).await })
     }
 }
 
