@@ -3,6 +3,7 @@
 //! 1. A file appears whole: it is synced under a temporary name, and then renamed.
 //! 2. The directory is locked while it is open, so concurrent runs agree on one CA.
 //! 3. A key is never replaced, and only its owner can read it.
+//! 4. `NAME.old` collects the certificates that were replaced or revoked. They stay valid unless they are revoked.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -15,7 +16,7 @@ use rustix::fs::{FlockOperation, flock};
 
 use crate::store::{Failure, Result};
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: u64 = 16 << 20;
 const TEMPORARY: &str = ".nokv-certs.tmp";
 
 pub(super) struct Directory {
@@ -48,14 +49,22 @@ impl Directory {
         self.path.join(format!("{name}.key"))
     }
 
+    fn archive_path(&self, name: &str) -> PathBuf {
+        self.path.join(format!("{name}.old"))
+    }
+
     /// Returns the sorted names of the pairs that have both files.
     pub fn pairs(&self) -> Result<Vec<String>> {
+        Ok(self.names()?.into_iter().filter(|name| self.key_path(name).exists()).collect())
+    }
+
+    /// Returns the sorted names of all `.pem` files.
+    pub fn names(&self) -> Result<Vec<String>> {
         let entries = fs::read_dir(&self.path).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let mut names: Vec<String> = entries
             .map_err(|error| failure(&self.path, &error))?
             .iter()
             .filter_map(|entry| Some(entry.file_name().to_str()?.strip_suffix(".pem")?.to_owned()))
-            .filter(|name| self.key_path(name).exists())
             .collect();
         names.sort();
         Ok(names)
@@ -63,11 +72,38 @@ impl Directory {
 
     /// Returns the certificates in `NAME.pem`; `None` if there is no such file.
     pub fn certificates(&self, name: &str) -> Result<Option<Vec<Certificate>>> {
-        let path = self.certificate_path(name);
-        let Some(text) = read(&path)? else { return Ok(None) };
-        Certificate::all_from_pem(&text).map(Some).ok_or_else(|| {
-            Failure::new("the file is malformed", path.display().to_string(), "move it out of the directory")
-        })
+        certificates_in(&self.certificate_path(name))
+    }
+
+    /// Returns the text of `NAME.pem`, which is empty if there is no such file.
+    pub fn text(&self, name: &str) -> Result<String> {
+        text_of(&self.certificate_path(name))
+    }
+
+    /// Returns the present and all former certificates of `name`.
+    pub fn history(&self, name: &str) -> Result<Vec<Certificate>> {
+        let mut all = self.certificates(name)?.unwrap_or_default();
+        all.extend(certificates_in(&self.archive_path(name))?.unwrap_or_default());
+        Ok(all)
+    }
+
+    /// Adds the certificates of `NAME.pem` to `NAME.old`, unless they are there.
+    pub fn archive(&self, name: &str) -> Result<()> {
+        const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+        const END: &str = "-----END CERTIFICATE-----";
+        let (path, text) = (self.archive_path(name), self.text(name)?);
+        let mut archive = text_of(&path)?;
+        let length = archive.len();
+        // The file may also hold a key, which must not be copied.
+        for piece in text.split_inclusive(END) {
+            if let Some(section) = piece.find(BEGIN).map(|at| &piece[at..])
+                && !archive.contains(section)
+            {
+                archive.push_str(section);
+                archive.push('\n');
+            }
+        }
+        if archive.len() == length { Ok(()) } else { self.write(&path, &archive, 0o644) }
     }
 
     /// Returns the key in `NAME.key`; `None` if there is no such file.
@@ -111,10 +147,25 @@ impl Directory {
     }
 }
 
+/// Returns the certificates in a PEM file; `None` if there is no such file.
+pub(super) fn certificates_in(path: &Path) -> Result<Option<Vec<Certificate>>> {
+    let Some(text) = read(path)? else { return Ok(None) };
+    Certificate::all_from_pem(&text).map(Some).ok_or_else(|| {
+        Failure::new("the file is malformed", path.display().to_string(), "move it out of the directory")
+    })
+}
+
+fn text_of(path: &Path) -> Result<String> {
+    Ok(String::from_utf8_lossy(&read(path)?.unwrap_or_default()).into_owned())
+}
+
 /// Reads a file; `None` if it does not exist. A dangling symbolic link is an error, so that it is not replaced.
 fn read(path: &Path) -> Result<Option<Vec<u8>>> {
     let mut bytes = Vec::new();
-    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
+    match File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
+        Ok(length) if length as u64 > FILE_BYTES_MAX => {
+            Err(failure(path, &io::ErrorKind::FileTooLarge.into()))
+        }
         Ok(_) => Ok(Some(bytes)),
         Err(error) if error.kind() == io::ErrorKind::NotFound && !path.is_symlink() => Ok(None),
         Err(error) => Err(failure(path, &error)),

@@ -15,12 +15,15 @@ mod authority;
 #[cfg(feature = "tls")]
 mod directory;
 #[cfg(feature = "tls")]
+mod revoke;
+#[cfg(feature = "tls")]
 mod run;
 
 const DAY_SECONDS: u64 = 86_400;
 
 /// `nokv cluster certs`.
 #[derive(Debug, Args)]
+#[cfg_attr(not(feature = "tls"), allow(dead_code, reason = "the command only fails"))]
 pub struct CertsArgs {
     /// Directory of the CA and the certificates; created if it does not exist
     #[arg(value_hint = ValueHint::DirPath)]
@@ -42,9 +45,17 @@ pub struct CertsArgs {
     #[arg(long, value_name = "TIME", default_value = "5y", value_parser = lifetime)]
     pub valid: Duration,
 
-    /// Reissue certificates with the same keys and hosts: those of --node and --client, or else all in DIR
+    /// Reissue certificates with the same keys and hosts: those of --node, --client and --app, or else all in DIR
     #[arg(long)]
     pub renew: bool,
+
+    /// Issue NAME.pem for an application from redis-ca.pem, so that it opens only the Redis port; can be repeated
+    #[arg(long, value_name = "NAME", value_parser = name)]
+    pub(crate) app: Vec<String>,
+
+    /// Revoke all certificates ever issued as NAME, or those in FILE, by a list in their CA's file; can be repeated
+    #[arg(long, value_name = "NAME|FILE", conflicts_with_all = ["hosts", "node", "client", "app", "renew"])]
+    pub(crate) revoke: Vec<String>,
 }
 
 /// Returns the arguments of `nokv cluster certs`; `None` for any other command.

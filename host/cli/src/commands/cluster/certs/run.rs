@@ -3,11 +3,13 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use nokv_net::internal::x509::Certificate;
 use serde_json::{Value as Json, json};
 
 use super::CertsArgs;
-use super::authority::{Authority, CA, Entry, REKEYED, Role};
+use super::authority::{Authority, CA, Entry, REDIS_CA, REKEYED, Role};
 use super::directory::Directory;
+use super::revoke::revoke;
 use crate::args::moment::date;
 use crate::session::Session;
 use crate::store::{Backend, Failure, Result};
@@ -17,27 +19,33 @@ impl<B: Backend> Session<'_, B> {
         if !args.hosts.is_empty() && args.node.is_empty() && !args.client.is_empty() {
             return Err(Failure::new("a client certificate has no HOST", "command line", "add --node NAME"));
         }
-        if args.renew && !args.dir.join("ca.pem").exists() {
+        if (args.renew || !args.revoke.is_empty()) && !args.dir.join("ca.pem").exists() {
+            let what =
+                format!("there is no CA to {} certificates", if args.renew { "renew" } else { "revoke" });
             let next = "pass the directory that has ca.pem and ca.key";
-            return Err(Failure::new(
-                "there is no CA to renew certificates",
-                args.dir.display().to_string(),
-                next,
-            ));
+            return Err(Failure::new(what, args.dir.display().to_string(), next));
         }
         let directory = Directory::open(&args.dir)?;
-        let (authority, ca) = Authority::open(&directory, args.valid)?;
-        let nodes = args.node.iter().map(|name| (name.clone(), Role::Node));
-        let mut wanted: Vec<_> =
-            nodes.chain(args.client.iter().map(|name| (name.clone(), Role::Client))).collect();
-        if wanted.is_empty() && args.renew {
-            wanted = authority.issued()?;
+        let (cluster, ca) = Authority::open(&directory, CA, args.valid)?;
+        let mut wanted = named(args, ca.action == "created");
+        let mut entries = vec![ca];
+        let concerns_all = (args.renew && wanted.is_empty()) || !args.revoke.is_empty();
+        let mut redis = None;
+        if !args.app.is_empty() || (concerns_all && has_redis_ca(&directory)?) {
+            let (authority, ca) = Authority::open(&directory, REDIS_CA, args.valid)?;
+            entries.push(ca);
+            redis = Some(authority);
+        }
+        let authorities: Vec<&Authority<'_>> = std::iter::once(&cluster).chain(&redis).collect();
+        if !args.revoke.is_empty() {
+            let changed = revoke(&directory, &authorities, &args.revoke)?;
+            return self.report_revoked(&directory, &args.revoke, &changed);
         }
         if wanted.is_empty() {
-            wanted = [Role::Node, Role::Client].map(|role| (role.name().to_owned(), role)).into();
+            wanted = implied(&authorities, args.renew)?;
         }
-        let mut entries = vec![ca];
         for (name, role) in wanted {
+            let authority = redis.as_ref().filter(|_| role == Role::App).unwrap_or(&cluster);
             entries.push(authority.provide(&name, role, &args.hosts, args.valid, args.renew)?);
         }
         if self.json {
@@ -46,6 +54,60 @@ impl<B: Backend> Session<'_, B> {
         }
         print(self.out, &directory, &entries).map_err(|error| Failure::output(&error))
     }
+
+    fn report_revoked(&mut self, directory: &Directory, targets: &[String], cas: &[&str]) -> Result<()> {
+        let files = cas.iter().map(|name| directory.certificate_path(name));
+        if self.json {
+            let files: Vec<String> = files.map(|path| path.to_string_lossy().into_owned()).collect();
+            return self.answer(&json!({ "revoked": targets, "files": files }));
+        }
+        let (targets, files) =
+            (targets.join(" "), files.map(|path| quoted(&path)).collect::<Vec<_>>().join(" and "));
+        writeln!(self.out, "revoked {targets}\n\nThis has no effect until you copy {files} to every server.")
+            .map_err(|error| Failure::output(&error))
+    }
+}
+
+fn defaults() -> [(String, Role); 2] {
+    [Role::Node, Role::Client].map(|role| (role.name().to_owned(), role))
+}
+
+/// Returns the certificates that the flags name. `--app` alone adds to the defaults of a new directory, or for HOSTs.
+fn named(args: &CertsArgs, is_new: bool) -> Vec<(String, Role)> {
+    let mut all = Vec::new();
+    if !args.app.is_empty()
+        && args.node.is_empty()
+        && args.client.is_empty()
+        && (is_new || !args.hosts.is_empty())
+    {
+        all.extend(defaults());
+    }
+    for (names, role) in [(&args.node, Role::Node), (&args.client, Role::Client), (&args.app, Role::App)] {
+        all.extend(names.iter().map(|name| (name.clone(), role)));
+    }
+    all
+}
+
+/// Returns the certificates of a run that names none. Revoked ones are left alone.
+fn implied(authorities: &[&Authority<'_>], renew: bool) -> Result<Vec<(String, Role)>> {
+    let mut all = Vec::new();
+    for authority in authorities {
+        let mut own = if renew { authority.issued()? } else { Vec::new() };
+        if own.is_empty() && authority.name == CA {
+            own.extend(defaults());
+        }
+        for (name, role) in own {
+            if !authority.has_revoked_key(&name)? {
+                all.push((name, role));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Returns whether the directory has a CA for applications, and not merely a client of that name.
+fn has_redis_ca(directory: &Directory) -> Result<bool> {
+    Ok(directory.certificates(REDIS_CA)?.is_some_and(|all| all.iter().any(Certificate::is_ca)))
 }
 
 fn json_of(directory: &Directory, entry: &Entry) -> Json {
@@ -80,14 +142,37 @@ fn print(out: &mut dyn Write, directory: &Directory, entries: &[Entry]) -> io::R
     }
     let (ca, ca_key) = pair(CA);
     let first = |role| entries.iter().find(|entry| entry.role == role).map(|entry| pair(&entry.name));
+    let (app, (redis_ca, redis_ca_key)) = (first(Role::App), pair(REDIS_CA));
     writeln!(out)?;
     if let Some((cert, key)) = first(Role::Node) {
         writeln!(out, "Node:          --cluster-ca {ca} --cluster-cert {cert} --cluster-key {key}")?;
-        writeln!(out, "Redis server:  --tls-ca-cert-file {ca} --tls-cert-file {cert} --tls-key-file {key}")?;
+        let clients = if app.is_some() { &redis_ca } else { &ca };
+        writeln!(
+            out,
+            "Redis server:  --tls-ca-cert-file {clients} --tls-cert-file {cert} --tls-key-file {key}"
+        )?;
     }
     if let Some((cert, key)) = first(Role::Client) {
         writeln!(out, "Client:        --cluster-ca {ca} --cluster-cert {cert} --cluster-key {key}")?;
+    }
+    if let Some((cert, key)) = app.clone().or_else(|| first(Role::Client)) {
         writeln!(out, "redis-cli:     --tls --cacert {ca} --cert {cert} --key {key}")?;
+    }
+    if app.is_some() {
+        writeln!(
+            out,
+            "\nFor applications, set tls-ca-cert-file of every Redis port to a copy of {redis_ca}."
+        )?;
+        return writeln!(
+            out,
+            "Do not copy {ca_key} or {redis_ca_key}: they are needed only to issue certificates."
+        );
+    }
+    if first(Role::Client).is_some() {
+        writeln!(
+            out,
+            "\nWithout tokens, a client certificate administers the cluster. For an application, use --app NAME."
+        )?;
     }
     writeln!(out, "\nDo not copy {ca_key} to nodes or clients: it is needed only to issue certificates.")
 }

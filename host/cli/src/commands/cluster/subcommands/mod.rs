@@ -69,6 +69,9 @@ Example:
     /// Writes ca.pem, node.pem and client.pem to DIR, each with its private key in a .key file. The node certificate
     /// works on every node of a cluster, and for a Redis server on one of the HOSTs. Does not need a running cluster.
     ///
+    /// Without tokens, client.pem administers the cluster. An application gets its certificate from --app, which uses a
+    /// second CA, redis-ca.pem: name that in the Redis setting tls-ca-cert-file.
+    ///
     /// Running the command again is safe. It never replaces the certificate authority (CA) or a key. It reissues a
     /// certificate only if that has expired, lacks a HOST or has lost its key, or with --renew.
     ///
@@ -81,7 +84,8 @@ Example:
     #[command(after_help = "\
 Examples:
   nokv cluster certs certs db1.example.com 10.0.0.1 10.0.0.2 10.0.0.3
-  nokv cluster certs certs --client shop --valid 90d
+  nokv cluster certs certs --app shop --valid 90d
+  nokv cluster certs certs --revoke shop
   nokv cluster certs certs --renew")]
     Certs(super::certs::CertsArgs),
 
