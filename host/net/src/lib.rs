@@ -17,6 +17,8 @@ pub mod pem;
 #[cfg(any(feature = "grpc", feature = "tls"))]
 #[doc(hidden)]
 pub mod reloaded;
+#[cfg(any(feature = "grpc", feature = "tls"))]
+mod shared_ca;
 
 #[cfg(feature = "grpc")]
 pub use compat::grpc::*;

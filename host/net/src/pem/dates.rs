@@ -4,9 +4,10 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::x509::Certificate;
-use crate::expiry;
+use crate::{expiry, shared_ca};
 
-/// Records in [`expiry`] when `identity` expires, and when the first of its issuers does.
+/// Records in [`expiry`] when `identity` expires, and when the first of its issuers does. Also records the
+/// CAs in [`shared_ca`].
 pub fn record_expiry(
     (own_role, ca_role): (&'static str, &'static str),
     identity: Option<&CertifiedKey>,
@@ -23,4 +24,5 @@ pub fn record_expiry(
         issuers.map(Certificate::expires).max().or_else(|| trusted.iter().map(Certificate::expires).max());
     expiry::record(own_role, chain.first().map(Certificate::expires));
     expiry::record(ca_role, links.map(|pair| pair[1].expires()).chain(root).min());
+    shared_ca::record(ca_role, trusted);
 }

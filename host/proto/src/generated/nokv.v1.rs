@@ -973,6 +973,9 @@ pub struct Diagnostics {
     /// The certificates of the store's process.
     #[prost(message, repeated, tag = "150")]
     pub certificates: ::prost::alloc::vec::Vec<CertificateExpiry>,
+    /// Certificates that the Redis gateway accepts also have full access to the store.
+    #[prost(bool, tag = "180")]
+    pub shares_ca: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CertificateExpiry {

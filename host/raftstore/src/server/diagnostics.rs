@@ -118,6 +118,7 @@ struct State {
     /// The previous and the current period: the totals at its start, and its most requested keys.
     periods: [(Totals, Vec<BusyKey>); 2],
     certificates: Vec<v1::CertificateExpiry>,
+    shares_ca: bool,
 }
 
 /// A store's latency histograms and event counters. Clones share them.
@@ -142,7 +143,7 @@ impl Diagnostics {
     pub(super) fn new(now: Instant) -> Self {
         let totals = Totals { at: now, timed: [([0; BUCKETS], 0); TIMED.len()], events: [0; EVENTS.len()] };
         let periods = std::array::from_fn(|_| (totals.clone(), Vec::new()));
-        Self(Arc::new(Mutex::new(State { totals, periods, certificates: Vec::new() })))
+        Self(Arc::new(Mutex::new(State { totals, periods, certificates: Vec::new(), shares_ca: false })))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -183,7 +184,8 @@ impl Diagnostics {
 
     /// Returns the figures since the start of the previous period.
     pub(super) fn recent(&self, now: Instant, with_keys: bool) -> v1::Diagnostics {
-        let State { totals, periods: [(start, previous_keys), (_, keys)], certificates } = &*self.state();
+        let State { totals, periods: [(start, previous_keys), (_, keys)], certificates, shares_ca } =
+            &*self.state();
         let timings =
             TIMED.iter().zip(totals.timed.iter().zip(&start.timed)).filter_map(|(name, (now, then))| {
                 let counts: Vec<u64> = now.0.iter().zip(&then.0).map(|(now, then)| now - then).collect();
@@ -205,6 +207,7 @@ impl Diagnostics {
             events: events.filter(|event| event.count > 0).collect(),
             busy_keys: busiest(previous_keys.iter().chain(keys).filter(|_| with_keys).cloned()),
             certificates: certificates.clone(),
+            shares_ca: *shares_ca,
         }
     }
 
@@ -215,6 +218,11 @@ impl Diagnostics {
             seconds_left,
         };
         self.state().certificates = certificates.iter().map(expiry).collect();
+    }
+
+    /// Sets whether certificates of the Redis port have full access to this store. Returns the previous value.
+    pub fn set_shares_ca(&self, is_shared: bool) -> bool {
+        std::mem::replace(&mut self.state().shares_ca, is_shared)
     }
 
     /// Returns the histograms since the start: those of the requests, and those of the stages of a write.

@@ -324,6 +324,12 @@ impl<B: Backend> Session<'_, B> {
             // A gateway's `dir` is the list of the cluster's addresses.
             bound.set_host(host::choose(&config, at.ip(), None, &dir.to_string_lossy()));
         }
+        // A gateway with a token shows that the nodes require one.
+        #[cfg(feature = "cluster")]
+        if nokv_net::internal::is_ca_shared() && nokv_net::Credentials::of_process().files().token.is_none() {
+            let warning = nokv_net::internal::SHARED_CA_WARNING;
+            tracing::warn!(target: LOG_TARGET, "unless the nodes require tokens, {warning}");
+        }
         let store = self.open_records(dir, Access::Serve)?;
         let metrics = self.serve(&store, &args.service)?;
         let (backend, connector) = store.redis_with_connector()?;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use nokv_client::{Client, ClusterError, ClusterOptions};
 use nokv_db::{Error, Options};
+use nokv_net::internal::{SHARED_CA_WARNING, is_ca_shared};
 use nokv_node::{Node, NodeError, NodeOptions};
 use nokv_proto::v1::StoreInfo;
 use nokv_raftstore::internal::memory::RaftMemory;
@@ -261,6 +262,10 @@ impl<B: Backend> Session<'_, B> {
         while !must_stop() && !node.has_ended() {
             crate::process::log::set_node(node.id());
             node.diagnostics().set_certificates(&nokv_net::expiry::seconds_left());
+            let shares_ca = launch.options.tokens.is_none() && is_ca_shared();
+            if !node.diagnostics().set_shares_ca(shares_ca) && shares_ca {
+                tracing::warn!(target: LOG_TARGET, "{SHARED_CA_WARNING}");
+            }
             #[cfg(feature = "redis")]
             gateway.iter_mut().for_each(|gateway| gateway.step(&node));
             #[cfg(feature = "redis")]

@@ -2,6 +2,7 @@
 
 use nokv_client::Sickness;
 use nokv_net::expiry;
+use nokv_net::internal::SHARED_CA_WARNING;
 use nokv_node::internal::survey::StoreView;
 
 use super::{Report, named, size};
@@ -18,8 +19,11 @@ pub(super) fn certificates(store: &StoreView, is_outage: bool) -> Vec<String> {
 
 impl Report {
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
+        let (mut warnings, mut sharing) = (Vec::new(), Vec::new());
         for store in self.members() {
+            if store.recent.as_ref().is_some_and(|recent| recent.shares_ca) {
+                sharing.push(store.id().to_string());
+            }
             warnings
                 .extend(certificates(store, false).iter().map(|what| format!("{}: {what}", named(store))));
             if let Some(free) =
@@ -31,6 +35,10 @@ impl Report {
                     named(store)
                 ));
             }
+        }
+        if !sharing.is_empty() {
+            let stores = if sharing.len() == 1 { "store" } else { "stores" };
+            warnings.push(format!("{stores} {}: {SHARED_CA_WARNING}", sharing.join(", ")));
         }
         warnings.extend(self.backup_warnings());
         warnings
