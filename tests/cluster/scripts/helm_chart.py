@@ -128,6 +128,7 @@ def start_api_server(site: Site) -> None:
 def stored(site: Site) -> dict[tuple[str, str], Any]:
     """The objects of the namespace, by kind and name."""
     items = json.loads(site.kubectl("get", "statefulset,job,service,pdb,configmap,secret", "--output=json"))["items"]
+    items += json.loads(site.kubectl("get", "networkpolicy", "--output=json"))["items"]
     return {(item["kind"], item["metadata"]["name"]): item for item in items}
 
 
@@ -138,7 +139,7 @@ def job_in(objects: dict[tuple[str, str], Any]) -> tuple[str, str]:
 
 def check_selectors(objects: dict[tuple[str, str], Any]) -> None:
     nodes, job = (objects[key]["spec"]["template"] for key in [("StatefulSet", "nokv"), job_in(objects)])
-    services = [objects["Service", name]["spec"] for name in ("nokv", "nokv-nodes")]
+    services = [objects["Service", name]["spec"] for name in ("nokv", "nokv-nodes", "nokv-native")]
     budget = objects["PodDisruptionBudget", "nokv"]["spec"]
     for selector in [service["selector"] for service in services] + [budget["selector"]["matchLabels"]]:
         assert selector.items() <= nodes["metadata"]["labels"].items(), selector
@@ -147,6 +148,12 @@ def check_selectors(objects: dict[tuple[str, str], Any]) -> None:
     assert {port["targetPort"] for service in services for port in service["ports"]} == names
     assert services[1]["clusterIP"] == "None" and services[1]["publishNotReadyAddresses"]
     assert objects["StatefulSet", "nokv"]["spec"]["serviceName"] == "nokv-nodes"
+    assert [[port["name"] for port in services[at]["ports"]] for at in (0, 2)] == [["redis"], ["nokv"]]
+    native = objects["NetworkPolicy", "nokv"]["spec"]["ingress"][0]
+    (peer,) = native["from"]
+    assert native["ports"][0]["port"] == 20160
+    for pod in (nodes, job):
+        assert peer["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
 
 
 class Pod:
@@ -234,7 +241,7 @@ class Pod:
         """Sends commands whose replies have one line."""
         certs = self.site.root / "certs"
         context = ssl.create_default_context(cafile=certs / "ca.pem")
-        context.load_cert_chain(certs / "client.pem", certs / "client.key")
+        context.load_cert_chain(certs / "app.pem", certs / "app.key")
         plain = socket.create_connection((self.host, self.port("redis")), TIMEOUT_SECONDS)
         with context.wrap_socket(plain, server_hostname=f"nokv.{NAMESPACE}.svc") as client:
             client.sendall("".join(f"{line}\r\n" for line in ["PING", "AUTH secret", *commands]).encode())
@@ -324,15 +331,17 @@ def test(site: Site) -> None:
         site.kubectl(
             "create", "--dry-run=server", "--filename=-", text=site.helm("template", "a", CHART, "--set", values)
         )
-    for values in ("nodes=0", "node=3", "redis.tls=false"):
+    for values in ("nodes=0", "node=3", "redis.tls=false", "tokens.secretName=tokens"):
         assert site.attempt("helm", "--kubeconfig=kubeconfig", "template", CHART, "--set", values).returncode, values
 
-    site.run("nokv", "cluster", "certs", "certs", f"nokv.{NAMESPACE}.svc")
-    files = [f"--from-file=certs/{name}" for name in ("ca.pem", "node.pem", "node.key")]
+    site.run("nokv", "cluster", "certs", "certs", f"nokv.{NAMESPACE}.svc", "--app=app")
+    site.run("nokv", "token", "--tokens=certs/tokens.txt", "operator", "admin")
+    files = [f"--from-file=certs/{name}" for name in ("ca.pem", "node.pem", "node.key", "redis-ca.pem", "tokens.txt")]
     site.kubectl("create", "secret", "generic", "nokv-tls", *files)
     site.kubectl("create", "secret", "generic", "redis", "--from-literal=password=secret")
     (site.root / "values.yaml").write_text(
-        "redis: {passwordSecretName: redis, settings: {maxclients: 100}}\nconfig: {reserve_bytes: 16777216}\n"
+        "redis: {passwordSecretName: redis, caSecretName: nokv-tls, settings: {maxclients: 100}}\n"
+        "tokens: {secretName: nokv-tls}\nconfig: {reserve_bytes: 16777216}\n"
     )
     site.helm("install", "nokv", CHART, "--values=values.yaml")
     objects = stored(site)
@@ -349,6 +358,11 @@ def test(site: Site) -> None:
     assert upgrade("nodes=5")[0] == template, "scaling restarts the pods"
     assert upgrade("nodes=3,config.zone=a")[0] != template
     assert upgrade("image.tag=corrected")[1] != job_in(objects)
+    upgrade("network.separatePorts=false")
+    site.helm("upgrade", "nokv", CHART, "--reset-values", "--values=values.yaml")
+    assert ("NetworkPolicy", "nokv") not in stored(site), "an upgrade has closed the native port unasked"
+    upgrade("network.separatePorts=true")
+    check_selectors(stored(site))
     # Tools that apply rendered manifests must be able to change the image.
     for tag in ("1", "2"):
         site.kubectl("apply", "--filename=-", text=site.helm("template", "b", CHART, f"--set=image.tag=v{tag}"))

@@ -36,11 +36,36 @@ redis:
   enabled: true
   # Accept only TLS, with the node's certificate. Needs tls.enabled.
   tls: true
+  # The Secret with the CA of applications, from `nokv cluster certs DIR --app NAME`, and its key in that Secret.
+  # Without it, Redis clients need a certificate from the cluster's CA, which also opens the native port.
+  caSecretName: ""
+  ca: redis-ca.pem
   # A Secret with the key `password`. Required if the nodes use TLS and Redis clients need no certificate.
   # Restart the pods after you change it.
   passwordSecretName: ""
-  # Settings of redis.conf, such as {maxclients: 1000, tls-auth-clients: "no"}.
+  # Settings of redis.conf, such as {maxclients: 1000, tls-auth-clients: "no"}. They are stored in a ConfigMap, so give
+  # passwords as SHA-256 hashes: {user: ["default off", "app on #HASH ~app:* &app:* +@all -@dangerous +info"]}.
   settings: {}
+
+tokens:
+  # The Secret with the file of `nokv token --tokens tokens.txt`, and its key in that Secret. Native clients then need a
+  # token, and Redis clients a password. The nodes reload it, like the CAs, when Kubernetes updates the mounted file.
+  secretName: ""
+  key: tokens.txt
+  # Require a certificate from the cluster's CA in addition to the token.
+  requireClientCert: false
+
+network:
+  # true: the Service NAME has only the Redis port, NAME-native has the native port, and a NetworkPolicy guards the pods.
+  # false: NAME has both ports, and there is no policy.
+  # Default: true if Redis is enabled, except in a `helm upgrade` of a release whose Service NAME has the native port.
+  separatePorts: null
+  # Who may reach the native port besides the release's own pods, as NetworkPolicy peers, such as
+  # [{podSelector: {matchLabels: {app: backup}}}].
+  nativeFrom: []
+  # Who may reach the Redis port, and the metrics port. Default: everybody.
+  redisFrom: []
+  metricsFrom: []
 
 # Further keys of the node's file: flags of `nokv serve` and engine options, such as {history: 1h}.
 config: {}

@@ -32,6 +32,24 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- end -}}
 {{- end -}}
 
+{{/* Not empty if the native port has its own Service and a NetworkPolicy. An upgrade locks no client out unasked. */}}
+{{- define "nokv.separatesPorts" -}}
+{{- $chosen := (default dict .Values.network).separatePorts -}}
+{{- if kindIs "bool" $chosen -}}
+{{- ternary "yes" "" $chosen -}}
+{{- else if .Values.redis.enabled -}}
+{{- $answer := "yes" -}}
+{{- if .Release.IsUpgrade -}}
+{{- range dig "spec" "ports" list (lookup "v1" "Service" .Release.Namespace (include "nokv.name" .)) -}}
+{{- if eq .name "nokv" -}}
+{{- $answer = "" -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $answer -}}
+{{- end -}}
+{{- end -}}
+
 {{/* The keys and values of a map as TOML. Helm reads every number as a float, which JSON prints without a fraction. */}}
 {{- define "nokv.toml" -}}
 {{- range $key, $value := . }}
@@ -48,22 +66,41 @@ app.kubernetes.io/managed-by: {{ .Release.Service }}
 {{- if not .Values.tls.enabled -}}
 {{- $_ = set $keys "insecure" true -}}
 {{- end -}}
+{{- $tokens := default dict .Values.tokens -}}
+{{- if $tokens.secretName -}}
+{{- if not .Values.tls.enabled -}}
+{{- fail "tokens.secretName needs tls.enabled" -}}
+{{- end -}}
+{{- $_ = set $keys "tokens" "/etc/nokv/tokens/tokens.txt" -}}
+{{- if $tokens.requireClientCert -}}
+{{- $_ = set $keys "require_client_cert" true -}}
+{{- end -}}
+{{- end -}}
+{{- $settings := deepCopy (default dict .Values.redis.settings) -}}
 {{- with .Values.redis -}}
 {{- if .enabled -}}
+{{- if .caSecretName -}}
+{{- if not (and .tls $.Values.tls.enabled) -}}
+{{- fail "redis.caSecretName needs redis.tls and tls.enabled" -}}
+{{- end -}}
+{{- $_ = set $settings "tls-ca-cert-file" "/etc/nokv/redis-ca/redis-ca.pem" -}}
+{{- end -}}
 {{- $_ = set $keys "redis_addr" (printf "%s:6380" $host) -}}
 {{- $_ = set $keys "redis_tls" (and .tls $.Values.tls.enabled) -}}
 {{- if .passwordSecretName -}}
 {{- $_ = set $keys "redis_password_file" "/etc/nokv/redis/password" -}}
 {{- else if and $.Values.tls.enabled (not .tls) (not .settings) -}}
 {{- fail "without redis.tls, set redis.passwordSecretName" -}}
+{{- else if and $tokens.secretName (not .settings) -}}
+{{- fail "with tokens, set redis.passwordSecretName, or define users in redis.settings" -}}
 {{- end -}}
 {{- end -}}
 {{- end -}}
 {{- include "nokv.toml" (mergeOverwrite $keys .Values.config) | trim }}
-{{- if and .Values.redis.enabled .Values.redis.settings }}
+{{- if and .Values.redis.enabled $settings }}
 
 [redis]
-{{- include "nokv.toml" .Values.redis.settings }}
+{{- include "nokv.toml" $settings }}
 {{- end }}
 {{- end -}}
 

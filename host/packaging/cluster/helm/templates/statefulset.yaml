@@ -1,4 +1,6 @@
 {{- $hasPassword := and .Values.redis.enabled .Values.redis.passwordSecretName -}}
+{{- $hasRedisCa := and .Values.redis.enabled .Values.redis.caSecretName -}}
+{{- $tokens := default dict .Values.tokens -}}
 {{- /* Nothing in the pod template may depend on the number of nodes, or scaling would restart every pod. */ -}}
 {{- $unscaled := dict "Release" .Release "Values" (set (deepCopy .Values) "nodes" 1) -}}
 apiVersion: apps/v1
@@ -94,6 +96,12 @@ spec:
             {{- if $hasPassword }}
             - {name: redis, mountPath: /etc/nokv/redis, readOnly: true}
             {{- end }}
+            {{- if $hasRedisCa }}
+            - {name: redis-ca, mountPath: /etc/nokv/redis-ca, readOnly: true}
+            {{- end }}
+            {{- if $tokens.secretName }}
+            - {name: tokens, mountPath: /etc/nokv/tokens, readOnly: true}
+            {{- end }}
       volumes:
         - name: config
           configMap:
@@ -108,6 +116,22 @@ spec:
             defaultMode: 288 # 0440
             items:
               - {key: password, path: password}
+        {{- end }}
+        {{- if $hasRedisCa }}
+        - name: redis-ca
+          secret:
+            secretName: {{ .Values.redis.caSecretName | quote }}
+            defaultMode: 288 # 0440
+            items:
+              - {key: {{ default "redis-ca.pem" .Values.redis.ca | quote }}, path: redis-ca.pem}
+        {{- end }}
+        {{- if $tokens.secretName }}
+        - name: tokens
+          secret:
+            secretName: {{ $tokens.secretName | quote }}
+            defaultMode: 288 # 0440
+            items:
+              - {key: {{ default "tokens.txt" $tokens.key | quote }}, path: tokens.txt}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
