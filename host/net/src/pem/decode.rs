@@ -59,12 +59,16 @@ impl PemFile<'_> {
         self,
     ) -> io::Result<(Vec<CertificateDer<'static>>, Vec<RevocationList>)> {
         let contents = self.contents()?;
-        let certificates = self.certificates_in(&contents)?;
-        let Contents::Pem(text) = &contents else { return Ok((certificates, Vec::new())) };
-        let lists = RevocationList::all_from_pem(text).ok_or_else(|| {
-            self.invalid_file("a revocation list in it is incomplete, damaged, indirect or not in PEM")
-        })?;
-        Ok((certificates, lists))
+        let certificates = self.certificates_in(&contents);
+        let Contents::Pem(text) = &contents else { return Ok((certificates?, Vec::new())) };
+        match (certificates, RevocationList::all_from_pem(text)) {
+            (certificates, Some(lists)) => Ok((certificates?, lists)),
+            (Err(error), None) if !text.contains("X509 CRL") => Err(error),
+            (_, None) => {
+                Err(self
+                    .invalid_file("a revocation list in it is incomplete, damaged, indirect or not in PEM"))
+            }
+        }
     }
 
     fn certificates_in(self, contents: &Contents) -> io::Result<Vec<CertificateDer<'static>>> {
