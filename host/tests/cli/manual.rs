@@ -160,8 +160,12 @@ fn ten_lines_deploy_a_secure_cluster_with_redis() {
     lines.extend(all.iter().flat_map(|(_, lines)| lines).map(|line| line.replace(MACHINES.0, MACHINES.1)));
     // Neither port answers a client without a certificate.
     lines.push(format!("redis-cli -h {}1 -p 6380 --tls --cacert certs/ca.pem ping && exit 1", MACHINES.1));
-    lines.push("NOKV_CLUSTER_CERT= NOKV_CLUSTER_KEY= nokv get hello && exit 1".to_owned());
-    lines.push("echo \"read $(nokv get hello) on $(nokv cluster stores --json | grep -o '\"address\"' | wc -l) nodes\"".to_owned());
+    lines.push("NOKV_CLUSTER_CERT= NOKV_CLUSTER_KEY= nokv get app:hello && exit 1".to_owned());
+    // The application's certificate does not open the native port.
+    lines.push(
+        "nokv get app:hello --cluster-cert certs/app.pem --cluster-key certs/app.key && exit 1".to_owned(),
+    );
+    lines.push("echo \"read $(nokv get app:hello) on $(nokv cluster stores --json | grep -o '\"address\"' | wc -l) nodes\"".to_owned());
     let said = run(&lines).unwrap_or_else(|said| panic!("{said}"));
     assert!(said.contains("read world on 3 nodes") && !said.contains("PONG"), "{said}");
 }
@@ -213,7 +217,11 @@ fn run_examples(with_redis_cli: bool, at_least: usize) {
             if is_for_tests || (needs_cluster && cfg!(not(feature = "cluster"))) {
                 continue;
             }
-            if cfg!(not(feature = "tls")) && lines.iter().any(|line| line.contains("--cluster-cert")) {
+            if cfg!(not(feature = "tls"))
+                && lines
+                    .iter()
+                    .any(|line| line.contains("nokv cluster certs") || line.contains("--cluster-cert"))
+            {
                 continue;
             }
             if lines.iter().any(|line| line.contains("redis-cli")) != with_redis_cli {

@@ -275,7 +275,7 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
         std::io::ErrorKind::AddrInUse => {
             "another program uses this port: choose another one with --addr HOST:PORT (--redis-addr for nokv cluster and nokv serve)"
         }
-        std::io::ErrorKind::InvalidInput => "docs/redis.md explains addresses, users and TLS",
+        std::io::ErrorKind::InvalidInput => "docs/security.md explains addresses, users and TLS",
         std::io::ErrorKind::PermissionDenied => {
             "ports below 1024 need special permissions: choose another one with --addr"
         }
