@@ -8,7 +8,7 @@ use crate::fixture::until;
 use crate::serving::{Server, free, run};
 
 /// Sends Redis commands over TLS, and returns the replies with the description of the session.
-fn talk(certs: &CertDir, address: &str, flags: &str, commands: &str) -> String {
+pub(super) fn talk(certs: &CertDir, address: &str, flags: &str, commands: &str) -> String {
     let mut client = Command::new("openssl");
     client
         .args(["s_client", "-ign_eof", "-CAfile", "ca.pem", "-connect", address])

@@ -10,7 +10,7 @@ use super::*;
 use crate::fixture::NOKV;
 
 impl CertDir {
-    fn empty() -> Self {
+    pub(super) fn empty() -> Self {
         Self(tempfile::tempdir().expect("a directory"))
     }
 
@@ -23,14 +23,14 @@ impl CertDir {
     }
 
     /// Returns the output of the command, or its error.
-    fn certs(&self, args: &str) -> Result<String, String> {
+    pub(super) fn certs(&self, args: &str) -> Result<String, String> {
         let output = self.certs_command(args).output().expect("nokv runs");
         let text = |bytes| String::from_utf8(bytes).expect("text");
         if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
     }
 
     /// Returns `NAME:ACTION` for each certificate that the command reports.
-    fn actions(&self, args: &str) -> String {
+    pub(super) fn actions(&self, args: &str) -> String {
         let report: Json =
             serde_json::from_str(&self.certs(&format!("--json {args}")).expect(args)).expect("JSON");
         let action = |entry: &Json| format!("{}:{}", entry["name"], entry["action"]).replace('"', "");
@@ -41,7 +41,7 @@ impl CertDir {
         self.openssl(&format!("verify -x509_strict -CAfile ca.pem {more}"));
     }
 
-    fn remove(&self, name: &str) {
+    pub(super) fn remove(&self, name: &str) {
         fs::remove_file(self.path(name)).expect("a file");
     }
 }
@@ -104,6 +104,24 @@ fn further_runs_add_and_renew_but_keep_the_ca_and_all_keys() {
     certs.certs("--renew --client shop --valid 100y").expect("a certificate");
     assert!(!lasts(7400), "it outlasts its CA");
     assert_eq!(fixed(), before);
+}
+
+#[test]
+fn app_issues_from_a_second_ca_and_renew_includes_it() {
+    let certs = CertDir::empty();
+    assert_eq!(
+        certs.actions("--app shop"),
+        "ca:created redis-ca:created node:created client:created shop:created"
+    );
+    assert_eq!(certs.actions("--app mail"), "ca:kept redis-ca:kept mail:created");
+    certs.openssl("verify -x509_strict -purpose sslclient -CAfile redis-ca.pem shop.pem mail.pem");
+    assert_eq!(
+        certs.actions("--renew"),
+        "ca:kept redis-ca:kept client:renewed node:renewed mail:renewed shop:renewed"
+    );
+    for args in ["--app client", "--client shop", "--app redis-ca", "--client redis-ca"] {
+        assert!(certs.certs(args).expect_err(args).contains("not issued by"), "{args}");
+    }
 }
 
 #[test]

@@ -12,12 +12,14 @@ use tempfile::TempDir;
 
 use crate::fixture::{addresses_of, init, start_nodes, with_network};
 
+mod applications;
 mod certificates;
 mod commands;
 mod formats;
 mod gateway;
 mod health;
 mod issuing;
+mod revocation;
 mod rights;
 
 /// A directory with the authority `ca`, and its certificates `node` and `client`.
