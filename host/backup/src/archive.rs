@@ -12,7 +12,7 @@ use nokv_db::Error;
 
 use super::segment::{Name, Segment};
 use super::take::is_damage;
-use super::{Backup, BackupError, Backups, Result, read_file};
+use super::{Backup, BackupError, Backups, Result, read_clear_file};
 
 /// Above the size of any segment: its limit, plus the largest change.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
@@ -112,7 +112,7 @@ impl<V: Vfs> Backups<V> {
 
     pub(super) fn segment(&self, name: Name) -> Result<Segment> {
         let path = self.segment_path(name);
-        Ok(Segment::decode(&read_file(&self.fs, &path, SEGMENT_BYTES_MAX)?, name, &path)?)
+        Ok(Segment::decode(&read_clear_file(&self.fs, &path, SEGMENT_BYTES_MAX)?, name, &path)?)
     }
 
     /// Lists the periods that the stored change feed covers, oldest first. Each begins with a backup.

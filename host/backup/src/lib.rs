@@ -96,6 +96,9 @@ pub enum BackupError {
     /// The backup with this number is not older than the requested one. Backups in a directory are in order of time.
     #[error("backup {0} holds the same or a later state")]
     Superseded(u64),
+    /// The file at this path is encrypted. Only the command line can decrypt it.
+    #[error("{0} is encrypted")]
+    Encrypted(String),
 }
 
 /// A directory with the backups of one cluster, numbered from 1.
@@ -197,6 +200,17 @@ fn read_file(fs: &impl Vfs, path: &str, most: u64) -> nokv_db::Result<Vec<u8>> {
         file.read_exact_at(&mut bytes, 0).map(|()| bytes)
     });
     read.map_err(|e| Error::io("read", path, e))
+}
+
+/// Like [`read_file`], for a manifest or a segment. An encrypted one must not pass for corrupt, or it would be superseded
+/// by files in clear.
+fn read_clear_file(fs: &impl Vfs, path: &str, most: u64) -> Result<Vec<u8>> {
+    let bytes = read_file(fs, path, most)?;
+    if bytes.starts_with(b"age-encryption.org/") {
+        Err(BackupError::Encrypted(path.to_owned()))
+    } else {
+        Ok(bytes)
+    }
 }
 
 /// Creates or replaces a file atomically and durably.

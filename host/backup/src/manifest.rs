@@ -15,7 +15,7 @@ use nokv_core::vfs::{Vfs, join};
 use nokv_db::Error;
 use serde::{Deserialize, Serialize};
 
-use super::{BackupError, Backups, Result, read_file, sync_dir, write_file};
+use super::{BackupError, Backups, Result, read_clear_file, sync_dir, write_file};
 
 const FORMAT: u64 = 1;
 /// The format of a backup that may hold co-located Redis rows or values that refer to them. Earlier releases must not
@@ -167,11 +167,19 @@ impl<V: Vfs> Backups<V> {
 
     fn read(&self, number: u64) -> Result<Backup> {
         let path = self.manifest_path(number);
-        let backup = Backup::decode(&read_file(&self.fs, &path, BYTES_MAX)?, &path)?;
+        let backup = Backup::decode(&read_clear_file(&self.fs, &path, BYTES_MAX)?, &path)?;
         if backup.number != number || number == 0 {
             return Err(Error::corrupt(path, 0, "the manifest of the backup with this number").into());
         }
         Ok(backup)
+    }
+
+    /// Fails if any manifest, or the newest segment, is encrypted. Ignores other errors in these files.
+    pub(super) fn check_not_encrypted(&self) -> Result<()> {
+        let of_segment = self.segments()?.last().and_then(|name| self.segment(*name).err());
+        let of_manifests = self.numbers()?.into_iter().rev().filter_map(|number| self.read(number).err());
+        let mut errors = of_segment.into_iter().chain(of_manifests);
+        errors.find(|error| matches!(error, BackupError::Encrypted(_))).map_or(Ok(()), Err)
     }
 
     /// Returns `backup` and the earlier backups that it depends on, newest first.
@@ -204,7 +212,7 @@ impl<V: Vfs> Backups<V> {
             return Ok(None);
         }
         let path = join(&self.dir, &name);
-        let partial = Backup::decode(&read_file(&self.fs, &path, BYTES_MAX)?, &path)?;
+        let partial = Backup::decode(&read_clear_file(&self.fs, &path, BYTES_MAX)?, &path)?;
         Ok((partial.number == number).then_some(partial))
     }
 

@@ -26,10 +26,12 @@ use super::{Backup, BackupError, Backups, Progress, Result, create_dir, lock, pi
 /// The maximum number of layers in a chain of backups, all of which a restore reads at once. The next backup is then a full one.
 const CHAIN_MAX: usize = 64;
 
-/// Returns whether a file is corrupt or missing.
+/// Returns whether a file is corrupt or missing. A file that does not decrypt gives `UnexpectedEof`.
 pub(super) fn is_damage(error: &BackupError) -> bool {
     match error {
-        BackupError::Files(Error::Io { source, .. }) => source.kind == IoErrorKind::NotFound,
+        BackupError::Files(Error::Io { source, .. }) => {
+            matches!(source.kind, IoErrorKind::NotFound | IoErrorKind::UnexpectedEof)
+        }
         BackupError::Files(error) => error.is_corrupt(),
         _ => false,
     }
@@ -84,6 +86,10 @@ impl<V: Vfs> Backups<V> {
         let (at, pin) = pin(client, given)?;
         check_not_restoring(client, at)?;
         let cluster = client.cluster().id();
+        if last.is_err() {
+            // Even a full backup must not add files in clear to encrypted ones.
+            self.check_not_encrypted()?;
+        }
         match last {
             Ok(last) if last.cluster == cluster && last.timestamp >= at && given.is_some() => {
                 Err(BackupError::Superseded(last.number))

@@ -11,6 +11,8 @@ use crate::fixture::{Setup, World, client_options, nokv, ok, until};
 
 mod backup;
 mod embedded;
+#[cfg(feature = "encryption")]
+mod encrypted;
 mod feed;
 mod points;
 mod recovered;

@@ -18,7 +18,11 @@ pub(super) struct Following(Child);
 
 impl Following {
     /// Returns once the first changes are stored.
-    pub(super) fn start(mut nokv: Command, world: &World, dir: &str) -> Self {
+    pub(super) fn start(nokv: Command, world: &World, dir: &str) -> Self {
+        Self::start_with(nokv, world, dir, &[])
+    }
+
+    pub(super) fn start_with(mut nokv: Command, world: &World, dir: &str, flags: &[&str]) -> Self {
         nokv.args([
             "cluster",
             "backup",
@@ -29,6 +33,7 @@ impl Following {
             "--pd-addr",
             &world.address(),
         ]);
+        nokv.args(flags);
         let (mut following, mut line) = (Self(nokv.stdout(Stdio::piped()).spawn().unwrap()), String::new());
         BufReader::new(following.0.stdout.as_mut().unwrap()).read_line(&mut line).unwrap();
         assert!(line.starts_with("backup "), "{line}");

@@ -1,4 +1,4 @@
-//! Where backups are kept: a local directory or an `s3://` address, as one [`Vfs`].
+//! Where backups are kept: a local directory or an `s3://` address, encrypted or not, as one [`Vfs`].
 
 use std::path::Path;
 
@@ -7,10 +7,20 @@ use nokv_db::{Error, StdFs};
 
 use super::{Failure, Result};
 
+#[cfg(feature = "encryption")]
+mod encrypted;
 #[cfg(feature = "s3")]
 mod s3;
 
 const S3: &str = "s3://";
+
+/// What to do about an encrypted backup that was opened without a key.
+#[cfg(feature = "cluster")]
+pub(crate) const KEY_HINT: &str = if cfg!(feature = "encryption") {
+    "pass its key with --encryption-key FILE"
+} else {
+    "build nokv with the feature encryption: cargo build --release --features encryption"
+};
 
 /// The file system of an address. Paths on it start with that address.
 #[derive(Clone)]
@@ -18,12 +28,16 @@ pub(crate) enum Location {
     Local(StdFs),
     #[cfg(feature = "s3")]
     S3(s3::Bucket),
+    #[cfg(feature = "encryption")]
+    Encrypted(encrypted::Encrypted),
 }
 
 pub(crate) enum File {
     Local(<StdFs as Vfs>::File),
     #[cfg(feature = "s3")]
     S3(Box<s3::Object>),
+    #[cfg(feature = "encryption")]
+    Encrypted(Box<encrypted::EncryptedFile>),
 }
 
 /// Returns whether `path` is a URL. As a path it would name a directory such as `s3:`, which nobody intends.
@@ -65,13 +79,33 @@ impl Location {
         ))
     }
 
+    /// Like [`Location::of`], for backups that are encrypted with the keys in `key_file`.
+    #[cfg(feature = "encryption")]
+    pub(crate) fn encrypted(address: &str, key_file: &Path) -> Result<Self> {
+        encrypted::Encrypted::new(Self::of(address)?, address, key_file).map(Self::Encrypted)
+    }
+
+    #[cfg(all(feature = "cluster", not(feature = "encryption")))]
+    pub(crate) fn encrypted(_: &str, _: &Path) -> Result<Self> {
+        Err(Failure::new(
+            "this build of nokv does not support encrypted backups",
+            "--encryption-key",
+            KEY_HINT,
+        ))
+    }
+
     /// Returns the failure to report for an error of this file system, if more is known than the error holds.
-    #[cfg_attr(not(feature = "s3"), expect(unused_variables, reason = "local errors are complete"))]
+    #[cfg_attr(
+        not(any(feature = "s3", feature = "encryption")),
+        expect(unused_variables, reason = "local errors are complete")
+    )]
     pub(crate) fn explain(&self, error: &Error) -> Option<Failure> {
         match self {
             Self::Local(_) => None,
             #[cfg(feature = "s3")]
             Self::S3(bucket) => bucket.explain(error),
+            #[cfg(feature = "encryption")]
+            Self::Encrypted(fs) => fs.explain(error),
         }
     }
 }
@@ -84,6 +118,8 @@ macro_rules! forward {
                 Self::Local(inner) => inner.$name($($argument),*),
                 #[cfg(feature = "s3")]
                 Self::S3(inner) => inner.$name($($argument),*),
+                #[cfg(feature = "encryption")]
+                Self::Encrypted(inner) => inner.$name($($argument),*),
             }
         }
     )*};
@@ -98,6 +134,8 @@ impl Vfs for Location {
             Self::Local(fs) => fs.anchor(dir).map(|(fs, anchor)| (Self::Local(fs), anchor)),
             #[cfg(feature = "s3")]
             Self::S3(_) => Ok((self.clone(), Anchor::default())),
+            #[cfg(feature = "encryption")]
+            Self::Encrypted(fs) => fs.anchor(dir).map(|(fs, anchor)| (Self::Encrypted(fs), anchor)),
         }
     }
 
@@ -119,6 +157,8 @@ impl Vfs for Location {
             Self::Local(fs) => fs.create(path).map(File::Local),
             #[cfg(feature = "s3")]
             Self::S3(bucket) => bucket.create(path).map(|object| File::S3(object.into())),
+            #[cfg(feature = "encryption")]
+            Self::Encrypted(fs) => fs.create(path).map(|file| File::Encrypted(file.into())),
         }
     }
 
@@ -127,6 +167,8 @@ impl Vfs for Location {
             Self::Local(fs) => fs.open(path, mode).map(File::Local),
             #[cfg(feature = "s3")]
             Self::S3(bucket) => bucket.open(path, mode).map(|object| File::S3(object.into())),
+            #[cfg(feature = "encryption")]
+            Self::Encrypted(fs) => fs.open(path, mode).map(|file| File::Encrypted(file.into())),
         }
     }
 
@@ -135,6 +177,8 @@ impl Vfs for Location {
             Self::Local(fs) => Box::new(fs.lock(path)?),
             #[cfg(feature = "s3")]
             Self::S3(bucket) => Box::new(bucket.lock(path)?),
+            #[cfg(feature = "encryption")]
+            Self::Encrypted(fs) => fs.lock(path)?,
         })
     }
 }

@@ -63,6 +63,34 @@ fn backups_and_checkpoints_go_to_s3_and_come_back() {
     a_late_write_of_a_replaced_command_does_no_harm(&server);
     a_recovered_backup_is_restored(&server);
     an_upload_survives_the_loss_of_its_last_response(&server);
+    #[cfg(feature = "encryption")]
+    an_encrypted_backup_is_restored_to_a_second_with_its_key_only(&server);
+}
+
+#[cfg(feature = "encryption")]
+fn an_encrypted_backup_is_restored_to_a_second_with_its_key_only(server: &Server) {
+    use super::encrypted::{FLAG, KEY, OTHER_KEY};
+
+    let (source, target, to) = (World::for_copies(1, None), World::for_copies(1, None), "s3://bucket/secret");
+    let (right, wrong) = (source.key_file("right", KEY), source.key_file("wrong", OTHER_KEY));
+    let (from, into) = (source.address(), target.address());
+    (0..9).for_each(|n| _ = source.write(vec![put(key(500 + n), Rng::new(n).bytes(1 << 20))]));
+    server.set_rule(unreliable());
+    let following = Following::start_with(server.nokv(), &source, to, &[FLAG, &right]);
+    assert!(server.requests("partNumber") >= 2);
+    source.write(vec![put(key(1), "in the increment")]);
+    assert_eq!(
+        json(server.nokv(), &["cluster", "backup", to, FLAG, &right, "--cluster", &from])["full"],
+        false
+    );
+    let second = source.write_across_a_second().to_string();
+    following.stop();
+
+    fails(&mut server.nokv(), &["cluster", "backup", to, "--full", "--cluster", &from], "is encrypted");
+    fails(&mut server.nokv(), &["cluster", "restore", to, FLAG, &wrong, "--cluster", &into], "another key");
+    let restored =
+        json(server.nokv(), &["cluster", "restore", to, FLAG, &right, "--at", &second, "--cluster", &into]);
+    assert!(target.content(0) == source.content(timestamp(&restored["at"]["timestamp"])));
 }
 
 fn a_checkpoint_resumes_in_both_directions(server: &Server) {

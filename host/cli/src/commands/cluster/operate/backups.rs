@@ -19,7 +19,7 @@ use super::follower_reports::Reports;
 use super::{Admin, POLL_INTERVAL};
 use crate::args::moment::{Moment, date};
 use crate::commands::cluster::client::past::Past;
-use crate::commands::cluster::subcommands::data::BackupArgs;
+use crate::commands::cluster::subcommands::data::{BackupArgs, KeyArgs};
 use crate::output;
 use crate::output::meter::Meter;
 use crate::output::progress::Unit;
@@ -36,8 +36,11 @@ pub(super) struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    pub(super) fn open(address: &'a str) -> Result<Self> {
-        let location = Location::of(address)?;
+    pub(super) fn open(address: &'a str, key: &KeyArgs) -> Result<Self> {
+        let location = match &key.encryption_key {
+            Some(file) => Location::encrypted(address, file)?,
+            None => Location::of(address)?,
+        };
         Ok(Self { address, backups: Backups::on(location.clone(), address), location })
     }
 
@@ -162,7 +165,7 @@ fn pause(time: Duration, stop: &AtomicBool) {
 
 impl<B: Backend> Session<'_, B> {
     pub(super) fn backup(&mut self, admin: &Admin, args: &BackupArgs) -> Result<()> {
-        let (client, place) = (&admin.client, Place::open(&args.dir)?);
+        let (client, place) = (&admin.client, Place::open(&args.dir, &args.key)?);
         if args.follow {
             return self.follow(admin, &place, args);
         }
@@ -233,8 +236,8 @@ impl<B: Backend> Session<'_, B> {
         }
     }
 
-    pub(super) fn backups(&mut self, dir: &str, verify: bool) -> Result<()> {
-        let place = Place::open(dir)?;
+    pub(super) fn backups(&mut self, dir: &str, key: &KeyArgs, verify: bool) -> Result<()> {
+        let place = Place::open(dir, key)?;
         let (backups, fail) = (&place.backups, |error| place.fail(&error));
         let list = backups.list().map_err(fail)?;
         let (periods, mut damage) = backups.sound_periods().map_err(fail)?;
@@ -267,10 +270,11 @@ impl<B: Backend> Session<'_, B> {
         &mut self,
         admin: &Admin,
         dir: &str,
+        key: &KeyArgs,
         number: Option<u64>,
         at: Option<Moment>,
     ) -> Result<()> {
-        let place = Place::open(dir)?;
+        let place = Place::open(dir, key)?;
         let (backups, fail) = (&place.backups, |error| place.fail(&error));
         let point = match at {
             Some(moment) => place.point(moment)?,

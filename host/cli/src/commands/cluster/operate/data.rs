@@ -60,6 +60,7 @@ pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
             "run nokv cluster restore again, with that --number or with --at and that timestamp"
         }
         BackupError::TakenOver => "nokv cluster status shows whether it has finished",
+        BackupError::Encrypted(_) => location::KEY_HINT,
         BackupError::Unfit(_) => "nothing was changed",
         _ => "",
     };
@@ -76,8 +77,8 @@ impl<B: Backend> Session<'_, B> {
     /// Runs `command` if it needs no running cluster; otherwise returns `None`.
     pub(crate) fn on_files(&mut self, workdir: &Path, command: &DataCommand) -> Option<Result<()>> {
         match command {
-            DataCommand::Backups { dir, verify } => Some(self.backups(dir, *verify)),
-            DataCommand::Recover { dirs, backup } => Some(self.recover(dirs, backup)),
+            DataCommand::Backups { dir, verify, key } => Some(self.backups(dir, key, *verify)),
+            DataCommand::Recover { dirs, backup, key } => Some(self.recover(dirs, backup, key)),
             DataCommand::Promote => Some(self.promote(workdir)),
             _ => None,
         }
@@ -87,9 +88,9 @@ impl<B: Backend> Session<'_, B> {
         let open = || Admin::of_cluster(addresses, REQUEST_DEADLINE);
         match command {
             DataCommand::Backup(args) => self.backup(&open()?, args),
-            DataCommand::Backups { dir, verify } => self.backups(dir, *verify),
-            DataCommand::Restore { dir, number, at } => self.restore(&open()?, dir, *number, *at),
-            DataCommand::Recover { dirs, backup } => self.recover(dirs, backup),
+            DataCommand::Backups { dir, verify, key } => self.backups(dir, key, *verify),
+            DataCommand::Restore { dir, number, at, key } => self.restore(&open()?, dir, key, *number, *at),
+            DataCommand::Recover { dirs, backup, key } => self.recover(dirs, backup, key),
             DataCommand::Changes(args) => self.changes(&open()?, args),
             DataCommand::Export { dir, region, at, range } => {
                 self.export_range(&open()?, dir, *region, *at, range)

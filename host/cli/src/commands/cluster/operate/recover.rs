@@ -9,6 +9,7 @@ use serde_json::{Value as Json, json};
 use super::backups::{Place, json_of};
 use super::data::counted;
 use crate::args::moment::date;
+use crate::commands::cluster::subcommands::data::KeyArgs;
 use crate::output::plural;
 use crate::records::push_hex;
 use crate::session::Session;
@@ -17,8 +18,8 @@ use crate::store::location::is_url;
 use crate::store::{Backend, Failure, Result};
 
 impl<B: Backend> Session<'_, B> {
-    pub(super) fn recover(&mut self, dirs: &[PathBuf], out: &str) -> Result<()> {
-        let place = Place::open(out)?;
+    pub(super) fn recover(&mut self, dirs: &[PathBuf], out: &str, key: &KeyArgs) -> Result<()> {
+        let place = Place::open(out, key)?;
         if let Some(dir) = dirs.iter().find(|dir| !is_url(out.as_ref()) && is_inside(out.as_ref(), dir)) {
             let what = format!("the backup would be inside {}, which must stay unchanged", dir.display());
             return Err(Failure::new(what, out, "use another directory"));

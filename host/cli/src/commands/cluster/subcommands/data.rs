@@ -48,6 +48,9 @@ Examples:
         /// Also verify every file needed to restore the newest backup, and all stored changes
         #[arg(long)]
         verify: bool,
+        /// The encryption key.
+        #[command(flatten)]
+        key: KeyArgs,
     },
 
     /// Restore a backup into an empty running cluster
@@ -69,6 +72,9 @@ Examples:
         #[arg(long, value_name = "TIME", value_parser = moment::parse, allow_hyphen_values = true)]
         #[arg(conflicts_with = "number")]
         at: Option<Moment>,
+        /// The encryption key.
+        #[command(flatten)]
+        key: KeyArgs,
     },
 
     /// Turn the stopped nodes that survived a lost majority into a backup
@@ -96,6 +102,9 @@ Example:
         /// Directory or s3://BUCKET/PREFIX for the backup; it must not hold another one
         #[arg(long, value_name = "OUT")]
         backup: String,
+        /// The encryption key.
+        #[command(flatten)]
+        key: KeyArgs,
     },
 
     /// Print the committed changes of a key range, in commit order
@@ -182,6 +191,21 @@ pub struct BackupArgs {
     /// How often --follow stores the new changes
     #[arg(long, value_name = "TIME", default_value = "1s", value_parser = interval, requires = "follow")]
     pub interval: Duration,
+
+    /// The encryption key.
+    #[command(flatten)]
+    pub key: KeyArgs,
+}
+
+/// The key of encrypted backups.
+#[derive(Debug, Args)]
+pub struct KeyArgs {
+    /// Encrypt and decrypt the backups with the age keys in this file
+    ///
+    /// Create the file with `age-keygen -o FILE`. A directory holds either encrypted backups or others, and every
+    /// command on encrypted ones needs the key. If the file has several keys, each of them can decrypt the new files.
+    #[arg(long, value_name = "FILE", hide = !cfg!(feature = "encryption"))]
+    pub encryption_key: Option<PathBuf>,
 }
 
 /// `nokv cluster changes`.
