@@ -14,6 +14,9 @@ use crate::sys::{self, Open, from_io};
 pub struct StdFs {
     maps: bool,
     root: Option<RootRef>,
+    /// New files and directories are for their owner only.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "Windows has no modes"))]
+    is_private: bool,
 }
 
 impl Default for StdFs {
@@ -28,12 +31,18 @@ impl StdFs {
     /// Whether they work in a given directory depends on its file system: [`nokv_core::VfsFile::map`] answers
     /// [`IoErrorKind::Unsupported`] where stores to allocated blocks could still run out of space.
     pub const fn new() -> Self {
-        Self { maps: cfg!(all(feature = "mmap", target_os = "linux")), root: None }
+        Self { maps: cfg!(all(feature = "mmap", target_os = "linux")), root: None, is_private: false }
     }
 
     /// Without maps: everything goes through positional writes.
     pub const fn without_maps() -> Self {
-        Self { maps: false, root: None }
+        Self { maps: false, root: None, is_private: false }
+    }
+
+    /// Like [`StdFs::new`], but on Unix it creates files with mode 0600 and directories with mode 0700.
+    #[doc(hidden)]
+    pub const fn private() -> Self {
+        Self { is_private: true, ..Self::new() }
     }
 
     /// Says who holds the lock file `path`, without taking the lock and without writing: an answer for tools that
@@ -62,10 +71,13 @@ impl StdFs {
 
     /// Returns the system's name for `path`, and the anchored directory that it is in, if any.
     fn resolve(&self, path: &str) -> IoResult<(sys::NameBuf, Option<Arc<Root>>)> {
-        match self.root.and_then(RootRef::upgrade).and_then(|root| root.resolve(path)) {
-            Some((name, root)) => root.check().map(|()| (name, Some(root))),
-            None => Ok((path.into(), None)),
-        }
+        let (name, root) = match self.root.and_then(RootRef::upgrade).and_then(|root| root.resolve(path)) {
+            Some((name, root)) => root.check().map(|()| (name, Some(root)))?,
+            None => (sys::NameBuf::from(path), None),
+        };
+        #[cfg(unix)]
+        let name = name.with_privacy(self.is_private);
+        Ok((name, root))
     }
 
     fn name(&self, path: &str) -> IoResult<sys::NameBuf> {

@@ -49,13 +49,13 @@ pub fn export_at(client: &Client, at: u64, span: &Span, dir: &Path, progress: Pr
     }
     let (at, _hold) = pin(client, Some(at))?;
     check_not_restoring(client, at)?;
-    let (files, partial) = (StdFs::new(), format!("{}.nokv-export", dir.display()));
+    let (files, partial) = (StdFs::private(), format!("{}.nokv-export", dir.display()));
     create_dir(&files, &partial)?;
     // Taking the lock fails if another export to this directory is still running.
     let stale = lock(&files, &partial)?;
     fs::remove_dir_all(&partial).map_err(|e| failed("remove", partial.as_ref(), &e))?;
     drop(stale);
-    let db = Db::open(Options::new(&partial))?;
+    let db = Db::open_private(Options::new(&partial))?;
     let offset = client.cluster().clock_offset();
     let mut copy = Export {
         client,

@@ -109,9 +109,9 @@ pub struct Backups<V: Vfs = StdFs> {
 }
 
 impl Backups {
-    /// Refers to the backups in `dir`. The first backup creates the directory.
+    /// Refers to the backups in `dir`. The first backup creates the directory. Only the owner can read new files.
     pub fn new(dir: &str) -> Self {
-        Self::on(StdFs::new(), dir)
+        Self::on(StdFs::private(), dir)
     }
 }
 

@@ -36,6 +36,7 @@ mod options;
 mod pacing;
 mod periodic;
 mod pool;
+mod private;
 mod process_memory;
 mod random;
 mod reads;

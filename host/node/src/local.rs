@@ -175,7 +175,7 @@ impl Local {
         metrics: bool,
         memory: Option<u64>,
     ) -> io::Result<Self> {
-        fs::create_dir_all(dir)?;
+        create_private_dir(dir)?;
         let dir = std::path::absolute(dir)?;
         let lock =
             StdFs::new().lock(&dir.join("LOCK").to_string_lossy()).map_err(|error| match error.kind {
@@ -230,7 +230,7 @@ impl Local {
     fn spawn(&mut self, at: usize) -> io::Result<()> {
         let others: Vec<NodeSpec> = self.nodes().cloned().collect();
         let Some(node) = self.nodes.get_mut(at) else { return Ok(()) };
-        fs::create_dir_all(&node.spec.dir)?;
+        create_private_dir(&node.spec.dir)?;
         let log = fs::File::options().create(true).append(true).open(node.spec.log())?;
         let mut command = Command::new(&self.program);
         command.args(&self.config).arg("serve").arg("--workdir").arg(&node.spec.dir);
@@ -363,4 +363,9 @@ fn describe(node: &Process) -> Json {
         entry["metrics"] = addr.as_str().into();
     }
     entry
+}
+
+/// Creates a directory and its parents for their owner only. An existing one keeps its mode.
+fn create_private_dir(dir: &Path) -> io::Result<()> {
+    std::os::unix::fs::DirBuilderExt::mode(fs::DirBuilder::new().recursive(true), 0o700).create(dir)
 }

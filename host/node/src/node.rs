@@ -213,7 +213,7 @@ impl Node {
         let credentials = gate.credentials().clone();
         let to_join = Seeds::of(&options);
         let (resolver, locks) = tokio::sync::mpsc::channel(resolver::LOCKS_MAX);
-        let db = Db::open(database(options.database))?;
+        let db = Db::open_private(database(options.database))?;
         let is_member = rows::load(&db)?.identity.is_some();
         // A member's internal clients ignore the seed addresses, which might lead to another cluster.
         let seeds: Vec<String> = match is_member {

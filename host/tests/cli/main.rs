@@ -9,6 +9,8 @@ mod keys;
 #[cfg(feature = "redis")]
 mod manual;
 mod metrics;
+#[cfg(all(unix, feature = "redis"))]
+mod modes;
 #[cfg(all(feature = "cluster", feature = "redis"))]
 mod smoke;
 mod tools;

@@ -107,7 +107,7 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     let temporary = PathBuf::from(name);
-    let written = File::create(&temporary).map_err(failed).and_then(|file| {
+    let written = create_private(&temporary).map_err(failed).and_then(|file| {
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, file);
         let written = write(source, &mut out, stop)?;
         // ORDER: sync the contents before the rename.
@@ -122,6 +122,19 @@ fn write_via(source: &Source, path: &Path, suffix: &str, stop: &AtomicBool) -> A
     }
     sync_dir(path.parent()).map_err(failed)?;
     written
+}
+
+/// Creates an empty file that only its owner can read.
+pub(crate) fn create_private(path: &Path) -> std::io::Result<File> {
+    // A file left by a crash would keep its mode. If it cannot be removed, it is overwritten.
+    if path.is_file() {
+        let _ = std::fs::remove_file(path);
+    }
+    let mut options = File::options();
+    options.write(true).create(true).truncate(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.open(path)
 }
 
 /// Syncs a directory as the engine does, including on file systems without directory fsync.

@@ -414,7 +414,7 @@ async fn first_copy(shared: &Rc<Shared>, wire: &mut Wire, id: &str, offset: u64)
     }
     tracing::info!(offset, "the master sends all its data");
     let arriving = dir.join(format!("{SYNC_FILE}.tmp"));
-    receive(shared, wire, &arriving, |path| File::create(path)).await?;
+    receive(shared, wire, &arriving, crate::rdb::save::create_private).await?;
     let path = dir.join(SYNC_FILE);
     let skips = shared.server.borrow().state.config.skips_unsupported();
     let checked = tokio::task::spawn_blocking(move || keep(&arriving, &path, skips));

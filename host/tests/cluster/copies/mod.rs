@@ -14,6 +14,7 @@ mod embedded;
 #[cfg(feature = "encryption")]
 mod encrypted;
 mod feed;
+mod modes;
 mod points;
 mod recovered;
 mod restored;

@@ -23,7 +23,7 @@ impl Dir {
     }
 
     pub(crate) fn join(&self, rest: &str) -> NameBuf {
-        Name { dir: Some(self.clone()), path: if rest.is_empty() { "." } else { rest }.to_owned() }
+        Name { dir: Some(self.clone()), ..Name::from(if rest.is_empty() { "." } else { rest }) }
     }
 }
 
@@ -32,23 +32,29 @@ pub(crate) struct Name {
     /// `None` is the working directory.
     dir: Option<Dir>,
     pub(super) path: String,
+    /// What is created under this name is for its owner only.
+    is_private: bool,
 }
 
 pub(crate) type NameBuf = Name;
 
 impl From<&str> for Name {
     fn from(path: &str) -> Self {
-        Self { dir: None, path: path.to_owned() }
+        Self { dir: None, path: path.to_owned(), is_private: false }
     }
 }
 
 impl Name {
+    pub(crate) fn with_privacy(self, is_private: bool) -> Self {
+        Self { is_private, ..self }
+    }
+
     pub(super) fn dir(&self) -> BorrowedFd<'_> {
         self.dir.as_ref().map_or(fs::CWD, |dir| dir.0.as_fd())
     }
 
     pub(super) fn open(&self, flags: OFlags) -> IoResult<OwnedFd> {
-        let mode = Mode::from_raw_mode(0o666);
+        let mode = Mode::from_raw_mode(if self.is_private { 0o600 } else { 0o666 });
         retry_on_intr(|| fs::openat(self.dir(), &self.path, flags | OFlags::CLOEXEC, mode))
             .map_err(from_errno)
     }
@@ -82,17 +88,18 @@ fn is_dir(stat: &Stat) -> bool {
 }
 
 pub(crate) fn create_dir_all(name: &Name) -> IoResult<()> {
-    fn create(dir: BorrowedFd<'_>, path: &Path) -> Result<(), Errno> {
-        let make = || match fs::mkdirat(dir, path, Mode::from_raw_mode(0o777)) {
+    fn create(dir: BorrowedFd<'_>, path: &Path, mode: Mode) -> Result<(), Errno> {
+        let make = || match fs::mkdirat(dir, path, mode) {
             Err(_) if fs::statat(dir, path, AtFlags::empty()).is_ok_and(|stat| is_dir(&stat)) => Ok(()),
             result => result,
         };
         match (make(), path.parent()) {
-            (Err(Errno::NOENT), Some(parent)) => create(dir, parent).and_then(|()| make()),
+            (Err(Errno::NOENT), Some(parent)) => create(dir, parent, mode).and_then(|()| make()),
             (result, _) => result,
         }
     }
-    create(name.dir(), Path::new(&name.path)).map_err(from_errno)
+    let mode = Mode::from_raw_mode(if name.is_private { 0o700 } else { 0o777 });
+    create(name.dir(), Path::new(&name.path), mode).map_err(from_errno)
 }
 
 pub(crate) fn rename(from: &Name, to: &Name) -> IoResult<()> {

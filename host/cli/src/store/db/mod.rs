@@ -121,7 +121,8 @@ impl Backend for Files {
                 #[cfg(feature = "redis")]
                 crate::process::memory::fit_to_cgroup(&mut options);
             }
-            Db::open(options).and_then(|db| {
+            let opened = if access == Access::Serve { Db::open_private(options) } else { Db::open(options) };
+            opened.and_then(|db| {
                 // A Redis server deletes expired keys itself, because it has to subtract their sizes.
                 if access != Access::Serve && !follows_a_master(&db)? {
                     db.keep_expired_from(u64::MAX);

@@ -357,7 +357,7 @@ impl Store for FileStore {
         let target = text_of(to)?;
         let stats = self.db.stats();
         let total = stats.table_bytes() + stats.engine.space.value_log_bytes;
-        let made = watch(progress, total, || bytes_below(to), || self.db.checkpoint(target));
+        let made = watch(progress, total, || bytes_below(to), || self.db.checkpoint_private(target));
         let seq = made.map_err(|error| match error {
             Error::InvalidArgument(what) => Failure::new(what, target, "use a new or empty directory"),
             error => self.fail(&error),

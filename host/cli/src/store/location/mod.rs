@@ -60,7 +60,7 @@ pub(crate) fn require_local(path: &Path) -> Result<()> {
 impl Location {
     pub(crate) fn of(address: &str) -> Result<Self> {
         if !is_url(address.as_ref()) {
-            return Ok(Self::Local(StdFs::new()));
+            return Ok(Self::Local(StdFs::private()));
         }
         if !address.starts_with(S3) {
             return Err(Failure::new(

@@ -52,7 +52,11 @@ impl<B: Backend> Session<'_, B> {
         if temporary.exists() {
             remove()?;
         }
-        fs::create_dir(&temporary).map_err(|error| unusable(&temporary, error))?;
+        #[cfg_attr(not(unix), expect(unused_mut, reason = "Windows has no modes"))]
+        let mut builder = fs::DirBuilder::new();
+        #[cfg(unix)]
+        std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+        builder.create(&temporary).map_err(|error| unusable(&temporary, error))?;
         let made = store.checkpoint(&temporary, &Progress::on_stderr("checkpoint", Unit::Bytes));
         let uploaded = made.and_then(|summary| {
             let mut meter = Meter::new("uploaded", Unit::Bytes);
@@ -82,7 +86,7 @@ impl<B: Backend> Session<'_, B> {
         let location = Location::of(address)?;
         let mut meter = Meter::new("downloaded", Unit::Bytes);
         let progress = &mut |done, total| meter.at(done, Some(total));
-        let received = download::download((&location, address), (&nokv_db::StdFs::new(), dir), progress)
+        let received = download::download((&location, address), (&nokv_db::StdFs::private(), dir), progress)
             .map_err(|error| failure(&location, address, &error))?;
         self.answer(
             &json!({"from": address, "to": dir, "bytes": meter.finish(), "transferred_bytes": received}),

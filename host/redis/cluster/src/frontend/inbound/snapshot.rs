@@ -33,7 +33,10 @@ const AHEAD_BYTES: u64 = 1 << 20;
 pub(super) fn unnamed_file(dir: &Path) -> io::Result<File> {
     let create = |dir: &Path| {
         let path = dir.join(format!("replica-{}.rdb.tmp", new_id()));
-        let file = File::options().read(true).write(true).create_new(true).open(&path)?;
+        let mut options = File::options();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+        let file = options.read(true).write(true).create_new(true).open(&path)?;
         std::fs::remove_file(&path).map(|()| file)
     };
     match dir.as_os_str().is_empty() {

@@ -357,7 +357,7 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
     }
 
     fn checkpoint(&self, target: &str) -> Result<u64> {
-        self.db.checkpoint(target).map(|seq| seq.0)
+        self.db.checkpoint_private(target).map(|seq| seq.0)
     }
 
     fn files_max(&self) -> usize {
