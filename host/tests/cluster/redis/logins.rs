@@ -126,8 +126,8 @@ struct Site {
     file: BTreeMap<&'static str, Line>,
     requirepass: u64,
     accounts: BTreeMap<&'static str, Account>,
-    /// The last `requirepass` that the one server was given.
-    last_requirepass: u64,
+    /// What `CONFIG REWRITE` writes at each server.
+    last_requirepass: [u64; 2],
 }
 
 impl Site {
@@ -139,7 +139,7 @@ impl Site {
             file: BTreeMap::from([("ann", Line::with(0))]),
             requirepass: 0,
             accounts: USERS.map(|name| (name, Account::default())).into(),
-            last_requirepass: 0,
+            last_requirepass: [0; 2],
         };
         site.write_aclfile();
         site.write_conf();
@@ -173,7 +173,7 @@ impl Site {
         };
         let conf = self.path("redis.conf").display().to_string();
         self.servers.insert(at, Server::with_settings(flag, &store, &["--config", &conf]));
-        self.last_requirepass = self.requirepass;
+        self.last_requirepass[at] = self.requirepass;
         for (name, account) in &mut self.accounts {
             let by_requirepass = (*name == "default").then(|| Line::with(self.requirepass));
             // A single server remembers nothing but its files.
@@ -256,13 +256,13 @@ impl Site {
                     Some(Line { passwords: vec![password], ..default }),
                     false,
                 );
-                self.last_requirepass = password;
+                if self.world.is_none() {
+                    self.last_requirepass[at] = password;
+                }
                 format!("CONFIG SET requirepass p{password}")
             }
             16 => {
-                if self.world.is_none() {
-                    self.requirepass = self.last_requirepass;
-                }
+                self.requirepass = self.last_requirepass[at];
                 "CONFIG REWRITE".to_owned()
             }
             17 => self.save(at),
@@ -331,5 +331,5 @@ fn a_server_admits_what_its_files_and_later_commands_say() {
 
 #[test]
 fn two_gateways_admit_nothing_that_a_file_or_a_command_has_taken_away() {
-    run(2, 100, || Some(World::for_redis(1)));
+    run(1, 100, || Some(World::for_redis(1)));
 }

@@ -129,6 +129,7 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
         "Redis: elements delivered to blocking commands",
         "Redis: databases swapped",
         "Redis: flushes",
+        "Redis: checks of the stored data",
         "Redis: increments from a cache",
         "Redis units: Multi",
         "Redis units: Eval",

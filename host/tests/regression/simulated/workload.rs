@@ -17,7 +17,7 @@ use super::commands::Kind;
 use super::gateway::{Answer, Connection, Failed, Port, serve};
 use super::history::History;
 use super::process::{IMMORTAL, Process, options};
-use super::{Verdict, any_command, flushed};
+use super::{Verdict, any_command, ensure, flushed};
 
 /// Keys of each kind are spread over so many prefixes, so that any split falls among them.
 pub const GROUPS: u64 = 6;
@@ -123,6 +123,7 @@ impl WorkloadState {
         let gateways = join_all((0..2 + self.below(2)).map(|number| self.keep_gateway(number)));
         join(gateways, self.use_cluster(&kinds)).await;
         self.report(self.history.lock().check());
+        self.check_stored_data().await;
         while self.remove_locks().await.is_err() {
             self.rest(500).await;
         }
@@ -184,6 +185,23 @@ impl WorkloadState {
                 self.context.count("Redis: splits among its rows", 1);
                 pause_ms = 4_000;
             }
+        }
+    }
+
+    async fn check_stored_data(&self) {
+        loop {
+            let check = |client| nokv_redis_cluster::rows::faults(&client);
+            if let Some(Ok(faults)) =
+                Process::run(&self.context.net, &self.context.addresses, IMMORTAL, check).await
+            {
+                self.context.count("Redis: checks of the stored data", 1);
+                return self.report(ensure(
+                    faults.is_empty(),
+                    "the stored Redis data is inconsistent",
+                    faults,
+                ));
+            }
+            self.rest(500).await;
         }
     }
 

@@ -20,6 +20,9 @@ impl Frontend {
     /// Holds back a client's requests until the shared state is current, or the cluster is known to be slow. A new
     /// client is then logged in if the default user needs no password.
     pub(crate) fn synchronize_for(&self, client: &ClientRef, is_new: bool) {
+        if is_new {
+            client.borrow_mut().user = None;
+        }
         let (client, flight) = (client.clone(), Flight::start(client, &[]));
         self.spawn(|task| async move {
             let is_current = task.update_shared_state(FRESH_WAIT_MS).await;
