@@ -48,10 +48,20 @@ pub(crate) fn join<V: Vfs, I: MemIndex>(
     let mut chunks =
         Scan::new(scan.view().clone(), range, scan.seq(), engine.now_ms(), CursorOptions::default())?;
     chunks.seek_first()?;
+    let mut stored = 0;
     while let (Some(key), Some(chunk)) = (chunks.key(), engine.scan_value(&chunks)?) {
         let part = key.user_key.get(prefix.len()..).unwrap_or_default();
         chunked::copy_chunk(&mut string, part, &chunk).map_err(corrupt)?;
+        stored += chunk.len();
         chunks.next()?;
+    }
+    // A missing chunk reads as zeros, unless a repair may have lost it and no Redis server has started since.
+    let (lower, upper) = (KeyRef::new(cf, &prefix), KeyRef::new(cf, &end));
+    if stored < string.len()
+        && let Some(losses) = engine.repair_losses()?
+        && losses.iter().any(|lost| lost.first.as_ref() < upper && lower <= lost.last.as_ref())
+    {
+        return Err(Error::corrupt(engine.dir(), 0, "a string of the Redis server has lost chunks"));
     }
     Ok(Value::owned(string))
 }

@@ -189,16 +189,37 @@ fn family_names_survive_wide_damage_to_the_manifest_and_those_of_redis_its_loss(
     }
 }
 
+/// Damages the block that holds the first occurrence of `text` in each table.
+fn damage_text(fs: &MemFs, text: &[u8]) {
+    for path in files(fs, "db", ".sst") {
+        change(fs, &path, |bytes| {
+            let at = bytes.windows(text.len()).position(|window| window == text);
+            at.into_iter().for_each(|at| bytes[at] ^= 1);
+        });
+    }
+}
+
+#[test]
+fn after_a_repair_of_the_engine_alone_a_library_read_of_a_lost_chunk_fails() {
+    let fs = MemFs::new();
+    let db = open(&fs);
+    let mut keys = keyspace_with(db.clone());
+    keys.allow_packing().expect("a commit");
+    let mut bench = Bench::on(keys);
+    assert_eq!(bench.run("CONFIG SET nokv-chunk-all-databases yes"), "+OK");
+    fill(&mut bench, "A");
+    db.flush().expect("a flush");
+    let fs = fs.kill_clone();
+    damage_text(&fs, b"A7-A7-A7-");
+    engine::apply(&fs, "db", &engine::plan(&fs, "db").expect("a plan")).expect("a repair");
+    assert!(matches!(open(&fs).get(b"chunkedA"), Err(nokv_db::Error::Corrupt { .. })));
+}
+
 #[test]
 fn after_a_crash_at_any_point_of_a_repair_a_server_serves_no_lost_chunk() {
     let (source, images) = (Source::new(), Arc::new(Mutex::new(Vec::new())));
     let fs = source.fs.kill_clone();
-    for path in files(&fs, "db", ".sst") {
-        change(&fs, &path, |bytes| {
-            let at = bytes.windows(9).position(|window| window == b"B7-B7-B7-");
-            at.into_iter().for_each(|at| bytes[at] ^= 1);
-        });
-    }
+    damage_text(&fs, b"B7-B7-B7-");
     let (seen, disk) = (images.clone(), fs.clone());
     fs.set_call_hook(Box::new(move |call, _, _| {
         seen.lock().push(disk.crash_clone(call, CrashMode::Posix, CrashImage::Random));

@@ -4,6 +4,7 @@ use nokv::core::formats::redis::FAMILY_ELEMENTS;
 use nokv::{Db, Options};
 use nokv_client::{Span, delete};
 use nokv_proto::attached;
+use nokv_redis_cluster::rows::faults;
 
 use super::colocated::RedisExt;
 use crate::fixture::{Server, World, key, nokv, ok};
@@ -48,6 +49,21 @@ fn check_names_a_hollow_key_of_a_live_cluster_and_del_removes_it() {
     assert!(server.connect().ask("SAVE").contains("key top of database 0"));
     assert_eq!(server.connect().ask("DEL top"), ":1");
     ok(&check);
+}
+
+#[test]
+fn check_of_a_cluster_passes_while_a_client_changes_sizes_and_expiries() {
+    let world = World::for_redis(1);
+    let redis = world.packing_server();
+    std::thread::scope(|scope| {
+        let checks =
+            scope.spawn(|| (0..20).flat_map(|_| faults(&world.client).expect("a check")).collect::<Vec<_>>());
+        let mut client = redis.connect();
+        while !checks.is_finished() {
+            client.all("RPUSH l a b;EXPIRE l 1000;LPOP l;PERSIST l;RENAME l m;DEL m");
+        }
+        assert_eq!(checks.join().expect("no panic"), [""; 0]);
+    });
 }
 
 #[test]

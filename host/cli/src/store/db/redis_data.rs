@@ -104,7 +104,11 @@ pub(super) fn add_repair(dir: &str, apply: bool, report: &mut RepairReport) -> n
         let (action, lost) = finding.repair();
         RepairStep {
             file: finding.place(),
-            what: format!("{action}: {}", finding.what),
+            what: if action.is_empty() {
+                finding.what.clone()
+            } else {
+                format!("{action}: {}", finding.what)
+            },
             lost: lost.to_owned(),
         }
     }));

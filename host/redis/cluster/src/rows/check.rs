@@ -2,15 +2,14 @@
 
 use nokv_client::space::front::{EXPIRIES, KEYS};
 use nokv_client::space::{RESTORE_MARK, Space};
-use nokv_client::{BlockingNet, Bytes, Client, Span, Value, unix_ms};
-use nokv_core::formats::redis::counters::Totals;
+use nokv_client::{BlockingNet, Bytes, Client, Cluster, Net, Position, Span, Value, unix_ms};
+use nokv_core::formats::redis::COLLECTION_PREFIX_BYTES;
 use nokv_core::formats::redis::value::{OwnedRows, has_head};
-use nokv_core::formats::redis::{COLLECTION_PREFIX_BYTES, SPACES};
 use nokv_db::{CfId, Error, Result};
 use nokv_proto::attached;
 use nokv_proto::spaces::Selection;
 use nokv_redis::store::backend::Table;
-use nokv_redis::store::check::{self, Report, Row, Rows, Source, Summary};
+use nokv_redis::store::check::{self, Counters, Report, Row, Rows, Source, Summary};
 
 use super::{CollectionRef, Expiry, homed_kind, owner_of};
 use crate::counts::sum;
@@ -24,15 +23,27 @@ pub fn check<N: BlockingNet>(client: &Client<N>, report: Report<'_>) -> Result<S
     let cluster = client.cluster();
     let at = client.wait(cluster.timestamps(1))?;
     let _pin = cluster.pin_snapshot(at);
-    // ORDER: first, because a region's counters stand for the snapshot only until its next write.
-    let regions = client.wait(cluster.count_keys(at, Selection::ALL_KEYS.spaces))?;
-    let regions = regions.filter(|regions| regions.iter().all(|region| region.is_snapshot));
-    let counters = regions.map(|regions| std::array::from_fn(|space| sum(&regions, space as u8)));
-    let snapshot = Snapshot { client, at, counters };
+    let snapshot = Snapshot { client, at, counters: client.wait(counters_at(cluster, at))? };
     if snapshot.read(RESTORE_MARK)?.is_some() {
         return Err(Error::InvalidArgument("a restore has not finished".to_owned()));
     }
     check::check(&snapshot, report)
+}
+
+/// Sums the counters of the regions. They remember the numbers of keys at `at` only for a moment, and their other totals
+/// include later commits.
+async fn counters_at<N: Net>(cluster: &Cluster<N>, at: u64) -> nokv_client::Result<Option<Counters>> {
+    let regions = cluster.count_keys(at, Selection::ALL_KEYS.spaces).await?;
+    let Some(regions) = regions.filter(|regions| regions.iter().all(|region| region.is_snapshot)) else {
+        return Ok(None);
+    };
+    let mut are_all_exact = true;
+    // ORDER: after the count, so that the feed has every commit that the count includes.
+    for space in [Space::of_family(CfId::DEFAULT)?, KEYS] {
+        let mut feed = cluster.changes_since(&space.span(b"", b"", None), Position::after(at)).await?;
+        are_all_exact &= feed.next().await?.is_empty();
+    }
+    Ok(Some(Counters { totals: std::array::from_fn(|space| sum(&regions, space as u8)), are_all_exact }))
 }
 
 /// As [`check()`], for tests: returns the faults as text.
@@ -46,7 +57,7 @@ pub fn faults<N: BlockingNet>(client: &Client<N>) -> Result<Vec<String>> {
 struct Snapshot<'c, N: BlockingNet> {
     client: &'c Client<N>,
     at: u64,
-    counters: Option<[Totals; SPACES]>,
+    counters: Option<Counters>,
 }
 
 /// Builds the row `key` of a table, without the home that its value may start with.
@@ -167,7 +178,7 @@ impl<N: BlockingNet> Source for Snapshot<'_, N> {
         Ok(found.map(|value| row_of(table, key, &value)))
     }
 
-    fn counters(&self) -> Option<[Totals; SPACES]> {
+    fn counters(&self) -> Option<Counters> {
         self.counters
     }
 }

@@ -78,13 +78,11 @@ impl Finding {
         }
     }
 
-    /// What a repair does about it, and what that loses.
+    /// What a repair does about it, and what is lost. Either may be empty.
     pub const fn repair(&self) -> (&'static str, &'static str) {
         match self.remedy {
-            Remedy::Nothing if matches!(self.severity, Severity::Suspect) => {
-                ("keep it", "recent writes, if any")
-            }
-            Remedy::Nothing => ("keep it", ""),
+            Remedy::Nothing if matches!(self.severity, Severity::Suspect) => ("", "those writes, if any"),
+            Remedy::Nothing => ("", ""),
             Remedy::DeleteKey { .. } => ("delete it", "the key"),
             Remedy::DeleteRows { .. } => {
                 ("delete the rows", "the key that they belonged to, unless it was overwritten")

@@ -33,7 +33,7 @@ pub(in crate::store) use finding::Remedy;
 pub use finding::{Finding, Severity};
 pub(in crate::store) use losses::Losses;
 pub(in crate::store) use source::Tables;
-pub use source::{Row, Rows, Source};
+pub use source::{Counters, Row, Rows, Source};
 
 /// Receives the findings.
 pub type Report<'r> = &'r mut dyn FnMut(Finding) -> Result<()>;
@@ -114,11 +114,11 @@ pub(in crate::store) fn check_after(
     })?;
     let index = expiries::check(source, expiries, &mut findings)?;
     numbers.check(source, &index, &mut findings)?;
-    if let Some(counters) = source.counters() {
+    if let Some(Counters { totals: counters, are_all_exact }) = source.counters() {
         findings.summary.has_counters = true;
         for (space, (counters, totals)) in (0..).zip(counters.iter().zip(totals)) {
             let totals = if source.is_cluster() { totals } else { index.as_counted(space, totals, counters) };
-            if totals != *counters {
+            if totals.keys != counters.keys || (are_all_exact && totals != *counters) {
                 let what = format!("the counters are {counters:?}, but the keys add up to {totals:?}");
                 findings.add(Severity::Fault, (Some(space), None), what, Remedy::Recount)?;
             }

@@ -24,6 +24,15 @@ pub struct Row {
     pub home: Option<Vec<u8>>,
 }
 
+/// The stored totals of each space.
+#[derive(Debug, Clone, Copy)]
+pub struct Counters {
+    /// The numbers of keys are those of the snapshot.
+    pub totals: [Totals; SPACES],
+    /// Whether the other totals are too.
+    pub are_all_exact: bool,
+}
+
 /// The result of a scan.
 pub type Rows<'s> = Box<dyn Iterator<Item = Result<Row>> + 's>;
 
@@ -45,8 +54,8 @@ pub trait Source {
     /// A Redis key, an expiry row or a system row.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Row>>;
 
-    /// The stored totals of each space, if they are valid for this snapshot.
-    fn counters(&self) -> Option<[Totals; SPACES]>;
+    /// The stored counters, if they are valid for this snapshot.
+    fn counters(&self) -> Option<Counters>;
 }
 
 /// The tables of an embedded database.
@@ -131,7 +140,7 @@ impl Source for Tables<'_> {
         self.range(table, (key, Some(&[key, &[0]].concat())), 0, true)?.next().transpose()
     }
 
-    fn counters(&self) -> Option<[Totals; SPACES]> {
-        self.counters
+    fn counters(&self) -> Option<Counters> {
+        self.counters.map(|totals| Counters { totals, are_all_exact: true })
     }
 }
