@@ -74,6 +74,8 @@ fn check_size(key_bytes: usize, value_bytes: usize) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use nokv_db::core::formats::redis::{Head, chunked};
+
     use super::*;
 
     fn head(flags: u8, bytes: usize) -> Vec<u8> {

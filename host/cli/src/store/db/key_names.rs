@@ -1,7 +1,8 @@
 //! Names the rows of a cluster as users know them: a row of the Redis server by the Redis key that it belongs to.
 
 use nokv_client::space::{self, front};
-use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Head};
+use nokv_core::formats::redis::value::StoredValue;
+use nokv_core::formats::redis::{self, COLLECTION_PREFIX_BYTES, Kind};
 use nokv_proto::attached;
 use nokv_redis_cluster::rows::name_of;
 
@@ -53,7 +54,9 @@ pub(crate) fn key_text(key: &[u8]) -> String {
 pub(crate) fn is_internal_value(key: &[u8], value: &[u8]) -> bool {
     match redis_key(key) {
         Some((_, _, None)) => {
-            Head::decode(attached::split_home(value).map_or(value, |(_, head)| head)).is_ok()
+            // The type byte is unknown, but any head decodes as that of any type of collection.
+            let head = attached::split_home(value).map_or(value, |(_, head)| head);
+            StoredValue::collection(Kind::Hash as u8, head).is_some()
         }
         Some(_) => attached::split(key).is_none_or(|(_, rest)| rest.first() != Some(&attached::ELEMENT)),
         None => false,
