@@ -69,7 +69,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if let Some(claim) = self.claim_range(&everything, up_to)? {
             return Ok(Some(claim));
         }
-        // A table that only moved, or lay at the bottom already, still has its tombstones and expired entries.
+        self.claim_old_table(up_to, first_new)
+    }
+
+    /// A table that only moved, or lay at the bottom already, still has its tombstones and expired entries.
+    pub(super) fn claim_old_table(&self, up_to: Seq, first_new: TableId) -> Result<Option<Claim>> {
         let view = self.view();
         let is_old = |meta: &TableMeta| meta.id < first_new && meta.props.seq_min <= up_to;
         let Some(old) = view.tables.sources().find(|source| is_old(source.table.meta())) else {
@@ -82,7 +86,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     /// Keeps the cheapest victims, at least one, whose live values fit in half of the free space.
-    fn limit_to_free_space(&self, mut victims: Vec<SegmentUse>) -> Vec<SegmentUse> {
+    pub(super) fn limit_to_free_space(&self, mut victims: Vec<SegmentUse>) -> Vec<SegmentUse> {
         let mut free = Some(self.directory.free_bytes() / 2);
         victims.sort_by_key(|segment| segment.live);
         let fits = |segment: &&SegmentUse| {

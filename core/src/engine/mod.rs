@@ -43,6 +43,7 @@ mod checkpoint;
 mod close;
 mod compaction;
 mod early_flush;
+mod erase;
 mod families;
 mod flush;
 mod full_compaction;
@@ -80,6 +81,8 @@ mod writes;
 pub use background::{Stall, Work};
 pub use check::CheckReport;
 pub use compaction::table_name;
+#[doc(hidden)]
+pub use erase::{Erasure, ErasureStep};
 pub use families::Families;
 pub(crate) use families::is_family_name;
 pub use gc::{

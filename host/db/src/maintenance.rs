@@ -1,6 +1,6 @@
 //! Reclaims space outside the background threads: on request, and a bounded share for each run of a program.
 
-use nokv_core::engine::Engine;
+use nokv_core::engine::{Engine, Erasure, ErasureStep};
 use nokv_core::{MemIndex, Result, Vfs};
 
 use super::{Db, Inner, Options};
@@ -65,5 +65,16 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         self.flush()?;
         let wait = || self.target().wait_for_work(self.inner.signals.epoch(), None);
         self.inner.engine.compact_all(&is_cancelled, &wait)
+    }
+
+    /// One step of an erasure that `Engine::begin_erasure` has returned.
+    ///
+    /// # Errors
+    /// As [`Db::compact`].
+    #[doc(hidden)]
+    pub fn erase_step(&self, erasure: &mut Erasure, is_cancelled: &dyn Fn() -> bool) -> Result<ErasureStep> {
+        let _entered = self.enter_with_callback()?;
+        let wait = || self.target().wait_for_work(self.inner.signals.epoch(), None);
+        self.inner.engine.erase_step(erasure, is_cancelled, &wait)
     }
 }

@@ -387,7 +387,7 @@ fn push(batch: &mut WriteBatch, entry: &SnapshotEntry) -> Option<Result<()>> {
 }
 
 /// Lists the completely received snapshot files, as peer id and path.
-fn received<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> impl Iterator<Item = (u64, String)> {
+pub(crate) fn received<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> impl Iterator<Item = (u64, String)> {
     let folder = folder(db);
     db.engine().fs().list(&folder).unwrap_or_default().into_iter().filter_map(move |entry| {
         let (peer, _) = entry.name.strip_suffix(ENDING)?.split_once('-')?;

@@ -67,6 +67,7 @@ pub(crate) fn strip_request(request: &mut Request) {
             | Command::PrepareFlush(_)
             | Command::Configure(_)
             | Command::NewStoreId(_)
+            | Command::Erase(_)
             | Command::Enlist(_),
         ) => request.command = None,
         _ => {}

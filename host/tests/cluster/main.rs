@@ -6,6 +6,7 @@ mod core_api;
 mod diagnostics;
 #[cfg(target_os = "linux")]
 mod edges;
+mod erasure;
 #[path = "../fixture/mod.rs"]
 mod fixture;
 mod forming;

@@ -43,7 +43,7 @@ impl<'e, V: Vfs, I: MemIndex> Segments<'e, V, I> {
     }
 
     /// Segments that are not retired. May include one that GC retires during the call, but none retired earlier.
-    pub(super) fn list(&self) -> Vec<SegmentInfo> {
+    pub(crate) fn list(&self) -> Vec<SegmentInfo> {
         // Read the retired list first: a segment is removed from the value log before it is removed from that list.
         let gone = self.retired.segments();
         let mut segments = self.vlog.segments();

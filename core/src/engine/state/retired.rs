@@ -7,6 +7,8 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use nokv_formats::TableId;
+
 use crate::engine::gc::SegmentId;
 use crate::engine::state::Directory;
 use crate::engine::{LevelStats, ValueLogStep};
@@ -114,6 +116,10 @@ impl<V: Vfs, I: MemIndex> Retired<V, I> {
             self.lists.lock().segments.retain(|s| *s != id);
         }
         Ok(())
+    }
+
+    pub(crate) fn has_table_below(&self, id: TableId) -> bool {
+        self.lists.lock().tables.iter().any(|table| table.meta().id < id)
     }
 
     /// The number of files that await deletion.

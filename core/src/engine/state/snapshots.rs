@@ -83,6 +83,15 @@ impl Snapshots {
         (seq, list.open.values().map(|h| h.time_ms).min().unwrap_or(u64::MAX))
     }
 
+    /// A value above the ids of all merges so far.
+    pub(crate) fn mark(&self) -> u64 {
+        self.list.lock().next
+    }
+
+    pub(crate) fn has_merge_before(&self, mark: u64) -> bool {
+        self.list.lock().cuts.range(..mark).next().is_some()
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.list.lock().open.len()
     }

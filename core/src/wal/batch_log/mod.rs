@@ -425,6 +425,16 @@ impl<V: Vfs> BatchLog<V> {
         restarted
     }
 
+    /// Continues in a file that never held a record, and returns its segment number. No earlier file is recycled.
+    pub(crate) fn continue_in_new_file(&self) -> Result<u32> {
+        let _no_release = self.releasing.lock();
+        let mut state = self.tail.state();
+        let record_no = state.record_no;
+        let continued = self.tail.continue_in_new_file(&mut state, record_no);
+        *self.end.lock() = state.end();
+        continued.map(|()| state.end().segment)
+    }
+
     /// Whether the active segment is in its last quarter and no segment is preallocated.
     pub(crate) fn is_running_out(&self) -> bool {
         self.tail.is_running_out()

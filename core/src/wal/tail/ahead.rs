@@ -61,6 +61,29 @@ impl<V: Vfs> Tail<V> {
         if state.active.segment.capacity <= self.config.first_segment_bytes {
             return Ok(());
         }
+        self.switch_to_small(state, first_log_index)
+    }
+
+    /// Like [`Tail::restart`], but always leaves the active segment, and no file up to it is ever recycled. The caller
+    /// excludes removals.
+    pub fn continue_in_new_file(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
+        state.alive()?;
+        self.drop_spares()?;
+        // ORDER: without spares, whatever is preallocated from now on is new.
+        let mut next = self.next.lock();
+        while let Some(segment) = next.pop_back() {
+            if let Err(error) = self.fs.unlink(&segment.path) {
+                let error = Error::io("unlink", &segment.path, error);
+                next.push_back(segment);
+                return Err(error);
+            }
+        }
+        drop(next);
+        state.recycles_from = next_number(state.active.segment.number)?;
+        self.switch_to_small(state, first_log_index)
+    }
+
+    fn switch_to_small(&self, state: &mut State<V>, first_log_index: u64) -> Result<()> {
         if state.active.entries == 0 {
             self.set_first_index(state, first_log_index)?;
         }

@@ -131,6 +131,8 @@ pub(crate) struct State<V: Vfs> {
     pub seqs: SeqIndex,
     /// [`Segment::favors_recycling`] of the segment that was sealed last.
     favors_recycling: bool,
+    /// Segments before this one hold data that is being erased, so they are deleted instead.
+    pub(super) recycles_from: u32,
     dead: Option<Error>,
     closed: bool,
     panics: PanicFlag,
@@ -256,6 +258,7 @@ impl<V: Vfs> Tail<V> {
                 tally: Tally::default(),
                 seqs: SeqIndex::default(),
                 favors_recycling: false,
+                recycles_from: 0,
                 dead: None,
                 closed: false,
                 panics: panics.clone(),

@@ -31,7 +31,7 @@ impl<V: Vfs> Tail<V> {
         let fits = info.sealed && info.entries > 0 && info.file_bytes == self.bytes_after(u64::MAX);
         let is_wanted = self.config.recycle && {
             let state = self.state.lock();
-            state.favors_recycling && !state.is_closed()
+            state.favors_recycling && !state.is_closed() && info.number >= state.recycles_from
         };
         if !fits || !is_wanted || self.spares.lock().len() >= SPARES_MAX {
             return Ok(false);

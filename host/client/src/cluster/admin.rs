@@ -5,8 +5,8 @@ use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{
-    Configure, Enlist, Merge, MoveLeader, MoveReplica, NewStoreId, Overview, OverviewAnswer, Request,
-    SetStore, SplitAt, Status, StatusAnswer, StoreInfo, StoreState,
+    Configure, Enlist, Erase, EraseProgress, Merge, MoveLeader, MoveReplica, NewStoreId, Overview,
+    OverviewAnswer, Request, SetStore, SplitAt, Status, StatusAnswer, StoreInfo, StoreState,
 };
 
 use super::Cluster;
@@ -113,6 +113,21 @@ impl<N: Net> Cluster<N> {
     /// [`ClusterError::Invalid`] for an unknown name or a value out of range, and below cluster version 5.
     pub async fn configure(&self, name: &str, value: Option<u64>) -> Result<()> {
         self.operate(Command::Configure(Configure { name: name.to_owned(), value })).await.map(drop)
+    }
+
+    /// Sends one request of an erasure to the store at `address`. A store of an earlier release gives
+    /// [`ClusterError::Invalid`].
+    #[doc(hidden)]
+    pub async fn erase(&self, address: &str, erase: Erase) -> Result<EraseProgress> {
+        let request =
+            Request { cluster: self.id(), command: Some(Command::Erase(erase)), ..Request::default() };
+        match self.call(address, request, &self.backoff()).await.map_err(|(error, _)| error)? {
+            Answer::EraseProgress(progress) => Ok(progress),
+            Answer::Refusal(refusal) if matches!(refusal.why, Some(Why::Busy(_))) => {
+                Err(ClusterError::Busy(address.to_owned()))
+            }
+            _ => Err(ClusterError::Invalid(format!("the node at {address} cannot erase data"))),
+        }
     }
 
     /// Allocates a store id that the cluster has never used.

@@ -54,6 +54,11 @@ impl Group {
         self.duties.control.as_ref().and_then(Control::raised_split_bytes)
     }
 
+    /// Shortens the history for a few seconds, if this replica runs the scheduler.
+    pub(crate) fn shorten_history_for_erasure(&mut self, now: Now) {
+        self.duties.control.iter_mut().for_each(|control| control.note_erasure(now.mono_ms));
+    }
+
     /// Takes the scheduler's pending operators, each with the id of the store to send it to.
     pub fn take_operators(&mut self) -> Vec<(u64, v1::Order)> {
         self.duties.control.as_mut().map(Control::take_operators).unwrap_or_default()

@@ -1,7 +1,7 @@
 //! The scheduler's part in garbage collection: distributes the safe point, and routes old locks between regions.
 //!
-//! History is bounded by space as well as by time: while a store with data is short of disk space, the GC lifetime of
-//! the whole cluster is [`SHORT_HISTORY_MS`]. Snapshot pins hold the safe point back as always.
+//! History is bounded by space as well as by time: while a store with data is short of disk space, or an erasure
+//! runs, the GC lifetime of the whole cluster is [`SHORT_HISTORY_MS`]. Snapshot pins hold the safe point back as always.
 
 use nokv_percolator::unix_ms;
 use nokv_proto::features::Feature;
@@ -16,7 +16,10 @@ use crate::group::control::{PIN_GRACE_MS, REGION};
 /// The GC lifetime under disk pressure. Single requests have no pin, and a client retries them for this long.
 const SHORT_HISTORY_MS: u64 = 10_000;
 
-/// A period in which stores are short of disk space.
+/// How long a request of an erasure keeps the history short.
+const ERASURE_MS: u64 = 10_000;
+
+/// A period in which stores are short of disk space, or an erasure runs.
 #[derive(Debug)]
 pub(super) struct DiskPressure {
     since_ms: u64,
@@ -24,12 +27,17 @@ pub(super) struct DiskPressure {
 }
 
 impl Scheduler {
+    pub const fn note_erasure(&mut self, now_ms: u64) {
+        self.erases_until_ms = now_ms + ERASURE_MS;
+    }
+
     /// Updates the set of stores that are short of disk space. Call it before [`Scheduler::history_ms`], and
     /// only if all clients report their open snapshots within the grace period.
     pub fn check_disk_pressure(&mut self, ctx: &StoreContext<'_>) {
         let now_ms = ctx.now.mono_ms;
         // Pressure ends at more free space than it begins, so that it does not come and go with each compaction.
-        let reserves = SHORT_OF_SPACE_RESERVES + u64::from(self.pressure.is_some());
+        let reserves = SHORT_OF_SPACE_RESERVES
+            + u64::from(self.pressure.as_ref().is_some_and(|of| !of.stores.is_empty()));
         let has_data = |store: u64| {
             let mut regions = self.regions.values().filter(|status| status.region.id != REGION);
             regions.any(|status| status.region.peers.iter().any(|peer| peer.store == store))
@@ -42,17 +50,21 @@ impl Scheduler {
         };
         let stores: Vec<u64> = self.stores.iter().filter(is_short).map(|(id, _)| *id).collect();
         let since_ms = self.pressure.take().map(|pressure| pressure.since_ms);
-        match (since_ms, stores.is_empty()) {
-            (None, false) => tracing::warn!(
+        let erases = now_ms < self.erases_until_ms && ctx.history_ms > SHORT_HISTORY_MS;
+        let is_short = erases || !stores.is_empty();
+        match (since_ms, is_short) {
+            (None, true) if stores.is_empty() => {
+                tracing::info!(history_ms = SHORT_HISTORY_MS, "history is shortened for an erasure")
+            }
+            (None, true) => tracing::warn!(
                 ?stores,
                 history_ms = SHORT_HISTORY_MS,
                 "disk space is short, so history is shortened: only open snapshots keep older versions"
             ),
-            (Some(_), true) => tracing::info!("history grows to the GC lifetime again"),
+            (Some(_), false) => tracing::info!("history grows to the GC lifetime again"),
             _ => {}
         }
-        self.pressure =
-            (!stores.is_empty()).then(|| DiskPressure { since_ms: since_ms.unwrap_or(now_ms), stores });
+        self.pressure = is_short.then(|| DiskPressure { since_ms: since_ms.unwrap_or(now_ms), stores });
     }
 
     /// The GC lifetime that decides which snapshots need a pin.

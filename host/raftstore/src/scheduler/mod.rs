@@ -132,6 +132,8 @@ pub struct Scheduler {
     /// The time of the last GC safe point update, in monotonic milliseconds.
     safe_point_sent_ms: Option<u64>,
     pressure: Option<gc::DiskPressure>,
+    /// An erasure shortens the history until this time, as disk pressure does.
+    erases_until_ms: u64,
     split_size: split_size::SplitSize,
     /// Until this time (monotonic milliseconds), every store heartbeat triggers scheduling, not only those with full
     /// region reports. It is set after a change in the cluster.

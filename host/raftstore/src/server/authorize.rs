@@ -66,6 +66,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         | Command::Configure(_)
         | Command::NewStoreId(_)
         | Command::Enlist(_)
+        | Command::Erase(_)
         | Command::Form(_)
         | Command::Init(_) => caller.require_all(Admin),
     }

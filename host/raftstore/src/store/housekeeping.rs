@@ -41,6 +41,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         self.tick_groups(now);
         self.scan_spaces(now, out)?;
         self.collect_garbage(now, out)?;
+        self.continue_erasure(out);
         self.watch_suspects();
         self.continue_shutdown();
         self.snapshots.drop_stale_exports(&self.groups);

@@ -87,6 +87,7 @@ mod copies;
 mod counts;
 mod directory;
 mod enlist;
+mod erase;
 mod event;
 mod failover;
 mod groups;
@@ -155,6 +156,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     clock: clock::Clock,
     health: health::Health,
     space: reclaim::Space,
+    erasing: Option<erase::Erasing>,
     resources: resources::Resources,
     lifecycle: shutdown::Lifecycle,
     activity: activity::Activity,

@@ -192,6 +192,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             clock: Default::default(),
             health: Default::default(),
             space: Default::default(),
+            erasing: None,
             resources: Default::default(),
             lifecycle: Default::default(),
             activity: Default::default(),

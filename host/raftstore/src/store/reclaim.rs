@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use nokv_db::{CfId, Db, Error, MemIndex, Position, Result, Vfs};
 use nokv_proto::v1::Region;
 
+use super::erase::EraseJob;
 use super::{Outbox, Store};
 use crate::garbage::{SHORT_OF_SPACE_RESERVES, Samples};
 use crate::group::background::BackgroundScan;
@@ -52,6 +53,8 @@ enum Task {
     Scan(BackgroundScan, Option<Arc<()>>),
     /// Deletes the log's segments before this position.
     Log(Position),
+    /// One step of an erasure.
+    Erase(EraseJob),
 }
 
 impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
@@ -67,6 +70,10 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         Self { db, task: Task::Log(before) }
     }
 
+    pub(super) const fn of_erasure(db: Db<V, I>, job: EraseJob) -> Self {
+        Self { db, task: Task::Erase(job) }
+    }
+
     /// Whether the task is short, and should not wait behind compactions. The store bounds the number of such tasks.
     #[doc(hidden)]
     pub const fn is_short(&self) -> bool {
@@ -78,6 +85,7 @@ impl<V: Vfs, I: MemIndex> Reclaim<V, I> {
         let db = &self.db;
         match self.task {
             Task::Scan(scan, _running) => scan.run(db),
+            Task::Erase(job) => job.step(db),
             // The next cleanup repeats it. If the failure is fatal, the engine refuses the next log batch.
             Task::Log(before) => {
                 if let Err(error) = release_log(db, before) {

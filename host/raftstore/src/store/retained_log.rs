@@ -7,6 +7,7 @@
 //! | for each region, its size plus a memtable | a snapshot is cheaper than more |
 //! | for all segments, twice the sum of that | a small region must not pin the records of all others |
 //! | a quarter of the space that is left before the disk is short | data comes first |
+//! | nothing from before an erasure | |
 //! | without [`Feature::LongRaftLogs`], 16 log caches | after a rollback, the earlier release loads it all |
 //!
 //! A follower that is catching up could need snapshots without end. So the log that it needs may exceed the region's
@@ -68,7 +69,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 let cache_bytes = self.options.raft.log_bytes_kept as u64;
                 bytes_max = bytes_max.min(cache_bytes.saturating_mul(ROLLBACK_CACHES_MAX));
             }
-            let oldest = self.oldest_affordable_segment(first, bytes_max);
+            let erased = self.erasing.as_ref().map_or(0, |erasing| erasing.first_log_segment);
+            let oldest = self.oldest_affordable_segment(first, bytes_max).max(erased.min(first));
             for group in self.groups.values_mut() {
                 let lost = self.log.index.last_before(group.peer(), oldest);
                 group.raft_mut().release_log(lost);

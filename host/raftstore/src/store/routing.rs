@@ -34,6 +34,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             _ if request.cluster != self.cluster() || self.cluster() == 0 => {
                 refused(Why::OtherCluster(self.cluster()))
             }
+            Some(Command::Erase(erase)) => Answer::EraseProgress(self.erase(erase, now)),
             Some(Command::Locate(locate)) => self.locate(&locate.key)?,
             _ => match self.admit(&mut request) {
                 Ok(()) => {

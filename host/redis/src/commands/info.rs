@@ -134,9 +134,10 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("rdb_saves:{}", saver.saves));
     line(out, format_args!("nokv_rdb_last_save_left_out:{}", saver.left_out));
     line(out, format_args!("aof_enabled:1"));
-    line(out, format_args!("aof_rewrite_in_progress:0"));
-    line(out, format_args!("aof_rewrite_scheduled:0"));
-    line(out, format_args!("aof_last_bgrewrite_status:ok"));
+    let eraser = &call.state.eraser;
+    line(out, format_args!("aof_rewrite_in_progress:{}", u8::from(eraser.is_busy())));
+    line(out, format_args!("aof_rewrite_scheduled:{}", u8::from(eraser.is_scheduled())));
+    line(out, format_args!("aof_last_bgrewrite_status:{}", status(!eraser.has_failed)));
     let failure = durable.failure.or_else(|| call.keys.txn().backend().failure());
     line(out, format_args!("aof_last_write_status:{}", status(failure.is_none())));
     if let Some(failure) = failure {

@@ -47,13 +47,8 @@ pub const COMMANDS: &[Command] = &[
         name: "bgrewriteaof",
         arity: 1,
         flags: ADMIN.and(Flags::KEYLESS),
-        handler: |call| {
-            save::sync(call);
-            // Redis replies "scheduled" inside a transaction.
-            let when = if call.in_exec { "scheduled" } else { "started" };
-            Ok(Reply::Status(format!("Background append only file rewriting {when}").into()))
-        },
-        summary: "Asks that everything become durable; the log is collected by itself.",
+        handler: |call| Ok(crate::server::erasure::bgrewriteaof(call)),
+        summary: "Removes deleted and overwritten data from the database's files, in the background.",
         ..SERVER
     },
     Command {

@@ -511,6 +511,7 @@ impl Server {
         // Completing a save or a job needs its own transaction, so wait until no script is paused.
         if !self.is_busy() {
             self.look_at_saver();
+            self.look_at_eraser();
             self.look_at_jobs();
         }
     }
@@ -519,6 +520,7 @@ impl Server {
     fn stop_threads(&mut self) {
         self.state.scheduler.iter().for_each(|scheduler| scheduler.abort_scripts(None));
         self.state.saver.stop();
+        self.state.eraser.stop();
         self.state.replication.replicas.values().for_each(Replica::stop);
         if let Some(loading) = &self.state.loading {
             loading.stop.store(true, Ordering::Relaxed);

@@ -27,6 +27,7 @@ mod directory;
 pub(crate) mod dispatch;
 #[doc(hidden)]
 pub mod driven;
+pub(crate) mod erasure;
 pub mod exec;
 mod expiring;
 pub mod held;

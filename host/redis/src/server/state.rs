@@ -119,6 +119,7 @@ pub struct State {
     pub migrations: Arc<Connections>,
     /// SAVE and BGSAVE.
     pub saver: Saver,
+    pub(crate) eraser: super::erasure::Eraser,
     /// Replicas, and the master.
     pub replication: Replication,
     /// Set while an RDB is loading; keys are inaccessible meanwhile.
@@ -201,6 +202,7 @@ impl State {
             jobs: Jobs::default(),
             migrations: Arc::default(),
             saver: Saver::default(),
+            eraser: Default::default(),
             replication: Replication::new(),
             loading: None,
             failure: None,

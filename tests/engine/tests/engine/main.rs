@@ -11,6 +11,7 @@ mod crash_found;
 mod damage;
 #[cfg(unix)]
 mod directory;
+mod erasure;
 mod error_kinds;
 mod fault;
 mod fault_found;

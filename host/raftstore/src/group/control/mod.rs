@@ -171,6 +171,10 @@ impl Control {
         self.oracle.renew_window(now, ops);
     }
 
+    pub(super) const fn note_erasure(&mut self, now_ms: u64) {
+        self.scheduler.note_erasure(now_ms);
+    }
+
     /// Updates the TSO and the scheduler after the control region has applied Raft entries. Returns the waiting
     /// timestamp requests to retry, each as (request id, number of timestamps, timestamp that they must exceed).
     ///

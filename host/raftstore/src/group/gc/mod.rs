@@ -27,7 +27,7 @@ use nokv_proto::features::Feature;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::region_step::Step;
 use nokv_proto::v1::request::Command;
-use nokv_proto::v1::{GcProgress, OldLock, PeerState, RegionReport, RegionStep, Verdict};
+use nokv_proto::v1::{CollectedRegion, GcProgress, OldLock, PeerState, RegionReport, RegionStep, Verdict};
 
 use self::pass::Bounds;
 pub(super) use self::pass::{GcPage, GcPass};
@@ -75,6 +75,8 @@ pub(super) struct GcState {
     collected_samples: Vec<Bytes>,
     /// The timestamp bounds, for versions and for transaction status records, of the last complete GC pass.
     collected: Bounds,
+    /// The log index with the last deletes of a pass.
+    deletes_index: u64,
     /// The last GC pass saw all versions below this timestamp. A transaction whose lock the pass found may add versions
     /// later, but only above its start timestamp, so the value is at most that start timestamp.
     seen: u64,
@@ -210,6 +212,18 @@ impl Group {
         Ok(rows.outcome(first, start)?.is_none().then_some(Why::RolledBack(true)))
     }
 
+    /// Reports this leader's region if it holds nothing that was deleted or overwritten up to the timestamp `up_to`, and
+    /// no older snapshot of it is on its way. Status records count too, because they hold replies.
+    pub(crate) fn collected_up_to(&self, up_to: u64) -> Option<CollectedRegion> {
+        let (Bounds { versions, outcomes }, index) = (self.gc.collected, self.applied.index());
+        let is_collected = (versions.min(outcomes) > up_to || !self.gc.was_written_above(outcomes))
+            && self.gc.deletes_index <= index
+            && self.state().tombstones.iter().all(|tombstone| tombstone.commit > up_to);
+        let sends_snapshot = || self.region().peers.iter().any(|peer| self.raft.progress_of(peer.id).0);
+        (self.serves() && is_collected && !sends_snapshot())
+            .then(|| CollectedRegion { region: Some(self.region().clone()), index })
+    }
+
     /// Whether a GC pass is due or under way.
     pub fn needs_gc(&self) -> bool {
         (self.gc.is_due || self.gc.is_in_pass()) && self.serves() && !self.is_frozen()
@@ -300,6 +314,7 @@ impl Group {
                 }
             }
         }
+        self.gc.deletes_index = self.last_proposed();
         Ok(cost)
     }
 

@@ -455,6 +455,16 @@ pub trait Backend: Send + Sync {
         ))
     }
 
+    /// Removes what has been deleted or overwritten so far from the store's files. Blocks until that is done, or
+    /// `is_cancelled` returns true.
+    ///
+    /// # Errors
+    /// A storage error.
+    #[doc(hidden)]
+    fn erase(&self, _is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        Err(Error::InvalidArgument("this backend cannot erase deleted data".to_owned()))
+    }
+
     /// Adds the Redis layer's metrics to the backend's statistics.
     fn attach(&self, _metrics: Arc<dyn RedisMetrics>) {}
 

@@ -23,6 +23,7 @@ use crate::store::{Backend, Failure, Result};
 mod backups;
 mod changes;
 mod data;
+mod erase;
 mod follower_reports;
 pub(crate) mod overview;
 mod recover;
@@ -160,6 +161,7 @@ impl<B: Backend> Session<'_, B> {
             ClusterCommand::Merge(args) => self.merge(&open(&args.deadline)?, args.region),
             ClusterCommand::Set(args) => self.set_setting(addresses, args),
             ClusterCommand::Settings(deadline) => self.list_settings(&open(deadline)?),
+            ClusterCommand::Erase(args) => self.erase(&open(&DeadlineArgs { timeout: args.timeout })?),
             ClusterCommand::Data(command) => self.copy_data(addresses, command),
             ClusterCommand::Split(args) => self.split(&open(&args.deadline)?, args),
             ClusterCommand::Move(args) => {

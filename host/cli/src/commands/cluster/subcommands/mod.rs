@@ -155,6 +155,13 @@ Examples:
     /// flag or default).
     Settings(DeadlineArgs),
 
+    /// Remove deleted and overwritten data from the files of all nodes
+    ///
+    /// Covers all that was deleted before the command, also in logs. It ends the history up to that moment, except for
+    /// open snapshots, for which it waits. One node at a time then rewrites its files, and rests half of the time. The
+    /// cluster keeps serving. Every node must be up. Backups and dumps are not changed.
+    Erase(EraseArgs),
+
     /// Backups, the change feed, export and promotion.
     #[command(flatten)]
     Data(data::DataCommand),
@@ -167,6 +174,14 @@ pub struct DeadlineArgs {
     ///
     /// A change that has timed out may still take effect.
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = interval)]
+    pub timeout: Duration,
+}
+
+/// `nokv cluster erase`.
+#[derive(Debug, Args)]
+pub struct EraseArgs {
+    /// Give up after this time, such as 30m
+    #[arg(long, value_name = "TIME", default_value = "24h", value_parser = interval)]
     pub timeout: Duration,
 }
 

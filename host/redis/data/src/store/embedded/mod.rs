@@ -360,6 +360,20 @@ impl<V: Vfs, I: MemIndex> Backend for Embedded<V, I> {
         self.db.checkpoint_private(target).map(|seq| seq.0)
     }
 
+    fn erase(&self, is_cancelled: &dyn Fn() -> bool) -> Result<()> {
+        use nokv_core::engine::ErasureStep;
+        const PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
+        let mut erasure = self.db.engine().begin_erasure()?;
+        while !is_cancelled() {
+            match self.db.erase_step(&mut erasure, is_cancelled)? {
+                ErasureStep::Again => {}
+                ErasureStep::Wait(_) => std::thread::sleep(PAUSE),
+                ErasureStep::Done => break,
+            }
+        }
+        Ok(())
+    }
+
     fn files_max(&self) -> usize {
         /// Allowance for the WAL, the value log, compactions and readers.
         const OTHERS: usize = 128;

@@ -214,6 +214,16 @@ impl Keyspace {
         Ok(())
     }
 
+    /// Like [`Keyspace::sweep_stale_rows`], but at once and for all collections.
+    ///
+    /// # Errors
+    /// A storage operation failed.
+    #[doc(hidden)]
+    pub fn sweep_all_stale_rows(&mut self, now: u64) -> Answer<()> {
+        self.removals.swept_at = 0;
+        (0..=self.removals.of.len() / SWEPT_MAX).try_for_each(|_| self.sweep_stale_rows(now))
+    }
+
     /// The part of a sweep that needs the disk, for any thread to run. Its commits require unchanged heads and change
     /// no element, so they need no order among commands. What it leaves stays until the next pop, or the next start.
     /// Call it while reads may wait.

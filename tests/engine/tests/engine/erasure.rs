@@ -1,0 +1,129 @@
+//! An erasure leaves no deleted or overwritten data in any file, and loses nothing else.
+
+use std::sync::{Arc, Mutex};
+
+use nokv_core::engine::{Erasure, ErasureStep};
+use nokv_db::{CfId, Compression, Options, Vfs};
+use nokv_testkit::{TestDb, open_db};
+use nokv_vfs_mem::{CrashImage, CrashMode, FaultFs, MemFs};
+
+const SECRET: &[u8] = b"personal data";
+const KEYS: u32 = 300;
+
+fn open(fs: impl Vfs) -> TestDb {
+    let options = Options {
+        seed: Some(1),
+        background_threads: false,
+        compression: Compression::None,
+        mem_table_bytes: 256 << 10,
+        wal_segment_bytes: 64 << 10,
+        ..Options::new("db")
+    };
+    open_db(fs, options).unwrap()
+}
+
+/// Every third value goes to the value log.
+fn value(number: u32, text: &[u8]) -> Vec<u8> {
+    [text, &vec![number as u8; if number.is_multiple_of(3) { 8000 } else { 200 }]].concat()
+}
+
+/// Syncs often, so that the log recycles its segments.
+fn write_all(db: &TestDb, text: &[u8]) {
+    for number in 0..KEYS {
+        db.set(&number.to_be_bytes(), &value(number, text)).unwrap();
+        db.sync().unwrap();
+    }
+    db.run_background_work().unwrap();
+}
+
+fn write_and_delete_secrets(db: &TestDb) {
+    write_all(db, SECRET);
+    write_all(db, SECRET);
+    // The highest key of a table is in the manifest too.
+    db.set(&[b"\xff", SECRET].concat(), b"").unwrap();
+    db.set(b"range", SECRET).unwrap();
+    db.flush().unwrap();
+    db.delete(&[b"\xff", SECRET].concat()).unwrap();
+    db.delete_range(CfId::DEFAULT, b"r", b"s").unwrap();
+    write_all(db, b"kept");
+    db.set(b"recent", SECRET).unwrap();
+    db.delete(b"recent").unwrap();
+    db.sync().unwrap();
+}
+
+fn files_with_secrets(fs: &MemFs, dir: &str) -> Vec<String> {
+    let of = |entry: nokv_core::vfs::DirEntry| {
+        let path = format!("{dir}/{}", entry.name);
+        if entry.is_dir {
+            return files_with_secrets(fs, &path);
+        }
+        let has_secret = fs.contents(&path).unwrap().windows(SECRET.len()).any(|bytes| bytes == SECRET);
+        Vec::from_iter(has_secret.then_some(path))
+    };
+    fs.list(dir).unwrap().into_iter().flat_map(of).collect()
+}
+
+/// Returns the last of at most 100 steps. A writer goes on meanwhile.
+fn erase(db: &TestDb, erasure: &mut Erasure) -> ErasureStep {
+    let mut step = ErasureStep::Again;
+    for _ in 0..100 {
+        db.set(b"busy", &[1; 5000]).unwrap();
+        step = db.erase_step(erasure, &|| false).unwrap();
+        match step {
+            ErasureStep::Done => break,
+            ErasureStep::Wait(_) => db.run_background_work().unwrap(),
+            ErasureStep::Again => {}
+        }
+    }
+    step
+}
+
+fn assert_kept(db: &TestDb) {
+    for number in 0..KEYS {
+        assert_eq!(db.get(&number.to_be_bytes()).unwrap().as_deref(), Some(&value(number, b"kept")[..]));
+    }
+    assert!(db.get(b"recent").unwrap().is_none() && db.get(b"range").unwrap().is_none());
+}
+
+#[test]
+fn an_erasure_waits_for_an_older_snapshot_and_then_leaves_no_deleted_byte() {
+    let fs = MemFs::new();
+    let db = open(fs.clone());
+    write_all(&db, SECRET);
+    let snapshot = db.snapshot().unwrap();
+    write_and_delete_secrets(&db);
+    let mut erasure = db.engine().begin_erasure().unwrap();
+    assert_eq!(erase(&db, &mut erasure), ErasureStep::Wait("an older snapshot is open"));
+    assert!(db.engine().bytes_to_erase(&erasure) > 0 && !files_with_secrets(&fs, "db").is_empty());
+    drop(snapshot);
+    assert_eq!(erase(&db, &mut erasure), ErasureStep::Done);
+    assert_eq!((files_with_secrets(&fs, "db"), db.engine().bytes_to_erase(&erasure)), (Vec::new(), 0));
+    assert_kept(&db);
+}
+
+#[test]
+fn a_power_failure_during_an_erasure_loses_nothing_and_the_next_erasure_completes() {
+    let disk = MemFs::new();
+    let fs = FaultFs::new(disk.clone());
+    let db = open(fs.clone());
+    write_and_delete_secrets(&db);
+    let images = Arc::new(Mutex::new((0_u64, Vec::new())));
+    let shared = images.clone();
+    fs.observe(move |_, _| {
+        let (calls, images) = &mut *shared.lock().unwrap();
+        *calls += 1;
+        // Each of the first calls, which replace the log's files, and some of the later ones.
+        if *calls < 25 || calls.is_multiple_of(47) {
+            images.push(disk.crash_clone(*calls, CrashMode::Posix, CrashImage::Random));
+        }
+    });
+    assert_eq!(erase(&db, &mut db.engine().begin_erasure().unwrap()), ErasureStep::Done);
+    let images = std::mem::take(&mut images.lock().unwrap().1);
+    assert!(images.len() > 25);
+    for image in images {
+        let db = open(image.clone());
+        assert_kept(&db);
+        assert_eq!(erase(&db, &mut db.engine().begin_erasure().unwrap()), ErasureStep::Done);
+        assert_eq!(files_with_secrets(&image, "db"), [""; 0]);
+    }
+}
