@@ -3,10 +3,11 @@
 //! Commands meet such a lock as an ordinary one on the key that they access. So clients of every release push it, wait
 //! for it and resolve it. `group/flush.rs` has the protocol.
 
+use nokv_db::core::formats::redis::SPACES;
 use nokv_percolator::{Lock, MutationKind};
 use nokv_proto::Bytes;
 use nokv_proto::spaces::Selection;
-use nokv_proto::v1::{FlushLock, OldLock, PeerState, Region};
+use nokv_proto::v1::{FlushLock, Flushes, OldLock, PeerState, Region};
 
 use crate::tombstones::clip;
 
@@ -15,13 +16,13 @@ use crate::tombstones::clip;
 pub(crate) struct FlushLocks<'a>(pub &'a [FlushLock]);
 
 /// The first key in `start..end` that `flush` locks. An empty `end` is no bound.
-fn first_key(flush: &FlushLock, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
+pub(crate) fn first_key(flush: &FlushLock, start: &[u8], end: &[u8]) -> Option<Vec<u8>> {
     let end = [end, &flush.range_end].into_iter().filter(|end| !end.is_empty()).min().unwrap_or_default();
     let ranges = Selection::rows(flush.spaces).ranges(start.max(&flush.range_start), end);
     ranges.into_iter().next().map(|(first, _)| first)
 }
 
-fn row_lock(flush: &FlushLock) -> Lock {
+pub(crate) fn row_lock(flush: &FlushLock) -> Lock {
     Lock {
         primary: flush.primary.to_vec(),
         start: flush.start,
@@ -32,6 +33,33 @@ fn row_lock(flush: &FlushLock) -> Lock {
         meta: 0,
         expires_at: 0,
     }
+}
+
+/// The commit timestamp of the last flush of any of `spaces` in a region, or 0.
+pub fn last_flush(state: &PeerState, spaces: u32) -> u64 {
+    let commits = (0..).zip(state.flushes.iter().flat_map(|flushes| &flushes.last_commits));
+    let commits = commits.filter(|(space, _)| Selection::keys(spaces).has_space(*space)).map(|(_, at)| *at);
+    let tombstones = state.tombstones.iter().filter(|tombstone| tombstone.spaces & spaces != 0);
+    commits.chain(tombstones.map(|tombstone| tombstone.commit)).max().unwrap_or(0)
+}
+
+/// Records that `spaces` were flushed at the timestamp `commit`.
+pub(crate) fn note_commit(flushes: &mut Flushes, spaces: u32, commit: u64) {
+    flushes.last_commits.resize(SPACES, 0);
+    for (space, last) in (0..).zip(&mut flushes.last_commits) {
+        if Selection::keys(spaces).has_space(space) {
+            *last = commit.max(*last);
+        }
+    }
+}
+
+/// The state of two regions that merge.
+pub(crate) fn merged(mut left: Flushes, right: Flushes) -> Flushes {
+    left.locks.extend(right.locks);
+    (0..SPACES)
+        .zip(right.last_commits)
+        .for_each(|(space, commit)| note_commit(&mut left, 1 << space, commit));
+    left
 }
 
 impl<'a> FlushLocks<'a> {

@@ -1,6 +1,7 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
 pub use crate::counters::check_counters;
+pub use crate::flush_locks::last_flush;
 pub use crate::group::cold_reads::{ColdRead, ColdReadId};
 pub use crate::memory;
 pub use crate::read::point::try_run;

@@ -14,8 +14,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::Bytes;
+use nokv_core::formats::redis::SPACES;
 use nokv_db::{CfId, Result, Version};
 use nokv_percolator::{FinalStatus, MutationKind};
+use nokv_proto::spaces::Selection;
 use nokv_raftstore::data::{Data, decode_lock};
 use nokv_raftstore::internal::links;
 
@@ -47,10 +49,20 @@ impl Survivors {
             Audit { survivors: self, losses, partial: BTreeMap::new(), lock_bytes: 0, partial_bytes: 0 };
         let copies = || self.parts.iter().filter_map(|part| Some((&part.range, part.replica.as_ref()?)));
         let collected = copies().map(|(_, replica)| replica.outcomes_from).max().unwrap_or_default();
+        let mut flushed = [0; SPACES];
+        for (_, replica) in copies() {
+            flushed = std::array::from_fn(|space| flushed[space].max(replica.last_flushes[space]));
+        }
         for (range, replica) in copies() {
+            // A flush has no links. This copy may be from before one that another copy has.
+            let lacks_flush = (0..SPACES).any(|space| {
+                replica.last_flushes[space] < flushed[space]
+                    && !Selection::rows(1 << space).ranges(&range.start, &range.end).is_empty()
+            });
             // A copy lacks only transactions that started above its safe point, and their links may be collected. If
             // part of a region has a newer copy, even a transaction within that region may be cut, and it has no links.
-            if !self.has_links || replica.readable_from < collected || replica.range != *range {
+            if !self.has_links || replica.readable_from < collected || replica.range != *range || lacks_flush
+            {
                 push_range(&mut audit.losses.unchecked, range);
             }
             audit.locks(replica, range, tick)?;

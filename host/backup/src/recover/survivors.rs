@@ -5,13 +5,14 @@ use std::path::Path;
 
 use nokv_client::space::FIRST_KEY;
 use nokv_client::{Bytes, ClockOffset};
+use nokv_core::formats::redis::SPACES;
 use nokv_core::vfs::{IoError, IoErrorKind, Vfs, join};
 use nokv_db::{Db, Error, Options, StdFs};
 use nokv_percolator::FinalStatus;
 use nokv_proto::features::Feature;
 use nokv_proto::v1::{FlushLock, SpaceTombstone, TimeWindow};
 use nokv_raftstore::group::control;
-use nokv_raftstore::internal::tombstones_of_flush;
+use nokv_raftstore::internal::{last_flush, tombstones_of_flush};
 use nokv_raftstore::rows;
 use nokv_raftstore::server::ServerOptions;
 use nokv_raftstore::store::{Store, trust_disks};
@@ -51,6 +52,8 @@ pub(super) struct Replica {
     rank: (u64, u64, u64),
     pub(super) tombstones: Vec<SpaceTombstone>,
     flush_locks: Vec<FlushLock>,
+    /// For each Redis space, the commit timestamp of its last flush here, or 0.
+    pub(super) last_flushes: [u64; SPACES],
     /// The GC safe point.
     pub(super) readable_from: u64,
     /// Status records of transactions that started below this timestamp may be gone.
@@ -123,6 +126,7 @@ impl Survivors {
                         rank: (region.version, last.term, last.index),
                         tombstones: state.tombstones.clone(),
                         flush_locks: state.flushes.iter().flat_map(|of| of.locks.clone()).collect(),
+                        last_flushes: std::array::from_fn(|space| last_flush(state, 1 << space)),
                         readable_from: state.readable_from,
                         outcomes_from: state.outcomes_from,
                     });
@@ -152,6 +156,11 @@ impl Survivors {
                 }
             }
             if let Some(replica) = &mut self.parts[at].replica {
+                for (space, last) in replica.last_flushes.iter_mut().enumerate() {
+                    let commits =
+                        tombstones.iter().filter(|of| of.spaces >> space & 1 == 1).map(|of| of.commit);
+                    *last = commits.fold(*last, u64::max);
+                }
                 replica.tombstones.append(&mut tombstones);
             }
         }

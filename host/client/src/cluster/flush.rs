@@ -2,7 +2,7 @@
 //! it is atomic, and its cost does not depend on the number of keys.
 //!
 //! ```text
-//! a. lock the primary key    one fixed key, so flushes take turns
+//! a. lock the primary key    one key for each set of spaces, so equal flushes take turns
 //! b. prepare                 each region locks its rows of the spaces, and waits for the locks of other transactions
 //!                            all later timestamps are then above every version of these rows
 //! c. abort builders          their pieces are about to vanish, so they must not commit
@@ -17,7 +17,7 @@ use nokv_proto::Bytes;
 use nokv_proto::spaces::Selection;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{Mutation, MutationKind, PrepareFlush};
+use nokv_proto::v1::{Lock, Mutation, PrepareFlush};
 
 use super::finished::Resolution;
 use super::lock_resolver::{Reader, locked};
@@ -29,9 +29,10 @@ use super::{Cluster, Span};
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
+use crate::options::DEADLOCK_WAIT_MS;
 use crate::space::front::SYSTEM;
 
-/// The name of the primary key. It is only ever locked.
+/// The name of a primary key is this and the set of spaces. It is only ever deleted.
 const PRIMARY: &[u8] = b"flush";
 /// One millisecond of timestamps. A one-phase commit that is not yet acknowledged may be ahead of the timestamp oracle,
 /// but by no more than the number of writes in flight.
@@ -46,16 +47,24 @@ impl<N: Net> Cluster<N> {
         mut mutations: Vec<Mutation>,
         conditions: Conditions,
     ) -> Result<u64> {
-        let primary = SYSTEM.key(PRIMARY)?;
-        mutations.push(Mutation {
-            kind: MutationKind::Check.into(),
-            key: primary.clone(),
-            ..Mutation::default()
-        });
+        let primary = SYSTEM.key(&[PRIMARY, &spaces.to_be_bytes()].concat())?;
+        let only_flushes =
+            mutations.is_empty() && !conditions.need_validation() && conditions.deadline_ms == 0;
+        mutations.push(crate::delete(primary.clone()));
         let mut pending = self.pending_txn(begun, mutations, conditions)?;
         pending.lead_with(&primary);
         let backoff = &mut self.backoff();
         let decided = self.decide_flush(&pending, spaces, backoff).await;
+        if only_flushes && matches!(&decided, Err(ClusterError::Conflict { key }) if *key == primary) {
+            // An equal flush has committed since this one began, and nothing is locked. This one takes effect right after
+            // it, when there is nothing to delete. The timestamp shows that the databases still have these spaces.
+            let other =
+                self.stored(0, std::slice::from_ref(&primary)).await?.pop().unwrap_or_default().version;
+            if other > pending.start {
+                self.advance_tso(other, backoff).await?;
+                return self.checked_timestamps(1, backoff).await.map(|_| other);
+            }
+        }
         if !matches!(decided, Err(ClusterError::OutcomeUnknown { .. })) {
             let commit = decided.as_ref().ok().map(|(commit, _)| *commit);
             let resolution = Resolution { start: pending.start, primary, commit, is_own: true };
@@ -89,6 +98,7 @@ impl<N: Net> Cluster<N> {
     /// Returns the highest timestamp that a region has seen.
     async fn prepare_flush(&self, prepare: PrepareFlush, backoff: &Backoff) -> Result<u64> {
         let mut gather = self.begin_gather(Selection::rows(prepare.spaces), backoff.clone());
+        let (net, start, mut yield_at) = (&self.inner.net, prepare.start, None);
         let command = Command::PrepareFlush(prepare);
         let answers = loop {
             let locks = match self.gather(&mut gather, &command).await? {
@@ -96,9 +106,16 @@ impl<N: Net> Cluster<N> {
                 Gathered::Locked(locks) => locks,
                 Gathered::Counting(route) => return Err(protocol(&route.address, "expected a timestamp")),
             };
-            // Their owners do not wait for this flush for long: a younger one yields, and an older one gets a conflict.
-            if let Some(alive) = self.resolve_finished(locks, &gather.backoff).await?.pop() {
-                gather.backoff.wait(&self.inner.net, 0, locked(alive)).await?;
+            // Of two flushes, the younger one yields. Any other transaction yields to a flush, or gets a conflict.
+            let alive = self.resolve_finished(locks, &gather.backoff).await?;
+            let is_flush =
+                |lock: &Lock| SYSTEM.strip(&lock.primary).is_some_and(|name| name.starts_with(PRIMARY));
+            let meets_older = alive.iter().any(|lock| lock.start < start && is_flush(lock));
+            if let Some(lock) = alive.into_iter().next() {
+                if meets_older && net.now_ms() >= *yield_at.get_or_insert(net.now_ms() + DEADLOCK_WAIT_MS) {
+                    return Err(locked(lock));
+                }
+                gather.backoff.wait(net, 0, locked(lock)).await?;
             }
         };
         answers.into_iter().try_fold(0, |newest, (route, answer)| match answer {

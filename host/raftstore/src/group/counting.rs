@@ -25,11 +25,10 @@ use nokv_proto::{Bytes, Message};
 
 use super::background::{BackgroundScan, Slot};
 use super::evaluate::push_op;
-use super::flush::last_flush;
 use super::tally::{Replaced, Tally, replaced};
 use super::{Group, StoreContext};
 use crate::counters::{CounterRow, Recounted, encode_totals};
-use crate::flush_locks::FlushLocks;
+use crate::flush_locks::{FlushLocks, last_flush};
 use crate::refusal::{lock_of, refused};
 use crate::region::upper;
 use crate::rows;
@@ -64,7 +63,7 @@ impl Group {
         self.leader.overlay.tombstones.clone_from(&self.applied.state().tombstones);
         self.leader.overlay.flush_locks = FlushLocks::of(self.applied.state()).0.to_vec();
         // Writes must commit above the flushes.
-        self.timestamps.on_read(last_flush(self.applied.state()));
+        self.timestamps.on_read(last_flush(self.applied.state(), u32::MAX));
         self.leader.counting.is_loaded = true;
         Ok(())
     }

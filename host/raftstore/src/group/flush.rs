@@ -8,7 +8,7 @@
 //! 1. The lock keeps new writers out at once. Step a succeeds only when the locks of other transactions are gone too. So
 //!    every write of these rows commits either below the flush, or above it and after step b.
 //! 2. Only a request that finds its entry applied is acknowledged.
-//! 3. A flush that began before the commit of the previous one conflicts with it. That also refuses a late copy of
+//! 3. A flush that began before the commit of another one of its spaces conflicts with it. That also refuses a late copy of
 //!    `PrepareFlush`, so a flush takes effect once.
 //! 4. Every read passes over all tombstones. So a region that is flushed often deletes its few rows one by one, if it
 //!    knows them: see [`RowsSinceFlush`].
@@ -31,10 +31,10 @@ use nokv_proto::v1::{
 use super::counting::unsupported;
 use super::evaluate::Evaluation;
 use super::{Group, StoreContext};
-use crate::flush_locks::FlushLocks;
+use crate::flush_locks::{FlushLocks, first_key, last_flush, note_commit, row_lock};
 use crate::limits::{ENTRY_BYTES, ROW_BYTES};
 use crate::refusal::{lock_of, refused};
-use crate::tombstones::{Tombstones, tombstones_of_flush};
+use crate::tombstones::tombstones_of_flush;
 
 /// A leader tracks the rows that are written after a flush once its region has this many tombstones.
 const TOMBSTONES_MIN: usize = 8;
@@ -87,12 +87,6 @@ impl RowsSinceFlush {
     }
 }
 
-/// The commit timestamp of a region's last flush, or 0.
-pub(super) fn last_flush(state: &PeerState) -> u64 {
-    let by_protocol = state.flushes.as_ref().map_or(0, |flushes| flushes.last_commit);
-    by_protocol.max(Tombstones(&state.tombstones).last_commit())
-}
-
 impl Group {
     fn flushes(&self) -> Flushes {
         self.state().flushes.clone().unwrap_or_default()
@@ -119,21 +113,22 @@ impl Group {
         if start < self.state().readable_from {
             return Ok(refused(Why::RolledBack(true)));
         }
-        let mut held = FlushLocks::of(self.state()).overlapping(&[], &[]);
-        if let Some((key, other)) = held.find(|(_, lock)| lock.start != start || lock.primary != *primary) {
-            return Ok(refused(Why::Locked(lock_of(&key, &other))));
+        let mut flushes = self.flushes();
+        flushes.locks.retain(|lock| lock.start != start || lock.primary != *primary);
+        if let Some(other) = flushes.locks.iter().find(|other| other.spaces & spaces != 0) {
+            let key = first_key(other, &[], &[]).unwrap_or_else(|| key.clone());
+            return Ok(refused(Why::Locked(lock_of(&key, &row_lock(other)))));
         }
-        drop(held);
-        let last = last_flush(self.state());
+        let last = last_flush(self.state(), spaces);
         if start < last {
             return Ok(refused(Why::Conflict(Conflict { key: key.into(), version: last })));
         }
         let (range_start, range_end) = (region.start.clone(), region.end.clone());
-        let locks =
-            vec![FlushLock { start, primary: primary.clone(), ttl_ms, spaces, range_start, range_end }];
-        if FlushLocks::of(self.state()).0 != locks {
+        let lock = FlushLock { start, primary: primary.clone(), ttl_ms, spaces, range_start, range_end };
+        if !FlushLocks::of(self.state()).0.contains(&lock) {
+            flushes.locks.push(lock);
             self.gc.written = self.gc.written.max(Some(ctx.time_limit));
-            self.propose_flushes(Flushes { locks, ..self.flushes() });
+            self.propose_flushes(flushes);
             return Ok(refused(Why::Busy(0)));
         }
         let locked = self.refuse_if_locked(|row| rows.is_in_spaces(row), |lock| lock.start != start, ctx)?;
@@ -162,9 +157,8 @@ impl Group {
         for key in keys {
             has_row_locks |= self.evaluation(ctx).lock(key)?.is_some_and(|lock| lock.start == start);
         }
-        let Flushes { locks, last_commit } = self.flushes();
-        let (own, locks): (Vec<_>, Vec<_>) = locks.into_iter().partition(is_own);
-        let flushes = Flushes { locks, last_commit: last_commit.max(commit.unwrap_or(0)) };
+        let mut flushes = self.flushes();
+        let own: Vec<_> = flushes.locks.extract_if(.., |lock| is_own(lock)).collect();
         self.gc.written = self.gc.written.max(Some(ctx.time_limit));
         match commit {
             Some(commit) => self.commit_flush(&own, commit, flushes, ctx)?,
@@ -185,10 +179,11 @@ impl Group {
         &mut self,
         locks: &[FlushLock],
         commit: u64,
-        flushes: Flushes,
+        mut flushes: Flushes,
         ctx: &StoreContext<'_>,
     ) -> Result<()> {
         self.timestamps.on_read(commit);
+        locks.iter().for_each(|lock| note_commit(&mut flushes, lock.spaces, commit));
         let spaces = locks.iter().find(|lock| self.is_whole(lock)).map(|lock| lock.spaces);
         if let Some(rows) = spaces.and_then(|spaces| self.leader.overlay.since_flush.rows_of(spaces)) {
             // ORDER: the lock goes last. After a crash in between, the next leader adds tombstones.
@@ -240,16 +235,22 @@ impl Group {
     pub(super) fn follow_flushes(&mut self) {
         let (old, Some(new)) = (self.applied.state(), self.applied.staged()) else { return };
         let version = |state: &PeerState| state.region.as_ref().map(|region| region.version);
-        let last_commit = |state: &PeerState| state.flushes.as_ref().map_or(0, |flushes| flushes.last_commit);
-        // After a merge, the locks of two flushes may be here. Neither covers the whole region.
-        let whole = FlushLocks::of(old).0.iter().find(|lock| self.is_whole(lock)).map(|lock| lock.spaces);
+        let is_flushed = |spaces: u32| {
+            (0..u32::BITS)
+                .map(|space| spaces & (1 << space))
+                .any(|bit| last_flush(new, bit) > last_flush(old, bit))
+        };
+        let has_committed =
+            |lock: &&FlushLock| !FlushLocks::of(new).0.contains(lock) && is_flushed(lock.spaces);
+        let whole = FlushLocks::of(old).0.iter().filter(has_committed).find(|lock| self.is_whole(lock));
+        let whole = whole.map(|lock| lock.spaces);
         let (is_loaded, overlay) = (self.has_loaded_spaces(), &mut self.leader.overlay);
         overlay.flush_locks = FlushLocks::of(new).0.to_vec();
         if version(new) != version(old) || !is_loaded {
             overlay.since_flush = RowsSinceFlush::default();
-        } else if let Some(spaces) = whole.filter(|_| last_commit(new) > last_commit(old)) {
+        } else if let Some(spaces) = whole {
             overlay.since_flush.restart(spaces, new.tombstones.len());
-        } else if last_flush(new) > last_flush(old) {
+        } else if is_flushed(overlay.since_flush.spaces) {
             overlay.since_flush = RowsSinceFlush::default();
         }
     }

@@ -16,11 +16,11 @@
 //!    before it writes.
 
 use nokv_proto::v1::region_step::Step;
-use nokv_proto::v1::{Borders, Epoch, Flushes, GcProgress, Order, PeerState, Region};
+use nokv_proto::v1::{Borders, Epoch, GcProgress, Order, PeerState, Region};
 
 use super::Group;
-use crate::affinity;
 use crate::region::{epoch, share_stores};
+use crate::{affinity, flush_locks};
 
 impl Group {
     /// The region's merge state: its right neighbour, whether it came from an automatic split, and whether it is
@@ -70,12 +70,13 @@ impl Group {
             region: Some(Region { end: range.end.clone(), version, ..own }),
             affinities,
             tombstones: [&self.state().tombstones[..], &right.tombstones].concat(),
-            flushes: self.state().flushes.clone().into_iter().chain(right.flushes).reduce(|left, right| {
-                Flushes {
-                    locks: [left.locks, right.locks].concat(),
-                    last_commit: left.last_commit.max(right.last_commit),
-                }
-            }),
+            flushes: self
+                .state()
+                .flushes
+                .clone()
+                .into_iter()
+                .chain(right.flushes)
+                .reduce(flush_locks::merged),
             borders: Some(Borders { right: right.borders.unwrap_or_default().right, ..self.borders() }),
             gc_progress: self.state().gc_progress.zip(right.gc_progress).map(|(left, right)| GcProgress {
                 seen: left.seen.min(right.seen),

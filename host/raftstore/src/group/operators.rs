@@ -157,7 +157,7 @@ impl Group {
         let affinities = affinity::encode(stored.filter(|prefix| !affinity::separates(&right.start, prefix)));
         let flushes_in = |region: &Region| {
             let flushes = self.state().flushes.as_ref()?;
-            Some(Flushes { locks: FlushLocks(&flushes.locks).within(region), ..*flushes })
+            Some(Flushes { locks: FlushLocks(&flushes.locks).within(region), ..flushes.clone() })
         };
         let (left_flushes, right_flushes) = (flushes_in(&left), flushes_in(&right));
         self.applied.stage(PeerState {

@@ -140,6 +140,20 @@ fn exec_fails_while_a_gateway_with_caches_does_not_answer() {
 }
 
 #[test]
+fn watch_delivers_invalidations_while_the_change_feed_is_down() {
+    let mut lab = Lab::new();
+    let (_, writer) = lab.gateway();
+    let (blind, plain) = lab.gateway();
+    let mut cache = open_cache(&mut lab, "BCAST");
+    // The cache is filled through a connection that does not track.
+    let _tracker =
+        std::mem::replace(&mut cache.reader, Arc::into_inner(plain).expect("one owner").into_inner());
+    blind.set_feed_lag(60_000);
+    lab.clients.run(5_000);
+    assert_eq!((take_turns(&mut lab, cache, &writer, None), lab.number(&writer, "GET n")), (0, 10));
+}
+
+#[test]
 fn watch_delivers_a_swap_to_the_caches_of_another_gateway() {
     let mut lab = Lab::new();
     let (_, watcher) = lab.gateway();

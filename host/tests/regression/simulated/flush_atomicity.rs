@@ -168,6 +168,54 @@ fn frequent_flushes_add_few_tombstones_and_keep_old_snapshots() {
 }
 
 #[test]
+fn concurrent_flushes_of_the_same_and_of_other_databases_all_succeed() {
+    let mut lab = Lab::with_regions(3);
+    let mut clients = Vec::new();
+    for _ in 0..2 {
+        lab.gateway();
+        clients.extend((0..12).map(|_| lab.connect()));
+    }
+    let started = clients.iter().enumerate().map(|(number, redis)| {
+        let flush = if number == 0 { "FLUSHALL" } else { "FLUSHDB" };
+        let rounds = [format!("SET a{number} 1"), flush.to_owned(), format!("EXISTS a{number}")];
+        let select = [format!("SELECT {}", number % 16)].into_iter();
+        lab.start(redis, &select.chain(rounds.into_iter().cycle().take(15)).collect::<Vec<_>>())
+    });
+    for answers in started.collect::<Vec<_>>() {
+        let answers = lab.wait(answers).expect("answers").0;
+        assert!(answers.iter().all(Result::is_ok), "{answers:?}");
+        assert!(answers[3..].iter().step_by(3).flatten().all(|exists| exists.number() == 0), "{answers:?}");
+    }
+}
+
+#[test]
+fn recovery_from_disks_names_a_region_that_lacks_a_flush() {
+    let cuts = vec![key("c").into()];
+    let mut lab = Lab::with(WorldOptions { cuts, stores: 2, replicas: 1, ..WorldOptions::default() });
+    let (_, redis) = lab.gateway();
+    let cluster = lab.cluster.clone();
+    lab.wait(async move {
+        let regions = cluster.overview().await.expect("an overview").regions;
+        for (region, store) in regions.into_iter().filter_map(|of| of.region).skip(1).zip([1, 2]) {
+            if region.peers[0].store != store {
+                cluster.move_replica(region.id, region.peers[0].store, store).await.expect("a move");
+            }
+        }
+    });
+    fill(&mut lab, &redis);
+    let before = lab.clients.world.copy_disk(2);
+    lab.ask(&redis, "FLUSHDB").expect("a flush");
+    lab.clients.run(200);
+    for (second, is_cut) in [(before, true), (lab.clients.world.copy_disk(2), false)] {
+        let disks = [(lab.clients.world.copy_disk(1), "db"), (second, "db")];
+        let survivors = Survivors::open_on(&disks, (MemFs::new(), "")).expect("the survivors open");
+        let backups = nokv::cluster::backup::Backups::on(MemFs::new(), "backups");
+        let losses = backups.recover(&survivors, &mut |_| {}).expect("a backup").losses;
+        assert_eq!(losses.unchecked.iter().any(|range| range.start == key("c")), is_cut);
+    }
+}
+
+#[test]
 fn the_flush_command_of_release_0_3_still_empties_a_region() {
     let mut lab = Lab::with_regions(3);
     let (_, redis) = lab.gateway();

@@ -46,6 +46,8 @@ struct Life {
     time_lag_ms: AtomicU64,
     /// The same for scans.
     scan_lag_ms: AtomicU64,
+    /// The same for the change feed.
+    feed_lag_ms: AtomicU64,
     trace: Mutex<Option<Trace>>,
     /// The number of traces that were started.
     traces: AtomicU64,
@@ -112,6 +114,7 @@ impl Process {
             bus_lag_ms: AtomicU64::new(0),
             time_lag_ms: AtomicU64::new(0),
             scan_lag_ms: AtomicU64::new(0),
+            feed_lag_ms: AtomicU64::new(0),
             trace: Mutex::default(),
             traces: AtomicU64::new(0),
         }));
@@ -162,6 +165,10 @@ impl Process {
 
     pub fn set_scan_lag(&self, ms: u64) {
         self.0.scan_lag_ms.store(ms, Ordering::Relaxed);
+    }
+
+    pub fn set_feed_lag(&self, ms: u64) {
+        self.0.feed_lag_ms.store(ms, Ordering::Relaxed);
     }
 
     pub fn delay_writes(&self) {
@@ -218,6 +225,7 @@ impl Net for Process {
             Some(Command::Listen(_)) => self.0.bus_lag_ms.load(Ordering::Relaxed),
             Some(Command::Time(_)) => self.0.time_lag_ms.load(Ordering::Relaxed),
             Some(Command::Scan(_) | Command::CountKeys(_)) => self.0.scan_lag_ms.load(Ordering::Relaxed),
+            Some(Command::Changes(_)) => self.0.feed_lag_ms.load(Ordering::Relaxed),
             _ => 0,
         };
         let round = self.0.trace.lock().as_mut().and_then(|trace| trace.note(request.command.as_ref()?));

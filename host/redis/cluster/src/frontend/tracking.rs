@@ -5,8 +5,8 @@
 //!    gateway knows. Their invalidations leave at once, and the feed's copy of them is skipped.
 //! 2. The feed may deliver a change while an older read of that key is in flight. The gateway remembers recent changes,
 //!    and invalidates such a key right after the reply.
-//! 3. If the feed fails or lags by [`LAG_MS_MAX`], all caches are flushed. Until it works again, every read
-//!    is invalidated right after its reply.
+//! 3. If the feed fails or lags by [`LAG_MS_MAX`], all caches are flushed. Until it works again, that is
+//!    repeated after each attempt, and every read of a tracking client is invalidated right after its reply.
 //! 4. A key that was read with an expiry is invalidated at that time, even if it is deleted later.
 //! 5. `WATCH` does not wait for the feed: it delivers the versions that it reads, [at all gateways](super::peers). So does
 //!    the write of a `NOLOOP` client, because its own version would hide an earlier one from a later `WATCH`.
@@ -123,15 +123,14 @@ impl Frontend {
 
     /// Sends the invalidations for these versions of keys ahead of the feed, unless they have been sent.
     pub(super) fn deliver_changes(&self, state: &mut State, versions: Vec<(u64, SpaceKey)>) {
-        let Some(mut log) =
-            self.log().filter(|log| !log.is_blind && !planted::is(Bug::WatchesOvertakeInvalidations))
-        else {
+        let Some(mut log) = self.log().filter(|_| !planted::is(Bug::WatchesOvertakeInvalidations)) else {
             return;
         };
         let (sent, mut written) = (log.delivered.max(log.flushed), Vec::new());
         for (version, (space, key)) in versions.into_iter().filter(|(version, _)| *version > sent) {
             let hash = log.note(version, &key);
-            if log.own.insert((version, hash)) {
+            // Without the feed, nothing would ever remove the entry.
+            if log.is_blind || log.own.insert((version, hash)) {
                 written.push((state.tracking.was_read_before(&key, version), (space, key)));
             }
         }
@@ -198,12 +197,12 @@ impl Frontend {
 
     /// The feed has failed, or works again from the timestamp `resumed` on.
     fn set_feed_state(&self, state: &mut State, resumed: Option<u64>) {
-        let Some(mut log) = self.log().filter(|log| log.is_blind == resumed.is_some()) else {
-            return;
-        };
-        log.is_blind = resumed.is_none();
+        let Some(mut log) = self.log().filter(|log| log.is_blind || resumed.is_none()) else { return };
+        let was_blind = std::mem::replace(&mut log.is_blind, resumed.is_none());
         log.own.clear();
         match resumed {
+            // A cache may have been filled again through a connection that does not track.
+            None if was_blind => {}
             Some(_) => {
                 tracing::info!(target: LOG_TARGET, "the change feed works again: clients may cache keys")
             }

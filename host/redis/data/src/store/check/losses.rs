@@ -44,6 +44,14 @@ impl Losses {
         self.tables.iter().any(|(of, cf, _)| *of == table && is_touched(*cf))
     }
 
+    /// Returns whether a newer value of a Redis key, or its delete, may have been lost.
+    pub(super) fn may_have_key(&self, space: u8, name: &[u8]) -> bool {
+        let has = |[first, last]: &[Option<&[u8]>; 2]| {
+            first.is_none_or(|first| first <= name) && last.is_none_or(|last| name <= last)
+        };
+        self.of_table(Table::Keys(space)).iter().any(has)
+    }
+
     /// The lost ranges in a table, each with its bounds as keys of that table. `None` is an end of the table.
     fn of_table(&self, table: Table) -> Vec<[Option<&[u8]>; 2]> {
         let Some((_, cf, prefix)) = self.tables.iter().find(|(of, ..)| *of == table) else {

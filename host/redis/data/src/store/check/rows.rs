@@ -124,8 +124,10 @@ impl Collection<'_> {
         let prefix = collection_prefix(self.key.space, self.rows.collection);
         let row_at = |offset| [&prefix[..], &chunked::part_at(offset)].concat();
         let require_zeros = |from: usize, to: usize| {
+            // If a later write of the key is lost, its delete of the chunks may have survived.
             if from < to
-                && losses.touch(Table::Elements, &row_at(from), &row_at(to.next_multiple_of(CHUNK_BYTES)))
+                && (losses.touch(Table::Elements, &row_at(from), &row_at(to.next_multiple_of(CHUNK_BYTES)))
+                    || losses.may_have_key(self.key.space, self.key.name))
             {
                 return Err(Stop::Fault(format!("may have lost the bytes {from} to {}", to - 1)));
             }
