@@ -71,6 +71,7 @@ fn on_stdio() -> ExitCode {
     let draw = !stdout.is_terminal();
     let mut out = BufWriter::with_capacity(256 << 10, stdout.lock());
     let exit = run(&db::Files, std::env::args_os(), &mut out, &mut log::stderr::Stderr, draw);
+    nokv_net::internal::audit::flush();
     log::stderr::finish();
     ExitCode::from(exit.code())
 }

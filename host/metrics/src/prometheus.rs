@@ -5,6 +5,7 @@
 
 use std::fmt::Write;
 
+use nokv_net::internal::audit::Port;
 use serde_json::Value as Json;
 
 use super::table::{COUNTER_HELP, COUNTER_MAPS, From, Kind, LABELS, METRICS, Metric};
@@ -36,6 +37,17 @@ pub(crate) fn render_process_memory(out: &mut String) {
     if let Some(heap) = (memory.heap_bytes)() {
         let help = "Resident memory of the process that no file backs.";
         gauge(out, "nokv_process_heap_bytes", help, "", &[(0, heap as f64)]);
+    }
+}
+
+/// Appends the number of denials on each port of the process.
+pub(crate) fn render_denials(text: &mut String) {
+    let name = "nokv_access_denied_total";
+    let help =
+        "Connections, logins and requests that access control has refused. The audit log has the details.";
+    head(text, name, Kind::Counter, help);
+    for port in Port::ALL {
+        sample(text, name, "", &[("port", port.name().to_owned())], &port.denials().to_string());
     }
 }
 

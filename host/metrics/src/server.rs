@@ -22,6 +22,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
+use nokv_net::internal::audit::{Actor, Port};
 use serde_json::{Map, Value as Json};
 use tokio::sync::oneshot;
 
@@ -142,8 +143,8 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
     };
     let mut open = VecDeque::<tokio::task::JoinHandle<()>>::new();
     loop {
-        let stream = match listener.accept().await {
-            Ok((stream, _)) => stream,
+        let (stream, from) = match listener.accept().await {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(target: LOG_TARGET, %error, "cannot accept a metrics connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -162,7 +163,7 @@ async fn accept(listener: TcpListener, state: Arc<State>) -> io::Error {
             let service = service_fn(move |request| {
                 let state = state.clone();
                 async move {
-                    let route = state.route(&request);
+                    let route = state.route(&request, from);
                     Ok::<_, Infallible>(state.answer(route).await)
                 }
             });
@@ -231,9 +232,11 @@ enum Route {
 
 impl State {
     /// Validates a request and maps it to an endpoint.
-    fn route(&self, request: &Request<Incoming>) -> Route {
+    fn route(&self, request: &Request<Incoming>, from: SocketAddr) -> Route {
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         if !self.allow_remote && !host.is_none_or(address::is_local_host) {
+            Actor::new(Port::Metrics, None, &from.to_string())
+                .denied("request", "the Host header is not local");
             return Route::Known(answer(
                 StatusCode::FORBIDDEN,
                 TEXT,
@@ -293,6 +296,7 @@ impl State {
         prometheus::render(&mut text, &stats);
         prometheus::render_process(&mut text, &self.source.process(), condition.is_healthy);
         prometheus::render_process_memory(&mut text);
+        prometheus::render_denials(&mut text);
         self.source.add_metrics(&mut text);
         answer(StatusCode::OK, prometheus::CONTENT_TYPE, text)
     }

@@ -1,5 +1,6 @@
 //! For the other packages of NoKV. Not part of the API: any release may change it.
 
+pub use crate::audit;
 #[cfg(feature = "grpc")]
 pub use crate::grpc::listen::{Connections, LocalConnection, serve_within};
 #[cfg(feature = "grpc")]

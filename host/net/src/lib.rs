@@ -3,6 +3,8 @@
 //! No error, log line or `Debug` output of this crate contains a private key or a token.
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod audit;
 mod compat;
 mod descriptors;
 #[cfg(any(feature = "grpc", feature = "tls"))]

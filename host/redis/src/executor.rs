@@ -8,6 +8,7 @@ use nokv_redis_data::unit::{Args, Multi};
 use nokv_redis_executor::catalog::Spec;
 use nokv_redis_executor::executor;
 pub use nokv_redis_executor::executor::{Executor, WOULD_BLOCK, borrowed, would_block};
+use nokv_redis_executor::journal::Audited;
 pub use nokv_redis_executor::journal::{Journal, Origin};
 use nokv_redis_executor::leader::Runner;
 pub use nokv_redis_executor::runtime::Runtime;
@@ -20,6 +21,7 @@ use crate::commands::adapter::ServerHost;
 use crate::commands::{Call, Command, Entry, Table};
 use crate::fail::Answer;
 use crate::resp::reply::Reply;
+use crate::server::audit;
 use crate::store::keyspace::Keyspace;
 
 /// A unit with borrowed arguments.
@@ -95,6 +97,10 @@ impl Server for ServerHost<'_> {
             (session.protocol, session.settings) = (client.borrow().protocol, state.data_settings());
         }
         result
+    }
+
+    fn audited(&self, spec: &Spec, args: &[&[u8]], db: u8) -> Option<Audited> {
+        audit::describe(self.client, self.state.table.entry(spec), args, db)
     }
 
     fn scripts(&mut self) -> Scripts<'_> {

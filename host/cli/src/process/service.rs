@@ -31,7 +31,8 @@ pub struct ServiceArgs {
 
     /// Log level [default: $NOKV_LOG, or warn; nokv redis: its loglevel]
     ///
-    /// One of off, error, warn, info, debug and trace, or TARGET=LEVEL pairs separated by commas.
+    /// One of off, error, warn, info, debug and trace, or TARGET=LEVEL pairs separated by commas. The audit log
+    /// is written at every level, unless you add nokv::audit=off.
     #[arg(long, value_name = "LEVEL", help_heading = "Metrics and log")]
     pub log: Option<String>,
 

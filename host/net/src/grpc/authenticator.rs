@@ -19,6 +19,7 @@ use tonic::codegen::http::HeaderMap;
 
 use super::tls::revocation_version;
 use super::{Caller, CredentialFiles, Credentials, Grant, PeerIdentity, invalid};
+use crate::audit::{Actor, Port};
 use crate::reloaded::{self, Reloaded};
 
 /// The SHA-256 of a token.
@@ -60,7 +61,8 @@ impl fmt::Debug for Authenticator {
 
 /// The authentication state of one connection.
 pub(super) struct Peer {
-    pub address: SocketAddr,
+    /// Its address and the name in its certificate.
+    pub actor: Arc<Actor>,
     identity: PeerIdentity,
     /// The tokens used on this connection, with the permissions they had at first use.
     used: Mutex<Tokens>,
@@ -70,7 +72,12 @@ pub(super) struct Peer {
 
 impl Peer {
     pub fn new(address: SocketAddr, identity: PeerIdentity) -> Self {
-        Self { address, identity, used: Mutex::default(), authenticated: Notify::new() }
+        let user = match &identity {
+            PeerIdentity::Tls(Some(certificate)) => Some(format!("certificate {}", certificate.name())),
+            PeerIdentity::Tls(None) | PeerIdentity::Plain => None,
+        };
+        let actor = Arc::new(Actor::new(Port::Native, user.as_deref(), &address.to_string()));
+        Self { actor, identity, used: Mutex::default(), authenticated: Notify::new() }
     }
 }
 

@@ -5,21 +5,23 @@
 
 use std::future::poll_fn;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use h2::server::SendResponse;
 use h2::{RecvStream, SendStream};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
-use tonic::Status;
 use tonic::codegen::Bytes;
 use tonic::codegen::http::header::CONTENT_TYPE;
 use tonic::codegen::http::{HeaderMap, Request, Response};
 use tonic::metadata::GRPC_CONTENT_TYPE;
+use tonic::{Code, Status};
 
 use super::inbound::{HEAD_BYTES, Inbound, OVERHEAD_BYTES};
 use super::quota::Class;
 use super::{Account, Caller, MemoryCharge};
+use crate::audit::Actor;
 
 /// Memory charged for each open call: its state in this module, in HTTP/2 and in the service.
 const CALL_BYTES: usize = 32 << 10;
@@ -135,6 +137,8 @@ impl Outbound {
 pub struct Call {
     path: String,
     caller: Caller,
+    /// The sender as its connection identifies it, without a token.
+    peer: Arc<Actor>,
     account: Account,
     inbound: Mutex<Inbound>,
     outbound: Mutex<Outbound>,
@@ -145,12 +149,13 @@ impl Call {
     pub(super) fn new(
         (request, respond): (Request<RecvStream>, SendResponse<Bytes>),
         service: &dyn Service,
-        caller: Caller,
+        (caller, peer): (Caller, Arc<Actor>),
         account: &Account,
     ) -> Self {
         Self {
             path: request.uri().path().to_owned(),
             caller,
+            peer,
             account: account.clone(),
             inbound: Mutex::new(Inbound::new(request, service.message_bytes_max(), account)),
             outbound: Mutex::new(Outbound { respond, stream: None }),
@@ -184,6 +189,9 @@ impl Call {
             None => result.await,
         };
         let status = result.err().unwrap_or_else(|| Status::ok(""));
+        if status.code() == Code::PermissionDenied {
+            self.actor().denied(&self.path, status.message());
+        }
         self.outbound.lock().end(status);
     }
 
@@ -195,6 +203,15 @@ impl Call {
     /// Returns the authenticated caller.
     pub const fn caller(&self) -> &Caller {
         &self.caller
+    }
+
+    /// Describes the caller for the audit log.
+    #[doc(hidden)]
+    pub fn actor(&self) -> Actor {
+        match &self.caller {
+            Caller::Token(grant) => self.peer.named(&format!("token {}", grant.name)),
+            Caller::Store | Caller::Client => Actor::clone(&self.peer),
+        }
     }
 
     /// Returns the memory account of the call's connection.

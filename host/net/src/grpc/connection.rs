@@ -29,6 +29,7 @@ use super::{
     Account, Authenticator, CONNECTION_WINDOW_BYTES, Call, Caller, ConnectionLimits, Grant, Io,
     LARGE_FRAME_BYTES, STREAM_WINDOW_BYTES, Service, headers,
 };
+use crate::audit::word;
 
 /// Maximum number of concurrent calls per connection. gRPC clients queue further calls.
 const STREAMS_MAX: u32 = 256;
@@ -135,9 +136,9 @@ impl Server {
                 };
                 match self.authenticate(&request, peer, account, &mut anonymous) {
                     Ok((service, caller)) => {
-                        calls.push(
-                            Call::new((request, respond), service, caller, account).run(service, deadline),
-                        );
+                        let call =
+                            Call::new((request, respond), service, (caller, peer.actor.clone()), account);
+                        calls.push(call.run(service, deadline));
                     }
                     Err(status) => refuse(&mut respond, status),
                 }
@@ -177,7 +178,7 @@ impl Server {
                 Caller::Token(Arc::new(Grant { name: "anonymous".to_owned(), rights: Vec::new() }))
             }
             Err(reason) => {
-                tracing::debug!(from = %peer.address, method = ?request.uri().path(), reason, "refused a call");
+                peer.actor.denied(&word(request.uri().path().as_bytes()), reason);
                 return Err(Status::unauthenticated(reason));
             }
         };

@@ -18,6 +18,7 @@ use super::authenticator::Peer;
 use super::connection::Server;
 use super::quota::{Class, ConnectionQuota, Slot, StoreLimits};
 use super::{Account, Authenticator, ConnectionLimits, Io, PeerIdentity, Service};
+use crate::audit::{Actor, Port};
 
 const AUTH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed `accept`, for example when the process has too many open files.
@@ -151,7 +152,8 @@ async fn serve_connection(
         timeout_at(until, handshake(socket, &server.authenticator)).await?.inspect_err(|error| {
             // Other kinds are network errors, such as that of a port probe.
             if error.kind() == io::ErrorKind::InvalidData {
-                tracing::debug!(%from, %error, "refused a TLS handshake");
+                let reason = format!("TLS handshake failed: {error}");
+                Actor::new(Port::Native, None, &from.to_string()).denied("connect", &reason);
             }
         })?;
     let peer = Peer::new(from, identity);
@@ -160,7 +162,7 @@ async fn serve_connection(
     tokio::select! {
         biased;
         () = revoked, if !server.authenticator.is_open() => {
-            tracing::warn!(%from, "closing a connection whose certificate or token is no longer valid");
+            peer.actor.denied("stay connected", "the certificate or token is no longer valid");
             Err(io::ErrorKind::PermissionDenied.into())
         }
         ended = server.run(io, &peer, account) => ended.map_err(io::Error::other),

@@ -16,6 +16,10 @@ pub(super) const fn revocation_version() -> u64 {
 }
 
 impl Certificate {
+    pub fn name(&self) -> String {
+        match *self {}
+    }
+
     pub const fn is_store(&self) -> bool {
         match *self {}
     }

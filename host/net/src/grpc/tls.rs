@@ -53,6 +53,16 @@ impl Certificate {
         Some(Self { own: own.clone(), intermediates: intermediates.to_vec(), is_store: named.is_ok() })
     }
 
+    /// Returns the subject's common name, or else the serial number in hexadecimal.
+    pub fn name(&self) -> String {
+        const COMMON_NAME: [u64; 4] = [2, 5, 4, 3];
+        let Some(parsed) = pem::x509::Certificate::from_der(&self.own) else { return String::new() };
+        let name = parsed.subject().find(|attribute| attribute.oid == COMMON_NAME);
+        let serial =
+            || parsed.serial().iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":");
+        name.map_or_else(serial, |name| name.text)
+    }
+
     pub const fn is_store(&self) -> bool {
         self.is_store
     }

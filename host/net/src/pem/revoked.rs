@@ -79,7 +79,7 @@ pub(super) fn apply(
     }
     drop(revoked);
     if added > 0 {
-        tracing::info!(file = ?file.1, certificates = added, "loaded new revocations");
+        tracing::info!(target: crate::audit::TARGET, file = ?file.1, certificates = added, "loaded new revocations");
         VERSION.fetch_add(1, Ordering::Release);
         GROWN.notify_waiters();
     }

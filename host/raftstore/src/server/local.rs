@@ -8,6 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use nokv_db::{MemIndex, Vfs};
+use nokv_net::internal::audit::{Actor, Port};
 use nokv_net::internal::{Connections, LocalConnection};
 use nokv_net::{Account, Caller, MemoryCharge};
 use nokv_proto::Message;
@@ -78,11 +79,12 @@ async fn run<V: Vfs, I: MemIndex>(
     let account = connection.account().clone();
     let requests = Incoming { requests, account: account.clone() };
     let responses = Outgoing { respond, batch: Vec::new(), account: account.clone() };
+    let actor = Actor::new(Port::Native, Some("(this node)"), "local");
     tokio::select! {
         // Deliver the store's last replies before noticing that it has stopped.
         biased;
         () = connection.evicted() => Status::unavailable("evicted by the connection quota"),
-        served = calls.serve_stream(&Caller::Store, &account, requests, responses) => {
+        served = calls.serve_stream((&Caller::Store, &actor), &account, requests, responses) => {
             served.err().unwrap_or_else(stopped)
         }
         () = calls.inputs.closed() => stopped(),

@@ -7,6 +7,7 @@
 //! calls          one client stream and its quotas
 //! local          client streams from the store's own process
 //! authorize      the permissions that each command requires
+//! audit          the audit records of commands
 //! messages       memory accounting before decoding
 //! validate       rejects malformed Raft batches
 //! input          the event loop's queue
@@ -52,6 +53,7 @@ use crate::memory::RaftMemory;
 use crate::store::split_policy::AutomaticSplits;
 use crate::store::{CLUSTER_VERSION, Store, StoreOptions};
 
+mod audit;
 mod authorize;
 mod calls;
 pub(crate) mod diagnostics;

@@ -256,7 +256,18 @@ impl Executor<'_> {
     /// Has the server run one of its own commands.
     pub fn server_command(&mut self, spec: &Spec, args: &[&[u8]], in_exec: bool) -> Answer<Reply> {
         let Site::Server(server) = &mut self.site else { return Err(self.site.need_server()) };
-        server.run(spec, args, self.db, self.keys, self.session, in_exec)
+        let audited = server.audited(spec, args, self.db);
+        let result = server.run(spec, args, self.db, self.keys, self.session, in_exec);
+        if let Some(mut call) = audited {
+            call.error = match &result {
+                Ok(Reply::Error(line)) => Some(line.to_string()),
+                // Any other error fails the whole unit, which the server records.
+                Err(fail) if fail.is_of_command() => Some(fail.line().into_owned()),
+                _ => None,
+            };
+            self.journal.audit(spec, call, self.session.in_script);
+        }
+        result
     }
 }
 

@@ -1,4 +1,4 @@
-//! What the commands inside a transaction or script add to the statistics, `MONITOR`, `SLOWLOG` and the log.
+//! What the commands inside a transaction or script add to the statistics, `MONITOR`, `SLOWLOG` and the logs.
 //!
 //! A unit may run more than once, so none of this is shown before its last attempt has ended.
 
@@ -13,6 +13,8 @@ const TEXT_BYTES_MAX: usize = 16 << 20;
 const ITEM_BYTES: usize = 64;
 const ERROR_CODES_MAX: usize = 16;
 const CODE_BYTES_MAX: usize = 256;
+/// Beyond this many audit records, those of scripts lose their arguments.
+const AUDITED_MAX: usize = 256;
 
 /// The caller of a nested command: `EXEC` or a script.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,6 +31,20 @@ pub struct Trace {
     pub origin: Origin,
 }
 
+/// An administrative command, for the audit log.
+pub struct Audited {
+    /// The [`Spec::index`] of the command.
+    pub command: usize,
+    pub user: String,
+    /// The command and its arguments, without secrets.
+    pub action: String,
+    /// No argument is left out, so an error cannot quote a secret.
+    pub is_complete: bool,
+    pub error: Option<String>,
+    /// How often a script has repeated the command.
+    pub count: u64,
+}
+
 /// The statistics, traces and log lines recorded by one attempt.
 #[derive(Default)]
 pub struct Journal {
@@ -41,6 +57,8 @@ pub struct Journal {
     pub traces: Vec<Trace>,
     pub slow: Vec<(&'static Spec, Args, Duration)>,
     pub logs: Vec<(u8, String)>,
+    /// Includes the unit's own command. The server takes these records when it knows the result of the commit.
+    pub audited: Vec<Audited>,
     bytes: usize,
 }
 
@@ -49,6 +67,7 @@ impl Journal {
     pub fn clear(&mut self) {
         self.calls.clear();
         self.errors.clear();
+        self.audited.clear();
         if std::mem::take(&mut self.bytes) > 0 {
             (self.traces, self.slow, self.logs) = Default::default();
         }
@@ -117,6 +136,24 @@ impl Journal {
             Some((_, count)) => *count += 1,
             None => self.errors.push((code.to_owned(), 1)),
         }
+    }
+
+    /// Records an administrative command. A script can repeat commands without limit, so its repetitions are counted.
+    pub(crate) fn audit(&mut self, spec: &Spec, mut call: Audited, in_script: bool) {
+        if in_script {
+            if self.audited.len() >= AUDITED_MAX {
+                call.action = format!("{} ...", spec.full);
+            }
+            let is_same = |known: &Audited| {
+                (&known.action, &known.user, known.error.is_some())
+                    == (&call.action, &call.user, call.error.is_some())
+            };
+            if let Some(at) = self.audited.iter().rposition(is_same) {
+                self.audited[at].count += 1;
+                return;
+            }
+        }
+        self.audited.push(call);
     }
 
     /// Records a line that a script logged with `redis.log`.

@@ -15,7 +15,7 @@ use crate::catalog::{Catalog, Spec};
 use crate::executor::WOULD_BLOCK;
 use crate::fail::{Answer, Fail};
 use crate::glob::Matcher;
-use crate::journal::Origin;
+use crate::journal::{Audited, Origin};
 use crate::resp::reply::Reply;
 use crate::scripts::libraries::Libraries;
 use crate::scripts::{Paused, ScriptCache, Scripts};
@@ -44,6 +44,9 @@ pub trait Server: Host {
         session: &mut Session,
         in_exec: bool,
     ) -> Answer<Reply>;
+
+    /// Describes one of its commands for the audit log; `None` if the command needs no record.
+    fn audited(&self, spec: &Spec, args: &[&[u8]], db: u8) -> Option<Audited>;
 
     /// The server's scripts and functions.
     fn scripts(&mut self) -> Scripts<'_>;

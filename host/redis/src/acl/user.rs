@@ -151,6 +151,20 @@ impl User {
     }
 }
 
+/// Returns whether a rule is a password or a hash, or is unknown and so may be a password that lacks its `>`.
+pub(crate) fn may_be_secret(rule: &[u8]) -> bool {
+    // The words of a selector may be separate arguments.
+    rule.split(|byte| *byte == b' ').any(|word| {
+        let word = word.strip_prefix(b"(").unwrap_or(word);
+        let word = word.strip_suffix(b")").unwrap_or(word);
+        match word.first() {
+            Some(b'>' | b'<' | b'#' | b'!') => true,
+            Some(b'+' | b'-' | b'~' | b'%' | b'&') | None => false,
+            Some(_) => User::nothing("").apply(word).is_err(),
+        }
+    })
+}
+
 /// Joins the words of each `(...)` selector into one rule.
 ///
 /// # Errors

@@ -5,6 +5,7 @@ use super::clients;
 use super::{Answer, Call, Command, Fail, Flags, Reply};
 use crate::acl::{self, Refusal};
 use crate::resp::reply::Protocol;
+use crate::server::audit;
 use crate::server::client::{Close, ReplyMode};
 
 pub use nokv_redis_data::commands::connection::database;
@@ -104,6 +105,7 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
     }
     let mut client = call.client.borrow_mut();
     if client.user.is_none() {
+        audit::actor(&client).denied("hello", "NOAUTH");
         return Err(Fail::of(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the \
@@ -156,6 +158,10 @@ fn auth(call: &mut Call<'_>) -> Answer<Reply> {
 fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
     let Some(user) = call.state.acl.log_in(user, password) else {
         call.state.counters.auth_denied += 1;
+        // A name that no user has may be a password in the wrong place.
+        let name = std::str::from_utf8(user).ok().filter(|name| call.state.acl.get(name).is_some());
+        let actor = audit::actor(&call.client.borrow()).named(name.unwrap_or("(unknown)"));
+        actor.denied(call.command.name, "WRONGPASS");
         let now = call.keys.now();
         let refusal = Refusal {
             id: 0,

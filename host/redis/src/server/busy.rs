@@ -110,6 +110,12 @@ impl Server {
         });
         self.keys.effects().stream.is_paused = was_paused;
         let spent = self.clock.step();
+        self.state.audit(
+            client,
+            Request::command(entry, args),
+            &mut execution.journal,
+            result.as_ref().err(),
+        );
         self.state.note_run(client, entry, args, spent, result.is_err());
         result.map(Some)
     }
@@ -137,8 +143,8 @@ impl Server {
         let answer = answer.unwrap_or(Err(WOULD_BLOCK));
         self.expire_lazily();
         self.clock.step();
-        let has_failed = answer.as_ref().map_or(true, Reply::is_error);
-        self.conclude(client, request, &mut execution, (busy.db, busy.started.elapsed()), has_failed, false);
+        let result = (answer.as_ref().map_or(true, Reply::is_error), answer.as_ref().err());
+        self.conclude(client, request, &mut execution, (busy.db, busy.started.elapsed()), result, false);
         let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
         client.borrow_mut().answer(&reply);
         self.state.resume_tasks();

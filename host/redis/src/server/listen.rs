@@ -21,7 +21,7 @@ use super::state::State;
 use super::syncer::Syncer;
 use super::tls::Tls;
 use super::unix_socket::UnixSocket;
-use super::{descriptors, remote, room};
+use super::{audit, descriptors, remote, room};
 use crate::acl::Acl;
 use crate::config::{Config, TlsClients};
 use crate::fail::Fail;
@@ -394,6 +394,7 @@ async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
             let is_known = tls.is_some() && state.config.tls.clients == TlsClients::Yes;
             if let Some(refusal) = state.refusal(peer.ip(), is_known) {
                 state.counters.refused += 1;
+                audit::connection_denied(&peer.to_string(), "protected mode");
                 // Best effort, and skipped for a TLS client, which could not read plaintext.
                 let _ = tls.is_none().then(|| stream.try_write(refusal));
                 continue;
@@ -435,7 +436,12 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket
         }
         Err(error) => {
             let (id, from) = (client.borrow().id, client.borrow().peer.clone());
-            tracing::warn!(client = id, %from, %error, "TLS handshake failed; closing the connection");
+            // Other kinds are network errors, such as that of a port probe.
+            if error.kind() == io::ErrorKind::InvalidData {
+                audit::connection_denied(&from, &format!("TLS handshake failed: {error}"));
+            } else {
+                tracing::warn!(client = id, %from, %error, "TLS handshake failed; closing the connection");
+            }
             shared.server.borrow_mut().forget(&client);
         }
     }
@@ -445,8 +451,7 @@ async fn encrypt(tls: Tls, shared: Rc<Shared>, client: ClientRef, stream: Socket
 async fn close_after(revocation: impl Future<Output = ()>, client: ClientRef) {
     revocation.await;
     let mut client = client.borrow_mut();
-    let (id, from) = (client.id, client.peer.as_str());
-    tracing::warn!(client = id, from, "closing a connection whose certificate is revoked");
+    audit::actor(&client).denied("stay connected", "the certificate is revoked");
     client.end(Close::Now);
 }
 

@@ -8,11 +8,13 @@
 //!       access  whether a request may run
 //!       blocked runs blocked commands again
 //!     pipeline  cheap commands in a row share one commit
+//! audit         the audit records of denials and administrative commands
 //! remote        the interface to a store that other servers share
 //! exec          the server as one value, and blocking entry points
 //! ```
 
 pub(crate) mod access;
+pub(crate) mod audit;
 pub(crate) mod blocked;
 pub mod busy;
 pub mod client;

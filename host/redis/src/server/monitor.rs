@@ -11,7 +11,7 @@ use crate::resp::reply::Reply;
 const HIDDEN: &[u8] = b"(redacted)";
 
 /// Returns whether this setting's value must be redacted.
-fn is_secret(name: &[u8]) -> bool {
+pub(super) fn is_secret(name: &[u8]) -> bool {
     let name = name.to_ascii_lowercase();
     let has = |word: &[u8]| name.windows(word.len()).any(|part| part == word);
     name == b"masteruser" || name == b"primaryuser" || has(b"pass") || has(b"auth") && !has(b"auth-clients")

@@ -25,7 +25,7 @@ use super::remote::{Remote, RemoteStatus};
 use super::syncer::SyncHandle;
 use super::tracking::Tracking;
 use super::watching::Rewatched;
-use super::{descriptors, monitor};
+use super::{audit, descriptors, monitor};
 use crate::acl::{Acl, User};
 use crate::commands::expiring::Expiring;
 use crate::commands::figures::Memory;
@@ -314,6 +314,7 @@ impl State {
         }
         let args: Vec<&[u8]> = blocked.args.iter().map(Vec::as_slice).collect();
         if let Ok(entry) = self.table.resolve(&args) {
+            audit::finished(client, entry, &args, &reply);
             self.note_run(client, entry, &args, blocked.spent, reply.is_error());
         }
         let mut client = client.borrow_mut();

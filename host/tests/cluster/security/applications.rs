@@ -119,9 +119,52 @@ fn the_manuals_application_is_refused_for_every_native_call() {
         }
     }
 
+    let is_denied = |port: &str, user: &str, action: &str| {
+        let parts = [format!("port=\"{port}\" user=\"{user}\" from=\"127."), format!("action=\"{action}")];
+        certs.read("log").lines().any(|line| {
+            line.contains("nokv::audit")
+                && line.contains("result=\"denied\"")
+                && parts.iter().all(|part| line.contains(part))
+        })
+    };
+    for (port, user, action) in [
+        ("redis", "(anonymous)", "get"),
+        ("redis", "app", "flushall"),
+        ("redis", "app", "acl|setuser"),
+        ("native", "(anonymous)", "connect"),
+        ("native", "(anonymous)", "/nokv.v1."),
+    ] {
+        wait_until(&format!("the audit log denies {action} to {user}"), || is_denied(port, user, action));
+    }
+    deployment.run(&format!("cluster split m {ADMIN}")).expect("a split");
+    let log = certs.read("log");
+    assert!(
+        log.lines().any(|line| line.contains("certificate client") && line.contains("action=\"split ")),
+        "{log}"
+    );
+    assert!(!log.contains(certs.read("app.password").trim()));
+
     assert_eq!(deployment.run(&format!("get app:a {ADMIN}")).as_deref(), Ok("4711\n"));
     let status = deployment.run(&format!("cluster status --wait {ADMIN}")).expect("a status");
     assert!(!status.contains(WARNING) && !certs.read("log").contains(WARNING), "{status}");
+}
+
+#[test]
+fn a_tokens_missing_right_is_in_the_audit_log() {
+    let certs = CertDir::new();
+    let dir = certs.0.path();
+    let token = run(dir, "", "token --tokens tokens shop write:s*").expect("a token");
+    certs.write("shop.token", &token);
+    let identity = "--cluster-ca ca.pem --cluster-cert node.pem --cluster-key node.key";
+    let flags = "--workdir n --store-id 1 --addr 127.0.75.4:0 --tokens tokens --log-file log";
+    let mut node = Server::start(dir, &format!("serve {flags} {identity}"));
+    let address = node.address();
+    run(dir, &address, &format!("cluster init {identity}")).expect("a cluster");
+    run(dir, &address, "get a --cluster-ca ca.pem --token-file shop.token").expect_err("no right");
+    let log = certs.read("log");
+    let parts = ["user=\"token shop\"", "action=\"get\" result=\"denied\"", "lacks the right"];
+    assert!(log.lines().any(|line| parts.iter().all(|part| line.contains(part))), "{log}");
+    assert!(!log.contains(token.trim()));
 }
 
 #[test]

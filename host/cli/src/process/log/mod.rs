@@ -5,8 +5,9 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
+use nokv_net::internal::audit;
 use tracing_subscriber::Registry;
-use tracing_subscriber::filter::Targets;
+use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::reload::{Handle, Layer};
@@ -60,9 +61,15 @@ pub(crate) fn reopen() -> io::Result<()> {
     FILE.get().map_or(Ok(()), |file| check(file))
 }
 
+/// Enables the audit log whatever the level, unless the filter names its target.
+fn with_audit(level: Targets) -> Targets {
+    let is_named = level.iter().any(|(target, _)| target == audit::TARGET);
+    if is_named { level } else { level.with_target(audit::TARGET, LevelFilter::INFO) }
+}
+
 /// Installs the global log subscriber, unless the embedding program already has one.
 pub(crate) fn start(level: Targets, file: Option<PathBuf>, lines: Lines) {
-    let (level, handle) = Layer::new(level);
+    let (level, handle) = Layer::new(with_audit(level));
     let lines =
         tracing_subscriber::fmt::layer().with_writer(Destination).with_ansi(false).event_format(lines);
     if tracing::subscriber::set_global_default(Registry::default().with(level).with(lines)).is_ok() {
@@ -75,7 +82,6 @@ pub(crate) fn start(level: Targets, file: Option<PathBuf>, lines: Lines) {
 #[cfg(feature = "redis")]
 pub(crate) fn level_of(level: nokv_redis::config::LogLevel) -> Targets {
     use nokv_redis::config::{LOADED, LogLevel};
-    use tracing_subscriber::filter::LevelFilter;
     let level = match level {
         LogLevel::Debug | LogLevel::Verbose => LevelFilter::DEBUG,
         LogLevel::Notice => LevelFilter::INFO,
@@ -90,6 +96,6 @@ pub(crate) fn level_of(level: nokv_redis::config::LogLevel) -> Targets {
 pub(crate) fn set_level(level: nokv_redis::config::LogLevel) {
     if let Some(handle) = LEVEL.get() {
         // The reload fails only if the subscriber was dropped at process exit.
-        let _ = handle.reload(level_of(level));
+        let _ = handle.reload(with_audit(level_of(level)));
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nokv_db::{MemIndex, Vfs};
+use nokv_net::internal::audit::Actor;
 use nokv_net::{Caller, Level};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::refusal::Why;
@@ -19,6 +20,7 @@ use super::{Backlog, Calls, ReplyTo, Requests, Share};
 use crate::group::Reply;
 use crate::limits;
 use crate::refusal::refused;
+use crate::server::audit::{self, Audited};
 use crate::server::authorize;
 use crate::server::diagnostics::Timed;
 use crate::server::input::{Input, Inputs, Pool};
@@ -61,7 +63,7 @@ impl Batch<'_> {
 
 pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
     calls: &Calls<V, I>,
-    caller: &Caller,
+    (caller, actor): (&Caller, &Actor),
     mut requests: R,
     stream: mpsc::UnboundedSender<(Reply, Share)>,
 ) -> Result<(), Status> {
@@ -93,10 +95,14 @@ pub(super) async fn run<V: Vfs, I: MemIndex, R: Requests>(
             backlog: is_large.then(|| backlog.clone()),
             quota,
         };
-        let to = ReplyTo { stream: stream.clone(), share };
-        if let Some(Err(lack)) = command.map(|command| authorize::check(caller, command)) {
+        let mut to = ReplyTo { stream: stream.clone(), share, audited: None };
+        if let Some(command) = command
+            && let Err(lack) = authorize::check(caller, command)
+        {
+            audit::denied(actor, command, &lack);
             to.send(Reply::Answer(refused(Why::Denied(lack))));
         } else {
+            to.audited = command.and_then(|command| Audited::of(actor, caller, command));
             let slot = if is_large { Some(batch.before(calls.slots.take(1)).await) } else { None };
             batch.admitted.push(Input::Call { request, to, quotas: (of_store, slot), deadline });
         }

@@ -16,12 +16,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use nokv_db::{Db, MemIndex, Vfs};
+use nokv_net::internal::audit::Actor;
 use nokv_net::{Account, Call, Caller, MemoryCharge, ResponseBuffer};
 use nokv_proto::tonic::Status;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Lock, Request, Response};
 use tokio::sync::{Notify, mpsc};
 
+use super::audit::Audited;
 use super::diagnostics::Timed;
 use super::input::{Inputs, Pool, Quota};
 use super::messages::{OVERHEAD_BYTES, RawMessage, pack};
@@ -140,12 +142,16 @@ struct Share {
 pub(super) struct ReplyTo {
     stream: mpsc::UnboundedSender<(Reply, Share)>,
     share: Share,
+    audited: Option<Box<Audited>>,
 }
 
 impl ReplyTo {
     /// Queues the reply. It is dropped if the client has disconnected. Of several replies in a row, only the first wakes
     /// the stream.
     pub fn send(mut self, reply: Reply) {
+        if let Some(audited) = &mut self.audited {
+            audited.answered(&reply);
+        }
         if let Reply::Answer(answer) = &reply {
             self.share.held.set(weight(answer));
         }
@@ -174,13 +180,13 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
     pub async fn serve(&self, call: &Call) -> Result<(), Status> {
         call.accept()?;
         let parcel = Parcel { call, buffer: ResponseBuffer::new(call.account()) };
-        self.serve_stream(call.caller(), call.account(), call, parcel).await
+        self.serve_stream((call.caller(), &call.actor()), call.account(), call, parcel).await
     }
 
     /// Serves a stream until its requests have ended and are answered.
     pub async fn serve_stream(
         &self,
-        caller: &Caller,
+        (caller, actor): (&Caller, &Actor),
         account: &Account,
         requests: impl Requests,
         responses: impl Responses,
@@ -188,7 +194,7 @@ impl<V: Vfs, I: MemIndex> Calls<V, I> {
         // The reply channel can be unbounded, because the client stream's quota limits the commands in flight.
         let (stream, replies) = mpsc::unbounded_channel();
         tokio::try_join!(
-            admit::run(self, caller, requests, stream),
+            admit::run(self, (caller, actor), requests, stream),
             respond::run(self, caller, account, replies, responses)
         )
         .map(drop)

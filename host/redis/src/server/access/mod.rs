@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use nokv_net::internal::audit::word;
 use nokv_redis_executor::replication::effects::is_propagated_read;
 
+use super::audit;
 use super::client::{Client, ClientRef};
 use super::exec::{Server, now_ms};
 use super::state::State;
@@ -96,7 +98,12 @@ impl Server {
         };
         match objection {
             None => self.state.check_role(client, entry.command, args),
-            Some(Objection::State(fail)) => Err(fail),
+            Some(Objection::State(fail)) => {
+                if client.borrow().user.is_none() {
+                    audit::actor(&client.borrow()).denied(&entry.full, "NOAUTH");
+                }
+                Err(fail)
+            }
             Some(Objection::Rights(denied)) => {
                 let context = if client.borrow().queue.is_some() { "multi" } else { "toplevel" };
                 Err(self.state.refuse(client, entry, &denied, context))
@@ -183,6 +190,8 @@ impl State {
             Denied::Command => entry.full.clone().into_bytes(),
             Denied::Key(name) | Denied::Channel(name) => name.clone(),
         };
+        let reason = format!("NOPERM for the {} {} ({context})", denied.reason(), word(&object));
+        audit::actor(&client).denied(&entry.full, &reason);
         self.counters.acl_denied[match denied {
             Denied::Command => 0,
             Denied::Key(_) => 1,

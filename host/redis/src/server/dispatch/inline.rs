@@ -128,8 +128,8 @@ impl Server {
         }
         self.expire_lazily();
         let spent = self.clock.step();
-        let has_failed = answer.as_ref().map_or(true, Reply::is_error);
-        self.conclude(client, request, &mut execution, (db, spent), has_failed, is_retry);
+        let result = (answer.as_ref().map_or(true, Reply::is_error), answer.as_ref().err());
+        self.conclude(client, request, &mut execution, (db, spent), result, is_retry);
         Ok(answer)
     }
 

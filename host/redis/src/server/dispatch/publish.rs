@@ -8,7 +8,7 @@ use super::{Execution, Pending};
 use crate::commands::{Call, Flags};
 use crate::config::SyncPolicy;
 use crate::executor::{Journal, Origin, Request, borrowed};
-use crate::fail::Answer;
+use crate::fail::{Answer, Fail};
 use crate::resp::reply::{Protocol, Reply, push_integer};
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
@@ -39,6 +39,11 @@ impl Response {
         }
     }
 
+    /// The error of a unit that did not commit.
+    const fn failure(&self) -> Option<&Fail> {
+        if let Self::Answer(Err(fail)) = self { Some(fail) } else { None }
+    }
+
     fn has_failed(&self) -> bool {
         match self {
             Self::Answer(answer) => answer.as_ref().map_or(true, Reply::is_error),
@@ -48,20 +53,23 @@ impl Response {
 }
 
 impl Server {
-    /// After the last attempt of a unit: applies its session, and shows it in `MONITOR` and the statistics. `db` is the
-    /// database in which it began.
+    /// After the last attempt of a unit: applies its session, and shows it in `MONITOR`, the audit log and the statistics.
+    /// `db` is the database in which it began. An error reply sets `has_failed`; a unit with a `failure` did not commit.
     pub(crate) fn conclude(
         &mut self,
         client: &ClientRef,
         request: Request<'_>,
         Execution { session, journal }: &mut Execution,
         (db, mut spent): (u8, Duration),
-        has_failed: bool,
+        (has_failed, failure): (bool, Option<&Fail>),
         is_retry: bool,
     ) {
         let (state, Request { entry, args, .. }) = (&mut self.state, request);
         state.counters.hits += std::mem::take(&mut session.hits);
         state.counters.misses += std::mem::take(&mut session.misses);
+        if failure.is_some() || !journal.audited.is_empty() {
+            state.audit(client, request, journal, failure);
+        }
         // MONITOR shows a script before its commands, and EXEC after them.
         let peer = (state.monitors > 0 && !is_retry).then(|| client.borrow().peer.clone());
         if let Some(peer) = peer.as_ref().filter(|_| request.multi.is_none()) {
@@ -113,8 +121,8 @@ impl Server {
         spent: Duration,
     ) {
         let (args, db) = (borrowed(&pending.unit.args), client.borrow().db);
-        let has_failed = response.has_failed();
-        self.conclude(client, pending.request(&args), execution, (db, spent), has_failed, pending.is_retry);
+        let result = (response.has_failed(), response.failure());
+        self.conclude(client, pending.request(&args), execution, (db, spent), result, pending.is_retry);
         self.write_response(client, pending, response);
     }
 

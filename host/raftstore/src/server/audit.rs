@@ -1,0 +1,142 @@
+//! The audit records of native commands.
+
+use nokv_net::Caller;
+use nokv_net::internal::audit::{Actor, Outcome, word};
+use nokv_proto::v1::refusal::Why;
+use nokv_proto::v1::request::Command;
+use nokv_proto::v1::response::Answer;
+use nokv_proto::v1::{Refusal, Scan};
+
+use crate::group::Reply;
+
+/// Returns the name of a command.
+#[deny(clippy::wildcard_enum_match_arm, reason = "every new command needs a name")]
+const fn name(command: &Command) -> &'static str {
+    match command {
+        Command::Get(_) => "get",
+        Command::Scan(_) => "scan",
+        Command::Changes(_) => "changes",
+        Command::Write(_) => "write",
+        Command::Prewrite(_) => "prewrite",
+        Command::Commit(_) => "commit",
+        Command::Rollback(_) => "rollback",
+        Command::CheckTxn(_) => "check-txn",
+        Command::Run(_) => "run",
+        Command::LeaseRanges(_) => "lease-ranges",
+        Command::DeferPushes(_) => "defer-pushes",
+        Command::CountKeys(_) => "count-keys",
+        Command::ClearSpaces(_) => "clear-spaces",
+        Command::PrepareFlush(_) => "prepare-flush",
+        Command::Time(_) => "time",
+        Command::Ids(_) => "ids",
+        Command::Post(_) => "post",
+        Command::Listen(_) => "listen",
+        Command::Hold(_) => "hold",
+        Command::Announce(_) => "announce",
+        Command::Crossing(_) => "crossing",
+        Command::Locate(_) => "locate",
+        Command::Overview(_) => "overview",
+        Command::SplitAt(_) => "split",
+        Command::MoveReplica(_) => "move-replica",
+        Command::MoveLeader(_) => "move-leader",
+        Command::SetStore(_) => "set-store",
+        Command::Merge(_) => "merge",
+        Command::Configure(_) => "configure",
+        Command::NewStoreId(_) => "new-store-id",
+        Command::Status(_) => "status",
+        Command::Init(_) => "init",
+        Command::Form(_) => "form",
+        Command::Enlist(_) => "enlist",
+    }
+}
+
+/// Returns whether a scan begins an unlimited read at the start of a key space, as backups and exports do.
+fn is_bulk_read(scan: &Scan) -> bool {
+    // Up to 200 are the column families, then the Redis keys. Gateways scan the later spaces all the time.
+    matches!(scan.start[..], [] | [0..=201])
+        && scan.limit == 0
+        && !(scan.keys_only || scan.reverse)
+        && (scan.locks_of, scan.sample_seed) == (0, 0)
+}
+
+/// Returns the arguments to record; `None` if the command is only recorded when it is denied.
+fn arguments(caller: &Caller, command: &Command) -> Option<String> {
+    // The gateway in a node records its flushes itself, with the Redis user.
+    let is_client = !matches!(caller, Caller::Store);
+    Some(match command {
+        Command::Scan(scan) if is_bulk_read(scan) => {
+            format!("from the start of key space {}", scan.start.first().unwrap_or(&0))
+        }
+        Command::PrepareFlush(flush) if is_client => format!("spaces {:#x}", flush.spaces),
+        Command::ClearSpaces(clear) if is_client => format!("spaces {:#x}", clear.spaces),
+        Command::SplitAt(split) => format!("at {}", word(&split.key)),
+        Command::Merge(merge) => format!("region {}", merge.region),
+        Command::MoveReplica(to) => {
+            format!("region {} from store {} to store {}", to.region, to.from_store, to.to_store)
+        }
+        Command::MoveLeader(to) => format!("region {} to store {}", to.region, to.to_store),
+        Command::SetStore(set) => format!("{} {}", set.store, set.state().as_str_name()),
+        Command::Configure(set) => {
+            let value = set.value.map_or_else(|| "default".to_owned(), |value| value.to_string());
+            format!("{} {value}", word(set.name.as_bytes()))
+        }
+        Command::NewStoreId(_) => String::new(),
+        Command::Init(init) => format!("cluster {} with {} stores", init.cluster, init.stores.len()),
+        Command::Form(form) if form.founder != 0 => format!("founder {}", form.founder),
+        Command::Enlist(enlist) if enlist.id != 0 => format!("store {}", enlist.id),
+        _ => return None,
+    })
+}
+
+/// Records that the caller lacks a right for `command`.
+pub(super) fn denied(actor: &Actor, command: &Command, lack: &str) {
+    actor.denied(name(command), lack);
+}
+
+/// An administrative command that awaits its reply. If it is dropped without one, the outcome is recorded as unknown.
+pub(super) struct Audited {
+    actor: Actor,
+    action: String,
+    is_answered: bool,
+}
+
+impl Audited {
+    /// Returns `None` for a command that needs no record.
+    pub fn of(actor: &Actor, caller: &Caller, command: &Command) -> Option<Box<Self>> {
+        let arguments = arguments(caller, command)?;
+        let action = format!("{} {arguments}", name(command)).trim_end().to_owned();
+        Some(Box::new(Self { actor: actor.clone(), action, is_answered: false }))
+    }
+
+    /// Records the result, unless the reply only sends the client to another replica or asks it to retry.
+    pub fn answered(&mut self, reply: &Reply) {
+        self.is_answered = true;
+        let why = match reply {
+            Reply::Answer(Answer::Refusal(Refusal { why: Some(why) })) => why,
+            Reply::Answer(_) => return self.actor.ran(&self.action, Outcome::Ok),
+            Reply::Read(_) => return self.actor.ran(&self.action, Outcome::Started),
+        };
+        let outcome = match why {
+            Why::NotLeader(_)
+            | Why::RegionChanged(_)
+            | Why::UnknownRegion(_)
+            | Why::Busy(_)
+            | Why::StaleTime(_)
+            | Why::TimeAhead(_) => return,
+            Why::UnknownOutcome(_) | Why::Deadline(_) => Outcome::Unknown("no result in time"),
+            Why::Failed(what) => Outcome::Unknown(what),
+            Why::Invalid(what) | Why::Denied(what) => Outcome::Failed(what),
+            Why::OtherCluster(_) => Outcome::Failed("the store is not in this cluster"),
+            _ => Outcome::Failed("the store refused it"),
+        };
+        self.actor.ran(&self.action, outcome);
+    }
+}
+
+impl Drop for Audited {
+    fn drop(&mut self) {
+        if !self.is_answered {
+            self.actor.ran(&self.action, Outcome::Unknown("the store did not answer"));
+        }
+    }
+}
