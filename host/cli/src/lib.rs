@@ -11,7 +11,7 @@
 //! | `commands` | one folder per task, with the arguments of its commands |
 //! | `session`, `store` | the state of an invocation; databases and backup locations |
 //! | `records`, `output` | record formats; text, JSON and progress bars |
-//! | `process` | logging, metrics, signals, memory budget |
+//! | `process` | logging, metrics, signals, memory budget, the process list |
 
 mod args;
 mod commands;
@@ -54,6 +54,7 @@ pub mod internal {
 
 /// Runs the command in the process's arguments, with the real file system and the standard streams.
 pub fn main() -> ExitCode {
+    process::arguments::hide_secrets();
     #[cfg(any(feature = "redis", feature = "cluster"))]
     process::memory::heap::own_process();
     // The main thread has 1 or 2 MiB of stack on Windows, and 8 MiB elsewhere.
@@ -70,7 +71,7 @@ fn on_stdio() -> ExitCode {
     let stdout = io::stdout();
     let draw = !stdout.is_terminal();
     let mut out = BufWriter::with_capacity(256 << 10, stdout.lock());
-    let exit = run(&db::Files, std::env::args_os(), &mut out, &mut log::stderr::Stderr, draw);
+    let exit = run(&db::Files, process::arguments::original(), &mut out, &mut log::stderr::Stderr, draw);
     nokv_net::internal::audit::flush();
     log::stderr::finish();
     ExitCode::from(exit.code())

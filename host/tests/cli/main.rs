@@ -11,6 +11,8 @@ mod manual;
 mod metrics;
 #[cfg(all(unix, feature = "redis"))]
 mod modes;
+#[cfg(feature = "redis")]
+mod secrets;
 #[cfg(all(feature = "cluster", feature = "redis"))]
 mod smoke;
 mod tools;

@@ -1,5 +1,6 @@
 //! What a long-running process needs: logging, metrics, signals and a memory budget.
 
+pub(crate) mod arguments;
 #[cfg(any(feature = "tls", feature = "cluster"))]
 pub(crate) mod certificates;
 pub(crate) mod hangup;

@@ -207,12 +207,20 @@ fn defaults_among<'a>(words: impl Iterator<Item = &'a str>, lines: &BTreeMap<&st
     }
 }
 
-/// The TOML parser's error message, followed by the offending text if that is a single line.
+/// The TOML parser's error message, followed by the offending text if that is a single line and belongs to an option.
+/// The file of a node also has other keys, whose values may be passwords.
 fn syntax_error(text: &str, error: &toml::de::Error) -> String {
     let message = error.message();
     let at = error.span().and_then(|span| text.get(span)).map(str::trim).filter(|at| !at.is_empty());
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let line = before.rsplit('\n').next().unwrap_or_default();
+    let is_option = line
+        .split_once('=')
+        .is_some_and(|(key, _)| OPTION_FIELDS.iter().any(|field| field.name == key.trim()));
     match at {
-        Some(at) if at.lines().count() == 1 => format!("{message}: {at}"),
+        Some(at) if at.lines().count() == 1 && (is_option || message.starts_with("duplicate key")) => {
+            format!("{message}: {at}")
+        }
         _ => message.to_string(),
     }
 }

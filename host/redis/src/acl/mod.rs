@@ -60,6 +60,18 @@ pub struct Refusal {
     pub updated_ms: u64,
 }
 
+/// Replaces the rule that an error quotes by its position, if the rule may be a password.
+fn without_secrets(error: &str, rules: &[&[u8]]) -> String {
+    let rules = user::merged(rules).unwrap_or_else(|_| rules.iter().map(|rule| rule.to_vec()).collect());
+    let secrets = rules.iter().zip(1_usize..).filter(|(rule, _)| user::may_be_secret(rule));
+    let quoted = secrets.map(|(rule, position)| (format!("'{}'", String::from_utf8_lossy(rule)), position));
+    // One rule may be a part of another.
+    match quoted.filter(|(rule, _)| error.contains(rule.as_str())).max_by_key(|(rule, _)| rule.len()) {
+        Some((rule, position)) => error.replace(&rule, &format!("number {position}")),
+        None => error.to_owned(),
+    }
+}
+
 impl Acl {
     /// Builds the users from the settings or `aclfile`.
     ///
@@ -129,7 +141,7 @@ impl Acl {
         }
         self.set(name, &rules).map_err(|what| {
             let what = what.strip_prefix("ERR Error in ACL SETUSER modifier ").unwrap_or(&what);
-            format!("user {name}: the rule {what}")
+            format!("user {name}: the rule {}", without_secrets(what, &rules))
         })?;
         self.declared.push(name.to_owned());
         Ok(())

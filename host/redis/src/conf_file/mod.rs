@@ -180,7 +180,7 @@ impl<'c> Reader<'c> {
             }
             _ => {}
         }
-        let setting = settings::find(&name).ok_or_else(|| format!("there is no setting {name:?}"))?;
+        let setting = settings::find(&name).ok_or_else(|| unknown(&name))?;
         // A bare `save` means no save points.
         if (values.is_empty() && name != "save") || (values.len() > 1 && !setting.is_list) {
             return Err(format!("{name} takes {} value", if setting.is_list { "a" } else { "one" }));
@@ -196,6 +196,14 @@ impl<'c> Reader<'c> {
             }
         }
         setting.set(self.config, &value).map_err(|what| format!("{name}: {what}"))
+    }
+}
+
+/// Describes an unknown setting. In a line such as `requirepass=secret`, the name includes the value, which is left out.
+fn unknown(name: &str) -> String {
+    match name.split_once(['=', ':', '"', '\'', '>', '#']) {
+        Some((start, _)) => format!("there is no such setting: a space must follow the name {start:?}"),
+        None => format!("there is no setting {name:?}"),
     }
 }
 

@@ -17,16 +17,48 @@ pub(super) fn is_secret(name: &[u8]) -> bool {
     name == b"masteruser" || name == b"primaryuser" || has(b"pass") || has(b"auth") && !has(b"auth-clients")
 }
 
+/// The name of an option, the number of its values, and whether they are secret.
+type CommandOption = (&'static str, usize, bool);
+
+const HELLO_OPTIONS: &[CommandOption] = &[("auth", 2, true), ("setname", 1, false)];
+const MIGRATE_OPTIONS: &[CommandOption] = &[
+    ("auth", 1, true),
+    ("auth2", 2, true),
+    ("copy", 0, false),
+    ("replace", 0, false),
+    ("keys", usize::MAX, false),
+];
+
+/// Parses the options from the argument `first` on, and returns for each argument whether it is secret. After a syntax
+/// error, all are.
+fn logins(args: &[&[u8]], first: usize, options: &[CommandOption]) -> Vec<bool> {
+    let mut are_secret = vec![false; first];
+    while let Some(arg) = args.get(are_secret.len()) {
+        match options.iter().find(|(name, ..)| arg.eq_ignore_ascii_case(name.as_bytes())) {
+            Some(&(_, values, is_secret)) => {
+                are_secret.push(false);
+                are_secret.resize(are_secret.len().saturating_add(values).min(args.len()), is_secret);
+            }
+            None => are_secret.resize(args.len(), true),
+        }
+    }
+    are_secret
+}
+
 /// Arguments with passwords hidden.
 pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
     // The command may have been renamed.
     let name = args.first().and_then(|name| table.find(name)).map(|command| command.name.as_bytes());
     let word_at = |at: usize| if at == 0 { name.or(args.first().copied()) } else { args.get(at).copied() };
     let is = |at: usize, word: &str| word_at(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
-    let hello = is(0, "hello").then(|| (2..args.len()).find(|at| is(*at, "auth"))).flatten();
-    let migrate =
-        is(0, "migrate").then(|| (6..args.len()).find(|at| is(*at, "auth") || is(*at, "auth2"))).flatten();
-    let migrate = migrate.map(|word| if is(word, "auth") { (word, word + 1) } else { (word, word + 2) });
+    let logins = match () {
+        // The protocol version may be missing.
+        () if is(0, "hello") => {
+            logins(args, if is(1, "auth") || is(1, "setname") { 1 } else { 2 }, HELLO_OPTIONS)
+        }
+        () if is(0, "migrate") => logins(args, 6, MIGRATE_OPTIONS),
+        () => Vec::new(),
+    };
     let secret = |at: usize| match () {
         () if is(0, "auth") => at >= 1,
         () if is(0, "acl") && is(1, "setuser") => at >= 2,
@@ -35,8 +67,7 @@ pub fn shown<'a>(table: &Table, args: &[&'a [u8]]) -> Vec<Cow<'a, [u8]>> {
             // Redis.
             at >= 3 && at % 2 == 1 && args.get(at - 1).is_some_and(|name| is_secret(name))
         }
-        () if is(0, "migrate") => migrate.is_some_and(|(word, last)| at > word && at <= last),
-        () => hello.is_some_and(|word| at == word + 1 || at == word + 2),
+        () => logins.get(at) == Some(&true),
     };
     let each = args.iter().enumerate();
     each.map(|(at, arg)| if secret(at) { Cow::Borrowed(HIDDEN) } else { Cow::Borrowed(*arg) }).collect()
@@ -105,6 +136,12 @@ mod tests {
             ("migrate h 1 k 0 9 auth p keys a", "migrate h 1 k 0 9 auth (redacted) keys a"),
             ("migrate h 1 k 0 9 auth2 u p", "migrate h 1 k 0 9 auth2 (redacted) (redacted)"),
             ("acl setuser bob >p", "acl setuser (redacted) (redacted)"),
+            ("hello 3 setname auth auth u p", "hello 3 setname auth auth (redacted) (redacted)"),
+            ("hello 3 auth u p auth v q", "hello 3 auth (redacted) (redacted) auth (redacted) (redacted)"),
+            ("hello 3 setname auth u p", "hello 3 setname auth (redacted) (redacted)"),
+            ("hello auth u p", "hello auth (redacted) (redacted)"),
+            ("migrate h 1 k 0 9 auth p auth q", "migrate h 1 k 0 9 auth (redacted) auth (redacted)"),
+            ("migrate h 1 k 0 9 keys auth a", "migrate h 1 k 0 9 keys auth a"),
             ("get auth", "get auth"),
         ] {
             let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();

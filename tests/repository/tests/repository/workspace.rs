@@ -97,6 +97,7 @@ pub(crate) const UNSAFE_FILES: &[&str] = &[
     "core/src/arena/pages.rs",
     "core/src/hotring/once.rs",
     "core/src/prefetch.rs",
+    "host/cli/src/process/arguments/linux.rs",
     "host/cli/src/process/memory/glibc.rs",
     "index-art/src/cursor/mod.rs",
     "index-art/src/node.rs",

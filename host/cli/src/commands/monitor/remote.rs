@@ -31,10 +31,12 @@ impl Endpoint {
     /// # Errors
     /// Fails if the URL is malformed, is not plain HTTP, or contains a user name.
     pub fn parse(text: &str) -> Result<Self> {
+        // The part before an `@` may be a password.
+        let shown = text.rsplit_once('@').map_or_else(|| text.to_owned(), |(_, host)| format!("...@{host}"));
         let wrong = |what: &str| {
             Failure::new(
                 what,
-                format!("--expvar {text}"),
+                format!("--expvar {shown}"),
                 "write http://HOST:PORT or just PORT, as the process printed it",
             )
         };

@@ -170,7 +170,10 @@ pub(crate) fn load(path: Option<&Path>, lines: &[String]) -> Result<Option<Confi
     let none = String::new();
     for line in dirs.into_iter().chain(others).chain([&none]) {
         let read = conf_file::read(line, &mut config);
-        read.map_err(|error| wrong(&format!("--{line}"), conf_file::ConfError { line: 0, ..error }))?;
+        let name = line.split(' ').next().unwrap_or_default().to_lowercase();
+        let is_secret = name == "user" || name.ends_with("pass") || name.ends_with("auth");
+        let shown = if is_secret { &name } else { line };
+        read.map_err(|error| wrong(&format!("--{shown}"), conf_file::ConfError { line: 0, ..error }))?;
     }
     Ok(Some(config))
 }

@@ -33,7 +33,7 @@ pub(super) fn start_background() -> Result<Vec<u8>> {
     };
     let program = std::env::current_exe().map_err(wrong)?;
     let mut child = Command::new(program)
-        .args(std::env::args_os().skip(1))
+        .args(crate::process::arguments::original().skip(1))
         .env(VARIABLE, "1")
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
