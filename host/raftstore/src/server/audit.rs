@@ -47,6 +47,7 @@ const fn name(command: &Command) -> &'static str {
         Command::Init(_) => "init",
         Command::Form(_) => "form",
         Command::Enlist(_) => "enlist",
+        Command::Erase(_) => "erase",
     }
 }
 
@@ -84,6 +85,9 @@ fn arguments(caller: &Caller, command: &Command) -> Option<String> {
         Command::Init(init) => format!("cluster {} with {} stores", init.cluster, init.stores.len()),
         Command::Form(form) if form.founder != 0 => format!("founder {}", form.founder),
         Command::Enlist(enlist) if enlist.id != 0 => format!("store {}", enlist.id),
+        // An erasure begins with an empty request, and then polls.
+        Command::Erase(erase) if erase.up_to == 0 => "begin".to_owned(),
+        Command::Erase(erase) if !erase.collected.is_empty() => format!("up to {}", erase.up_to),
         _ => return None,
     })
 }
@@ -113,6 +117,14 @@ impl Audited {
         self.is_answered = true;
         let why = match reply {
             Reply::Answer(Answer::Refusal(Refusal { why: Some(why) })) => why,
+            Reply::Answer(Answer::EraseProgress(progress)) if !progress.error.is_empty() => {
+                return self.actor.ran(&self.action, Outcome::Failed(&progress.error));
+            }
+            Reply::Answer(Answer::EraseProgress(progress))
+                if !progress.is_done && !self.action.ends_with("begin") =>
+            {
+                return;
+            }
             Reply::Answer(_) => return self.actor.ran(&self.action, Outcome::Ok),
             Reply::Read(_) => return self.actor.ran(&self.action, Outcome::Started),
         };

@@ -127,7 +127,7 @@ impl Collection<'_> {
             // If a later write of the key is lost, its delete of the chunks may have survived.
             if from < to
                 && (losses.touch(Table::Elements, &row_at(from), &row_at(to.next_multiple_of(CHUNK_BYTES)))
-                    || losses.may_have_key(self.key.space, self.key.name))
+                    || losses.may_have_key(self.key.space, &self.key.row.key))
             {
                 return Err(Stop::Fault(format!("may have lost the bytes {from} to {}", to - 1)));
             }
