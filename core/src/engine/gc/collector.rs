@@ -189,7 +189,7 @@ impl Collector {
         self.state.lock().refused.contains_key(&id)
     }
 
-    pub(super) fn refused_ids(&self) -> Vec<SegmentId> {
+    pub(in crate::engine) fn refused_ids(&self) -> Vec<SegmentId> {
         self.state.lock().refused.keys().copied().collect()
     }
 

@@ -79,7 +79,11 @@ fn fields_of(path: &str) -> Option<&'static [(u32, Field)]> {
             (122, Field::Items(0, &[
                 (2, Field::Items(size_of::<crate::v1::StoreInfo>(), &[])),])),
             (160, Field::Items(0, &[
-                (3, Field::Numbers),])),] },
+                (3, Field::Numbers),])),
+            (171, Field::Items(0, &[
+                (2, Field::Items(size_of::<crate::v1::CollectedRegion>(), &[
+                    (1, Field::Items(0, &[
+                        (6, Field::Items(size_of::<crate::v1::Peer>(), &[])),])),])),])),] },
         "/pb.TinyKv/KvGet" => const { &[] },
         "/pb.TinyKv/KvBatchGet" => const { &[
             (2, Field::Items(0, &[

@@ -693,9 +693,9 @@ pub struct PeerState {
 pub struct Flushes {
     #[prost(message, repeated, tag = "1")]
     pub locks: ::prost::alloc::vec::Vec<FlushLock>,
-    /// The commit timestamp of the last flush.
-    #[prost(uint64, tag = "2")]
-    pub last_commit: u64,
+    /// For each Redis space, the commit timestamp of its last flush. Empty before the first one.
+    #[prost(uint64, repeated, tag = "2")]
+    pub last_commits: ::prost::alloc::vec::Vec<u64>,
 }
 /// Stands for a transaction's lock on each row of some Redis spaces. See `PrepareFlush`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1249,7 +1249,7 @@ pub struct Request {
     pub uses_reserve: bool,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1330,6 +1330,8 @@ pub mod request {
         Form(super::Form),
         #[prost(message, tag = "122")]
         Enlist(super::Enlist),
+        #[prost(message, tag = "171")]
+        Erase(super::Erase),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1338,7 +1340,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45"
+        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45, 171"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -1382,6 +1384,8 @@ pub mod response {
         Done(super::Done),
         #[prost(message, tag = "45")]
         FormAnswer(super::FormAnswer),
+        #[prost(message, tag = "171")]
+        EraseProgress(super::EraseProgress),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1790,6 +1794,42 @@ pub struct PrepareFlush {
     /// A bit for each Redis space.
     #[prost(uint32, tag = "4")]
     pub spaces: u32,
+}
+/// Removes what was deleted or overwritten up to a timestamp from the files of a store. Repeat it until it is done.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Erase {
+    #[prost(uint64, tag = "1")]
+    pub up_to: u64,
+    /// If empty, the store only reports the regions that it leads, and the cluster's history is short for a few seconds.
+    /// Otherwise it must cover all keys, and the store rewrites its files once it has applied these indexes.
+    #[prost(message, repeated, tag = "2")]
+    pub collected: ::prost::alloc::vec::Vec<CollectedRegion>,
+}
+/// A region whose garbage up to `Erase.up_to` is deleted, as of this index of its Raft log.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CollectedRegion {
+    #[prost(message, optional, tag = "1")]
+    pub region: ::core::option::Option<Region>,
+    #[prost(uint64, tag = "2")]
+    pub index: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EraseProgress {
+    #[prost(message, repeated, tag = "1")]
+    pub collected: ::prost::alloc::vec::Vec<CollectedRegion>,
+    #[prost(bool, tag = "2")]
+    pub is_done: bool,
+    /// The size of the files that remain to be rewritten, and its highest value so far.
+    #[prost(uint64, tag = "3")]
+    pub remaining_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub total_bytes: u64,
+    /// What is in the way, if anything.
+    #[prost(string, tag = "5")]
+    pub waits_for: ::prost::alloc::string::String,
+    /// If not empty, this erasure has failed.
+    #[prost(string, tag = "6")]
+    pub error: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Time {
