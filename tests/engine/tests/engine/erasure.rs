@@ -43,11 +43,11 @@ fn write_and_delete_secrets(db: &TestDb) {
     db.set(&[b"\xff", SECRET].concat(), b"").unwrap();
     db.set(b"range", SECRET).unwrap();
     db.flush().unwrap();
-    db.delete(&[b"\xff", SECRET].concat()).unwrap();
+    db.del(&[b"\xff", SECRET].concat()).unwrap();
     db.delete_range(CfId::DEFAULT, b"r", b"s").unwrap();
     write_all(db, b"kept");
     db.set(b"recent", SECRET).unwrap();
-    db.delete(b"recent").unwrap();
+    db.del(b"recent").unwrap();
     db.sync().unwrap();
 }
 

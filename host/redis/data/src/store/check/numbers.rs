@@ -70,7 +70,7 @@ fn id_of(row: &[u8]) -> Option<Id> {
 /// Visits the `building` records. An invalid one has no id.
 fn for_each_record(
     source: &dyn Source,
-    visit: &mut dyn FnMut(&[u8], Option<Id>) -> Result<()>,
+    mut visit: impl FnMut(&[u8], Option<Id>) -> Result<()>,
 ) -> Result<()> {
     for row in source.scan(Table::System)? {
         let row = row?;
@@ -83,7 +83,7 @@ fn for_each_record(
 
 /// Visits the collections whose rows will be deleted without a look at a head.
 fn for_each_doomed(source: &dyn Source, index: &Index, visit: &mut dyn FnMut(Id)) -> Result<()> {
-    for_each_record(source, &mut |_, id| {
+    for_each_record(source, |_, id| {
         id.into_iter().for_each(&mut *visit);
         Ok(())
     })?;
@@ -145,7 +145,7 @@ impl Claims {
             self.note(id);
             self.buckets.add(id, Table::System);
         })?;
-        for_each_record(source, &mut |name, id| {
+        for_each_record(source, |name, id| {
             let remedy = Remedy::DeleteRow(Table::System, name.to_vec());
             let Some((space, number)) = id else {
                 return findings

@@ -172,7 +172,7 @@ impl Collection<'_> {
                 bounds.is_none_or(|(low, high)| (low..=high).contains(&bits)),
                 "has a score out of its bounds",
             )?;
-            balance.add(&[&bits.to_be_bytes()[..], &row.key].concat(), 1);
+            balance.add([&bits.to_be_bytes()[..], &row.key].concat(), 1);
             members += 1;
         }
         require_count("elements", members, count)?;
