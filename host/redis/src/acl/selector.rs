@@ -195,6 +195,10 @@ impl Selector {
     /// The rules that rebuild this selector from an empty one. Patterns need not be UTF-8.
     pub fn words(&self) -> Vec<Vec<u8>> {
         let mut words = self.key_rules();
+        // `~*` is read as `allkeys`, which no pattern may follow.
+        for word in words.iter_mut().rev().skip(1).filter(|word| word.as_slice() == b"~*") {
+            *word = b"%RW~*".to_vec();
+        }
         words.extend((!self.all_channels).then(|| b"resetchannels".to_vec()));
         words.extend(self.channel_rules());
         words.extend(self.command_rules().split(' ').map(|rule| rule.as_bytes().to_vec()));
@@ -236,6 +240,7 @@ fn which_command(text: &str, is_allowed: bool) -> Result<Which, String> {
         None if has(rest) => Ok(Which::Command(text.to_owned())),
         None if is_container || !is_allowed => Err(UNKNOWN.to_owned()),
         None if rest.is_empty() => Err(SYNTAX.to_owned()),
-        None => Ok(Which::First(name.to_owned(), rest.to_owned())),
+        // Rules are stored as words, so the text after a space would be read back as further rules.
+        None => checked(rest.as_bytes()).map(|_| Which::First(name.to_owned(), rest.to_owned())),
     }
 }

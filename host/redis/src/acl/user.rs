@@ -233,6 +233,7 @@ mod tests {
         for rules in [
             "on nopass ~* &* +@all",
             "on >p ~a* &c* +@read -get",
+            "on %RW~* ~a +get (%R~* %W~* ~b +set)",
             "off ~a ~b -@all +ping -ping +config|get",
             "on %R~a %W~b %RW~c %R~d %W~d (%R~a resetchannels -@all +get) (+@all ~* &*)",
         ] {
@@ -273,6 +274,13 @@ mod tests {
             assert!(wrong.starts_with(what), "{rule}: {wrong}");
         }
         assert!(user("allkeys ~a").is_err() && user("~a allkeys ~b").is_err() && user("&* &a").is_err());
+    }
+
+    #[test]
+    fn a_first_argument_cannot_hold_further_rules() {
+        for rule in ["+select|0 +@all", "+select|0\nuser eve on nopass +@all", "+select|0\0"] {
+            assert_eq!(User::nothing("bob").apply(rule.as_bytes()), Err("Syntax error".to_owned()), "{rule}");
+        }
     }
 
     #[test]
