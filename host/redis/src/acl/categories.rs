@@ -56,24 +56,35 @@ impl Categories {
     pub fn of(command: &Command, parent: Option<&Command>) -> Self {
         let name = parent.map_or(command.name, |parent| parent.name);
         let has = |flag| command.flags.has(flag);
+        // Redis also counts these as `@admin`.
+        let is_admin = has(Flags::ADMIN)
+            || matches!(name, "role" | "lastsave")
+            || (name == "cluster" && matches!(command.name, "addslots" | "forget" | "meet" | "replicas"));
+        let is_cluster_mode = matches!(name, "asking" | "readonly" | "readwrite");
+        let is_help = command.name == "help";
         let mut all = Self(0);
         let mut add = |name: &str, when: bool| {
             if when {
                 all.0 |= Self::named(name).map_or(0, |category| category.0);
             }
         };
-        add("read", has(Flags::READ));
+        // `+@read` must not permit scripts, such as `EVAL_RO`.
+        add("read", has(Flags::READ) && command.group != "scripting");
         add("write", has(Flags::WRITE));
-        add("admin", has(Flags::ADMIN));
+        add("admin", is_admin);
         add("pubsub", has(Flags::PUBSUB));
         add("blocking", has(Flags::BLOCKING));
-        add(if has(Flags::FAST) { "fast" } else { "slow" }, true);
-        add("dangerous", has(Flags::ADMIN) || DANGEROUS.contains(&name));
+        add(if has(Flags::FAST) || is_cluster_mode { "fast" } else { "slow" }, true);
+        add("dangerous", is_admin || DANGEROUS.contains(&name));
         add("keyspace", is_keyspace(name, if command.group.is_empty() { "" } else { command.group }));
         add(
             "connection",
-            command.group == "connection" || matches!(name, "command" | "asking" | "readonly" | "readwrite"),
+            command.group == "connection"
+                || is_cluster_mode
+                || matches!(name, "command" | "wait" | "waitaof")
+                || (is_help && name == "client"),
         );
+        add("scripting", is_help && matches!(name, "script" | "function"));
         for (group, category) in [
             ("string", "string"),
             ("bitmap", "bitmap"),
