@@ -7,6 +7,7 @@ use nokv_redis_executor::replication::effects::is_propagated_read;
 
 use super::audit;
 use super::client::{Client, ClientRef};
+use super::dispatch::take_multi;
 use super::exec::{Server, now_ms};
 use super::state::State;
 use crate::acl::{Denied, Refusal};
@@ -106,7 +107,13 @@ impl Server {
             }
             Some(Objection::Rights(denied)) => {
                 let context = if client.borrow().queue.is_some() { "multi" } else { "toplevel" };
-                Err(self.state.refuse(client, entry, &denied, context))
+                let fail = self.state.refuse(client, entry, &denied, context);
+                Err(match take_multi(client, entry.command) {
+                    Some(_) => {
+                        Fail::text(format!("EXECABORT Transaction discarded because of: {}", fail.line()))
+                    }
+                    None => fail,
+                })
             }
         }
     }
@@ -170,7 +177,10 @@ impl State {
             None => Ok(()),
         };
         let context = if in_exec { "multi" } else { "toplevel" };
-        denied.map_err(|denied| self.refuse(client, entry, &denied, context))
+        denied.map_err(|denied| {
+            let fail = self.refuse(client, entry, &denied, context);
+            if in_exec { lost_since_queued(&denied) } else { fail }
+        })
     }
 
     /// Checks the ACL permissions of `caller` for a command issued by its script.
@@ -212,6 +222,19 @@ impl State {
         self.acl.note(refusal, self.config.acl_log_kept);
         Fail::text(denied.line(user, &entry.full))
     }
+}
+
+/// The error for a queued command that the user may no longer run.
+fn lost_since_queued(denied: &Denied) -> Fail {
+    let reason = match denied {
+        Denied::Command => "execute the command or subcommand",
+        Denied::Key(_) => "touch the specified keys",
+        Denied::Channel(_) => "access one of the channels used as arguments",
+    };
+    Fail::text(format!(
+        "NOPERM ACLs rules changed between the moment the transaction was accumulated and the EXEC call. This \
+         command is no longer allowed for the following reason: no permission to {reason}"
+    ))
 }
 
 /// Commands that act on the transaction itself.

@@ -35,6 +35,27 @@ fn who_loses_a_right_while_waiting_gets_nothing() {
 }
 
 #[test]
+fn exec_says_which_right_was_lost_and_ends_the_transaction() {
+    for (rule, start, end) in [
+        ("-exec", "-EXECABORT Transaction discarded because of: NOPERM", "the 'exec' command"),
+        ("-set", "[-NOPERM ACLs rules changed", "execute the command or subcommand]"),
+        ("resetkeys", "[-NOPERM ACLs rules changed", "touch the specified keys]"),
+    ] {
+        let mut bench = Bench::new();
+        bench.run("acl setuser bob on nopass ~* +@all");
+        let bob = bench.connect();
+        for command in ["auth bob x", "multi", "set k v"] {
+            bench.run_as(&bob, command);
+        }
+        bench.run(&format!("acl setuser bob {rule}"));
+        let reply = bench.run_as(&bob, "exec");
+        assert!(reply.starts_with(start) && reply.ends_with(end), "{reply}");
+        assert_eq!(bench.run_as(&bob, "ping"), "+PONG");
+        assert_eq!(bench.run("get k"), "nil");
+    }
+}
+
+#[test]
 fn a_pause_keeps_only_good_calls_waiting() {
     let mut bench = Bench::new();
     let client = bench.connect();
