@@ -143,6 +143,11 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
+fn too_many_arguments(subcommand: &[u8]) -> Fail {
+    let name = text(subcommand);
+    Fail::text(format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try ACL HELP."))
+}
+
 fn cat(call: &mut Call<'_>) -> Answer<Reply> {
     match call.args {
         [_, _] => Ok(Reply::Array(NAMES.into_iter().map(Reply::Text).collect())),
@@ -154,7 +159,7 @@ fn cat(call: &mut Call<'_>) -> Answer<Reply> {
             let found = found.filter(|entry| entry.categories.meets(category));
             Ok(Reply::Array(found.map(|entry| Reply::bulk(&entry.full)).collect()))
         }
-        _ => Err(Fail::of("ERR unknown subcommand or wrong number of arguments for 'CAT'. Try ACL HELP.")),
+        _ => Err(too_many_arguments(call.args[1])),
     }
 }
 
@@ -186,10 +191,15 @@ fn dry_run(call: &mut Call<'_>) -> Answer<Reply> {
     let user = call.state.acl.get(&name).cloned();
     let user = user.ok_or_else(|| Fail::text(format!("ERR User '{name}' not found")))?;
     let args = &call.args[3..];
+    let not_found = || Fail::text(format!("ERR Command '{}' not found", text(args[0])));
     if call.state.table.find(args[0]).is_none() {
-        return Err(Fail::text(format!("ERR Command '{}' not found", text(args[0]))));
+        return Err(not_found());
     }
     let entry = call.state.table.resolve(args)?;
+    // An unknown subcommand resolves to its container. In Redis, `DEBUG` is no container.
+    if args.len() > 1 && !entry.command.subcommands.is_empty() && entry.command.name != "debug" {
+        return Err(not_found());
+    }
     Ok(match user.check(entry, args) {
         Ok(()) => Reply::Ok,
         Err(denied) => Reply::bulk(match denied {
@@ -208,7 +218,7 @@ fn generate(call: &mut Call<'_>) -> Answer<Reply> {
     let bits = match call.args {
         [_, _] => 256,
         [_, _, bits] => integer(bits)?,
-        _ => return Err(Fail::arity("acl|genpass")),
+        _ => return Err(too_many_arguments(call.args[1])),
     };
     if !(1..=4096).contains(&bits) {
         return Err(Fail::of(
@@ -226,7 +236,7 @@ fn generate(call: &mut Call<'_>) -> Answer<Reply> {
 }
 
 fn get(call: &mut Call<'_>) -> Answer<Reply> {
-    let Some(user) = call.state.acl.get(&text(call.args[2])) else { return Ok(Reply::NilArray) };
+    let Some(user) = call.state.acl.get(&text(call.args[2])) else { return Ok(Reply::Nil) };
     let [commands, keys, channels] = rights(&user.root);
     let selectors = user.selectors.iter().map(|selector| Reply::Map(rights(selector).into()));
     let passwords = user.passwords.iter().map(|hash| Reply::bulk(hex(hash))).collect();
@@ -305,7 +315,7 @@ fn log(call: &mut Call<'_>) -> Answer<Reply> {
             return Ok(Reply::Ok);
         }
         [_, _, count] => usize::try_from(integer(count)?).unwrap_or(0),
-        _ => return Err(Fail::arity("acl|log")),
+        _ => return Err(too_many_arguments(call.args[1])),
     };
     let now = call.keys.now();
     let entries = call.state.acl.log.iter().take(count).map(|refusal| {
@@ -390,6 +400,34 @@ mod tests {
             [user default on nopass sanitize-payload ~* &* +@all user new off sanitize-payload &* -@all user u off sanitize-payload &* -@all]
             "#,
         );
+    }
+
+    #[test]
+    fn wrong_calls_get_the_replies_of_redis() {
+        let mut bench = Bench::new();
+        bench.script(
+            "
+            > ACL LOG 1 2
+            -ERR unknown subcommand or wrong number of arguments for 'LOG'. Try ACL HELP.
+            > ACL GENPASS 1 2
+            -ERR unknown subcommand or wrong number of arguments for 'GENPASS'. Try ACL HELP.
+            > ACL DRYRUN default CONFIG NOSUCH
+            -ERR Command 'CONFIG' not found
+            ",
+        );
+        let client = bench.connect();
+        bench.server.request(&client, &[b"ACL", b"GETUSER", b"nobody"]);
+        assert_eq!(&client.borrow().out[..], b"$-1\r\n");
+    }
+
+    #[test]
+    fn a_client_that_failed_to_log_in_is_shown_as_default() {
+        let mut bench = Bench::new();
+        bench.run("CONFIG SET requirepass p");
+        let client = bench.connect();
+        bench.run_as(&client, "HELLO 2 AUTH nobody x");
+        let log = bench.run("ACL LOG");
+        assert!(log.contains("object HELLO") && log.contains(" user=default "), "{log}");
     }
 
     #[test]

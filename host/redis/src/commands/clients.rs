@@ -263,7 +263,7 @@ pub fn line(client: &Client) -> String {
         client.waiting_bytes(),
         client.bytes(),
         client.last_command,
-        client.user.as_ref().map_or("(superuser)", |user| &user.name),
+        client.user.as_ref().map_or(crate::acl::DEFAULT, |user| &user.name),
         tracks.map_or(-1, |tracks| i64::try_from(tracks.redirect).unwrap_or(i64::MAX)),
         if client.protocol == Protocol::V3 { 3 } else { 2 },
         text(&client.lib_name),

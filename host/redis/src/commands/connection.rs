@@ -168,7 +168,7 @@ fn log_in(call: &mut Call<'_>, user: &[u8], password: &[u8]) -> Answer<()> {
             count: 1,
             reason: "auth",
             context: if call.in_exec { "multi" } else { "toplevel" },
-            object: b"AUTH".to_vec(),
+            object: call.command.name.to_ascii_uppercase().into_bytes(),
             user: String::from_utf8_lossy(&user[..user.len().min(128)]).into_owned(),
             client: clients::line(&call.client.borrow()),
             created_ms: now,
