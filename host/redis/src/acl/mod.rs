@@ -228,7 +228,8 @@ impl Acl {
         self.users.values().all(|user| !user.is_on || !user.takes_any_password)
     }
 
-    /// Logs a denial, keeping `max` entries. It is merged into a matching entry of the last minute.
+    /// Logs a denial, keeping `max` entries. As in Redis, it is merged into a matching entry of the last minute
+    /// if that is among the newest ten.
     pub fn note(&mut self, mut refusal: Refusal, max: usize) {
         let is_same = |old: &Refusal| {
             old.reason == refusal.reason
@@ -237,7 +238,7 @@ impl Acl {
                 && old.user == refusal.user
                 && refusal.updated_ms.saturating_sub(old.updated_ms) < 60_000
         };
-        if let Some(at) = self.log.iter().position(is_same)
+        if let Some(at) = self.log.iter().take(10).position(is_same)
             && let Some(mut old) = self.log.remove(at)
         {
             old.count += 1;

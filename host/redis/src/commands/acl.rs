@@ -431,6 +431,17 @@ mod tests {
     }
 
     #[test]
+    fn a_denial_is_merged_only_into_the_ten_newest_entries() {
+        for (others, entries) in [(9, 10), (10, 12)] {
+            let mut bench = Bench::new();
+            for user in (0..=others).chain([0]) {
+                bench.run(&format!("AUTH user{user} x"));
+            }
+            assert_eq!(bench.server.state.acl.log.len(), entries);
+        }
+    }
+
+    #[test]
     fn a_file_is_saved_and_loaded_and_clients_log_in_again() {
         let dir = tempfile::tempdir().expect("a directory");
         let file = dir.path().join("users.acl");
