@@ -239,9 +239,12 @@ impl<V: Vfs> Backups<V> {
         if backup.format >= FORMAT_COLOCATED || has_colocated_changes {
             client.wait(client.cluster().allow_attached()).map_err(with_version_cap)?;
         }
+        let guard = users.is_shared.then(guard).transpose()?;
         let (run, shift) = claim(client, point, users)?;
         // ORDER: no data before the gateways know the users.
-        announce(client, run)?;
+        if guard.is_some() {
+            announce(client, run)?;
+        }
         let (mut content, mut rows) = (self.content(backup)?, 0);
         while rows < backup.keys {
             let mut batches =
@@ -271,8 +274,10 @@ impl<V: Vfs> Backups<V> {
         })?;
         write(client, run, batches_of(newest))?;
         // ORDER: delete the marker only after every batch has been acknowledged.
-        write(client, run, vec![vec![delete(RESTORE_MARK), guard()?]])?;
-        announce(client, client.wait(client.cluster().timestamps(1))?)?;
+        write(client, run, vec![[delete(RESTORE_MARK)].into_iter().chain(guard.clone()).collect()])?;
+        if guard.is_some() {
+            announce(client, client.wait(client.cluster().timestamps(1))?)?;
+        }
         Ok(changes)
     }
 }

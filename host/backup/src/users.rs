@@ -30,11 +30,14 @@ pub(super) struct Users {
     rows: BTreeMap<Bytes, Bytes>,
     /// The names of the users that the target has.
     kept: BTreeSet<Vec<u8>>,
+    /// The backup has shared state. Otherwise a restore must add no row of its own.
+    pub(super) is_shared: bool,
 }
 
 impl Users {
     /// Takes note of a row of the backup, or of a later change.
     pub(super) fn note(&mut self, key: &Bytes, value: &Value) {
+        self.is_shared |= shared_row(key).is_some();
         if !is_restored_first(key) {
             return;
         }
@@ -56,6 +59,9 @@ impl Users {
 
     /// Adds the rows to the transaction that starts the restore.
     pub(super) fn write<N: BlockingNet>(self, txn: &mut Txn<N>) -> nokv_client::Result<()> {
+        if !self.is_shared {
+            return Ok(());
+        }
         let mut has_default = false;
         for (key, value) in self.rows {
             match shared_row(&key) {
