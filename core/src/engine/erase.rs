@@ -7,7 +7,7 @@
 //! | readers | older snapshots, and the merges that respect them |
 //! | merge | tables above the last level |
 //! | rewrite | tables that only moved down, with their tombstones |
-//! | values | all older value-log segments; their garbage counts are only estimates |
+//! | values | all value-log segments so far; their garbage counts are only estimates |
 //! | files | retired files that are being read, older log segments, and the boundary keys in the manifest's history |
 //!
 //! Each step is an ordinary flush, compaction, collection or manifest edit, with the crash behaviour of those. The
@@ -75,11 +75,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         self.health.check_writable()?;
         let log = self.wal.log().ok_or(Error::Closed)?;
         let up_to = self.published();
-        self.vlog.seal_heads();
-        let segments = self.value_segments().list().iter().filter(|s| !s.head).map(|s| s.id()).collect();
+        let segments = self.seal_segments();
         let _appending = self.appending.lock();
         let first_log_segment = log.continue_in_new_file()?;
         Ok(Erasure { stage: Stage::Flush, up_to, first_log_segment, first_table: None, segments })
+    }
+
+    /// Starts new value-log segments, and returns all earlier ones that still have a file, in order.
+    fn seal_segments(&self) -> Vec<SegmentId> {
+        self.vlog.seal_heads();
+        let mut all: Vec<_> =
+            self.value_segments().list().iter().filter(|s| !s.head).map(|s| s.id()).collect();
+        all.extend(self.retired.segments().iter());
+        all.sort_unstable();
+        all
     }
 
     /// The size of the files that an erasure has yet to rewrite.
@@ -143,7 +152,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 let first_new = erasure.first_table.unwrap_or_else(|| self.directory.next_table_id());
                 match self.claim_old_table(up_to, first_new)? {
                     Some(claim) => return self.compact_now(claim, is_cancelled),
-                    None => Stage::Values,
+                    None => {
+                        // Until now, a collection could move deleted values to newer segments.
+                        erasure.segments = self.seal_segments();
+                        Stage::Values
+                    }
                 }
             }
             Stage::Values => {

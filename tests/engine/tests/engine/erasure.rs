@@ -127,3 +127,24 @@ fn a_power_failure_during_an_erasure_loses_nothing_and_the_next_erasure_complete
         assert_eq!(files_with_secrets(&image, "db"), [""; 0]);
     }
 }
+
+#[test]
+fn an_erasure_removes_deleted_values_that_a_collection_has_moved_since_it_began() {
+    let fs = MemFs::new();
+    let db = open(fs.clone());
+    write_all(&db, SECRET);
+    (0..KEYS / 2).for_each(|number| db.del(&number.to_be_bytes()).unwrap());
+    db.flush().unwrap();
+    db.compact().unwrap();
+    // The collector does not know of these deletes yet.
+    (KEYS / 2..KEYS).for_each(|number| db.del(&number.to_be_bytes()).unwrap());
+    let mut erasure = db.engine().begin_erasure().unwrap();
+    let before = files_with_secrets(&fs, "db/vlog");
+    db.run_value_log_gc(0.1).unwrap();
+    assert!(
+        files_with_secrets(&fs, "db/vlog").iter().any(|file| !before.contains(file)),
+        "nothing has moved"
+    );
+    assert_eq!(erase(&db, &mut erasure), ErasureStep::Done);
+    assert_eq!(files_with_secrets(&fs, "db"), [""; 0]);
+}
