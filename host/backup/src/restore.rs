@@ -80,7 +80,7 @@ fn claim(client: &Client<impl BlockingNet>, point: &Point, mut users: Users) -> 
                 }
                 Ok(())
             })?;
-            users.write(&mut txn)?;
+            users.write(client, &mut txn)?;
         }
     }
     let mark = if shift_ms == 0 { name } else { format!("{name}{SHIFT}{shift_ms}") };

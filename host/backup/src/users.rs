@@ -2,11 +2,12 @@
 //! that data without the restored passwords.
 //!
 //! A user that the target cluster has already keeps its definition there. The backup's may have a revoked password.
+//! Only a default user without a password gives way to one with a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use nokv_client::space::front::SYSTEM;
-use nokv_client::{BlockingNet, Bytes, Mutation, Txn, Value, put};
+use nokv_client::{BlockingNet, Bytes, Client, Mutation, Txn, Value, put};
 use nokv_redis_cluster::internal::SharedRow;
 
 /// What a row is to the state that gateways share.
@@ -58,18 +59,34 @@ impl Users {
     }
 
     /// Adds the rows to the transaction that starts the restore.
-    pub(super) fn write<N: BlockingNet>(self, txn: &mut Txn<N>) -> nokv_client::Result<()> {
+    pub(super) fn write<N: BlockingNet>(
+        mut self,
+        client: &Client<N>,
+        txn: &mut Txn<N>,
+    ) -> nokv_client::Result<()> {
         if !self.is_shared {
             return Ok(());
         }
-        let mut has_default = false;
+        let default = SYSTEM.key(SharedRow::DEFAULT_USER)?;
+        if self.rows.get(&default).is_some_and(|restored| !SharedRow::is_open(restored))
+            && client.wait(txn.get(default))?.is_none_or(|own| SharedRow::is_open(&own.value))
+        {
+            self.kept.remove(&b"default"[..]);
+        }
+        let (mut has_default, mut skipped) = (false, BTreeSet::new());
         for (key, value) in self.rows {
             match shared_row(&key) {
-                Some(SharedRow::User(name)) if self.kept.contains(name) => continue,
+                Some(SharedRow::User(name)) if self.kept.contains(name) => {
+                    skipped.insert(String::from_utf8_lossy(name).into_owned());
+                    continue;
+                }
                 Some(SharedRow::User(name)) => has_default |= name == b"default",
                 _ => {}
             }
             txn.put(key, value);
+        }
+        if !skipped.is_empty() {
+            tracing::warn!(users = ?skipped, "the cluster has these users already, so they are not restored");
         }
         if has_default {
             // Clients that are connected already have given no password.

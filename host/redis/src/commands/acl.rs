@@ -345,7 +345,13 @@ fn set(call: &mut Call<'_>) -> Answer<Reply> {
         call.change_remote(Change::Begin)?;
         let user = call.state.acl.changed(name, &call.args[3..]).map_err(Fail::text)?;
         call.change_remote(Change::CheckUser(&user))?;
+        let says_off =
+            |rule: &&[u8]| rule.eq_ignore_ascii_case(b"off") || rule.eq_ignore_ascii_case(b"reset");
+        let is_switched_off = !user.is_on && call.args[3..].iter().any(says_off);
         call.change_remote(Change::PutUser(user))?;
+        if is_switched_off {
+            call.change_remote(Change::SwitchOff(name))?;
+        }
         return Ok(Reply::Ok);
     }
     let user = call.state.acl.set(name, &call.args[3..]).map_err(Fail::text)?;

@@ -41,7 +41,9 @@ fn action(entry: &Entry, args: &[&[u8]], db: u8) -> Option<(String, bool)> {
     let shown = |arg: &[u8], is_hidden: bool| if is_hidden { HIDDEN.to_owned() } else { word(arg) };
     let mut words: Vec<String> = match entry.full.as_str() {
         "acl|setuser" => {
-            let is_hidden = |at: usize, arg: &[u8]| may_be_secret(arg) && (at > 0 || arg.starts_with(b">"));
+            let is_hidden = |at: usize, arg: &[u8]| {
+                may_be_secret(arg) && (at > 0 || arg.iter().any(|byte| b"><#!".contains(byte)))
+            };
             rest.iter().enumerate().map(|(at, arg)| shown(arg, is_hidden(at, arg))).collect()
         }
         "config|set" => {

@@ -111,7 +111,7 @@ impl Account {
         }
         self.revoked.extend([&old, &line].into_iter().flatten().flat_map(|user| user.passwords.clone()));
         self.revoked.retain(|password| new.as_ref().is_none_or(|new| !new.passwords.contains(password)));
-        if new.is_none() && old.is_some() && !self.has_had_a_line {
+        if new.is_none() && old.is_some() && !self.has_had_a_line && !self.belongs_to_files {
             *self = Self { views: self.views.clone(), ..Self::default() };
         }
         self.stored = new;
@@ -180,6 +180,7 @@ impl Site {
             if self.world.is_none() {
                 *account = Account::default();
             }
+            account.belongs_to_files |= self.file.contains_key(name) && account.stored.is_some();
             account.start(at, self.file.get(name).cloned().or(by_requirepass));
         }
         self.admin(at);
@@ -202,7 +203,10 @@ impl Site {
         );
         let old = self.world.replace(World::for_redis(1)).expect("a cluster");
         backups.take(&old.client, &mut |_| {}).expect("a backup");
+        // The new cluster has no users yet that the gateways' files could take over.
+        let owners: Vec<bool> = self.accounts.values().map(|account| account.belongs_to_files).collect();
         (0..2).for_each(|gateway| self.start(gateway));
+        self.accounts.values_mut().zip(owners).for_each(|(account, owner)| account.belongs_to_files = owner);
         backups
             .restore(&self.world.as_ref().expect("a cluster").client, None, &mut |_| {})
             .expect("a restore");
@@ -243,6 +247,7 @@ impl Site {
                     _ => user = Line::with(password),
                 }
                 self.account(name).change(at, Some(user.clone()), false);
+                self.account(name).is_off = !user.is_on;
                 format!("ACL SETUSER {name} resetpass {}", user.rules())
             }
             14 if name != "default" => {
@@ -270,6 +275,19 @@ impl Site {
         };
         let reply = self.admin(at).ask(&command);
         assert!(!reply.starts_with('-'), "{command}: {reply}");
+        // These hold whatever the model says.
+        for server in 0..self.servers.len() {
+            if command.contains(" off ") {
+                assert_eq!(self.logins(server, name), [0; 0], "{command}");
+            }
+            for name in USERS[1..].iter().filter(|_| command == "ACL LOAD") {
+                let line = self.file.get(name).filter(|line| line.is_on).cloned().unwrap_or_default();
+                assert!(
+                    self.logins(server, name).iter().all(|known| line.passwords.contains(known)),
+                    "{name}"
+                );
+            }
+        }
         format!("at server {at}: {command}")
     }
 
@@ -289,11 +307,21 @@ impl Site {
         for (name, account) in &mut self.accounts {
             match self.file.get(name) {
                 Some(line) => account.change(at, Some(line.clone()), true),
-                None if *name != "default" && account.at(at).is_some() => account.change(at, None, false),
+                None if *name == "default" => continue,
+                None if account.at(at).is_some() || account.stored.is_some() => {
+                    account.change(at, None, false)
+                }
                 None => {}
             }
+            account.views.iter_mut().for_each(|view| view.follows |= view.line.is_some());
         }
         "ACL LOAD".to_owned()
+    }
+
+    /// The passwords with which a user logs in.
+    fn logins(&self, server: usize, name: &str) -> Vec<u64> {
+        let mut redis = self.servers[server].connect();
+        (0..PASSWORDS).filter(|password| redis.ask(&format!("AUTH {name} p{password}")) == "+OK").collect()
     }
 
     fn check(&self, steps: &[String]) {
@@ -301,8 +329,7 @@ impl Site {
             let mut redis = server.connect();
             assert!(redis.ask("GET k").starts_with("-NOAUTH"), "server {at} is open after {steps:#?}");
             for (name, account) in &self.accounts {
-                let logs_in = |password: &u64| redis.ask(&format!("AUTH {name} p{password}")) == "+OK";
-                let found: BTreeSet<u64> = (0..PASSWORDS).filter(logs_in).collect();
+                let found = BTreeSet::from_iter(self.logins(at, name));
                 let expected = account.at(at).filter(|user| user.is_on).unwrap_or_default().passwords;
                 assert_eq!(found, BTreeSet::from_iter(expected), "{name} at server {at} after {steps:#?}");
                 let is_taken_away =
@@ -332,4 +359,55 @@ fn a_server_admits_what_its_files_and_later_commands_say() {
 #[test]
 fn two_gateways_admit_nothing_that_a_file_or_a_command_has_taken_away() {
     run(1, 100, || Some(World::for_redis(1)));
+}
+
+impl Site {
+    /// Edits one line of the `aclfile`, and restarts the first gateway.
+    fn edit(&mut self, name: &'static str, line: Option<Line>) {
+        self.file.remove(name);
+        self.file.extend(line.map(|line| (name, line)));
+        self.write_aclfile();
+        self.start(0);
+    }
+}
+
+#[test]
+fn deleting_a_line_does_not_bring_back_the_user_that_a_command_created_before_it() {
+    let mut site = Site::new(Some(World::for_redis(1)));
+    assert_eq!(site.admin(0).ask("ACL SETUSER bob on >p1"), "+OK");
+    site.edit("bob", Some(Line::with(2)));
+    assert_eq!(site.logins(0, "bob"), [2]);
+    site.edit("bob", None);
+    assert_eq!(site.logins(0, "bob"), [0; 0]);
+}
+
+#[test]
+fn a_command_at_a_gateway_with_newer_files_also_applies_at_one_with_older_files() {
+    let off = Line { is_on: false, ..Line::with(0) };
+    for (line, command, expected) in [
+        (None, "ACL LOAD", &[][..]),
+        (Some(off.clone()), "ACL LOAD", &[]),
+        (Some(Line::with(1)), "ACL LOAD", &[1]),
+        (Some(off), "ACL SETUSER ann off", &[]),
+    ] {
+        let mut site = Site::new(Some(World::for_redis(1)));
+        site.edit("ann", line);
+        assert_eq!(site.logins(1, "ann"), [0]);
+        assert_eq!(site.admin(0).ask(command), "+OK");
+        assert_eq!(site.logins(1, "ann"), expected, "{command}");
+    }
+}
+
+#[test]
+fn a_restored_password_replaces_a_stored_default_user_without_one() {
+    let (old, new, dir) =
+        (World::for_redis(1), World::for_redis(1), tempfile::tempdir().expect("a directory"));
+    let gateways =
+        [&old, &new].map(|world| Server::with_settings("--pd-addr", &world.addresses.join(","), &[]));
+    assert_eq!(gateways[0].connect().ask("CONFIG SET requirepass p1"), "+OK");
+    assert_eq!(gateways[1].connect().ask("ACL SETUSER default -keys"), "+OK");
+    let backups = Backups::new(&dir.path().display().to_string());
+    backups.take(&old.client, &mut |_| {}).expect("a backup");
+    backups.restore(&new.client, None, &mut |_| {}).expect("a restore");
+    assert!(gateways[1].connect().ask("GET k").starts_with("-NOAUTH"));
 }

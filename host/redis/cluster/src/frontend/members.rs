@@ -69,6 +69,10 @@ impl Task {
             () = timeout => {}
         }
         self.clone().load_shared_state().await?;
+        // A gateway must start on a full cluster, and with a token that only reads.
+        if let Err(fail) = self.claim_users().await {
+            tracing::warn!(error = %fail.line(), "cannot record which users this gateway's files own: remove such a user with ACL DELUSER as well");
+        }
         self.meet_peers().await;
         self.spawn(|task| async move {
             loop {

@@ -212,6 +212,7 @@ impl Remote for Frontend {
             Change::Begin => shared.stage(call)?,
             Change::CheckUser(user) => shared.check_user(user)?,
             Change::PutUser(user) => shared.store_user(call, user),
+            Change::SwitchOff(name) => shared.switch_off(call, name),
             Change::DeleteUser(name) => shared.delete_user(call, name),
             Change::LoadUsers(file, invalid) => shared.load_users(call, file)?.map_err(invalid)?,
             Change::SaveUsers(users) => shared.save_users(call, users),

@@ -148,6 +148,8 @@ pub enum Change<'c> {
     /// Fails if this server could not apply the user.
     CheckUser(&'c User),
     PutUser(User),
+    /// The rules of the user that was just put have switched it off explicitly.
+    SwitchOff(&'c str),
     DeleteUser(&'c str),
     /// `ACL LOAD`. The function builds the error reply for an invalid file.
     LoadUsers(&'c Path, fn(String) -> crate::fail::Fail),

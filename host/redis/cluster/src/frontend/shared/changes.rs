@@ -110,6 +110,15 @@ impl SharedState {
         self.change_user(call, &user.name.clone(), Some(user), false);
     }
 
+    /// Makes an explicit `off` hold at all gateways, even if this gateway's files say so already.
+    pub(crate) fn switch_off(&mut self, call: &mut Call<'_>, name: &str) {
+        let Some(mut owner) = self.staged.as_ref().map(|stored| rows::ownership(stored, name)) else {
+            return;
+        };
+        owner.switch_off();
+        self.store_row(call, rows::owner_key(name), Some(owner.encode()));
+    }
+
     pub(crate) fn delete_user(&mut self, call: &mut Call<'_>, name: &str) {
         self.change_user(call, name, None, false);
     }
@@ -131,7 +140,8 @@ impl SharedState {
                 // Gateways that have the user from the cluster keep it until they restart.
                 owner.visible_until = if stored.contains_key(&key) { now } else { 0 };
             }
-            let is_replaced = owner.replaces(&definition, self.own.started) == Some(true);
+            let is_replaced = owner.replaces(&definition, self.own.started) == Some(true)
+                || self.own.is_reloaded(stored, name);
             replaced.extend((!is_replaced).then_some((definition, ALWAYS)));
         } else if old.is_none() && new.is_some() {
             owner.visible_until = ALWAYS;
@@ -189,7 +199,12 @@ impl SharedState {
         };
         users.iter().try_for_each(|user| self.check_user(user))?;
         let mut gone: BTreeSet<String> = call.state.acl.all().map(|user| user.name.clone()).collect();
+        let (Some(stored), now) = (&self.staged, call.keys.txn().since()) else { return Ok(Ok(())) };
+        // Other gateways may have users that this one lacks.
+        gone.extend(rows::user_names(stored).map(str::to_owned));
         gone.remove(DEFAULT);
+        let has_default = users.iter().any(|user| user.name == DEFAULT);
+        let loaded = [now, if has_default { now } else { rows::loaded_at(stored, DEFAULT) }];
         for user in users {
             gone.remove(&user.name);
             self.change_user(call, &user.name.clone(), Some(user), true);
@@ -197,6 +212,7 @@ impl SharedState {
         for name in gone {
             self.delete_user(call, &name);
         }
+        self.store_row(call, rows::LOADED.to_vec(), Some(loaded.map(u64::to_be_bytes).concat()));
         Ok(Ok(()))
     }
 

@@ -34,7 +34,7 @@ use nokv_redis::scripts::libraries::stored_texts;
 use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
-use nokv_redis::store::backend::{CommitError, Table};
+use nokv_redis::store::backend::{CommitError, Table, Unchanged};
 use nokv_redis::store::keyspace::Keyspace;
 
 use self::rows::{Own, Rows};
@@ -228,6 +228,35 @@ impl Task {
         })?;
         self.host.until_resumed(false).await;
         self.apply_shared_state(&mut self.server(), snapshot, version);
+        Ok(())
+    }
+
+    /// At the start, after the first load: records that this gateway's files own the stored users that they define too.
+    /// Otherwise deleting such a user from the files would bring the stored one back.
+    pub(super) async fn claim_users(&self) -> Answer<()> {
+        let deadline_ms = self.deadline();
+        while self.with_shared_state(|shared| shared.own.unclaimed(&shared.rows).next().is_some()) {
+            let transaction = self.begin_transaction(Vec::new(), deadline_ms).await?;
+            let snapshot = read_all(&transaction, || read_snapshot(&*transaction, None)).await?;
+            let stored = snapshot.changed.map(|(_, rows)| rows).unwrap_or_default();
+            let mut keys = self.server().keys.fork(transaction.clone(), Vec::new(), 0);
+            let now = keys.txn().since();
+            for name in self.shared.borrow().own.unclaimed(&stored) {
+                let mut owner = rows::ownership(&stored, name);
+                owner.visible_until = now;
+                keys.txn().set(Table::System, &rows::owner_key(name), owner.encode());
+            }
+            keys.txn().require(Unchanged { table: Table::System, key: GUARD.to_vec(), since: now });
+            mark_changes(&mut keys);
+            transaction.allow_blocking();
+            let commit = async { self.scheduler.worker(false).await?.run(move || keys.commit()).await };
+            match commit.await.ok_or(Fail::of("ERR the worker has failed"))? {
+                Err(CommitError::Conflict) if self.router.now_ms() < deadline_ms => {}
+                Err(CommitError::Conflict) => return Err(Error::Conflict.into()),
+                Err(CommitError::Store(error)) => return Err(error.into()),
+                Ok(_) => return self.clone().load_shared_state().await,
+            }
+        }
         Ok(())
     }
 

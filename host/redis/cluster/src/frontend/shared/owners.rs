@@ -6,7 +6,8 @@
 //! 3. Removal and `off` win: what a file or a command takes away, only a later command gives back.
 //!
 //! `ACL LOAD`, `ACL SAVE` and `CONFIG REWRITE` hand users to the files. Gateways that are already running have not read
-//! those, so they use the stored definitions until they restart. Timestamps tell which gateways these are.
+//! those, so they use the stored definitions until they restart. Timestamps tell which gateways these are. A gateway
+//! that starts hands over the users of the cluster that its files define too.
 //!
 //! ```text
 //! shared/owner/NAME := visible_until:u64 enabled_at:u64 status:u8 count:u8 (HASH until:u64){count} revoked*
@@ -94,7 +95,7 @@ impl Ownership {
 
     /// Whether a file has ever defined the user, as far as the cluster knows.
     pub(super) const fn has_files(&self) -> bool {
-        !self.replaced.is_empty()
+        !self.replaced.is_empty() || self.visible_until != ALWAYS
     }
 
     /// Whether `off` in the files of a gateway that has `started` applies.
@@ -115,6 +116,11 @@ impl Ownership {
         self.replaced.retain(|(known, _)| *known != definition);
         self.replaced.push((definition, until));
         (self.replaced.len() > DEFINITIONS_MAX).then(|| self.replaced.remove(0).0)
+    }
+
+    /// Records that a command has switched the user off, whatever it was before.
+    pub(super) const fn switch_off(&mut self) {
+        self.status = Status::Off;
     }
 
     /// From the timestamp `now` on, a gateway that starts has only what its files define.

@@ -7,6 +7,7 @@
 //! shared/owner/NAME     see `owners.rs`
 //! shared/adopted/HASH   empty                  HASH = SHA-256(key 0x00 value) of a gateway's own definition
 //! shared/protected      as a user              the default user when it last required a password, or was off
+//! shared/loaded         timestamp:u64be twice  the last ACL LOAD, and the last one that defined the default user
 //! shared/scripts        timestamp:u64be        the epoch of the script cache: the last SCRIPT FLUSH
 //! ```
 //! 1. A setting that a gateway's own configuration defines applies there, until a change through that gateway makes the
@@ -36,6 +37,7 @@ pub(super) const PREFIX: &[u8] = b"shared/";
 pub(super) const END: &[u8] = b"shared0";
 pub(super) const SCRIPT_EPOCH: &[u8] = b"shared/scripts";
 pub(super) const PROTECTED: &[u8] = b"shared/protected";
+pub(super) const LOADED: &[u8] = b"shared/loaded";
 const USER: &[u8] = b"shared/user/";
 const CREATED: &[u8] = b"shared/created/";
 const OWNER: &[u8] = b"shared/owner/";
@@ -61,12 +63,20 @@ impl<'a> SharedRow<'a> {
     /// A new value under this key disconnects the clients of the default user.
     pub const DEFAULT_CREATED: &'static [u8] = b"shared/created/default";
 
+    /// The key of the default user's definition.
+    pub const DEFAULT_USER: &'static [u8] = b"shared/user/default";
+
+    /// Returns whether a value of [`SharedRow::DEFAULT_USER`] lets clients in without a password.
+    pub fn is_open(definition: &[u8]) -> bool {
+        decode_user(DEFAULT, definition).is_ok_and(|user| is_open(&user))
+    }
+
     /// Returns `None` for any other row.
     pub fn of(key: &'a [u8]) -> Option<Self> {
         match key {
             Self::GUARD => Some(Self::Guard),
             PROTECTED => Some(Self::User(DEFAULT.as_bytes())),
-            _ if key.starts_with(ADOPTED) => Some(Self::Adopted),
+            _ if key == LOADED || key.starts_with(ADOPTED) => Some(Self::Adopted),
             _ if key.starts_with(SETTING) => Some(Self::Setting),
             _ => [USER, CREATED, OWNER].iter().find_map(|prefix| key.strip_prefix(*prefix)).map(Self::User),
         }
@@ -97,6 +107,12 @@ pub(super) fn owner_key(name: &str) -> Vec<u8> {
 
 pub(super) fn ownership(rows: &Rows, name: &str) -> Ownership {
     rows.get(&owner_key(name)).map_or_else(Ownership::default, |row| Ownership::decode(row))
+}
+
+/// When `ACL LOAD` last replaced the user with this name, or 0.
+pub(super) fn loaded_at(rows: &Rows, name: &str) -> u64 {
+    let stamp = rows.get(LOADED).and_then(|row| row.as_chunks().0.get(usize::from(name == DEFAULT)));
+    stamp.map_or(0, |stamp| u64::from_be_bytes(*stamp))
 }
 
 pub(super) fn setting_key(name: &str) -> Vec<u8> {
@@ -192,7 +208,22 @@ impl Own {
     pub(super) fn follows(&self, stored: &Rows, name: &str) -> bool {
         self.user(name).is_none_or(|(_, definition)| {
             let replaces = ownership(stored, name).replaces(&definition, self.started);
-            replaces.unwrap_or_else(|| stored.contains_key(&adopted_key(&definition)))
+            self.is_reloaded(stored, name)
+                || replaces.unwrap_or_else(|| stored.contains_key(&adopted_key(&definition)))
+        })
+    }
+
+    /// Whether `ACL LOAD` at any gateway has replaced what this one read from its `aclfile`.
+    pub(super) fn is_reloaded(&self, stored: &Rows, name: &str) -> bool {
+        self.config.acl_file.is_some() && (1..=loaded_at(stored, name)).contains(&self.started)
+    }
+
+    /// The users that this gateway's files define, and that still belong to the cluster.
+    pub(super) fn unclaimed<'o>(&'o self, stored: &'o Rows) -> impl Iterator<Item = &'o str> {
+        user_names(&self.rows).filter(|name| {
+            *name != DEFAULT
+                && stored.contains_key(&user_key(name))
+                && ownership(stored, name).visible_until == ALWAYS
         })
     }
 
