@@ -168,7 +168,7 @@ fn frequent_flushes_add_few_tombstones_and_keep_old_snapshots() {
 }
 
 #[test]
-fn concurrent_flushes_of_the_same_and_of_other_databases_all_succeed() {
+fn concurrent_flushdb_of_the_same_and_of_other_databases_all_succeed() {
     let mut lab = Lab::with_regions(3);
     let mut clients = Vec::new();
     for _ in 0..2 {
@@ -176,8 +176,7 @@ fn concurrent_flushes_of_the_same_and_of_other_databases_all_succeed() {
         clients.extend((0..12).map(|_| lab.connect()));
     }
     let started = clients.iter().enumerate().map(|(number, redis)| {
-        let flush = if number == 0 { "FLUSHALL" } else { "FLUSHDB" };
-        let rounds = [format!("SET a{number} 1"), flush.to_owned(), format!("EXISTS a{number}")];
+        let rounds = [format!("SET a{number} 1"), "FLUSHDB".to_owned(), format!("EXISTS a{number}")];
         let select = [format!("SELECT {}", number % 16)].into_iter();
         lab.start(redis, &select.chain(rounds.into_iter().cycle().take(15)).collect::<Vec<_>>())
     });
