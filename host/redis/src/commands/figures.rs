@@ -199,11 +199,10 @@ impl Memory {
     }
 }
 
-/// The AOF fields. The WAL is never rewritten, so the rewrite fields are constant.
+/// The AOF fields. The time of a rewrite is not measured.
 pub(super) fn files(call: &mut Call<'_>, out: &mut String) {
     line(out, format_args!("aof_last_rewrite_time_sec:-1"));
     line(out, format_args!("aof_current_rewrite_time_sec:-1"));
-    line(out, format_args!("aof_rewrites:0"));
     line(out, format_args!("module_fork_in_progress:0"));
     if let Some(disk) = call.keys.txn().backend().space().disk {
         line(out, format_args!("aof_current_size:{disk}"));

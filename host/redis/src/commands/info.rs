@@ -138,6 +138,7 @@ fn persistence(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("aof_rewrite_in_progress:{}", u8::from(eraser.is_busy())));
     line(out, format_args!("aof_rewrite_scheduled:{}", u8::from(eraser.is_scheduled())));
     line(out, format_args!("aof_last_bgrewrite_status:{}", status(!eraser.has_failed)));
+    line(out, format_args!("aof_rewrites:{}", eraser.completed));
     let failure = durable.failure.or_else(|| call.keys.txn().backend().failure());
     line(out, format_args!("aof_last_write_status:{}", status(failure.is_none())));
     if let Some(failure) = failure {

@@ -16,6 +16,8 @@ pub(crate) struct Eraser {
     /// Another run is to start. A running one does not cover what was deleted after its start.
     is_wanted: bool,
     pub(crate) has_failed: bool,
+    /// The runs that have succeeded since the server started.
+    pub(crate) completed: u64,
 }
 
 impl Eraser {
@@ -39,6 +41,7 @@ impl Eraser {
 
     fn note_end(&mut self, result: Answer<()>) {
         self.has_failed = result.is_err();
+        self.completed += u64::from(result.is_ok());
         match result {
             Ok(()) => tracing::info!("deleted data has been erased from the files"),
             Err(fail) => tracing::error!(error = %fail.line(), "the erasure of deleted data has failed"),

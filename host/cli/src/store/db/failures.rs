@@ -13,6 +13,9 @@ use serde_json::Value as Json;
 use crate::output::plural;
 use crate::store::{Failure, Finding, Result};
 
+const DAMAGE_ADVICE: &str =
+    "keep a copy of the directory; nokv check lists all damage, nokv repair shows what can be saved";
+
 /// The lock file of a database.
 const LOCK: &str = "LOCK";
 
@@ -154,14 +157,12 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
             Failure::new(format!("cannot {op} ({source})"), file.clone(), beside(next))
         }
         Error::Corrupt { file, offset, what } => {
-            let next = "keep a copy of the directory; nokv check lists all damage, nokv repair shows what can \
-                        be saved";
             // A missing file has no offset.
             let (said, place) = match what.contains("missing") {
                 true => (format!("the database is damaged ({what})"), file.clone()),
                 false => (format!("the file is damaged ({what})"), format!("{file} byte {offset}")),
             };
-            Failure::new(said, place, beside(next))
+            Failure::new(said, place, beside(DAMAGE_ADVICE))
         }
         Error::Unsupported { what, file } => {
             let next = "use a build that has the feature";
@@ -170,6 +171,9 @@ pub(crate) fn failure(dir: &str, error: &Error) -> Failure {
         Error::Locked { file, pid } => {
             let what = format!("{} has the database open", holder(*pid));
             Failure::new(what, file.clone(), beside_holder(file, *pid))
+        }
+        Error::ReadOnly(cause) if cause.contains(" is damaged") => {
+            Failure::new(error.to_string(), dir, beside(DAMAGE_ADVICE))
         }
         Error::ReadOnly(_) => {
             Failure::new(error.to_string(), dir, "fix the cause, then run the command again")

@@ -300,7 +300,6 @@ impl<B: Backend> Session<'_, B> {
         drop(bar);
         let (changes, backup) = (changes.map_err(fail)?, &point.backup);
         admin.client.close();
-        self.note("restart the Redis servers that already run on this cluster")?;
         let mut text = format!("restored backup {}: {}", backup.number, output::plural(backup.keys, "key"));
         let mut json = json_of(backup);
         if at.is_some() {

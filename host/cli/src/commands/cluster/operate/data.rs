@@ -49,6 +49,11 @@ pub(super) fn failure(error: &BackupError, dir: &Path) -> Failure {
     let next = match error {
         BackupError::Cluster(error) => next_step(error),
         BackupError::Files(error) if error.is_corrupt() => "replace the file with a good copy",
+        BackupError::Files(nokv_db::Error::Io { source, .. })
+            if source.kind == nokv_db::core::vfs::IoErrorKind::NotFound =>
+        {
+            "check the name of the directory; a backup that lacks a file cannot be restored"
+        }
         BackupError::Files(_) => "check the directory and that no other process uses it, then try again",
         BackupError::NoBackup(_) => "nokv cluster backups lists the completed backups",
         BackupError::NotCovered(_) => "nokv cluster backups lists the times that can be restored",
