@@ -261,6 +261,19 @@ pub trait VfsFile: Send + Sync + 'static {
         false
     }
 
+    /// Starts to bring a range into memory without waiting for it, so that the reads of several ranges overlap. Returns
+    /// false if that is unsupported. An empty range only asks for support, and must make no system call that may wait.
+    ///
+    /// The default does nothing. A wrapper should forward the call.
+    fn start_read(&self, _offset: u64, _len: u64) -> bool {
+        false
+    }
+
+    /// A hint that reads through this handle should not read ahead.
+    ///
+    /// The default does nothing. A wrapper should forward the call.
+    fn expect_random_reads(&self) {}
+
     /// Several reads at once; all are filled, or it is the error of [`VfsFile::read_exact_at`].
     fn read_many(&self, requests: &mut [ReadRequest<'_>]) -> IoResult<()> {
         requests.iter_mut().try_for_each(|r| self.read_exact_at(r.buf, r.offset))

@@ -85,6 +85,12 @@ impl<F: VfsFile> VfsFile for Metered<F> {
     fn try_read_exact_at(&self, buf: &mut [u8], offset: u64) -> bool {
         self.inner.try_read_exact_at(buf, offset)
     }
+    fn start_read(&self, offset: u64, len: u64) -> bool {
+        self.inner.start_read(offset, len)
+    }
+    fn expect_random_reads(&self) {
+        self.inner.expect_random_reads();
+    }
     fn read_many(&self, requests: &mut [ReadRequest<'_>]) -> IoResult<()> {
         self.inner.read_many(requests)
     }

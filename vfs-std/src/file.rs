@@ -120,6 +120,20 @@ impl VfsFile for StdFile {
             .unwrap_or_else(|| self.nowait.expects_fast_read() && self.read_exact_at(buf, offset).is_ok())
     }
 
+    #[cfg(target_os = "linux")]
+    fn start_read(&self, offset: u64, len: u64) -> bool {
+        // To the system, a length of 0 means the rest of the file.
+        std::num::NonZeroU64::new(len).is_none_or(|len| {
+            rustix::fs::fadvise(&*self.file, offset, Some(len), rustix::fs::Advice::WillNeed).is_ok()
+        })
+    }
+
+    #[cfg(target_os = "linux")]
+    fn expect_random_reads(&self) {
+        // Without the hint, reads only cost more.
+        let _ = rustix::fs::fadvise(&*self.file, 0, None, rustix::fs::Advice::Random);
+    }
+
     fn write_at(&self, bytes: &[u8], offset: u64) -> IoResult<()> {
         self.check_writable()?;
         match offset.checked_add(bytes.len() as u64) {

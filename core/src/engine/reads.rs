@@ -191,7 +191,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         ahead::prefetch(&self.view.load(), ahead::Few::of(keys).keys());
     }
 
-    /// Several point reads at one seq, in the order of `keys`.
+    /// Several point reads at one seq, in the order of `keys`. Their disk reads overlap if the file system supports
+    /// [`VfsFile::start_read`](crate::vfs::VfsFile::start_read).
     ///
     /// # Errors
     /// As [`Engine::get`]; the first error ends it.
@@ -207,16 +208,19 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 ms
             })
         };
-        keys.iter()
-            .enumerate()
-            .map(|(at, key)| {
-                if at % KEYS_MAX == 0 && at + 1 < keys.len() {
-                    ahead::prefetch(&view, &keys[at..]);
-                }
-                self.counters.read(key.cf);
-                self.get_in(&view, *key, bounds, &now_ms, None)
-            })
-            .collect()
+        keys.iter().for_each(|key| _ = self.counters.read(key.cf));
+        let mut hits: Vec<Option<Hit>> = keys.iter().map(|_| None).collect();
+        let mut read = |at: usize, budget: Option<&ReadBudget>| {
+            if at.is_multiple_of(KEYS_MAX) && at + 1 < keys.len() {
+                ahead::prefetch(&view, &keys[at..]);
+            }
+            self.get_in(&view, keys[at], bounds, &now_ms, budget).map(|hit| hits[at] = hit)
+        };
+        #[cfg(feature = "std")]
+        crate::read::fetch::overlapped(keys.len(), &mut read)?;
+        #[cfg(not(feature = "std"))]
+        (0..keys.len()).try_for_each(|at| read(at, None))?;
+        Ok(hits)
     }
 
     /// Resolves an encoded value pointer.

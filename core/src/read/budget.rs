@@ -1,12 +1,13 @@
 //! Limits of non-blocking reads: where they may get bytes, and how much work they may do.
 //!
 //! A non-blocking read fails with [`Error::WouldBlock`] instead of waiting or exceeding its budget.
-//! 1. The only file-system call that it makes is [`VfsFile::try_read_exact_at`], on a file that is already open.
+//! 1. The only file-system call that it makes is [`VfsFile::try_read_exact_at`], on a file that is already open. It
+//!    may also ask whether that file supports [`VfsFile::start_read`].
 //! 2. It takes no lock that any thread holds across I/O.
 //! 3. Its failure changes nothing but statistics, and the blocking read then loads what was missing.
 
 use crate::error::{Error, Result};
-use crate::sync::{AtomicU64, Ordering};
+use crate::sync::{Arc, AtomicU64, Ordering};
 use crate::vfs::VfsFile;
 
 /// Where a read may get bytes that the engine does not cache.
@@ -29,22 +30,45 @@ impl ReadTier {
     }
 
     /// Fails unless the read may wait.
-    pub(crate) const fn check_may_wait(self) -> Result<()> {
+    pub(crate) fn check_may_wait(self) -> Result<()> {
         match self {
             Self::Disk => Ok(()),
-            Self::Memory => Err(Error::WouldBlock),
+            Self::Memory => Err(unnamed_miss()),
         }
     }
 
     /// Fails unless the read may load `len` bytes of a table at once. Call it before allocating the buffer.
-    pub(crate) const fn check_len(self, len: usize) -> Result<()> {
+    pub(crate) fn check_len(self, len: usize) -> Result<()> {
         if len <= Self::MEMORY_READ_BYTES_MAX { Ok(()) } else { self.check_may_wait() }
     }
 }
 
-/// Fills `buf` if the file can do that without waiting.
-pub(crate) fn read_from_memory(file: &dyn VfsFile, buf: &mut [u8], offset: u64) -> Result<()> {
-    if file.try_read_exact_at(buf, offset) { Ok(()) } else { Err(Error::WouldBlock) }
+/// Keeps a file open.
+pub(crate) trait Handle: Send + Sync + 'static {
+    fn file(&self) -> &dyn VfsFile;
+}
+
+impl Handle for Arc<dyn VfsFile> {
+    fn file(&self) -> &dyn VfsFile {
+        &**self
+    }
+}
+
+/// Fills `buf` if that needs no wait.
+pub(crate) fn read_from_memory<H: Handle + Clone>(file: &H, buf: &mut [u8], offset: u64) -> Result<()> {
+    #[cfg(feature = "std")]
+    let is_filled = super::fetch::try_read(file, buf, offset);
+    #[cfg(not(feature = "std"))]
+    let is_filled = file.file().try_read_exact_at(buf, offset);
+    if is_filled { Ok(()) } else { Err(Error::WouldBlock) }
+}
+
+/// The error of a non-blocking read that needs the disk for more than the bytes of an open file.
+#[cold]
+pub(crate) fn unnamed_miss() -> Error {
+    #[cfg(feature = "std")]
+    super::fetch::note_unnamed();
+    Error::WouldBlock
 }
 
 /// The work that non-blocking reads may still do. After one has exceeded it, all fail until [`ReadBudget::refill`].

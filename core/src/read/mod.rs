@@ -4,6 +4,9 @@ pub(crate) mod ahead;
 pub(crate) mod budget;
 mod covers;
 pub(crate) mod dead_spans;
+#[cfg(feature = "std")]
+#[doc(hidden)]
+pub mod fetch;
 pub mod level_cursor;
 pub mod merge;
 pub mod point;

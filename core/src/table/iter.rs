@@ -41,6 +41,9 @@ impl Default for CursorOptions {
 
 /// Bytes of the first read ahead: a short scan needs no more.
 const FIRST_AHEAD_BYTES: usize = 8 << 10;
+/// After this many bytes in sequence, a cursor keeps as many more in flight in the background, up to the maximum.
+const BACKGROUND_BYTES_MIN: u64 = 128 << 10;
+const BACKGROUND_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum bytes of a cached block to prefetch ahead of the cursor.
 const FETCHED_BYTES: usize = 1536;
@@ -75,6 +78,8 @@ struct Walk {
     ahead_at: u64,
     /// Bytes of the next read ahead, at least.
     next_ahead: usize,
+    /// From where the current sequence of reads began to where its background reads end.
+    started: core::ops::Range<u64>,
     /// End of the block that was read last.
     read_end: u64,
 }
@@ -103,6 +108,7 @@ impl<V: Vfs> Table<V> {
             ahead_len: 0,
             ahead_at: 0,
             next_ahead: FIRST_AHEAD_BYTES,
+            started: 0..0,
             read_end: u64::MAX,
         };
         TableCursor { table: self.clone(), walk }
@@ -227,6 +233,7 @@ impl Walk {
             self.next_ahead = 2 * ahead.max(FIRST_AHEAD_BYTES);
         } else {
             self.next_ahead = FIRST_AHEAD_BYTES;
+            self.started = offset..offset;
         }
         if self.ahead.len() < want {
             crate::buffer::resize_zeroed(&mut self.ahead, want);
@@ -235,6 +242,16 @@ impl Walk {
         let bytes = self.ahead.get_mut(..want).unwrap_or_default();
         table.read_at(offset, bytes, self.index.tier)?;
         self.ahead_len = want;
+        let end = offset + want as u64;
+        let window = end.saturating_sub(self.started.start).min(BACKGROUND_BYTES_MAX);
+        if self.index.tier == ReadTier::Disk
+            && sequential
+            && window >= BACKGROUND_BYTES_MIN
+            && self.started.end < end + window / 2
+        {
+            let from = core::mem::replace(&mut self.started.end, end + window).max(end);
+            table.file()?.start_read(from, end + window - from);
+        }
         Ok(())
     }
 

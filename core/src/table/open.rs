@@ -19,7 +19,7 @@ use super::lookups::Lookups;
 use super::ring::Slots;
 use crate::compact::Survey;
 use crate::error::{Error, IoContext, Result};
-use crate::read::budget::{ReadTier, read_from_memory};
+use crate::read::budget::{ReadTier, read_from_memory, unnamed_miss};
 use crate::read::range_set::RangeSet;
 use crate::sync::Lazy;
 use crate::sync::{ArcSlot, AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -338,7 +338,8 @@ impl<V: Vfs> Table<V> {
     }
 
     pub(super) fn file(&self) -> Result<Arc<dyn VfsFile>> {
-        let open = || self.fs.open(&self.path, OpenMode::Read);
+        // Cursors read ahead by themselves.
+        let open = || self.fs.open(&self.path, OpenMode::Read).inspect(VfsFile::expect_random_reads);
         self.shared.files.get(self.key, open).at("open", &self.path)
     }
 
@@ -347,8 +348,8 @@ impl<V: Vfs> Table<V> {
         match tier {
             ReadTier::Disk => read(&*self.file()?, &self.path, offset, buf),
             ReadTier::Memory => {
-                let file = self.shared.files.get_open(self.key).ok_or(Error::WouldBlock)?;
-                read_from_memory(&*file, buf, offset)
+                let file = self.shared.files.get_open(self.key).ok_or_else(unnamed_miss)?;
+                read_from_memory(&file, buf, offset)
             }
         }
     }

@@ -20,7 +20,7 @@ use super::files::{bucket_dir, list_segments, segment_path};
 use crate::error::{Error, IoContext, Result};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
-use crate::read::budget::{ReadTier, read_from_memory};
+use crate::read::budget::{Handle, ReadTier, read_from_memory};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
@@ -418,7 +418,7 @@ impl<V: Vfs> ValueLog<V> {
         buf.resize(usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?, 0);
         match tier {
             ReadTier::Disk => file.read_exact_at(buf, ptr.offset).at("read", path)?,
-            ReadTier::Memory => read_from_memory(file, buf, ptr.offset)?,
+            ReadTier::Memory => read_from_memory(&reader, buf, ptr.offset)?,
         }
         let location = RecordLocation { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
         let record = Record::decode(buf, location).map_err(|m| Error::malformed(path, ptr.offset, m))?;
@@ -447,8 +447,8 @@ impl<V: Vfs> ValueLog<V> {
             alloc::vec![0_u8; RECORD_HEADER_BYTES + key.user_key.len() + len.min(ptr.value_len as usize)];
         if matches!(tier, ReadTier::Disk) {
             file.read_exact_at(&mut buf, ptr.offset).ok()?;
-        } else if !file.try_read_exact_at(&mut buf, ptr.offset) {
-            return None;
+        } else {
+            read_from_memory(&reader, &mut buf, ptr.offset).ok()?;
         }
         let (header, rest) = buf.split_first_chunk::<RECORD_HEADER_BYTES>()?;
         let head = rest.strip_prefix(key.user_key)?;
@@ -637,6 +637,21 @@ impl<V: Vfs> ValueLog<V> {
 pub(super) enum Source<V: Vfs> {
     Live(Arc<Segment<V>>),
     Sealed(Arc<Reader<V>>),
+}
+
+impl<V: Vfs> Clone for Source<V> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Live(segment) => Self::Live(segment.clone()),
+            Self::Sealed(reader) => Self::Sealed(reader.clone()),
+        }
+    }
+}
+
+impl<V: Vfs> Handle for Source<V> {
+    fn file(&self) -> &dyn VfsFile {
+        self.parts().0
+    }
 }
 
 impl<V: Vfs> Source<V> {

@@ -155,6 +155,14 @@ impl VfsFile for File {
         self.frozen.is_none() && self.file.try_read_exact_at(buf, offset)
     }
 
+    fn start_read(&self, offset: u64, len: u64) -> bool {
+        self.file.start_read(offset, len)
+    }
+
+    fn expect_random_reads(&self) {
+        self.file.expect_random_reads();
+    }
+
     fn size(&self) -> IoResult<u64> {
         self.frozen.as_ref().map_or_else(|| self.file.size(), |frozen| Ok(frozen.size))
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use nokv_core::read::fetch::Fetch;
 use tokio::sync::Notify;
 
 use super::held::{Names, Watches};
@@ -239,6 +240,10 @@ pub struct Client {
     /// On a cluster: the other gateways' answers, by query, for the command in flight (such as `CLIENT LIST`).
     #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
+    /// Its number in the queue for memory.
+    pub(super) place: Option<u64>,
+    /// The blocks that its next requests have missed.
+    pub(super) fetch: Fetch,
 }
 
 impl Client {
@@ -298,6 +303,8 @@ impl Client {
             unblocked: None,
             deadline_ms: None,
             unshared: 0,
+            place: None,
+            fetch: Fetch::default(),
             peer_answers: BTreeMap::new(),
         }
     }

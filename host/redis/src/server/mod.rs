@@ -14,6 +14,7 @@
 //! ```
 
 pub(crate) mod access;
+mod admission;
 pub(crate) mod audit;
 pub(crate) mod blocked;
 pub mod busy;

@@ -130,6 +130,7 @@ pub struct State {
     pub sync: Option<SyncHandle>,
     /// Bytes of all clients' buffers.
     pub clients_bytes: usize,
+    pub(super) admission: super::admission::Admission,
     /// Sampled memory usage.
     pub memory: Memory,
     /// The tick counter that paces memory sampling.
@@ -208,6 +209,7 @@ impl State {
             failure: None,
             sync: None,
             clients_bytes: 0,
+            admission: Default::default(),
             memory: Memory::default(),
             memory_ticks: 0,
             expiring: Expiring::default(),
@@ -404,6 +406,7 @@ impl State {
             }
         }
         self.shed_clients();
+        self.remove_stalled(Instant::now());
         if self.pause.is_some_and(|pause| pause.until <= Instant::now()) {
             self.end_pause();
         }

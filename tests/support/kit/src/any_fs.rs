@@ -79,6 +79,8 @@ impl VfsFile for AnyFile {
         fn read_at(buf: &mut [u8], offset: u64) -> IoResult<usize>;
         fn read_exact_at(buf: &mut [u8], offset: u64) -> IoResult<()>;
         fn try_read_exact_at(buf: &mut [u8], offset: u64) -> bool;
+        fn start_read(offset: u64, len: u64) -> bool;
+        fn expect_random_reads() -> ();
         fn read_many(requests: &mut [ReadRequest<'_>]) -> IoResult<()>;
         fn write_at(bytes: &[u8], offset: u64) -> IoResult<()>;
         fn set_len(len: u64) -> IoResult<()>;

@@ -11,6 +11,7 @@ use nokv_db::core::engine::{Engine, EngineOptions, Environment};
 use nokv_db::{BuiltinIndex, Db, MemTableEngine, Options, Result, Vfs};
 
 mod any_fs;
+mod cold_fs;
 mod ports;
 #[doc(hidden)]
 pub mod resp;
@@ -19,6 +20,7 @@ pub mod serializable;
 
 #[doc(hidden)]
 pub use any_fs::{AnyFile, AnyFs};
+pub use cold_fs::{ColdFile, ColdFs};
 #[doc(hidden)]
 pub use ports::reserve_address;
 pub use rng::Rng;

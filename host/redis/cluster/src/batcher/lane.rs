@@ -6,7 +6,7 @@
 //! 1. Few waves are in flight, and batches that arrive meanwhile form the next one. Without this limit, many regions
 //!    would give nearly every batch a request and a message of its own.
 //! 2. A wave that is older than [`PACE_MS`] does not count, so a slow region holds others back only briefly.
-//! 3. A region has at most [`IN_FLIGHT_MAX`] requests in flight.
+//! 3. A region has a limited number of requests in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,8 +19,10 @@ use super::{COMMANDS_MAX, PROGRAM_BYTES_MAX, Waiter};
 const NUMBERS_MAX: u32 = 32 << 10;
 /// The framing overhead of one batch or script in a coprocessor request.
 const FRAME_BYTES: usize = 64;
-/// Concurrent requests per region: one can fetch its timestamp while the other is being replicated.
-const IN_FLIGHT_MAX: usize = 2;
+/// Concurrent writes per region: one can fetch its timestamp while the other is being replicated.
+pub(super) const WRITES_IN_FLIGHT_MAX: usize = 2;
+/// Concurrent reads per region. Those that wait for the disk must not hold back the others; rule 1 limits the fast ones.
+pub(super) const READS_IN_FLIGHT_MAX: usize = 16;
 /// How long a wave counts towards the limit.
 pub(super) const PACE_MS: u64 = 5;
 /// This many commands are worth a wave of their own, however many are in flight.
@@ -52,6 +54,7 @@ pub(super) struct Lane {
     queues: BTreeMap<u64, Queue>,
     waves: Vec<Wave>,
     waves_max: usize,
+    in_flight_max: usize,
     last_wave: u64,
     /// The commands that were queued since the last wave.
     arrived: usize,
@@ -60,11 +63,12 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    pub(super) const fn new(waves_max: usize) -> Self {
+    pub(super) const fn new(waves_max: usize, in_flight_max: usize) -> Self {
         Self {
             queues: BTreeMap::new(),
             waves: Vec::new(),
             waves_max,
+            in_flight_max,
             last_wave: 0,
             arrived: 0,
             has_work: false,
@@ -128,7 +132,7 @@ impl Lane {
         }
         (self.arrived, self.has_work, self.last_wave) = (0, false, self.last_wave + 1);
         for (&region, queue) in &mut self.queues {
-            while queue.running < IN_FLIGHT_MAX && !queue.waiting.is_empty() {
+            while queue.running < self.in_flight_max && !queue.waiting.is_empty() {
                 queue.running += 1;
                 let (waiters, code) = queue.take();
                 programs.push(Program { region, wave: self.last_wave, waiters, code });

@@ -139,7 +139,10 @@ async fn let_others_run() {
 
 impl<N: Net> Batcher<N> {
     pub(crate) fn new(cluster: Cluster<N>, layout: Arc<Layout>, expiry_index: ExpiryIndex<N>) -> Arc<Self> {
-        let lanes = [READ_WAVES_MAX, WRITE_WAVES_MAX].map(Lane::new);
+        let lanes = [
+            Lane::new(READ_WAVES_MAX, lane::READS_IN_FLIGHT_MAX),
+            Lane::new(WRITE_WAVES_MAX, lane::WRITES_IN_FLIGHT_MAX),
+        ];
         let state = State { lanes, is_running: false, waker: None, is_pacing: false, will_flush: false };
         Arc::new(Self {
             cluster,

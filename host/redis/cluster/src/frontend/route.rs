@@ -123,6 +123,10 @@ impl Task {
             if units[0].needs_server && nokv_redis::replication::is_replicaof(units[0].entry.command) {
                 Box::pin(self.prepare_replicaof(&units[0])).await;
             }
+            if self.server().state.awaits_memory(&client.borrow()) {
+                Box::pin(self.until_admitted_for_reply(client)).await;
+                next = Next::Transaction;
+            }
             let now_ms = self.router.now_ms();
             let deadline_ms =
                 *client.borrow_mut().deadline_ms.get_or_insert(now_ms + self.router.timeout_ms());
@@ -182,6 +186,17 @@ impl Task {
             self.server().serve_waiting();
         }
         Some(())
+    }
+
+    /// Waits for the memory of a large reply. The wait does not count towards the client's deadline.
+    async fn until_admitted_for_reply(&self, client: &ClientRef) {
+        let wake = std::rc::Rc::<tokio::sync::Notify>::default();
+        while client.borrow().close.is_none()
+            && !self.server().state.admit_reply(&mut client.borrow_mut(), &wake)
+        {
+            wake.notified().await;
+        }
+        client.borrow_mut().deadline_ms = None;
     }
 
     /// Brings units up to date with the shared state and the script cache. Returns false as [`Server::renew`] does.

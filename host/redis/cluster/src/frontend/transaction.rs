@@ -168,6 +168,9 @@ impl Task {
                 Some(again) => units = again,
                 None => return Some(Vec::new()),
             }
+            if self.server().state.awaits_memory(&client.borrow()) {
+                break;
+            }
             if count > 1 && ((attempt > 1 && contended.is_empty()) || client.borrow().unshared > 0) {
                 let unshared = &mut client.borrow_mut().unshared;
                 *unshared = if *unshared > 0 { *unshared } else { UNSHARED };
@@ -230,6 +233,12 @@ impl Task {
             }
             if !would_block(&ran.responses) {
                 return self.commit(transaction, ran, rewatched).await;
+            }
+            // The reply may be large. The wait for memory can outlast a snapshot, so it comes before the next attempt.
+            if !ran.units.iter().any(|unit| unit.needs_server || unit.writes())
+                && !self.server().state.admit_reply(&mut client.borrow_mut(), &Rc::default())
+            {
+                return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
             }
             (ran.keys, ran.units)
         } else {

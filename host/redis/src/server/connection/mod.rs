@@ -2,9 +2,9 @@
 //!
 //! 1. Requests are answered in order. While one is blocked, later ones stay in the query buffer.
 //! 2. Requests are read and run while replies are pending, since a client may send everything before it
-//!    reads. Above [`OUT_PAUSE`] bytes of pending replies, requests are only buffered, up to
-//!    `client-query-buffer-limit`. Reading continues while a command is blocked, to detect EOF. A client over
-//!    the limits is disconnected.
+//!    reads. Above [`OUT_PAUSE`] bytes of pending replies, requests wait. They are buffered only once the client has
+//!    stopped reading, up to `client-query-buffer-limit`. Reading continues while a command is blocked, to detect EOF.
+//!    Large buffers need [admission](super::admission). A client over the limits is disconnected.
 //! 3. Cheap requests that arrived together share a commit ([`super::pipeline`]); after a rollback they rerun
 //!    from the buffer. On a cluster, requests that arrived together are dispatched together.
 //! 4. With `appendfsync always`, replies and messages are sent only once the writes they reflect are durable.
@@ -21,6 +21,8 @@ use nokv_db::internal::within_budget;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
+use self::retry::Retry;
+use super::admission::{RATION_BYTES, STALL};
 use super::client::{ClientRef, Close};
 use super::dispatch::Pending;
 use super::exec::Server;
@@ -34,6 +36,7 @@ use crate::resp::request::Parser;
 use crate::server::remote::Event;
 
 mod requests;
+mod retry;
 
 /// Capacity reserved for each read.
 const READ_BYTES: usize = 16 << 10;
@@ -47,10 +50,6 @@ const KEPT_OUT_BYTES: usize = 16 << 10;
 const AHEAD: usize = 16;
 /// Pending output above which execution pauses: small requests may have large replies.
 const OUT_PAUSE: usize = 32 << 20;
-/// The lower threshold while all clients together exceed [`CROWD_BYTES`], so that slow readers do not cause
-/// each other's eviction.
-const OUT_PAUSE_IN_CROWD: usize = 1 << 20;
-const CROWD_BYTES: usize = 512 << 20;
 /// Timeout of the stream shutdown.
 const GOODBYE: Duration = Duration::from_secs(1);
 
@@ -138,6 +137,7 @@ pub(super) async fn serve_requests(
         if client.borrow().is_done() {
             break;
         }
+        link.leave_queue();
         if client.borrow_mut().send_dump() {
             continue;
         }
@@ -145,17 +145,17 @@ pub(super) async fn serve_requests(
             tokio::task::yield_now().await;
             continue;
         }
-        if link.is_at_end {
+        if link.is_at_end && link.retry.is_none() {
             break;
         }
         let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
-        link.make_room();
+        let may_read = link.make_room();
         tokio::select! {
             biased;
             () = sleep_until(until) => {
                 shared.server.borrow_mut().state.stop_waiting(client, None);
             }
-            read = read_next(&mut reader, &mut link.input) => {
+            read = read_next(&mut reader, &mut link.input), if may_read => {
                 if !link.has_read(read) {
                     break;
                 }
@@ -191,12 +191,19 @@ async fn read_next(reader: &mut (impl AsyncRead + Unpin), input: &mut Vec<u8>) -
     Ok(read)
 }
 
-/// Reads at most `room` bytes more.
-async fn read_some(
+/// Reads at most `room` bytes more, while a write is pending. `blocked` is when the write stopped making progress.
+/// A client that reads its replies only has to wait. One that does not may be sending a whole pipeline first.
+async fn read_ahead(
     reader: &mut (impl AsyncRead + Unpin),
+    (input, taken): (&mut Vec<u8>, usize),
     room: usize,
-    input: &mut Vec<u8>,
+    blocked: &mut Option<Instant>,
 ) -> std::io::Result<usize> {
+    let stalled_at = *blocked.get_or_insert_with(Instant::now) + STALL;
+    if input.len() - taken >= RATION_BYTES && Instant::now() < stalled_at {
+        sleep_until(Some(stalled_at)).await;
+    }
+    input.reserve(READ_BYTES.min(room));
     reader.take(room as u64).read_buf(input).await
 }
 
@@ -223,8 +230,14 @@ pub(super) struct Link<'s> {
     ahead: Ahead,
     /// The bytes of `input` that `ahead` has covered.
     seen: Range<usize>,
-    /// The keys of the requests before this offset have been read from the disk.
-    warm_to: usize,
+    /// The next request did not finish inline, and runs again.
+    retry: Option<Retry>,
+    /// How often the next request has waited for the disk.
+    loads: u32,
+    /// A request has run since the client last left the queue for memory.
+    has_run: bool,
+    /// Bytes received and sent since the client last reported progress.
+    moved: usize,
     /// The last call of [`Link::take_requests`] ran many requests.
     has_run_long: bool,
     /// Units that wait to be dispatched together, and their size.
@@ -254,7 +267,10 @@ impl<'s> Link<'s> {
             alone_to: 0,
             ahead: Ahead::default(),
             seen: 0..0,
-            warm_to: 0,
+            retry: None,
+            loads: 0,
+            has_run: false,
+            moved: 0,
             has_run_long: false,
             batch: Vec::new(),
             batch_bytes: 0,
@@ -278,6 +294,7 @@ impl<'s> Link<'s> {
             }
             Ok(bytes) => {
                 self.shared.server.borrow_mut().state.counters.bytes_in += bytes as u64;
+                self.note_moved(bytes);
                 self.holds_to_limits()
             }
         }
@@ -290,29 +307,69 @@ impl<'s> Link<'s> {
         client.rest.is_none() && client.feed.is_none()
     }
 
-    /// Returns whether pending output is small enough to run more requests.
+    /// Returns whether pending output is small enough to run more requests, or to stream more of a reply.
     fn may_run(&self, server: &Server) -> bool {
-        let is_crowded = server.state.clients_bytes > CROWD_BYTES;
-        self.client.borrow().waiting_bytes()
-            <= if is_crowded { OUT_PAUSE_IN_CROWD } else { within_budget(OUT_PAUSE) }
+        let client = self.client.borrow();
+        let bytes = client.waiting_bytes();
+        // While memory is short, requests still run if they take more of it than the replies.
+        bytes <= RATION_BYTES
+            || (bytes <= within_budget(if client.rest.is_some() { UNREAD_BYTES_MAX } else { OUT_PAUSE })
+                && (server.state.has_room_for(bytes) || bytes <= self.input.len() - self.taken))
     }
 
-    /// Reserves capacity for the next read. New and idle clients get no buffer.
-    fn make_room(&mut self) {
+    /// Keeps the client's place in the queue for memory while its data moves.
+    fn note_moved(&mut self, bytes: usize) {
+        self.moved += bytes;
+        if self.moved >= KEPT_BYTES_MAX {
+            self.moved = 0;
+            self.shared.server.borrow_mut().state.note_progress(&self.client.borrow());
+        }
+    }
+
+    /// Leaves the queue for memory once the request that needed it is answered.
+    fn leave_queue(&mut self) {
+        let mut client = self.client.borrow_mut();
+        if self.retry.is_none()
+            && client.rest.is_none()
+            && std::mem::take(&mut self.has_run)
+            && client.place.is_some()
+        {
+            self.shared.server.borrow_mut().state.give_up_place(&mut client);
+        }
+    }
+
+    /// Reserves capacity for the next read. New and idle clients get no buffer. Returns false if the client has to wait
+    /// for memory.
+    fn make_room(&mut self) -> bool {
+        if self.retry.is_some() {
+            return false;
+        }
         let mut client = self.client.borrow_mut();
         if std::mem::take(&mut client.is_idle) && self.input.is_empty() && client.out.is_empty() {
             (self.input, client.out) = (Vec::new(), Vec::new());
         }
         let arrived = self.input.len() - self.taken;
         let missing = self.parser.wanted(arrived);
-        if missing > 0 && arrived + missing > KEPT_BYTES_MAX {
-            // Grow in proportion to the bytes received, so that a declared length alone cannot force a large
-            // allocation.
-            self.input.reserve_exact(missing.min(READ_BYTES.max(arrived.saturating_mul(AHEAD))));
-        } else if self.input.capacity() > 0 {
-            self.input.reserve(READ_BYTES);
+        let (spare, is_large) =
+            (self.input.capacity() - self.input.len(), arrived + missing > KEPT_BYTES_MAX);
+        // Grow in proportion to the bytes received, so that a declared length alone cannot force a large allocation.
+        let wanted = match missing {
+            0 if spare < READ_BYTES => arrived,
+            _ => missing.min(READ_BYTES.max(arrived.saturating_mul(AHEAD))),
+        };
+        if !is_large {
+            self.input.reserve(if self.input.capacity() > 0 { READ_BYTES } else { 0 });
+        } else if wanted > spare {
+            let (state, wake) = (&mut self.shared.server.borrow_mut().state, client.wake.clone());
+            if !state.admit(&mut client, wanted - spare, &wake) {
+                return false;
+            }
+            self.input.reserve_exact(wanted);
+            client.query_free = self.input.capacity() - self.input.len();
+            state.settle_memory(&mut client);
         }
         client.query_free = self.input.capacity() - self.input.len();
+        true
     }
 
     /// Bytes left before the query buffer reaches its limit.
@@ -334,7 +391,7 @@ impl<'s> Link<'s> {
                 tracing::warn!(client = client.id, "a command is too large; its client is let go");
                 return false;
             }
-            state.note_bytes(&mut client);
+            state.settle_memory(&mut client);
         }
         state.shed_clients();
         true
@@ -374,13 +431,17 @@ impl<'s> Link<'s> {
             if !self.send(reader, writer, &out).await {
                 return false;
             }
-            self.shared.server.borrow_mut().state.counters.bytes_out += out.len() as u64;
-            let mut client = self.client.borrow_mut();
+            let (state, mut client) = (&mut self.shared.server.borrow_mut().state, self.client.borrow_mut());
+            state.counters.bytes_out += out.len() as u64;
+            let is_large = out.len() > KEPT_OUT_BYTES;
             client.sending = 0;
             if client.out.is_empty() {
                 client.out =
                     if out.capacity() > KEPT_OUT_BYTES { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
                 client.out.clear();
+            }
+            if is_large {
+                state.settle_memory(&mut client);
             }
         }
     }
@@ -394,24 +455,23 @@ impl<'s> Link<'s> {
         out: &[u8],
     ) -> bool {
         let wake = self.client.borrow().wake.clone();
-        let mut sent = 0;
+        let (mut sent, mut blocked) = (0, None);
         while sent < out.len() {
             let may_run = {
                 let client = self.client.borrow();
                 if client.close == Some(Close::Now) {
                     return false;
                 }
-                (client.rest.is_some() && client.waiting_bytes() <= within_budget(UNREAD_BYTES_MAX))
-                    || (client.close.is_none() && self.may_run(&self.shared.server.borrow()))
+                !client.is_done() && self.may_run(&self.shared.server.borrow())
             };
             let room = if self.is_at_end { 0 } else { self.room() };
-            self.input.reserve(READ_BYTES.min(room));
             tokio::select! {
                 biased;
                 written = writer.write(&out[sent..]) => match written {
                     Ok(0) | Err(_) => return self.outlives_peer(),
                     Ok(bytes) => {
-                        sent += bytes;
+                        (sent, blocked) = (sent + bytes, None);
+                        self.note_moved(bytes);
                         self.client.borrow_mut().sending = out.len() - sent;
                     }
                 },
@@ -419,7 +479,7 @@ impl<'s> Link<'s> {
                 () = tokio::task::yield_now(), if self.is_more && may_run => {
                     self.is_more = self.take_requests();
                 }
-                read = read_some(reader, room, &mut self.input), if room > 0 => {
+                read = read_ahead(reader, (&mut self.input, self.taken), room, &mut blocked), if room > 0 => {
                     if !self.has_read(read) {
                         return false;
                     }

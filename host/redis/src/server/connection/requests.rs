@@ -1,11 +1,13 @@
 //! Parses and runs buffered requests, in batches where possible.
 
+use nokv_core::read::fetch::Fetch;
+
+use super::retry::{Retry, retry_of};
 use super::{KEPT_BYTES_MAX, Link, READ_BYTES};
 use crate::resp::request::Limits;
-use crate::server::dispatch::Pending;
+use crate::server::dispatch::{Deferred, Pending};
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
-use crate::server::prefetch::Ahead;
 use crate::server::remote::Event;
 
 /// Maximum requests run before yielding to other clients.
@@ -49,6 +51,8 @@ impl Link<'_> {
         server.refresh_clock();
         (self.alone_to, self.seen) = (0, 0..0);
         let mut done = 0;
+        self.retry = None;
+        let scope = std::mem::take(&mut self.client.borrow_mut().fetch).enter();
         let is_more = loop {
             match self.take_request(&mut server, done) {
                 Step::Ran => done += 1,
@@ -61,9 +65,19 @@ impl Link<'_> {
                 }
             }
         };
-        if let Some(scheduler) = server.state.scheduler.as_ref().filter(|_| !self.batch.is_empty()) {
-            self.batch_bytes = 0;
-            scheduler.dispatch(self.client, std::mem::take(&mut self.batch));
+        let fetch = scope.leave();
+        self.has_run |= done > 0;
+        if let Some(scheduler) = server.state.scheduler.clone() {
+            if self.retry == Some(Retry::AfterLoad) {
+                self.client.borrow_mut().fetch = fetch;
+                self.loads += 1;
+                scheduler.load(self.client);
+            } else if !self.batch.is_empty() {
+                self.batch_bytes = 0;
+                self.has_run = true;
+                self.reserve_batch(&mut server);
+                scheduler.dispatch(self.client, std::mem::take(&mut self.batch));
+            }
         }
         self.has_run_long = done >= LONG_RUN_REQUESTS;
         self.drop_taken();
@@ -74,11 +88,18 @@ impl Link<'_> {
         is_more
     }
 
+    /// Keeps counting the arguments of large requests while they are in flight.
+    fn reserve_batch(&self, server: &mut Server) {
+        let bytes: usize = self.batch.iter().map(|unit| unit.bytes).sum();
+        if bytes > KEPT_BYTES_MAX {
+            server.state.reserve(&self.client.borrow(), bytes);
+        }
+    }
+
     /// Removes consumed requests from the query buffer once they fill more than half of it.
     fn drop_taken(&mut self) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
-            self.warm_to = self.warm_to.saturating_sub(self.taken);
             // The next requests are probably as large as these.
             let kept = std::mem::take(&mut self.taken).clamp(READ_BYTES, KEPT_BYTES_MAX);
             if self.input.is_empty() && self.input.capacity() > 2 * kept {
@@ -190,22 +211,22 @@ impl Link<'_> {
         } else {
             Err(Apart::Alone)
         };
-        if joined == Err(Apart::Alone)
-            && is_first
-            && let Some(mut unit) = server.submit(self.client, args, true)
-        {
-            if self.taken >= self.warm_to
-                && (request.len < bytes.len() || unit.keys.len() > 1)
-                && unit.is_cold()
-            {
-                let (keys, covered) = Ahead::cold_keys(server, unit.db, bytes);
-                self.warm_to = self.taken + covered;
-                if keys.len() > 1 {
-                    unit.keys_ahead = keys;
+        if joined == Err(Apart::Alone) && is_first {
+            // What earlier requests have missed says nothing about this one.
+            Fetch::take_missed();
+            if let Some(deferred) = server.try_inline(self.client, args, true) {
+                let later = &bytes[request.len..];
+                if let Some(retry) = retry_of(server, self.client, (args, &deferred), (self.loads, later)) {
+                    self.retry = Some(retry).filter(|retry| *retry != Retry::Now);
+                    deferred.withdraw(self.client);
+                    let step = if retry == Retry::Now { Step::Again } else { Step::End { is_more: false } };
+                    return self.seek(self.taken, step);
                 }
+                let Deferred { entry, multi, deferral } = deferred;
+                self.batch.push(server.defer(self.client, entry, (args, multi), deferral));
+                self.loads = 0;
+                return self.seek(end, Step::End { is_more: false });
             }
-            self.batch.push(unit);
-            return self.seek(end, Step::End { is_more: false });
         }
         if is_first {
             self.pipeline_from = self.taken;
@@ -221,6 +242,7 @@ impl Link<'_> {
             }
             _ => {}
         }
+        self.loads = 0;
         self.seek(end, Step::Ran)
     }
 

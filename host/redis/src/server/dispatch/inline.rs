@@ -13,6 +13,7 @@ use crate::commands::{Entry, Flags};
 use crate::executor::{Executor, Journal, Request, Site, would_block};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
+use crate::server::admission::RATION_BYTES;
 use crate::server::busy::Busy;
 use crate::server::client::{ClientRef, ReplyMode};
 use crate::server::exec::Server;
@@ -23,7 +24,7 @@ use crate::store::keyspace::Keyspace;
 /// Expired keys that are deleted before a command, at most. The rest go between commands.
 const EXPIRE_BEFORE: usize = 16;
 /// The limits of a tentative attempt, about a millisecond of work each. The backend limits the rows that it reads.
-const TENTATIVE_BYTES: usize = 1 << 20;
+pub(in crate::server) const TENTATIVE_BYTES: usize = 1 << 20;
 const TENTATIVE_EFFORT: usize = 1 << 20;
 const TENTATIVE_SLICES: u32 = 2;
 const TENTATIVE_ARGS: usize = 2048;
@@ -289,7 +290,8 @@ impl State {
     pub fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
         let budget = self.budget_for(&client.borrow());
         if is_tentative {
-            budget.tentative(TENTATIVE_BYTES).with_effort_max(TENTATIVE_EFFORT)
+            let bytes = if self.is_rationed(&client.borrow()) { RATION_BYTES } else { TENTATIVE_BYTES };
+            budget.tentative(bytes).with_effort_max(TENTATIVE_EFFORT)
         } else {
             budget
         }

@@ -74,10 +74,6 @@ impl Task {
         if let Deferral::Queued(keys) = &unit.deferral {
             attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
-        if !unit.keys_ahead.is_empty() {
-            self.read_ahead(std::mem::take(&mut unit.keys_ahead)).await?;
-            attempts.is_slow = false;
-        }
         for _ in 0..TRIES {
             if attempts.writes {
                 self.until_admitted().await?;
@@ -124,22 +120,6 @@ impl Task {
             ticket.admit_writers(true);
             ticket.granted().await;
         }
-    }
-
-    /// Starts the disk reads of keys of one space together. Once the first and the last have ended, the connection thread
-    /// finds nearly all keys in the page cache.
-    async fn read_ahead(&self, keys: Vec<SpaceKey>) -> Option<()> {
-        let (backend, table) = (self.server().keys.txn().backend().clone(), Table::Keys(keys.first()?.0));
-        // The commands report any error themselves.
-        let read = move || {
-            if backend.read_expiries_ahead(table, &mut keys[1..].iter().map(|(_, key)| &key[..])).is_ok() {
-                keys.first()
-                    .into_iter()
-                    .chain(keys.last())
-                    .for_each(|(_, key)| drop(backend.expiry_of(table, key)));
-            }
-        };
-        self.scheduler.worker(false).await?.run(read).await
     }
 
     /// Reads keys on a worker, so that a server command finds them in the cache.

@@ -3,6 +3,7 @@
 //! ```text
 //! mod         admission
 //! inline      the route on the connection thread; every embedded unit tries it first
+//! cold        loads the blocks that such an attempt has missed, so that it can be repeated
 //! pending     a unit that could not finish there, and what it needs
 //! scheduler   the task that drives such units; the worker pool
 //! local       their route on an embedded database: a worker at a snapshot, then validation and commit
@@ -23,7 +24,7 @@
 use nokv_redis_data::unit::Multi;
 
 use super::access::{is_of_multi, is_of_web_page};
-use super::client::{ClientRef, Close, ReplyMode};
+use super::client::{ClientRef, Close, Queue, ReplyMode};
 use super::exec::Server;
 use crate::commands::{Command, Entry, Flags};
 use crate::executor::Request;
@@ -31,8 +32,8 @@ use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::server::remote::Event;
 
-pub(super) use self::inline::is_large;
 pub use self::inline::{Deferral, Execution, Mode, commit_failure};
+pub(super) use self::inline::{TENTATIVE_BYTES, is_large};
 pub use self::job::{Job, Ran, execute_all};
 pub use self::owners::Ticket;
 pub use self::pending::{Pending, declared_keys};
@@ -42,6 +43,7 @@ pub use self::scheduler::{Flight, Scheduler, Task};
 
 mod backpressure;
 mod cleanup;
+mod cold;
 mod failed_sync;
 mod inline;
 mod job;
@@ -63,9 +65,38 @@ pub(super) enum Admitted {
     Answered(Reply),
 }
 
+/// An admitted request that did not finish inline. It has had no effect.
+pub(super) struct Deferred {
+    pub(super) entry: &'static Entry,
+    pub(super) multi: Option<Multi>,
+    pub(super) deferral: Deferral,
+}
+
+impl Deferred {
+    /// Restores the client's transaction, so that the request can be submitted again.
+    pub(super) fn withdraw(self, client: &ClientRef) {
+        let Some(Multi { commands, watches, is_broken }) = self.multi else { return };
+        let mut client = client.borrow_mut();
+        let bytes = commands.iter().flatten().map(|arg| arg.len() + ARG_OVERHEAD).sum();
+        client.queue = Some(Queue { commands, is_broken, bytes });
+        watches.into_iter().for_each(|watched| client.watched.push(watched));
+    }
+}
+
 impl Server {
     /// Answers a request, or returns its unit if that has to wait.
     pub(super) fn submit(&mut self, client: &ClientRef, args: &[&[u8]], may_defer: bool) -> Option<Pending> {
+        let Deferred { entry, multi, deferral } = self.try_inline(client, args, may_defer)?;
+        Some(self.defer(client, entry, (args, multi), deferral))
+    }
+
+    /// Answers a request, unless it has to wait.
+    pub(super) fn try_inline(
+        &mut self,
+        client: &ClientRef,
+        args: &[&[u8]],
+        may_defer: bool,
+    ) -> Option<Deferred> {
         if args.is_empty() {
             return None;
         }
@@ -83,9 +114,8 @@ impl Server {
                 match self.start(client, entry, (args, multi.as_ref()), may_defer) {
                     Ok(answer) => answer,
                     Err(deferral) => {
-                        let pending = self.defer(client, entry, (args, multi), deferral);
                         client.borrow_mut().answer_later();
-                        return Some(pending);
+                        return Some(Deferred { entry, multi, deferral });
                     }
                 }
             }

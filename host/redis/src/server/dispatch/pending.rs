@@ -3,7 +3,7 @@
 use nokv_redis_data::unit::{Audience, Caller, Code, Multi, SpaceKey, Unit};
 use nokv_redis_executor::catalog::Needs;
 
-use super::{Deferral, is_large};
+use super::Deferral;
 use crate::commands::{Entry, Flags, Keys};
 use crate::executor::{Request, borrowed};
 use crate::fail::Answer;
@@ -49,8 +49,6 @@ pub struct Pending {
     /// The replies of requests that came after it and needed no execution, such as `QUEUED`.
     pub(crate) later_replies: Vec<u8>,
     pub(super) deferral: Deferral,
-    /// Its keys and those of the requests behind it, to be read together before it runs.
-    pub(crate) keys_ahead: Vec<SpaceKey>,
     /// `maxmemory` was exceeded at its admission.
     pub lacks_room: bool,
     /// The shared state has changed since its admission.
@@ -81,13 +79,6 @@ impl Pending {
     /// Returns whether the client's next request has to wait for its result before it is even admitted.
     pub const fn ends_batch(&self) -> bool {
         self.needs_server || self.selects || self.may_block()
-    }
-
-    /// Returns whether the unit is a small, cheap command that has probably missed the cache.
-    pub(crate) fn is_cold(&self) -> bool {
-        matches!(self.deferral, Deferral::Slow)
-            && self.entry.is_plain
-            && !is_large(self.unit.args.iter().map(Vec::as_slice))
     }
 
     pub(crate) const fn may_block(&self) -> bool {
@@ -170,7 +161,6 @@ impl Server {
             is_retry: false,
             later_replies: Vec::new(),
             deferral,
-            keys_ahead: Vec::new(),
             lacks_room: self.state.scripts.lacks_room,
             code: Vec::new(),
             channels: Vec::new(),

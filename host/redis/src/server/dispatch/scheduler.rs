@@ -12,6 +12,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, oneshot};
 
 use super::Pending;
 use super::backpressure::Backpressure;
+use super::cold::Loads;
 use super::owners::Owners;
 use crate::executor::ScriptControl;
 use crate::server::client::{ClientRef, Close};
@@ -58,6 +59,7 @@ pub struct Scheduler {
     /// Keys whose blocked clients a task is serving, and whether they were written again meanwhile.
     pub(crate) waking: RefCell<BTreeMap<(u8, Vec<u8>), bool>>,
     pub(super) backpressure: Backpressure,
+    pub(super) loads: Loads,
     pub(crate) is_cleaning: Cell<bool>,
     /// Expired keys that reads have found, for the next cleanup.
     pub met: RefCell<Vec<SpaceKey>>,
@@ -89,6 +91,7 @@ impl Scheduler {
             slow_scripts: Arc::default(),
             waking: RefCell::default(),
             backpressure: Backpressure::new(),
+            loads: Loads::default(),
             is_cleaning: Cell::new(false),
             met: RefCell::default(),
         }));
@@ -242,6 +245,9 @@ impl Flight {
         self.has_ended = outcome.is_some();
         let (client, server) = (self.client.clone(), &mut *task.server());
         drop(self);
+        if client.borrow().place.is_some() {
+            server.state.settle_memory(&mut client.borrow_mut());
+        }
         let unblocked = client.borrow_mut().unblocked.take();
         if let Some(instead) = unblocked {
             server.state.stop_waiting(&client, instead);

@@ -1,13 +1,10 @@
-//! Looks ahead at buffered requests so that the store can prefetch their keys together: into the CPU cache, and
-//! after a miss from the disk.
+//! Looks ahead at buffered requests so that the store can prefetch their keys into the CPU cache together.
 //!
 //! Prefetching is only a hint and changes no reply. An invalid request is reported when it runs.
 
 use std::ops::Range;
 
-use nokv_core::formats::redis::NAME_BYTES_MAX;
 use nokv_core::prefetch::KEYS_MAX;
-use nokv_redis_data::unit::SpaceKey;
 use nokv_redis_executor::prefetch::members_of;
 
 use crate::commands::Keys;
@@ -53,20 +50,6 @@ impl Ahead {
         self.keys.clear();
         self.members.clear();
         seen
-    }
-
-    /// The keys of the first requests in `bytes`, and the number of bytes covered.
-    pub(super) fn cold_keys(server: &Server, db: u8, bytes: &[u8]) -> (Vec<SpaceKey>, usize) {
-        let (mut ahead, mut at) = (Self { parsed: vec![Default::default()], ..Self::default() }, 0);
-        for _ in 0..REQUESTS_MAX {
-            let Some(len) = ahead.note(server, bytes, at, 0) else { break };
-            at += len;
-            if ahead.keys.len() >= REQUESTS_MAX {
-                break;
-            }
-        }
-        let names = ahead.keys.into_iter().filter(|key| key.len() <= NAME_BYTES_MAX);
-        (names.map(|key| (server.keys.space(db), bytes[key].to_vec())).collect(), at)
     }
 
     /// Swaps `parser` for one that has already parsed the request at `offset` of the last lookahead's bytes, if any.

@@ -6,6 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use nokv_db::Options;
+use nokv_db::core::Vfs;
 use nokv_redis::store::embedded::Embedded;
 use nokv_redis::{Bound, Config, ServeError, conf_file};
 use nokv_testkit::resp::Client;
@@ -103,12 +104,20 @@ impl Server {
 
     /// With background threads, a flush is held like a worker.
     pub fn start_with(conf: &str, options: Options) -> Self {
+        let (fs, gate) = (FaultFs::new(MemFs::new()), Arc::<Gate>::default());
+        let observer = gate.clone();
+        fs.observe(move |op, _| observer.observe(op));
+        let mut server = Self::start_on(fs, conf, options);
+        server.gate = gate;
+        server
+    }
+
+    /// A server whose workers cannot be held.
+    pub fn start_on(fs: impl Vfs, conf: &str, options: Options) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let mut config = Config { port: 0, dir: dir.path().to_owned(), ..Config::default() };
         conf_file::read(format!("busy-reply-threshold 0\n{conf}"), &mut config).expect("settings");
-        let (fs, gate, log) = (FaultFs::new(MemFs::new()), Arc::<Gate>::default(), Log::default());
-        let observer = gate.clone();
-        fs.observe(move |op, _| observer.observe(op));
+        let (gate, log) = (Arc::default(), Log::default());
         let db = open_db(fs, options).expect("a database");
         let backend = Arc::new(Embedded::new(db.clone()).expect("families"));
         let bound = Bound::bind(config).expect("a port");

@@ -1,0 +1,199 @@
+//! Overlapped disk reads: non-blocking reads name the blocks that they miss, and those are loaded together.
+//!
+//! ```text
+//! enter   until the scope ends, the thread's non-blocking reads record their misses, and find the loaded blocks
+//! load    starts the reads of all missed blocks, then waits for them; it may run on any thread
+//! ```
+//! The caller repeats both until its reads succeed. So it waits once for each level of index, data block and value log,
+//! however many keys it reads.
+//!
+//! 1. Blocks are stored bytes of immutable file ranges. They cannot become stale, and the retry verifies them.
+//! 2. A fetch reports no error. After a failure it names no more blocks, and the caller's blocking read reports the cause.
+//! 3. The scope is thread-local, because the reads below one command pass through cursors that outlive any borrow.
+
+use core::cell::RefCell;
+use core::marker::PhantomData;
+use std::collections::BTreeMap;
+
+use super::budget::{Handle, ReadBudget};
+use crate::error::{Error, Result};
+
+/// Limits of the blocks that one load reads for one fetch.
+const MISSED_MAX: usize = 1024;
+const MISSED_BYTES_MAX: usize = 16 << 20;
+/// The most bytes that [`overlapped`] keeps between rounds, and the largest value that it overlaps.
+const OVERLAPPED_BYTES_MAX: usize = 4 << 20;
+/// The most loads that a caller should wait for before it reads with blocking calls.
+pub const ROUNDS_MAX: u32 = 8;
+
+thread_local! {
+    static CURRENT: RefCell<Option<Fetch>> = const { RefCell::new(None) };
+}
+
+/// The address of the open file, which the block's handle keeps unique, with the offset and the length.
+type BlockId = (usize, u64, usize);
+
+fn id_of(file: &dyn Handle, offset: u64, len: usize) -> BlockId {
+    (core::ptr::from_ref(file.file()).addr(), offset, len)
+}
+
+/// What the reads of a scope have missed.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Missed {
+    /// No read has needed the disk. One may still have exceeded its budget.
+    #[default]
+    Nothing,
+    /// Only a blocking read can continue, for example because a file is not open.
+    Unnamed,
+    /// A retry after [`Fetch::load`] gets further.
+    Blocks,
+}
+
+/// The missed and the loaded blocks of one caller. It keeps their files open.
+#[derive(Default)]
+pub struct Fetch {
+    missed: BTreeMap<BlockId, Box<dyn Handle>>,
+    missed_bytes: usize,
+    loaded: BTreeMap<BlockId, (Box<dyn Handle>, Vec<u8>)>,
+    status: Missed,
+    has_failed: bool,
+}
+
+// Nothing is written through the handles.
+impl std::panic::UnwindSafe for Fetch {}
+impl std::panic::RefUnwindSafe for Fetch {}
+
+impl core::fmt::Debug for Fetch {
+    fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+        write!(f, "Fetch({} missed, {} loaded)", self.missed.len(), self.loaded.len())
+    }
+}
+
+/// See [`Fetch::enter`]. Scopes nest.
+pub struct Scope {
+    outer: Option<Fetch>,
+    thread: PhantomData<*const ()>,
+}
+
+impl Scope {
+    /// Ends the scope, and returns its fetch.
+    #[inline]
+    pub fn leave(self) -> Fetch {
+        CURRENT.take().unwrap_or_default()
+    }
+}
+
+impl Drop for Scope {
+    #[inline]
+    fn drop(&mut self) {
+        CURRENT.set(self.outer.take());
+    }
+}
+
+impl Fetch {
+    /// Makes the non-blocking reads of this thread use this fetch.
+    #[inline]
+    pub fn enter(self) -> Scope {
+        Scope { outer: CURRENT.replace(Some(self)), thread: PhantomData }
+    }
+
+    /// Returns what the reads in the current scope have missed since the last call.
+    #[inline]
+    pub fn take_missed() -> Missed {
+        with_current(|fetch| core::mem::take(&mut fetch.status)).unwrap_or_default()
+    }
+
+    /// Reads the missed blocks of all `fetches`, with one wait for the disk. Each keeps up to `kept_bytes_max` for its
+    /// retries; the operating system probably caches the rest.
+    pub fn load(fetches: &mut [Self], kept_bytes_max: usize) {
+        let missed = || fetches.iter().flat_map(|fetch| &fetch.missed);
+        for ((_, offset, len), file) in missed().skip(1) {
+            file.file().start_read(*offset, *len as u64);
+        }
+        fetches.iter_mut().for_each(|fetch| fetch.wait(kept_bytes_max));
+    }
+
+    fn wait(&mut self, kept_bytes_max: usize) {
+        let mut kept: usize = self.loaded.keys().map(|(_, _, len)| len).sum();
+        if kept + core::mem::take(&mut self.missed_bytes) > kept_bytes_max {
+            (self.loaded, kept) = (BTreeMap::new(), 0);
+        }
+        for (id @ (_, offset, len), file) in core::mem::take(&mut self.missed) {
+            let mut bytes = vec![0; len];
+            if file.file().read_exact_at(&mut bytes, offset).is_err() {
+                self.has_failed = true;
+                return;
+            }
+            if kept + len <= kept_bytes_max {
+                kept += len;
+                self.loaded.insert(id, (file, bytes));
+            }
+        }
+    }
+
+    fn name<H: Handle + Clone>(&mut self, file: &H, id: BlockId) -> Missed {
+        if self.missed.contains_key(&id) {
+            return Missed::Blocks;
+        }
+        let is_full = self.missed.len() >= MISSED_MAX || self.missed_bytes + id.2 > MISSED_BYTES_MAX;
+        // Reads that cannot overlap are faster on threads of their own.
+        if is_full || self.has_failed || !file.file().start_read(0, 0) {
+            return Missed::Unnamed;
+        }
+        self.missed_bytes += id.2;
+        self.missed.insert(id, Box::new(file.clone()));
+        Missed::Blocks
+    }
+}
+
+fn with_current<T>(work: impl FnOnce(&mut Fetch) -> T) -> Option<T> {
+    CURRENT.try_with(|current| current.borrow_mut().as_mut().map(work)).ok()?
+}
+
+/// Fills `buf` from the loaded blocks or from the file's memory. Otherwise records the miss, and returns false.
+pub(super) fn try_read<H: Handle + Clone>(file: &H, buf: &mut [u8], offset: u64) -> bool {
+    let id = id_of(file, offset, buf.len());
+    let copy = |fetch: &mut Fetch| fetch.loaded.get(&id).map(|(_, bytes)| buf.copy_from_slice(bytes));
+    if with_current(copy).flatten().is_some() || file.file().try_read_exact_at(buf, offset) {
+        return true;
+    }
+    with_current(|fetch| fetch.status = fetch.status.max(fetch.name(file, id)));
+    false
+}
+
+/// Records a miss that names no block.
+pub(super) fn note_unnamed() {
+    with_current(|fetch| fetch.status = fetch.status.max(Missed::Unnamed));
+}
+
+/// Calls `read` for each of `0..count` until it has succeeded once, so that the disk reads overlap. `read` may wait
+/// only if it gets no budget.
+pub(crate) fn overlapped(
+    count: usize,
+    read: &mut dyn FnMut(usize, Option<&ReadBudget>) -> Result<()>,
+) -> Result<()> {
+    let budget = ReadBudget::new(u64::MAX, OVERLAPPED_BYTES_MAX as u64);
+    for first in (0..count).step_by(MISSED_MAX / 4) {
+        let (mut fetch, mut due) = (Fetch::default(), Vec::from_iter((first..count).take(MISSED_MAX / 4)));
+        for _ in 0..ROUNDS_MAX {
+            if due.len() < 2 {
+                break;
+            }
+            let scope = fetch.enter();
+            for at in core::mem::take(&mut due) {
+                budget.refill();
+                match (read(at, Some(&budget)), Fetch::take_missed()) {
+                    (Err(Error::WouldBlock), Missed::Blocks) => due.push(at),
+                    (Err(Error::WouldBlock), _) => read(at, None)?,
+                    (result, _) => result?,
+                }
+            }
+            fetch = scope.leave();
+            if due.len() > 1 {
+                Fetch::load(core::slice::from_mut(&mut fetch), OVERLAPPED_BYTES_MAX);
+            }
+        }
+        due.into_iter().try_for_each(|at| read(at, None))?;
+    }
+    Ok(())
+}
