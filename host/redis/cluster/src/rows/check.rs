@@ -181,4 +181,13 @@ impl<N: BlockingNet> Source for Snapshot<'_, N> {
     fn counters(&self) -> Option<Counters> {
         self.counters
     }
+
+    /// GC removes expired keys whatever snapshots are open, and subtracts them from the counters.
+    fn may_have_lost_expired(&self, space: u8) -> Result<bool> {
+        let cluster = self.client.cluster();
+        let now = self.client.wait(async { counters_at(cluster, cluster.timestamps(1).await?).await })?;
+        let expiries =
+            |counters: Option<Counters>| Some(counters?.totals.get(usize::from(space))?.expiry_sum);
+        Ok(expiries(now) != expiries(self.counters))
+    }
 }

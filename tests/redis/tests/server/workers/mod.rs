@@ -5,6 +5,7 @@ use nokv_vfs_mem::Op;
 use self::harness::Server;
 
 mod backpressure;
+mod bursts;
 mod cold;
 mod differential;
 mod harness;

@@ -182,7 +182,15 @@ impl<B: Backend> Session<'_, B> {
             }
             ClusterCommand::Drain(args) => {
                 let admin = open(&args.deadline)?;
-                let overview = admin.overview_with(args.store)?;
+                let mut overview = admin.overview_with(args.store)?;
+                // A node that was added just now counts from its first heartbeat.
+                for _ in 0..if args.wait { 25 } else { 0 } {
+                    if overview.stuck(args.store).is_none() {
+                        break;
+                    }
+                    std::thread::sleep(std::time::Duration::from_millis(200));
+                    overview = admin.overview_with(args.store)?;
+                }
                 if let Some(region) = overview.stuck(args.store) {
                     let what = format!("no other store can take the replicas of store {}", args.store);
                     let next = settings::make_drainable(overview, args.store);

@@ -118,7 +118,9 @@ pub(in crate::store) fn check_after(
         findings.summary.has_counters = true;
         for (space, (counters, totals)) in (0..).zip(counters.iter().zip(totals)) {
             let totals = if source.is_cluster() { totals } else { index.as_counted(space, totals, counters) };
-            if totals.keys != counters.keys || (are_all_exact && totals != *counters) {
+            if totals.keys < counters.keys && source.may_have_lost_expired(space)? {
+                findings.summary.has_counters = false;
+            } else if totals.keys != counters.keys || (are_all_exact && totals != *counters) {
                 let what = format!("the counters are {counters:?}, but the keys add up to {totals:?}");
                 findings.add(Severity::Fault, (Some(space), None), what, Remedy::Recount)?;
             }

@@ -56,6 +56,11 @@ pub trait Source {
 
     /// The stored counters, if they are valid for this snapshot.
     fn counters(&self) -> Option<Counters>;
+
+    /// Returns whether expired keys that the counters of `space` include may have vanished from the snapshot since.
+    fn may_have_lost_expired(&self, _space: u8) -> Result<bool> {
+        Ok(false)
+    }
 }
 
 /// The tables of an embedded database.
