@@ -116,7 +116,8 @@ impl Budget {
     }
 
     /// Fails with `WouldBlock` if the attempt is tentative and a value of `bytes` would exceed its memory limit.
-    pub(crate) const fn check_tentative(&self, bytes: usize) -> Answer<()> {
+    #[doc(hidden)]
+    pub const fn check_tentative(&self, bytes: usize) -> Answer<()> {
         if self.is_tentative && bytes > self.memory_max {
             Err(Fail::Store(nokv_core::Error::WouldBlock))
         } else {

@@ -125,6 +125,12 @@ impl Executor<'_> {
             Some(multi) => self.atomically(|executor| executor.multi(multi)),
             None => self.command(spec, args, false, ready),
         };
+        // A handler does not charge a reply that is one value.
+        match &result {
+            Ok(Reply::Value(value)) => self.keys.budget().check_tentative(value.len())?,
+            Ok(Reply::Bulk(bytes)) => self.keys.budget().check_tentative(bytes.len())?,
+            _ => {}
+        }
         // An exceeded budget fails the unit, even if a handler or a script has ignored the error.
         self.keys.budget().check().and(result)
     }

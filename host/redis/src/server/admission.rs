@@ -3,7 +3,8 @@
 //!
 //! 1. A client asks before it grows its query buffer or builds a large reply. Small requests never ask.
 //! 2. It is admitted while all clients together stay below the soft limit. Otherwise it waits.
-//! 3. The client that asked first is always admitted. So half-read requests cannot deadlock each other.
+//! 3. Requests and replies have a queue each, and the first client of a queue is always admitted. So half-read requests
+//!    cannot deadlock each other, and slow uploads do not hold back reads.
 //! 4. A client loses its place when its request is answered, or when it stalls. The hard limit bounds stalled clients.
 
 use std::collections::BTreeMap;
@@ -28,6 +29,16 @@ pub(super) const STALL: Duration = Duration::from_secs(1);
 /// The same for a client whose command is running.
 const STALL_IN_FLIGHT: Duration = Duration::from_secs(30);
 
+/// What a client needs memory for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Need {
+    Request,
+    Reply,
+}
+
+/// A queue, and a number in the order of arrival.
+pub(super) type PlaceId = (Need, u64);
+
 struct Place {
     client: u64,
     /// Memory that the client is about to use, and that its buffers do not count yet.
@@ -40,9 +51,15 @@ struct Place {
 /// The clients that have asked for memory, in the order of arrival.
 #[derive(Default)]
 pub(crate) struct Admission {
-    places: BTreeMap<u64, Place>,
+    places: BTreeMap<PlaceId, Place>,
     last: u64,
     reserved: usize,
+}
+
+impl Admission {
+    fn queue(&self, need: Need) -> impl Iterator<Item = (&PlaceId, &Place)> {
+        self.places.range((need, 0)..=(need, u64::MAX))
+    }
 }
 
 impl State {
@@ -69,17 +86,30 @@ impl State {
     }
 
     /// Asks for `bytes`. If this returns false, `wake` is notified when the client should ask again.
-    pub(super) fn admit(&mut self, client: &mut Client, bytes: usize, wake: &Rc<Notify>) -> bool {
+    pub(super) fn admit(
+        &mut self,
+        client: &mut Client,
+        (need, bytes): (Need, usize),
+        wake: &Rc<Notify>,
+    ) -> bool {
+        // The command of a disconnected client may still be running. Nothing would remove its place.
+        if !self.clients.contains_key(&client.id) {
+            return true;
+        }
+        if client.place.is_some_and(|(queue, _)| queue != need) {
+            self.give_up_place(client);
+        }
         self.reserve(client, 0);
-        let has_room = self.has_room_for(bytes);
-        let Admission { places, last, .. } = &mut self.admission;
         let number = *client.place.get_or_insert_with(|| {
-            *last += 1;
-            *last
+            self.admission.last += 1;
+            (need, self.admission.last)
         });
-        let is_admitted = has_room || places.keys().next().is_none_or(|first| *first == number);
+        let is_admitted = self.has_room_for(bytes)
+            || self.admission.queue(need).next().is_none_or(|(first, _)| *first == number);
         let waiting = (!is_admitted).then(|| (bytes, wake.clone()));
-        places.insert(number, Place { client: client.id, reserved: 0, waiting, active: Instant::now() });
+        self.admission
+            .places
+            .insert(number, Place { client: client.id, reserved: 0, waiting, active: Instant::now() });
         if is_admitted {
             self.reserve(client, bytes);
             self.wake_next();
@@ -90,7 +120,16 @@ impl State {
     /// Asks for a reply of unknown size, as [`State::admit`] does.
     #[doc(hidden)]
     pub fn admit_reply(&mut self, client: &mut Client, wake: &Rc<Notify>) -> bool {
-        self.admit(client, (self.soft_limit() / 8).min(REPLY_BYTES_MAX), wake)
+        self.admit(client, (Need::Reply, (self.soft_limit() / 8).min(REPLY_BYTES_MAX)), wake)
+    }
+
+    /// Asks for a reply that is built already, unless the client's reservation covers it. If this returns false, the
+    /// caller discards the reply, and waits in [`State::admit_reply`].
+    #[doc(hidden)]
+    pub fn admit_built_reply(&mut self, client: &mut Client, bytes: usize) -> bool {
+        bytes <= RATION_BYTES
+            || self.place_of(client).is_some_and(|place| place.reserved >= bytes)
+            || self.admit(client, (Need::Reply, bytes), &Rc::default())
     }
 
     /// Returns whether the client's last request for memory was denied.
@@ -127,6 +166,7 @@ impl State {
     pub(super) fn give_up_place(&mut self, client: &mut Client) {
         if let Some(place) = client.place.take().and_then(|number| self.admission.places.remove(&number)) {
             self.admission.reserved -= place.reserved;
+            place.waiting.inspect(|(_, wake)| wake.notify_one());
             self.wake_next();
         }
     }
@@ -142,22 +182,30 @@ impl State {
             self.give_up_place(&mut client.borrow_mut());
         }
         // A client that was woken may be unable to ask again, for example because it no longer reads its replies.
-        if let Some(mut first) = self.admission.places.first_entry()
-            && let Some((_, wake)) = first.get_mut().waiting.take()
-        {
-            first.get_mut().active = now;
-            wake.notify_one();
+        for need in [Need::Request, Need::Reply] {
+            if let Some((_, first)) = self.admission.places.range_mut((need, 0)..=(need, u64::MAX)).next()
+                && let Some((_, wake)) = first.waiting.take()
+            {
+                first.active = now;
+                wake.notify_one();
+            }
         }
         self.wake_next();
     }
 
-    /// Wakes the first waiting client, if it would be admitted. Its admission wakes the next one.
+    /// Wakes the first waiting client of each queue, if it would be admitted. Its admission wakes the next one.
     fn wake_next(&self) {
-        let mut places = self.admission.places.values().enumerate();
-        if let Some((at, (bytes, wake))) = places.find_map(|(at, place)| Some((at, place.waiting.as_ref()?)))
-            && (at == 0 || self.has_room_for(*bytes))
-        {
-            wake.notify_one();
+        if self.admission.places.is_empty() {
+            return;
+        }
+        for need in [Need::Request, Need::Reply] {
+            let mut places = self.admission.queue(need).enumerate();
+            if let Some((at, (bytes, wake))) =
+                places.find_map(|(at, (_, place))| Some((at, place.waiting.as_ref()?)))
+                && (at == 0 || self.has_room_for(*bytes))
+            {
+                wake.notify_one();
+            }
         }
     }
 }
@@ -184,7 +232,7 @@ mod tests {
     }
 
     fn ask(state: &mut State, client: &ClientRef, mib: usize) -> bool {
-        state.admit(&mut client.borrow_mut(), mib * MIB, &Rc::default())
+        state.admit(&mut client.borrow_mut(), (Need::Request, mib * MIB), &Rc::default())
     }
 
     #[test]
@@ -194,6 +242,22 @@ mod tests {
         assert_eq!([&b, &a].map(|client| ask(&mut state, client, 12)), [false, true]);
         state.give_up_place(&mut a.borrow_mut());
         assert_eq!([&b, &c, &a].map(|client| ask(&mut state, client, 12)), [true, false, false]);
+    }
+
+    #[test]
+    fn admit_reply_succeeds_beside_an_upload_that_exceeds_the_soft_limit() {
+        let (mut state, [upload, first, second]) = state();
+        assert!(ask(&mut state, &upload, 12));
+        let admitted =
+            [first, second].map(|client| state.admit_reply(&mut client.borrow_mut(), &Rc::default()));
+        assert_eq!(admitted, [true, false]);
+    }
+
+    #[test]
+    fn admit_gives_a_disconnected_client_no_place() {
+        let (mut state, [gone, next, _]) = state();
+        state.clients.remove(&1);
+        assert!(ask(&mut state, &gone, 12) && ask(&mut state, &next, 12));
     }
 
     #[test]

@@ -240,8 +240,8 @@ pub struct Client {
     /// On a cluster: the other gateways' answers, by query, for the command in flight (such as `CLIENT LIST`).
     #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
-    /// Its number in the queue for memory.
-    pub(super) place: Option<u64>,
+    /// Its place in a queue for memory.
+    pub(super) place: Option<super::admission::PlaceId>,
     /// The blocks that its next requests have missed.
     pub(super) fetch: Fetch,
 }

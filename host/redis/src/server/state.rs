@@ -388,6 +388,7 @@ impl State {
             let is_idle = timeout != 0 && client.active.elapsed().as_secs() > timeout;
             if is_idle
                 && !client.in_flight
+                && !self.awaits_memory(&client)
                 && client.blocked.is_none()
                 && !client.is_listener()
                 && client.feed.is_none()

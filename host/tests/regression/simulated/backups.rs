@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use nokv::cluster::backup::{BackupError, Backups};
 use nokv_client::space::FIRST_KEY;
-use nokv_client::space::front::EXPIRIES;
+use nokv_client::space::front::{EXPIRIES, SCORES};
 use nokv_client::{
     BlockingNet, Bytes, ClockOffset, Cluster, Net, NextStep, Result, Span, Value, delete, put,
 };
 use nokv_proto::attached;
+use nokv_redis_cluster::rows::field_expiry;
 use nokv_sim::{SimNet, WorldOptions};
 use nokv_vfs_mem::MemFs;
 use parking_lot::Mutex;
@@ -40,6 +41,7 @@ pub async fn rows(cluster: &Cluster<SimNet>, mut at: u64) -> Result<Rows> {
 /// The rows as a restore into a new cluster writes them: expiries keep their wall time, also those inside keys.
 fn at_wall_time(rows: Rows, offset: ClockOffset) -> Rows {
     let shift = |(key, value): (Bytes, Value)| {
+        let (key, value) = fields_at_wall_time(&key, &value, offset).unwrap_or((key, value));
         let time_at = match attached::expiry(&key) {
             Some(_) => Some(key.len() - 8),
             // The time follows the number of the key space.
@@ -52,6 +54,25 @@ fn at_wall_time(rows: Rows, offset: ClockOffset) -> Rows {
         (key.into(), Value { expires_at: offset.to_wall(value.expires_at), ..value })
     };
     rows.into_iter().map(shift).collect()
+}
+
+/// The same for a row that holds expiries of hash fields.
+fn fields_at_wall_time(key: &Bytes, value: &Value, offset: ClockOffset) -> Option<(Bytes, Value)> {
+    let to_wall = |time| offset.to_wall(time);
+    let replace_end =
+        |bytes: &[u8], old: &[u8], new: &[u8]| [&bytes[..bytes.len() - old.len()], new].concat().into();
+    let colocated = attached::split(key).and_then(|(_, row)| row.strip_prefix(&[attached::SCORE]));
+    let (key, bytes) = match colocated.or_else(|| SCORES.strip(key)) {
+        Some(row) => {
+            let (new, bytes) = field_expiry::shift_row(row, &value.value, to_wall)?;
+            (replace_end(key, row, &new), bytes.into())
+        }
+        None => {
+            let (kind, head) = attached::without_home(key, value.meta as u8, &value.value)?;
+            (key.clone(), replace_end(&value.value, head, &field_expiry::shift_head(kind, head, to_wall)?))
+        }
+    };
+    Some((key, Value { value: bytes, ..value.clone() }))
 }
 
 /// The writes of one key; `None` deletes it.

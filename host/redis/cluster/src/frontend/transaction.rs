@@ -252,16 +252,25 @@ impl Task {
         let transaction = transaction.clone();
         let work = move || {
             let mut ran = run_on_worker(&*transaction, job, fork);
+            let only_reads = ran.keys.txn().changes().is_empty();
             let committed = commit(&mut ran);
-            Ended { ran, committed, rewatched: Rewatched::new() }
+            (Ended { ran, committed, rewatched: Rewatched::new() }, only_reads)
         };
-        let mut ended = worker.run(work).await?;
+        let (mut ended, only_reads) = worker.run(work).await?;
         if would_block(&ended.ran.responses) {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),
                 units => client.borrow_mut().unshared = units.len(),
             }
             ended.committed = Err(CommitError::Conflict);
+        } else if only_reads && ended.committed.is_ok() {
+            let sizes = ended.ran.responses.iter().flatten().map(|response| match response {
+                Response::Encoded(bytes) => bytes.len(),
+                _ => 0,
+            });
+            if !self.server().state.admit_built_reply(&mut client.borrow_mut(), sizes.sum()) {
+                ended.committed = Err(CommitError::Conflict);
+            }
         }
         Some(ended)
     }

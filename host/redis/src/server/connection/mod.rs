@@ -22,8 +22,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
 use self::retry::Retry;
-use super::admission::{RATION_BYTES, STALL};
-use super::client::{ClientRef, Close};
+use super::admission::{Need, RATION_BYTES, STALL};
+use super::client::{Client, ClientRef, Close};
 use super::dispatch::Pending;
 use super::exec::Server;
 use super::pipeline::Pipeline;
@@ -207,6 +207,10 @@ async fn read_ahead(
     reader.take(room as u64).read_buf(input).await
 }
 
+fn has_large_queue(client: &Client) -> bool {
+    client.queue.as_ref().is_some_and(|queue| queue.bytes > KEPT_BYTES_MAX)
+}
+
 async fn sleep_until(until: Option<Instant>) {
     match until {
         Some(until) => tokio::time::sleep_until(until.into()).await,
@@ -331,6 +335,7 @@ impl<'s> Link<'s> {
         let mut client = self.client.borrow_mut();
         if self.retry.is_none()
             && client.rest.is_none()
+            && !has_large_queue(&client)
             && std::mem::take(&mut self.has_run)
             && client.place.is_some()
         {
@@ -357,11 +362,18 @@ impl<'s> Link<'s> {
             0 if spare < READ_BYTES => arrived,
             _ => missing.min(READ_BYTES.max(arrived.saturating_mul(AHEAD))),
         };
+        // A transaction grows like one request.
+        if has_large_queue(&client) && !(is_large && wanted > spare) {
+            let (state, wake) = (&mut self.shared.server.borrow_mut().state, client.wake.clone());
+            if !state.admit(&mut client, (Need::Request, spare.max(READ_BYTES)), &wake) {
+                return false;
+            }
+        }
         if !is_large {
             self.input.reserve(if self.input.capacity() > 0 { READ_BYTES } else { 0 });
         } else if wanted > spare {
             let (state, wake) = (&mut self.shared.server.borrow_mut().state, client.wake.clone());
-            if !state.admit(&mut client, wanted - spare, &wake) {
+            if !state.admit(&mut client, (Need::Request, wanted - spare), &wake) {
                 return false;
             }
             self.input.reserve_exact(wanted);

@@ -4,6 +4,7 @@ use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
 
 use crate::commands::Flags;
 use crate::executor::borrowed;
+use crate::server::admission::Need;
 use crate::server::client::ClientRef;
 use crate::server::dispatch::{Deferral, Deferred, TENTATIVE_BYTES};
 use crate::server::exec::Server;
@@ -41,7 +42,7 @@ pub(super) fn retry_of(
     let (state, client) = (&mut server.state, &mut *client.borrow_mut());
     let wake = client.wake.clone();
     if state.is_rationed(client) {
-        return Some(if state.admit(client, TENTATIVE_BYTES, &wake) {
+        return Some(if state.admit(client, (Need::Reply, TENTATIVE_BYTES), &wake) {
             Retry::Now
         } else {
             Retry::AfterAdmission

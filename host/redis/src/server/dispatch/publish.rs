@@ -10,6 +10,7 @@ use crate::config::SyncPolicy;
 use crate::executor::{Journal, Origin, Request, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::{Protocol, Reply, push_integer};
+use crate::server::admission::RATION_BYTES;
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::remote::Event;
@@ -33,6 +34,10 @@ impl Response {
             Ok(reply) => {
                 let mut bytes = Vec::new();
                 reply.write(protocol, &mut bytes);
+                // A large buffer becomes the client's, and its capacity counts towards `maxmemory-clients`.
+                if bytes.len() > RATION_BYTES {
+                    bytes.shrink_to_fit();
+                }
                 Self::Encoded(bytes)
             }
             failed => Self::Answer(failed),
