@@ -169,10 +169,11 @@ mod tests {
         ] {
             assert_eq!(Endpoint::parse(text).unwrap().to_string(), url, "{text}");
         }
-        for text in ["", "https://h:1", "ftp://h:1", "http://", "http://h:99999", "http://a@h:1", "a b"] {
+        for text in ["", "https://h:1", "ftp://h:1", "http://", "http://h:99999", "a b"] {
             let failure = Endpoint::parse(text).unwrap_err();
             assert!(failure.place.contains(text), "{failure}");
         }
+        assert_eq!(Endpoint::parse("http://a:secret@h:1").unwrap_err().place, "--expvar ...@h:1");
     }
 
     #[test]
