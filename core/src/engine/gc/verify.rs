@@ -164,6 +164,8 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
                 let distinct = live.min(measured.max(live_counts(&view, victim.id).max().unwrap_or(0)));
                 Ok(check_sample(bytes, distinct, span, measured).map(|what| refuse(span, what)))
             }
+            // A power failure can leave a new segment without its header. No entry points into it.
+            (Err(Error::Corrupt { .. }), None) if live == 0 => Ok(None),
             (Err(error), None) if matches!(error, Error::Corrupt { .. }) => {
                 Ok(Some(refuse(0, Contradiction::Damaged(error.to_string()))))
             }

@@ -7,7 +7,7 @@ use super::x509::Certificate;
 use crate::{expiry, shared_ca};
 
 /// Records in [`expiry`] when `identity` expires, and when the first of its issuers does. Also records the
-/// CAs in [`shared_ca`].
+/// CAs in `shared_ca.rs`.
 pub fn record_expiry(
     (own_role, ca_role): (&'static str, &'static str),
     identity: Option<&CertifiedKey>,

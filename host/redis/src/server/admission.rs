@@ -117,7 +117,7 @@ impl State {
         is_admitted
     }
 
-    /// Asks for a reply of unknown size, as [`State::admit`] does.
+    /// Asks for a reply of unknown size, as `admit` does.
     #[doc(hidden)]
     pub fn admit_reply(&mut self, client: &mut Client, wake: &Rc<Notify>) -> bool {
         self.admit(client, (Need::Reply, (self.soft_limit() / 8).min(REPLY_BYTES_MAX)), wake)

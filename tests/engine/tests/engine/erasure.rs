@@ -16,7 +16,7 @@ fn open(fs: impl Vfs) -> TestDb {
         background_threads: false,
         compression: Compression::None,
         mem_table_bytes: 256 << 10,
-        wal_segment_bytes: 64 << 10,
+        wal_segment_bytes: 256 << 10,
         ..Options::new("db")
     };
     open_db(fs, options).unwrap()
@@ -135,7 +135,7 @@ fn an_erasure_removes_deleted_values_that_a_collection_has_moved_since_it_began(
     write_all(&db, SECRET);
     (0..KEYS / 2).for_each(|number| db.del(&number.to_be_bytes()).unwrap());
     db.flush().unwrap();
-    db.compact().unwrap();
+    db.compact_range(CfId::DEFAULT, None, None).unwrap();
     // The collector does not know of these deletes yet.
     (KEYS / 2..KEYS).for_each(|number| db.del(&number.to_be_bytes()).unwrap());
     let mut erasure = db.engine().begin_erasure().unwrap();

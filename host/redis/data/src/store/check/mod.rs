@@ -9,7 +9,7 @@
 //! Memory is bounded. Sets that must be equal are compared by sums of hashes in a fixed number of buckets, and only the
 //! members of differing buckets are looked up. So sound data is read once.
 //!
-//! A missing chunk of a string is legal, and reads as zeros. Only a repair, which knows the [`Losses`], can tell it from
+//! A missing chunk of a string is legal, and reads as zeros. Only a repair, which knows the losses, can tell it from
 //! a lost one.
 
 use nokv_core::Result;

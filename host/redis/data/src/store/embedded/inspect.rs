@@ -107,7 +107,7 @@ pub fn check<V: Vfs, I: MemIndex>(db: &Db<V, I>, report: Report<'_>) -> Result<O
     Ok(Some(Summary { faults: summary.faults + u64::from(lacks_system), ..summary }))
 }
 
-/// As [`check`], for tests: returns the faults and leaks as text.
+/// As [`check()`], for tests: returns the faults and leaks as text.
 ///
 /// # Errors
 /// A read failed.
