@@ -8,7 +8,7 @@
 //! | merge | tables above the last level |
 //! | rewrite | tables that only moved down, with their tombstones |
 //! | values | all value-log segments so far; their garbage counts are only estimates |
-//! | files | retired files that are being read, older log segments, and the boundary keys in the manifest's history |
+//! | files | retired files that are being read, orphans of a crash, older log segments, and the boundary keys in the manifest's history |
 //!
 //! Each step is an ordinary flush, compaction, collection or manifest edit, with the crash behaviour of those. The
 //! progress is not stored: after a crash, begin again.
@@ -18,6 +18,7 @@ use alloc::vec::Vec;
 
 use nokv_formats::{CfId, KeyRef, Seq, TableId};
 
+use crate::engine::open::sweep_tables;
 use crate::engine::{Engine, SegmentId};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
@@ -208,7 +209,9 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.flush_for_erasure(erasure)?;
             return Err(Error::Busy("older segments of the log are still needed"));
         }
-        let rewritten = self.install.lock().manifest.rewrite();
-        rewritten.inspect_err(|error| self.health.poison_if_fatal(error))
+        let manifest = &mut self.install.lock().manifest;
+        manifest.erase_history().inspect_err(|error| self.health.poison_if_fatal(error))?;
+        // An open that truncates a torn tail keeps the orphans of the crash.
+        sweep_tables(self.directory.fs(), self.dir(), manifest.state(), self.directory.first_table).map(drop)
     }
 }

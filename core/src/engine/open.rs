@@ -188,7 +188,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             make_table_dir(&fs, dir)?;
             let cut_any = report.cut.is_some() || opened.torn_at.is_some();
             if !cut_any {
-                report.swept_files = sweep_tables(&fs, dir, &state)? + manifest.sweep()? as u64;
+                report.swept_files = sweep_tables(&fs, dir, &state, next_table)? + manifest.sweep()? as u64;
             }
             if !cut_any {
                 report.swept_files += sweep_value_log(&state, &vlog)? + sweep_unfinished_log(&fs, dir)?;
@@ -198,7 +198,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
         }
         if options.read_only && planted::is(Bug::ReadOnlySweeps) {
-            report.swept_files = sweep_tables(&fs, dir, &state)?;
+            report.swept_files = sweep_tables(&fs, dir, &state, next_table)?;
         }
         report.replayed_batches = replay.batches;
         report.replayed_ops = replay.ops;
@@ -374,12 +374,13 @@ fn sweep_unfinished_log<V: Vfs>(fs: &V, dir: &str) -> Result<u64> {
     }
 }
 
-fn sweep_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState) -> Result<u64> {
+/// Deletes the tables below the number `below` that the manifest does not list.
+pub(super) fn sweep_tables<V: Vfs>(fs: &V, dir: &str, state: &ManifestState, below: u64) -> Result<u64> {
     let table_dir = join(dir, TABLE_DIR);
     let mut swept = 0;
     for entry in list_or_empty(fs, &table_dir)? {
         let Some(id) = parse_table_name(&entry.name) else { continue };
-        if state.table(id).is_none() {
+        if id.0 < below && state.table(id).is_none() {
             let path = join(&table_dir, &entry.name);
             fs.unlink(&path).at("unlink", &path)?;
             swept += 1;

@@ -345,6 +345,13 @@ impl<V: Vfs> Manifest<V> {
         self.write_whole()
     }
 
+    /// As [`Manifest::rewrite`], and removes all older files, even those that were kept because of a torn tail.
+    pub(crate) fn erase_history(&mut self) -> Result<()> {
+        self.rewrite()?;
+        self.torn = false;
+        self.sweep().map(drop)
+    }
+
     /// Marks the database as closed cleanly. The caller has synced log and value log, states where they end, and
     /// writes nothing afterwards; `manifest_bytes` and `manifest_crc` are filled in here.
     ///

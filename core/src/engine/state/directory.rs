@@ -19,6 +19,8 @@ pub(crate) struct Directory<V: Vfs> {
     dir: String,
     database_id: u64,
     next_table: AtomicU64,
+    /// Tables below this number were created before the open.
+    pub(crate) first_table: u64,
     shared: Arc<TableShared>,
     /// `None` when read-only or closed.
     lock: Mutex<Option<V::Lock>>,
@@ -39,6 +41,7 @@ impl<V: Vfs> Directory<V> {
             fs,
             dir: dir.to_string(),
             database_id,
+            first_table: next_table,
             next_table: AtomicU64::new(next_table),
             shared,
             lock: Mutex::new(lock),

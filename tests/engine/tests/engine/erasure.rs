@@ -113,7 +113,9 @@ fn a_power_failure_during_an_erasure_loses_nothing_and_the_next_erasure_complete
         let (calls, images) = &mut *shared.lock().unwrap();
         *calls += 1;
         // Each of the first calls, which replace the log's files, and some of the later ones.
-        if *calls < 25 || calls.is_multiple_of(47) {
+        if *calls < 25
+            || calls.is_multiple_of(if std::env::var_os("NOKV_WHOLE_SLICES").is_some() { 1 } else { 13 })
+        {
             images.push(disk.crash_clone(*calls, CrashMode::Posix, CrashImage::Random));
         }
     });
