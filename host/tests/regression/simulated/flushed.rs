@@ -44,6 +44,7 @@ impl WorkloadState {
     }
 
     async fn write_register(&self, redis: &mut Connection, value: u64, commands: Vec<String>) -> Answer<()> {
+        let flushes = commands[0] == "FLUSHDB";
         let unit = self.unit(redis, commands).await?;
         let begun = self.context.tick();
         let answer = self.send(redis, &[unit]).await.remove(0);
@@ -52,7 +53,7 @@ impl WorkloadState {
                 Op { did: OpKind::Set(value), begun, ended: answer.is_ok().then(|| self.context.tick()) };
             self.history.lock().strings.entry(REGISTER).or_default().push(op);
         }
-        self.context.count("Redis: flushes", (answer.is_ok() && value == 0).into());
+        self.context.count("Redis: flushes", (answer.is_ok() && flushes).into());
         answer.map(drop)
     }
 
