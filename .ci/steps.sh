@@ -3,8 +3,10 @@
 
 export CARGO_TERM_COLOR="${CARGO_TERM_COLOR:-never}"
 no_std_packages=(-p nokv-formats -p nokv-core -p nokv-flash -p nokv-index-skiplist -p nokv-index-art -p nokv-vfs-mem)
-timings=$(mktemp)
-trap 'rm "$timings"' EXIT
+scratch=$(mktemp -d)
+timings=$scratch/timings
+: >"$timings"
+trap 'rm -r "$scratch"' EXIT
 
 # step NAME COMMAND...: runs the command, and records its elapsed and CPU time.
 step() {
@@ -30,7 +32,12 @@ add_clippy() { cargo clippy --version >/dev/null 2>&1 || rustup component add cl
 bare_metal() { add_target "$1" && cargo build --locked --no-default-features --target "$1" "${no_std_packages[@]}"; }
 without_atomics() { add_target thumbv6m-none-eabi && cargo check --locked --target thumbv6m-none-eabi -p nokv-flash; }
 
-summary() {
-  printf '\nAll checks passed in %d s.\n\nelapsed    CPU\n' $SECONDS
+print_timings() {
+  printf '\nelapsed    CPU\n'
   awk '{ elapsed = $1; cpu = $2 + $3; $1 = $2 = $3 = ""; printf "%5d s %4d s%s\n", elapsed, cpu, $0 }' "$timings"
+}
+
+summary() {
+  printf '\nAll checks passed in %d s.\n' $SECONDS
+  print_timings
 }
