@@ -5,6 +5,7 @@
 //! ```text
 //! current := magic "NOKVCURR", format u16, flags u16, zero u32, generation u64, db_id u64, manifest u64,
 //!            [clean], crc u32
+//! format  := 1, or 2 if the database may hold compressed values
 //! flags   := bit 0: clean
 //! clean   := manifest_bytes u64, manifest_crc u32, wal_segment u32, wal_offset u64, last_seq u64, count u32,
 //!            (bucket u16, zero u16, segment u32, bytes u64)*          ascending by (bucket, segment)
@@ -33,7 +34,7 @@ pub const SLOTS: [&str; 2] = ["CURRENT-A", "CURRENT-B"];
 /// Maximum file size: a head for each of 65,536 buckets, plus the fixed fields.
 pub const BYTES_MAX: u64 = (1 << 16) * HEAD_BYTES as u64 + 4096;
 /// The error text of [`Current::decode`] for an unsupported format version.
-pub const UNKNOWN_FORMAT: &str = "CURRENT format 1";
+pub const UNKNOWN_FORMAT: &str = "CURRENT format 2";
 
 const HEAD_BYTES: usize = 16;
 const CLEAN: u16 = 1;
@@ -82,9 +83,15 @@ pub struct HeadEnd {
 impl Current {
     /// The stored form.
     pub fn to_bytes(&self) -> Vec<u8> {
+        self.to_bytes_in(versions::CURRENT)
+    }
+
+    /// The stored form with the number `format`.
+    #[doc(hidden)]
+    pub fn to_bytes_in(&self, format: u16) -> Vec<u8> {
         let mut out = Vec::with_capacity(80);
         out.extend_from_slice(&MAGIC);
-        out.extend_from_slice(&versions::CURRENT.to_le_bytes());
+        out.extend_from_slice(&format.to_le_bytes());
         out.extend_from_slice(&if self.clean.is_some() { CLEAN } else { 0 }.to_le_bytes());
         out.extend_from_slice(&0u32.to_le_bytes());
         for field in [self.generation, self.db_id, self.manifest] {
@@ -113,6 +120,12 @@ impl Current {
 
     /// Reads the stored form; `bytes` is the whole file.
     pub fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+        Self::decode_with_format(bytes).map(|(current, _)| current)
+    }
+
+    /// As [`Current::decode`], with the number of the format.
+    #[doc(hidden)]
+    pub fn decode_with_format(bytes: &[u8]) -> Result<(Self, u16), Malformed> {
         let Some((body, crc)) = bytes.split_last_chunk::<4>() else {
             return Err(Malformed::new(0, "CURRENT of at least 44 bytes"));
         };
@@ -123,7 +136,8 @@ impl Current {
         if crc::crc32c(body) != u32::from_le_bytes(*crc) {
             return Err(Malformed::new(body.len(), "checksum of CURRENT"));
         }
-        if r.u16("format of CURRENT")? != versions::CURRENT {
+        let format = r.u16("format of CURRENT")?;
+        if !(versions::CURRENT..=versions::CURRENT_COMPRESSED_VALUES).contains(&format) {
             return Err(Malformed::new(8, UNKNOWN_FORMAT));
         }
         let flags = r.u16("flags of CURRENT")?;
@@ -140,7 +154,7 @@ impl Current {
             current.clean = Some(CleanClose::decode(&mut r)?);
         }
         r.finish("end of CURRENT")?;
-        Ok(current)
+        Ok((current, format))
     }
 }
 

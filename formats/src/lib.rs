@@ -20,6 +20,8 @@ pub mod bloom;
 pub mod bytes;
 pub mod cluster;
 mod compat;
+#[doc(hidden)]
+pub mod compressed_value;
 pub mod crc;
 pub mod current;
 pub mod entry;

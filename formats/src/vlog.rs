@@ -6,7 +6,8 @@
 //! ```text
 //! segment := header record*
 //! header  := magic "NOKVVLOG", format u32, bucket u16, zero u16, db_id u64, segment u32, crc u32     32 bytes
-//! record  := crc u32, value_len u32, version u64, cf u32, key_len u16, zero u16, key, value     24 bytes + both
+//! record  := crc u32, value_len u32, version u64, cf u32, key_len u16, form u16, key, value     24 bytes + both
+//! form    := 0: the value itself | 1: see `compressed_value`; `value_len` is then the stored length
 //! ```
 //! The header's CRC covers the bytes before it. The record's CRC covers, in this order, bucket u16, segment u32
 //! and the record's own offset u64 (none of them stored), then everything after the CRC field: an intact record
@@ -63,7 +64,7 @@ struct StoredRecord {
     version: U64,
     cf: U32,
     key_len: U16,
-    zero: U16,
+    form: U16,
 }
 
 const _: () = assert!(size_of::<StoredSegment>() as u64 == SEGMENT_HEADER_BYTES);
@@ -160,6 +161,12 @@ impl<'a> Record<'a> {
 
     /// Appends the record's header and key, without the value.
     pub fn encode_head(&self, location: RecordLocation, out: &mut Vec<u8>) {
+        self.encode_stored_head(false, location, out);
+    }
+
+    /// As [`Record::encode_head`], for a `value` that may be in compressed form.
+    #[doc(hidden)]
+    pub fn encode_stored_head(&self, is_compressed: bool, location: RecordLocation, out: &mut Vec<u8>) {
         assert!(self.key.user_key.len() <= KEY_BYTES_MAX && self.value.len() <= VALUE_BYTES_MAX);
         let mut stored = StoredRecord {
             crc: 0.into(),
@@ -167,7 +174,7 @@ impl<'a> Record<'a> {
             version: self.version.0.into(),
             cf: self.key.cf.0.into(),
             key_len: (self.key.user_key.len() as u16).into(),
-            zero: 0.into(),
+            form: u16::from(is_compressed).into(),
         };
         let crc = crc::extend(location.seed(), &stored.as_bytes()[4..]);
         let crc = crc::extend(crc, self.key.user_key);
@@ -176,8 +183,18 @@ impl<'a> Record<'a> {
         out.extend_from_slice(self.key.user_key);
     }
 
-    /// Decodes the record at the start of `bytes`, read from `location`. Ignores any further bytes.
+    /// Decodes the record at the start of `bytes`, read from `location`. Ignores any further bytes. Fails for a
+    /// compressed value.
     pub fn decode(bytes: &'a [u8], location: RecordLocation) -> Result<Self, Malformed> {
+        match Self::decode_stored(bytes, location)? {
+            (record, false) => Ok(record),
+            (_, true) => Err(Malformed::new(22, "uncompressed value-log record")),
+        }
+    }
+
+    /// Decodes a record, and returns whether its `value` is in compressed form.
+    #[doc(hidden)]
+    pub fn decode_stored(bytes: &'a [u8], location: RecordLocation) -> Result<(Self, bool), Malformed> {
         let (stored, _) = StoredRecord::ref_from_prefix(bytes)
             .map_err(|_| Malformed::new(0, "value-log record header of 24 bytes"))?;
         let mut r = Reader::new(bytes);
@@ -193,11 +210,11 @@ impl<'a> Record<'a> {
         if crc != stored.crc.get() && !planted::ignores(Checksum::Value) {
             return Err(Malformed::new(0, "checksum of a value-log record"));
         }
-        if stored.zero.get() != 0 {
-            return Err(Malformed::new(22, "zero in a value-log record"));
+        if stored.form.get() > 1 {
+            return Err(Malformed::new(22, "known form of a value-log record"));
         }
         let key = KeyRef::new(CfId(stored.cf.get()), user_key);
-        Ok(Self { key, version: Version(stored.version.get()), value })
+        Ok((Self { key, version: Version(stored.version.get()), value }, stored.form.get() == 1))
     }
 
     /// Length of the whole record whose first [`RECORD_HEADER_BYTES`] are `header`, as they claim it: nothing is
@@ -260,7 +277,7 @@ pub(crate) mod tests {
              40-48  0900000000000000  version
              48-52  01000000          family
              52-54  0300              key length
-             54-56  0000              zero
+             54-56  0000              not compressed
              56-59  6b6579            key
              59-64  76616c7565        value",
         );

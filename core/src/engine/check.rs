@@ -104,7 +104,7 @@ impl<'e, V: Vfs> Checker<'e, V> {
                     let ptr = ValuePtr::decode(entry.value)
                         .map_err(|m| Error::malformed(self.source_name(table), 0, m))?;
                     report.values += 1;
-                    report.bytes += u64::from(ptr.value_len);
+                    report.bytes += u64::from(ptr.stored_len());
                     let result = self.vlog.read(&ptr, cursor.key(), entry.version).map(|_| ());
                     note(report, result)?;
                 }

@@ -91,7 +91,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             // belong to any group: it would have lost its vote.
             .filter(|edit| !is_source_only(edit))
             .collect();
-        Manifest::create_with(fs.clone(), target, &edits)?;
+        Manifest::create_in(fs.clone(), target, &edits, install.manifest.format())?;
         Ok(state.flushed_seq)
     }
 

@@ -6,8 +6,8 @@
 //! The types in `state` and `gc::Collector` own the state, each with its contract in its header. [`Engine`] runs the
 //! operations that span several of them, and holds the three locks that order those operations.
 //!
-//! Lock order, outer first. `install` is held while the manifest is synced; only background steps and family changes take
-//! it. Only the writer of a logged batch holds `commit` across a file system call. Reads take none of the first three, and
+//! Lock order, outer first. `install` is held while the manifest is synced; only background steps and family changes wait
+//! for it. Only the writer of a logged batch holds `commit` across a file system call. Reads take none of the first three, and
 //! writes that bypass the WAL take only `commit`, so neither waits for the append of a typed record.
 //! 1. `install`: the manifest, the busy set
 //! 2. `appending`: the order of the WAL's records
@@ -74,6 +74,7 @@ mod stats_compaction;
 mod step_sizes;
 mod tree;
 mod typed;
+mod value_compression;
 mod versions;
 pub mod watchdog;
 mod writes;
@@ -121,6 +122,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     signals: Arc<dyn Signals>,
     wal: Wal<V>,
     vlog: ValueLog<V>,
+    value_compression: value_compression::ValueCompression,
     install: WatchedMutex<Install<V>>,
     appending: WatchedMutex<Appending>,
     commit: WatchedMutex<Commit<I>>,
@@ -226,6 +228,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// The log; `None` when read-only.
     pub const fn batch_log(&self) -> Option<&BatchLog<V>> {
         self.wal.log()
+    }
+
+    /// The caches of the tables.
+    #[doc(hidden)]
+    pub const fn caches(&self) -> &Arc<crate::table::TableShared> {
+        self.directory.caches()
     }
 
     /// The value log.

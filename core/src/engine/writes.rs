@@ -35,6 +35,7 @@ use crate::read::resolve::Bounds;
 use crate::read::view::View;
 use crate::sync::{Arc, PanicWatch};
 use crate::vfs::Vfs;
+use crate::vlog::StoredValue;
 use crate::wal::{Appended, Position, Section};
 use crate::write::WriteBatch;
 
@@ -119,9 +120,12 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 continue;
             }
             let hot = self.heat.is_hot(op.key);
-            let appended = self.vlog.append(op.key.cf, op.key.user_key, op.version, op.value, hot);
+            let compressed = self.compress_value(self.options.table.compression, op.value)?;
+            let value =
+                StoredValue { bytes: compressed.as_deref().unwrap_or(op.value), value_len: op.value.len() };
+            let appended = self.vlog.append_stored(op.key, op.version, value, hot);
             let ptr = appended.inspect_err(|error| self.health.poison_if_fatal(error))?;
-            appended_bytes += record_len(op.key.user_key.len(), ptr.value_len);
+            appended_bytes += record_len(op.key.user_key.len(), ptr.stored_len());
             Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..op }.encode(&mut ops);
         }
         self.notify_rotations();

@@ -78,8 +78,8 @@ fn may_be_in_a_new_database<V: Vfs>(fs: &V, dir: &str, entry: &DirEntry) -> Resu
     })
 }
 
-/// Reads `CURRENT`. Fails if it is missing.
-pub(super) fn read<V: Vfs>(fs: &V, dir: &str) -> Result<Current> {
+/// Reads `CURRENT` and the number of its format. Fails if it is missing.
+pub(super) fn read<V: Vfs>(fs: &V, dir: &str) -> Result<(Current, u16)> {
     let entries = fs.list(dir).at("list", dir)?;
     match read_from(fs, dir, &entries)? {
         Some(current) => Ok(current),
@@ -87,7 +87,7 @@ pub(super) fn read<V: Vfs>(fs: &V, dir: &str) -> Result<Current> {
     }
 }
 
-pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Result<Option<Current>> {
+pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Result<Option<(Current, u16)>> {
     let read_one = |name: &str| -> Result<Option<Vec<u8>>> {
         if entries.iter().any(|e| e.name == name && !e.is_dir) {
             read_whole(fs, &join(dir, name), BYTES_MAX).map(Some)
@@ -96,7 +96,7 @@ pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Resu
         }
     };
     let single = match read_one(NAME)? {
-        Some(bytes) => Some(Current::decode(&bytes).map_err(|m| damaged(dir, NAME, m))?),
+        Some(bytes) => Some(Current::decode_with_format(&bytes).map_err(|m| damaged(dir, NAME, m))?),
         None => None,
     };
     let (a, b) = (read_one(SLOTS[0])?, read_one(SLOTS[1])?);
@@ -111,15 +111,16 @@ pub(crate) fn read_from<V: Vfs>(fs: &V, dir: &str, entries: &[DirEntry]) -> Resu
                 return Err(damaged(dir, name, m));
             }
         }
-        match current::newest(a.as_deref().unwrap_or(&[]), b.as_deref().unwrap_or(&[])) {
-            Ok((_, current)) => Some(current),
+        let slots = [&a, &b].map(|bytes| bytes.as_deref().unwrap_or(&[]));
+        match current::newest(slots[0], slots[1]).and_then(|(at, _)| Current::decode_with_format(slots[at])) {
+            Ok(current) => Some(current),
             Err(_) if single.is_some() => None,
             Err(m) => return Err(damaged(dir, SLOTS[0], m)),
         }
     };
     // Both forms coexist only while a database moves between file systems with and without atomic rename.
     Ok(match (single, slot) {
-        (Some(single), Some(slot)) if slot.generation > single.generation => Some(slot),
+        (Some(single), Some(slot)) if slot.0.generation > single.0.generation => Some(slot),
         (Some(single), _) => Some(single),
         (None, slot) => slot,
     })
@@ -143,14 +144,14 @@ fn next_generation(current: &Current, dir: &str) -> Result<u64> {
 /// # Errors
 /// A full disk while the temporary file is written changed nothing. After any other error it is not known which
 /// state is there.
-pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<()> {
+pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current, format: u16) -> Result<()> {
     if fs.capabilities().atomic_rename {
         current.generation = next_generation(current, dir)?;
         let (tmp, path) = (join(dir, TMP), join(dir, NAME));
         unlink_if_exists(fs, &tmp)?;
         let file = fs.create(&tmp).at("create", &tmp)?;
         // ORDER: sync the contents before the rename.
-        let written = file.write_at(&current.to_bytes(), 0).at("write", &tmp);
+        let written = file.write_at(&current.to_bytes_in(format), 0).at("write", &tmp);
         if let Err(error) = written {
             drop(file);
             if error.is_no_space() {
@@ -194,7 +195,7 @@ pub(crate) fn write<V: Vfs>(fs: &V, dir: &str, current: &mut Current) -> Result<
             Err(error) if error.kind == IoErrorKind::NotFound => fs.create(&path).at("create", &path)?,
             Err(error) => return Err(Error::io("open", &path, error)),
         };
-        let bytes = current.to_bytes();
+        let bytes = current.to_bytes_in(format);
         // ORDER: this slot is durable before the other one is touched.
         file.write_at(&bytes, 0).at("write", &path)?;
         file.set_len(bytes.len() as u64).at("set length of", &path)?;

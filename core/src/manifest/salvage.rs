@@ -60,7 +60,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
             let state = Some(opened.manifest.state().clone());
             let found = Found { state, clean: opened.clean, ..Found::default() };
             let Some(at) = opened.torn_at else { return Ok(found) };
-            let path = join(dir, &manifest_name(current_file::read(fs, dir)?.manifest));
+            let path = join(dir, &manifest_name(current_file::read(fs, dir)?.0.manifest));
             let tail = read_rest(&mut open_frames(fs, &path)?, at)?;
             if corrected(&tail).is_none() {
                 return Ok(Found { torn: true, family_names: family_names(&tail), ..found });
@@ -73,7 +73,7 @@ pub(crate) fn find_state<V: Vfs>(fs: &V, dir: &str) -> Result<Found> {
     };
     let mut found = Found::default();
     let current = match current_file::read(fs, dir) {
-        Ok(current) => Some(current),
+        Ok((current, _)) => Some(current),
         Err(error) if is_damage(&error) => {
             found.problems.extend(damaged_current(fs, dir, &error)?);
             None

@@ -6,9 +6,9 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
-use nokv_formats::crc;
 use nokv_formats::current::{CleanClose, Current};
 use nokv_formats::manifest::{Edit, Group};
+use nokv_formats::{crc, versions};
 
 use super::current_file::{self, probe, sync_dir, unlink_if_exists};
 use super::replay::{parse_name, replay};
@@ -53,6 +53,8 @@ pub struct Manifest<V: Vfs> {
     fs: V,
     dir: String,
     current: Current,
+    /// The format number in `CURRENT`.
+    format: u16,
     state: ManifestState,
     /// `None` for a read-only manifest, and before [`Manifest::begin_writes`].
     file: Option<V::File>,
@@ -94,6 +96,11 @@ impl<V: Vfs> Manifest<V> {
     /// # Errors
     /// As [`Manifest::create`]; [`Error::InvalidArgument`] for edits that break a rule.
     pub fn create_with(fs: V, dir: &str, edits: &[Edit]) -> Result<Self> {
+        Self::create_in(fs, dir, edits, versions::CURRENT)
+    }
+
+    /// As [`Manifest::create_with`], with the number `format` in `CURRENT`.
+    pub(crate) fn create_in(fs: V, dir: &str, edits: &[Edit], format: u16) -> Result<Self> {
         let mut state = ManifestState::default();
         state.apply(edits)?;
         let db_id = state.db_id;
@@ -102,6 +109,7 @@ impl<V: Vfs> Manifest<V> {
             fs,
             dir: dir.to_string(),
             current: Current { generation: 0, db_id, manifest: 0, clean: None },
+            format,
             state,
             file: None,
             read_only: false,
@@ -124,7 +132,7 @@ impl<V: Vfs> Manifest<V> {
     ///
     /// # Errors
     /// [`Error::InvalidArgument`] if the state breaks a rule; nothing was changed then.
-    pub(crate) fn restore(fs: &V, dir: &str, state: ManifestState) -> Result<()> {
+    pub(crate) fn restore(fs: &V, dir: &str, state: ManifestState, format: u16) -> Result<()> {
         // What is written must be read back by the next open.
         ManifestState::default().apply(&state.to_edits())?;
         let generation = current_file::highest_generation(fs, dir);
@@ -133,6 +141,7 @@ impl<V: Vfs> Manifest<V> {
             fs: fs.clone(),
             dir: dir.to_string(),
             current: Current { generation, db_id: state.db_id, manifest: 0, clean: None },
+            format,
             state,
             file: None,
             read_only: false,
@@ -154,7 +163,7 @@ impl<V: Vfs> Manifest<V> {
     /// # Errors
     /// `Corrupt` for damage that a crash cannot leave, `Unsupported` for a later format.
     pub fn open(fs: V, dir: &str, read_only: bool) -> Result<Opened<V>> {
-        let current = current_file::read(&fs, dir)?;
+        let (current, format) = current_file::read(&fs, dir)?;
         let name = manifest_name(current.manifest);
         let path = join(dir, &name);
         let mut frames = open_frames(&fs, &path)?;
@@ -201,6 +210,7 @@ impl<V: Vfs> Manifest<V> {
             base_len: 0,
             dead: None,
             current,
+            format,
         };
         let torn_at = replayed.torn.then_some(replayed.whole_bytes);
         Ok(Opened { manifest, clean, torn_at })
@@ -231,6 +241,21 @@ impl<V: Vfs> Manifest<V> {
     /// The database state recorded in the manifest.
     pub fn state(&self) -> &ManifestState {
         &self.state
+    }
+
+    /// The format number in `CURRENT`.
+    pub(crate) const fn format(&self) -> u16 {
+        self.format
+    }
+
+    /// Raises the format number in `CURRENT`, durably. Fails as [`Manifest::append`] does.
+    pub(crate) fn require_format(&mut self, format: u16) -> Result<()> {
+        self.check_alive()?;
+        if self.format >= format {
+            return Ok(());
+        }
+        let before = core::mem::replace(&mut self.format, format);
+        self.write_current().inspect_err(|_| self.format = before)
     }
 
     /// Length of the file, in bytes.
@@ -424,7 +449,7 @@ impl<V: Vfs> Manifest<V> {
 
     fn write_current(&mut self) -> Result<()> {
         let old = self.current.clone();
-        match current_file::write(&self.fs, &self.dir, &mut self.current) {
+        match current_file::write(&self.fs, &self.dir, &mut self.current, self.format) {
             Ok(()) => Ok(()),
             // Only with atomic rename is it sure that nothing changed.
             Err(error) if error.is_no_space() && self.fs.capabilities().atomic_rename => {

@@ -131,7 +131,7 @@ impl<I: MemIndex> Memtable<I> {
             && let Ok(ptr) = ValuePtr::decode(op.value)
             && !self.repeats_pointer(op, hash)
         {
-            let bytes = record_len(op.key.user_key.len(), ptr.value_len);
+            let bytes = record_len(op.key.user_key.len(), ptr.stored_len());
             *self.live.lock().entry((ptr.bucket, ptr.segment)).or_default() += bytes;
             self.value_bytes.fetch_add(bytes, Ordering::Relaxed);
             if op.version == Version::MAX && self.keys.may_hold(hash) {

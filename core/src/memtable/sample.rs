@@ -31,10 +31,10 @@ impl SampledWrite {
     }
 }
 
-/// The length of an entry's value, if that is in the value log. Reads and compactions report a malformed pointer.
+/// The stored length of an entry's value, if that is in the value log. Reads and compactions report a malformed pointer.
 pub(crate) fn separated_bytes(entry: &EntryRef<'_>) -> u64 {
     match entry.kind {
-        Kind::Pointer => ValuePtr::decode(entry.value).map_or(0, |ptr| ptr.value_len.into()),
+        Kind::Pointer => ValuePtr::decode(entry.value).map_or(0, |ptr| ptr.stored_len().into()),
         _ => 0,
     }
 }

@@ -102,6 +102,11 @@ impl ReadBudget {
         self.value_bytes.store(self.value_bytes_max, Ordering::Relaxed);
     }
 
+    /// Whether it allows no further read.
+    pub fn is_spent(&self) -> bool {
+        self.rows.load(Ordering::Relaxed) == 0
+    }
+
     #[inline]
     fn spend(&self, left: &AtomicU64, amount: u64) -> Result<()> {
         let Some(rest) = left.load(Ordering::Relaxed).checked_sub(amount) else {

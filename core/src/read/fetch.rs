@@ -168,7 +168,7 @@ pub(super) fn note_unnamed() {
 
 /// Calls `read` for each of `0..count` until it has succeeded once, so that the disk reads overlap. `read` may wait
 /// only if it gets no budget.
-pub(crate) fn overlapped(
+pub fn overlapped(
     count: usize,
     read: &mut dyn FnMut(usize, Option<&ReadBudget>) -> Result<()>,
 ) -> Result<()> {

@@ -43,14 +43,7 @@ impl BlockOrigin<'_> {
 
     /// The codec of a block whose checksum was right.
     pub(super) fn codec(&self, tag: u8) -> Result<Compression> {
-        let codec = Compression::from_u8(tag).filter(|codec| compress::is_available(*codec));
-        codec.ok_or_else(|| {
-            let what = match Compression::from_u8(tag) {
-                Some(codec) => compress::name(codec).into(),
-                None => alloc::format!("codec number {tag}"),
-            };
-            Error::Unsupported { what, file: self.file.into() }
-        })
+        compress::codec_of(tag, self.file)
     }
 }
 

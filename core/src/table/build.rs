@@ -217,7 +217,7 @@ impl<F: VfsFile> TableBuilder<F> {
     fn count(&mut self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<()> {
         if entry.kind == Kind::Pointer {
             let ptr = ValuePtr::decode(entry.value).map_err(|m| Error::malformed(&self.path, 0, m))?;
-            let bytes = (self.options.record_len)(key.user_key.len(), ptr.value_len);
+            let bytes = (self.options.record_len)(key.user_key.len(), ptr.stored_len());
             if self.last_pointer.replace(ptr) != Some(ptr) {
                 *self.live.entry((ptr.bucket, ptr.segment)).or_default() += bytes;
             }

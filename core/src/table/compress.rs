@@ -1,15 +1,16 @@
-//! The codecs of data blocks, each compiled in or not.
+//! The codecs of data blocks and large values, each compiled in or not.
 
 use alloc::vec::Vec;
 
 use nokv_formats::block::COMPRESSED_RAW_BYTES_MAX;
 pub use nokv_formats::block::Codec as Compression;
 
+use crate::error::{Error, Result};
+
 #[cfg(feature = "zstd")]
 const ZSTD_LEVEL: i32 = 3;
 /// LZ4 cannot shrink by more than this factor.
-#[cfg(feature = "lz4")]
-const LZ4_RATIO_MAX: usize = 256;
+pub(crate) const LZ4_RATIO_MAX: usize = 256;
 
 /// Is the codec compiled in?
 pub const fn is_available(codec: Compression) -> bool {
@@ -18,6 +19,16 @@ pub const fn is_available(codec: Compression) -> bool {
         Compression::Lz4 => cfg!(feature = "lz4"),
         Compression::Zstd => cfg!(feature = "zstd"),
     }
+}
+
+/// The codec with the number `tag`, which was read from `file`.
+pub(crate) fn codec_of(tag: u8, file: &str) -> Result<Compression> {
+    let what = match Compression::from_u8(tag) {
+        Some(codec) if is_available(codec) => return Ok(codec),
+        Some(codec) => name(codec).into(),
+        None => alloc::format!("codec number {tag}"),
+    };
+    Err(Error::Unsupported { what, file: file.into() })
 }
 
 /// The name of a codec, as errors show it.
@@ -33,15 +44,15 @@ pub(super) const fn name(codec: Compression) -> &'static str {
 const INCOMPRESSIBLE_MAX: u64 = 8;
 
 /// Compression backoff. Incompressible data comes in long runs, and attempting it takes a third of compaction time.
-#[derive(Default)]
-pub(super) struct Backoff {
+#[derive(Default, Clone, Copy)]
+pub(crate) struct Backoff {
     /// Blocks since the last one that shrank.
     plain: u64,
 }
 
 impl Backoff {
     /// Lets `compress` try the next block, if that is worth it. True if it shrank.
-    pub(super) fn try_next(&mut self, compress: impl FnOnce() -> bool) -> bool {
+    pub(crate) fn try_next(&mut self, compress: impl FnOnce() -> bool) -> bool {
         // Multiples of the golden ratio: the gaps vary, so no pattern of blocks is always missed.
         let is_picked = self.plain.wrapping_mul(0x9e37_79b9_7f4a_7c15) < u64::MAX / INCOMPRESSIBLE_MAX;
         let shrank = (self.plain < INCOMPRESSIBLE_MAX || is_picked) && compress();
@@ -52,7 +63,7 @@ impl Backoff {
 
 /// Compresses `raw` into `out`, which it overwrites. False if that would not save an eighth; `out` then holds
 /// nothing of use.
-pub(super) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> bool {
+pub(crate) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> bool {
     if codec == Compression::None || raw.len() > COMPRESSED_RAW_BYTES_MAX {
         return false;
     }
@@ -83,25 +94,24 @@ pub(super) fn compress(codec: Compression, raw: &[u8], out: &mut Vec<u8>) -> boo
 /// Decompresses `bytes` into `out`, which it overwrites, to exactly `raw_len` bytes. False if that is not what
 /// they hold. The codec is available and `raw_len` is capped.
 pub(super) fn decompress(codec: Compression, bytes: &[u8], raw_len: usize, out: &mut Vec<u8>) -> bool {
+    if codec == Compression::Lz4 && raw_len / LZ4_RATIO_MAX > bytes.len() {
+        return false;
+    }
     // What is in `out` already need not be zeroed before it is overwritten.
+    super::block::reserve_block(out, raw_len);
+    out.resize(raw_len, 0);
+    decompress_into(codec, bytes, out)
+}
+
+/// Fills `out` from `bytes`. False unless they hold exactly that much.
+pub(crate) fn decompress_into(codec: Compression, bytes: &[u8], out: &mut [u8]) -> bool {
     match codec {
         #[cfg(feature = "lz4")]
-        Compression::Lz4 => {
-            if raw_len / LZ4_RATIO_MAX > bytes.len() {
-                return false;
-            }
-            super::block::reserve_block(out, raw_len);
-            out.resize(raw_len, 0);
-            lz4_flex::block::decompress_into(bytes, out).ok() == Some(raw_len)
-        }
+        Compression::Lz4 => lz4_flex::block::decompress_into(bytes, out).ok() == Some(out.len()),
         #[cfg(feature = "zstd")]
-        Compression::Zstd => {
-            super::block::reserve_block(out, raw_len);
-            out.resize(raw_len, 0);
-            zstd::bulk::decompress_to_buffer(bytes, &mut out[..]).ok() == Some(raw_len)
-        }
+        Compression::Zstd => zstd::bulk::decompress_to_buffer(bytes, out).ok() == Some(out.len()),
         _ => {
-            let _ = (bytes, raw_len, out);
+            let _ = (bytes, out);
             false
         }
     }

@@ -4,7 +4,7 @@
 //! Further filters are divided into partitions, which are read on demand and evicted. A probe needs one partition.
 //! With no capacity limit, all filters are pinned.
 //!
-//! 1. The total size is within the capacity after every call.
+//! 1. The total size is within the capacity and the loan after every call.
 //! 2. A full cache reads a partition only after searches for absent keys have cost about as much as that. An undersized
 //!    cache thus costs at most about twice as much as having no filters, and holds the filters that exclude keys.
 //! 3. The first probe verifies the whole filter, a partition at a time, and keeps a checksum for each.
@@ -111,6 +111,9 @@ struct State {
     partitions: Ring<Vec<u8>>,
     pinned: usize,
     pinned_bytes: usize,
+    /// The size of all partitioned filters, in memory or not.
+    partitioned_bytes: u64,
+    loan: usize,
     reloads: u64,
 }
 
@@ -145,6 +148,21 @@ impl FilterCache {
         }
     }
 
+    /// Borrows as much of `offered` as the filters lack, and returns that.
+    pub(super) fn set_loan(&self, offered: usize) -> usize {
+        let mut state = self.state.lock();
+        let own = self.bound.saturating_sub(state.pinned_bytes);
+        let loan = state.partitioned_bytes.saturating_sub(own as u64).min(offered as u64) as usize;
+        state.loan = loan;
+        let _evicted = state.partitions.shrink_to(own + loan);
+        drop(state);
+        loan
+    }
+
+    pub(super) fn loan(&self) -> usize {
+        self.state.lock().loan
+    }
+
     fn try_pin(&self, bytes: usize) -> bool {
         let mut state = self.state.lock();
         let pinned_bytes = state.pinned_bytes.saturating_add(bytes);
@@ -152,7 +170,8 @@ impl FilterCache {
             return false;
         }
         (state.pinned, state.pinned_bytes) = (state.pinned + 1, pinned_bytes);
-        let _evicted = state.partitions.shrink_to(self.bound.saturating_sub(pinned_bytes));
+        let limit = (self.bound + state.loan).saturating_sub(pinned_bytes);
+        let _evicted = state.partitions.shrink_to(limit);
         drop(state);
         true
     }
@@ -164,13 +183,14 @@ impl FilterCache {
 
     fn admits(&self, bytes: usize, may_evict: bool) -> bool {
         let state = self.state.lock();
-        state.pinned_bytes + bytes + if may_evict { 0 } else { state.partitions.bytes } <= self.bound
+        state.pinned_bytes + bytes + if may_evict { 0 } else { state.partitions.bytes }
+            <= self.bound + state.loan
     }
 
     fn insert(&self, slots: &Arc<Slots<Vec<u8>>>, n: usize, lines: Vec<u8>) {
         let bytes = lines.len();
         let (cached, mut state) = (Cached::new(lines, bytes), self.state.lock());
-        let limit = self.bound - state.pinned_bytes;
+        let limit = self.bound + state.loan - state.pinned_bytes;
         let _evicted = state.partitions.insert(slots, n, &cached, limit);
         state.reloads += 1;
         drop(state);
@@ -271,6 +291,7 @@ impl<V: Vfs> Table<V> {
         }
         let parts = self.partition_filter(section.start..section.start + line_bytes)?;
         self.shared.pin(parts.pinned_bytes());
+        self.shared.filters.state.lock().partitioned_bytes += line_bytes;
         Ok(TableFilter::Partitioned(parts))
     }
 
@@ -314,7 +335,10 @@ impl<V: Vfs> Table<V> {
             None | Some(TableFilter::None) => {}
             Some(TableFilter::Pinned(filter)) => self.shared.filters.unpin(filter.memory_bytes()),
             Some(TableFilter::Partitioned(parts)) => {
-                let _evicted = self.shared.filters.state.lock().partitions.remove(&parts.slots);
+                let mut state = self.shared.filters.state.lock();
+                state.partitioned_bytes -= parts.extent.end - parts.extent.start;
+                let _evicted = state.partitions.remove(&parts.slots);
+                drop(state);
                 self.shared.unpin(parts.pinned_bytes(), None);
             }
         }

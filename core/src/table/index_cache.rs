@@ -27,6 +27,8 @@ pub(super) struct IndexCache {
     pinned_bytes: usize,
     /// What the block cache has given up.
     reserved_bytes: usize,
+    /// Borrowed memory, which adds to the capacity.
+    pub(super) loan: usize,
 }
 
 impl IndexCache {
@@ -35,7 +37,7 @@ impl IndexCache {
     }
 
     fn partitions_limit(&self, capacity: usize) -> usize {
-        (capacity.saturating_sub(self.pinned_bytes) / 2).max(PARTITIONS_BYTES_MIN)
+        (capacity.saturating_add(self.loan).saturating_sub(self.pinned_bytes) / 2).max(PARTITIONS_BYTES_MIN)
     }
 }
 
@@ -54,6 +56,13 @@ impl TableShared {
     pub(super) fn pin(&self, bytes: usize) {
         self.change_indexes(|indexes| {
             indexes.pinned_bytes += bytes;
+            indexes.partitions.shrink_to(indexes.partitions_limit(self.cache.capacity()))
+        });
+    }
+
+    pub(super) fn set_block_loan(&self, bytes: usize) {
+        self.change_indexes(|indexes| {
+            indexes.loan = bytes;
             indexes.partitions.shrink_to(indexes.partitions_limit(self.cache.capacity()))
         });
     }
@@ -79,11 +88,13 @@ impl TableShared {
 
     fn change_indexes(&self, change: impl FnOnce(&mut IndexCache) -> Evicted<Partition>) {
         let mut indexes = self.indexes.lock();
+        let loan = indexes.loan;
         let evicted = change(&mut indexes);
         let (bytes, step) = (indexes.bytes(), self.cache.capacity() / RESIZE_STEPS);
-        if !(bytes..=bytes + 2 * step).contains(&indexes.reserved_bytes) {
+        if loan != indexes.loan || !(bytes..=bytes + 2 * step).contains(&indexes.reserved_bytes) {
             indexes.reserved_bytes = bytes + step;
-            self.cache.reserve(indexes.reserved_bytes);
+            let capacity = self.cache.capacity().saturating_add(indexes.loan);
+            self.cache.resize(capacity.saturating_sub(indexes.reserved_bytes));
         }
         drop(indexes);
         drop(evicted);

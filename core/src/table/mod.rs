@@ -14,13 +14,14 @@
 mod block;
 mod build;
 mod cache;
-mod compress;
+pub(crate) mod compress;
 mod fetch;
 mod files;
 mod filters;
 mod index;
 mod index_cache;
 mod iter;
+mod loan;
 mod lookups;
 mod open;
 mod probe;

@@ -1,4 +1,4 @@
-//! Appending, reading and syncing.
+//! The segments of the value log, and appends to them.
 //!
 //! Thread-safe; see [`super`].
 //!
@@ -10,17 +10,17 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX, key_hash};
-use nokv_formats::vlog::{
-    RECORD_HEADER_BYTES, Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len,
-};
+use nokv_formats::value_ptr::COMPRESSED_POSITION_END;
+use nokv_formats::vlog::{Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
 use nokv_formats::{CfId, KeyRef, ValuePtr, Version};
 
 use super::bucket::{Bucket, Segment};
 use super::files::{bucket_dir, list_segments, segment_path};
+use super::value::StoredValue;
 use crate::error::{Error, IoContext, Result};
 use crate::manifest::ManifestState;
 use crate::planted::{self, Bug};
-use crate::read::budget::{Handle, ReadTier, read_from_memory};
+use crate::read::budget::{Handle, ReadTier};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
 
@@ -204,7 +204,7 @@ impl<V: Vfs> ValueLog<V> {
     /// durable.
     pub fn found_in_log(&self, ptr: &ValuePtr) {
         if let Some(from) = self.not_settled.lock().get_mut(&(ptr.bucket, ptr.segment)) {
-            *from = ptr.offset.min(*from);
+            *from = ptr.position().min(*from);
         }
     }
 
@@ -230,29 +230,44 @@ impl<V: Vfs> ValueLog<V> {
         value: &[u8],
         hot: bool,
     ) -> Result<ValuePtr> {
-        if key.len() > KEY_BYTES_MAX {
-            return Err(Error::KeyTooLarge(key.len()));
+        self.append_stored(
+            KeyRef::new(cf, key),
+            version,
+            StoredValue { bytes: value, value_len: value.len() },
+            hot,
+        )
+    }
+
+    /// As [`ValueLog::append`], for a value that may be compressed.
+    pub(crate) fn append_stored(
+        &self,
+        key: KeyRef<'_>,
+        version: Version,
+        StoredValue { bytes: value, value_len }: StoredValue<'_>,
+        hot: bool,
+    ) -> Result<ValuePtr> {
+        if key.user_key.len() > KEY_BYTES_MAX {
+            return Err(Error::KeyTooLarge(key.user_key.len()));
         }
-        let value_len = match u32::try_from(value.len()) {
-            Ok(len) if value.len() <= VALUE_BYTES_MAX => len,
-            _ => return Err(Error::ValueTooLarge(value.len())),
-        };
+        if value_len > VALUE_BYTES_MAX {
+            return Err(Error::ValueTooLarge(value_len));
+        }
         self.check_alive()?;
-        let key = KeyRef::new(cf, key);
+        let (stored_len, is_compressed) = (value.len() as u32, value.len() < value_len);
         let bucket = self.bucket_of(key, hot);
         let Some(state) = self.buckets.get(usize::from(bucket)) else { return Err(Error::Closed) };
-        let len = record_len(key.user_key.len(), value_len);
+        let len = record_len(key.user_key.len(), stored_len);
         let (segment, offset) = self.reserve(bucket, len)?;
         let mut buffer = self.buffers.lock().pop().unwrap_or_default();
         buffer.clear();
         let location = RecordLocation { bucket, segment: segment.number, offset };
         let (record, file) = (Record { key, version, value }, &segment.file);
+        record.encode_stored_head(is_compressed, location, &mut buffer);
         let written = if value.len() <= SPARE_BUFFER_BYTES {
-            record.encode(location, &mut buffer);
+            buffer.extend_from_slice(value);
             file.write_at(&buffer, offset)
         } else {
             // Avoid copying a large value. A crash between the two writes leaves only unreferenced bytes.
-            record.encode_head(location, &mut buffer);
             file.write_at(&buffer, offset).and_then(|()| file.write_at(value, offset + buffer.len() as u64))
         };
         let written = written.at("write", &segment.path);
@@ -271,7 +286,8 @@ impl<V: Vfs> ValueLog<V> {
             }
             return Err(error);
         }
-        Ok(ValuePtr { bucket, segment: segment.number, offset, value_len })
+        let ptr = ValuePtr { bucket, segment: segment.number, offset, value_len: value_len as u32 };
+        Ok(if is_compressed { ptr.compressed_to(stored_len) } else { ptr })
     }
 
     /// Reserves `len` bytes in the bucket's head, rotating it if needed.
@@ -312,8 +328,8 @@ impl<V: Vfs> ValueLog<V> {
     fn usable_head(&self, state: &Bucket<V>) -> Option<Arc<Segment<V>>> {
         let counted_out = self.opts.max_entries != 0 && state.entries >= self.opts.max_entries;
         let head = state.head.as_ref()?;
-        (!counted_out && head.end.load(Ordering::Relaxed) < self.size_limit.load(Ordering::Relaxed))
-            .then(|| head.clone())
+        let limit = self.size_limit.load(Ordering::Relaxed).min(COMPRESSED_POSITION_END);
+        (!counted_out && head.end.load(Ordering::Relaxed) < limit).then(|| head.clone())
     }
 
     /// The size of all segments. Waits for no I/O.
@@ -367,92 +383,6 @@ impl<V: Vfs> ValueLog<V> {
             written: AtomicU64::new(1),
             synced: AtomicU64::new(0),
         }))
-    }
-
-    /// Reads the value at `ptr` and checks that it belongs to `key` at `version`.
-    ///
-    /// # Errors
-    /// `Corrupt` if the record is missing, corrupt or belongs to another entry; `Io`.
-    pub fn read(&self, ptr: &ValuePtr, key: KeyRef<'_>, version: Version) -> Result<Vec<u8>> {
-        let mut buf = Vec::new();
-        let value_at = self.read_into(ptr, key, version, &mut buf)?;
-        buf.drain(..value_at);
-        Ok(buf)
-    }
-
-    /// [`ValueLog::read`] without a copy: fills `buf` with the whole record, and gives where the value starts in it. The
-    /// value reaches to the end of `buf`.
-    ///
-    /// # Errors
-    /// As [`ValueLog::read`].
-    pub fn read_into(
-        &self,
-        ptr: &ValuePtr,
-        key: KeyRef<'_>,
-        version: Version,
-        buf: &mut Vec<u8>,
-    ) -> Result<usize> {
-        self.read_from(ptr, key, version, buf, ReadTier::Disk)
-    }
-
-    /// As [`ValueLog::read_into`], reading only from `tier`.
-    pub(crate) fn read_from(
-        &self,
-        ptr: &ValuePtr,
-        key: KeyRef<'_>,
-        version: Version,
-        buf: &mut Vec<u8>,
-        tier: ReadTier,
-    ) -> Result<usize> {
-        let reader = self.reader(ptr.bucket, ptr.segment, tier)?;
-        let (file, path, size) = reader.parts();
-        let len = record_len(key.user_key.len(), ptr.value_len);
-        let corrupt = |what: &'static str| Error::corrupt(path, ptr.offset, what);
-        // Checked before anything of that length is allocated.
-        let end =
-            ptr.offset.checked_add(len).ok_or_else(|| corrupt("the value pointer is outside its segment"))?;
-        if ptr.offset < SEGMENT_HEADER_BYTES || end > size {
-            return Err(corrupt("the value pointer is outside its segment"));
-        }
-        buf.clear();
-        buf.resize(usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?, 0);
-        match tier {
-            ReadTier::Disk => file.read_exact_at(buf, ptr.offset).at("read", path)?,
-            ReadTier::Memory => read_from_memory(&reader, buf, ptr.offset)?,
-        }
-        let location = RecordLocation { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
-        let record = Record::decode(buf, location).map_err(|m| Error::malformed(path, ptr.offset, m))?;
-        if record.key != key || record.version != version || record.value.len() != ptr.value_len as usize {
-            return Err(corrupt("the record belongs to another entry"));
-        }
-        Ok(buf.len() - record.value.len())
-    }
-
-    /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but not its
-    /// checksum, which covers the whole value. Returns `None` on any failure: a full read then names the cause.
-    pub(crate) fn read_head(
-        &self,
-        ptr: &ValuePtr,
-        key: KeyRef<'_>,
-        len: usize,
-        tier: ReadTier,
-    ) -> Option<Vec<u8>> {
-        let reader = self.reader(ptr.bucket, ptr.segment, tier).ok()?;
-        let (file, _, size) = reader.parts();
-        let whole = record_len(key.user_key.len(), ptr.value_len);
-        if ptr.offset.checked_add(whole)? > size {
-            return None;
-        }
-        let mut buf =
-            alloc::vec![0_u8; RECORD_HEADER_BYTES + key.user_key.len() + len.min(ptr.value_len as usize)];
-        if matches!(tier, ReadTier::Disk) {
-            file.read_exact_at(&mut buf, ptr.offset).ok()?;
-        } else {
-            read_from_memory(&reader, &mut buf, ptr.offset).ok()?;
-        }
-        let (header, rest) = buf.split_first_chunk::<RECORD_HEADER_BYTES>()?;
-        let head = rest.strip_prefix(key.user_key)?;
-        (Record::claimed_len(header).ok()? == whole).then(|| head.to_vec())
     }
 
     pub(super) fn reader(&self, bucket: u16, segment: u32, tier: ReadTier) -> Result<Source<V>> {

@@ -29,10 +29,12 @@ mod discard;
 mod files;
 mod log;
 mod plan;
+mod read;
 mod sample;
 mod sync;
 #[cfg(test)]
 mod tests;
+mod value;
 
 pub use discard::{SegmentUse, discard_stats, pick_victims};
 pub(crate) use files::list_segments;
@@ -40,3 +42,4 @@ pub use files::{bucket_dir, segment_path};
 pub use log::{Rotation, SegmentInfo, ValueLog, ValueLogOptions};
 pub use plan::{GcLoad, GcOptions, GcPlan, flush_first, goal_of, jobs_of, pick_automatic};
 pub use sample::{SampleLimit, Sampled};
+pub(crate) use value::{StoredValue, compress, decode_value};

@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use nokv_formats::vlog::{RECORD_HEADER_BYTES, Record, RecordLocation, SEGMENT_HEADER_BYTES};
 
 use super::log::ValueLog;
+use super::value::decompress;
 use crate::error::{IoContext, Result};
 use crate::read::budget::ReadTier;
 use crate::vfs::{Vfs, VfsFile};
@@ -71,9 +72,10 @@ impl<V: Vfs> ValueLog<V> {
         };
         let mut sampled = Sampled { from, to: from, records: 0, segment_bytes };
         while sampled.records < limit.records.max(1) {
-            let Some(record) = scan.record(sampled.to)? else { break };
+            let Some((record, is_compressed)) = scan.record(sampled.to)? else { break };
             let len = nokv_formats::vlog::record_len(record.key.user_key.len(), record.value.len() as u32);
-            visit(sampled.to, len, &record)?;
+            let value = is_compressed.then(|| decompress(path, sampled.to, record.value)).transpose()?;
+            visit(sampled.to, len, &Record { value: value.as_deref().unwrap_or(record.value), ..record })?;
             sampled.to += len;
             sampled.records += 1;
             if sampled.to - from >= limit.bytes {
@@ -129,12 +131,12 @@ impl<F: VfsFile> Scan<'_, F> {
         Ok(offset.checked_add(len).filter(|end| *end <= size).map(|_| len))
     }
 
-    /// The record at `offset`; `None` where there is none.
-    fn record(&mut self, offset: u64) -> Result<Option<Record<'_>>> {
+    /// The record at `offset`, and whether it is compressed; `None` where there is none.
+    fn record(&mut self, offset: u64) -> Result<Option<(Record<'_>, bool)>> {
         let location = RecordLocation { bucket: self.bucket, segment: self.segment, offset };
         let Some(len) = self.claimed_len(offset)? else { return Ok(None) };
         let Ok(len) = usize::try_from(len) else { return Ok(None) };
-        Ok(Record::decode(self.bytes(offset, len)?, location).ok())
+        Ok(Record::decode_stored(self.bytes(offset, len)?, location).ok())
     }
 
     /// The offset after skipping `count` records; that of the first record if there are too few.

@@ -80,7 +80,11 @@ pub fn promote_on<V: Vfs>(fs: &V, options: &Options, progress: Progress<'_>) -> 
         remove_files(fs, &tries)?;
         let new = join(&tries, &(last_try(fs, &tries)? + 1).to_string());
         let options = Options { work_dir: new.into(), create_if_missing: true, ..options.clone() };
-        build(&source, &Db::open_on(fs.clone(), nokv_node::internal::database(options))?, progress)?;
+        let target = Db::open_on(fs.clone(), nokv_node::internal::database(options))?;
+        // The node may be started at an earlier cluster version.
+        target.engine().allow_value_compression(false);
+        build(&source, &target, progress)?;
+        drop(target);
         source.close()?;
         create_dir(fs, &old)?;
         write_file(fs, &old, CURRENT, &current)?;

@@ -61,6 +61,8 @@ pub enum Feature {
     LongRaftLogs,
     /// A flush of Redis spaces locks them in all regions, and commits at one timestamp.
     AtomicFlush,
+    /// Stores compress their value logs, which earlier releases cannot open.
+    CompressedValues,
 }
 
 impl Feature {
@@ -90,7 +92,7 @@ impl Feature {
             | Self::LargeRegions
             | Self::ColocatedLeaders
             | Self::LongRaftLogs => 7,
-            Self::AtomicFlush => 8,
+            Self::AtomicFlush | Self::CompressedValues => 8,
         }
     }
 

@@ -4,9 +4,10 @@ pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 
 pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
+pub use crate::server::admission::RATION_BYTES;
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
-    CONTENDED, Deferral, Execution, Flight, Job, Mode, Pending, Ran, Response, Scheduler, TRIES, Task,
+    CONTENDED, Deferral, Execution, Flight, Job, Mode, Parts, Pending, Ran, Response, Scheduler, TRIES, Task,
     Ticket, commit_failure, declared_keys, execute_all,
 };
 pub use crate::server::remote::{

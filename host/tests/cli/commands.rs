@@ -93,7 +93,11 @@ fn flip(path: &Path, at: usize) {
 /// Records in an order that is not that of their keys; some values are large enough for the value log.
 fn record(i: u64) -> (String, String) {
     let mixed = (i + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    let value = format!("value-{i}-").repeat(if i % 50 == 7 { 800 } else { 5 });
+    let mut state = mixed;
+    let value = match i % 50 {
+        7 => (0..500).map(|_| format!("{:016x}", nokv::core::splitmix::next(&mut state))).collect(),
+        _ => format!("value-{i}-").repeat(5),
+    };
     (format!("{mixed:016x}"), value)
 }
 

@@ -64,16 +64,15 @@ impl<V: Vfs, I: MemIndex> Relocate for Relocator<'_, V, I> {
         if engine.health.is_stopping() || (self.is_cancelled)() {
             return Err(Error::Busy("the database is closing"));
         }
-        let value_at = engine.vlog.read_into(ptr, key, version, &mut self.record).inspect_err(|error| {
+        let value = engine.vlog.read_stored(ptr, key, version, &mut self.record).inspect_err(|error| {
             if matches!(error, Error::Corrupt { .. }) {
                 self.damaged = Some((from, error.clone()));
             }
         })?;
-        let value = self.record.get(value_at..).unwrap_or(&[]);
-        self.moved_bytes += value.len() as u64;
-        engine.signals.collection_io(value.len() as u64);
+        self.moved_bytes += value.bytes.len() as u64;
+        engine.signals.collection_io(value.bytes.len() as u64);
         let hot = ptr.bucket < engine.options.value_log_hot_buckets;
-        let moved = engine.vlog.append(key.cf, key.user_key, version, value, hot)?;
+        let moved = engine.vlog.append_stored(key, version, value, hot)?;
         engine.notify_rotations();
         Ok(Some(moved))
     }

@@ -135,8 +135,7 @@ impl<'e, V: Vfs, I: MemIndex> Verifier<'e, V, I> {
             if self.health.is_stopping() {
                 return Err(Error::Busy("the database is closing"));
             }
-            let ptr = ValuePtr { bucket, segment, offset, value_len: record.value.len() as u32 };
-            match is_referenced(&view, record.key, &ptr) {
+            match is_referenced(&view, record.key, (victim.id, offset)) {
                 Ok(true) => measured += len,
                 Ok(false) => {}
                 Err(error) => {
@@ -247,9 +246,15 @@ pub(super) fn table_counts<V: Vfs, I: MemIndex>(
 }
 
 /// Does an entry of the view point to this record?
-fn is_referenced<V: Vfs, I: MemIndex>(view: &View<V, I>, key: KeyRef<'_>, ptr: &ValuePtr) -> Result<bool> {
-    let ptr = ptr.to_bytes();
-    let names = |kind: Kind, value: &[u8]| kind == Kind::Pointer && value == ptr.as_slice();
+fn is_referenced<V: Vfs, I: MemIndex>(
+    view: &View<V, I>,
+    key: KeyRef<'_>,
+    record: (SegmentId, u64),
+) -> Result<bool> {
+    let names = |kind: Kind, value: &[u8]| {
+        kind == Kind::Pointer
+            && ValuePtr::decode(value).is_ok_and(|ptr| ((ptr.bucket, ptr.segment), ptr.position()) == record)
+    };
     for memtable in view.memtables() {
         if memtable.index().entries(key).any(|e| names(e.kind, e.value)) {
             return Ok(true);

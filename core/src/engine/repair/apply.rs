@@ -103,7 +103,7 @@ impl<V: Vfs> Repair<'_, V> {
         for dir in &dirs {
             self.sync_dir(dir)?;
         }
-        Manifest::restore(fs, dir, state)?;
+        Manifest::restore(fs, dir, state, work.format)?;
         for path in aside {
             fs.unlink(path).at("unlink", path)?;
         }

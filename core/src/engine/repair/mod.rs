@@ -80,6 +80,8 @@ struct Rewrite {
 struct Work {
     /// The repaired state: the unchanged tables, and no WAL if it is converted to a table.
     state: ManifestState,
+    /// The format number for `CURRENT`. It follows from the values, because the old file may be lost.
+    format: u16,
     rewrites: Vec<Rewrite>,
     /// The log as it was, when it is replaced by a table.
     fold: Option<LogBounds>,

@@ -45,6 +45,7 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
         steps: Vec::new(),
         cut: None,
         work: Work {
+            format: nokv_formats::versions::CURRENT,
             state: ManifestState::default(),
             rewrites: Vec::new(),
             fold: None,
@@ -84,6 +85,9 @@ pub fn plan_repair<V: Vfs>(fs: &V, dir: &str) -> Result<RepairPlan> {
     survey.check_tables()?;
     survey.check_log(LogBounds { floor: survey.plan.work.state.wal_floor, clean: found.clean })?;
     survey.check_value_log()?;
+    if survey.values.has_compressed {
+        survey.plan.work.format = nokv_formats::versions::CURRENT_COMPRESSED_VALUES;
+    }
     survey.name_families(&found.family_names)?;
     if has_redis(&survey.plan.work.state) && !survey.plan.work.losses.is_empty() {
         let what = "then check the Redis data, and name and delete the keys that have lost rows";

@@ -4,12 +4,12 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use nokv_formats::vlog::{Record, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
+use nokv_formats::vlog::{SEGMENT_HEADER_BYTES, SegmentHeader, record_len};
 use nokv_formats::{EntryRef, KeyRef, Kind, ValuePtr, Version};
 
 use crate::error::{Error, IoContext, Result};
 use crate::vfs::{IoErrorKind, OpenMode, Vfs, VfsFile};
-use crate::vlog::segment_path;
+use crate::vlog::{decode_value, segment_path};
 
 /// A segment's file and size; `None` if it is missing.
 type Opened<F> = Option<(F, u64)>;
@@ -23,12 +23,22 @@ pub(super) struct Values<'a, V: Vfs> {
     pub lost: BTreeMap<(u16, u32), u64>,
     /// Segments of which a value was read.
     pub used: BTreeMap<(u16, u32), u64>,
+    /// Whether a pointer to a compressed value was seen.
+    pub has_compressed: bool,
     buf: Vec<u8>,
 }
 
 impl<'a, V: Vfs> Values<'a, V> {
     pub fn new(fs: &'a V, dir: &'a str) -> Self {
-        Self { fs, dir, open: BTreeMap::new(), lost: BTreeMap::new(), used: BTreeMap::new(), buf: Vec::new() }
+        Self {
+            fs,
+            dir,
+            open: BTreeMap::new(),
+            lost: BTreeMap::new(),
+            used: BTreeMap::new(),
+            has_compressed: false,
+            buf: Vec::new(),
+        }
     }
 
     /// Is this a pointer whose value cannot be read?
@@ -37,6 +47,7 @@ impl<'a, V: Vfs> Values<'a, V> {
             return Ok(false);
         }
         let Ok(ptr) = ValuePtr::decode(entry.value) else { return Ok(true) };
+        self.has_compressed |= ptr.is_compressed();
         let found = self.read(&ptr, key, entry.version)?;
         let counts = if found { &mut self.used } else { &mut self.lost };
         *counts.entry((ptr.bucket, ptr.segment)).or_default() += 1;
@@ -50,24 +61,25 @@ impl<'a, V: Vfs> Values<'a, V> {
             self.open.insert(location, opened);
         }
         let Some(Some((file, size))) = self.open.get(&location) else { return Ok(false) };
-        let len = record_len(key.user_key.len(), ptr.value_len);
-        let end = ptr.offset.checked_add(len);
-        if ptr.offset < SEGMENT_HEADER_BYTES || end.is_none_or(|end| end > *size) {
+        let len = record_len(key.user_key.len(), ptr.stored_len());
+        let end = ptr.position().checked_add(len);
+        if ptr.position() < SEGMENT_HEADER_BYTES || end.is_none_or(|end| end > *size) {
             return Ok(false);
         }
         let Ok(len) = usize::try_from(len) else { return Ok(false) };
         self.buf.clear();
         crate::buffer::resize_zeroed(&mut self.buf, len);
-        match file.read_exact_at(&mut self.buf, ptr.offset) {
+        match file.read_exact_at(&mut self.buf, ptr.position()) {
             Ok(()) => {}
             // A sector that cannot be read.
             Err(e) if matches!(e.kind, IoErrorKind::Other | IoErrorKind::UnexpectedEof) => return Ok(false),
             Err(e) => return Err(Error::io("read", self.path(location), e)),
         }
-        let location = RecordLocation { bucket: ptr.bucket, segment: ptr.segment, offset: ptr.offset };
-        Ok(Record::decode(&self.buf, location).is_ok_and(|record| {
-            record.key == key && record.version == version && record.value.len() == ptr.value_len as usize
-        }))
+        match decode_value(&self.path(location), ptr, key, version, &mut self.buf) {
+            Ok(_) => Ok(true),
+            Err(Error::Corrupt { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     fn open_segment(&self, location: (u16, u32)) -> Result<Opened<V::File>> {

@@ -62,7 +62,7 @@ impl<V: Vfs> Directory<V> {
     }
 
     /// The caches that all tables share.
-    pub(crate) fn caches(&self) -> &TableShared {
+    pub(crate) const fn caches(&self) -> &Arc<TableShared> {
         &self.shared
     }
 

@@ -151,7 +151,9 @@ impl<V: Vfs> Manifest<V> {
         // The directories of the log and the tables are created after CURRENT. Without them nothing was ever stored.
         let is_used =
             entries.iter().any(|entry| [WAL_DIR, TABLE_DIR, current::NAME].contains(&&entry.name[..]));
-        let found = match current_file::read_from(&files.fs, &files.dir, &entries) {
+        let found = match current_file::read_from(&files.fs, &files.dir, &entries)
+            .map(|found| found.map(|(current, _)| current))
+        {
             Ok(None) if is_used => {
                 let what = "CURRENT is missing, but other database files exist";
                 return Err(Error::corrupt(files.path(current::NAME), 0, what));
@@ -311,14 +313,17 @@ impl<V: Vfs> Manifest<V> {
 
     fn write_current(&mut self, files: &Files<V>, manifest: u64) -> Result<()> {
         let mut next = Current { manifest, clean: None, ..self.current };
-        current_file::write(&files.fs, &files.dir, &mut next).map_err(|error| {
-            // CURRENT is certainly unchanged only if the temporary file ran out of space. Otherwise it may name the new
-            // manifest, which the next sweep would remove.
-            let is_before_rename = files.fs.capabilities().atomic_rename
-                && matches!(error, Error::Io { op: "unlink" | "create" | "write" | "sync", .. });
-            let is_unknown = error.is_no_space() && !is_before_rename;
-            if is_unknown { Error::OutcomeUnknown(error.to_string()) } else { error }
-        })?;
+        // A database with a value log is never written here, so it has no compressed values.
+        current_file::write(&files.fs, &files.dir, &mut next, nokv_formats::versions::CURRENT).map_err(
+            |error| {
+                // CURRENT is certainly unchanged only if the temporary file ran out of space. Otherwise it may name the new
+                // manifest, which the next sweep would remove.
+                let is_before_rename = files.fs.capabilities().atomic_rename
+                    && matches!(error, Error::Io { op: "unlink" | "create" | "write" | "sync", .. });
+                let is_unknown = error.is_no_space() && !is_before_rename;
+                if is_unknown { Error::OutcomeUnknown(error.to_string()) } else { error }
+            },
+        )?;
         self.current = next;
         Ok(())
     }

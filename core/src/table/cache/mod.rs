@@ -147,13 +147,13 @@ impl BlockCache {
         self.capacity
     }
 
-    /// Leaves `bytes` of the capacity to indexes, and evicts the blocks that no longer fit.
-    pub(super) fn reserve(&self, bytes: usize) {
+    /// Limits the blocks to `bytes`, and evicts those that no longer fit.
+    pub(super) fn resize(&self, bytes: usize) {
         for Padded(shard) in &self.shards.0 {
             // Declared first, so that it is dropped after the lock is released.
             let mut freed = Vec::new();
             let mut shard = shard.lock();
-            shard.capacity = self.capacity.saturating_sub(bytes) / self.shards.0.len();
+            shard.capacity = bytes / self.shards.0.len();
             shard.evict_for(0, &mut freed);
         }
     }

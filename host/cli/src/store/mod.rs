@@ -416,6 +416,12 @@ pub trait Store {
         self.redis().map(|backend| (backend.clone(), nokv_redis::internal::connector(&backend)))
     }
 
+    /// The caches of an engine in this process.
+    #[doc(hidden)]
+    fn caches(&self) -> Option<std::sync::Arc<nokv_db::core::table::TableShared>> {
+        None
+    }
+
     /// Checks that the Redis server did not stop in the middle of loading a file.
     ///
     /// # Errors

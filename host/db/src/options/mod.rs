@@ -197,7 +197,7 @@ options! {
     /// Values of at least this many bytes go to the value log. Values above an eighth of a WAL segment always do; 0 =
     /// only those.
     value_threshold_bytes: usize = 4 << 10, "ValueThreshold";
-    /// Value-log segment size in bytes.
+    /// Value-log segment size in bytes. More than 8 GiB has no effect.
     value_log_segment_bytes: u64 = 256 << 20, "ValueLogFileSize";
     /// Maximum values per value-log segment; 0 = no limit.
     value_log_max_entries: u32 = 0, "ValueLogMaxEntries";
@@ -239,7 +239,7 @@ options! {
     block_bytes: usize = 4 << 10, "";
     /// Bloom filter bits per user key; 0 = no filter.
     bloom_bits_per_key: u32 = 10, "";
-    /// Block compression: `none`, `lz4` or `zstd`, if compiled in.
+    /// Compression of blocks and of the value log: `none`, `lz4` or `zstd`, if compiled in.
     compression: Compression = if cfg!(feature = "lz4") { Compression::Lz4 } else { Compression::None }, "";
     /// Block cache capacity in bytes.
     block_cache_bytes: usize = 256 << 20, "BlockCacheSize";

@@ -103,11 +103,12 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let memtables = options.memtable_bytes as u64 * (options.sealed_memtables_max as u64 + 1);
         let iterators = e.pins.iter().map(|p| p.memory_bytes).sum();
         let files = OPEN_FILE_BYTES;
+        let (filter_loan, block_loan) = self.engine().caches().loans();
         let uses = [
             ("memtables", e.memtable_bytes, memtables),
-            ("block_cache", e.cache.bytes as u64, options.block_cache_bytes as u64),
+            ("block_cache", e.cache.bytes as u64, options.block_cache_bytes as u64 + block_loan as u64),
             ("indexes", e.table_memory_bytes, 0),
-            ("filters", e.filter_memory_bytes, self.options().bloom_cache_bytes as u64),
+            ("filters", e.filter_memory_bytes, self.options().bloom_cache_bytes as u64 + filter_loan as u64),
             ("hot_rings", hot_bytes, 0),
             ("open_files", e.open_files * files, options.open_files_max as u64 * files),
             ("iterators", iterators, 0),

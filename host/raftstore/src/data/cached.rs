@@ -110,6 +110,11 @@ impl CachedRows {
         self.0.has_missed.swap(false, Ordering::Relaxed)
     }
 
+    /// Whether a read has exceeded the budget since [`CachedRows::begin`].
+    pub(crate) fn is_spent(&self) -> bool {
+        self.0.budget.is_spent()
+    }
+
     fn watch<T>(&self, result: Result<T>) -> Result<T> {
         if matches!(result, Err(Error::WouldBlock)) {
             self.0.has_missed.store(true, Ordering::Relaxed);

@@ -248,7 +248,7 @@ impl GarbageScan<'_> {
             }
             highest.get_or_insert(entry.version.0);
             let pointer = (entry.kind == Kind::Pointer).then(|| ValuePtr::decode(entry.value).ok()).flatten();
-            let bytes = pointer.map_or(entry.value.len(), |to| to.value_len as usize);
+            let bytes = pointer.map_or(entry.value.len(), |to| to.stored_len() as usize);
             findings.bytes += (ENTRY_BYTES + key.user_key.len() + bytes) as u64;
             Ok(())
         })?;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! evaluate   against the rows in memory; a miss discards the result and parks the request
-//! job        pool threads read what the request needs, which brings it into the caches
+//! job        a pool thread reads what the request needs, which brings it into the caches
 //! retry      the request starts over, with all its checks; its last attempt may wait for the disk
 //! ```
 //! 1. A parked request has written nothing, so it is like one that the network delayed, and others may overtake it.
@@ -19,19 +19,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use nokv_db::core::read::ReadBudget;
 use nokv_db::{Error, Result};
+use nokv_proto::v1::Request;
 use nokv_proto::v1::refusal::Why;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
-use nokv_proto::v1::{PeerState, Request};
 
 use super::call::RequestOptions;
-use super::cold_parts::{self, PARTS_MAX};
-use super::coprocessor::{self, ColdRanges, Evaluator};
-use super::validate::{is_for_control, keys_of};
+use super::coprocessor::Evaluator;
+use super::row_read::RowRead;
+use super::validate::is_for_control;
 use super::{Group, NO_REGION, Permit, Read, Reply, StoreContext, Ticket};
 use crate::data::{CachedRows, Data, NonBlocking};
 use crate::read::point;
-use crate::region::upper;
 
 /// How often a request is parked before it may wait for the disk. The caches need not admit what a job has read.
 const MISSES_MAX: u32 = 2;
@@ -100,68 +99,6 @@ impl ColdRead {
     }
 }
 
-/// Reads rows from the disk, so that a leader then finds them in memory.
-struct RowRead {
-    data: Arc<dyn coprocessor::Applied>,
-    evaluator: Option<Arc<dyn Evaluator>>,
-    state: PeerState,
-    /// The leader's `max_read_ts`, and the request's clock offset in milliseconds.
-    time: (u64, i64),
-    /// `None` reads the region's locks.
-    command: Option<Command>,
-    /// Where the command could not continue to build range indexes.
-    ranges: ColdRanges,
-    /// Whether the region has counters, which need the values that a command replaces.
-    has_counters: bool,
-}
-
-impl RowRead {
-    /// A failure is only logged: the request meets it again, and reports it.
-    fn run(self, region: u64) {
-        if let Err(error) = self.read() {
-            tracing::warn!(region, %error, "reading rows for a waiting command failed");
-        }
-    }
-
-    fn read(&self) -> Result<()> {
-        let has_keys = |command: &&Command| {
-            !matches!(command, Command::CountKeys(_) | Command::ClearSpaces(_) | Command::PrepareFlush(_))
-        };
-        let Some(command) = self.command.as_ref().filter(has_keys) else {
-            let region = self.state.region.as_ref().unwrap_or(&NO_REGION);
-            return self.data.locks(&region.start, upper(region)).map(drop);
-        };
-        let (start, needs_versions) = match command {
-            Command::Write(write) => (write.start, true),
-            Command::Prewrite(prewrite) => (prewrite.start, true),
-            Command::Commit(commit) => (commit.start, false),
-            Command::Rollback(rollback) => (rollback.start, false),
-            Command::CheckTxn(check) => (check.start, false),
-            Command::Run(run) => {
-                self.ranges.read(&*self.data)?;
-                if let Some(evaluator) = &self.evaluator {
-                    coprocessor::rehearse(&**evaluator, run, &self.data, &self.state, self.time)?;
-                }
-                (run.start, false)
-            }
-            _ => return Ok(()),
-        };
-        for key in keys_of(command) {
-            self.data.outcome(key, start)?;
-            self.data.lock(key)?;
-            if self.has_counters
-                && matches!(command, Command::Write(_) | Command::Commit(_))
-                && nokv_proto::spaces::key_of(key).is_some()
-            {
-                self.data.value_head(key)?;
-            } else if needs_versions {
-                self.data.newest(key)?;
-            }
-        }
-        Ok(())
-    }
-}
-
 /// A replica's access to the read pool, and to the rows in memory for commands and for point reads.
 struct Access {
     pool: Arc<ReadPool>,
@@ -177,8 +114,6 @@ struct Parked {
     ticket: Ticket,
     request: Request,
     misses: u32,
-    /// Its unfinished jobs.
-    jobs: usize,
 }
 
 /// The requests of a replica that wait for the read pool.
@@ -199,24 +134,21 @@ pub(super) struct ColdReads {
 }
 
 impl ColdReads {
-    /// Parks a request, and returns the number shared by the `jobs` that are to load its rows.
-    fn park(&mut self, ticket: Ticket, request: Request, jobs: usize) -> u64 {
+    /// Parks a request, and returns the number of the job that is to load its rows.
+    fn park(&mut self, ticket: Ticket, request: Request) -> u64 {
         self.last += 1;
-        self.jobs += jobs;
-        self.parked.insert(self.last, Parked { ticket, request, misses: self.misses + 1, jobs });
+        self.jobs += 1;
+        self.parked.insert(self.last, Parked { ticket, request, misses: self.misses + 1 });
         self.last
     }
 
-    /// Makes the request that waited for the job due, if that was its last.
+    /// Makes the request that waited for the job due.
     fn on_job_ended(&mut self, number: u64) {
         if number == LOCKS_JOB {
             self.awaits_locks = false;
         } else {
             self.jobs = self.jobs.saturating_sub(1);
-            match self.parked.get_mut(&number) {
-                Some(parked) if parked.jobs > 1 => parked.jobs -= 1,
-                _ => self.due.extend(self.parked.remove(&number)),
-            }
+            self.due.extend(self.parked.remove(&number));
         }
     }
 
@@ -257,12 +189,12 @@ impl Group {
 
     fn start_job(&mut self, number: u64, command: Option<Command>, clock_offset_ms: i64) {
         let Some(Access { pool, .. }) = &self.reads.cold.access else { return };
-        let (data, evaluator, state) =
-            (pool.db.applied(), pool.evaluator.clone(), self.applied.state().clone());
+        let (db, evaluator, state) = (pool.db.clone(), pool.evaluator.clone(), self.applied.state().clone());
         let time = (self.timestamps.max_read_ts(), clock_offset_ms);
         let ranges = std::mem::take(&mut self.leader.overlay.cache.cold_ranges);
         let has_counters = self.leader.overlay.tally.is_some();
-        let read = RowRead { data, evaluator, state, time, command, ranges, has_counters };
+        let is_retry = self.reads.cold.is_retry();
+        let read = RowRead { db, evaluator, state, time, command, ranges, has_counters, is_retry };
         let id = ColdReadId { region: self.region().id, number };
         pool.jobs().push(ColdRead { id, job: Box::new(move || read.run(id.region)) });
     }
@@ -320,29 +252,20 @@ impl Group {
         };
         rows.begin();
         match self.evaluate(ticket, command, options, &StoreContext { data: &rows, ..*ctx }) {
-            Err(Error::WouldBlock) => self.park(ticket, request, ctx),
+            Err(Error::WouldBlock) => self.park(ticket, request),
             result => return result,
         }
         Ok(())
     }
 
-    fn park(&mut self, ticket: Ticket, request: Request, ctx: &StoreContext<'_>) {
+    fn park(&mut self, ticket: Ticket, request: Request) {
         self.proposals.discard_if_empty();
         if self.reads.cold.jobs >= JOBS_MAX {
             return self.mailbox.refuse(ticket, Why::Busy(10));
         }
-        // A retry stays whole, because its reads may depend on its earlier writes. Many jobs overlap already.
-        let divides = !self.reads.cold.is_retry() && self.reads.cold.jobs <= PARTS_MAX;
-        let command = request.command.as_ref().filter(|_| divides);
-        let mut parts = command.map_or_else(Vec::new, |command| cold_parts::divide(command, ctx.evaluator));
-        if parts.is_empty() {
-            parts.extend(request.command.clone());
-        }
-        let clock_offset_ms = request.clock_offset_ms;
-        let number = self.reads.cold.park(ticket, request, parts.len());
-        for part in parts {
-            self.start_job(number, Some(part), clock_offset_ms);
-        }
+        let (command, clock_offset_ms) = (request.command.clone(), request.clock_offset_ms);
+        let number = self.reads.cold.park(ticket, request);
+        self.start_job(number, command, clock_offset_ms);
     }
 
     /// Records that a job has ended. It may stem from an earlier replica of the region, which at worst causes an early

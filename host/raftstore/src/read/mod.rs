@@ -34,6 +34,7 @@ pub(crate) const ATTACHED_STEPS: usize = 4;
 const SHARED_BYTES_MIN: usize = 512;
 /// The tag and the expiry time at the start of a stored version: all that a keys-only scan needs.
 pub(crate) const VERSION_HEAD_BYTES: usize = 9;
+const _: () = assert!(VERSION_HEAD_BYTES <= nokv_db::core::formats::compressed_value::HEAD_BYTES);
 /// In a keys-only scan, every `STEP_BYTES` of a value count as a step, up to the size of one read from the disk. So a
 /// page covers about 6 MiB of blocks, or 1,500 entries of the value log.
 const STEP_BYTES: u64 = 64;
@@ -60,6 +61,7 @@ pub fn run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Answer
     }
     match &permit.read {
         Read::Get(get) => {
+            point::read_ahead(db, get)?;
             point::get(get, permit.handed, &state, |_| true, &|cf, key, at| db.get_at(&snapshot, cf, key, at))
         }
         Read::Scan(scan) => look.scan(scan, &region),

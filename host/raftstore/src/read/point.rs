@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use nokv_db::core::engine::ReadMode;
+use nokv_db::core::formats::KeyRef;
 use nokv_db::core::read::ReadBudget;
+use nokv_db::core::read::fetch::overlapped;
 use nokv_db::{CfId, Db, Entry, Error, MemIndex, Result, Version, Vfs};
 use nokv_percolator::{Reader, blocks_read};
 use nokv_proto::RESTORE_MARK;
@@ -59,6 +62,23 @@ pub fn try_run<V: Vfs, I: MemIndex>(db: &Db<V, I>, permit: &Permit) -> Result<Op
         }
     }
     Ok(None)
+}
+
+/// Loads the blocks of cold keys together, since a read at a snapshot would wait for each in turn. A request of cached
+/// keys pays only for a sample.
+pub(super) fn read_ahead<V: Vfs, I: MemIndex>(db: &Db<V, I>, get: &Get) -> Result<()> {
+    const SAMPLE_EVERY: usize = 8;
+    // A value is charged when it is missed, and again when it is read.
+    let budget = Arc::new(ReadBudget::new(u64::MAX, 3 * limits::ANSWER_BYTES as u64));
+    let read = |key: &[u8]| {
+        let (mode, key) = (ReadMode::NonBlocking(&budget), KeyRef::new(CfId::DEFAULT, key));
+        db.engine().get_with_expired_in(mode, key, bound(get.at)).map(drop)
+    };
+    let is_cold = |key: &[u8]| matches!(read(key), Err(Error::WouldBlock));
+    if !get.keys.iter().skip(2).step_by(SAMPLE_EVERY).any(|key| is_cold(key)) {
+        return Ok(());
+    }
+    overlapped(get.keys.len(), &mut |at, budget| budget.map_or(Ok(()), |_| read(&get.keys[at])))
 }
 
 /// Like [`get`], but refuses a timestamp that precedes a restore.

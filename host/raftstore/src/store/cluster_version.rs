@@ -9,6 +9,7 @@
 //! 3. A new cluster has its version before it issues a timestamp, provided that `init` has reached all of its stores.
 
 use nokv_db::{MemIndex, Result, Vfs, WriteBatch};
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{StoreIdentity, StoreInfo};
 
 use super::Store;
@@ -22,6 +23,11 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// Returns the cluster version as far as this store knows: the highest version that all stores support.
     pub const fn cluster_version(&self) -> u32 {
         self.cluster_version
+    }
+
+    pub(super) fn set_cluster_version(&mut self, version: u32) {
+        self.cluster_version = version;
+        self.db.engine().allow_value_compression(Feature::CompressedValues.is_in(version));
     }
 
     /// Returns the version at which this store founds a cluster of `stores`.
@@ -50,7 +56,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             return Ok(false);
         }
         tracing::info!(level, "raised the cluster version");
-        self.cluster_version = level;
+        self.set_cluster_version(level);
         self.flush_at_next_tick();
         Ok(true)
     }

@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use nokv_db::{Db, Error, MemIndex, RecordKind, Result, Seq, Vfs};
 use nokv_proto::Message;
+use nokv_proto::features::Feature;
 use nokv_proto::v1::{AppliedState, PeerState, RaftEntry, RaftRecord, RaftVote, StoredMarks};
 
 use super::absent::AbsentReplicas;
@@ -160,6 +161,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Err(Error::InvalidArgument(what));
             }
         }
+        let cluster_version = identity.map_or(rows::FORM, |identity| identity.form);
+        db.engine().allow_value_compression(Feature::CompressedValues.is_in(cluster_version));
         let (mut log, mut index) = (LogRetention::default(), LogIndex::default());
         let alive = peers.iter().map(|(state, applied)| (peer_of(state), (state.generation, applied.index)));
         let flushed = removed.iter().map(|removed| (removed.peer, (0, u64::MAX))).chain(alive).collect();
@@ -178,7 +181,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         snapshot::sweep(&db)?;
         let mut store = Self {
             identity,
-            cluster_version: identity.map_or(rows::FORM, |identity| identity.form),
+            cluster_version,
             ticks: 0,
             settings: super::settings::StoreSettings::new(&options),
             groups: Default::default(),

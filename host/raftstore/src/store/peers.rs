@@ -249,7 +249,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         // member.
         self.db.flush()?;
         self.identity = Some(identity);
-        self.cluster_version = version;
+        self.set_cluster_version(version);
         self.directory.addresses.mark_stored(own);
         Ok(())
     }

@@ -5,10 +5,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use nokv_client::{Bytes, ClusterError};
-use nokv_proto::v1::{RedisProgram, RedisReports};
+use nokv_proto::v1::{RedisBatch, RedisCommand, RedisProgram, RedisReports};
 use nokv_proto::{Message, attached};
 use nokv_raftstore::group::coprocessor::{CoprocessorRows, Evaluator, Obstacle};
-use nokv_redis::internal::leader_runner;
+use nokv_redis::internal::{Parts, leader_runner};
 use nokv_redis::store::backend::Table;
 use nokv_redis::store::keyspace::Keyspace;
 use nokv_redis_executor::batch::Stop;
@@ -20,9 +20,6 @@ use crate::layout::key_of;
 use crate::packing;
 use crate::region::Region;
 use crate::units;
-
-/// The cache misses of fewer batches are not worth waking another thread.
-const PART_BATCHES_MIN: usize = 4;
 
 thread_local! {
     /// Kept between requests only because compiling scripts is expensive.
@@ -45,21 +42,40 @@ impl Evaluator for Commands {
         (close > open + 1).then_some(&key[..=close])
     }
 
-    /// Divides between clients, whose batches rarely depend on each other.
+    /// Gives each key and each member a program of its own. Of a script, only the declared keys are read.
     fn divide(&self, program: &Bytes, parts_max: usize) -> Option<Vec<Bytes>> {
         if program.len() > PROGRAM_BYTES_MAX {
             return None;
         }
         let markers: [&[u8]; 2] = [packing::MARKER, MARKER];
         let marker = markers.into_iter().find(|marker| program.starts_with(marker)).unwrap_or_default();
-        let RedisProgram { batches, code, attaches } = RedisProgram::decode(program.clone()).ok()?;
-        let len = batches.len().div_ceil(parts_max).max(PART_BATCHES_MIN);
-        let parts = batches.chunks(len).map(|chunk| {
-            let mut part = marker.to_vec();
-            RedisProgram { batches: chunk.to_vec(), code: code.clone(), attaches }.encode_raw(&mut part);
-            Bytes::from(part)
-        });
-        (batches.len() > len).then(|| parts.collect())
+        let RedisProgram { batches, attaches, .. } = RedisProgram::decode(program.clone()).ok()?;
+        let (mut programs, mut bytes) = (Vec::new(), 0);
+        for mut batch in batches {
+            let units = std::mem::take(&mut batch.commands);
+            let commands = units.iter().flat_map(|unit| match &unit.multi {
+                Some(multi) => multi.commands.iter().map(|command| &command.args).collect(),
+                None => vec![&unit.args],
+            });
+            for args in commands.filter(|args| !args.is_empty()) {
+                let mut parts = Parts::new(nokv_redis::commands::Table::shared());
+                parts.add(&args.iter().map(|arg| &arg[..]).collect::<Vec<_>>(), false);
+                for args in parts.all {
+                    // Each part repeats the header of its batch.
+                    if programs.len() == parts_max || bytes > 2 * PROGRAM_BYTES_MAX {
+                        return Some(programs);
+                    }
+                    let args = args.into_iter().map(Bytes::copy_from_slice).collect();
+                    let commands = vec![RedisCommand { args, ..RedisCommand::default() }];
+                    let (batches, mut part) =
+                        (vec![RedisBatch { commands, ..batch.clone() }], marker.to_vec());
+                    RedisProgram { batches, code: Vec::new(), attaches }.encode_raw(&mut part);
+                    bytes += part.len();
+                    programs.push(part.into());
+                }
+            }
+        }
+        Some(programs)
     }
 
     fn run(&self, program: &Bytes, start: u64, rows: CoprocessorRows) -> Option<(CoprocessorRows, Bytes)> {
@@ -134,14 +150,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn divide_keeps_all_batches_and_the_markers() {
-        let batches = (0..9).map(|db| nokv_proto::v1::RedisBatch { db, ..Default::default() }).collect();
-        let (program, mut bytes) = (RedisProgram { batches, ..Default::default() }, packing::MARKER.to_vec());
-        program.encode_raw(&mut bytes);
-        let parts = Commands.divide(&bytes.into(), 2).unwrap();
-        assert!(parts.len() == 2 && parts.iter().all(|part| part.starts_with(packing::MARKER)));
-        let found = parts.into_iter().flat_map(|part| RedisProgram::decode(part).unwrap().batches);
-        assert!(found.eq(program.batches));
+    fn divide_gives_each_key_and_member_a_program_with_the_marker_and_the_database() {
+        let command = |text: &'static str| RedisCommand {
+            args: text.split(' ').map(Bytes::from).collect(),
+            ..Default::default()
+        };
+        let batch = |commands: &[&'static str]| {
+            let commands = commands.iter().copied().map(command).collect();
+            RedisProgram {
+                batches: vec![RedisBatch { db: 3, commands, ..Default::default() }],
+                ..Default::default()
+            }
+        };
+        let encode = |commands: &[&'static str]| {
+            Bytes::from([packing::MARKER, &batch(commands).encode_to_vec()[..]].concat())
+        };
+        let program = encode(&["MGET a b", "HMGET h x y", "EVAL script 1 k", "GET beyond"]);
+        let expected = ["MGET a", "MGET b", "HMGET h x", "HMGET h y", "get k"].map(|part| encode(&[part]));
+        assert_eq!(Commands.divide(&program, 5).unwrap(), expected);
     }
 
     #[test]

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
 use super::client::Client;
+use super::loan::CacheLoan;
 use super::state::State;
 
 /// The soft limit is half of `maxmemory-clients`, within these bounds. Below the lower one, which no memory budget
@@ -21,7 +22,7 @@ use super::state::State;
 const SOFT_BYTES_MIN: usize = 8 << 20;
 const SOFT_BYTES_MAX: usize = 512 << 20;
 /// The pending output and the reply that a client may have without admission while clients exceed the soft limit.
-pub(super) const RATION_BYTES: usize = 32 << 10;
+pub const RATION_BYTES: usize = 32 << 10;
 /// A reply of unknown size reserves an eighth of the soft limit, and at most this.
 const REPLY_BYTES_MAX: usize = 8 << 20;
 /// A client that has not used its socket for this long has stalled.
@@ -54,9 +55,21 @@ pub(crate) struct Admission {
     places: BTreeMap<PlaceId, Place>,
     last: u64,
     reserved: usize,
+    pub(super) loan: Option<CacheLoan>,
 }
 
 impl Admission {
+    /// Takes back from the caches what clients need, now that their buffers hold `clients_bytes`.
+    #[inline]
+    pub(super) fn recall_loan(&mut self, clients_bytes: usize) {
+        self.loan.iter_mut().for_each(|loan| loan.recall(clients_bytes + self.reserved));
+    }
+
+    /// Lends the caches a little more, if clients leave it idle.
+    pub(super) fn renew_loan(&mut self, clients_bytes: usize) {
+        self.loan.iter_mut().for_each(|loan| loan.tick(clients_bytes + self.reserved));
+    }
+
     fn queue(&self, need: Need) -> impl Iterator<Item = (&PlaceId, &Place)> {
         self.places.range((need, 0)..=(need, u64::MAX))
     }
@@ -75,7 +88,8 @@ impl State {
     }
 
     /// Returns whether the client needs admission for a reply above [`RATION_BYTES`].
-    pub(super) fn is_rationed(&self, client: &Client) -> bool {
+    #[doc(hidden)]
+    pub fn is_rationed(&self, client: &Client) -> bool {
         !self.has_room_for(0)
             && !client.is_master
             && self.place_of(client).is_none_or(|at| at.waiting.is_some())
@@ -112,6 +126,7 @@ impl State {
             .insert(number, Place { client: client.id, reserved: 0, waiting, active: Instant::now() });
         if is_admitted {
             self.reserve(client, bytes);
+            self.admission.recall_loan(self.clients_bytes);
             self.wake_next();
         }
         is_admitted
@@ -130,6 +145,23 @@ impl State {
         bytes <= RATION_BYTES
             || self.place_of(client).is_some_and(|place| place.reserved >= bytes)
             || self.admit(client, (Need::Reply, bytes), &Rc::default())
+    }
+
+    /// For a client with units in flight: if memory is short, its replies must be sent before the next unit runs. Returns
+    /// the signal to wait for.
+    #[doc(hidden)]
+    pub fn drain(&mut self, client: &mut Client) -> Option<Rc<Notify>> {
+        let bytes = client.out.len() + client.sending;
+        if bytes <= RATION_BYTES
+            || client.close.is_some()
+            || (self.has_room_for(bytes) && !self.awaits_memory(client))
+        {
+            return None;
+        }
+        self.reserve(client, 0);
+        self.note_progress(client);
+        client.wake.notify_one();
+        Some(client.on_drained.insert(Rc::default()).clone())
     }
 
     /// Returns whether the client's last request for memory was denied.
@@ -163,7 +195,8 @@ impl State {
     }
 
     /// Removes a client from the queue.
-    pub(super) fn give_up_place(&mut self, client: &mut Client) {
+    #[doc(hidden)]
+    pub fn give_up_place(&mut self, client: &mut Client) {
         if let Some(place) = client.place.take().and_then(|number| self.admission.places.remove(&number)) {
             self.admission.reserved -= place.reserved;
             place.waiting.inspect(|(_, wake)| wake.notify_one());
@@ -175,7 +208,8 @@ impl State {
     pub(super) fn remove_stalled(&mut self, now: Instant) {
         let has_stalled = |place: &Place| {
             let client = self.clients.get(&place.client)?;
-            let limit = if client.borrow().in_flight { STALL_IN_FLIGHT } else { STALL };
+            let is_running = client.borrow().in_flight && client.borrow().on_drained.is_none();
+            let limit = if is_running { STALL_IN_FLIGHT } else { STALL };
             (place.waiting.is_none() && now.duration_since(place.active) > limit).then(|| client.clone())
         };
         for client in self.admission.places.values().filter_map(has_stalled).collect::<Vec<_>>() {

@@ -242,6 +242,8 @@ pub struct Client {
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
     /// Its place in a queue for memory.
     pub(super) place: Option<super::admission::PlaceId>,
+    /// Wakes the task of its units, which waits until the output is sent.
+    pub(super) on_drained: Option<Rc<Notify>>,
     /// The blocks that its next requests have missed.
     pub(super) fetch: Fetch,
 }
@@ -304,6 +306,7 @@ impl Client {
             deadline_ms: None,
             unshared: 0,
             place: None,
+            on_drained: None,
             fetch: Fetch::default(),
             peer_answers: BTreeMap::new(),
         }
@@ -510,7 +513,13 @@ impl Client {
             self.close = Some(close);
         }
         self.stop_waiting();
+        self.note_drained();
         self.wake.notify_one();
+    }
+
+    /// Lets units continue that have waited for the output to be sent.
+    pub(super) fn note_drained(&mut self) {
+        self.on_drained.take().inspect(|task| task.notify_one());
     }
 
     /// Removes the client from the wait queues and returns its blocked command.

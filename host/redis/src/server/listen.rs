@@ -16,6 +16,7 @@ use super::client::{Client, ClientRef, Close};
 use super::connection::{self, Shared};
 use super::exec::{Clock, Server, now_ms};
 use super::listeners::{self, Host, Listening};
+use super::loan::CacheLoan;
 use super::socket::Socket;
 use super::state::State;
 use super::syncer::Syncer;
@@ -61,6 +62,7 @@ pub struct Bound {
     tls: Option<Tls>,
     config: Config,
     request_bytes: usize,
+    loan: Option<CacheLoan>,
     /// File descriptors that the rest of the process needs.
     descriptors_kept: usize,
     host: Option<String>,
@@ -166,6 +168,7 @@ impl Bound {
             tls,
             config,
             request_bytes: crate::budget::REQUEST_BYTES,
+            loan: None,
             descriptors_kept: 0,
             host: None,
         })
@@ -175,6 +178,12 @@ impl Bound {
     #[doc(hidden)]
     pub fn limit_requests(&mut self, bytes: usize) {
         self.request_bytes = self.request_bytes.min(bytes);
+    }
+
+    /// Lets `caches` use the part of `maxmemory-clients` that clients leave idle.
+    #[doc(hidden)]
+    pub fn lend_to(&mut self, caches: Arc<nokv_core::table::TableShared>) {
+        self.loan = Some(CacheLoan::new(caches, self.config.clients_limit()));
     }
 
     /// Reserves `count` file descriptors for the rest of the process. Clients get fewer if the limit cannot be raised.
@@ -255,6 +264,7 @@ impl Bound {
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         state.client_memory.request_bytes_min = self.request_bytes;
+        state.admission.loan = self.loan;
         state.loading = to_load.is_some().then(Arc::default);
         state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);

@@ -14,7 +14,7 @@
 //! ```
 
 pub(crate) mod access;
-mod admission;
+pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod blocked;
 pub mod busy;
@@ -38,6 +38,7 @@ pub mod jobs;
 mod limits;
 pub mod listen;
 pub mod listeners;
+mod loan;
 mod metrics;
 pub mod monitor;
 pub mod oom;

@@ -352,6 +352,7 @@ impl State {
         let bytes = if client.close == Some(Close::Now) { 0 } else { client.bytes() };
         self.clients_bytes = (self.clients_bytes + bytes).saturating_sub(client.counted);
         client.counted = bytes;
+        self.admission.recall_loan(self.clients_bytes);
     }
 
     /// Disconnects the largest clients until the total is within `maxmemory-clients`.
@@ -408,6 +409,7 @@ impl State {
         }
         self.shed_clients();
         self.remove_stalled(Instant::now());
+        self.admission.renew_loan(self.clients_bytes);
         if self.pause.is_some_and(|pause| pause.until <= Instant::now()) {
             self.end_pause();
         }

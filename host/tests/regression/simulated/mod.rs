@@ -117,11 +117,13 @@ fn simulate_all(seeds: impl Iterator<Item = u64> + Send, operations: u64) -> Sta
 fn a_simulation_passes_and_its_seed_repeats_it() {
     use Part::{Delay, Doubling, Kill, LeaderMoves, LostCalls, Merges, Partition, PowerCut};
     let parts = vec![Merges, LeaderMoves, Kill, PowerCut, Partition, Doubling, Delay, LostCalls];
-    let plan = Plan { seed: 1, operations: 300, parts };
-    let run = || workload::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"));
-    let report = run();
+    let run = |seed| {
+        let plan = Plan { seed, operations: 300, parts: parts.clone() };
+        workload::run(&plan, &KINDS).unwrap_or_else(|failure| panic!("{failure}"))
+    };
+    let (report, other) = (run(1), run(2));
     println!("{}", report.tally);
-    assert_eq!(report, run());
+    assert_eq!(report, run(1));
     for what in [
         "Redis: commands at leaders",
         "Redis: other commands",
@@ -139,7 +141,7 @@ fn a_simulation_passes_and_its_seed_repeats_it() {
         "backups: incremental",
         "fault: gateways that died",
     ] {
-        assert!(report.tally.get(what) > 0, "{what}");
+        assert!(report.tally.get(what) + other.tally.get(what) > 0, "{what}");
     }
     for kind in KINDS {
         assert!(report.tally.get(&format!("Redis operations: {kind:?}")) > 0, "{kind:?}");

@@ -36,6 +36,8 @@ workloads! {
     reclaim "reclaim",
     collection "collection",
     collection_on_a_plain_hostile_disk "collection-hostile",
+    compressed_writes_survive_each_crash "writes-compressed",
+    collected_compressed_values_survive_each_crash "collection-compressed",
     numbers "numbers",
     families "families",
     log "log",

@@ -37,7 +37,7 @@ fn text(content: &Content) -> String {
 }
 
 /// Zeros at the end of log segments are not stored: preallocated space.
-fn trimmed(path: &str, mut bytes: Vec<u8>) -> Vec<u8> {
+pub fn trimmed(path: &str, mut bytes: Vec<u8>) -> Vec<u8> {
     if path.ends_with(".wal") {
         let used = bytes.iter().rposition(|b| *b != 0).map_or(0, |at| at + 1);
         bytes.truncate(used.next_multiple_of(4096).min(bytes.len()));
@@ -68,7 +68,7 @@ fn write_golden(name: &str, clean: bool) {
     fs::write(golden(&format!("{name}.txt")), text(&content)).unwrap();
 }
 
-fn copy(from: &Path, to: &Path) {
+pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();

@@ -1,6 +1,7 @@
 //! Suites of the engine and the handle. One program: the engine is compiled once for all of them.
 #![allow(missing_docs)]
 
+mod cache_loan;
 mod cache_warming;
 mod call_order;
 mod changes;
@@ -57,6 +58,7 @@ mod transactions;
 mod typed_crash;
 mod typed_golden;
 mod typed_records;
+mod value_compression;
 mod value_log_gc;
 mod value_log_shrink;
 mod value_reuse;

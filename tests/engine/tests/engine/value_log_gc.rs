@@ -30,6 +30,7 @@ fn options() -> Options {
         value_log_gc_interval: Duration::ZERO,
         value_log_gc_parallelism: 2,
         num_compactors: 1,
+        compression: nokv_db::Compression::None,
         ..Options::new("db")
     }
 }

@@ -95,7 +95,7 @@ fn shared_records_survive_gc_snapshots_and_power_cuts() {
 fn recovery_keeps_the_writes_after_a_reused_value_that_is_damaged() {
     let fs = MemFs::new();
     let db = open_db(fs.clone(), options()).unwrap();
-    db.set(&[0], &[7; 5000]).and_then(|()| db.flush()).unwrap();
+    db.set(&[0], &nokv_testkit::Rng::new(1).bytes(5000)).and_then(|()| db.flush()).unwrap();
     let first_in = |dir: &str| format!("{dir}/{}", fs.list(dir).unwrap()[0].name);
     fs.open(&first_in(&first_in("db/vlog")), OpenMode::ReadWrite).unwrap().write_at(&[8], 2500).unwrap();
     set_expiry(&db, 0, FUTURE_MS, || {});

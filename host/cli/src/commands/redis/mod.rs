@@ -287,17 +287,17 @@ fn listen_hint(error: &std::io::Error) -> &'static str {
 }
 
 impl<B: Backend> Session<'_, B> {
-    /// Sizes the database and the client buffers by the memory budget. Returns the limit for one request.
-    fn divide_memory(&mut self, config: &mut Config, budget: Budget) -> Result<usize> {
+    /// Divides the memory budget, and sizes the database by its share.
+    fn divide_memory(&mut self, config: &Config, budget: Budget) -> Result<memory::Shares> {
         let parts = Parts::default().redis(config);
         if self.is_gateway {
-            return Ok(parts.divide(budget)?.size_redis(config));
+            return parts.divide(budget);
         }
         let explicit = self.explicit_options();
         let options = self.config.get_or_insert_default();
         let shares = parts.database(options, explicit).divide(budget)?;
         shares.size_engine(options);
-        Ok(shares.size_redis(config))
+        Ok(shares)
     }
 
     pub(crate) fn redis(&mut self, dir: &Path, args: &RedisArgs) -> Result<()> {
@@ -317,7 +317,8 @@ impl<B: Backend> Session<'_, B> {
         }
         let wanted = config.port;
         args.service.start_log_of(&mut config)?;
-        let request_bytes = self.divide_memory(&mut config, Budget::new(args.budget.memory))?;
+        let shares = self.divide_memory(&config, Budget::new(args.budget.memory))?;
+        let request_bytes = shares.size_redis(&mut config);
         let pid_file = config.pid_file.clone();
         let has_log_file = config.log_file.is_some();
         // Bind first, so that a server that cannot start does not create a database.
@@ -335,6 +336,9 @@ impl<B: Backend> Session<'_, B> {
         }
         let store = self.open_records(dir, Access::Serve)?;
         let metrics = self.serve(&store, &args.service)?;
+        if let Some(caches) = store.caches().filter(|_| shares.lends) {
+            bound.lend_to(caches);
+        }
         let (backend, connector) = store.redis_with_connector()?;
         // A storage error is ignored here: it also stops the server below.
         if let Ok(Some(warning)) = bound.warning(&*backend) {

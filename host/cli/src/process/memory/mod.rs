@@ -6,6 +6,7 @@
 //!    each, because caches always fill up and buffers rarely do.
 //! 2. What is left after all defaults goes to the engine's caches.
 //! 3. A part that the user has sized keeps that size, and the others share the rest.
+//! 4. Idle client buffers of a Redis server are lent to the caches, unless the user has sized one of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -119,6 +120,9 @@ pub(crate) struct Parts {
 pub(crate) struct Shares {
     parts: Parts,
     bytes: BTreeMap<Part, u64>,
+    /// Whether the caches may borrow from the Redis clients.
+    #[cfg_attr(not(feature = "redis"), allow(dead_code, reason = "there is no lender"))]
+    pub(crate) lends: bool,
 }
 
 fn sum(sizes: impl Iterator<Item = u64>) -> u64 {
@@ -243,7 +247,14 @@ impl Parts {
             "divided the memory budget"
         );
         heap::keep_within(total);
-        Ok(Shares { parts: self, bytes })
+        let is_fixed = |part| self.ranges.get(&part).is_none_or(|range| range.min == range.default);
+        #[cfg(feature = "redis")]
+        let lender = Some(Part::RedisClients);
+        #[cfg(not(feature = "redis"))]
+        let lender = None;
+        let lends = !matches!(budget, Budget::Machine(_))
+            && ![Part::BlockCache, Part::BloomCache].into_iter().chain(lender).any(is_fixed);
+        Ok(Shares { parts: self, bytes, lends })
     }
 }
 

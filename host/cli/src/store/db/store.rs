@@ -266,6 +266,10 @@ impl Store for FileStore {
         nokv_redis::store::embedded::on_files(self.db.clone()).map_err(|error| self.fail(&error))
     }
 
+    fn caches(&self) -> Option<std::sync::Arc<nokv_db::core::table::TableShared>> {
+        Some(self.db.engine().caches().clone())
+    }
+
     fn manifest(&self) -> Result<Json> {
         let state = self.db.manifest();
         let families: Vec<Json> = state

@@ -73,7 +73,7 @@ pub trait Evaluator: std::fmt::Debug + Send + Sync {
     }
 
     /// Divides `program` into at most the given number of programs that together read about the same rows.
-    /// They run in parallel to fill the caches, and their results are discarded. Returns `None` if it cannot be divided.
+    /// Their disk reads overlap to fill the caches, and their results are discarded. Returns `None` if it cannot be divided.
     #[doc(hidden)]
     fn divide(&self, _program: &Bytes, _parts_max: usize) -> Option<Vec<Bytes>> {
         None
@@ -138,7 +138,7 @@ impl<R: Rows<Error = nokv_db::Error>> Rows for Admitted<'_, R> {
 /// It builds no range index, because it lacks the leader's progress. [`ColdRanges`] covers those rows.
 pub(super) fn rehearse(
     evaluator: &dyn Evaluator,
-    run: &Run,
+    (program, start): (&Bytes, u64),
     data: &Arc<dyn Applied>,
     state: &PeerState,
     time: (u64, i64),
@@ -153,7 +153,7 @@ pub(super) fn rehearse(
         Room::Enough,
     )
     .without_index_builds();
-    let Some((rows, _)) = evaluator.run(&run.program, run.start, rows) else { return Ok(()) };
+    let Some((rows, _)) = evaluator.run(program, start, rows) else { return Ok(()) };
     rows.finish().0.unread.iter().try_for_each(|key| data.newest(key).map(drop))
 }
 

@@ -34,6 +34,17 @@ impl Task {
         match result {
             Ok(report) => {
                 let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
+                let (state, bytes) = (&mut server.state, report.replies.iter().map(Vec::len).sum());
+                // A read can be repeated once there is memory for its reply. A write that the large replies of others have
+                // crowded out probably has one too, and asks before it runs.
+                let is_admitted = if is_stuck && state.is_rationed(&client.borrow()) {
+                    state.admit_reply(&mut client.borrow_mut(), &Default::default())
+                } else {
+                    units[0].writes() || state.admit_built_reply(&mut client.borrow_mut(), bytes)
+                };
+                if !is_admitted {
+                    return Next::Any;
+                }
                 if !report.replies.is_empty() || matches!(report.stop, Stop::Blocks(_)) {
                     client.borrow_mut().deadline_ms = None;
                 }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
 use nokv_redis::fail::Fail;
-use nokv_redis::internal::{Job, Pending, Response, Ticket};
+use nokv_redis::internal::{Job, Pending, RATION_BYTES, Response, Ticket};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 
 use super::Task;
 use super::route::OWNER_WAIT_MS;
-use super::transaction::{SHARED_WAIT_MS, TRIAL_SLICES, calls_function, is_unavailable};
+use super::transaction::{SHARED_WAIT_MS, TRIAL_SLICES, calls_function, is_unavailable, reply_bytes};
 use super::waiters::{Gathered, Member, STALL_MS, Waiter};
 use crate::services::{Lease, Transaction};
 
@@ -33,6 +33,8 @@ pub(super) const SLOTS: usize = 2;
 const SLOT_MS: u64 = 20;
 /// A member is left out if the changes exceed this size with it.
 const CHANGED_BYTES_MAX: usize = 8 << 20;
+/// Once the replies exceed this size, members with large ones are left out. Alone, they wait for memory.
+const REPLY_BYTES_MAX: usize = 1 << 20;
 
 /// Hands a member back to its task, unless the server has stopped.
 fn release((member, sender): Waiter) {
@@ -58,6 +60,7 @@ fn execute(
             }
             keys.begin(0);
             unfit.clear();
+            let mut replied = 0;
             for (at, (job, responses)) in jobs.iter_mut().zip(&mut all).enumerate() {
                 let Some(responses) = responses else { continue };
                 let progress =
@@ -65,12 +68,15 @@ fn execute(
                 let (before, ranges) = (progress(keys), keys.txn().changes().ranges().len());
                 let result = job.execute(keys, Some(TRIAL_SLICES));
                 let is_clean = progress(keys) == before && keys.budget().check().is_ok();
+                let bytes = result.as_deref().map_or(0, reply_bytes);
+                replied += bytes;
                 match result {
                     // The commit would scan the range, which may be a collection of any size.
                     _ if is_mixed && keys.txn().changes().ranges().len() > ranges => unfit.push(at),
                     _ if keys.txn().changes().bytes() > CHANGED_BYTES_MAX || keys.effects().is_flushed => {
                         return unfit.push(at);
                     }
+                    _ if bytes > RATION_BYTES && replied > REPLY_BYTES_MAX => unfit.push(at),
                     Ok(own) if !own.iter().any(is_unavailable) => *responses = own,
                     Err(fail) if fail.is_of_command() && is_clean && job.units.len() == 1 => {
                         job.execution.session.selected = None;

@@ -13,6 +13,7 @@
 //! [transaction]: super::transaction
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::time::Duration;
 
 use nokv_redis::commands::info::{shows_keyspace, shows_memory};
@@ -23,6 +24,7 @@ use nokv_redis::scripts::run::Source;
 use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
+use tokio::sync::Notify;
 
 use super::peers::{PEER_WAIT_MS, concerns_peers};
 use super::waiters::may_join;
@@ -123,9 +125,9 @@ impl Task {
             if units[0].needs_server && nokv_redis::replication::is_replicaof(units[0].entry.command) {
                 Box::pin(self.prepare_replicaof(&units[0])).await;
             }
-            if self.server().state.awaits_memory(&client.borrow()) {
-                Box::pin(self.until_admitted_for_reply(client)).await;
-                next = Next::Transaction;
+            let drained = self.server().state.drain(&mut client.borrow_mut());
+            if drained.is_some() || self.server().state.awaits_memory(&client.borrow()) {
+                Box::pin(self.wait_for_memory(client, drained)).await;
             }
             let now_ms = self.router.now_ms();
             let deadline_ms =
@@ -177,7 +179,8 @@ impl Task {
                     self.forward(client, (&mut units, count), region, deadline_ms).await
                 }
                 Route::Transaction { .. } => {
-                    Box::pin(self.transact(client, (&mut units, count), deadline_ms)).await?
+                    let next = Box::pin(self.transact(client, (&mut units, count), deadline_ms)).await?;
+                    if self.server().state.awaits_memory(&client.borrow()) { Next::Transaction } else { next }
                 }
             };
             let mut own = client.borrow_mut();
@@ -188,10 +191,17 @@ impl Task {
         Some(())
     }
 
-    /// Waits for the memory of a large reply. The wait does not count towards the client's deadline.
-    async fn until_admitted_for_reply(&self, client: &ClientRef) {
-        let wake = std::rc::Rc::<tokio::sync::Notify>::default();
-        while client.borrow().close.is_none()
+    /// Waits until the client's replies are `drained`, and for the memory of a large reply that it was denied. The wait does
+    /// not count towards its deadline.
+    async fn wait_for_memory(&self, client: &ClientRef, drained: Option<Rc<Notify>>) {
+        let was_denied = self.server().state.awaits_memory(&client.borrow());
+        if let Some(drained) = drained {
+            drained.notified().await;
+            self.server().state.give_up_place(&mut client.borrow_mut());
+        }
+        let wake = Rc::<Notify>::default();
+        while was_denied
+            && client.borrow().close.is_none()
             && !self.server().state.admit_reply(&mut client.borrow_mut(), &wake)
         {
             wake.notified().await;

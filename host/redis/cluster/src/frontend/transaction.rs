@@ -20,7 +20,8 @@ use nokv_redis::commands::Flags;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::Job;
 use nokv_redis::internal::{
-    CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, execute_all, would_block,
+    CONTENDED, Pending, RATION_BYTES, Ran, Response, borrowed, commit_failure, declared_keys, execute_all,
+    would_block,
 };
 use nokv_redis::server::busy::Busy;
 use nokv_redis::server::client::ClientRef;
@@ -252,25 +253,26 @@ impl Task {
         let transaction = transaction.clone();
         let work = move || {
             let mut ran = run_on_worker(&*transaction, job, fork);
-            let only_reads = ran.keys.txn().changes().is_empty();
-            let committed = commit(&mut ran);
-            (Ended { ran, committed, rewatched: Rewatched::new() }, only_reads)
+            let bytes = ran.responses.as_deref().map_or(0, reply_bytes);
+            // A large reply needs admission first, because a committed unit cannot run again.
+            let committed = if bytes > RATION_BYTES { Err(CommitError::Conflict) } else { commit(&mut ran) };
+            (Ended { ran, committed, rewatched: Rewatched::new() }, bytes)
         };
-        let (mut ended, only_reads) = worker.run(work).await?;
+        let (mut ended, bytes) = worker.run(work).await?;
         if would_block(&ended.ran.responses) {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),
                 units => client.borrow_mut().unshared = units.len(),
             }
             ended.committed = Err(CommitError::Conflict);
-        } else if only_reads && ended.committed.is_ok() {
-            let sizes = ended.ran.responses.iter().flatten().map(|response| match response {
-                Response::Encoded(bytes) => bytes.len(),
-                _ => 0,
-            });
-            if !self.server().state.admit_built_reply(&mut client.borrow_mut(), sizes.sum()) {
-                ended.committed = Err(CommitError::Conflict);
-            }
+        } else if bytes > RATION_BYTES
+            && self.server().state.admit_built_reply(&mut client.borrow_mut(), bytes)
+        {
+            let work = move || {
+                ended.committed = commit(&mut ended.ran);
+                ended
+            };
+            return self.scheduler.worker(false).await?.run(work).await;
         }
         Some(ended)
     }
@@ -421,6 +423,14 @@ fn commit(ran: &mut Ran) -> Result<u64, CommitError> {
         Err(Fail::Store(Error::Conflict)) => Err(CommitError::Conflict),
         Err(_) => Ok(0),
     }
+}
+
+/// The size of the replies that a worker has built.
+pub(super) fn reply_bytes(responses: &[Response]) -> usize {
+    responses
+        .iter()
+        .map(|response| if let Response::Encoded(bytes) = response { bytes.len() } else { 0 })
+        .sum()
 }
 
 pub(super) const fn is_unavailable(response: &Response) -> bool {

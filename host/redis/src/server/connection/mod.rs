@@ -424,6 +424,7 @@ impl<'s> Link<'s> {
                 }
                 // Keep the empty buffer for the next reply.
                 if client.out.is_empty() {
+                    client.note_drained();
                     return true;
                 }
                 client.sending = client.out.len();

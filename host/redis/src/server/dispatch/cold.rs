@@ -12,78 +12,20 @@ use std::rc::Rc;
 
 use nokv_core::read::fetch::Fetch;
 use nokv_redis_data::unit::Multi;
-use nokv_redis_executor::prefetch::members_of;
 
+use super::parts::{COMMANDS_MAX, Parts};
 use super::{Flight, Scheduler};
-use crate::commands::{Entry, Flags, Keys, Table};
+use crate::commands::Entry;
 use crate::executor::{Request, borrowed};
-use crate::resp::request::{Limits, Parser};
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
 
-/// The most commands of one rehearsal. They also share the budget of one tentative attempt.
-const COMMANDS_MAX: usize = 128;
-/// The most bytes of later requests that a rehearsal parses.
-const AHEAD_BYTES_MAX: usize = 256 << 10;
 /// The bounds of the loaded blocks that a client keeps for its retries.
 const KEPT_BYTES_MIN: usize = 32 << 10;
 const KEPT_BYTES_MAX: usize = 2 << 20;
 
 /// The clients whose blocks the next load reads.
 pub(super) type Loads = RefCell<Vec<(ClientRef, Flight)>>;
-
-/// Commands that each read one key or one member, so that no miss hides another.
-struct Parts<'a> {
-    table: &'static Table,
-    all: Vec<Vec<&'a [u8]>>,
-}
-
-impl<'a> Parts<'a> {
-    fn is_full(&self) -> bool {
-        self.all.len() >= COMMANDS_MAX
-    }
-
-    /// Adds the parts of a command. If `has_run`, leaves out a part that equals the command.
-    fn add(&mut self, args: &[&'a [u8]], has_run: bool) {
-        let Ok(entry) = self.table.resolve(args) else { return };
-        let (command, room) = (entry.command, COMMANDS_MAX - self.all.len());
-        let split = match (command.keys, members_of(command.name)) {
-            (_, Some((_, step))) => Some((2, step)),
-            (Keys::Range { last: ..0, step, .. }, _) => Some((1, step.max(1) as usize)),
-            _ => None,
-        };
-        let reads_one_key = command.flags.has(Flags::READ)
-            && matches!(command.keys, Keys::Range { last: 1, .. })
-            && self.table.data(entry).is_some();
-        if !entry.is_plain && !reads_one_key {
-            let read: &[u8] = if command.runs_script() { b"get" } else { b"exists" };
-            let positions = command.keys.positions(args).unwrap_or_default();
-            let keys = positions.iter().filter_map(|at| args.get(*at));
-            self.all.extend(keys.take(room).map(|key| vec![read, *key]));
-        } else if let Some((shared, step)) = split.filter(|(shared, step)| args.len() > shared + step) {
-            let (shared, rest) = args.split_at(shared);
-            self.all.extend(rest.chunks_exact(step).take(room).map(|own| [shared, own].concat()));
-        } else if !has_run && room > 0 {
-            self.all.push(args.to_vec());
-        }
-    }
-
-    /// Adds the parts of the complete requests in `bytes`.
-    fn add_requests(&mut self, bytes: &'a [u8]) {
-        let (mut bytes, mut parser) = (&bytes[..bytes.len().min(AHEAD_BYTES_MAX)], Parser::default());
-        for _ in 0..COMMANDS_MAX {
-            // The words of an inline request are not slices of `bytes`.
-            if self.is_full() || bytes.first() != Some(&b'*') {
-                return;
-            }
-            let Ok(Some(request)) = parser.parse(bytes, &Limits::USUAL) else { return };
-            let args: Vec<&[u8]> = parser.places().iter().map(|place| &bytes[place.clone()]).collect();
-            self.add(&args, false);
-            bytes = &bytes[request.len..];
-            parser.clear();
-        }
-    }
-}
 
 impl Server {
     /// Finds the other misses of a request that did not finish inline, and those of the requests in `later`.
@@ -94,7 +36,7 @@ impl Server {
         later: &[u8],
     ) {
         let Some(user) = client.borrow().user.clone().filter(|_| !self.is_busy()) else { return };
-        let mut parts = Parts { table: self.state.table, all: Vec::new() };
+        let mut parts = Parts::new(self.state.table);
         match multi {
             None => parts.add(args, true),
             Some(multi) => {
@@ -112,7 +54,7 @@ impl Server {
             server.keys.set_budget(server.state.budget(client, true));
             for args in &parts.all {
                 let is_allowed = |entry: &&Entry| user.check(entry, args).is_ok();
-                let Some(entry) = parts.table.resolve(args).ok().filter(is_allowed) else { continue };
+                let Some(entry) = server.state.table.resolve(args).ok().filter(is_allowed) else { continue };
                 // The request reports any error when it runs.
                 drop(server.state.execute(&mut server.keys, client, &mut execution, true, |executor| {
                     executor.execute(Request::command(entry, args))

@@ -1,6 +1,6 @@
 //! Runs `table.txt` against a store, and compares the violations with the exceptions in the manual.
 //!
-//! The tests of the simulated cluster include this file too. A case that exceeds its bound is repeated, because a
+//! The tests of the simulated cluster and of disk waits include this file too. A case that exceeds its bound is repeated, because a
 //! conversion, the build of a rank index and background work happen only now and then.
 
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ pub trait Target {
 /// One measured command.
 pub struct Case {
     pub objects: &'static str,
-    is_linear: [bool; 2],
+    pub is_linear: [bool; 2],
     pub preparation: &'static str,
     pub command: String,
 }
@@ -86,14 +86,25 @@ fn exceptions(target: &str) -> Vec<(&'static str, &'static str)> {
 }
 
 /// A store with one object.
-struct Fixture<T> {
-    target: T,
-    size: u64,
-    unique: u64,
+pub struct Fixture<T> {
+    pub target: T,
+    pub size: u64,
+    pub unique: u64,
+}
+
+/// Letters that LZ4 cannot shorten, so that the stored bytes grow with `len`.
+fn incompressible(len: u64) -> String {
+    let mut state = len;
+    let letter = |_| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        char::from(b'a' + ((state >> 33) % 26) as u8)
+    };
+    (0..len).map(letter).collect()
 }
 
 impl<T: Target> Fixture<T> {
-    fn run(&mut self, steps: &str) {
+    /// Runs steps in the notation of the table.
+    pub fn run(&mut self, steps: &str) {
         let steps = steps.replace('@', &(self.size / 2).to_string()).replace('^', &self.unique.to_string());
         for step in steps.replace('~', &"x".repeat(40)).split_terminator("; ") {
             if step == "flush" {
@@ -101,8 +112,10 @@ impl<T: Target> Fixture<T> {
             } else if let Some((start, each)) = step.split_once(" ...") {
                 let all: Vec<String> = (1..=self.size).map(|n| each.replace('#', &n.to_string())).collect();
                 all.chunks(500).for_each(|some| self.target.run(&format!("{start}{}", some.concat())));
+            } else if step.contains('%') {
+                self.target.run(&step.replace('%', &incompressible(self.size)));
             } else {
-                self.target.run(&step.replace('%', &"v".repeat(self.size as usize)));
+                self.target.run(step);
             }
         }
     }

@@ -36,6 +36,7 @@ fn values() -> Options {
         value_log_bucket_count: 4,
         value_log_hot_bucket_count: 0,
         compaction_value_weight: 0.0,
+        compression: nokv_db::Compression::None,
         ..small()
     }
 }

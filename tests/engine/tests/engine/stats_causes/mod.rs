@@ -40,6 +40,7 @@ fn quiet() -> Options {
         value_log_hot_bucket_count: 0,
         value_log_gc_interval: Duration::ZERO,
         wal_auto_gc_interval: Duration::ZERO,
+        compression: nokv_db::Compression::None,
         ..Options::new("db")
     }
 }

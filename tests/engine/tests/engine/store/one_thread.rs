@@ -208,6 +208,7 @@ fn what_is_due_at_intervals_is_due_by_the_clock_that_was_given() {
         clock: Some(clock.clone()),
         wal_auto_gc_interval: Duration::from_secs(15),
         value_log_gc_interval: Duration::from_secs(30),
+        compression: nokv_db::Compression::None,
         ..options()
     };
     let db = open(&MemFs::new(), options);

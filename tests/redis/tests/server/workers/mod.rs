@@ -8,6 +8,7 @@ mod backpressure;
 mod bursts;
 mod cold;
 mod differential;
+mod disk_waits;
 mod harness;
 mod scripts;
 

@@ -150,7 +150,12 @@ impl Drive {
     /// A value of `len` bytes that no other write has.
     pub fn value(&mut self, len: usize) -> Arc<[u8]> {
         self.counter += 1;
-        Rng::new(self.counter).bytes(len).into()
+        let mut value = Rng::new(self.counter).bytes(len);
+        // Every other value shrinks if it is compressed.
+        if self.counter.is_multiple_of(2) {
+            value[len - len / 4..].fill(0);
+        }
+        value.into()
     }
 
     /// A put of a new value.

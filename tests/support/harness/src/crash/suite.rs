@@ -35,6 +35,13 @@ fn hostile_with_maps(name: &'static str, f: fn(Drive)) -> Workload {
     Workload { capabilities: HOSTILE_WITH_MAPS, ..hostile(name, f) }
 }
 
+/// With compressed values, and a block cache of a few blocks.
+fn compressed(mut workload: Workload) -> Workload {
+    workload.options.table.compression = nokv_db::Compression::Lz4;
+    workload.options.block_cache_bytes = 4 << 10;
+    workload
+}
+
 /// The workloads with their disks.
 pub fn all() -> Vec<Workload> {
     vec![
@@ -46,6 +53,8 @@ pub fn all() -> Vec<Workload> {
         usual("reclaim", workloads::reclaim),
         usual("collection", workloads::collection),
         hostile("collection-hostile", workloads::collection),
+        compressed(usual("writes-compressed", workloads::writes)),
+        compressed(hostile("collection-compressed", workloads::collection)),
         usual("numbers", workloads::numbers),
         usual("families", workloads::families),
         Workload {

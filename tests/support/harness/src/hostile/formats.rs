@@ -101,13 +101,19 @@ pub fn value_log(bytes: &[u8]) {
             let location =
                 RecordLocation { bucket: header.bucket, segment: header.segment, offset: at as u64 };
             let claimed = rest.first_chunk().map(Record::claimed_len);
-            let Ok(record) = Record::decode(rest, location) else { return };
+            let Ok((record, is_compressed)) = Record::decode_stored(rest, location) else { return };
+            if let Ok(mut decoder) = nokv_db::core::formats::compressed_value::Decoder::new(record.value) {
+                while let Ok(Some((frame, raw_len))) = decoder.next_frame() {
+                    assert!(frame.len() <= raw_len && raw_len < decoder.value_len);
+                }
+            }
             let mut again = Vec::new();
-            record.encode(location, &mut again);
+            record.encode_stored_head(is_compressed, location, &mut again);
+            again.extend_from_slice(record.value);
             assert_eq!(again, rest[..again.len()], "the one encoding of a record");
             assert_eq!(claimed, Some(Ok(again.len() as u64)));
             let elsewhere = RecordLocation { offset: location.offset ^ 1, ..location };
-            assert!(Record::decode(rest, elsewhere).is_err(), "a record in a wrong place");
+            assert!(Record::decode_stored(rest, elsewhere).is_err(), "a record in a wrong place");
             at += again.len();
         }
     });

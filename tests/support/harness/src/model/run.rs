@@ -289,7 +289,7 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
                 let ptr = ValuePtr::decode(&entry.value).expect("a pointer");
                 let key = nokv_db::split_internal_key(&entry.key).expect("an internal key");
                 *want.entry((ptr.bucket, ptr.segment)).or_default() +=
-                    record_len(key.user_key.len(), ptr.value_len);
+                    record_len(key.user_key.len(), ptr.stored_len());
             }
         }
         let mut live = self.db().engine().value_log_live();

@@ -153,6 +153,8 @@ pub(crate) struct Gateway {
     host: Option<String>,
     /// The memory limit of one request.
     request_bytes: usize,
+    /// Whether the node's caches may borrow its idle buffers.
+    lends: bool,
     /// The file descriptors that its clients must leave to the node.
     descriptors_kept: usize,
     /// The sockets, until the first start.
@@ -188,6 +190,7 @@ impl Gateway {
             config,
             host,
             request_bytes,
+            lends: shares.lends,
             descriptors_kept,
             bound: Some(bound),
             running: None,
@@ -232,6 +235,9 @@ impl Gateway {
     fn start(&mut self, node: &Node) -> std::io::Result<Running> {
         let mut bound = self.bound.take().map_or_else(|| Bound::bind(self.config.clone()), Ok)?;
         bound.limit_requests(self.request_bytes);
+        if self.lends {
+            bound.lend_to(node.db().engine().caches().clone());
+        }
         bound.set_host(self.host.clone());
         bound.keep_descriptors(self.descriptors_kept);
         let ((stop, stopped), backend) = (oneshot::channel(), Backend::default());

@@ -1,0 +1,125 @@
+//! Reads values by their pointers.
+
+use alloc::vec::Vec;
+
+use nokv_formats::compressed_value::HEAD_BYTES;
+use nokv_formats::vlog::{RECORD_HEADER_BYTES, Record, SEGMENT_HEADER_BYTES, record_len};
+use nokv_formats::{KeyRef, ValuePtr, Version};
+
+use super::log::{Source, ValueLog};
+use super::value::{StoredValue, decode_value, verify};
+use crate::error::{Error, IoContext, Result};
+use crate::read::budget::{ReadTier, read_from_memory};
+use crate::vfs::{Vfs, VfsFile};
+
+impl<V: Vfs> ValueLog<V> {
+    /// Reads the value at `ptr` and checks that it belongs to `key` at `version`.
+    ///
+    /// # Errors
+    /// `Corrupt` if the record is missing, corrupt or belongs to another entry; `Io`.
+    pub fn read(&self, ptr: &ValuePtr, key: KeyRef<'_>, version: Version) -> Result<Vec<u8>> {
+        let mut buf = Vec::new();
+        let value_at = self.read_into(ptr, key, version, &mut buf)?;
+        buf.drain(..value_at);
+        Ok(buf)
+    }
+
+    /// [`ValueLog::read`] without a copy: fills `buf`, and gives where the value starts in it. The
+    /// value reaches to the end of `buf`.
+    ///
+    /// # Errors
+    /// As [`ValueLog::read`].
+    pub fn read_into(
+        &self,
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        version: Version,
+        buf: &mut Vec<u8>,
+    ) -> Result<usize> {
+        self.read_from(ptr, key, version, buf, ReadTier::Disk)
+    }
+
+    /// As [`ValueLog::read_into`], reading only from `tier`.
+    pub(crate) fn read_from(
+        &self,
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        version: Version,
+        buf: &mut Vec<u8>,
+        tier: ReadTier,
+    ) -> Result<usize> {
+        let source = self.read_record(ptr, key, buf, tier)?;
+        decode_value(source.parts().1, ptr, key, version, buf)
+    }
+
+    /// As [`ValueLog::read_into`], but leaves a compressed value compressed.
+    pub(crate) fn read_stored<'b>(
+        &self,
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        version: Version,
+        buf: &'b mut Vec<u8>,
+    ) -> Result<StoredValue<'b>> {
+        let source = self.read_record(ptr, key, buf, ReadTier::Disk)?;
+        verify(source.parts().1, ptr, key, version, buf)
+    }
+
+    /// Fills `buf` with the unverified record, and returns its segment.
+    fn read_record(
+        &self,
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        buf: &mut Vec<u8>,
+        tier: ReadTier,
+    ) -> Result<Source<V>> {
+        let reader = self.reader(ptr.bucket, ptr.segment, tier)?;
+        let (file, path, size) = reader.parts();
+        let len = record_len(key.user_key.len(), ptr.stored_len());
+        let corrupt = |what: &'static str| Error::corrupt(path, ptr.position(), what);
+        // Checked before anything of that length is allocated.
+        let end = ptr
+            .position()
+            .checked_add(len)
+            .ok_or_else(|| corrupt("the value pointer is outside its segment"))?;
+        if ptr.position() < SEGMENT_HEADER_BYTES || end > size {
+            return Err(corrupt("the value pointer is outside its segment"));
+        }
+        buf.clear();
+        buf.resize(usize::try_from(len).map_err(|_| corrupt("the record does not fit in memory"))?, 0);
+        match tier {
+            ReadTier::Disk => file.read_exact_at(buf, ptr.position()).at("read", path)?,
+            ReadTier::Memory => read_from_memory(&reader, buf, ptr.position())?,
+        }
+        Ok(reader)
+    }
+
+    /// Reads up to `len` bytes from the start of the value at `ptr`. Checks the record's length and key, but not its
+    /// checksum, which covers the whole value. Returns `None` on any failure, or if the bytes are compressed.
+    pub(crate) fn read_head(
+        &self,
+        ptr: &ValuePtr,
+        key: KeyRef<'_>,
+        len: usize,
+        tier: ReadTier,
+    ) -> Option<Vec<u8>> {
+        if ptr.is_compressed() && len > HEAD_BYTES {
+            return None;
+        }
+        let reader = self.reader(ptr.bucket, ptr.segment, tier).ok()?;
+        let (file, _, size) = reader.parts();
+        let whole = record_len(key.user_key.len(), ptr.stored_len());
+        if ptr.position().checked_add(whole)? > size {
+            return None;
+        }
+        let mut buf =
+            alloc::vec![0_u8; RECORD_HEADER_BYTES + key.user_key.len() + len.min(ptr.value_len as usize)];
+        if matches!(tier, ReadTier::Disk) {
+            file.read_exact_at(&mut buf, ptr.position()).ok()?;
+        } else {
+            read_from_memory(&reader, &mut buf, ptr.position()).ok()?;
+        }
+        let (header, rest) = buf.split_first_chunk::<RECORD_HEADER_BYTES>()?;
+        let head = rest.strip_prefix(key.user_key)?;
+        (Record::claimed_len(header).ok()? == whole).then(|| head.to_vec())
+    }
+}

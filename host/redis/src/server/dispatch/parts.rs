@@ -1,0 +1,68 @@
+//! Divides requests into commands that each read one key or one member, so that no cache miss hides another.
+
+use nokv_redis_executor::prefetch::members_of;
+
+use crate::commands::{Flags, Keys, Table};
+use crate::resp::request::{Limits, Parser};
+
+/// The most commands of one rehearsal. On the connection thread, they share the budget of one tentative attempt.
+pub(super) const COMMANDS_MAX: usize = 128;
+/// The most bytes of later requests that a rehearsal parses.
+const AHEAD_BYTES_MAX: usize = 256 << 10;
+
+/// The commands of a rehearsal.
+pub struct Parts<'a> {
+    table: &'static Table,
+    pub all: Vec<Vec<&'a [u8]>>,
+}
+
+impl<'a> Parts<'a> {
+    pub const fn new(table: &'static Table) -> Self {
+        Self { table, all: Vec::new() }
+    }
+
+    fn is_full(&self) -> bool {
+        self.all.len() >= COMMANDS_MAX
+    }
+
+    /// Adds the parts of a command. If `has_run`, leaves out a part that equals the command.
+    pub fn add(&mut self, args: &[&'a [u8]], has_run: bool) {
+        let Ok(entry) = self.table.resolve(args) else { return };
+        let (command, room) = (entry.command, COMMANDS_MAX - self.all.len());
+        let split = match (command.keys, members_of(command.name)) {
+            (_, Some((_, step))) => Some((2, step)),
+            (Keys::Range { last: ..0, step, .. }, _) => Some((1, step.max(1) as usize)),
+            _ => None,
+        };
+        let reads_one_key = command.flags.has(Flags::READ)
+            && matches!(command.keys, Keys::Range { last: 1, .. })
+            && self.table.data(entry).is_some();
+        if !entry.is_plain && !reads_one_key {
+            let read: &[u8] = if command.runs_script() { b"get" } else { b"exists" };
+            let positions = command.keys.positions(args).unwrap_or_default();
+            let keys = positions.iter().filter_map(|at| args.get(*at));
+            self.all.extend(keys.take(room).map(|key| vec![read, *key]));
+        } else if let Some((shared, step)) = split.filter(|(shared, step)| args.len() > shared + step) {
+            let (shared, rest) = args.split_at(shared);
+            self.all.extend(rest.chunks_exact(step).take(room).map(|own| [shared, own].concat()));
+        } else if !has_run && room > 0 {
+            self.all.push(args.to_vec());
+        }
+    }
+
+    /// Adds the parts of the complete requests in `bytes`.
+    pub(super) fn add_requests(&mut self, bytes: &'a [u8]) {
+        let (mut bytes, mut parser) = (&bytes[..bytes.len().min(AHEAD_BYTES_MAX)], Parser::default());
+        for _ in 0..COMMANDS_MAX {
+            // The words of an inline request are not slices of `bytes`.
+            if self.is_full() || bytes.first() != Some(&b'*') {
+                return;
+            }
+            let Ok(Some(request)) = parser.parse(bytes, &Limits::USUAL) else { return };
+            let args: Vec<&[u8]> = parser.places().iter().map(|place| &bytes[place.clone()]).collect();
+            self.add(&args, false);
+            bytes = &bytes[request.len..];
+            parser.clear();
+        }
+    }
+}
