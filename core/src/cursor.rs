@@ -1,6 +1,6 @@
 //! The cursor trait: iterates over a source's keys and each key's entries.
 
-use nokv_formats::{EntryRef, KeyRef, Seq};
+use nokv_formats::{EntryRef, KeyRef, Seq, Version};
 
 use crate::error::Result;
 
@@ -61,4 +61,9 @@ pub trait Cursor {
 
     /// Moves to this key's next older entry. The cursor must be on an entry.
     fn next_entry(&mut self) -> Result<()>;
+
+    /// As [`MemIndex::skip_entries`](crate::MemIndex::skip_entries), from the current entry on. The cursor must be valid.
+    fn skip_entries(&mut self, version: Version, seq: Seq) {
+        let _ = (version, seq);
+    }
 }

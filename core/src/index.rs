@@ -2,7 +2,7 @@
 
 use alloc::sync::Arc;
 
-use nokv_formats::{EntryRef, KeyRef};
+use nokv_formats::{EntryRef, KeyRef, Seq, Version};
 
 use crate::cursor::Cursor;
 
@@ -35,6 +35,12 @@ pub trait MemIndex: Send + Sync + Sized + 'static {
 
     /// The entries of `key`.
     fn entries(&self, key: KeyRef<'_>) -> Self::Entries<'_>;
+
+    /// May skip the entries that sort before `version` and `seq`: those of a higher version, and those of this version
+    /// with a higher seq. Otherwise a read at an old snapshot visits every later write of its key.
+    fn skip_entries(entries: &mut Self::Entries<'_>, version: Version, seq: Seq) {
+        let _ = (entries, version, seq);
+    }
 
     /// Hints at upcoming lookups or inserts of at most [`KEYS_MAX`](crate::prefetch::KEYS_MAX) keys, which the
     /// index may [prefetch](crate::prefetch).

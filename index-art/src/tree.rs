@@ -7,7 +7,7 @@ use nokv_core::MemIndex;
 use nokv_core::arena::Arena;
 use nokv_core::arena::entries::{Entries, NewEntry};
 use nokv_core::each_new;
-use nokv_core::formats::{EntryRef, KeyRef, Kind};
+use nokv_core::formats::{EntryRef, KeyRef, Kind, Seq, Version};
 use nokv_core::prefetch::KEYS_MAX;
 use nokv_core::sync::{AtomicUsize, Mutex, MutexGuard, Ordering};
 
@@ -292,6 +292,10 @@ impl MemIndex for Art {
             self.revive(key);
             self.reviving.0.fetch_sub(1, Ordering::AcqRel);
         }
+    }
+
+    fn skip_entries(entries: &mut Entries<'_>, version: Version, seq: Seq) {
+        entries.skip_to(version, seq);
     }
 
     fn entries(&self, key: KeyRef<'_>) -> Entries<'_> {

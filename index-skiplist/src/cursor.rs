@@ -8,7 +8,7 @@ use alloc::sync::Arc;
 use core::ptr::NonNull;
 
 use nokv_core::arena::entries::EntryPosition;
-use nokv_core::formats::{EntryRef, KeyRef};
+use nokv_core::formats::{EntryRef, KeyRef, Seq, Version};
 use nokv_core::{Cursor, Result};
 
 use crate::list::Skiplist;
@@ -98,5 +98,10 @@ impl Cursor for SkiplistCursor {
         // SAFETY: as in `entry`.
         self.entry = unsafe { self.entry.next() };
         Ok(())
+    }
+
+    fn skip_entries(&mut self, version: Version, seq: Seq) {
+        // SAFETY: as in `entry`.
+        self.entry = unsafe { self.entry.skip_to(version, seq) };
     }
 }

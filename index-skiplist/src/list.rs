@@ -12,7 +12,7 @@ use core::cmp::Ordering as Order;
 use nokv_core::MemIndex;
 use nokv_core::arena::Arena;
 use nokv_core::arena::entries::Entries;
-use nokv_core::formats::{EntryRef, KeyRef};
+use nokv_core::formats::{EntryRef, KeyRef, Seq, Version};
 use nokv_core::splitmix;
 use nokv_core::sync::{AtomicUsize, Ordering};
 
@@ -181,6 +181,10 @@ impl MemIndex for Skiplist {
     fn insert(&self, key: KeyRef<'_>, entry: &EntryRef<'_>) {
         let ordinal = self.inserts.0.fetch_add(1, Ordering::Relaxed);
         self.add(&Target::new(key), entry, ordinal);
+    }
+
+    fn skip_entries(entries: &mut Entries<'_>, version: Version, seq: Seq) {
+        entries.skip_to(version, seq);
     }
 
     fn entries(&self, key: KeyRef<'_>) -> Entries<'_> {

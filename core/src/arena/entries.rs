@@ -9,6 +9,8 @@
 //!    before the new entry.
 //! 3. The usual write is the newest of its key and costs one CAS at the head. An older one walks past those
 //!    that are newer.
+//! 4. One entry in eight also has skip links, as in a skiplist, so that a search is logarithmic. They are hints: each is
+//!    null or points to a linked entry further down. A race between writers can only make a search longer.
 #![allow(unsafe_code)]
 
 use core::marker::PhantomData;
@@ -18,13 +20,15 @@ use core::slice;
 use nokv_formats::{EntryRef, Kind, Seq, Version};
 
 use super::{ALIGN, Arena};
-use crate::prefetch;
 use crate::sync::{AtomicPtr, Fixed, Ordering};
+use crate::{prefetch, splitmix};
 
 #[allow(deprecated, reason = "keeps the former path")]
 pub use crate::compat::EntryPlace;
 
-/// An entry's head; the value follows it.
+const SKIP_LINKS_MAX: u32 = 8;
+
+/// An entry's head. The value follows it, and its skip links precede it, the lowest last.
 #[repr(C)]
 struct Entry {
     next: AtomicPtr<Entry>,
@@ -34,8 +38,53 @@ struct Entry {
     value_bytes: Fixed<u32>,
     kind: Kind,
     meta: u8,
+    skip_links: u8,
 }
 const _: () = assert!(align_of::<Entry>() <= ALIGN);
+
+/// The link of `entry` at `level`. Level 0 is `next`.
+///
+/// # Safety
+/// `entry` came from [`NewEntry::new`], its arena lives for `'a`, and it has at least `level` skip links.
+#[inline]
+unsafe fn link_at<'a>(entry: *const Entry, level: u8) -> &'a AtomicPtr<Entry> {
+    // SAFETY: `next` is the first field, and the skip links lie before it in the same block.
+    unsafe { &*entry.cast::<AtomicPtr<Entry>>().sub(level.into()) }
+}
+
+/// Whether there is an entry at `entry`, and it sorts before `target`.
+///
+/// # Safety
+/// `entry` is null or lies in a live arena.
+#[inline]
+unsafe fn is_before(entry: *const Entry, target: (Version, Seq)) -> bool {
+    // SAFETY: the caller's contract.
+    unsafe { entry.as_ref() }.is_some_and(|entry| (entry.version, entry.seq) > target)
+}
+
+/// Returns the last entry that sorts before `target`, and visits those on the way to it.
+///
+/// # Safety
+/// `at` is a linked entry of a live arena that sorts before `target`.
+#[inline(never)]
+unsafe fn last_before(
+    mut at: *const Entry,
+    target: (Version, Seq),
+    mut visit: impl FnMut(*const Entry),
+) -> *const Entry {
+    // SAFETY: links are null or lead to linked entries (rules 1 and 4).
+    unsafe {
+        loop {
+            visit(at);
+            let mut links =
+                (0..=(*at).skip_links).rev().map(|level| link_at(at, level).load(Ordering::Acquire));
+            match links.find(|next| is_before(*next, target)) {
+                Some(next) => at = next,
+                None => return at,
+            }
+        }
+    }
+}
 
 /// An entry that was copied into an arena and is in no list yet.
 pub struct NewEntry(NonNull<Entry>);
@@ -45,9 +94,16 @@ impl NewEntry {
     pub fn new(arena: &Arena, entry: &EntryRef<'_>) -> Self {
         let value = entry.value;
         let value_bytes = u32::try_from(value.len()).expect("values end at VALUE_BYTES_MAX");
-        let at = arena.alloc(size_of::<Entry>() + value.len()).cast::<Entry>();
-        // SAFETY: the block is ours, aligned and long enough for the head and the value behind it.
+        let skip_links =
+            (splitmix::nth(entry.version.0, entry.seq.0).trailing_zeros() / 3).min(SKIP_LINKS_MAX) as usize;
+        let link_bytes = (skip_links * size_of::<AtomicPtr<Entry>>()).next_multiple_of(ALIGN);
+        let block = arena.alloc(link_bytes + size_of::<Entry>() + value.len());
+        // SAFETY: the block is ours, aligned and long enough for the links, the head and the value.
         unsafe {
+            let at = block.byte_add(link_bytes).cast::<Entry>();
+            for level in 0..skip_links {
+                at.cast::<AtomicPtr<Entry>>().sub(level + 1).write(AtomicPtr::new(ptr::null_mut()));
+            }
             at.write(Entry {
                 next: AtomicPtr::new(ptr::null_mut()),
                 version: entry.version,
@@ -56,10 +112,11 @@ impl NewEntry {
                 value_bytes: Fixed::new(value_bytes),
                 kind: entry.kind,
                 meta: entry.meta,
+                skip_links: skip_links as u8,
             });
             ptr::copy_nonoverlapping(value.as_ptr(), at.add(1).cast::<u8>().as_ptr(), value.len());
+            Self(at)
         }
-        Self(at)
     }
 }
 
@@ -90,18 +147,47 @@ impl EntryList {
             let mut link = &self.head;
             let mut older = link.load(Ordering::Acquire);
             loop {
-                while let Some(entry) = older.as_ref()
-                    && (entry.version, entry.seq) > (node.version, node.seq)
-                {
-                    link = &entry.next;
+                while is_before(older, (node.version, node.seq)) {
+                    link = link_at(last_before(older, (node.version, node.seq), |_| {}), 0);
                     older = link.load(Ordering::Acquire);
                 }
                 node.next.store(older, Ordering::Relaxed);
                 match link.compare_exchange_weak(older, new.0.as_ptr(), Ordering::Release, Ordering::Acquire)
                 {
-                    Ok(_) => return,
+                    Ok(_) => break,
                     Err(now) => older = now,
                 }
+            }
+            if node.skip_links > 0 {
+                self.add_skip_links(new.0.as_ptr(), older);
+            }
+        }
+    }
+
+    /// Sets the skip links from and to `new`.
+    ///
+    /// # Safety
+    /// `new` is linked in this list, and `older` is null or an entry after it.
+    #[inline(never)]
+    unsafe fn add_skip_links(&self, new: *mut Entry, mut older: *mut Entry) {
+        // SAFETY: all entries are linked in this list, and no level exceeds the links of its entry.
+        unsafe {
+            let (target, levels) = (((*new).version, (*new).seq), (*new).skip_links);
+            for level in 1..=levels {
+                while !older.is_null() && (*older).skip_links < level {
+                    older = link_at(older, (*older).skip_links).load(Ordering::Acquire);
+                }
+                link_at(new, level).store(older, Ordering::Release);
+            }
+            let first = self.head.load(Ordering::Acquire);
+            if is_before(first, target) {
+                last_before(first, target, |newer| {
+                    for link in (1..=levels.min((*newer).skip_links)).map(|level| link_at(newer, level)) {
+                        if !is_before(link.load(Ordering::Acquire), target) {
+                            link.store(new, Ordering::Release);
+                        }
+                    }
+                });
             }
         }
     }
@@ -130,7 +216,7 @@ impl EntryList {
 #[derive(Clone, Copy)]
 pub struct EntryPosition(*const Entry);
 
-// SAFETY: what it points to is only read, except for `next`, which is atomic.
+// SAFETY: what it points to is only read, except for the links, which are atomic.
 unsafe impl Send for EntryPosition {}
 // SAFETY: as above.
 unsafe impl Sync for EntryPosition {}
@@ -170,12 +256,37 @@ impl EntryPosition {
         // SAFETY: as in `get`.
         unsafe { self.0.as_ref() }.map_or(Self::END, |entry| Self(entry.next.load(Ordering::Acquire)))
     }
+
+    /// The position after the entries from here on that sort before `version` and `seq`.
+    ///
+    /// # Safety
+    /// The arena of the list is alive.
+    #[inline]
+    pub unsafe fn skip_to(self, version: Version, seq: Seq) -> Self {
+        // SAFETY: as in `get`.
+        unsafe {
+            if is_before(self.0, (version, seq)) {
+                Self(last_before(self.0, (version, seq), |_| {})).next()
+            } else {
+                self
+            }
+        }
+    }
 }
 
 /// The entries of one key, newest first. The default is empty.
 pub struct Entries<'a> {
     at: EntryPosition,
     list: PhantomData<&'a EntryList>,
+}
+
+impl Entries<'_> {
+    /// Skips the entries that sort before `version` and `seq`.
+    #[inline]
+    pub fn skip_to(&mut self, version: Version, seq: Seq) {
+        // SAFETY: the list is borrowed, so its arena is alive.
+        self.at = unsafe { self.at.skip_to(version, seq) };
+    }
 }
 
 impl Default for Entries<'_> {
@@ -232,6 +343,30 @@ mod tests {
             let mut want: Vec<_> = (0..turned.len()).map(of).collect();
             want.sort_by(|a, b| a.order(b));
             assert_eq!(list.iter().collect::<Vec<_>>(), want);
+        }
+    }
+
+    #[test]
+    fn a_search_visits_few_entries_in_any_order_of_links() {
+        let count = if cfg!(miri) { 200 } else { 50_000 };
+        for stride in [1, count - 1, 7919] {
+            let arena = Arena::new(0);
+            let new = |n: u64| NewEntry::new(&arena, &entry(n * stride % count, n + 1, b""));
+            // SAFETY: `arena` outlives `list`, and the first entry sorts before each target.
+            unsafe {
+                let list = EntryList::new(new(0));
+                (1..count).for_each(|n| list.link(new(n)));
+                assert!(list.iter().map(|entry| entry.version.0).eq((0..count).rev()));
+                for version in (0..count - 1).step_by(97).map(Version) {
+                    let (mut entries, mut visits) = (list.iter(), 0);
+                    last_before(list.first().0, (version, Seq::MAX), |_| visits += 1);
+                    entries.skip_to(version, Seq::MAX);
+                    assert!(
+                        entries.next().is_some_and(|entry| entry.version == version) && visits < 250,
+                        "{visits}"
+                    );
+                }
+            }
         }
     }
 

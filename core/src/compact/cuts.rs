@@ -51,6 +51,11 @@ pub(super) fn is_too_wide<'a, T: TableInfo>(
 pub(crate) struct Cuts {
     /// Ascending.
     pub(crate) keys: Vec<Cut>,
+    /// Ascending key ranges that each get outputs of their own. The output around them continues. No range delete
+    /// may touch them, and there may be no other limits.
+    pub(crate) separate: Vec<RangeInclusive<KeyBuf>>,
+    /// The size at which an output in such a range ends.
+    pub(crate) separate_bytes: u64,
     /// An output also ends when building its index and filter takes this much memory.
     pub(crate) metadata_bytes_max: Option<usize>,
 }

@@ -47,6 +47,7 @@ pub struct Filter<'a> {
     /// The lowest version in any input.
     inputs_version_min: Version,
     previous: Option<(Version, Seq)>,
+    /// Descending.
     deletes: Vec<Seq>,
     /// The highest seq of a tombstone, purge or expired entry that was dropped as obsolete.
     dropped: Seq,
@@ -96,12 +97,13 @@ impl<'a> Filter<'a> {
         let shadowed =
             matches!(self.previous, Some((v, s)) if v == entry.version && self.shadows(s, entry.seq));
         self.previous = Some((entry.version, entry.seq));
-        let hidden_whole = self.deletes.iter().any(|d| self.shadows(*d, entry.seq))
+        let newer = self.deletes.partition_point(|d| *d > entry.seq);
+        let hidden_whole = self.deletes[..newer].last().is_some_and(|d| self.shadows(*d, entry.seq))
             || ranges.iter().any(|r| self.shadows(*r, entry.seq));
         let expired = entry.kind.has_value() && entry.is_expired(self.cut_ms);
         let is_delete = entry.kind == Kind::Delete || expired;
-        if is_delete {
-            self.deletes.push(entry.seq);
+        if is_delete && !hidden_whole {
+            self.deletes.insert(newer, entry.seq);
         }
         if hidden_whole {
             // The newer tombstone covers everything that this entry shadows.

@@ -5,6 +5,7 @@
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use nokv_formats::key::key_hash;
 use nokv_formats::{CfId, EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableMeta, ValuePtr, Version};
@@ -16,7 +17,7 @@ use crate::engine::Entries;
 use crate::error::{Error, Result};
 use crate::planted::{self, Bug};
 use crate::read::merge::MergeCursor;
-use crate::read::range_set::RangeSet;
+use crate::read::range_set::{Fragment, RangeSet};
 use crate::sync::Arc;
 use crate::table::{Table, TableBuilder};
 use crate::vfs::{Vfs, VfsFile};
@@ -68,7 +69,7 @@ pub trait Outputs {
     /// Reports that each value of the output that is about to finish has an expiry time.
     #[doc(hidden)]
     fn all_values_expire(&mut self) {}
-    /// A finished output; the number and file are those of the last `create`.
+    /// A finished output; the number and file are those of the last `create` whose output is unfinished.
     fn finished(&mut self, meta: TableMeta) -> Result<()>;
 }
 
@@ -175,6 +176,9 @@ pub(crate) fn run_with_cuts<C: Cursor, V: Vfs<File = F>, F: VfsFile>(
         lower: None,
         split: job.split_bytes,
         cuts: &cuts.keys,
+        separate: &cuts.separate,
+        separate_bytes: cuts.separate_bytes,
+        suspended: None,
         metadata_bytes_max: cuts.metadata_bytes_max.unwrap_or(usize::MAX),
     };
     entries.seek_first()?;
@@ -240,12 +244,12 @@ struct Ranges<'a> {
 }
 
 fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderTables<V>) -> Ranges<'a> {
-    let (mut kept, mut dropped) = (RangeSet::new(), Seq::ZERO);
+    let (mut kept, mut dropped) = (Vec::<Fragment>::new(), Seq::ZERO);
     for f in all.fragments() {
         if job.dropped.contains_key(&f.cf) {
             continue;
         }
-        let mut previous_stripe = None;
+        let (mut previous_stripe, mut seqs) = (None, Vec::new());
         for seq in &f.seqs {
             let stripe = job.horizon.partition_point(|s| s < seq);
             // The newest tombstone in a stripe makes the others redundant.
@@ -254,14 +258,25 @@ fn surviving_ranges<'a, V: Vfs>(job: &Job<'_>, all: &'a RangeSet, older: &OlderT
             let is_early = planted::is(Bug::RangeDeleteDroppedEarly);
             let done = stripe == 0 && (is_early || !older.may_hold_range(f.cf, &f.start, &f.end, *seq));
             if !covered && !done {
-                kept.insert(f.cf, &f.start, &f.end, *seq);
+                seqs.push(*seq);
             } else if done {
                 dropped = dropped.max(*seq);
             }
         }
+        match kept.last_mut() {
+            _ if seqs.is_empty() => {}
+            Some(last) if (last.cf, &last.end, &last.seqs) == (f.cf, &f.start, &seqs) => {
+                last.end.clone_from(&f.end)
+            }
+            _ => kept.push(Fragment { cf: f.cf, start: f.start.clone(), end: f.end.clone(), seqs }),
+        }
     }
-    Ranges { all, kept, dropped }
+    let mut ranges = Ranges { all, kept: RangeSet::new(), dropped };
+    ranges.kept.merge(kept);
+    ranges
 }
+
+type Suspended<F> = (Option<TableBuilder<F>>, u64);
 
 /// Writes entries to output tables and splits range tombstones among them.
 struct Writer<'a, O: Outputs> {
@@ -275,12 +290,20 @@ struct Writer<'a, O: Outputs> {
     split: u64,
     /// Those that are still ahead.
     cuts: &'a [Cut],
+    /// Those that have not ended.
+    separate: &'a [RangeInclusive<KeyBuf>],
+    separate_bytes: u64,
+    /// Inside a separate range: `builder` and `reported_bytes` of the output around it.
+    suspended: Option<Suspended<O::File>>,
     metadata_bytes_max: usize,
 }
 
 impl<O: Outputs> Writer<'_, O> {
     fn add(&mut self, key: KeyRef<'_>, entry: &EntryRef<'_>) -> Result<()> {
         self.cut_up_to(Some(key))?;
+        if !self.separate.is_empty() {
+            self.switch_output(key)?;
+        }
         if let Some(builder) = &self.builder
             && (builder.estimated_bytes() >= self.split
                 || builder.metadata_bytes() >= self.metadata_bytes_max)
@@ -298,6 +321,35 @@ impl<O: Outputs> Writer<'_, O> {
         if written > self.reported_bytes {
             self.outputs.wrote(written - self.reported_bytes);
             self.reported_bytes = written;
+        }
+        Ok(())
+    }
+
+    /// Leaves the separate ranges before `key`, and enters the one that holds it.
+    fn switch_output(&mut self, key: KeyRef<'_>) -> Result<()> {
+        while let Some((range, rest)) = self.separate.split_first() {
+            if key <= range.end().as_ref() {
+                if self.suspended.is_none() && range.start().as_ref() <= key {
+                    self.suspended = Some((self.builder.take(), core::mem::take(&mut self.reported_bytes)));
+                }
+                let is_full = |table: &TableBuilder<_>| {
+                    table.estimated_bytes() >= self.separate_bytes && table.last_key() < Some(key)
+                };
+                if self.suspended.is_some() && self.builder.as_ref().is_some_and(is_full) {
+                    self.close_with(&[])?;
+                }
+                break;
+            }
+            self.separate = rest;
+            self.resume_output()?;
+        }
+        Ok(())
+    }
+
+    fn resume_output(&mut self) -> Result<()> {
+        if let Some(suspended) = self.suspended.take() {
+            self.close_with(&[])?;
+            (self.builder, self.reported_bytes) = suspended;
         }
         Ok(())
     }
@@ -320,12 +372,15 @@ impl<O: Outputs> Writer<'_, O> {
     /// Ends the open output; the next one starts at `upper`.
     fn close(&mut self, upper: Option<KeyRef<'_>>) -> Result<()> {
         let lower = self.lower.as_ref().map(KeyBuf::as_ref);
-        let clipped = clip(self.ranges, lower, upper);
+        self.close_with(&clip(self.ranges, lower, upper))
+    }
+
+    fn close_with(&mut self, clipped: &[RangeDelete]) -> Result<()> {
         if self.builder.is_none() && !clipped.is_empty() {
             self.builder = Some(self.outputs.create()?);
         }
         let Some(mut builder) = self.builder.take() else { return Ok(()) };
-        for delete in &clipped {
+        for delete in clipped {
             builder.add_range_delete(delete);
         }
         if builder.all_values_expire() {
@@ -337,6 +392,7 @@ impl<O: Outputs> Writer<'_, O> {
     }
 
     fn finish(mut self) -> Result<()> {
+        self.resume_output()?;
         self.cut_up_to(None)?;
         self.close(None)
     }

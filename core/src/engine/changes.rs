@@ -40,7 +40,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// short gaps.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the log does not go back to `since` any more: start from a checkpoint.
+    /// [`Error::InvalidArgument`] if the log does not go back to `since` any more, or if a later transaction was
+    /// committed as tables: start from a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         self.health.check_open()?;
         let Some(batch_log) = self.wal.log() else {
@@ -56,14 +57,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let _view = self.view();
         let (log, from) = batch_log.seek(Seq(since.0 + 1))?.ok_or_else(too_old)?;
         let mut changes: Vec<(Seq, WriteBatch)> = Vec::new();
+        let mut table_commit = None;
         log.visit(from, &mut |record: &BatchLogRecord<'_>| {
             let mut seq = record.first_seq;
+            // If the seq of a marker is used again, its commit failed.
+            table_commit.take_if(|marked| *marked == seq);
             let mut batch = WriteBatch::new();
             let mut first = None;
             for section in record.sections() {
                 let section = section.map_err(|m| Error::malformed("log record", record.start.offset, m))?;
                 if section.kind != SECTION_BATCH {
                     continue;
+                }
+                if section.bytes.is_empty() && seq > since && seq <= published {
+                    table_commit.get_or_insert(seq);
                 }
                 for op in Ops::new(section.bytes) {
                     let op = op.map_err(|m| Error::malformed("log record", record.start.offset, m))?;
@@ -80,6 +87,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             changes.extend(first.map(|first| (first, batch)));
             Ok(())
         })?;
-        Ok(changes)
+        match table_commit {
+            Some(seq) => Err(Error::InvalidArgument(alloc::format!(
+                "the transaction at seq {seq} was too large for the log: start again from a snapshot or a checkpoint"
+            ))),
+            None => Ok(changes),
+        }
     }
 }

@@ -82,7 +82,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             .urgent(&pressure)
             .find(fits)
             .or_else(|| picker.most_urgent(&pressure).filter(|_| !has_run_out));
-        let (choice, task) = match urgent.or_else(|| picker.for_scans(&pressure).filter(fits)) {
+        let optional = || picker.for_scans(&pressure).or_else(|| picker.join_small(self.table_bytes()));
+        let (choice, task) = match urgent.or_else(|| optional().filter(fits)) {
             Some(choice) => (self.split_oversized(&view.tables, choice), Task::Compact),
             None => self.pick_reclaim(&view.tables, &picker, &pressure)?,
         };
@@ -329,11 +330,7 @@ fn range_deletes_of<V: Vfs>(tables: &[Arc<Table<V>>]) -> Result<RangeSet> {
     let mut set = RangeSet::new();
     for table in tables {
         if table.meta().props.range_deletes > 0 {
-            for f in table.range_set()?.fragments() {
-                for seq in &f.seqs {
-                    set.insert(f.cf, &f.start, &f.end, *seq);
-                }
-            }
+            set.merge(table.range_set()?.fragments().to_vec());
         }
     }
     Ok(set)

@@ -1,5 +1,5 @@
-//! Flush: the oldest sealed memtable becomes a table of level 0. A load in key order may yield a second table, which
-//! goes to the last level.
+//! Flush: the oldest sealed memtable becomes a table of level 0. Its [appended parts](super::appends) become tables
+//! of the last level.
 //!
 //! Each step is durable before the next:
 //!
@@ -18,10 +18,11 @@ use nokv_formats::manifest::Edit;
 use nokv_formats::{Seq, Version};
 
 use crate::clock::Clock;
-use crate::compact::cuts::{Cut, Cuts};
+use crate::compact::cuts::Cuts;
 use crate::compact::run::{self, Job, OlderTables, Stay};
+use crate::engine::appends::Append;
 use crate::engine::background::Work;
-use crate::engine::outputs::{Finished, LAST_LEVEL, NewTables};
+use crate::engine::outputs::{Finished, NewTables};
 use crate::engine::state::Horizon;
 use crate::engine::stats::FlushTimes;
 use crate::engine::tree::TreeChange;
@@ -89,15 +90,15 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     }
 
     fn flush_memtable(&self, memtable: &Arc<Memtable<I>>) -> Result<()> {
-        let (cut, reserved) = self.cut_of_flush(memtable)?.unzip();
-        let result = self.flush_with_cut(memtable, cut);
-        if let Some(ticket) = reserved {
+        let appends = self.reserve_appends(memtable)?;
+        let result = self.write_and_install(memtable, &appends);
+        for Append { ticket, .. } in appends {
             self.install.lock().busy.release(ticket);
         }
         result
     }
 
-    fn flush_with_cut(&self, memtable: &Arc<Memtable<I>>, cut: Option<Cut>) -> Result<()> {
+    fn write_and_install(&self, memtable: &Arc<Memtable<I>>, appends: &[Append]) -> Result<()> {
         let mut watch = StopWatch::start(&*self.clock);
         let wait = watch.at.saturating_sub(memtable.sealed_at_ns());
         // ORDER: sync values before the table that points to them.
@@ -106,7 +107,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let horizon = self.snapshots.horizon(&self.publisher);
         let view = self.view();
         let ranges = memtable.ranges().unwrap_or_default();
-        let (tables, opened) = self.build_from_memtable(memtable, &ranges, &horizon, &view, cut)?;
+        let (tables, opened) = self.build_from_memtable(memtable, &ranges, &horizon, &view, appends)?;
         self.sync_typed().inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         let reads = self.schedule.reads_since_last_flush(self.counters.point_reads());
         if !self.health.is_stopping() {
@@ -123,10 +124,13 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             planted::wrong::log_removed_before_edit(self.wal.log(), floor)?;
         }
         // ORDER: the table is durable before the edit references it. The same edit advances the WAL floor.
-        let mut added: Vec<_> = opened.into_iter().map(|table| (0, false, table)).collect();
-        if let [(level_before_cut, ..), _] = &mut added[..] {
-            *level_before_cut = LAST_LEVEL;
-        }
+        let level_of =
+            |key| appends.iter().find(|append| append.keys.contains(key)).map_or(0, |append| append.level);
+        let added = tables
+            .iter()
+            .zip(opened)
+            .map(|(meta, table)| (level_of(&meta.props.smallest), false, table))
+            .collect();
         let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
         let next = next.inspect_err(|e| self.directory.discard_if_full(&tables, e))?;
         self.retire_memtable(memtable, next);
@@ -148,7 +152,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         ranges: &RangeSet,
         horizon: &Horizon<'_>,
         view: &View<V, I>,
-        cut: Option<Cut>,
+        appends: &[Append],
     ) -> Result<Finished<V>> {
         if memtable.is_empty() {
             return Ok(Finished::default());
@@ -167,7 +171,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         let seqs = (memtable.first_seq(), memtable.last_seq());
         let mut outputs = NewTables::new(self, seqs);
         let sources = Vec::from([memtable.index().cursor()]);
-        let cuts = Cuts { keys: Vec::from_iter(cut), ..Cuts::default() };
+        let cuts = Cuts {
+            separate: appends.iter().map(|append| append.keys.clone()).collect(),
+            separate_bytes: self.table_bytes(),
+            ..Cuts::default()
+        };
         let stats = run::run_with_cuts(&job, &cuts, sources, ranges, &mut older, &mut Stay, &mut outputs)?;
         self.watermarks.note_dropped(stats.dropped);
         outputs.commit_and_open()

@@ -18,11 +18,11 @@ use crate::engine::checkpoint::copy_file;
 use crate::engine::outputs::NewTables;
 use crate::engine::tree::TreeChange;
 use crate::engine::writes::check_seqs;
-use crate::engine::{Engine, TABLE_DIR};
+use crate::engine::{Engine, Install, TABLE_DIR};
 use crate::error::{Error, IoContext, Result};
 use crate::index::MemIndex;
 use crate::read::view::View;
-use crate::sync::Arc;
+use crate::sync::{Arc, PanicWatch};
 use crate::table::Table;
 use crate::vfs::Vfs;
 
@@ -37,7 +37,51 @@ pub struct ReplacedRange {
     pub end: Vec<u8>,
 }
 
+/// While this exists, other writers get [`Error::Busy`].
+pub struct WritePause<'e, V: Vfs, I: MemIndex> {
+    pub(super) engine: &'e Engine<V, I>,
+    watch: Option<PanicWatch<'e>>,
+}
+
+impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
+    /// Flushes all memtables, and returns the next seq and ticket.
+    pub(super) fn flush(&self) -> Result<(Seq, u64)> {
+        self.engine.flush_all()?;
+        let commit = self.engine.commit.lock();
+        check_seqs(commit.next_seq)?;
+        if !self.engine.publisher.is_drained(commit.next_ticket) || !self.engine.view.load().sealed.is_empty()
+        {
+            return Err(Error::Busy("writes are not yet applied"));
+        }
+        Ok((commit.next_seq, commit.next_ticket))
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Drop for WritePause<'_, V, I> {
+    fn drop(&mut self) {
+        // ORDER: before writers go on. After a panic the tables may be in the manifest, and their seqs must not be reused.
+        drop(self.watch.take());
+        self.engine.commit.lock().paused = false;
+        if !crate::sync::is_unwinding() {
+            self.engine.signals.work_ready();
+        }
+    }
+}
+
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Stops all other writes.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] during another pause.
+    #[doc(hidden)]
+    pub fn pause_writes(&self) -> Result<WritePause<'_, V, I>> {
+        self.health.check_writable()?;
+        if core::mem::replace(&mut self.commit.lock().paused, true) {
+            return Err(Error::Busy("another ingest is in progress"));
+        }
+        Ok(WritePause { engine: self, watch: Some(self.health.panics.watch()) })
+    }
+
     /// Ingests tables written by a [`crate::table::TableBuilder`] on the same file system. The files are copied,
     /// not moved. With `replace`, atomically deletes that range's old contents. Returns the seq assigned to the
     /// entries.
@@ -47,30 +91,8 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// a value log, or tables that overlap one another, or leave the replaced range; [`Error::Busy`] while
     /// another thread flushes.
     pub fn ingest(&self, paths: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
-        self.health.check_writable()?;
-        {
-            let mut commit = self.commit.lock();
-            if commit.paused {
-                return Err(Error::Busy("another ingest is in progress"));
-            }
-            commit.paused = true;
-        }
-        let result = self.ingest_paused(paths, replace);
-        self.commit.lock().paused = false;
-        self.signals.work_ready();
-        result
-    }
-
-    fn ingest_paused(&self, paths: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
-        self.flush_all()?;
-        let (seq, ticket) = {
-            let commit = self.commit.lock();
-            (commit.next_seq, commit.next_ticket)
-        };
-        check_seqs(seq)?;
-        if !self.publisher.is_drained(ticket) {
-            return Err(Error::Busy("writes are not yet applied"));
-        }
+        let pause = self.pause_writes()?;
+        let (seq, ticket) = pause.flush()?;
         let mut metas = Vec::new();
         let result = self.copy_external(paths, replace, seq, &mut metas);
         if let Err(error) = result {
@@ -160,11 +182,22 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             }
             metas.splice(0..0, deletes);
         }
-        let mut install = self.install.lock();
+        self.install_newest(&mut self.install.lock(), &metas, Vec::new(), last, ticket)
+    }
+
+    /// Adds tables whose seqs follow all others and end at `last` to level 0, and publishes them. Writes are paused.
+    pub(super) fn install_newest(
+        &self,
+        install: &mut Install<V>,
+        metas: &[Arc<TableMeta>],
+        mut edits: Vec<Edit>,
+        last: Seq,
+        ticket: u64,
+    ) -> Result<()> {
         let added = metas.iter().map(|meta| (0, false, self.directory.table(meta.clone()))).collect();
-        let edits = Vec::from([Edit::FlushedSeq { seq: last }]);
-        let next = self.record_tree(&mut install, TreeChange { removed: &[], added }, edits, true);
-        let next = next.inspect_err(|e| self.directory.discard_if_full(&metas, e))?;
+        edits.push(Edit::FlushedSeq { seq: last });
+        let next = self.record_tree(install, TreeChange { removed: &[], added }, edits, true);
+        let next = next.inspect_err(|e| self.directory.discard_if_full(metas, e))?;
         let mut commit = self.commit.lock();
         // Replace the empty active memtable with one whose seqs follow the new tables.
         let fresh = Arc::new(crate::memtable::Memtable::new(
@@ -178,7 +211,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         commit.next_seq = Seq(last.0 + 1);
         commit.next_ticket = ticket + 1;
         drop(commit);
-        drop(install);
         self.watermarks.note_flushed(last);
         self.publisher.done(ticket, last);
         Ok(())

@@ -36,6 +36,7 @@ use crate::vlog::ValueLog;
 use crate::wal::BatchLog;
 use crate::write::publish::Publisher;
 
+mod appends;
 mod background;
 mod changes;
 mod check;
@@ -45,6 +46,7 @@ mod compaction;
 mod early_flush;
 mod erase;
 mod families;
+mod family_options;
 mod flush;
 mod full_compaction;
 mod gc;
@@ -65,6 +67,7 @@ mod regions;
 mod repair;
 mod replay;
 mod sample;
+mod separate;
 mod sizes;
 mod snapshots;
 mod space;
@@ -72,6 +75,7 @@ mod state;
 mod stats;
 mod stats_compaction;
 mod step_sizes;
+mod table_commit;
 mod tree;
 mod typed;
 mod value_compression;
@@ -79,6 +83,7 @@ mod versions;
 pub mod watchdog;
 mod writes;
 
+pub use crate::table::family::CfOptions;
 pub use background::{Stall, Work};
 pub use check::CheckReport;
 pub use compaction::table_name;
@@ -90,6 +95,8 @@ pub use gc::{
     Collection, Contradiction, GcReport, GcStats, GcStep, GcTick, HeadInfo, Refusal, SegmentId, ValueLogStep,
 };
 pub use ingest::ReplacedRange;
+#[doc(hidden)]
+pub use ingest::WritePause;
 pub use open::{Environment, OpenReport};
 pub(crate) use open::{list_or_empty, open_dir, sync_parents, take_lock};
 pub use options::EngineOptions;
@@ -122,6 +129,7 @@ pub struct Engine<V: Vfs, I: MemIndex> {
     signals: Arc<dyn Signals>,
     wal: Wal<V>,
     vlog: ValueLog<V>,
+    family_options: family_options::FamilyOptions,
     value_compression: value_compression::ValueCompression,
     install: WatchedMutex<Install<V>>,
     appending: WatchedMutex<Appending>,

@@ -233,6 +233,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             signals: environment.signals,
             wal: Wal::new(batch_log, wal_floor, (replay.tally, replay.end)),
             vlog,
+            family_options: super::family_options::FamilyOptions::new(options.separate_from()),
             value_compression: super::value_compression::ValueCompression::new(manifest.format()),
             install: health.panics.mutex(Install { manifest, busy: BusySet::default(), flushing: None }),
             appending: health.panics.mutex(super::Appending),

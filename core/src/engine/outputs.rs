@@ -3,25 +3,21 @@
 use alloc::vec::Vec;
 
 use nokv_formats::key::KEY_BYTES_MAX;
-use nokv_formats::{CfId, KeyBuf, KeyRef, Seq, TableId, TableMeta};
+use nokv_formats::{KeyBuf, Seq, TableId, TableMeta};
 
 use crate::compact::cuts::{Cut, Cuts, overlap_cuts};
 use crate::compact::run::Outputs;
-use crate::compact::{Input, LevelSet, Ticket};
-use crate::cursor::Cursor;
+use crate::compact::{Input, LevelSet};
 use crate::engine::{Engine, TABLE_DIR};
 use crate::error::{IoContext, Result};
 use crate::index::MemIndex;
-use crate::level::{Source, range_of};
-use crate::limits::LEVELS;
-use crate::memtable::Memtable;
+use crate::level::range_of;
 use crate::planted::{self, Bug};
 use crate::read::view::Tables;
 use crate::sync::{Arc, Ordering};
-use crate::table::{CursorOptions, Table, TableBuilder};
+use crate::table::{Table, TableBuilder};
 use crate::vfs::Vfs;
 
-pub(super) const LAST_LEVEL: u8 = LEVELS as u8 - 1;
 /// An output ends at an optional cut if it has this fraction of the usual size.
 const OPTIONAL_CUT_SHARE: u64 = 8;
 /// Building an output's index and filter may take half a memtable's memory, and at least this much.
@@ -33,8 +29,10 @@ pub(super) type Finished<V> = (Vec<Arc<TableMeta>>, Vec<Arc<Table<V>>>);
 /// Output tables under construction. Assigns file numbers, and deletes uncommitted files on drop.
 pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
     engine: &'e Engine<V, I>,
-    seqs: (Seq, Seq),
+    /// The expected seqs of the next output.
+    pub(super) seqs: (Seq, Seq),
     made: Vec<TableId>,
+    unfinished: Vec<TableId>,
     done: Vec<TableMeta>,
     /// Those whose values all have an expiry time.
     expiring: Vec<TableId>,
@@ -44,7 +42,15 @@ pub(crate) struct NewTables<'e, V: Vfs, I: MemIndex> {
 
 impl<'e, V: Vfs, I: MemIndex> NewTables<'e, V, I> {
     pub(crate) const fn new(engine: &'e Engine<V, I>, seqs: (Seq, Seq)) -> Self {
-        Self { engine, seqs, made: Vec::new(), done: Vec::new(), expiring: Vec::new(), pauses: false }
+        Self {
+            engine,
+            seqs,
+            made: Vec::new(),
+            unfinished: Vec::new(),
+            done: Vec::new(),
+            expiring: Vec::new(),
+            pauses: false,
+        }
     }
 
     /// As [`NewTables::commit`], with a handle for each table.
@@ -89,13 +95,14 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
         let path = self.engine.directory.table_path(id);
         let file = self.engine.fs().create(&path).at("create", &path)?;
         self.made.push(id);
+        self.unfinished.push(id);
         let uid = u128::from(self.engine.database_id()) << 64 | u128::from(id.0);
         let options = crate::table::TableOptions {
             seqs: self.seqs,
             write_bytes: self.engine.options.io_buffer_bytes,
             ..self.engine.options.table.clone()
         };
-        TableBuilder::new(file, &path, options, uid)
+        Ok(TableBuilder::new(file, &path, options, uid)?.with_families(self.engine.family_options.all()))
     }
 
     fn wrote(&mut self, bytes: u64) {
@@ -106,12 +113,12 @@ impl<V: Vfs, I: MemIndex> Outputs for NewTables<'_, V, I> {
     }
 
     fn all_values_expire(&mut self) {
-        self.expiring.extend(self.made.last());
+        self.expiring.extend(self.unfinished.last());
     }
 
     fn finished(&mut self, mut meta: TableMeta) -> Result<()> {
-        if let Some(id) = self.made.last() {
-            meta.id = *id;
+        if let Some(id) = self.unfinished.pop() {
+            meta.id = id;
         }
         self.done.push(meta);
         Ok(())
@@ -143,51 +150,11 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
             self.families().iter().map(start).chain(cut_in_gap(taken, bytes_min / OPTIONAL_CUT_SHARE)),
         );
         keys.sort();
-        Cuts { keys, metadata_bytes_max: Some((self.options.memtable_bytes / 2).max(METADATA_BYTES_MIN)) }
+        Cuts { keys, metadata_bytes_max: Some(self.metadata_bytes_max()), ..Cuts::default() }
     }
 
-    /// Cuts a full memtable after its first column family, if no table has a key in the range of that part. This is a load
-    /// in key order beside a few rows of bookkeeping, which would make all flushed tables overlap. The part shares no key
-    /// with anything older, so it may go to the last level at once. The ticket reserves its place there.
-    pub(super) fn cut_of_flush(&self, memtable: &Memtable<I>) -> Result<Option<(Cut, Ticket)>> {
-        let bytes = memtable.memory_bytes();
-        if memtable.has_range_deletes()
-            || bytes < self.options.memtable_bytes / 2
-            || self.is_oversized(bytes as u64)
-        {
-            return Ok(None);
-        }
-        let mut own = memtable.index().cursor();
-        own.seek_first()?;
-        let Some(first) = own.valid().then(|| own.key().to_buf()) else { return Ok(None) };
-        let next_family = KeyRef::new(CfId(first.cf.0.saturating_add(1)), &[]);
-        own.seek(next_family)?;
-        if !own.valid() || own.key().cf == first.cf {
-            return Ok(None);
-        }
-        own.prev_key()?;
-        let (first, last) = (first.as_ref(), own.key());
-        let is_apart = |table: &Arc<Table<V>>| -> Result<bool> {
-            let mut cursor = table.cursor(CursorOptions::COMPACTION);
-            cursor.seek(first)?;
-            Ok((!cursor.valid() || cursor.key() > last)
-                && !table.range_set()?.overlaps(first, Some(next_family)))
-        };
-        // A table that cannot be read may have such keys. The flush does not need it.
-        if !self
-            .view()
-            .tables
-            .sources_in(first..=last)
-            .all(|Source { table, .. }| is_apart(table) == Ok(true))
-        {
-            return Ok(None);
-        }
-        let cut = Cut {
-            key: next_family.to_buf(),
-            bytes_min: self.options.memtable_bytes as u64 / OPTIONAL_CUT_SHARE,
-        };
-        let mut install = self.install.lock();
-        Ok(install.busy.reserve(&self.view().tables, LAST_LEVEL, first, last).map(|ticket| (cut, ticket)))
+    pub(super) fn metadata_bytes_max(&self) -> usize {
+        (self.options.memtable_bytes / 2).max(METADATA_BYTES_MIN)
     }
 }
 

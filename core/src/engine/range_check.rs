@@ -12,7 +12,7 @@ use nokv_formats::batch::Op;
 use nokv_formats::{CfId, KeyRef, Kind, Seq};
 
 use crate::cursor::Cursor;
-use crate::engine::{Commit, Engine, Member};
+use crate::engine::{Engine, Member};
 use crate::error::{Error, Result};
 use crate::index::MemIndex;
 use crate::memtable::Memtable;
@@ -47,7 +47,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     #[cold]
     pub(super) fn check_scans(
         &self,
-        commit: &Commit<I>,
+        next_ticket: u64,
         scans: &ScanConditions,
         first: Seq,
         before: &[Member<'_, I>],
@@ -63,7 +63,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if open.peek().is_none() {
             return Ok(());
         }
-        if !self.publisher.is_drained(commit.next_ticket) {
+        if !self.publisher.is_drained(next_ticket) {
             return Err(Error::Busy("earlier writes are not yet applied"));
         }
         let view = self.view.load();
@@ -144,7 +144,9 @@ impl RangeCondition {
                 if is_plain {
                     break;
                 }
+                let version = entry.version;
                 cursor.next_entry()?;
+                cursor.skip_entries(version, Seq::ZERO);
             }
             cursor.next_key()?;
         }

@@ -55,13 +55,13 @@ impl<I: MemIndex> Replay<'_, I> {
     fn take(&mut self, record: &BatchLogRecord<'_>) -> Result<()> {
         let file = "log record";
         let mut seq = record.first_seq;
-        let mut has_ops = false;
+        let (mut has_ops, mut ranges) = (false, Vec::new());
         for section in record.sections() {
             let section = section.map_err(|m| Error::malformed(file, record.start.offset, m))?;
             if section.kind != SECTION_BATCH {
                 continue;
             }
-            has_ops = true;
+            has_ops |= !section.bytes.is_empty();
             for op in Ops::new(section.bytes) {
                 let op = op.map_err(|m| Error::malformed(file, record.start.offset, m))?;
                 if op.key.cf >= self.next_family {
@@ -70,12 +70,19 @@ impl<I: MemIndex> Replay<'_, I> {
                 }
                 // What tables hold already is not replayed.
                 if seq > self.flushed || planted::is(Bug::ReplaysFlushed) {
-                    self.memtable(record.start.segment, seq).apply(&op, seq);
+                    let memtable = self.memtable(record.start.segment, seq);
+                    match op.kind {
+                        Kind::RangeDelete => ranges.push((op.key, op.value, seq)),
+                        _ => memtable.apply(&op, seq),
+                    }
                     self.ops += 1;
                 }
                 self.last = self.last.max(seq);
                 seq = Seq(seq.0 + 1);
             }
+        }
+        if let Some(memtable) = self.filling.as_ref().filter(|_| !ranges.is_empty()) {
+            memtable.delete_ranges(ranges);
         }
         self.batches += u64::from(has_ops);
         // Between batches only: no batch spans two memtables.
@@ -287,7 +294,7 @@ fn is_resolvable<V: Vfs>(
                 && let Ok(ptr) = ValuePtr::decode(op.value)
                 && !verified.contains(&(ptr.bucket, ptr.segment, ptr.offset))
             {
-                match vlog.read(&ptr, op.key, op.version) {
+                match vlog.read_stored(&ptr, op.key, op.version, &mut Vec::new()) {
                     Ok(_) => vlog.found_in_log(&ptr),
                     // An old value that is damaged must not end the log. A read of it reports the damage.
                     Err(Error::Corrupt { .. }) if is_in_tables(tables, &op)? => {}

@@ -13,12 +13,10 @@ use alloc::format;
 use alloc::string::ToString;
 use alloc::vec::Vec;
 
-use nokv_formats::batch::Op;
 use nokv_formats::key::key_hash;
-use nokv_formats::value_ptr::VALUE_PTR_BYTES;
-use nokv_formats::vlog::record_len;
-use nokv_formats::{CfId, KeyRef, Kind, Seq, Version, varint};
+use nokv_formats::{CfId, KeyRef, Kind, Seq, Version};
 
+use crate::engine::separate::Separator;
 use crate::engine::space::frees_space;
 use crate::engine::state::is_transient;
 use crate::engine::{Commit, Engine, ReadMode};
@@ -35,7 +33,6 @@ use crate::read::resolve::Bounds;
 use crate::read::view::View;
 use crate::sync::{Arc, PanicWatch};
 use crate::vfs::Vfs;
-use crate::vlog::StoredValue;
 use crate::wal::{Appended, Position, Section};
 use crate::write::WriteBatch;
 
@@ -104,38 +101,20 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     /// Fails if the batch is too large or the value-log append fails.
     pub fn prepare<'b>(&self, batch: &'b WriteBatch) -> Result<Prepared<'b, '_, V, I>> {
         self.health.check_writable()?;
-        let threshold = self.options.separate_from();
-        if batch.value_bytes_max() < threshold {
+        if batch.value_bytes_max() < self.value_threshold_min() {
             self.check_bytes(batch, batch.bytes())?;
             return Ok((Cow::Borrowed(batch), None));
         }
-        self.check_separated_size(batch, threshold)?;
+        let mut separator = Separator::new(self);
+        let bytes = separator.bytes_after(batch.iter(), batch.bytes());
+        self.check_bytes(batch, bytes)?;
         self.check_free_space(batch.bytes() as u64)?;
         let guard = self.register_in_flight();
-        let mut ops = Vec::with_capacity(batch.bytes().min(64 << 10));
-        let mut appended_bytes = 0;
-        for op in batch.iter() {
-            if op.kind != Kind::Put || op.value.len() < threshold {
-                op.encode(&mut ops);
-                continue;
-            }
-            let hot = self.heat.is_hot(op.key);
-            let compressed = self.compress_value(self.options.table.compression, op.value)?;
-            let value =
-                StoredValue { bytes: compressed.as_deref().unwrap_or(op.value), value_len: op.value.len() };
-            let appended = self.vlog.append_stored(op.key, op.version, value, hot);
-            let ptr = appended.inspect_err(|error| self.health.poison_if_fatal(error))?;
-            appended_bytes += record_len(op.key.user_key.len(), ptr.stored_len());
-            Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..op }.encode(&mut ops);
-        }
-        self.notify_rotations();
+        let mut ops = Vec::with_capacity(bytes);
+        batch.iter().try_for_each(|op| separator.pass(&op, |op| op.encode(&mut ops)))?;
+        separator.finish();
         let separated = batch.with_ops(ops);
-        let out_of_line = batch.bytes().saturating_sub(separated.bytes()) as u64;
-        self.counters.shared.separated_bytes.add(out_of_line);
-        self.counters.shared.value_log_bytes.add(appended_bytes);
-        if self.gc.growth.add(appended_bytes) {
-            self.signals.work_ready();
-        }
+        self.counters.shared.separated_bytes.add(batch.bytes().saturating_sub(bytes) as u64);
         Ok((Cow::Owned(separated), Some(guard)))
     }
 
@@ -143,17 +122,6 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
     pub(crate) fn register_in_flight(&self) -> Separated<'_, V, I> {
         let id = self.in_flight.enter();
         Separated { engine: self, id, watch: Some(self.health.panics.watch()) }
-    }
-
-    /// Refuses a batch that would be too large with its large values replaced, before any of them is written.
-    fn check_separated_size(&self, batch: &WriteBatch, threshold: usize) -> Result<()> {
-        let mut bytes = batch.bytes();
-        for op in batch.iter().filter(|op| op.kind == Kind::Put && op.value.len() >= threshold) {
-            // Its length and bytes are part of the encoded batch.
-            bytes -= varint::len(op.value.len() as u64) + op.value.len();
-            bytes += VALUE_PTR_BYTES;
-        }
-        self.check_bytes(batch, bytes)
     }
 
     fn check_bytes(&self, batch: &WriteBatch, bytes: usize) -> Result<()> {
@@ -323,15 +291,27 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if family > CfId::WRITE && !self.catalog.families().was_made(family) {
             return Err(Error::UnknownFamily(format!("number {}", family.0)));
         }
+        self.check_preconditions(commit.next_ticket, batch, first, before)
+    }
+
+    /// Checks the preconditions of a batch that would start at seq `first`, after the group members in `before`.
+    #[inline]
+    pub(super) fn check_preconditions(
+        &self,
+        next_ticket: u64,
+        batch: &WriteBatch,
+        first: Seq,
+        before: &[Member<'_, I>],
+    ) -> Result<()> {
         if let Some(scans) = &batch.scans {
-            self.check_scans(commit, scans, first, before)?;
+            self.check_scans(next_ticket, scans, first, before)?;
         }
         // A key read at the latest seq cannot have changed, so a single writer needs no lookups.
         let mut open = batch.preconditions().filter(|c| c.since.0.saturating_add(1) < first.0).peekable();
         if open.peek().is_none() {
             return Ok(());
         }
-        if !self.publisher.is_drained(commit.next_ticket) {
+        if !self.publisher.is_drained(next_ticket) {
             return Err(Error::Busy("earlier writes are not yet applied"));
         }
         let view = self.view.load();
@@ -414,7 +394,7 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
         if planted::is(Bug::PublishedBeforeApplied) {
             self.publisher.done(ticket.number, ticket.last);
         }
-        let mut seq = ticket.first;
+        let (mut seq, mut ranges) = (ticket.first, Vec::new());
         let mut tally = self.counters.tally();
         let mut coming = batch.iter().map(|op| op.key);
         for (at, op) in batch.iter().enumerate() {
@@ -422,8 +402,14 @@ impl<V: Vfs, I: MemIndex> Engine<V, I> {
                 ticket.memtable.prefetch(Few::of(&mut coming).keys());
             }
             tally.op(op.key.cf);
-            ticket.memtable.apply(&op, seq);
+            match op.kind {
+                Kind::RangeDelete => ranges.push((op.key, op.value, seq)),
+                _ => ticket.memtable.apply(&op, seq),
+            }
             seq = Seq(seq.0 + 1);
+        }
+        if !ranges.is_empty() {
+            ticket.memtable.delete_ranges(ranges);
         }
         debug_assert_eq!(seq.0, ticket.last.0 + 1);
         if batch.bookkeeping != 0 {

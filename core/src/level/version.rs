@@ -85,11 +85,16 @@ pub struct Version<T> {
     levels: [Level<T>; LEVELS],
     /// Bit n: level n has tables.
     occupied: u32,
+    with_range_deletes: Vec<T>,
 }
 
 impl<T: TableInfo> Default for Version<T> {
     fn default() -> Self {
-        Self { levels: core::array::from_fn(|_| Level::default()), occupied: 0 }
+        Self {
+            levels: core::array::from_fn(|_| Level::default()),
+            occupied: 0,
+            with_range_deletes: Vec::new(),
+        }
     }
 }
 
@@ -131,7 +136,15 @@ impl<T: TableInfo> Version<T> {
         }
         let has_tables = |level: &Level<T>| !level.ingest.is_empty() || !level.tables.is_empty();
         let occupied = levels.iter().rev().fold(0, |bits, level| bits << 1 | u32::from(has_tables(level)));
-        Self { levels, occupied }
+        let tables = levels.iter().flat_map(|level| level.ingest.iter().chain(&*level.tables));
+        let with_range_deletes =
+            tables.filter(|table| table.meta().props.range_deletes > 0).cloned().collect();
+        Self { levels, occupied, with_range_deletes }
+    }
+
+    /// The tables that hold range deletes, newest source first.
+    pub(crate) fn with_range_deletes(&self) -> &[T] {
+        &self.with_range_deletes
     }
 
     /// The levels that have tables, from the top, with their numbers.

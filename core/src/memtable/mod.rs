@@ -2,6 +2,7 @@
 
 use crate::sync::{Arc, AtomicBool, AtomicU64, AtomicUsize, Mutex, Ordering, RwLock};
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 
 use nokv_formats::batch::Op;
 use nokv_formats::key::key_hash;
@@ -10,7 +11,7 @@ use nokv_formats::{EntryRef, KeyRef, Kind, Seq, ValuePtr, Version};
 
 use crate::index::MemIndex;
 use crate::read::dead_spans::DeadSpans;
-use crate::read::range_set::RangeSet;
+use crate::read::range_set::{BatchedDelete, RangeSet};
 
 mod fences;
 mod filter;
@@ -105,12 +106,7 @@ impl<I: MemIndex> Memtable<I> {
     #[inline]
     pub fn apply(&self, op: &Op<'_>, seq: Seq) {
         if op.kind == Kind::RangeDelete {
-            let mut ranges = self.ranges.write();
-            ranges.insert(op.key.cf, op.key.user_key, op.value, seq);
-            self.range_bytes.store(ranges.memory_bytes(), Ordering::Relaxed);
-            self.range_fragments.store(ranges.pieces(), Ordering::Relaxed);
-            self.has_ranges.store(true, Ordering::Release);
-            return;
+            return self.delete_ranges(Vec::from([(op.key, op.value, seq)]));
         }
         let hash = key_hash(op.key);
         if op.version.0 > self.version_max.load(Ordering::Relaxed) {
@@ -153,6 +149,17 @@ impl<I: MemIndex> Memtable<I> {
         // ORDER: update the filter before the index, so that it has no false negatives.
         self.keys.add(hash);
         self.index.insert(op.key, &entry);
+    }
+
+    /// Inserts the range deletes of one batch.
+    #[cold]
+    pub(crate) fn delete_ranges(&self, deletes: Vec<BatchedDelete<'_>>) {
+        let fragments = RangeSet::fragments_of_batch(deletes);
+        let mut ranges = self.ranges.write();
+        ranges.merge(fragments);
+        self.range_bytes.store(ranges.memory_bytes(), Ordering::Relaxed);
+        self.range_fragments.store(ranges.pieces(), Ordering::Relaxed);
+        self.has_ranges.store(true, Ordering::Release);
     }
 
     /// Whether the key's newest entry has the same pointer, as after a change of its expiry.

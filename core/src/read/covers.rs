@@ -49,12 +49,9 @@ impl<V: Vfs, I: MemIndex> Covers<V, I> {
                 sources.push(Source::Memtable(memtable.clone()));
             }
         }
-        for table in view.tables.tables() {
+        for table in view.tables.with_range_deletes() {
             let props = &table.meta().props;
-            if props.range_deletes > 0
-                && lower <= props.largest.as_ref()
-                && upper.is_none_or(|upper| props.smallest.as_ref() < upper)
-            {
+            if lower <= props.largest.as_ref() && upper.is_none_or(|upper| props.smallest.as_ref() < upper) {
                 let set = table.range_set_from(ReadTier::of(budget))?;
                 if set.overlaps(lower, upper) {
                     sources.push(Source::Table(table.clone(), set.clone()));

@@ -165,14 +165,18 @@ pub(crate) fn get_within<V: Vfs, I: MemIndex>(
         resolver.begin_source(memtable.range_delete(key, bounds.seq), memtable.is_plain());
         if memtable.may_hold(hash) {
             let mut is_best = false;
-            for entry in memtable.index().entries(key) {
+            let mut entries = memtable.index().entries(key);
+            while let Some(entry) = entries.next() {
                 let next = resolver.push(&entry, now_ms, &mut is_best);
                 if is_best {
                     spend_value(budget, entry.value.len())?;
                     hit = Some(Hit::of(&entry, Value::owned(entry.value.to_vec())));
                 }
                 match next {
-                    Next::Entry => {}
+                    Next::Entry => {
+                        let (version, seq) = resolver.next_wanted(&entry);
+                        I::skip_entries(&mut entries, version, seq);
+                    }
                     Next::Source => break,
                     Next::Done => return Ok(hit),
                 }

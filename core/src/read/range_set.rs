@@ -2,7 +2,9 @@
 //!
 //! Invariant: fragments are sorted by (cf, start) and disjoint; the seqs of a fragment descend.
 
+use alloc::collections::BinaryHeap;
 use alloc::vec::Vec;
+use core::cmp::Ordering::{Equal, Greater, Less};
 
 use nokv_formats::{CfId, KeyRef, RangeDelete, Seq};
 
@@ -19,16 +21,70 @@ pub struct Fragment {
     pub seqs: Vec<Seq>,
 }
 
+impl Fragment {
+    fn first_key(&self) -> KeyRef<'_> {
+        KeyRef::new(self.cf, &self.start)
+    }
+
+    fn end_key(&self) -> KeyRef<'_> {
+        KeyRef::new(self.cf, &self.end)
+    }
+
+    fn memory_bytes(&self) -> usize {
+        size_of::<Self>() + self.start.len() + self.end.len() + size_of_val(&*self.seqs)
+    }
+
+    /// Removes and returns the part before `key`, which lies inside.
+    fn split_before(&mut self, key: &[u8]) -> Self {
+        let start = core::mem::replace(&mut self.start, key.to_vec());
+        Self { cf: self.cf, start, end: key.to_vec(), seqs: self.seqs.clone() }
+    }
+}
+
+/// The fragments of the union of two sets.
+fn overlay(a: impl Iterator<Item = Fragment>, b: impl Iterator<Item = Fragment>) -> Vec<Fragment> {
+    let (mut a, mut b) = (a.peekable(), b.peekable());
+    let mut all = Vec::with_capacity(a.size_hint().0 + b.size_hint().0);
+    while let (Some(x), Some(y)) = (a.peek_mut(), b.peek_mut()) {
+        let (piece, same_keys) = match (x.start.cmp(&y.start), x.end.cmp(&y.end)) {
+            _ if x.end_key() <= y.first_key() => (a.next(), None),
+            _ if y.end_key() <= x.first_key() => (b.next(), None),
+            (Less, _) => (Some(x.split_before(&y.start)), None),
+            (Greater, _) => (Some(y.split_before(&x.start)), None),
+            (Equal, Less) => (Some(y.split_before(&x.end)), a.next()),
+            (Equal, Greater) => (Some(x.split_before(&y.end)), b.next()),
+            (Equal, Equal) => (a.next(), b.next()),
+        };
+        all.extend(piece);
+        if let (Some(piece), Some(mut other)) = (all.last_mut(), same_keys) {
+            if piece.seqs.len() < other.seqs.len() {
+                core::mem::swap(&mut piece.seqs, &mut other.seqs);
+            }
+            for seq in other.seqs {
+                piece.seqs.insert(piece.seqs.partition_point(|newer| *newer > seq), seq);
+            }
+        }
+    }
+    all.extend(a.chain(b));
+    all
+}
+
+/// A range delete of a batch: its first key, its exclusive end, and its seq.
+pub(crate) type BatchedDelete<'a> = (KeyRef<'a>, &'a [u8], Seq);
+
 /// A set of range deletes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RangeSet {
     fragments: Vec<Fragment>,
+    /// Sums over the fragments.
+    memory_bytes: usize,
+    pieces: usize,
 }
 
 impl RangeSet {
     /// An empty set.
     pub const fn new() -> Self {
-        Self { fragments: Vec::new() }
+        Self { fragments: Vec::new(), memory_bytes: 0, pieces: 0 }
     }
 
     /// The set of `deletes`.
@@ -52,48 +108,64 @@ impl RangeSet {
 
     /// Bytes of memory, roughly.
     pub fn memory_bytes(&self) -> usize {
-        self.fragments
-            .iter()
-            .map(|f| size_of::<Fragment>() + f.start.len() + f.end.len() + f.seqs.len() * size_of::<Seq>())
-            .sum()
+        self.memory_bytes
     }
 
     /// Adds a range delete; an empty range adds nothing.
     pub fn insert(&mut self, cf: CfId, start: &[u8], end: &[u8], seq: Seq) {
-        if start >= end {
-            return;
+        if start < end {
+            self.merge(Vec::from([Fragment {
+                cf,
+                start: start.to_vec(),
+                end: end.to_vec(),
+                seqs: [seq].to_vec(),
+            }]));
         }
-        // The fragments that overlap `start..end`.
-        let from = self.fragments.partition_point(|f| (f.cf, f.end.as_slice()) <= (cf, start));
-        let to = self.fragments.partition_point(|f| (f.cf, f.start.as_slice()) < (cf, end));
-        let mut pieces = Vec::with_capacity((to - from) * 2 + 1);
-        let mut covered_to = start.to_vec();
-        for f in self.fragments.drain(from..to).collect::<Vec<_>>() {
-            if f.start > covered_to {
-                pieces.push(Fragment {
-                    cf,
-                    start: core::mem::take(&mut covered_to),
-                    end: f.start.clone(),
-                    seqs: [seq].to_vec(),
-                });
-                covered_to.clone_from(&f.start);
-            } else if f.start < covered_to {
-                pieces.push(Fragment { cf, start: f.start, end: covered_to.clone(), seqs: f.seqs.clone() });
+    }
+
+    /// Adds the fragments of another set, in linear time.
+    pub(crate) fn merge(&mut self, new: Vec<Fragment>) {
+        let (Some(first), Some(last)) = (new.first(), new.last()) else { return };
+        let from = self.reaching(first.first_key());
+        let to = from + self.fragments[from..].partition_point(|f| f.first_key() < last.end_key());
+        let old = self.fragments[from..to].iter_mut().map(|f| {
+            self.memory_bytes -= f.memory_bytes();
+            self.pieces -= f.seqs.len();
+            core::mem::replace(f, Fragment { cf: f.cf, start: Vec::new(), end: Vec::new(), seqs: Vec::new() })
+        });
+        let merged = overlay(old, new.into_iter());
+        self.memory_bytes += merged.iter().map(Fragment::memory_bytes).sum::<usize>();
+        self.pieces += merged.iter().map(|f| f.seqs.len()).sum::<usize>();
+        self.fragments.splice(from..to, merged);
+    }
+
+    /// The fragments of the range deletes of one batch. No read sees part of a batch, so each keeps only its newest seq.
+    pub(crate) fn fragments_of_batch(mut deletes: Vec<BatchedDelete<'_>>) -> Vec<Fragment> {
+        deletes.sort_unstable_by_key(|(start, ..)| *start);
+        let (mut fragments, mut open) = (Vec::<Fragment>::with_capacity(deletes.len()), BinaryHeap::new());
+        let mut deletes = deletes.into_iter().peekable();
+        while let Some((mut at, end, seq)) = deletes.next() {
+            open.push((seq, KeyRef::new(at.cf, end)));
+            let next_start = deletes.peek().map(|(start, ..)| *start);
+            while let Some(&(seq, end)) = open.peek().filter(|_| Some(at) != next_start) {
+                if end <= at {
+                    open.pop();
+                    continue;
+                }
+                let end = next_start.map_or(end, |start| start.min(end));
+                match fragments.last_mut().filter(|last| last.seqs == [seq]) {
+                    Some(last) => last.end = end.user_key.to_vec(),
+                    None => fragments.push(Fragment {
+                        cf: at.cf,
+                        start: at.user_key.to_vec(),
+                        end: end.user_key.to_vec(),
+                        seqs: [seq].to_vec(),
+                    }),
+                }
+                at = end;
             }
-            let inner_end = if f.end.as_slice() > end { end.to_vec() } else { f.end.clone() };
-            let mut seqs = f.seqs.clone();
-            let at = seqs.partition_point(|s| *s > seq);
-            seqs.insert(at, seq);
-            pieces.push(Fragment { cf, start: covered_to, end: inner_end.clone(), seqs });
-            if f.end > inner_end {
-                pieces.push(Fragment { cf, start: inner_end.clone(), end: f.end, seqs: f.seqs });
-            }
-            covered_to = inner_end;
         }
-        if covered_to.as_slice() < end {
-            pieces.push(Fragment { cf, start: covered_to, end: end.to_vec(), seqs: [seq].to_vec() });
-        }
-        self.fragments.splice(from..from, pieces);
+        fragments
     }
 
     /// The seqs of the range deletes that cover `key`, newest first.
@@ -112,7 +184,8 @@ impl RangeSet {
     /// The newest range delete up to `seq` that covers `key`.
     #[inline]
     pub fn newest_covering(&self, key: KeyRef<'_>, seq: Seq) -> Option<Seq> {
-        self.covering(key).iter().copied().find(|s| *s <= seq)
+        let seqs = self.covering(key);
+        seqs.get(seqs.partition_point(|s| *s > seq)).copied()
     }
 
     /// The index of the first fragment that ends after `key`.
@@ -161,7 +234,7 @@ impl RangeSet {
 
     /// How many range deletes [`RangeSet::to_deletes`] returns.
     pub(crate) fn pieces(&self) -> usize {
-        self.fragments.iter().map(|f| f.seqs.len()).sum()
+        self.pieces
     }
 
     /// One range tombstone per fragment and seq.
@@ -205,6 +278,24 @@ mod tests {
             }
             let again = RangeSet::of(&set.to_deletes().collect::<Vec<_>>());
             prop_assert_eq!(again, set);
+        }
+
+        #[test]
+        fn merged_batches_read_like_single_deletes_between_batches(
+            batches in prop::collection::vec(prop::collection::vec((0u32..2, prop::array::uniform1(0u8..12), prop::array::uniform1(0u8..12)), 0..8), 0..4),
+        ) {
+            let (mut batched, mut single) = (RangeSet::new(), RangeSet::new());
+            for (first, batch) in (1..).step_by(10).zip(&batches) {
+                let deletes: Vec<BatchedDelete<'_>> =
+                    (first..).zip(batch).map(|(seq, (cf, a, b))| (KeyRef::new(CfId(*cf), a), &b[..], Seq(seq))).collect();
+                deletes.iter().for_each(|(start, end, seq)| single.insert(start.cf, start.user_key, end, *seq));
+                batched.merge(RangeSet::fragments_of_batch(deletes));
+            }
+            prop_assert_eq!(batched.pieces(), batched.to_deletes().count());
+            for (cf, k, seq) in (0..96).map(|n| (CfId(n % 2), [(n / 2 % 12) as u8], Seq(u64::from(n / 24 * 10)))) {
+                let key = KeyRef::new(cf, &k);
+                prop_assert_eq!(batched.newest_covering(key, seq), single.newest_covering(key, seq));
+            }
         }
     }
 }

@@ -59,7 +59,7 @@ pub struct Resolver {
     previous: Option<Version>,
     /// All entries of this source are of version MAX.
     is_plain: bool,
-    /// Versions that newer sources purged.
+    /// Versions that newer sources purged, descending.
     purged: Vec<Version>,
 }
 
@@ -131,7 +131,7 @@ impl Resolver {
             || entry.seq < self.delete_seq
             || entry.seq < self.range_seq
             || self.hidden_to.is_some_and(|v| entry.version <= v)
-            || self.purged.contains(&entry.version);
+            || self.purged.binary_search_by(|purged| entry.version.cmp(purged)).is_ok();
         let expired = entry.kind.has_value() && entry.expires_at != 0 && entry.is_expired(now_ms());
         if expired && planted::is(Bug::ExpiredUncoversOlder) {
             return Next::Entry;
@@ -144,7 +144,7 @@ impl Resolver {
             return if self.is_plain { Next::Done } else { Next::Entry };
         }
         if entry.kind == Kind::Purge {
-            self.purged.push(entry.version);
+            self.purged.insert(self.purged.partition_point(|purged| *purged >= entry.version), entry.version);
             return Next::Entry;
         }
         if hidden || entry.version > self.bounds.version {
@@ -156,6 +156,14 @@ impl Resolver {
         }
         // What follows in this source has lower versions.
         if entry.version == self.bounds.version { Next::Done } else { Next::Source }
+    }
+
+    /// After [`Next::Entry`] for `entry`: the entries that sort before this version and seq cannot change the answer.
+    #[inline]
+    pub(crate) fn next_wanted(&self, entry: &EntryRef<'_>) -> (Version, Seq) {
+        // The older entries of a deleted version hide no more than the delete does.
+        let is_deleted = entry.seq <= self.delete_seq || entry.seq < self.range_seq;
+        (entry.version, if is_deleted { Seq::ZERO } else { self.bounds.seq })
     }
 
     /// Ends the current source and returns whether the next older one is needed.

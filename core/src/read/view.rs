@@ -69,26 +69,17 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
     /// sources do not matter. Each fragment counts as a skipped key of its source.
     pub fn ranges(&self) -> Result<Option<RangeSet>> {
         let mut all: Option<RangeSet> = None;
-        let mut add = |set: &RangeSet| {
-            let all = all.get_or_insert_with(RangeSet::new);
-            for f in set.fragments() {
-                for seq in &f.seqs {
-                    all.insert(f.cf, &f.start, &f.end, *seq);
-                }
-            }
-        };
+        let mut add = |set: &RangeSet| all.get_or_insert_default().merge(set.fragments().to_vec());
         for memtable in self.memtables() {
             if let Some(set) = memtable.ranges() {
                 memtable.add_skipped(set.fragments().len() as u64);
                 add(&set);
             }
         }
-        for table in self.tables.tables() {
-            if table.meta().props.range_deletes > 0 {
-                let set = table.range_set_from(ReadTier::Disk)?;
-                table.add_skipped(set.fragments().len() as u64);
-                add(set);
-            }
+        for table in self.tables.with_range_deletes() {
+            let set = table.range_set_from(ReadTier::Disk)?;
+            table.add_skipped(set.fragments().len() as u64);
+            add(set);
         }
         Ok(all)
     }
@@ -156,8 +147,15 @@ impl<V: Vfs, I: MemIndex> View<V, I> {
         for memtable in self.memtables() {
             // With a single version, the first entry is the newest.
             let looked = if memtable.is_plain() { 1 } else { usize::MAX };
-            let entries = memtable.may_hold(hash).then(|| memtable.index().entries(key).take(looked));
-            let entry = entries.and_then(|entries| entries.map(|e| e.seq).max());
+            let entries = memtable.may_hold(hash).then(|| memtable.index().entries(key));
+            let entry = entries.and_then(|mut entries| {
+                let mut version = None;
+                let next_version = || {
+                    version.inspect(|version| I::skip_entries(&mut entries, *version, Seq::ZERO));
+                    entries.next().inspect(|entry| version = Some(entry.version))
+                };
+                core::iter::from_fn(next_version).take(looked).map(|entry| entry.seq).max()
+            });
             let newest = entry.max(memtable.range_delete(key, Seq::MAX));
             if newest.is_some_and(|seq| seq > since) {
                 return Ok(newest);

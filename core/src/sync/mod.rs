@@ -34,9 +34,9 @@ pub use real::{
 #[cfg(feature = "std")]
 #[doc(hidden)]
 pub mod blocking {
-    #[cfg(all(feature = "fork-safe", not(feature = "keep-parking-lot")))]
+    #[cfg(all(feature = "fork-safe", not(all(feature = "keep-parking-lot", feature = "planted"))))]
     pub use super::fork_safe::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard};
-    #[cfg(any(not(feature = "fork-safe"), feature = "keep-parking-lot"))]
+    #[cfg(any(not(feature = "fork-safe"), all(feature = "keep-parking-lot", feature = "planted")))]
     pub use parking_lot::{Condvar, Mutex, MutexGuard, RwLock, RwLockReadGuard};
 }
 

@@ -8,9 +8,17 @@ pub use portable_atomic::{
     AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
 };
 
-#[cfg(all(feature = "fork-safe", not(feature = "keep-parking-lot"), not(miri)))]
+#[cfg(all(
+    feature = "fork-safe",
+    not(all(feature = "keep-parking-lot", feature = "planted")),
+    not(miri)
+))]
 pub use super::fork_safe::{Mutex, MutexGuard, RwLock};
-#[cfg(all(feature = "std", any(not(feature = "fork-safe"), feature = "keep-parking-lot"), not(miri)))]
+#[cfg(all(
+    feature = "std",
+    any(not(feature = "fork-safe"), all(feature = "keep-parking-lot", feature = "planted")),
+    not(miri)
+))]
 pub use parking_lot::{Mutex, MutexGuard, RwLock};
 #[cfg(any(not(feature = "std"), miri))]
 pub use spin::{Mutex, MutexGuard, RwLock};

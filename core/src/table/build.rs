@@ -10,13 +10,15 @@ use nokv_formats::filter::Filter;
 use nokv_formats::key::{KEY_BYTES_MAX, VALUE_BYTES_MAX, key_hash};
 use nokv_formats::table::{Footer, IndexBuilder, encode_range_deletes};
 use nokv_formats::{
-    EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableId, TableMeta, TableProps, ValuePtr, Version,
-    VlogLive, crc,
+    CfId, EntryRef, KeyBuf, KeyRef, Kind, RangeDelete, Seq, TableId, TableMeta, TableProps, ValuePtr,
+    Version, VlogLive, crc,
 };
 
 use super::compress::{self, Backoff, Compression};
+use super::family::ByFamily;
 use crate::error::{Error, IoContext, Result};
 use crate::planted::{self, Bug};
+use crate::sync::Arc;
 use crate::vfs::VfsFile;
 
 /// A table goes to the disk in steps of this size, so that a sync of the WAL never queues behind all of it.
@@ -62,6 +64,10 @@ pub struct TableBuilder<F: VfsFile> {
     file: F,
     path: String,
     options: TableOptions,
+    families: Option<Arc<ByFamily>>,
+    /// The options for the column family of the last key.
+    block_bytes: usize,
+    compression: Compression,
     uid: u128,
     /// Bytes not yet written; the block in work is at their end.
     out: Vec<u8>,
@@ -139,8 +145,32 @@ impl<F: VfsFile> TableBuilder<F> {
             props,
             all_values_expire: true,
             failed: None,
+            families: None,
+            block_bytes: options.block_bytes,
+            compression: options.compression,
             options,
         })
+    }
+
+    pub(crate) fn with_families(self, families: Arc<ByFamily>) -> Self {
+        Self { families: Some(families), ..self }
+    }
+
+    /// Starts a new block if `cf` has other options than the keys before it.
+    #[cold]
+    fn enter_family(&mut self, cf: CfId) -> Result<()> {
+        let Some(own) = self.families.as_ref().map(|families| families.of(cf)) else { return Ok(()) };
+        let wanted = (
+            own.block_bytes.unwrap_or(self.options.block_bytes),
+            own.compression.unwrap_or(self.options.compression),
+        );
+        if wanted != (self.block_bytes, self.compression) {
+            if self.block_open {
+                self.end_block()?;
+            }
+            ((self.block_bytes, self.compression), self.backoff) = (wanted, Backoff::default());
+        }
+        Ok(())
     }
 
     /// Stores `filter`, which is empty, with all keys added to it. This saves eight bytes of memory for each key where their
@@ -194,10 +224,13 @@ impl<F: VfsFile> TableBuilder<F> {
                 filter.insert(self.hash);
             }
         }
+        if key.cf != self.last_key.cf || self.last_stamp.is_none() {
+            self.enter_family(key.cf)?;
+        }
         if self.block_open {
             let fits = self.block.fits(entry.seq);
             let bytes = self.block.payload_bytes(&self.out) + key.user_key.len() - shared + entry.value.len();
-            if !fits || bytes + 16 > self.options.block_bytes {
+            if !fits || bytes + 16 > self.block_bytes {
                 self.end_block()?;
             }
         }
@@ -273,9 +306,9 @@ impl<F: VfsFile> TableBuilder<F> {
         let mut codec = Codec::None;
         if self
             .backoff
-            .try_next(|| compress::compress(self.options.compression, &self.out[start..], &mut self.scratch))
+            .try_next(|| compress::compress(self.compression, &self.out[start..], &mut self.scratch))
         {
-            codec = self.options.compression;
+            codec = self.compression;
             self.out.truncate(start);
             self.out.extend_from_slice(&(raw_len as u32).to_le_bytes());
             self.out.extend_from_slice(&self.scratch);

@@ -32,7 +32,7 @@ pub(crate) fn codec_of(tag: u8, file: &str) -> Result<Compression> {
 }
 
 /// The name of a codec, as errors show it.
-pub(super) const fn name(codec: Compression) -> &'static str {
+pub(crate) const fn name(codec: Compression) -> &'static str {
     match codec {
         Compression::None => "no codec",
         Compression::Lz4 => "codec lz4",

@@ -15,6 +15,7 @@ mod block;
 mod build;
 mod cache;
 pub(crate) mod compress;
+pub(crate) mod family;
 mod fetch;
 mod files;
 mod filters;

@@ -286,7 +286,7 @@ impl<V: Vfs> Backups<V> {
 fn with_version_cap(error: ClusterError) -> ClusterError {
     match error {
         ClusterError::Invalid(why) if why.contains("needs cluster version") => {
-            ClusterError::Invalid(format!("{why}, and restart any that have --level without it"))
+            ClusterError::Invalid(format!("{why}, and restart any that have --cluster-version without it"))
         }
         other => other,
     }

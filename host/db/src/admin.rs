@@ -5,7 +5,7 @@ use nokv_core::formats::{CfId, KeyRef, Seq};
 use nokv_core::write::WriteBatch;
 use nokv_core::{Error, MemIndex, Result, Vfs};
 
-use super::{Db, background};
+use super::{CfOptions, Db, background};
 use crate::sync::atomic::Ordering;
 
 impl<V: Vfs, I: MemIndex> Db<V, I> {
@@ -17,6 +17,16 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
         self.inner.engine.create_family(name)
+    }
+
+    /// Sets how the data of one column family is written, until the database is closed. Call it after each open. Data
+    /// that was written with other options stays readable.
+    ///
+    /// # Errors
+    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a size out of range or a codec that is not compiled in.
+    pub fn set_cf_options(&self, cf: CfId, options: CfOptions) -> Result<()> {
+        self.check(cf)?;
+        self.inner.engine.set_family_options(cf, options)
     }
 
     /// Drops a column family and all its data. The change is durable on return.
@@ -174,10 +184,19 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     pub fn ingest(&self, tables: &[&str], replace: Option<&ReplacedRange>) -> Result<Seq> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;
+        self.retry_while_busy(None, || self.inner.engine.ingest(tables, replace))
+    }
+
+    /// Repeats `step` after background work, as long as it returns [`Error::Busy`].
+    pub(crate) fn retry_while_busy<T>(
+        &self,
+        deadline: Option<std::time::Instant>,
+        step: impl Fn() -> Result<T>,
+    ) -> Result<T> {
         loop {
             let epoch = self.inner.signals.epoch();
-            match self.inner.engine.ingest(tables, replace) {
-                Err(Error::Busy(_)) => self.target().wait_for_work(epoch, None)?,
+            match step() {
+                Err(Error::Busy(_)) => self.target().wait_for_work(epoch, deadline)?,
                 other => return other,
             }
         }
@@ -217,7 +236,8 @@ impl<V: Vfs, I: MemIndex> Db<V, I> {
     /// each open: until then, a close or a pause in the writes may empty the WAL.
     ///
     /// # Errors
-    /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`.
+    /// [`Error::InvalidArgument`] if the WAL no longer reaches back to `since`, or if a later transaction was too large
+    /// for it. Start again from a snapshot or a checkpoint.
     pub fn changes_since(&self, since: Seq) -> Result<Vec<(Seq, WriteBatch)>> {
         let _entered = self.enter()?;
         self.check(CfId::DEFAULT)?;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use nokv_core::formats::{EntryRef, KeyRef, Seq};
+use nokv_core::formats::{EntryRef, KeyRef, Seq, Version};
 use nokv_core::{Cursor, MemIndex, Result};
 #[cfg(feature = "art")]
 use nokv_index_art::Art;
@@ -137,6 +137,16 @@ impl MemIndex for BuiltinIndex {
         each!(Self, self, x => x.insert(key, entry), ());
     }
 
+    fn skip_entries(entries: &mut BuiltinEntries<'_>, version: Version, seq: Seq) {
+        match entries {
+            #[cfg(feature = "skiplist")]
+            BuiltinEntries::Skiplist(x) => Skiplist::skip_entries(x, version, seq),
+            #[cfg(feature = "art")]
+            BuiltinEntries::Art(x) => Art::skip_entries(x, version, seq),
+            BuiltinEntries::None(_) => _ = (version, seq),
+        }
+    }
+
     #[inline]
     fn entries(&self, key: KeyRef<'_>) -> BuiltinEntries<'_> {
         let _ = key;
@@ -228,5 +238,9 @@ impl Cursor for BuiltinCursor {
     #[inline]
     fn next_entry(&mut self) -> Result<()> {
         each!(Self, self, x => x.next_entry(), Ok(()))
+    }
+
+    fn skip_entries(&mut self, version: Version, seq: Seq) {
+        each!(Self, self, x => x.skip_entries(version, seq), _ = (version, seq));
     }
 }

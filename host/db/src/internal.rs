@@ -3,4 +3,4 @@
 pub use crate::pacing::WritePace;
 pub use crate::process_memory::{PROCESS_MEMORY, ProcessMemory, within_budget};
 pub use crate::stats::LatencyHistogram;
-pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, TransactionState};
+pub use crate::transaction::{Attempts, ScannedRange, ScannedRow, StoredRows, TransactionState};

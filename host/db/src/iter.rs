@@ -160,6 +160,12 @@ impl<V: Vfs, I: MemIndex> Iter<V, I> {
         if self.reverse { self.scan.seek_for_prev(key) } else { self.scan.seek(key) }
     }
 
+    /// As [`Iter::seek`] in reverse, but to a key before `key`.
+    pub(crate) fn seek_before(&mut self, key: KeyRef<'_>) -> Result<()> {
+        self.seek(key.user_key, key.cf)?;
+        if self.scan.key() == Some(key) { self.prev_entry() } else { Ok(()) }
+    }
+
     /// Whether the iterator is positioned on a key.
     pub const fn valid(&self) -> bool {
         self.scan.valid()

@@ -73,8 +73,8 @@ pub use nokv_core as core;
 pub use nokv_core::clock::{Clock, ManualClock};
 pub use nokv_core::engine::watchdog::Decision as WatchdogDecision;
 pub use nokv_core::engine::{
-    CheckReport, GcReport, OpenReport, RaftStatus, RecordKind, ReplacedRange, TypedSection, WalSegment,
-    WalStatus,
+    CfOptions, CheckReport, GcReport, OpenReport, RaftStatus, RecordKind, ReplacedRange, TypedSection,
+    WalSegment, WalStatus,
 };
 pub use nokv_core::formats::{CfId, Kind, Seq, Version};
 pub use nokv_core::manifest::{RaftPointer, RegionEpoch, RegionMeta, RegionPeer, RegionState};

@@ -1,4 +1,4 @@
-//! The background threads, which all databases of a process share.
+//! The background threads, which the databases of a process share.
 //!
 //! A *job* runs until it has nothing to do, and then sleeps until its next poll or a wake-up. Each [`Role`] has its own
 //! queue and threads. The timer thread runs no job: it queues the jobs that are due, and starts threads.
@@ -7,6 +7,7 @@
 //! 2. A queue that has waited for [`QUEUE_WAIT_MAX`] gets another thread, so a job that is stuck on a slow disk delays no
 //!    other. Threads exit after [`IDLE_MAX`], except the last of a role.
 //! 3. The pool ends with its last database. A forked child gets a pool of its own.
+//!    So does an opener with another CPU affinity or priority, because threads inherit both.
 //! 4. The lock is a leaf: no job runs or is dropped under it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -235,19 +236,38 @@ impl Shared {
     }
 }
 
+/// The CPU affinity, nice value, real-time priority and policy of this thread, as text. `None` without Linux's `/proc`.
+fn scheduling() -> Option<String> {
+    if cfg!(any(miri, shuttle, not(target_os = "linux"))) {
+        return None;
+    }
+    let read = |name| {
+        Some(String::from_utf8_lossy(&std::fs::read(format!("/proc/thread-self/{name}")).ok()?).into_owned())
+    };
+    let (stat, status) = (read("stat")?, read("status")?);
+    // The fields after the name, which is the second in proc_pid_stat(5).
+    let field = |number: usize| stat.rsplit_once(") ")?.1.split(' ').nth(number - 3);
+    Some(
+        [status.lines().find(|line| line.starts_with("Cpus_allowed:"))?, field(19)?, field(40)?, field(41)?]
+            .join(" "),
+    )
+}
+
 /// Stops the threads when it is dropped.
 #[derive(Default)]
 struct Pool(Arc<Shared>);
 
 impl Pool {
-    fn of_process() -> Arc<Self> {
-        static CURRENT: std::sync::Mutex<(u32, Weak<Pool>)> = std::sync::Mutex::new((0, Weak::new()));
-        let process = std::process::id();
+    fn of_this_thread() -> Arc<Self> {
+        type Pools = BTreeMap<(u32, Option<String>), Weak<Pool>>;
+        static POOLS: std::sync::Mutex<Pools> = std::sync::Mutex::new(BTreeMap::new());
+        let opener = (std::process::id(), scheduling());
         // In a forked child, the lock may be held for ever. The model checker's runs must share nothing.
         for _ in 0..if cfg!(shuttle) { 0 } else { 100 } {
-            if let Ok(mut current) = CURRENT.try_lock() {
-                let pool = if current.0 == process { current.1.upgrade() } else { None }.unwrap_or_default();
-                *current = (process, Arc::downgrade(&pool));
+            if let Ok(mut pools) = POOLS.try_lock() {
+                pools.retain(|_, pool| pool.strong_count() > 0);
+                let pool = pools.get(&opener).and_then(Weak::upgrade).unwrap_or_default();
+                pools.insert(opener, Arc::downgrade(&pool));
                 return pool;
             }
             std::thread::sleep(Duration::from_millis(1));
@@ -288,7 +308,7 @@ impl std::fmt::Debug for Jobs {
 impl Jobs {
     /// Adds jobs, which sleep until the first [`Jobs::wake`]. Fails if a role has no thread and none can be started.
     pub(crate) fn new(jobs: Vec<(Role, Run)>) -> io::Result<Self> {
-        Self::in_pool(Pool::of_process(), jobs)
+        Self::in_pool(Pool::of_this_thread(), jobs)
     }
 
     fn in_pool(pool: Arc<Pool>, jobs: Vec<(Role, Run)>) -> io::Result<Self> {

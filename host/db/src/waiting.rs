@@ -72,6 +72,7 @@ impl<V: Vfs, I: MemIndex> WaitContext<'_, V, I> {
         // No background step can run now: another thread is busy, for example with an ingest, or the engine has only
         // just found new work. This point is never reached if a single thread makes all database calls.
         if !self.signals.wait_change(epoch, Some(now() + POLL_INTERVAL))
+            && !self.engine.is_paused()
             && periodic.idle_waits.fetch_add(1, Ordering::Relaxed) >= POLLS_MAX
         {
             return Err(Error::Busy("no background work can end the stall"));

@@ -224,12 +224,12 @@ impl Joiner<'_> {
                 // The control region allocates an id only once, so the store can announce itself at once.
                 Ok(new) => self.enlist(new, members.clone()).await?,
                 Err(ClusterError::Invalid(why)) => {
-                    let why = format!("it cannot assign a store id ({why}), so pass --store-id");
+                    let why = format!("it cannot assign a node id ({why}), so pass --store-id");
                     return Err(self.seeds.refused(why));
                 }
                 Err(error) => {
                     return Ok(Attempt::Waiting(format!(
-                        "waiting for the cluster to assign a store id: {error}"
+                        "waiting for the cluster to assign a node id: {error}"
                     )));
                 }
             };
@@ -253,7 +253,7 @@ impl Joiner<'_> {
         {
             cluster.withdraw_store_id(&self.own, id).await.map_err(|error| self.seeds.refused(error))?;
             return Ok(Attempt::Waiting(format!(
-                "store id {id} was also assigned to the node at {address}: asking the cluster for another"
+                "node id {id} was also assigned to the node at {address}: asking the cluster for another"
             )));
         }
         members.retain(|member| member.id != id);

@@ -153,7 +153,7 @@ pub enum NodeError {
     },
     /// The data directory is new, but a running node of the cluster already has this store id.
     #[error(
-        "this directory is new, but store id {id} is already used by the node at {address}: choose another id"
+        "this directory is new, but node id {id} is already used by the node at {address}: choose another id"
     )]
     Taken {
         /// The duplicate store id.

@@ -63,6 +63,8 @@ pub enum Feature {
     AtomicFlush,
     /// Stores compress their value logs, which earlier releases cannot open.
     CompressedValues,
+    /// A store that leads the control region too takes the timestamps of a request itself.
+    LeaderTimestamps,
 }
 
 impl Feature {
@@ -92,7 +94,7 @@ impl Feature {
             | Self::LargeRegions
             | Self::ColocatedLeaders
             | Self::LongRaftLogs => 7,
-            Self::AtomicFlush | Self::CompressedValues => 8,
+            Self::AtomicFlush | Self::CompressedValues | Self::LeaderTimestamps => 8,
         }
     }
 

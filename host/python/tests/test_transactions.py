@@ -191,3 +191,12 @@ def test_greenlets_wait_for_a_transaction_in_the_thread_pool(run):
             writer.kill()
             assert b"done" in db
     """)
+
+
+def test_a_transaction_larger_than_the_memtable_commits_whole(path):
+    rows = [(b"%05d" % n, b"%0200d" % n) for n in range(20_000)]
+    with nokv.Db(path, mem_table_bytes=1 << 20) as db, db.transaction() as tx:
+        for key, value in reversed(rows):
+            tx[key] = value
+    with nokv.Db(path) as db:
+        assert list(db.items()) == rows

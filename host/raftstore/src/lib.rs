@@ -36,6 +36,7 @@
 //! | Flushing Redis keys | A range tombstone in the region's state hides them; range deletes follow at the safe point. | `tombstones.rs`, `group/clear.rs`, `group/purge.rs` |
 //! | Deleted keys | A leader remembers the tombstones at the start of repeated scans, and skips them. | `group/dead_ranges.rs` |
 //! | Timestamps | No timestamp is issued ahead of cluster time. | `group/control/tso.rs` |
+//! | Timestamps at the leader | A store that leads the control region too takes the timestamps of Redis requests itself. | `store/stamps.rs` |
 //! | Untimed reads | A rarely written region serves Redis reads while their timestamp is still being fetched. Its next write needs a fresh one. | `group/untimed_reads.rs` |
 //! | Cluster time | Raft messages carry a clock estimate, from which a new leader continues. | `store/clock.rs` |
 //! | Upgrades | A feature activates once every store supports its cluster version. | `store/cluster_version.rs` |

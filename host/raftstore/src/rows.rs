@@ -159,7 +159,7 @@ pub fn load<V: Vfs, I: MemIndex>(db: &Db<V, I>) -> Result<Stored> {
         None => FAMILY_NOT_OURS,
     };
     if family != FAMILY {
-        let what = "this directory holds a standalone database, not a store of a cluster";
+        let what = "this directory holds a standalone database, not a node of a cluster";
         return Err(Error::InvalidArgument(what.to_owned()));
     }
     let mut stored = Stored::default();

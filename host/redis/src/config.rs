@@ -14,6 +14,8 @@ pub(crate) const CHUNK_ALL_DATABASES: &str = "nokv-chunk-all-databases";
 pub(crate) const OPTIMIZED_FORMAT: &str = "nokv-optimized-format";
 pub(crate) const RDB_TARGET: &str = "nokv-rdb-target";
 pub(crate) const SENTINEL_MASTER: &str = "nokv-sentinel-master";
+/// It is in [`Config::noted`] if it was set, which a gateway tells from the default.
+pub(crate) const CLUSTER_ENABLED: &str = "cluster-enabled";
 pub(crate) const SKIP_UNSUPPORTED: &str = "nokv-skip-unsupported";
 
 /// When writes are synced to disk: `appendfsync`.

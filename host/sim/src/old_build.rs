@@ -55,6 +55,7 @@ pub(crate) fn strip(batch: &mut RaftBatch, level: u32) {
 pub(crate) fn strip_request(request: &mut Request) {
     (request.shared_version, request.under_version, request.lease) = (None, None, 0);
     (request.with_details, request.uses_reserve) = (false, false);
+    (request.take_timestamps, request.run_at) = (0, 0);
     match &mut request.command {
         Some(Command::Scan(scan)) => scan.locks_of = 0,
         Some(
@@ -63,6 +64,7 @@ pub(crate) fn strip_request(request: &mut Request) {
             | Command::LeaseRanges(_)
             | Command::DeferPushes(_)
             | Command::CountKeys(_)
+            | Command::CountCopies(_)
             | Command::ClearSpaces(_)
             | Command::PrepareFlush(_)
             | Command::Configure(_)

@@ -180,7 +180,7 @@ fn the_tutorial_restores_a_write_made_while_a_node_was_down() {
     let page = &pages()["tutorial.md"];
     let lines: Vec<_> = page.lines().filter_map(|line| line.strip_prefix("$ ")).map(str::to_owned).collect();
     let said = run(&lines).unwrap_or_else(|said| panic!("{said}"));
-    for output in ["3 stores (1 down)", "all is well", "restored backup 1: 2 keys", "still\there"] {
+    for output in ["3 nodes (1 down)", "all is well", "restored backup 1: 2 rows", "still\there"] {
         assert!(page.contains(output) && said.contains(output), "{output} is missing: {said}");
     }
 }

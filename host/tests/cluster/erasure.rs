@@ -67,7 +67,7 @@ fn cluster_erase_needs_every_node_and_leaves_no_deleted_value_on_any() {
     let (deleted, kept) = write_and_delete(&mut server.connect());
     nodes.kill(3);
     let refusal = nodes.run("cluster erase --cluster @1,@2").expect_err("a node is down");
-    assert!(refusal.contains("store 3 does not answer"), "{refusal}");
+    assert!(refusal.contains("node 3 does not answer"), "{refusal}");
     nodes.start(3, "--join @1,@2,@3");
 
     let erased = nodes.json("cluster erase --cluster @1,@2,@3 --timeout 5m");

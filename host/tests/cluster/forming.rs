@@ -74,7 +74,7 @@ fn init_on_each_node_at_once_forms_one_cluster() {
             2,
             "{results:?}"
         );
-        assert!(results.contains(&Ok("a cluster of 3 stores\n".to_owned())), "{results:?}");
+        assert!(results.contains(&Ok("a cluster of 3 nodes\n".to_owned())), "{results:?}");
         nodes.await_roles("@2", &[1, 2, 3], &[]);
     }
 }
@@ -86,7 +86,7 @@ fn init_needs_a_majority_of_the_nodes_that_name_each_other() {
     let refusal = nodes.run("cluster init --timeout 3s --pd-addr @1").expect_err("one of three");
     assert!(refusal.contains("majority") && refusal.contains(&nodes.expand("@2")), "{refusal}");
     nodes.start(2, PEERS);
-    assert_eq!(nodes.ok("cluster init --pd-addr @1"), "a cluster of 2 stores\n");
+    assert_eq!(nodes.ok("cluster init --pd-addr @1"), "a cluster of 2 nodes\n");
     nodes.start(3, PEERS);
     let refusal = nodes.run("cluster init --pd-addr @3").expect_err("there is one");
     assert!(refusal.contains("part of a cluster already"), "{refusal}");
@@ -101,7 +101,7 @@ fn a_second_node_is_a_learner_and_can_be_lost() {
     nodes.start(2, "--join @1");
     nodes.await_roles("@1", &[1], &[2]);
     let status = nodes.ok("cluster status --pd-addr @1");
-    assert!(status.contains("with 1 replica each") && status.contains("depends on store 1"), "{status}");
+    assert!(status.contains("with 1 replica each") && status.contains("depends on node 1"), "{status}");
     nodes.kill(2);
     nodes.ok("set --pd-addr @1 hello world");
     nodes.ok("cluster remove 2 --wait --pd-addr @1");
@@ -144,5 +144,5 @@ fn init_waits_for_a_node_that_is_named_only_by_its_address() {
     let refusal = nodes.run("cluster init --timeout 3s --pd-addr @2,@3").expect_err("node 1 is down");
     assert!(refusal.contains("--join") && refusal.contains(&nodes.expand("@1")), "{refusal}");
     nodes.start(1, "");
-    assert_eq!(nodes.ok("cluster init --pd-addr @2,@3"), "a cluster of 3 stores\n");
+    assert_eq!(nodes.ok("cluster init --pd-addr @2,@3"), "a cluster of 3 nodes\n");
 }

@@ -60,9 +60,9 @@ fn a_node_joins_one_is_drained_one_dies_and_the_data_stays() {
 
     // Nobody could take what store 3 has.
     let said = refused(&["cluster", "drain", "3", "--pd-addr", &at]);
-    assert!(said.contains("no other store can take") && said.contains("nokv serve --join"), "{said}");
+    assert!(said.contains("no other node can take") && said.contains("nokv serve --join"), "{said}");
     let said = refused(&["cluster", "add", "9", "--pd-addr", &at]);
-    assert!(said.contains("the cluster has no store 9"), "{said}");
+    assert!(said.contains("the cluster has no node 9"), "{said}");
 
     nodes.start_with(4, "--store-id 4 --addr 127.0.0.1:0 --join @1");
     let stores = json(&["cluster", "stores", "--pd-addr", &at]);

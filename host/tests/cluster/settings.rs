@@ -28,7 +28,7 @@ fn a_setting_overrides_the_flags_until_it_is_reset() {
     assert_eq!(setting(&nodes, "replicas"), json!([3, "init"]));
     assert_eq!(setting(&nodes, "snapshot-rate"), json!([100 << 20, "default"]));
     let text = nodes.ok("cluster settings --pd-addr @1");
-    assert!(text.contains("--split-load: 10 on store 1; 3000 on store 2"), "{text}");
+    assert!(text.contains("--split-load: 10 on node 1; 3000 on node 2"), "{text}");
     assert_eq!(nodes.json("cluster set split-size 1GiB --pd-addr @1")["value"], 1 << 30);
     nodes.ok("cluster set gc-lifetime default --pd-addr @1");
     assert_eq!(setting(&nodes, "gc-lifetime"), json!([3_600_000, "flag"]));

@@ -78,7 +78,7 @@ fn a_node_refuses_the_directory_of_another_one_and_other_machines() {
         String::from_utf8(output.stderr).expect("UTF-8")
     };
     let other = refusal(&["--store-id", "2", "--addr", "127.0.0.1:0"]);
-    assert!(other.contains("store 1"), "{other}");
+    assert!(other.contains("node 1"), "{other}");
     let open = refusal(&["--store-id", "1", "--addr", "0.0.0.0:0"]);
     assert!(open.contains("--insecure"), "{open}");
 }

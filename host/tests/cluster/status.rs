@@ -43,13 +43,13 @@ fn failures_show_at_once_also_without_a_majority() {
 
     nodes.kill(2);
     for (command, shown) in
-        [("status", "answers come from store 1"), ("stores", " down "), ("regions", "down: 2,3")]
+        [("status", "answers come from node 1"), ("stores", " down "), ("regions", "down: 2,3")]
     {
         let (exit, out, err) = outcome(&nodes, &format!("cluster {command} --pd-addr @1"));
         assert!(exit == Some(2) && out.contains(shown), "{command}: {out}{err}");
         assert!(err.contains("nodes 2, 3 are down") && err.contains("nokv cluster recover"), "{err}");
     }
-    assert!(nodes.ok("top --once --pd-addr @1").contains("3 stores (2 down)"));
+    assert!(nodes.ok("top --once --pd-addr @1").contains("3 nodes (2 down)"));
     assert_eq!([code("/live"), code("/health"), code("/ready")], [200, 200, 503]);
     let summary =
         until("a summary", || Some(get(&metrics, "/health").1["cluster"].take()).filter(Json::is_object));

@@ -26,7 +26,7 @@ fn in_service(nodes: &Nodes) -> BTreeSet<u64> {
 fn a_wiped_pod_rejoins_under_a_new_id_and_two_form_no_cluster() {
     let mut nodes = Nodes::new("127.0.0.123");
     (1..=3).for_each(|pod| start_pod(&mut nodes, pod));
-    assert_eq!(nodes.ok("cluster init --pd-addr @2"), "a cluster of 3 stores\n");
+    assert_eq!(nodes.ok("cluster init --pd-addr @2"), "a cluster of 3 nodes\n");
     nodes.ok("set --pd-addr @1 hello world");
     nodes.await_roles("@1", &[1, 2, 3], &[]);
     nodes.terminate(1);
@@ -81,7 +81,7 @@ fn a_node_gives_up_an_id_that_an_interrupted_init_assigned_twice() {
     assert_eq!(enlisted, Ok(1));
 
     nodes.start_with(1, "--addr @1");
-    assert_eq!(nodes.ok("cluster init --pd-addr @1"), "a cluster of 1 store\n");
+    assert_eq!(nodes.ok("cluster init --pd-addr @1"), "a cluster of 1 node\n");
     nodes.await_roles("@1", &[1], &[2]);
     // A member keeps its id.
     client.wait(client.cluster().withdraw_store_id(&late, 2)).expect("an answer");

@@ -170,7 +170,7 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     assert_eq!(until("a counted command", total), 1);
     dashboard_and_alerts_name_what_is_served(&second, &redis);
     let top = site.ends(0, "nokv top --once --interval 100ms --pd-addr $PD");
-    assert!(top.contains("4 stores") && top.contains(&site.addresses[3]), "{top}");
+    assert!(top.contains("4 nodes") && top.contains(&site.addresses[3]), "{top}");
 
     until("three regions run", || (first.stats()["region"]["running"] == 3).then_some(()));
     assert_eq!(first.stats()["raft"]["group_count"], 3);
@@ -265,9 +265,9 @@ fn the_tools_answer_in_the_words_of_the_original() {
         (1, "nokv-config stores -config nothing", "nokv-config stores: "),
         (2, "nokv-config stores --nothing", "--nothing"),
         (2, "nokv regions -workdir nothing", "nothing"),
-        (2, "nokv serve -workdir s -store-id 1 -pd-addr $PD", "store 2, whose address is unknown"),
+        (2, "nokv serve -workdir s -store-id 1 -pd-addr $PD", "node 2, whose address is unknown"),
         (2, "nokv serve -workdir s -store-id 1 -election-tick 2", "--election-tick"),
-        (2, "nokv serve -raft-config raft_config.example.json -store-id 9", "no store 9"),
+        (2, "nokv serve -raft-config raft_config.example.json -store-id 9", "no node 9"),
         (2, "nokv pd -addr $PD -ts-start 0xffffffffffffffff", "future"),
     ] {
         let said = site.ends(code, line);

@@ -15,7 +15,7 @@ fn status_and_info_name_the_store_that_holds_the_version_back() {
     nodes.start(1, "--peer 2=@2");
     nodes.start(2, "--peer 1=@1 --level 5");
     nodes.ok("cluster init --pd-addr @1,@2");
-    let line = format!("cluster version 5 of {NEWEST_VERSION}, held back by store 2 ");
+    let line = format!("cluster version 5 of {NEWEST_VERSION}, held back by node 2 ");
     wait_until("status names store 2", || nodes.ok("cluster status --wait --pd-addr @1").contains(&line));
     let server = Server::start("--pd-addr", &nodes.expand("@1"));
     let shows = |field: &str| server.connect().ask("INFO server").contains(field);

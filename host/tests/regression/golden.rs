@@ -109,6 +109,19 @@ fn a_killed_cluster_of_version_7_opens_with_its_counters_and_its_flush() {
     check_writes_to_0_3_0(&Server::start("--pd-addr", &nodes.expand("@1,@2,@3")));
 }
 
+#[test]
+fn a_killed_cluster_of_version_8_opens_with_its_flush_and_its_compressed_values() {
+    let nodes = open_cluster("127.0.0.233", "v0_4/cluster-8");
+    check_writes_to_0_3_0(&Server::start("--pd-addr", &nodes.expand("@1,@2,@3")));
+}
+
+#[test]
+#[cfg(feature = "encryption")]
+fn encrypted_backups_are_restored() {
+    let flags = format!("--encryption-key {ARCHIVES}/v0_4/test-only.key");
+    restore("127.0.0.234", "v0_4/encrypted-backups", &flags, "expected.txt");
+}
+
 /// Checks that writes continue from the counters and order rows of release 0.3.0, and revive no flushed row.
 fn check_writes_to_0_3_0(server: &Server) {
     let mut redis = server.connect();

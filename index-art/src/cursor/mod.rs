@@ -16,7 +16,7 @@ use alloc::vec::Vec;
 use core::ptr::NonNull;
 
 use nokv_core::arena::entries::EntryPosition;
-use nokv_core::formats::{EntryRef, KeyRef, Seq};
+use nokv_core::formats::{EntryRef, KeyRef, Seq, Version};
 use nokv_core::{Cursor, Result, prefetch};
 
 use crate::bitmap::KeyBitmap;
@@ -301,5 +301,10 @@ impl Cursor for ArtCursor {
         // SAFETY: as in `entry`.
         self.entry = unsafe { self.entry.next() };
         Ok(())
+    }
+
+    fn skip_entries(&mut self, version: Version, seq: Seq) {
+        // SAFETY: as in `entry`.
+        self.entry = unsafe { self.entry.skip_to(version, seq) };
     }
 }

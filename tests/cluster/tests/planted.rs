@@ -66,6 +66,12 @@ const fn scenario_of(bug: Bug) -> Option<fn() -> cases::Outcome> {
         Bug::ScansAreNoReaders => cases::nothing_commits_in_a_range_below_its_validation,
         Bug::ConfirmationsIgnoreTheTerm => cases::a_deposed_leader_is_not_confirmed,
         Bug::OverwrittenEntriesAreServed => cases::an_overwritten_entry_is_never_served,
+        Bug::ReadsUseUnconfirmedTimestamps => {
+            cases::a_deposed_tso_leader_answers_no_read_at_its_own_timestamp
+        }
+        Bug::WritesUseUnconfirmedTimestamps => {
+            cases::a_deposed_tso_leader_commits_no_write_at_its_own_timestamp
+        }
         _ => return None,
     })
 }

@@ -19,7 +19,7 @@
 //! key range grows only through tables at `to`, and anything above them in the added part is newer.
 //!
 //! # Termination
-//! Each choice moves data deeper, merges several tables of level 0 or an ingest set into one, splits a table into pieces
+//! Each choice moves data deeper, merges several tables of one set into one, splits a table into pieces
 //! that need no split, or rewrites a table to drop entries that no lower level or snapshot needs. A rewrite resets the
 //! table's scan skip count.
 
@@ -40,6 +40,7 @@ use crate::limits::LEVELS;
 
 pub(super) mod at_close;
 mod reclaim;
+mod small_tables;
 
 const LAST: u8 = LEVELS as u8 - 1;
 /// Level 0 is merged with itself while its compaction would read this many times its size from below.

@@ -66,7 +66,7 @@ impl Estimates {
 
 impl<V: Vfs, I: MemIndex> Engine<V, I> {
     fn estimates(&self, tables: &Tables<V>, now_ms: u64, may_wait: bool) -> Estimates {
-        let entry_bytes_max = EntryBytes::max_of(tables, self.options.separate_from());
+        let entry_bytes_max = EntryBytes::max_of(tables, self.family_options.threshold_max());
         Estimates { families: self.families(), entry_bytes_max, now_ms, may_wait }
     }
 

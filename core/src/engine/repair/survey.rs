@@ -23,6 +23,7 @@ use crate::engine::replay::unknown_log;
 use crate::engine::{TABLE_DIR, WAL_DIR};
 use crate::error::{Error, Result};
 use crate::frames::{Frames, ParsedFrame};
+use crate::level::range_of;
 use crate::manifest::{BUILT_IN_FAMILIES, Family, ManifestState, VlogSegmentState, find_state, probe};
 use crate::sync::Arc;
 use crate::table::{CursorOptions, Salvaged, Table, TableShared, salvage};
@@ -228,7 +229,14 @@ impl<V: Vfs> Survey<'_, V> {
                 Ok(meta) if id.0 >= next_id || meta.props.seq_min > flushed => {
                     self.note_families(&meta)?;
                     let what = "add it to the tree: a lost manifest edit may have listed it";
-                    let lost = "if it was already compacted: deleted keys may reappear";
+                    // Only a transaction that is committed as tables gives many entries the same seq.
+                    let lost = if meta.props.seq_max.0 <= meta.props.seq_min.0 + 1 && meta.props.entries() > 2
+                    {
+                        "if it was already compacted: deleted keys may reappear; if its commit was interrupted: \
+                         part of a transaction appears"
+                    } else {
+                        "if it was already compacted: deleted keys may reappear"
+                    };
                     self.step(path, what, lost);
                     adopted.push(Arc::new(meta));
                 }
@@ -243,17 +251,9 @@ impl<V: Vfs> Survey<'_, V> {
             }
         }
         adopted.sort_by_key(|meta| meta.props.seq_min);
-        if let [older @ .., last] = &adopted[..]
-            && older
-                .iter()
-                .map(|meta| meta.props.seq_max)
-                .chain([newest, flushed])
-                .all(|seq| seq < last.props.seq_min)
-            && self.is_half_of_a_flush(&last.props)?
-        {
-            let path = table_path(self.dir, last.id);
+        for meta in adopted.split_off(self.start_of_partial_flush(&adopted, newest.max(flushed))?) {
+            let path = table_path(self.dir, meta.id);
             self.plan.steps.retain(|step| step.file != path);
-            adopted.pop();
         }
         let in_order = adopted.windows(2).all(|pair| match pair {
             [a, b] => a.props.seq_max < b.props.seq_min,
@@ -280,19 +280,40 @@ impl<V: Vfs> Survey<'_, V> {
         Ok(())
     }
 
-    /// A flush may write its first column family to a table of its own. Adopting that alone would make replay skip the
-    /// other families, so it is left out if the WAL has all writes of its time, and some of those are for later families.
-    fn is_half_of_a_flush(&self, props: &TableProps) -> Result<bool> {
+    /// A flush may write several tables. Adopting only some would make replay skip the keys of the others. So the newest of
+    /// `tables` are left out if the WAL has all writes of their time, and one of those is in none of them. Returns the index
+    /// of the first to leave out. `tables` are ordered by their lowest seqs, and the listed tables end at `listed`.
+    fn start_of_partial_flush(&self, tables: &[Arc<TableMeta>], listed: Seq) -> Result<usize> {
         let state = &self.plan.work.state;
-        let Some(first) = segments_of(self.fs, self.dir)?.first().copied() else { return Ok(false) };
-        let (mut logged, mut has_others) = (0, false);
+        let last = tables.iter().map(|meta| meta.props.seq_max).max();
+        let Some((first, last)) = segments_of(self.fs, self.dir)?.first().copied().zip(last) else {
+            return Ok(tables.len());
+        };
+        // The newest logged seqs without a gap, and the logged seqs that no table can hold.
+        let (mut logged, mut missing) = (0..0, Vec::new());
         let bounds = LogBounds { floor: first.max(state.wal_floor), clean: None };
         read_log(self.fs, self.dir, state.db_id, &bounds, &mut |_, op, seq| {
-            logged += u64::from((props.seq_min..=props.seq_max).contains(&seq));
-            has_others |= seq <= props.seq_max && op.key.cf > props.largest.cf;
+            if seq <= last {
+                logged = if logged.end == seq.0 { logged.start } else { seq.0 }..seq.0 + 1;
+                if !tables.iter().any(|meta| seq <= meta.props.seq_max && range_of(meta).contains(&op.key)) {
+                    missing.push(seq);
+                }
+            }
             Ok(())
         })?;
-        Ok(props.smallest.cf == props.largest.cf && has_others && logged > props.seq_max.0 - props.seq_min.0)
+        // Where the list can be cut, with the last seq before the cut.
+        let (mut cuts, mut before) = (Vec::new(), listed);
+        for (at, meta) in tables.iter().enumerate() {
+            if before < meta.props.seq_min
+                && logged.contains(&meta.props.seq_min.0)
+                && logged.contains(&last.0)
+            {
+                cuts.push((at, before));
+            }
+            before = before.max(meta.props.seq_max);
+        }
+        let cut = missing.iter().find_map(|seq| cuts.iter().rfind(|(_, before)| before < seq));
+        Ok(cut.map_or(tables.len(), |(at, _)| *at))
     }
 
     fn note_families(&mut self, meta: &TableMeta) -> Result<()> {

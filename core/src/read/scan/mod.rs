@@ -385,7 +385,11 @@ impl<V: Vfs, I: MemIndex> Scan<V, I> {
                     best = Some(i);
                 }
                 match next {
-                    Next::Entry => source.next_entry()?,
+                    Next::Entry => {
+                        let (version, seq) = self.resolver.next_wanted(&entry);
+                        source.next_entry()?;
+                        source.skip_entries(version, seq);
+                    }
                     Next::Source => break,
                     Next::Done => break 'sources,
                 }

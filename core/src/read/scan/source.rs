@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use nokv_formats::{EntryRef, KeyBuf, KeyRef, Seq};
+use nokv_formats::{EntryRef, KeyBuf, KeyRef, Seq, Version};
 
 use super::ScanRange;
 use crate::cursor::Cursor;
@@ -91,6 +91,10 @@ impl<V: Vfs, I: MemIndex> Cursor for SourceCursor<V, I> {
     #[inline]
     fn next_entry(&mut self) -> Result<()> {
         each!(self, c => c.next_entry())
+    }
+
+    fn skip_entries(&mut self, version: Version, seq: Seq) {
+        each!(self, c => c.skip_entries(version, seq));
     }
 }
 

@@ -203,7 +203,7 @@ Example:
     /// Every flag is also a key of the TOML file of --config, such as redis_addr for --redis-addr. Flags override the
     /// file. SIGTERM stops the node; SIGHUP does not.
     ///
-    /// With --pd-addr or --raft-config, the node starts like a NoKV 0.7 store: the nodes bootstrap the cluster
+    /// With --pd-addr or --raft-config, the node starts as in NoKV 0.7: the nodes bootstrap the cluster
     /// automatically, from the regions in the topology file or those recorded by `nokv config manifest`.
     Serve(ServeArgs),
 
@@ -245,7 +245,7 @@ Examples:
     /// Monitor a running process or cluster; q quits
     ///
     /// Shows rates, LSM levels, cache hit rates, write stalls and hot keys. With --workdir instead of --expvar, polls
-    /// the files, which gives levels and sizes but no rates. With --cluster, shows the stores and regions of a cluster.
+    /// the files, which gives levels and sizes but no rates. With --cluster, shows the nodes and regions of a cluster.
     #[command(after_help = "\
 Examples:
   nokv top --expvar 9090

@@ -126,7 +126,9 @@ mod tests {
                     () if ["-bytes", "-size", "-rate", "memory"].iter().any(|end| name.ends_with(end)) => {
                         "16MiB"
                     }
-                    () if ["timeout", "interval", "history"].iter().any(|end| name.ends_with(end)) => "1h",
+                    () if ["timeout", "interval", "gc-lifetime"].iter().any(|end| name.ends_with(end)) => {
+                        "1h"
+                    }
                     () => continue,
                 };
                 let value = if name == "client-bytes" { "1GiB" } else { value };

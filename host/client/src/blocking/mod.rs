@@ -110,7 +110,7 @@ impl Client {
         wire: impl FnOnce(Handle) -> Wire,
     ) -> Result<Self> {
         if addresses.is_empty() {
-            return Err(ClusterError::Invalid("a client needs the address of at least one store".to_owned()));
+            return Err(ClusterError::Invalid("a client needs the address of at least one node".to_owned()));
         }
         let runtime = Builder::new_multi_thread()
             .worker_threads(THREADS)

@@ -72,6 +72,23 @@ pub(super) struct Rows {
     page: std::vec::IntoIter<v1::Pair>,
 }
 
+impl nokv_db::internal::StoredRows for Rows {
+    fn skip_to(&mut self, rest: &IterOptions) -> Result<()> {
+        let is_passed = |pair: &v1::Pair| {
+            let key = user_key(&pair.key);
+            let key = Some(&key[..]);
+            if rest.reverse { key >= rest.upper.as_deref() } else { key < rest.lower.as_deref() }
+        };
+        while self.page.as_slice().first().is_some_and(is_passed) {
+            self.page.next();
+        }
+        if self.page.as_slice().is_empty() && self.rest.is_some() {
+            self.rest = Some(span_of(rest)?);
+        }
+        Ok(())
+    }
+}
+
 impl Iterator for Rows {
     type Item = Result<ScannedRow>;
 

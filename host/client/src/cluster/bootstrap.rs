@@ -78,7 +78,7 @@ impl Discovery {
                 ClusterError::Unreachable { address: address.clone(), why: format!("{why}; {reason}") }
             }
             None => ClusterError::Unreachable {
-                address: format!("store {}", id.unwrap_or_default()),
+                address: format!("node {}", id.unwrap_or_default()),
                 why: reason.to_owned(),
             },
         }
@@ -138,7 +138,7 @@ impl Discovery {
         let mut with_data = self.voters.iter().filter(|voter| !voter.info.no_data).peekable();
         if with_data.peek().is_none() {
             return Err(ClusterError::Invalid(
-                "a cluster needs at least one store that holds data".to_owned(),
+                "a cluster needs at least one node that holds data".to_owned(),
             ));
         }
         candidates
@@ -201,7 +201,7 @@ impl<N: Net> Cluster<N> {
         members: impl Fn(&Discovery, &Voter) -> Vec<StoreInfo> + Sync,
     ) -> Result<Vec<StoreInfo>> {
         if seeds.is_empty() {
-            return Err(ClusterError::Invalid("a cluster needs at least one store".to_owned()));
+            return Err(ClusterError::Invalid("a cluster needs at least one node".to_owned()));
         }
         // Cluster id 0 means "no cluster".
         init.cluster = self.inner.net.random().max(1);
@@ -307,7 +307,7 @@ impl<N: Net> Cluster<N> {
         if id != 0 && ![0, id].contains(&info.id) {
             return Err(ClusterError::Unreachable {
                 address,
-                why: format!("it is store {}, not store {id}", info.id),
+                why: format!("it is node {}, not node {id}", info.id),
             });
         }
         if !status.empty {
@@ -345,7 +345,7 @@ impl<N: Net> Cluster<N> {
                             Some(twin) => {
                                 let (one, other, id) = (&twin.address, voter.address, voter.info.id);
                                 return Err(ClusterError::Invalid(format!(
-                                    "{one} and {other} are both store {id}"
+                                    "{one} and {other} are both node {id}"
                                 )));
                             }
                         }
@@ -360,7 +360,7 @@ impl<N: Net> Cluster<N> {
             }
             next.retain(|target| discovery.voter(target.0).is_none() && asked.insert(target.clone()));
             if asked.len() > STORES_MAX {
-                return Err(ClusterError::Invalid(format!("the stores list more than {STORES_MAX} peers")));
+                return Err(ClusterError::Invalid(format!("the nodes list more than {STORES_MAX} peers")));
             }
             (wave, are_seeds) = (next, false);
         }

@@ -12,7 +12,7 @@ use nokv_proto::features::Feature;
 use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::txn_status::Status;
-use nokv_proto::v1::{Heard, Listen, Lock, Post, Region, Request, Run};
+use nokv_proto::v1::{Heard, Listen, Lock, Post, Ran, Region, Request, Run, stamped};
 use nokv_proto::{Bytes, attached};
 
 use super::Cluster;
@@ -20,9 +20,11 @@ use super::locate::CONTROL;
 use super::lock_resolver::{StatusQuery, locked};
 use super::region_cache::Route;
 use super::send::{AttemptError, TxnRefusal, protocol};
+use super::stamped::Attempt;
 use crate::backoff::Backoff;
 use crate::error::{ClusterError, Result};
 use crate::net::Net;
+use crate::options::TSO_BATCH_MAX;
 
 impl<N: Net> Cluster<N> {
     /// Returns the cached region of `key`, if any. The entry may be stale.
@@ -64,24 +66,29 @@ impl<N: Net> Cluster<N> {
         count: u32,
         may_be_untimed: bool,
     ) -> Result<Option<Bytes>> {
-        let mut backoff = self.backoff();
-        let route = may_be_untimed.then(|| self.inner.region_cache.lock().find(&run.key)).flatten();
-        if let Some(route) = route.filter(|route| route.admits_untimed) {
-            let attempt = async { Ok(self.try_run(&route, &run, 0, &backoff).await) };
-            let (start, answer) = try_join(self.checked_timestamps(count, &backoff), attempt).await?;
-            match answer {
-                Ok(Answer::Ran(ran)) if unix_ms(start) < ran.valid_until_ms => {
-                    return self.advance_tso(ran.pass, &backoff).await.map(|()| Some(ran.reply));
-                }
-                // The attempt had no effect. The one with the timestamp meets any lasting error again.
-                _ => self.inner.region_cache.lock().record_untimed(&route, false),
-            }
-            run.start = start;
-        } else {
-            run.start = self.checked_timestamps(count, &backoff).await?;
+        let (mut backoff, begun_ms) = (self.backoff(), self.inner.net.now_ms());
+        // One more timestamp becomes the id of a later write.
+        let asked = if count < TSO_BATCH_MAX { count + 1 } else { count };
+        let attempt = self.first_attempt(&mut run, (asked, may_be_untimed), &backoff).await;
+        if let (Ok((first, _)), true) = (&attempt, asked > count) {
+            self.inner.stamps.keep_id(first + u64::from(count), begun_ms);
         }
+        let result = match attempt {
+            Ok((_, Some(ran))) => {
+                run.repeated = run.writes;
+                self.advance_tso(ran.pass, &backoff).await.map(|()| Some(ran.reply))
+            }
+            Ok((first, None)) => {
+                // A write that was sent keeps its id.
+                let run_at = if run.start == 0 { 0 } else { first };
+                run.start = if run.start == 0 { first } else { run.start };
+                self.retry_coprocessor(&mut run, (count, run_at), &mut backoff).await
+            }
+            Err(why) if !run.repeated => return Err(why),
+            Err(why) => Err(why),
+        };
         let start = run.start;
-        match self.retry_coprocessor(&mut run, count, &mut backoff).await {
+        match result {
             // The leader has rolled the request back, so no earlier attempt can take effect.
             Err(why) if why.is_stale_state() => Err(why),
             Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
@@ -92,17 +99,54 @@ impl<N: Net> Cluster<N> {
         }
     }
 
+    /// Obtains `count` timestamps, and runs the request in the same round trip if it can. Returns the first timestamp.
+    async fn first_attempt(
+        &self,
+        run: &mut Run,
+        (count, may_be_untimed): (u32, bool),
+        backoff: &Backoff,
+    ) -> Result<(u64, Option<Ran>)> {
+        self.check_shared_version()?;
+        let id = || if run.writes { self.inner.stamps.take_id(self.inner.net.now_ms()) } else { Some(0) };
+        if let Some((route, id)) = self.route_with_tso(&run.key).and_then(|route| Some((route, id()?))) {
+            run.start = id;
+            let first = match self.try_stamped(&route, Command::Run(run.clone()), count, backoff).await {
+                Attempt::Stamped(first, Some(stamped::Result::Ran(ran))) => return Ok((first, Some(ran))),
+                Attempt::Stamped(first, _) => first,
+                Attempt::Failed { may_have_run } => {
+                    run.repeated = may_have_run && run.writes;
+                    self.get_timestamps(count, 0, backoff).await?
+                }
+            };
+            // Only the leader can tell whether a write that was sent is stale.
+            return if run.writes { Ok(()) } else { self.check_shared_version() }.map(|()| (first, None));
+        }
+        let route = may_be_untimed.then(|| self.inner.region_cache.lock().find(&run.key)).flatten();
+        let Some(route) = route.filter(|route| route.admits_untimed) else {
+            return Ok((self.checked_timestamps(count, backoff).await?, None));
+        };
+        let attempt = async { Ok(self.try_run(&route, run, (0, 0), backoff).await) };
+        match try_join(self.checked_timestamps(count, backoff), attempt).await? {
+            (first, Ok(Answer::Ran(ran))) if unix_ms(first) < ran.valid_until_ms => Ok((first, Some(ran))),
+            // The attempt had no effect. The one with the timestamp meets any lasting error again.
+            (first, _) => {
+                self.inner.region_cache.lock().record_untimed(&route, false);
+                Ok((first, None))
+            }
+        }
+    }
+
     fn try_run(
         &self,
         route: &Route,
         run: &Run,
-        time_token: u64,
+        (time_token, run_at): (u64, u64),
         backoff: &Backoff,
     ) -> impl Future<Output = std::result::Result<Answer, AttemptError>> {
         let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
         self.try_request(
             route,
-            Request { command, clock_offset_ms, time_token, ..Request::default() },
+            Request { command, clock_offset_ms, time_token, run_at, ..Request::default() },
             backoff,
         )
     }
@@ -110,13 +154,13 @@ impl<N: Net> Cluster<N> {
     async fn retry_coprocessor(
         &self,
         run: &mut Run,
-        timestamps: u32,
+        (timestamps, run_at): (u32, u64),
         backoff: &mut Backoff,
     ) -> Result<Option<Bytes>> {
         let mut time_token = 0;
         loop {
             let route = self.locate(&run.key, backoff).await?;
-            match self.try_run(&route, run, time_token, backoff).await {
+            match self.try_run(&route, run, (time_token, run_at), backoff).await {
                 Ok(answer) => {
                     // The store has executed the coprocessor request. If the request writes, report any later error as
                     // an unknown outcome, since the write may have taken effect.
@@ -194,7 +238,7 @@ impl<N: Net> Cluster<N> {
         let mut backoff = self.backoff();
         while self.post(Post::default()).await?.level < version {
             let why = format!(
-                "this Redis data needs cluster version {version}: upgrade all nodes, and remove any --level"
+                "this Redis data needs cluster version {version}: upgrade all nodes, and remove any --cluster-version"
             );
             backoff.wait(&self.inner.net, 0, ClusterError::Invalid(why)).await?;
         }
@@ -220,7 +264,10 @@ impl<N: Net> Cluster<N> {
 
     async fn call_message_bus(&self, command: Command) -> Result<Heard> {
         match self.send(&CONTROL, &command, &mut self.backoff()).await?.map_err(TxnRefusal::into_error)? {
-            Answer::Heard(heard) => Ok(heard),
+            Answer::Heard(heard) => {
+                self.inner.stamps.note_cluster_version(heard.level);
+                Ok(heard)
+            }
             _ => Err(protocol("the control region", "expected a message bus reply")),
         }
     }

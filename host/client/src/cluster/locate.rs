@@ -109,7 +109,7 @@ impl<N: Net> Cluster<N> {
                 address: address.to_string(),
                 why: "no answer before the deadline".to_owned(),
             },
-            None => ClusterError::Invalid("a client needs the address of at least one store".to_string()),
+            None => ClusterError::Invalid("a client needs the address of at least one node".to_string()),
         };
         loop {
             let next = open.next();

@@ -21,6 +21,8 @@
 //! locate, group      region lookup; grouping keys into requests
 //! send               sends one attempt and classifies its result
 //! crossings          reports boundaries that contended units cross
+//! stamped            lets a leader take the timestamps of a request
+//! copies             counts the followers that have the writes
 //! outages            evidence of lost majorities, for errors
 //! replica_read       follower reads
 //! region_cache       cached regions, leaders and store addresses
@@ -41,6 +43,7 @@ use crate::options::ClusterOptions;
 mod admin;
 mod background;
 mod bootstrap;
+mod copies;
 mod crossings;
 mod feed;
 mod finished;
@@ -63,6 +66,7 @@ mod send;
 mod shared_version;
 mod snapshot_pins;
 pub(crate) mod spaces;
+mod stamped;
 mod tso;
 mod two_phase;
 mod txn;
@@ -91,6 +95,8 @@ struct Inner<N> {
     id: AtomicU64,
     region_cache: Mutex<RegionCache>,
     tso: TsoClient,
+    stamps: stamped::Stamps,
+    written: Mutex<copies::Written>,
     /// The highest shared-state version that has come with a timestamp.
     shared_version: AtomicU64,
     finished: FinishedTxns,
@@ -133,6 +139,8 @@ impl<N: Net> Cluster<N> {
             options,
             region_cache: Mutex::new(RegionCache::default()),
             tso: TsoClient::default(),
+            stamps: stamped::Stamps::default(),
+            written: Mutex::default(),
             shared_version: AtomicU64::new(0),
             finished: FinishedTxns::default(),
             pins: SnapshotPins::default(),

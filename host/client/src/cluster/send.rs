@@ -158,12 +158,19 @@ impl<N: Net> Cluster<N> {
             region_version: route.region.version,
             ..request
         };
-        if self.may_use_replica(&request)
+        let writes = request.command.as_ref().is_some_and(super::copies::is_write);
+        if request.take_timestamps == 0
+            && self.may_use_replica(&request)
             && let Some(answer) = Box::pin(self.try_replica(route, &request, backoff)).await
         {
             return Ok(answer);
         }
-        match self.call(&route.address, request, backoff).await {
+        let result = self.call(&route.address, request, backoff).await;
+        // A refusal, too, can report that an earlier attempt has committed.
+        if writes && result.is_ok() {
+            self.inner.written.lock().note_write(&route.region);
+        }
+        match result {
             Ok(Answer::Refusal(refusal)) => Err(self.refused(route, refusal)),
             Ok(answer) => {
                 if route.has_failed {

@@ -98,7 +98,7 @@ impl<N: Net> Cluster<N> {
             Scan { start, end, sample_seed: seed.max(1), with_attached: Some(false), ..Scan::default() };
         match self.send(&span.start, &Command::Scan(scan), &mut self.backoff()).await? {
             Ok(Answer::Pairs(mut found)) => Ok(found.pairs.pop().map(|pair| pair.key)),
-            Ok(_) => Err(protocol("a store", "expected a scan result")),
+            Ok(_) => Err(protocol("a node", "expected a scan result")),
             Err(refused) => Err(refused.into_error()),
         }
     }

@@ -142,6 +142,20 @@ impl<N: Net> Cluster<N> {
         self.inner.tso.0.lock().last
     }
 
+    /// Records timestamps that came with a command's result. Returns false unless they are above `last`.
+    pub(super) fn accept_timestamps(&self, range: &TimeRange, last: u64) -> bool {
+        let is_valid = is_above(range, last);
+        if is_valid {
+            self.inner.shared_version.fetch_max(range.shared_version, Ordering::AcqRel);
+            let mut state = self.inner.tso.0.lock();
+            if range.first > state.last {
+                (state.last, state.clock_offset_ms) =
+                    (range.first + u64::from(range.count) - 1, range.clock_offset_ms);
+            }
+        }
+        is_valid
+    }
+
     /// Ensures that all future timestamps are greater than `passed`. Must be called before a commit at that timestamp
     /// is exposed, because a leader can choose a commit timestamp that the TSO has not issued yet.
     pub(super) async fn advance_tso(&self, passed: u64, backoff: &Backoff) -> Result<()> {
@@ -242,7 +256,7 @@ impl TsoClient {
         let mut state = self.0.lock();
         let (mut next, end) = (range.first, range.first + u64::from(range.count));
         if range.count > 0 {
-            state.last = end - 1;
+            state.last = state.last.max(end - 1);
         }
         state.clock_offset_ms = range.clock_offset_ms;
         let mut unserved = Vec::new();
@@ -265,7 +279,7 @@ impl TsoClient {
     fn refuse_above(&self, batch: Vec<Waiter>, limit: u64) {
         let (refused, others): (Vec<_>, Vec<_>) = batch.into_iter().partition(|waiter| waiter.above > limit);
         for waiter in refused {
-            let _ = waiter.sender.send(Err(protocol("a store", "a timestamp is far ahead of cluster time")));
+            let _ = waiter.sender.send(Err(protocol("a node", "a timestamp is far ahead of cluster time")));
         }
         self.0.lock().waiting.splice(..0, others);
     }

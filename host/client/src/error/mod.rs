@@ -81,7 +81,7 @@ pub enum ClusterError {
     /// The transaction was rolled back because its locks expired or its primary lock was missing, or its snapshot is
     /// older than the GC safe point. Restart the transaction.
     #[error(
-        "the transaction was rolled back, or its snapshot is too old (a cluster that is short of disk space shortens its history)"
+        "the transaction was rolled back, or its snapshot is too old (a cluster that is short of disk space shortens its GC lifetime)"
     )]
     RolledBack,
     /// The response to a commit was lost, so the write may or may not have been applied. Read the keys to find out.

@@ -115,8 +115,6 @@ pub(crate) struct QueueOptions {
     pub(crate) batch_count_max: u64,
     /// Maximum encoded size of one batch in bytes; `u64::MAX` means that the queue sets no limit.
     pub(crate) batch_bytes_max: u64,
-    /// Values of at least this many bytes are stored in the value log.
-    pub(crate) separate_from: usize,
     /// Maximum number of batches in one WAL record.
     pub(crate) record_batches_max: usize,
     /// No more batches join a WAL record once it has this many bytes.
@@ -134,8 +132,7 @@ impl QueueOptions {
 
     /// Rejects a batch that exceeds the operation or size limit.
     #[inline]
-    fn check(&self, batch: &WriteBatch) -> Result<()> {
-        let (count, bytes) = (batch.data_len() as u64, batch.bytes() as u64);
+    fn check(&self, count: u64, bytes: u64) -> Result<()> {
         if count <= self.batch_count_max && bytes <= self.batch_bytes_max {
             return Ok(());
         }
@@ -227,7 +224,13 @@ impl<I: MemIndex> CommitQueue<I> {
     /// Rejects a batch that exceeds the operation or size limit, and counts the rejection.
     #[inline]
     pub(crate) fn check(&self, batch: &WriteBatch) -> Result<()> {
-        self.options.check(batch).inspect_err(|_| self.counters.refused())
+        self.check_size(batch.data_len() as u64, batch.bytes() as u64)
+    }
+
+    /// As [`CommitQueue::check`], for `count` operations that are encoded in `bytes`.
+    #[inline]
+    pub(crate) fn check_size(&self, count: u64, bytes: u64) -> Result<()> {
+        self.options.check(count, bytes).inspect_err(|_| self.counters.refused())
     }
 
     /// Commits `batch` and returns its last sequence number. On return the batch is visible, and durable if a sync was
@@ -248,7 +251,7 @@ impl<I: MemIndex> CommitQueue<I> {
         } else if target.engine.stall() == Stall::Stop
             // Fail early: logging would also fail, but only after the batch's large values had become garbage in the
             // value log.
-            || (batch.value_bytes_max() >= self.options.separate_from && target.engine.is_paused())
+            || (batch.value_bytes_max() >= target.engine.value_threshold_min() && target.engine.is_paused())
         {
             return Err(WOULD_WAIT);
         }
@@ -319,7 +322,7 @@ impl<I: MemIndex> CommitQueue<I> {
         target: &WaitContext<'e, V, I>,
         batch: &'b WriteBatch,
     ) -> Result<Prepared<'b, 'e, V, I>> {
-        if batch.value_bytes_max() < self.options.separate_from {
+        if batch.value_bytes_max() < target.engine.value_threshold_min() {
             return target.engine.prepare(batch);
         }
         let started = self.clock.monotonic_ns();

@@ -88,7 +88,6 @@ impl Options {
         QueueOptions {
             batch_count_max: or_none(self.max_batch_count),
             batch_bytes_max: or_none(self.max_batch_bytes),
-            separate_from: self.to_engine((), 1).separate_from(),
             record_batches_max: self.write_batch_max_count,
             record_bytes_max: self.write_batch_max_bytes,
             wait: self.write_batch_wait,

@@ -182,7 +182,7 @@ options! {
     /// Maximum operations per batch; more fail with `BatchTooLarge`. 0 = no limit.
     max_batch_count: u64 = 0, "MaxBatchCount";
     /// Maximum encoded batch size in bytes; larger batches fail with `BatchTooLarge`. 0 = the memtable size, which
-    /// always applies.
+    /// only transactions may exceed.
     max_batch_bytes: u64 = 0, "MaxBatchSize";
     /// Maximum batches that group commit combines into one WAL record. At least 1.
     write_batch_max_count: usize = 64, "WriteBatchMaxCount";

@@ -4,19 +4,34 @@
 //! merge holds ahead does not count.
 
 use std::cmp::Ordering;
-use std::iter::{FusedIterator, Peekable};
+use std::iter::FusedIterator;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use nokv_core::Result;
 use nokv_core::planted::{self, Bug};
 use nokv_core::read::point::Value;
 
-use super::state::{OwnWrite, TransactionState};
-use crate::IterOptions;
+use super::row::{sort_key, split_sort_key};
+use super::state::TransactionState;
+use crate::{CfId, IterOptions};
 
 /// A key of a snapshot, with its value and its expiry time.
 pub type ScannedRow = (Vec<u8>, Value, Option<u64>);
 
-type Rows = Box<dyn Iterator<Item = Result<ScannedRow>> + Send>;
+/// The rows of a transaction's snapshot.
+pub trait StoredRows: Iterator<Item = Result<ScannedRow>> + Send {
+    /// Continues with `rest`: the original options, with the bounds of the keys that are still wanted.
+    ///
+    /// # Errors
+    /// A read error.
+    fn skip_to(&mut self, rest: &IterOptions) -> Result<()>;
+}
+
+/// A key that the transaction has written, with its value; `None` is a delete.
+type OwnWrite = (Vec<u8>, Option<Vec<u8>>);
+
+/// Fewer deleted keys in a row are passed one by one.
+const GAP_DELETES_MIN: usize = 4;
 
 /// The iterator of [`Transaction::iter`](super::Transaction::iter). It yields keys and values, and ends after the first
 /// error. It may outlive the transaction, but what it reads after the commit is not validated.
@@ -30,18 +45,52 @@ pub struct TransactionIter {
     upper: Option<Vec<u8>>,
     /// The bound between the keys that it has passed and the rest: the last key, or its successor when ascending.
     position: Vec<u8>,
-    /// `None` once it has ended.
-    stored: Option<Peekable<Rows>>,
+    /// `None` once it has no more rows.
+    stored: Option<Box<dyn StoredRows>>,
+    /// The next row of `stored`, if it has been read.
+    ahead: Option<ScannedRow>,
+    has_ended: bool,
     /// The transaction's next write in the range.
     own: Option<OwnWrite>,
 }
 
 impl TransactionIter {
-    pub(super) fn new(state: TransactionState, stamp: u64, mut options: IterOptions, stored: Rows) -> Self {
-        let (lower, upper) = options.take_bounds();
-        let own = state.first_write(stamp, options.cf, (&lower, upper.as_deref()), options.reverse);
-        let stored = Some(stored.peekable());
-        Self { state, stamp, options, lower, upper, position: Vec::new(), stored, own }
+    pub(super) fn new(
+        state: TransactionState,
+        mut options: IterOptions,
+        stored: Box<dyn StoredRows>,
+    ) -> Self {
+        let (stamp, (lower, upper)) = (state.lock().writes.open_iterator(), options.take_bounds());
+        let (position, stored) = (Vec::new(), Some(stored));
+        let mut iter = Self {
+            state,
+            stamp,
+            options,
+            lower,
+            upper,
+            position,
+            stored,
+            ahead: None,
+            has_ended: false,
+            own: None,
+        };
+        iter.own = iter.first_write((&iter.lower, iter.upper.as_deref()));
+        iter
+    }
+
+    /// The transaction's next write in `start..end`.
+    fn first_write(&self, (start, end): (&[u8], Option<&[u8]>)) -> Option<OwnWrite> {
+        let (state, cf) = (self.state.lock(), self.options.cf);
+        if state.writes.size().ops == 0 || end.is_some_and(|end| end <= start) {
+            return None;
+        }
+        let next_family = || Some(sort_key(CfId(cf.0.checked_add(1)?), &[]));
+        let (start, end) = (sort_key(cf, start), end.map(|end| sort_key(cf, end)).or_else(next_family));
+        let mut rows =
+            state.writes.seen_by(self.stamp, (Included(&start), end.as_deref().map_or(Unbounded, Excluded)));
+        let row = if self.options.reverse { rows.next_back() } else { rows.next() }?;
+        let value = row.value().map(|value| if self.options.key_only { Vec::new() } else { value.to_vec() });
+        Some((split_sort_key(row.sort_key()).user_key.to_vec(), value))
     }
 
     fn move_past(&mut self, key: &[u8]) {
@@ -59,30 +108,75 @@ impl TransactionIter {
     }
 
     /// Moves past the next visible row and returns it.
-    fn next_row(&mut self) -> Option<Result<ScannedRow>> {
-        loop {
-            let stored = self.stored.as_mut()?;
-            let own_comes = match (&self.own, stored.peek()) {
-                (None, _) | (_, Some(Err(_))) => Ordering::Greater,
-                (Some(_), None) => Ordering::Less,
-                (Some((own, _)), Some(Ok((key, ..)))) if self.options.reverse => key.cmp(own),
-                (Some((own, _)), Some(Ok((key, ..)))) => own.cmp(key),
+    fn next_row(&mut self) -> Result<Option<ScannedRow>> {
+        let (mut deletes, mut gap) = (0, [Vec::new(), Vec::new()]);
+        let row = loop {
+            if let (None, Some(stored)) = (&self.ahead, &mut self.stored) {
+                self.ahead = stored.next().transpose()?;
+                self.stored.take_if(|_| self.ahead.is_none());
+            }
+            let own_comes = match (&self.own, &self.ahead) {
+                (Some((own, _)), Some((key, ..))) if self.options.reverse => key.cmp(own),
+                (Some((own, _)), Some((key, ..))) => own.cmp(key),
+                _ => Ordering::Less,
             };
-            if own_comes.is_gt() {
-                return Some(stored.next()?.inspect(|(key, ..)| self.move_past(key)));
-            }
-            if own_comes.is_eq() {
-                stored.next();
-            }
-            let (key, value) = self.own.take()?;
+            let Some((key, value)) = self.own.take_if(|_| own_comes.is_le()) else {
+                break self.ahead.take().inspect(|(key, ..)| self.move_past(key));
+            };
+            self.ahead.take_if(|_| own_comes.is_eq());
             self.move_past(&key);
-            let [_, rest] = self.halves();
-            self.own = self.state.first_write(self.stamp, self.options.cf, rest, self.options.reverse);
-            if let Some(value) = value {
-                let value = if self.options.key_only { Vec::new() } else { value };
-                return Some(Ok((key, Value::owned(value), None)));
+            if value.is_none() {
+                gap[1] = sort_key(self.options.cf, &key);
+                if deletes == 0 {
+                    gap[0] = gap[1].clone();
+                }
+                deletes += if self.jump_over_gap(&gap[1])? { GAP_DELETES_MIN } else { 1 };
             }
+            self.own = self.first_write(self.halves()[1]);
+            if let Some(value) = value {
+                break Some((key, Value::owned(value), None));
+            }
+        };
+        if deletes >= GAP_DELETES_MIN {
+            gap.sort();
+            let [first, last] = gap;
+            self.state.lock().writes.add_gap(self.stamp, first, last);
         }
+        Ok(row)
+    }
+
+    /// Moves past the known gap around the sort key `deleted`, if there is one.
+    fn jump_over_gap(&mut self, deleted: &[u8]) -> Result<bool> {
+        let far_end =
+            |gap: [&[u8]; 2]| split_sort_key(gap[usize::from(!self.options.reverse)]).user_key.to_vec();
+        let Some(key) = self.state.lock().writes.gap_around(self.stamp, deleted).map(far_end) else {
+            return Ok(false);
+        };
+        self.move_past(&key);
+        if self
+            .ahead
+            .as_ref()
+            .is_some_and(|(next, ..)| if self.options.reverse { *next < key } else { *next > key })
+        {
+            return Ok(true);
+        }
+        let [_, (start, end)] = self.halves();
+        let is_empty = end.is_some_and(|end| end <= start);
+        let rest = IterOptions {
+            lower: Some(start.to_vec()),
+            upper: end.map(<[u8]>::to_vec),
+            ..self.options.clone()
+        };
+        self.ahead = None;
+        self.stored.take_if(|_| is_empty);
+        self.stored.iter_mut().try_for_each(|stored| stored.skip_to(&rest))?;
+        Ok(true)
+    }
+}
+
+impl Drop for TransactionIter {
+    fn drop(&mut self) {
+        self.state.lock().writes.close_iterator(self.stamp);
     }
 }
 
@@ -90,19 +184,21 @@ impl Iterator for TransactionIter {
     type Item = Result<(Vec<u8>, Value)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        self.stored.as_ref()?;
-        match self.next_row() {
+        if self.has_ended {
+            return None;
+        }
+        match self.next_row().transpose() {
             Some(Ok((key, value, expires_at))) => {
                 let [(start, end), _] = self.halves();
                 self.state.note_read(self.options.cf, start, end, expires_at);
                 Some(Ok((key, value)))
             }
             Some(Err(error)) => {
-                self.stored = None;
+                (self.stored, self.has_ended) = (None, true);
                 Some(Err(error))
             }
             None => {
-                self.stored = None;
+                self.has_ended = true;
                 if !planted::is(Bug::PhantomAfterLastKey) {
                     self.state.note_read(self.options.cf, &self.lower, self.upper.as_deref(), None);
                 }

@@ -1,22 +1,27 @@
-//! Optimistic transactions. Reads use a snapshot and writes are buffered in a batch. The commit checks that no key and
+//! Optimistic transactions. Reads use a snapshot and writes are buffered in memory. The commit checks that no key and
 //! no range that was read has changed.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use nokv_core::formats::{CfId, KeyBuf, KeyRef, Seq, Version};
+use nokv_core::formats::{CfId, KeyBuf, KeyRef, NEVER, Seq, Version};
+use nokv_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use nokv_core::read::point::Value;
 use nokv_core::write::WriteBatch;
-use nokv_core::{MemIndex, Result, Vfs};
+use nokv_core::{Error, MemIndex, Result, Vfs};
 
-use super::{Db, Entry, Expiry, IterOptions, Snapshot, WriteOptions, expiry_of};
+use self::row::{Row, Size, sort_key};
+use super::{Db, Entry, Expiry, Iter, IterOptions, Snapshot, expiry_of};
 
+mod commit;
 mod iter;
 mod priority;
 mod ranges;
+mod row;
 mod state;
+mod write_set;
 
-pub use iter::{ScannedRow, TransactionIter};
+pub use iter::{ScannedRow, StoredRows, TransactionIter};
 pub use priority::Attempts;
 pub(crate) use priority::WriteAdmission;
 pub use ranges::ScannedRange;
@@ -25,12 +30,20 @@ pub use state::TransactionState;
 /// How often a transaction's closure runs before its conflict is returned.
 pub(crate) const ATTEMPTS_MAX: usize = 100;
 
+/// The most that a transaction may write: keys and values, with a few bytes for each.
+const WRITTEN_BYTES_MAX: u64 = u32::MAX as u64;
+
 /// An optimistic, serializable transaction. Reads see a snapshot taken at its start, plus its own writes. The commit
 /// fails with [`Conflict`](nokv_core::Error::Conflict) if a key or a range that it read has been written since.
 /// Dropping it discards its writes.
+///
+/// It holds the latest write of each key in memory, up to 4 GiB, plus about 60 bytes for each key. If the writes
+/// exceed `mem_table_bytes` without the values that go to the value log, the commit stores them as SSTables. That is
+/// atomic too, and other writers wait for it.
 pub struct Transaction<'db, V: Vfs, I: MemIndex> {
     snapshot: Snapshot<V, I>,
-    batch: WriteBatch,
+    /// The preconditions of the commit, without operations.
+    conditions: WriteBatch,
     state: TransactionState,
     read: BTreeSet<KeyBuf>,
     db: Cow<'db, Db<V, I>>,
@@ -38,14 +51,14 @@ pub struct Transaction<'db, V: Vfs, I: MemIndex> {
 
 impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     pub(crate) fn new(db: &'db Db<V, I>, snapshot: Snapshot<V, I>) -> Self {
-        let (batch, state) = (WriteBatch::new(), TransactionState::default());
-        Self { snapshot, batch, state, read: BTreeSet::new(), db: Cow::Borrowed(db) }
+        let (conditions, state) = (WriteBatch::new(), TransactionState::default());
+        Self { snapshot, conditions, state, read: BTreeSet::new(), db: Cow::Borrowed(db) }
     }
 
     /// Gives the transaction its own handle to the database, so that it can be stored or moved to another thread.
     pub fn into_owned(self) -> Transaction<'static, V, I> {
-        let Self { snapshot, batch, state, read, db } = self;
-        Transaction { snapshot, batch, state, read, db: Cow::Owned(db.into_owned()) }
+        let Self { snapshot, conditions, state, read, db } = self;
+        Transaction { snapshot, conditions, state, read, db: Cow::Owned(db.into_owned()) }
     }
 
     /// Reads `key`. Unless the transaction has already written the key, it is added to the read set that the commit
@@ -60,18 +73,17 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// Like [`Transaction::get`], but the transaction must commit before the value expires.
     pub(crate) fn get_until_expiry(&mut self, cf: CfId, key: &[u8]) -> Result<Option<Value>> {
         let (value, expires_at) = self.read(cf, key)?;
-        expires_at.into_iter().for_each(|at| self.batch.require_before(at));
+        expires_at.into_iter().for_each(|at| self.conditions.require_before(at));
         Ok(value)
     }
 
     /// Returns the value of `key` and its expiry time.
     fn read(&mut self, cf: CfId, key: &[u8]) -> Result<(Option<Value>, Option<u64>)> {
-        let at = KeyRef::new(cf, key).to_buf();
-        if let Some(own) = self.state.get(&at) {
-            return Ok((own, None));
+        if let Some(own) = self.state.lock().writes.get(&sort_key(cf, key)) {
+            return Ok((own.value().map(|value| Value::owned(value.to_vec())), None));
         }
         let entry = self.db.get_at(&self.snapshot, cf, key, Version::MAX)?;
-        self.read.insert(at);
+        self.require_unchanged(cf, key);
         Ok(entry.map_or((None, None), |Entry { value, expires_at, .. }| (Some(value), expires_at)))
     }
 
@@ -103,28 +115,23 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// # }
     /// ```
     pub fn iter(&self, options: IterOptions) -> Result<TransactionIter> {
-        let mut stored = self.db.iter_at(&self.snapshot, options.clone())?;
-        let rows = std::iter::from_fn(move || {
-            let pair = stored.next()?;
-            Some(pair.map(|(key, value)| (key, value, expiry_of(stored.expires_at()))))
-        });
+        let rows = SnapshotRows(self.db.iter_at(&self.snapshot, options.clone())?);
         Ok(self.state.iter(options, Box::new(rows)))
     }
 
     /// Sets `key` when the transaction commits.
     ///
     /// # Errors
-    /// As [`WriteBatch::put`].
+    /// As [`WriteBatch::put`]; [`Error::BatchTooLarge`] if the writes would exceed 4 GiB, `max_batch_bytes` or
+    /// `max_batch_count`. The transaction is then unchanged.
     pub fn set(&mut self, cf: CfId, key: &[u8], value: &[u8]) -> Result<()> {
-        self.batch.put(cf, key, value)?;
-        self.state.write(cf, key, Some(value));
-        Ok(())
+        self.write(KeyRef::new(cf, key), Some(value), NEVER)
     }
 
     /// Sets `key` with an expiry time when the transaction commits. A TTL counts from this call.
     ///
     /// # Errors
-    /// As [`WriteBatch::put`].
+    /// As [`Transaction::set`].
     pub fn set_with_ttl(&mut self, cf: CfId, key: &[u8], value: &[u8], expiry: Expiry) -> Result<()> {
         self.set_expiring(cf, key, value, self.db.expires_at(expiry))
     }
@@ -132,10 +139,23 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// Like [`Transaction::set`], with an expiry time in Unix milliseconds (0 for none). The transaction's reads evaluate
     /// it as of the snapshot.
     pub(crate) fn set_expiring(&mut self, cf: CfId, key: &[u8], value: &[u8], expires_at: u64) -> Result<()> {
-        self.batch.put_expiring(cf, key, value, expires_at)?;
-        let is_live = expiry_of(expires_at).is_none_or(|at| at > self.snapshot.0.time_ms());
-        self.state.write(cf, key, is_live.then_some(value));
-        Ok(())
+        self.write(KeyRef::new(cf, key), Some(value), expires_at)
+    }
+
+    fn write(&self, key: KeyRef<'_>, value: Option<&[u8]>, expires_at: u64) -> Result<()> {
+        if key.user_key.len() > KEY_BYTES_MAX {
+            return Err(Error::KeyTooLarge(key.user_key.len()));
+        }
+        if let Some(value) = value.filter(|value| value.len() > VALUE_BYTES_MAX) {
+            return Err(Error::ValueTooLarge(value.len()));
+        }
+        let is_expired = expiry_of(expires_at).is_some_and(|at| at <= self.snapshot.0.time_ms());
+        self.state.lock().writes.write(Row::new(key, value, expires_at, is_expired), |Size { ops, bytes }| {
+            if bytes > WRITTEN_BYTES_MAX {
+                return Err(Error::BatchTooLarge { bytes, count: ops, limit: WRITTEN_BYTES_MAX });
+            }
+            self.db.inner.queue.check_size(ops, bytes)
+        })
     }
 
     #[cfg(feature = "typed")]
@@ -146,11 +166,9 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     /// Removes `key` when the transaction commits.
     ///
     /// # Errors
-    /// As [`WriteBatch::delete`].
+    /// As [`Transaction::set`].
     pub fn del(&mut self, cf: CfId, key: &[u8]) -> Result<()> {
-        self.batch.delete(cf, key)?;
-        self.state.write(cf, key, None);
-        Ok(())
+        self.write(KeyRef::new(cf, key), None, NEVER)
     }
 
     /// Adds `key` to the read set without reading it: the commit fails if the key has changed since the transaction
@@ -163,42 +181,23 @@ impl<'db, V: Vfs, I: MemIndex> Transaction<'db, V, I> {
     pub const fn seq(&self) -> Seq {
         self.snapshot.seq()
     }
+}
 
-    /// Commits the transaction. A read-only transaction always succeeds, because it read one consistent snapshot.
-    ///
-    /// # Errors
-    /// [`Conflict`](nokv_core::Error::Conflict) if a key or a range in the read set has changed; otherwise as
-    /// [`Db::write`].
-    pub fn commit(mut self, options: &WriteOptions) -> Result<Seq> {
-        let since = self.snapshot.seq();
-        if self.batch.is_empty() {
-            return Ok(since);
-        }
-        self.require_reads_unchanged();
-        self.db.write(self.batch, options)
+struct SnapshotRows<V: Vfs, I: MemIndex>(Iter<V, I>);
+
+impl<V: Vfs, I: MemIndex> Iterator for SnapshotRows<V, I> {
+    type Item = Result<ScannedRow>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(self.0.next()?.map(|(key, value)| (key, value, expiry_of(self.0.expires_at()))))
     }
+}
 
-    /// Like [`Transaction::commit`], but may be called again after `DeadlineExceeded`. Drop the transaction after any
-    /// other result.
-    #[doc(hidden)]
-    pub fn try_commit(&mut self, options: &WriteOptions) -> Result<Seq> {
-        if self.batch.is_empty() {
-            return Ok(self.snapshot.seq());
+impl<V: Vfs, I: MemIndex> StoredRows for SnapshotRows<V, I> {
+    fn skip_to(&mut self, rest: &IterOptions) -> Result<()> {
+        match (&rest.lower, &rest.upper) {
+            (_, Some(upper)) if rest.reverse => self.0.seek_before(KeyRef::new(rest.cf, upper)),
+            (lower, _) => self.0.seek(lower.as_deref().unwrap_or_default(), rest.cf),
         }
-        self.require_reads_unchanged();
-        self.db.write(self.batch.clone(), options)
-    }
-
-    /// Moves the read set into the batch's preconditions.
-    fn require_reads_unchanged(&mut self) {
-        let since = self.snapshot.seq();
-        for key in std::mem::take(&mut self.read) {
-            self.batch.require_unchanged(key.cf, &key.user_key, since);
-        }
-        let (ranges, expires_at) = self.state.take_reads();
-        for ScannedRange { cf, start, end } in ranges {
-            self.batch.require_range_unchanged(cf, &start, end.as_deref(), since);
-        }
-        expires_at.into_iter().for_each(|at| self.batch.require_before(at));
     }
 }

@@ -52,6 +52,10 @@ impl PemFile<'_> {
     }
 }
 
+#[allow(
+    deprecated,
+    reason = "`ring` lacks post-quantum key exchange, but needs fewer build tools than aws-lc"
+)]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }

@@ -147,7 +147,7 @@ fn why_down(facts: &Facts, address: &str) -> String {
     match (facts.errors.get(address), other) {
         (Some(ClusterError::Unreachable { why, .. }), _) => why.clone(),
         (Some(error), _) => error.to_string(),
-        (None, Some((id, _))) => format!("store {id} has this address now"),
+        (None, Some((id, _))) => format!("node {id} has this address now"),
         (None, None) => "no node knew its address".to_owned(),
     }
 }

@@ -1177,6 +1177,9 @@ pub struct Change {
     /// Expiry time in milliseconds of cluster time; 0 = never.
     #[prost(uint64, tag = "6")]
     pub expires_at: u64,
+    /// With `deleted`: the key still exists. It holds a Redis collection or chunked string that was written, and so has no plain value.
+    #[prost(bool, tag = "180")]
+    pub collection: bool,
 }
 /// The position after all commits up to `after`, and after the keys less than `key` in the commit at `after` + 1.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1247,9 +1250,16 @@ pub struct Request {
     /// For Write and Prewrite: the write may use the disk reserve, because its commands add no lasting data.
     #[prost(bool, tag = "150")]
     pub uses_reserve: bool,
+    /// For Get and Run, from cluster version 8: the store takes this many timestamps from its own TSO. A Get reads at the
+    /// last one, and a Run runs at the first. The answer is `stamped`, or `time_range` if the client has to send the command again.
+    #[prost(uint32, tag = "180")]
+    pub take_timestamps: u32,
+    /// For a Run that writes, from cluster version 8: the timestamp that orders it. `start` is then only its id.
+    #[prost(uint64, tag = "181")]
+    pub run_at: u64,
     #[prost(
         oneof = "request::Command",
-        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171"
+        tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171"
     )]
     pub command: ::core::option::Option<request::Command>,
 }
@@ -1286,6 +1296,8 @@ pub mod request {
         ClearSpaces(super::ClearSpaces),
         #[prost(message, tag = "170")]
         PrepareFlush(super::PrepareFlush),
+        #[prost(message, tag = "182")]
+        CountCopies(super::CountCopies),
         /// Commands for the control region's leader.
         #[prost(message, tag = "20")]
         Time(super::Time),
@@ -1340,7 +1352,7 @@ pub struct Response {
     pub id: u64,
     #[prost(
         oneof = "response::Answer",
-        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45, 171"
+        tags = "2, 10, 11, 50, 12, 13, 16, 40, 160, 41, 20, 21, 22, 23, 24, 30, 31, 45, 171, 180, 182"
     )]
     pub answer: ::core::option::Option<response::Answer>,
 }
@@ -1386,7 +1398,43 @@ pub mod response {
         FormAnswer(super::FormAnswer),
         #[prost(message, tag = "171")]
         EraseProgress(super::EraseProgress),
+        #[prost(message, tag = "180")]
+        Stamped(super::Stamped),
+        #[prost(message, tag = "182")]
+        Copies(super::Copies),
     }
+}
+/// The answer to a request with `take_timestamps`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Stamped {
+    #[prost(message, optional, tag = "1")]
+    pub time: ::core::option::Option<TimeRange>,
+    #[prost(oneof = "stamped::Result", tags = "2, 3")]
+    pub result: ::core::option::Option<stamped::Result>,
+}
+/// Nested message and enum types in `Stamped`.
+pub mod stamped {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Result {
+        #[prost(message, tag = "2")]
+        Values(super::Values),
+        #[prost(message, tag = "3")]
+        Ran(super::Ran),
+    }
+}
+/// Asks how many followers have synced the region's log up to `index`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountCopies {
+    /// 0 stands for the commit index.
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Copies {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint32, tag = "2")]
+    pub followers: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}

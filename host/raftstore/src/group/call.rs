@@ -8,7 +8,7 @@ use nokv_proto::v1::request::Command;
 use nokv_proto::v1::response::Answer;
 
 use super::raft::Role;
-use super::validate::{is_for_control, timestamp_of};
+use super::validate::{highest_timestamp, is_for_control};
 use super::{AfterReadIndex, Group, Read, Reply, StoreContext, Ticket};
 use crate::limits;
 use crate::planted::{self, Bug};
@@ -21,6 +21,8 @@ pub(super) struct RequestOptions {
     pub deadline_ms: u64,
     /// The clock offset in milliseconds: wall time minus cluster time (the TSO's clock).
     pub clock_offset_ms: i64,
+    /// See [`Request::run_at`].
+    pub run_at: u64,
     /// The id of the range lease that the transaction owns; 0 if none.
     pub lease: u64,
     /// The highest shared-state version, if the command depends on a lower one.
@@ -42,7 +44,7 @@ impl Group {
             return Ok(());
         }
         let Some(command) = &request.command else { return Ok(()) };
-        self.timestamps.on_request(timestamp_of(command));
+        self.timestamps.on_request(highest_timestamp(&request));
         if !self.reads.cold.is_retry() {
             self.stats.count(command);
         }
@@ -72,6 +74,7 @@ impl Group {
         let options = RequestOptions {
             deadline_ms: request.commit_before_ms,
             clock_offset_ms: request.clock_offset_ms,
+            run_at: request.run_at,
             lease: request.lease,
             superseded_by: self.check_shared_version(&request, ctx),
         };
@@ -94,6 +97,10 @@ impl Group {
                 self.read(ticket, scan.at, Read::Scan(scan));
             }
             Command::Changes(changes) => self.read(ticket, changes.at, Read::Changes(changes)),
+            Command::CountCopies(count) => {
+                let index = if count.index == 0 { self.raft.committed() } else { count.index };
+                self.reads.queue.push(ticket, 0, AfterReadIndex::Copies(index));
+            }
             Command::Time(time) => {
                 self.reads.queue.push(ticket, 0, AfterReadIndex::Time(time.count, time.above))
             }

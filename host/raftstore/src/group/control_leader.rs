@@ -83,6 +83,14 @@ impl Group {
         self.duties.control.as_ref().map(|control| control.oracle.expected_wall_ms(now))
     }
 
+    /// Takes timestamps without ReadIndex, if that needs no wait. They are unique, but stale if this leader is deposed.
+    pub(crate) fn unconfirmed_timestamps(&mut self, count: u32, now: Now) -> Option<v1::TimeRange> {
+        let control = self.duties.control.as_mut()?;
+        let range = control.request_timestamps(now, super::INTERNAL_TICKET, (count, 0));
+        control.oracle.cancel(super::INTERNAL_TICKET);
+        range.ok()?
+    }
+
     pub(super) fn issue_timestamps(&mut self, ticket: Ticket, request: (u32, u64), now: Now) {
         let Some(control) = &mut self.duties.control else {
             let answer = refused(self.not_leader());

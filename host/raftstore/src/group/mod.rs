@@ -177,6 +177,8 @@ enum AfterReadIndex {
     Read(Read, u64),
     Answer(Answer),
     Time(u32, u64),
+    /// Count the followers that have the log up to this index.
+    Copies(u64),
     /// Answer a follower's ReadIndex request: its peer id and request id.
     Follower(u64, u64),
 }
@@ -380,8 +382,8 @@ impl Group {
                 Ok(())
             }
             Err(bad @ BadMessage::LostLog { .. }) => Err(Error::InvalidArgument(format!(
-                "region {}: {bad}. This disk is an older copy: restore the newest directory of the store, or start a new \
-                 store with a new id",
+                "region {}: {bad}. This disk is an older copy: restore the newest directory of the node, or start a new \
+                 node with a new id",
                 self.region().id
             ))),
             Err(bad) => {

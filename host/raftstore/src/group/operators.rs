@@ -198,7 +198,7 @@ impl Group {
     /// Applies a membership change. The entry's context holds the store ids of the new peers.
     pub(super) fn change_members(&mut self, entry: &RaftEntry) -> Result<()> {
         let new = NewMembers::decode(&entry.context[..])
-            .map_err(|_| Error::corrupt("Raft entry", 0, "the store ids of a membership change"))?;
+            .map_err(|_| Error::corrupt("Raft entry", 0, "the node ids of a membership change"))?;
         let members = self.raft.apply_change(entry);
         let is_member = |id: u64| {
             let RaftMembers { voters, learners, voters_outgoing, learners_next, .. } = &members;

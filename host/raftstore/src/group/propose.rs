@@ -183,6 +183,10 @@ impl Group {
                 AfterReadIndex::Time(count, above) => {
                     self.issue_timestamps(waiter.ticket, (count, above), now)
                 }
+                AfterReadIndex::Copies(index) => {
+                    let copies = v1::Copies { index, followers: self.raft.followers_with(index) };
+                    self.mailbox.answer(waiter.ticket, v1::response::Answer::Copies(copies));
+                }
                 AfterReadIndex::Answer(answer) => self.mailbox.answer(waiter.ticket, answer),
                 AfterReadIndex::Read(read, version) => {
                     let region = (self.region().id, version);

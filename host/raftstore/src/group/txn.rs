@@ -36,7 +36,7 @@ impl Group {
             return Ok(answer);
         }
         match command {
-            Command::Run(run) => return self.run_coprocessor(run, options.clock_offset_ms, ctx),
+            Command::Run(run) => return self.run_coprocessor(run, options, ctx),
             Command::CountKeys(count) => return self.count_keys(count, ctx),
             Command::ClearSpaces(clear) => return self.clear_spaces(clear, ctx),
             Command::PrepareFlush(prepare) => return self.prepare_flush(prepare, ctx),

@@ -71,7 +71,7 @@ impl Group {
         if command_len(command) > limits::COMMAND_BYTES_MAX || rows_len(command) > limits::ROWS_BYTES_MAX {
             return Err(Why::TooLarge(limits::COMMAND_BYTES_MAX as u64));
         }
-        if timestamp_of(command) > ctx.time_limit && !planted::is(Bug::AnyTimestampIsServed) {
+        if highest_timestamp(request) > ctx.time_limit && !planted::is(Bug::AnyTimestampIsServed) {
             return Err(Why::TimeAhead(ctx.time_limit));
         }
         if let Command::Write(v1::Write { mutations, .. }) | Command::Prewrite(v1::Prewrite { mutations, .. }) =
@@ -181,6 +181,12 @@ fn adds_data(list: &[v1::Mutation], small_bytes: usize) -> bool {
     let deletes = list.iter().any(|m| m.kind() == v1::MutationKind::Delete);
     let len = |value: &[u8]| nokv_proto::attached::split_home(value).map_or(value, |(_, plain)| plain).len();
     list.iter().any(|m| m.kind() == v1::MutationKind::Put && (!deletes || len(&m.value) > small_bytes))
+}
+
+/// As [`timestamp_of`], for a whole request.
+pub(super) fn highest_timestamp(request: &Request) -> u64 {
+    let run_at = if request.run_at == 0 { 0 } else { request.run_at.saturating_add(1) };
+    request.command.as_ref().map_or(0, timestamp_of).max(run_at)
 }
 
 /// Returns the highest timestamp that the command carries or implies. The client claims, without proof, that the

@@ -174,6 +174,10 @@ bugs! {
     ConfirmationsIgnoreTheTerm,
     /// Injected bug: a leader sends the first entry that its disk has for an index, although a later one replaced it.
     OverwrittenEntriesAreServed,
+    /// Injected bug: a store answers a read at its own timestamp without confirming that it still leads the TSO.
+    ReadsUseUnconfirmedTimestamps,
+    /// Injected bug: a store proposes a write at its own timestamp while it is still confirming that it leads the TSO.
+    WritesUseUnconfirmedTimestamps,
 }
 
 #[cfg(feature = "planted")]

@@ -108,12 +108,18 @@ fn sources<V: Vfs, I: MemIndex>(
     memtables.chain(tables.map(|table| SourceCursor::Table(table.cursor(options)))).collect()
 }
 
-/// Converts a write of a Redis collection's header into a delete. Other changes are returned unchanged.
+/// Converts a write of a Redis collection's header into a delete that is marked as such. Other changes are returned unchanged.
 fn without_head(change: Change) -> Change {
     let is_head = attached::without_home(&change.key, change.meta as u8, &change.value)
         .is_some_and(|(kind, head)| StoredValue::collection(kind, head).is_some());
     if is_head {
-        Change { key: change.key, commit: change.commit, deleted: true, ..Change::default() }
+        Change {
+            key: change.key,
+            commit: change.commit,
+            deleted: true,
+            collection: true,
+            ..Change::default()
+        }
     } else {
         change
     }
@@ -269,6 +275,6 @@ impl<V: Vfs, I: MemIndex> SnapshotReader<'_, V, I> {
         let entry = EntryRef { version: Version(commit), seq, kind, meta, expires_at: NEVER, value };
         let row = self.db.engine().value_of(KeyRef::new(CfId::DEFAULT, &key), &entry)?;
         let v1::Value { value, meta, expires_at, deleted, .. } = value_of(&row, commit, meta)?;
-        Ok(Change { key: key.into(), commit, deleted, value, meta, expires_at })
+        Ok(Change { key: key.into(), commit, deleted, value, meta, expires_at, collection: false })
     }
 }

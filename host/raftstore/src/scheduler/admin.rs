@@ -75,14 +75,14 @@ impl Scheduler {
         };
         let action = match (on(wanted.from_store), on(wanted.to_store)) {
             _ if wanted.from_store == wanted.to_store => {
-                return AdminStatus::Invalid("the source and target stores are the same");
+                return AdminStatus::Invalid("the source and target nodes are the same");
             }
             _ if !members.voters_outgoing.is_empty() => return AdminStatus::Pending,
             (None, Some(to)) if is_voter(&to) => return AdminStatus::Done,
-            (None, _) => return AdminStatus::Invalid("the region has no replica on that store"),
+            (None, _) => return AdminStatus::Invalid("the region has no replica on that node"),
             (Some(_), None) if !members.learners.is_empty() => return AdminStatus::Pending,
             (Some(_), None) if !self.stores.contains_key(&wanted.to_store) => {
-                return AdminStatus::Invalid("the target store is unknown or has sent no heartbeat");
+                return AdminStatus::Invalid("the target node is unknown or has sent no heartbeat");
             }
             (Some(_), None) => Action::Add(wanted.to_store),
             (Some(_), Some(to)) if !status.report.ready.contains(&to) => return AdminStatus::Pending,
@@ -97,7 +97,7 @@ impl Scheduler {
                 Action::Members(Vec::new(), vec![from])
             }
             (Some(_), Some(to)) if is_voter(&to) => {
-                return AdminStatus::Invalid("both stores already have a replica");
+                return AdminStatus::Invalid("both nodes already have a replica");
             }
             (Some(from), Some(to)) => Action::Members(vec![to], vec![from]),
         };
@@ -118,7 +118,7 @@ impl Scheduler {
                 status.manual_leader = Some(wanted.to_store);
                 self.submit(wanted.region, Action::Leader(peer), now_ms)
             }
-            None => AdminStatus::Invalid("the region has no voter on that store"),
+            None => AdminStatus::Invalid("the region has no voter on that node"),
         }
     }
 

@@ -25,6 +25,7 @@ const fn name(command: &Command) -> &'static str {
         Command::LeaseRanges(_) => "lease-ranges",
         Command::DeferPushes(_) => "defer-pushes",
         Command::CountKeys(_) => "count-keys",
+        Command::CountCopies(_) => "count-copies",
         Command::ClearSpaces(_) => "clear-spaces",
         Command::PrepareFlush(_) => "prepare-flush",
         Command::Time(_) => "time",

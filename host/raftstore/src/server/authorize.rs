@@ -26,6 +26,7 @@ pub(super) fn check(caller: &Caller, command: &Command) -> Result<(), String> {
         Command::Status(_)
         | Command::Locate(_)
         | Command::Overview(_)
+        | Command::CountCopies(_)
         | Command::Time(_)
         | Command::Ids(_) => Ok(()),
         Command::Hold(report) if report.follower != 0 => caller.require_all(Read),

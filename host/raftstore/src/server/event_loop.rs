@@ -200,6 +200,8 @@ impl<V: Vfs, I: MemIndex> EventLoop<V, I> {
             Input::Call { request, to, quotas, deadline } => {
                 self.last += 1;
                 self.waiting.insert(self.last, (deadline, to, quotas));
+                // A timestamp must not be older than its request.
+                let now = if request.take_timestamps > 0 { self.now() } else { now };
                 self.store.step(now, Event::Call(self.last, request), out)?;
             }
         }

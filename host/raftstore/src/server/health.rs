@@ -93,7 +93,7 @@ impl HealthService {
                 send(call, &status)?;
             }
             if phase == Phase::Stopped || phases.changed().await.is_err() {
-                return Err(Status::unavailable("the store has stopped"));
+                return Err(Status::unavailable("the node has stopped"));
             }
         }
     }

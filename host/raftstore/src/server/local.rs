@@ -37,7 +37,7 @@ pub struct LocalCalls {
 }
 
 fn stopped() -> Status {
-    Status::unavailable("the store has stopped")
+    Status::unavailable("the node has stopped")
 }
 
 impl LocalCalls {

@@ -52,12 +52,12 @@ impl<V: Vfs, I: MemIndex> Service<V, I> {
             // Cluster id 0 is allowed: a store that has not joined a cluster may announce its address.
             if batch.to_store != self.inputs.store() || (own != 0 && ![0, own].contains(&batch.cluster)) {
                 return Err(Status::failed_precondition(
-                    "the Raft batch is addressed to another store or cluster",
+                    "the Raft batch is addressed to another node or cluster",
                 ));
             }
             validate::check(&batch).map_err(Status::invalid_argument)?;
             if !self.inputs.send(Input::Event(Event::Raft(batch), Some((quota, held)))) {
-                return Err(Status::unavailable("the store has stopped"));
+                return Err(Status::unavailable("the node has stopped"));
             }
             // Let the thread's other tasks run during a long series of batches.
             tokio::task::coop::consume_budget().await;

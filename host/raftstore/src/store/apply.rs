@@ -112,6 +112,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             left.into_iter().try_for_each(|region| self.apply(region, now, out))?;
             self.run_apply_stage(&mut Inline, now, out)?;
         }
+        self.advance_stamped(now, 0, out);
         for (_, reply) in &mut out.replies {
             self.report_skews(now, reply);
             self.address_redirect(reply);

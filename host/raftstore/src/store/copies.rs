@@ -87,8 +87,8 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if !is_same_disk {
             return Err(Error::InvalidArgument(format!(
-                "store {} of cluster {} had another disk: its data and Raft votes are lost. Restore its old \
-                 directory, or start a new store with a new id",
+                "node {} of cluster {} had another disk: its data and Raft votes are lost. Restore its old \
+                 directory, or start a new node with a new id",
                 self.options.id, batch.cluster
             )));
         }

@@ -38,9 +38,9 @@ fn check(init: &v1::Init, own: u64) -> Option<&'static str> {
     if init.cluster == 0 {
         Some("the cluster id must not be 0")
     } else if !stores.contains(&own) || stores.contains(&0) || stores.len() != init.stores.len() {
-        Some("store ids must be distinct and non-zero, and must include this store")
+        Some("node ids must be distinct and non-zero, and must include this node")
     } else if init.stores.iter().any(|store| store.id == own && store.no_data) {
-        Some("the first store must be one that holds data")
+        Some("the first node must be one that holds data")
     } else if !cuts_rise || init.cuts.first().is_some_and(|cut| cut[..] <= [CONTROL_BYTE + 1][..]) {
         Some("split keys must be ascending and outside the control region")
     } else if init.cuts.iter().any(is_long) {
@@ -128,7 +128,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             // Older clients send `Init` without first electing a store to bootstrap the cluster. Accept such a request
             // only if it lists a majority of the known stores.
             0 if left_out >= init.stores.len() => {
-                Some(Why::Invalid("this store has peers that are not listed: list all of them".to_owned()))
+                Some(Why::Invalid("this node has peers that are not listed: list all of them".to_owned()))
             }
             founder if founder == 0 || founder == self.options.id => None,
             _ => Some(Why::Busy(100)),

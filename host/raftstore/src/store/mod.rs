@@ -122,6 +122,7 @@ mod snapshot_table;
 mod snapshots;
 mod split_key;
 pub(crate) mod split_policy;
+mod stamps;
 mod status;
 mod sync_counters;
 mod utilization;
@@ -154,6 +155,7 @@ pub struct Store<V: Vfs, I: MemIndex = BuiltinIndex> {
     contacts: contacts::Contacts,
     reports: reports::Reports,
     clock: clock::Clock,
+    stamps: stamps::Stamps,
     health: health::Health,
     space: reclaim::Space,
     erasing: Option<erase::Erasing>,
@@ -242,6 +244,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
     /// # Errors
     /// Any error is fatal: the driver must drop the store.
     pub fn step(&mut self, now: Now, event: Event, out: &mut Outbox<V, I>) -> Result<()> {
+        let replied = out.replies.len();
+        self.handle(now, event, out)?;
+        self.advance_stamped(now, replied, out);
+        Ok(())
+    }
+
+    fn handle(&mut self, now: Now, event: Event, out: &mut Outbox<V, I>) -> Result<()> {
         match event {
             Event::Tick => self.tick(now, out),
             Event::Call(ticket, request) => self.call(now, ticket, request, out),

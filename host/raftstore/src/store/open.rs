@@ -156,8 +156,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 return Err(Error::Unsupported { what, file: db.engine().dir().to_owned() });
             }
             if identity.store != options.id {
-                let what =
-                    format!("this is the disk of store {}, not of store {}", identity.store, options.id);
+                let what = format!("this is the disk of node {}, not of node {}", identity.store, options.id);
                 return Err(Error::InvalidArgument(what));
             }
         }
@@ -193,6 +192,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             contacts: Contacts::new(options.seed),
             reports: Reports::new(),
             clock: Default::default(),
+            stamps: Default::default(),
             health: Default::default(),
             space: Default::default(),
             erasing: None,

@@ -211,6 +211,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             installs.extend(output.installs);
         }
         self.start_installs(installs, out);
+        self.advance_stamped(now, 0, out);
         self.start_log_reads();
         self.send_questions(now);
         Ok(())

@@ -37,6 +37,10 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             Some(Command::Erase(erase)) => Answer::EraseProgress(self.erase(erase, now)),
             Some(Command::Locate(locate)) => self.locate(&locate.key)?,
             _ => match self.admit(&mut request) {
+                Ok(()) if request.take_timestamps > 0 => {
+                    self.call_stamped(now, ticket, request, out);
+                    return Ok(());
+                }
                 Ok(()) => {
                     self.call_group(now, ticket, request, out);
                     return Ok(());
@@ -48,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         Ok(())
     }
 
-    fn call_group(&mut self, now: Now, ticket: Ticket, request: Request, out: &mut Outbox<V, I>) {
+    pub(super) fn call_group(&mut self, now: Now, ticket: Ticket, request: Request, out: &mut Outbox<V, I>) {
         let region = request.region;
         if self.is_silenced() {
             let why = Why::NotLeader(NotLeader { region, leader: None, store: None });

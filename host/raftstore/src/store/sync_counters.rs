@@ -120,8 +120,8 @@ fn lost(reported: &Mark, known: &Mark) -> u64 {
 /// Builds the fatal error of a store that has lost the writes of `lost` log syncs.
 pub(super) fn refusal(store: u64, lost: u64) -> Error {
     Error::InvalidArgument(format!(
-        "the disk of store {store} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Restore the store's \
-         newest directory, or start a new store with a new id"
+        "the disk of node {store} lacks its last {lost} syncs: it is an older copy, or its log is damaged. Restore the node's \
+         newest directory, or start a new node with a new id"
     ))
 }
 

@@ -104,7 +104,7 @@ impl<N: Net> RedisFeed<N> {
     async fn growth(&self, changes: &[Change], until: u64) -> Result<i64> {
         let last: BTreeMap<&Bytes, &Change> = changes.iter().map(|change| (&change.key, change)).collect();
         let (mut after, mut unknown) = (0, Vec::new());
-        for Change { key, commit, deleted, value, meta, expires_at } in last.values().copied().cloned() {
+        for Change { key, commit, deleted, value, meta, expires_at, .. } in last.values().copied().cloned() {
             // The feed shows a write of a collection as a delete.
             if deleted {
                 unknown.push(key);

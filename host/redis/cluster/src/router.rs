@@ -78,6 +78,25 @@ impl<N: BlockingNet> Router for Gateway<N> {
         })
     }
 
+    fn count_copies(&self, wanted: u32, mut report: Box<dyn FnMut(u32) -> bool>) -> Later<()> {
+        const PAUSE_MS_MAX: u64 = 100;
+        let cluster = self.shared.cluster().clone();
+        let (mut copies, mut known, mut pause_ms) = (cluster.write_copies(), 0, 1);
+        Box::pin(async move {
+            loop {
+                match copies.count(wanted).await {
+                    Ok(count) => known = count,
+                    Err(error) => tracing::debug!(%error, "cannot count the replicas for WAIT"),
+                }
+                if !report(known) {
+                    return;
+                }
+                cluster.net().sleep(pause_ms).await;
+                pause_ms = (2 * pause_ms).min(PAUSE_MS_MAX);
+            }
+        })
+    }
+
     fn announce(&self, version: u64, deadline_ms: u64) -> Later<Result<bool>> {
         let cluster = self.shared.cluster().until(deadline_ms);
         Box::pin(async move {

@@ -84,6 +84,10 @@ pub trait Router: Send + Sync {
     /// A backend for moving data in.
     fn loader(&self, fence: Option<Fence>) -> Arc<dyn Loader>;
 
+    /// Keeps counting the followers that have this gateway's finished writes, while `report` returns true. Counts of at
+    /// least `wanted` are not refreshed.
+    fn count_copies(&self, wanted: u32, report: Box<dyn FnMut(u32) -> bool>) -> Later<()>;
+
     /// The message bus between gateways.
     fn bus(&self) -> &dyn Bus;
 

@@ -9,6 +9,8 @@
 //!    each transaction repeats its own part, so that it waits only for its own keys.
 //! 4. The next batch starts when the reads of this one have ended, or after [`PACE_MS`]. Otherwise batches shrink under
 //!    load until every key has a request of its own.
+//! 5. A transaction that begins alone asks for its timestamps and its keys in one request, if one store has both. After
+//!    [`PACE_MS`] that request no longer delays the next batch.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -99,11 +101,13 @@ impl<N: Net> Snapshots<N> {
     /// Begins a transaction under a `version` of the shared state, if any.
     pub(crate) fn begin(
         self: &Arc<Self>,
-        keys: Vec<Bytes>,
+        mut keys: Vec<Bytes>,
         version: Option<u64>,
         deadline_ms: u64,
     ) -> impl Future<Output = Result<Begun>> + use<N> {
         let version = version.filter(|_| !planted::is(Bug::SnapshotsIgnoreSharedVersion));
+        keys.sort_unstable();
+        keys.dedup();
         let (sender, receiver) = oneshot::channel();
         let mut queue = self.queue.lock();
         queue.waiting.push(Waiter { keys, version, deadline_ms, sender });
@@ -126,13 +130,21 @@ impl<N: Net> Snapshots<N> {
     }
 
     async fn run(self: Arc<Self>) {
-        while let Some(waiters) = self.next_batch() {
+        while let Some(mut waiters) = self.next_batch() {
             let (begun_ms, count) = (self.cluster.net().now_ms(), waiters.len() as u32 * TIMESTAMPS);
+            let (reading, ended) = oneshot::channel();
+            let is_alone = waiters.len() == 1 && !planted::is(Bug::SnapshotsAreStale);
+            if let Some(waiter) =
+                waiters.pop_if(|waiter| is_alone && self.cluster.reads_with_timestamps(&waiter.keys))
+            {
+                self.cluster.net().spawn(Box::pin(self.clone().begin_alone(waiter, begun_ms, reading)));
+                select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
+                continue;
+            }
             let deadline_ms =
                 waiters.iter().map(|waiter| waiter.deadline_ms).fold(begun_ms + SHARED_MS, u64::min);
             match self.cluster.until(deadline_ms).timestamps(count + 1).await {
                 Ok(first) => {
-                    let (reading, ended) = oneshot::channel();
                     self.read(waiters, first..first + u64::from(count), begun_ms, Arc::new(reading));
                     select(ended, pin!(self.cluster.net().sleep(PACE_MS))).await;
                 }
@@ -149,6 +161,22 @@ impl<N: Net> Snapshots<N> {
         }
     }
 
+    async fn begin_alone(self: Arc<Self>, waiter: Waiter, begun_ms: u64, reading: oneshot::Sender<()>) {
+        let cluster =
+            waiter.version.map_or_else(|| self.cluster.clone(), |version| self.cluster.under(version));
+        let (start, values) =
+            match cluster.until(waiter.deadline_ms).timestamps_and_rows(TIMESTAMPS + 1, &waiter.keys).await {
+                Ok(found) => found,
+                Err(error) => return drop(waiter.sender.send(Err(error))),
+            };
+        let at = start + u64::from(TIMESTAMPS);
+        let Some(values) = values else {
+            return self.read(vec![waiter], start..at, begun_ms, Arc::new(reading));
+        };
+        let rows = waiter.keys.into_iter().zip(values.into_iter().map(Ok)).collect();
+        drop(waiter.sender.send(Ok(Begun { start, begun_ms, at, numbers: start + 2..at, rows })));
+    }
+
     /// Hands out `timestamps`, and starts the reads at the one after them. The last read drops `reading`.
     fn read(
         &self,
@@ -161,7 +189,7 @@ impl<N: Net> Snapshots<N> {
         let at = if planted::is(Bug::SnapshotsAreStale) { at - (20 << 18) } else { at };
         let mut regions = BTreeMap::<(Option<u64>, u64), Parts>::new();
         for (waiter, start) in waiters.into_iter().zip(timestamps.step_by(TIMESTAMPS as usize)) {
-            let Waiter { mut keys, version, deadline_ms, sender } = waiter;
+            let Waiter { keys, version, deadline_ms, sender } = waiter;
             if version.is_some_and(|version| version < current) {
                 let _ = sender.send(Err(ClusterError::StaleState(current)));
                 continue;
@@ -169,8 +197,6 @@ impl<N: Net> Snapshots<N> {
             let numbers = start + 2..start + u64::from(TIMESTAMPS);
             let begun = Begun { start, begun_ms, at, numbers, rows: Vec::with_capacity(keys.len()) };
             let gather = Arc::new(Gather { deadline_ms, result: Mutex::new(Some((begun, sender))) });
-            keys.sort_unstable();
-            keys.dedup();
             for key in keys {
                 let region = self.cluster.known_region(&key).map_or(0, |region| region.id);
                 let parts = regions.entry((version, region)).or_default();

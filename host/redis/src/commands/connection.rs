@@ -123,7 +123,7 @@ fn hello(call: &mut Call<'_>) -> Answer<Reply> {
         (Reply::Text("proto"), Reply::Int(version)),
         (Reply::Text("id"), Reply::count(client.id)),
         (Reply::Text("mode"), Reply::Text("standalone")),
-        (Reply::Text("role"), Reply::Text("master")),
+        (Reply::Text("role"), Reply::Text(if call.state.is_cut_off() { "replica" } else { "master" })),
         (Reply::Text("modules"), Reply::Array(Vec::new())),
     ]))
 }

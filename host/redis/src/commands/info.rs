@@ -38,7 +38,7 @@ const SECTIONS: &[Section] = &[
     ("Errorstats", true, error_stats),
     ("Latencystats", false, latency_stats),
     ("Cluster", true, |call, out| {
-        line(out, format_args!("cluster_enabled:{}", u8::from(call.state.remote.is_some())));
+        line(out, format_args!("cluster_enabled:{}", u8::from(call.state.shows_cluster())));
         Ok(())
     }),
     ("Keyspace", true, keyspace),
@@ -194,7 +194,16 @@ fn replication(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     let (state, of) = (&call.state, &call.state.replication);
     let settings = &state.config.replicated;
     let ago = |since: Option<Instant>| since.map_or(-1, |since| since.elapsed().as_secs() as i64);
-    line(out, format_args!("role:{}", if state.is_replica() { "slave" } else { "master" }));
+    line(
+        out,
+        format_args!("role:{}", if state.is_replica() || state.is_cut_off() { "slave" } else { "master" }),
+    );
+    if state.is_cut_off() && !state.is_replica() {
+        line(out, format_args!("master_host:?"));
+        line(out, format_args!("master_port:0"));
+        line(out, format_args!("master_link_status:down"));
+        line(out, format_args!("master_link_down_since_seconds:{}", state.silence_ms() / 1000));
+    }
     if let Some((host, port)) = &settings.master {
         let is_up = of.link.state == LinkState::Up;
         line(out, format_args!("master_host:{host}"));

@@ -2,22 +2,17 @@
 //!
 //! 1. All gateways name the one that has run longest as the master, and the others as replicas. All of them serve all
 //!    keys, so a brief disagreement is harmless. A server that follows a master names that master.
-//! 2. A gateway that is cut off from its cluster names no master, so clients ask the next Sentinel. If it was named
-//!    before, it disconnects its clients after a while, because they ask again only then.
+//! 2. A gateway that is cut off from its cluster names no master, so clients ask the next Sentinel.
 //! 3. Gateways publish `+switch-master` to their own subscribers when the master changes. They also do when any other
 //!    gateway leaves, because clients may still use a former master.
 
 use super::topology::{self, Address};
 use super::{Answer, Call, Command, Fail, Flags, HELP, Reply};
-use crate::server::client::Close;
+use crate::server::remote::contact::SUSPECT_MS;
 use crate::server::remote::{Event, Peer};
 use crate::server::state::State;
 use crate::store::effects::Listeners;
 
-/// A gateway hears from its cluster every second. After this long without contact, it reports no master.
-const CUT_OFF_MS: u64 = 3000;
-/// After this long without contact, which outlasts a Raft election, the gateway disconnects its clients.
-const DISCONNECT_MS: u64 = 6000;
 /// Ticks until `+switch-master` is published. A client's search for the master often reveals the departure, and ioredis
 /// stops reconnecting for good if the message arrives during that search.
 const SWITCH_DELAY_TICKS: u8 = 2;
@@ -109,12 +104,10 @@ pub(super) const COMMANDS: &[Command] = &[Command {
 /// The state of the server's emulation of Redis Sentinel.
 #[derive(Default)]
 pub(crate) struct Sentinel {
-    /// Some gateway has reported this server as the master, and this server has not disconnected its clients since.
-    pub(crate) is_named: bool,
     /// The master that this server last reported, and whether the client that asked used TLS.
     named: Option<(Address, bool)>,
     /// The other gateways, as last heard.
-    gateways: Vec<Peer>,
+    pub(super) gateways: Vec<Peer>,
     /// Unpublished `+switch-master` messages, each with the ticks that it still waits.
     switches: Vec<(u8, String)>,
 }
@@ -153,7 +146,7 @@ fn elected(call: &Call<'_>) -> Address {
 
 /// The server that clients are to use, if there is one.
 fn master(call: &mut Call<'_>) -> Option<Address> {
-    if call.state.silence_ms() >= CUT_OFF_MS {
+    if call.state.silence_ms() >= SUSPECT_MS {
         return None;
     }
     if let Some((host, port)) = call.state.config.replicated.master.clone() {
@@ -161,9 +154,8 @@ fn master(call: &mut Call<'_>) -> Option<Address> {
     }
     let master = elected(call);
     call.state.sentinel.named = Some((master.clone(), call.client.borrow().is_tls));
-    if master.run_id == call.state.run_id {
-        call.state.sentinel.is_named = true;
-    } else {
+    if master.run_id != call.state.run_id {
+        // A gateway of 0.3.0 that is cut off disconnects its clients only if it was named.
         call.state.notify_remote(Event::Order(&[&b"named"[..], master.run_id.as_bytes()]));
     }
     Some(master)
@@ -171,7 +163,7 @@ fn master(call: &mut Call<'_>) -> Option<Address> {
 
 /// The fields that all kinds of instances have, and `more`. Sentinel sends every value as a string.
 fn instance(name: &str, address: &Address, flags: &str, more: &[(&'static str, &str)]) -> Reply {
-    let (port, down_after) = (address.port.to_string(), CUT_OFF_MS.to_string());
+    let (port, down_after) = (address.port.to_string(), SUSPECT_MS.to_string());
     let common: [(&'static str, &str); 11] = [
         ("name", name),
         ("ip", &address.host),
@@ -257,10 +249,6 @@ fn address_of(peer: &Peer, is_tls: bool) -> Option<(String, u16)> {
 }
 
 impl State {
-    fn silence_ms(&self) -> u64 {
-        self.remote_statistics().map_or(0, |statistics| statistics.silence_ms)
-    }
-
     /// Updates the list of the other gateways, and queues `+switch-master` if the master changed or a gateway left.
     /// `own` is this gateway.
     pub(crate) fn announce_departures(&mut self, own: &Peer, gateways: &[Peer]) {
@@ -295,16 +283,6 @@ impl State {
             } else {
                 self.deliver(Listeners::Channels, SWITCH_CHANNEL, message.as_bytes());
             }
-        }
-    }
-
-    /// Disconnects the clients of a gateway that was named as the master and is cut off.
-    pub(crate) fn leave_if_cut_off(&mut self) {
-        if self.silence_ms() >= DISCONNECT_MS && std::mem::take(&mut self.sentinel.is_named) {
-            tracing::warn!(
-                "cut off from the cluster: disconnecting all clients, so that they ask another Sentinel"
-            );
-            self.clients.values().for_each(|client| client.borrow_mut().end(Close::AfterReplies));
         }
     }
 }

@@ -5,6 +5,8 @@
 //!    all masters, as for `SCAN`, thus gets each key once, and knows where to fail over when the server dies.
 //! 2. The slots are split into two shards with the same addresses, because `redis-benchmark` rejects a cluster with
 //!    one master.
+//! 3. A gateway that is cut off names another one as the master, and itself as failed. That one may be cut off too, so
+//!    the choice varies between connections.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -30,6 +32,8 @@ struct Node {
     id: String,
     host: String,
     port: u16,
+    is_own: bool,
+    has_failed: bool,
 }
 
 struct Shard {
@@ -108,12 +112,19 @@ pub(crate) fn servers(call: &Call<'_>, peers: &[Peer]) -> (Address, Vec<Address>
 
 /// The shards, with the servers that this client can reach.
 fn shards(call: &Call<'_>, peers: &[Peer]) -> [Shard; 2] {
-    let (own, others) = servers(call, peers);
+    let ((own, mut all), is_cut_off) = (servers(call, peers), call.state.is_cut_off());
+    if is_cut_off {
+        let first = call.client.borrow().id % all.len().max(1) as u64;
+        all.rotate_left(first as usize);
+    }
+    all.insert(if is_cut_off { all.len() } else { 0 }, own);
     SHARDS.map(|slots| {
-        let nodes = std::iter::once(&own).chain(&others).map(|server| Node {
+        let nodes = all.iter().map(|server| Node {
             id: id_of(&server.run_id, slots.0),
             host: server.host.clone(),
             port: server.port,
+            is_own: server.run_id == call.state.run_id,
+            has_failed: is_cut_off && server.run_id == call.state.run_id,
         });
         Shard { slots, nodes: nodes.collect() }
     })
@@ -122,7 +133,8 @@ fn shards(call: &Call<'_>, peers: &[Peer]) -> [Shard; 2] {
 impl Shard {
     /// This shard's entry in `CLUSTER SLOTS`.
     fn as_slots(&self) -> Reply {
-        let nodes = self.nodes.iter().map(|Node { id, host, port }| {
+        let listed = self.nodes.iter().filter(|node| !node.has_failed || self.nodes.len() == 1);
+        let nodes = listed.map(|Node { id, host, port, .. }| {
             Reply::Array(vec![
                 Reply::bulk(host),
                 Reply::Int((*port).into()),
@@ -147,7 +159,7 @@ impl Shard {
                 (Reply::Text("endpoint"), Reply::bulk(&node.host)),
                 (Reply::Text("role"), Reply::Text(if nth == 0 { "master" } else { "replica" })),
                 (Reply::Text("replication-offset"), Reply::Int(0)),
-                (Reply::Text("health"), Reply::Text("online")),
+                (Reply::Text("health"), Reply::Text(if node.has_failed { "fail" } else { "online" })),
             ])
         });
         Reply::Map(vec![
@@ -159,25 +171,33 @@ impl Shard {
     /// This shard's lines in `CLUSTER NODES`.
     fn lines(&self) -> impl Iterator<Item = String> {
         let (first, last) = self.slots;
-        let (myself, epoch) = if first == 0 { ("myself,", 1) } else { ("", 2) };
-        self.nodes.iter().enumerate().map(move |(nth, Node { id, host, port })| match nth {
-            0 => format!("{id} {host}:{port}@0 {myself}master - 0 0 {epoch} connected {first}-{last}"),
-            _ => format!("{id} {host}:{port}@0 slave {} 0 0 {epoch} connected", self.nodes[0].id),
+        let epoch = if first == 0 { 1 } else { 2 };
+        self.nodes.iter().enumerate().map(move |(nth, Node { id, host, port, is_own, has_failed })| {
+            let myself = if *is_own && first == 0 { "myself," } else { "" };
+            let (start, fail) =
+                (format!("{id} {host}:{port}@0 {myself}"), if *has_failed { ",fail" } else { "" });
+            match nth {
+                0 => format!("{start}master{fail} - 0 0 {epoch} connected {first}-{last}"),
+                _ => format!("{start}slave{fail} {} 0 0 {epoch} connected", self.nodes[0].id),
+            }
         })
     }
 }
 
 /// The subcommands of `CLUSTER`, and `READONLY`, `READWRITE` and `ASKING`.
 pub(crate) fn command(call: &mut Call<'_>) -> Answer<Reply> {
-    call.state.remote.as_ref().ok_or(Fail::of("ERR This instance has cluster support disabled"))?;
-    let shards = shards(call, call.state.remote_status.peers());
+    if !call.state.shows_cluster() {
+        return Err(Fail::of("ERR This instance has cluster support disabled"));
+    }
+    let shards =
+        shards(call, call.state.remote_status.peers.as_ref().unwrap_or(&call.state.sentinel.gateways));
     Ok(match call.command.name {
         "readonly" | "readwrite" | "asking" => Reply::Ok,
         "keyslot" => Reply::Int(slot_of(call.args[2]).into()),
-        "myid" => Reply::bulk(&shards[0].nodes[0].id),
+        "myid" => Reply::bulk(id_of(&call.state.run_id, 0)),
         "myshardid" => Reply::bulk(id_of("shard", 0)),
         "links" => Reply::Array(Vec::new()),
-        "info" => info(&shards),
+        "info" => info(&shards, call.state.is_cut_off()),
         "slots" => Reply::Array(shards.iter().map(Shard::as_slots).collect()),
         "shards" => {
             Reply::Array(shards.iter().map(|shard| shard.as_shard(call.client.borrow().is_tls)).collect())
@@ -206,13 +226,14 @@ pub(crate) fn command(call: &mut Call<'_>) -> Answer<Reply> {
     })
 }
 
-fn info(shards: &[Shard]) -> Reply {
+fn info(shards: &[Shard], is_cut_off: bool) -> Reply {
+    let (state, ok, failed) = if is_cut_off { ("fail", 0, SLOTS) } else { ("ok", SLOTS, 0) };
     let (nodes, size) = (shards.iter().map(|shard| shard.nodes.len()).sum::<usize>(), shards.len());
     Reply::Verbatim(
         "txt",
         format!(
-            "cluster_state:ok\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{SLOTS}\r\ncluster_slots_pfail:0\r\n\
-             cluster_slots_fail:0\r\ncluster_known_nodes:{nodes}\r\ncluster_size:{size}\r\ncluster_current_epoch:{size}\r\n\
+            "cluster_state:{state}\r\ncluster_slots_assigned:{SLOTS}\r\ncluster_slots_ok:{ok}\r\ncluster_slots_pfail:0\r\n\
+             cluster_slots_fail:{failed}\r\ncluster_known_nodes:{nodes}\r\ncluster_size:{size}\r\ncluster_current_epoch:{size}\r\n\
              cluster_my_epoch:1\r\ncluster_stats_messages_sent:0\r\ncluster_stats_messages_received:0\r\n"
         ),
     )

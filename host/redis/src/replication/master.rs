@@ -26,6 +26,7 @@ use crate::rdb::dump::{Source, not_written, write};
 use crate::resp::reply::Reply;
 use crate::server::client::Close;
 use crate::server::exec::Server;
+use crate::server::remote::Event;
 use crate::server::state::State;
 
 /// The write buffer size of a dump.
@@ -215,6 +216,15 @@ pub fn wait(call: &mut Call<'_>, replicas: i64, seconds: f64, is_for_sync: bool)
         (client.id, client.written_to)
     };
     let wanted = Waiting { client, offset, replicas, is_for_sync };
+    if call.state.is_routed() {
+        let reply = call.wait_for(&[], seconds, wanted.reply(0));
+        let count = u32::try_from(replicas.max(0)).unwrap_or(u32::MAX);
+        if call.client.borrow().blocked.is_some() {
+            let reply_of = Box::new(move |count: u32| wanted.reply(count.into()));
+            call.state.notify_remote(Event::AwaitsReplicas(call.client, count, reply_of));
+        }
+        return Ok(reply);
+    }
     let count = call.state.count_acked(&wanted);
     if count >= replicas {
         return Ok(wanted.reply(count));

@@ -132,10 +132,12 @@ impl State {
         is_admitted
     }
 
-    /// Asks for a reply of unknown size, as `admit` does.
+    /// Asks for a reply of unknown size, or for the one that was denied, as `admit` does.
     #[doc(hidden)]
     pub fn admit_reply(&mut self, client: &mut Client, wake: &Rc<Notify>) -> bool {
-        self.admit(client, (Need::Reply, (self.soft_limit() / 8).min(REPLY_BYTES_MAX)), wake)
+        let denied =
+            self.place_of(client).and_then(|place| place.waiting.as_ref()).map_or(0, |(bytes, _)| *bytes);
+        self.admit(client, (Need::Reply, (self.soft_limit() / 8).min(REPLY_BYTES_MAX).max(denied)), wake)
     }
 
     /// Asks for a reply that is built already, unless the client's reservation covers it. If this returns false, the

@@ -305,6 +305,8 @@ impl Bound {
         accepting.extend(self.unix.map(|unix| tokio::task::spawn_local(unix.accept(shared.clone()))));
         let mut stop = stop;
         let mut ticks = tokio::time::interval(TICK);
+        // After a pause of the process, a burst of ticks would count as a long silence of the cluster.
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
         let done = shared.server.borrow().state.jobs.done.clone();
         loop {
             tokio::select! {

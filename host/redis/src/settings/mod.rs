@@ -1,6 +1,6 @@
 //! The table of settings: parsing, formatting and whether each can change at runtime.
 //!
-//! 1. A fixed setting accepts only its one supported value: `databases 16`, `cluster-enabled no`. Other
+//! 1. A fixed setting accepts only its one supported value, such as `databases 16`. Other
 //!    values and unknown names are rejected. Settings that affect no reply are in [`noted`].
 //! 2. A value is validated before it is stored.
 

@@ -1,8 +1,8 @@
 //! The settings of replication, and of what Cluster and Sentinel clients are told.
 
 use super::values::{keep_as_text, memory, number, only, truth, yes_or_no};
-use super::{Setting, also, at_start, fixed, live, shared};
-use crate::config::{SENTINEL_MASTER, SKIP_UNSUPPORTED};
+use super::{Setting, also, at_start, live, shared};
+use crate::config::{CLUSTER_ENABLED, SENTINEL_MASTER, SKIP_UNSUPPORTED};
 
 pub(super) const SETTINGS: &[Setting] = &[
     live(
@@ -32,7 +32,12 @@ pub(super) const SETTINGS: &[Setting] = &[
             Ok(())
         },
     ),
-    fixed("cluster-enabled", "Only `no`", |_| "no".into(), |_, v| only(v, "no")),
+    at_start(
+        CLUSTER_ENABLED,
+        "Only `no`. If it is set, a gateway looks like a single server",
+        |_| "no".into(),
+        |c, v| only(v, "no").map(|()| keep_as_text(c, CLUSTER_ENABLED, Some("no"))),
+    ),
     also(
         "primaryauth",
         live(

@@ -26,7 +26,15 @@ impl World {
         let commit = self.write(mutations.clone());
         let change = |m: Mutation| {
             let deleted = m.kind() == MutationKind::Delete;
-            Change { key: m.key, commit, deleted, value: m.value, meta: m.meta, expires_at: m.expires_at }
+            Change {
+                collection: false,
+                key: m.key,
+                commit,
+                deleted,
+                value: m.value,
+                meta: m.meta,
+                expires_at: m.expires_at,
+            }
         };
         mutations.into_iter().map(change).collect()
     }

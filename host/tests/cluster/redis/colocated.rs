@@ -407,7 +407,7 @@ fn assert_copies_need_level_6(write: &str, read: &str, replies: &str) {
     let (before, hasty) = (target.rows(), Client::new(&target.addresses, options).expect("a client"));
     for refused in [backups.restore(&hasty, None, &mut |_| {}), feed.restore_at(&hasty, at, &mut |_| {})] {
         let error = refused.expect_err("a refusal").to_string();
-        assert!(error.contains("needs cluster version 6") && error.contains("--level"), "{error}");
+        assert!(error.contains("needs cluster version 6") && error.contains("--cluster-version"), "{error}");
     }
     assert_eq!(target.rows(), before);
     target.restart_first();

@@ -145,3 +145,19 @@ fn a_gateway_counts_its_changes_until_a_save() {
         assert!(info.contains(&format!("rdb_changes_since_last_save:{changes}\r")), "{commands}: {info}");
     }
 }
+
+#[test]
+fn cluster_enabled_no_at_the_start_makes_a_gateway_look_like_a_single_server() {
+    let world = World::for_redis(1);
+    let servers = [
+        world.server(),
+        Server::with_settings("--cluster", &world.addresses[0], &["--cluster-enabled", "no"]),
+    ];
+    let [mut usual, mut single] = servers.each_ref().map(Server::connect);
+    usual.ask("CONFIG SET cluster-enabled no");
+    assert!(usual.ask("INFO cluster").contains("cluster_enabled:1"));
+    assert!(single.ask("INFO cluster").contains("cluster_enabled:0"));
+    for command in ["CLUSTER INFO", "CLUSTER SLOTS", "READONLY"] {
+        assert!(single.ask(command).ends_with("cluster support disabled"));
+    }
+}

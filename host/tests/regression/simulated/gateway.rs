@@ -170,7 +170,10 @@ impl Connection {
                 Ok(Reply::Many(parts))
             }
             _ if head.contains("this write is unknown") => Err(Failed::Unknown),
-            _ if head.starts_with("-TRYAGAIN") || head.starts_with("-ERR storage") && !is_damage => {
+            _ if head.starts_with("-CLUSTERDOWN")
+                || head.starts_with("-TRYAGAIN")
+                || head.starts_with("-ERR storage") && !is_damage =>
+            {
                 Err(Failed::Refused)
             }
             ("-", error) if self.accepts_errors && !is_damage && !error.contains("internal") => {

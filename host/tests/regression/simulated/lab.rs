@@ -122,6 +122,22 @@ impl Lab {
         }
     }
 
+    /// Moves the control region's leader to store 1, and all other leaders to `store`.
+    pub fn place_leaders(&mut self, store: u64) {
+        let wanted = move |region| if region == 1 { 1 } else { store };
+        for _ in 0..100 {
+            let misplaced = self.clients.world.running().find_map(|at| {
+                let mut groups = at.groups().filter(|group| !group.serves());
+                groups.find_map(|group| Some(group.region().id).filter(|id| wanted(*id) == at.info().id))
+            });
+            let (Some(region), cluster) = (misplaced, self.cluster.clone()) else { return };
+            // The scheduler refuses a move while another is in progress.
+            let _ = self.wait(async move { cluster.move_leader(region, wanted(region)).await });
+            self.clients.run(200);
+        }
+        panic!("the leaders do not stay");
+    }
+
     /// Kills all stores at once, and starts them again.
     pub fn restart_all(&mut self) {
         let stores = self.clients.world.stores();

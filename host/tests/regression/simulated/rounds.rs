@@ -1,5 +1,5 @@
 //! The exact cost of each kind of unit on a healthy cluster: sequential rounds until the reply, and all requests by kind.
-//! Keys that begin with `a` to `d` lie in four regions.
+//! Keys that begin with `a` to `d` lie in four regions. Their leaders are apart from the TSO; `latency` covers the other case.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -22,6 +22,7 @@ struct Meter {
 impl Meter {
     fn new() -> Self {
         let mut lab = Lab::with_regions(3);
+        lab.place_leaders(2);
         let (gateway, redis) = lab.gateway();
         let mut meter = Self { lab, gateway, redis, table: "\n".to_owned() };
         meter.prepare(&["MSET a 1 b 1 c 1 d 1"]);
@@ -37,6 +38,7 @@ impl Meter {
     /// Lets the gateway do its periodic work now, and wakes the idle Raft groups.
     fn settle(&mut self) {
         self.lab.clients.run(1_100);
+        self.lab.place_leaders(2);
         self.prepare(&["MSET a 1 b 1 c 1 d 1"]);
         self.lab.clients.run(100);
         self.gateway.start_trace();
@@ -227,6 +229,7 @@ fn reads_of_a_rarely_written_region_take_one_round() {
     assert_eq!(rounds(&mut meter, "GET b"), (1, one()));
     assert_eq!(rounds(&mut meter, "GET b:short"), (1, one()));
     meter.lab.clients.run(10_000);
+    meter.lab.place_leaders(2);
     let (taken, left) = rounds(&mut meter, "PTTL b:short");
     assert!(taken == 2 && left.number() < 20_000, "{left:?} in {taken} rounds");
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fjall::{Database, Keyspace, KeyspaceCreateOptions, KvSeparationOptions, PersistMode};
 
-use super::{Config, Engine};
+use super::{Config, Engine, Transactional, Write};
 
 pub struct Fjall {
     db: Database,
@@ -33,6 +33,10 @@ impl Engine for Fjall {
         }
     }
 
+    fn transactional(&mut self) -> Option<&mut dyn Transactional> {
+        Some(self)
+    }
+
     fn get(&self, key: &[u8], look: &mut dyn FnMut(&[u8])) -> bool {
         let value = self.keys.get(key).expect("fjall get");
         value.inspect(|value| look(value)).is_some()
@@ -56,5 +60,21 @@ impl Engine for Fjall {
             idle = if busy { 0 } else { idle + 1 };
             std::thread::sleep(Duration::from_millis(10));
         }
+    }
+}
+
+impl Transactional for Fjall {
+    fn commit(&self, writes: &mut dyn Iterator<Item = Write>, sync: bool) {
+        let mut batch =
+            self.db.batch().durability(Some(if sync { PersistMode::SyncData } else { PersistMode::Buffer }));
+        writes.for_each(|(key, value)| match value {
+            Some(value) => batch.insert(&self.keys, key, value),
+            None => batch.remove(&self.keys, key),
+        });
+        batch.commit().expect("fjall commit");
+    }
+
+    fn compact(&mut self) {
+        self.keys.rotate_memtable_and_wait().and_then(|()| self.keys.major_compact()).expect("fjall compact");
     }
 }

@@ -7,7 +7,7 @@
 use heed::types::Bytes;
 use heed::{Database, Env, EnvFlags, EnvOpenOptions};
 
-use super::{Config, Engine};
+use super::{Config, Engine, Transactional, Write};
 
 pub struct Lmdb {
     env: Env,
@@ -39,6 +39,10 @@ impl Engine for Lmdb {
         txn.commit().expect("lmdb commit");
     }
 
+    fn transactional(&mut self) -> Option<&mut dyn Transactional> {
+        Some(self)
+    }
+
     fn get(&self, key: &[u8], look: &mut dyn FnMut(&[u8])) -> bool {
         let txn = self.env.read_txn().expect("lmdb transaction");
         let value = self.db.get(&txn, key).expect("lmdb get");
@@ -55,5 +59,23 @@ impl Engine for Lmdb {
             seen += 1;
         }
         seen
+    }
+}
+
+impl Transactional for Lmdb {
+    fn commit(&self, writes: &mut dyn Iterator<Item = Write>, sync: bool) {
+        let mut txn = self.env.write_txn().expect("lmdb transaction");
+        writes.for_each(|(key, value)| match value {
+            Some(value) => self.db.put(&mut txn, &key, &value).expect("lmdb put"),
+            None => _ = self.db.delete(&mut txn, &key).expect("lmdb delete"),
+        });
+        txn.commit().expect("lmdb commit");
+        if sync {
+            self.env.force_sync().expect("lmdb sync");
+        }
+    }
+
+    fn count(&self) -> u64 {
+        self.db.len(&self.env.read_txn().expect("lmdb transaction")).expect("lmdb len")
     }
 }

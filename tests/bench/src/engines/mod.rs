@@ -33,6 +33,11 @@ pub trait Engine: Send + Sync {
     /// Gives up to `count` keys and values from `from` on to `look`, in order; how many it gave.
     fn scan(&self, from: &[u8], count: usize, look: &mut dyn FnMut(&[u8], &[u8])) -> usize;
 
+    /// Its transactions, if `phases` can measure it.
+    fn transactional(&mut self) -> Option<&mut dyn Transactional> {
+        None
+    }
+
     /// Returns when background work is done.
     fn settle(&self) {}
 
@@ -40,6 +45,37 @@ pub trait Engine: Send + Sync {
     fn stats(&self) -> String {
         String::new()
     }
+}
+
+/// A key with its new value; `None` deletes it.
+pub type Write = (Vec<u8>, Option<Vec<u8>>);
+
+/// An engine with atomic writes of any size.
+pub trait Transactional: Engine {
+    fn commit(&self, writes: &mut dyn Iterator<Item = Write>, sync: bool);
+
+    /// Reads `count` rows from each key on, in one read transaction if that is faster. Returns the bytes of their values.
+    fn read_all(&self, keys: &mut dyn Iterator<Item = Vec<u8>>, count: usize) -> usize {
+        let mut bytes = 0;
+        keys.for_each(|key| match count {
+            1 => _ = self.get(&key, &mut |value| bytes += value.len()),
+            _ => _ = self.scan(&key, count, &mut |_, value| bytes += value.len()),
+        });
+        bytes
+    }
+
+    /// The exact number of keys.
+    fn count(&self) -> u64 {
+        self.scan(&[0], usize::MAX, &mut |_, _| {}) as u64
+    }
+
+    /// Deletes the ranges atomically. Returns false if the engine has no range deletes.
+    fn delete_ranges(&self, _ranges: &mut dyn Iterator<Item = [Vec<u8>; 2]>) -> bool {
+        false
+    }
+
+    /// Shrinks the files in place, if the engine can.
+    fn compact(&mut self) {}
 }
 
 /// How engines are opened: the same for all.

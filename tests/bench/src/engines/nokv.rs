@@ -1,9 +1,9 @@
 //! This database: `nokv-art`, `nokv-skiplist`, `nokv-art-hot` with hot rings, and `nokv-art-owned`, whose scans
 //! return owned rows. Its defaults, but for cache, sync and what `--nokv` says.
 
-use nokv::{Db, IterOptions, MemTableEngine, Options};
+use nokv::{CfId, Db, IterOptions, MemTableEngine, Options, WriteBatch, WriteOptions};
 
-use super::{Config, Engine};
+use super::{Config, Engine, Transactional, Write};
 
 pub struct Nokv {
     db: Db,
@@ -36,6 +36,10 @@ impl Engine for Nokv {
         self.db.set(key, value).expect("nokv set");
     }
 
+    fn transactional(&mut self) -> Option<&mut dyn Transactional> {
+        Some(self)
+    }
+
     fn get(&self, key: &[u8], look: &mut dyn FnMut(&[u8])) -> bool {
         let value = self.db.get(key).expect("nokv get");
         value.inspect(|value| look(value)).is_some()
@@ -48,7 +52,7 @@ impl Engine for Nokv {
             return rows.inspect(|(key, value)| look(key, value)).count();
         }
         let mut iter = self.db.iter(IterOptions::default()).expect("nokv iter");
-        iter.seek(from, nokv::CfId::DEFAULT).expect("nokv seek");
+        iter.seek(from, CfId::DEFAULT).expect("nokv seek");
         let mut seen = 0;
         while seen < count {
             let Some(key) = iter.key() else { break };
@@ -68,5 +72,27 @@ impl Engine for Nokv {
 
     fn stats(&self) -> String {
         format!("{:#?}", self.db.stats())
+    }
+}
+
+impl Transactional for Nokv {
+    fn commit(&self, writes: &mut dyn Iterator<Item = Write>, sync: bool) {
+        let mut tx = self.db.begin().expect("nokv transaction");
+        writes.for_each(|(key, value)| match value {
+            Some(value) => tx.set(CfId::DEFAULT, &key, &value).expect("nokv set"),
+            None => tx.del(CfId::DEFAULT, &key).expect("nokv del"),
+        });
+        tx.commit(&WriteOptions { sync: Some(sync), ..WriteOptions::default() }).expect("nokv commit");
+    }
+
+    fn delete_ranges(&self, ranges: &mut dyn Iterator<Item = [Vec<u8>; 2]>) -> bool {
+        let mut batch = WriteBatch::new();
+        ranges.for_each(|[start, end]| batch.delete_range(CfId::DEFAULT, &start, &end).expect("nokv range"));
+        self.db.write(batch, &WriteOptions::default()).expect("nokv write");
+        true
+    }
+
+    fn compact(&mut self) {
+        self.db.compact().expect("nokv compact");
     }
 }

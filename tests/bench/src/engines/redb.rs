@@ -5,9 +5,9 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use redb::{Database, Durability, ReadableDatabase, TableDefinition};
+use redb::{Database, Durability, ReadableDatabase, ReadableTableMetadata, TableDefinition};
 
-use super::{Config, Engine};
+use super::{Config, Engine, Transactional, Write};
 
 const TABLE: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("bench");
 const DURABLE_EVERY: Duration = Duration::from_secs(1);
@@ -48,6 +48,10 @@ impl Engine for Redb {
         txn.commit().expect("redb commit");
     }
 
+    fn transactional(&mut self) -> Option<&mut dyn Transactional> {
+        Some(self)
+    }
+
     fn get(&self, key: &[u8], look: &mut dyn FnMut(&[u8])) -> bool {
         let txn = self.db.begin_read().expect("redb transaction");
         let table = txn.open_table(TABLE).expect("redb table");
@@ -72,5 +76,41 @@ impl Engine for Redb {
         let mut txn = self.db.begin_write().expect("redb transaction");
         txn.set_durability(Durability::Immediate).expect("redb durability");
         txn.commit().expect("redb commit");
+    }
+}
+
+impl Transactional for Redb {
+    fn commit(&self, writes: &mut dyn Iterator<Item = Write>, sync: bool) {
+        let mut txn = self.db.begin_write().expect("redb transaction");
+        txn.set_durability(if sync { Durability::Immediate } else { Durability::None })
+            .expect("redb durability");
+        let mut table = txn.open_table(TABLE).expect("redb table");
+        writes.for_each(|(key, value)| match value {
+            Some(value) => _ = table.insert(&key[..], &value[..]).expect("redb insert"),
+            None => _ = table.remove(&key[..]).expect("redb remove"),
+        });
+        drop(table);
+        txn.commit().expect("redb commit");
+    }
+
+    fn read_all(&self, keys: &mut dyn Iterator<Item = Vec<u8>>, count: usize) -> usize {
+        let table = self.db.begin_read().expect("redb transaction").open_table(TABLE).expect("redb table");
+        let read = |key: Vec<u8>| match count {
+            1 => table.get(&key[..]).expect("redb get").map_or(0, |value| value.value().len()),
+            _ => {
+                let rows = table.range(&key[..]..).expect("redb range").take(count);
+                rows.map(|row| row.expect("redb scan").1.value().len()).sum()
+            }
+        };
+        keys.map(read).sum()
+    }
+
+    fn count(&self) -> u64 {
+        let table = self.db.begin_read().expect("redb transaction").open_table(TABLE).expect("redb table");
+        table.len().expect("redb len")
+    }
+
+    fn compact(&mut self) {
+        self.db.compact().expect("redb compact");
     }
 }

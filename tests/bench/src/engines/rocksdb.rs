@@ -3,11 +3,11 @@
 //! All: full filter of 10 bits, LZ4, memtables of 64 MiB, two background jobs, log on.
 
 use rocksdb::{
-    BlockBasedOptions, Cache, DB, DBCompressionType, Options, ReadOptions, WaitForCompactOptions,
+    BlockBasedOptions, Cache, DB, DBCompressionType, Options, ReadOptions, WaitForCompactOptions, WriteBatch,
     WriteOptions,
 };
 
-use super::{Config, Engine};
+use super::{Config, Engine, Transactional, Write};
 
 /// As `value_threshold_bytes` of nokv.
 const BLOB_BYTES_MIN: u64 = 4 << 10;
@@ -49,6 +49,10 @@ impl Engine for Rocks {
         self.db.put_opt(key, value, &self.write).expect("rocksdb put");
     }
 
+    fn transactional(&mut self) -> Option<&mut dyn Transactional> {
+        Some(self)
+    }
+
     fn get(&self, key: &[u8], look: &mut dyn FnMut(&[u8])) -> bool {
         let value = self.db.get_pinned(key).expect("rocksdb get");
         value.inspect(|value| look(value)).is_some()
@@ -78,5 +82,28 @@ impl Engine for Rocks {
 
     fn stats(&self) -> String {
         self.db.property_value("rocksdb.stats").expect("rocksdb property").unwrap_or_default()
+    }
+}
+
+impl Transactional for Rocks {
+    fn commit(&self, writes: &mut dyn Iterator<Item = Write>, sync: bool) {
+        let (mut batch, mut options) = (WriteBatch::default(), WriteOptions::default());
+        writes.for_each(|(key, value)| match value {
+            Some(value) => batch.put(key, value),
+            None => batch.delete(key),
+        });
+        options.set_sync(sync);
+        self.db.write_opt(batch, &options).expect("rocksdb write");
+    }
+
+    fn delete_ranges(&self, ranges: &mut dyn Iterator<Item = [Vec<u8>; 2]>) -> bool {
+        let mut batch = WriteBatch::default();
+        ranges.for_each(|[start, end]| batch.delete_range(start, end));
+        self.db.write(batch).expect("rocksdb write");
+        true
+    }
+
+    fn compact(&mut self) {
+        self.db.compact_range::<&[u8], &[u8]>(None, None);
     }
 }

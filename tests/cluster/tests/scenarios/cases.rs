@@ -37,6 +37,8 @@ mod requests;
 mod shared_state;
 #[path = "snapshots.rs"]
 mod snapshots;
+#[path = "stamps.rs"]
+mod stamps;
 #[path = "tap.rs"]
 mod tap;
 #[path = "time.rs"]
@@ -56,6 +58,7 @@ pub use self::released::*;
 pub use self::requests::*;
 pub use self::shared_state::*;
 pub use self::snapshots::*;
+pub use self::stamps::*;
 pub use self::time::*;
 pub use self::untimed_reads::*;
 

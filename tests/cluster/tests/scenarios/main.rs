@@ -22,6 +22,8 @@ macro_rules! scenarios {
 
 scenarios! {
     an_old_leader_hands_out_no_timestamps
+    a_deposed_tso_leader_answers_no_read_at_its_own_timestamp
+    a_deposed_tso_leader_commits_no_write_at_its_own_timestamp
     an_acknowledged_write_is_found_at_the_next_timestamp
     a_timestamp_that_nobody_handed_out_is_refused
     an_uncommitted_write_is_never_reported

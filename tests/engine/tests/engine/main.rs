@@ -14,6 +14,7 @@ mod damage;
 mod directory;
 mod erasure;
 mod error_kinds;
+mod family_options;
 mod fault;
 mod fault_found;
 mod full_volume;
@@ -22,6 +23,7 @@ mod golden;
 mod handle;
 mod hostile_found;
 mod hot_keys;
+mod large_transactions;
 #[cfg(unix)]
 mod linked_tree;
 mod log_ahead;

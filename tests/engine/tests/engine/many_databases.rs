@@ -49,3 +49,30 @@ fn shared_cache_bounds_all_databases_and_keeps_their_blocks_apart() {
     drop(tenants);
     assert_eq!(cached(), 0);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn background_work_has_the_cpu_affinity_of_its_own_opener() {
+    use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+    let cpus = || sched_getaffinity(None).unwrap().count();
+    let open_and_flush = move || {
+        let (fs, (seen, observed)) = (FaultFs::new(MemFs::new()), mpsc::channel());
+        let db = open_db(fs.clone(), Options::new("db")).unwrap();
+        fs.observe(move |op, path| {
+            if op == Op::Create && path.contains("tables") {
+                _ = seen.send(cpus());
+            }
+        });
+        db.set(b"key", b"value").and_then(|()| db.engine().rotate_memtable()).unwrap();
+        assert_eq!(observed.recv(), Ok(cpus()));
+        db
+    };
+    let pinned = std::thread::spawn(move || {
+        let mut one = CpuSet::new();
+        one.set(sched_getcpu());
+        sched_setaffinity(None, &one).unwrap();
+        open_and_flush()
+    });
+    let _first = pinned.join().unwrap();
+    open_and_flush();
+}

@@ -377,7 +377,14 @@ fn a_manifest_without_its_end_loses_no_write_that_the_log_has() {
 }
 
 #[test]
-fn repair_after_a_crash_between_the_two_tables_of_a_flush_keeps_all_families() {
+fn repair_after_a_crash_between_the_tables_of_a_flush_keeps_all_keys() {
+    for (is_interleaved, lost) in [(true, 1), (true, 2), (true, 3), (false, 0), (false, 2), (false, 3)] {
+        repair_partial_flush(is_interleaved, lost);
+    }
+}
+
+/// Flushes three column families and a progress key, and loses the manifest and one of the four tables.
+fn repair_partial_flush(is_interleaved: bool, lost: usize) {
     let fs = MemFs::new();
     let options = || Options {
         background_threads: false,
@@ -387,16 +394,22 @@ fn repair_after_a_crash_between_the_two_tables_of_a_flush_keeps_all_families() {
         ..Options::new(DIR)
     };
     let db = open(&fs, options()).unwrap();
-    let families = [nokv_db::CfId::DEFAULT, nokv_db::CfId::WRITE];
-    (0..80).for_each(|n| families.iter().for_each(|cf| db.set_cf(*cf, &[n], &[n; 1000]).unwrap()));
+    let families = [nokv_db::CfId::DEFAULT, nokv_db::CfId::LOCK, nokv_db::CfId::WRITE];
+    for row in 0..150_u8 {
+        let (family, n) = if is_interleaved { (row % 3, row / 3) } else { (row / 50, row % 50) };
+        db.set(b"progress", &[row])
+            .and_then(|()| db.set_cf(families[usize::from(family)], &[n], &[n; 1000]))
+            .unwrap();
+    }
     db.flush().unwrap();
     let fs = fs.kill_clone();
     let mut tables = named(&fs, ".sst");
     tables.sort();
-    assert_eq!(tables.len(), 2);
-    cut(&fs, &tables[1], 1000);
+    assert_eq!(tables.len(), 4);
+    cut(&fs, &tables[lost], 100);
     named(&fs, "MANIFEST").iter().for_each(|path| fs.unlink(path).unwrap());
     nokv_core::engine::apply_repair(&fs, DIR, &nokv_core::engine::plan_repair(&fs, DIR).unwrap()).unwrap();
     let db = open(&fs, options()).unwrap();
-    assert!((0..80).all(|n| families.iter().all(|cf| db.get_cf(*cf, &[n]).unwrap().is_some())));
+    assert_eq!(db.get(b"progress").unwrap().unwrap(), [149]);
+    assert!((0..50).all(|n| families.iter().all(|cf| db.get_cf(*cf, &[n]).unwrap().is_some())));
 }

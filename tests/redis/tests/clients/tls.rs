@@ -100,6 +100,7 @@ impl CertDir {
     ) -> std::io::Result<Encrypted> {
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&trusted.cert).expect("PEM")).expect("a certificate");
+        #[allow(deprecated, reason = "the provider that all TLS connections use")]
         let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .expect("versions")

@@ -69,7 +69,7 @@ pub struct PdArgs {
     #[arg(long, value_name = "HOST:PORT")]
     pub addr: Option<String>,
 
-    /// Store id of this node, unique in its cluster
+    /// Id of this node, unique in its cluster
     #[arg(long, value_name = "N", default_value_t = 2379, value_parser = value_parser!(u64).range(1..))]
     pub store_id: u64,
 

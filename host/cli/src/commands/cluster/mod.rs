@@ -88,7 +88,7 @@ impl ClusterArgs {
 /// `nokv serve`.
 #[derive(Debug, Args)]
 pub struct ServeArgs {
-    /// Store id of this node, unique in its cluster [default: the id in the directory, or a newly assigned one]
+    /// Id of this node, unique in its cluster [default: the id in the directory, or a newly assigned one]
     ///
     /// A directory keeps its id permanently. If both this flag and --addr are omitted, the node also reuses its last
     /// address.
@@ -99,7 +99,7 @@ pub struct ServeArgs {
     #[arg(long, value_name = "HOST:PORT")]
     pub addr: Option<String>,
 
-    /// Address of another node, optionally with its store id; can be repeated
+    /// Address of another node, optionally with its node id; can be repeated
     ///
     /// Separate several nodes with commas. The list may include this node. Once this node is a member, it uses the flag
     /// only to find nodes whose address has changed. With --pd-addr, N may also be the peer id of a replica on that
@@ -161,7 +161,7 @@ pub struct NodeArgs {
     ///
     /// An open snapshot holds back the GC safe point for longer. Use the same value on all nodes: the value on the
     /// control region's leader applies.
-    #[arg(long, visible_alias = "gc-lifetime", value_name = "TIME", value_parser = history)]
+    #[arg(long = "gc-lifetime", visible_alias = "history", value_name = "TIME", value_parser = history)]
     pub history: Option<Duration>,
 
     /// Treat the disk as full when less than this is free [default: 512MiB]
@@ -171,7 +171,7 @@ pub struct NodeArgs {
     /// Cap the cluster version, so that an upgrade can be rolled back [default: the newest supported]
     ///
     /// A new cluster version is enabled when all nodes support it, and cannot be lowered again.
-    #[arg(long, visible_alias = "cluster-version", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long = "cluster-version", visible_alias = "level", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub level: Option<u32>,
 
     /// Allow a non-loopback address without TLS or authentication
@@ -192,7 +192,7 @@ pub struct NodeArgs {
 
     /// Threads for sockets, TLS and point reads [default: 0 on up to 3 cores, else half of the cores]
     ///
-    /// With 0, the store's own thread does this work, which is fastest on few cores.
+    /// With 0, the node's Raft thread does this work, which is fastest on few cores.
     #[arg(long, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(0..=1024))]
     pub network_threads: Option<usize>,
 

@@ -9,6 +9,7 @@
 //! 1. A timestamp is issued only below the applied window limit, and only after ReadIndex has confirmed the leader for
 //!    the request. The next leader starts above that limit, so every timestamp is above all that were issued before it
 //!    was requested.
+//!    `store::stamps` takes timestamps earlier, and shows them to nobody until then.
 //! 2. *Cluster time* is the millisecond part of a timestamp. It follows the leader's monotonic clock from a start value
 //!    that `store::clock` supplies. Key expiry uses it, so it must not jump: a timestamp is issued only once cluster
 //!    time has reached it. A new leader therefore waits for the end of the last window, and a request with a high
@@ -179,6 +180,11 @@ impl Oracle {
         }
         self.last = last;
         Ok(Some(TimeRange { first, count, clock_offset_ms: self.window.clock_offset_ms, shared_version: 0 }))
+    }
+
+    /// Withdraws a request that waits.
+    pub fn cancel(&mut self, ticket: Ticket) {
+        self.waiting.remove(&ticket);
     }
 
     /// Returns the waiting timestamp requests, as (request ticket, number of timestamps, value that they must exceed).

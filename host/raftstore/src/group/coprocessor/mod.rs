@@ -28,6 +28,7 @@ use nokv_proto::v1::response::Answer;
 use nokv_proto::v1::{Mutation, MutationKind, PeerState, Ran, Run};
 
 use self::rows::Effects;
+use super::call::RequestOptions;
 use super::evaluate::{Evaluation, Writing};
 use super::overlay::Overlay;
 use super::txn::mutations;
@@ -167,7 +168,7 @@ impl Group {
     pub(super) fn run_coprocessor(
         &mut self,
         run: &Run,
-        clock_offset_ms: i64,
+        RequestOptions { clock_offset_ms, run_at, .. }: RequestOptions,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
         if let Some(answer) = self.earlier_answer(run, ctx)? {
@@ -180,14 +181,14 @@ impl Group {
             return Ok(refused(Why::RolledBack(true)));
         }
         let declined =
-            || Ok(refused(Why::Invalid("this store cannot run this coprocessor request".to_owned())));
+            || Ok(refused(Why::Invalid("this node cannot run this coprocessor request".to_owned())));
         let Some(evaluator) = ctx.evaluator.filter(|_| Feature::Coprocessor.is_in(ctx.level)) else {
             return declined();
         };
-        let room = self.room(ctx);
+        let (room, run_at) = (self.room(ctx), run_at.max(run.start));
         // Mark timestamps as read only up to one below the newest issued timestamp. The write that started at the
         // newest one can then still commit at its start timestamp + 1.
-        let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run.start);
+        let known = self.timestamps.max_issued_ts().saturating_sub(1).max(run_at);
         self.timestamps.count_as_read(known);
         let at = self.timestamps.max_read_ts().max(known);
         // The coprocessor takes ownership of its view of the rows, so move the overlay (the proposed but unapplied
@@ -203,7 +204,7 @@ impl Group {
             (at, clock_offset_ms),
             room,
         );
-        let result = evaluator.run(&run.program, run.start, rows).map(|(rows, reply)| (rows.finish(), reply));
+        let result = evaluator.run(&run.program, run_at, rows).map(|(rows, reply)| (rows.finish(), reply));
         self.leader.overlay = Arc::try_unwrap(overlay).unwrap_or_else(|shared| shared.without_cache());
         let result = result.map(|((effects, cache), reply)| {
             self.leader.overlay.cache = cache;
@@ -233,7 +234,7 @@ impl Group {
             }
             return Ok(answer);
         }
-        self.commit_coprocessor(run, effects, reply, ctx)
+        self.commit_coprocessor((run, run_at), effects, reply, ctx)
     }
 
     /// Returns the stored response if this coprocessor request is a retry of one that already committed or was rolled
@@ -254,12 +255,12 @@ impl Group {
 
     fn commit_coprocessor(
         &mut self,
-        run: &Run,
+        (run, run_at): (&Run, u64),
         Effects { mut writes, unread, replaced, mut newest, deadline_ms, .. }: Effects,
         reply: Bytes,
         ctx: &StoreContext<'_>,
     ) -> Result<Answer> {
-        if let Some(range) = self.leased_range(&writes, run.start, 0, ctx.now.mono_ms) {
+        if let Some(range) = self.leased_range(&writes, run_at, 0, ctx.now.mono_ms) {
             return Ok(super::leases::refusal(range, false));
         }
         self.prepare_counters(replaced, unread.iter(), ctx)?;
@@ -271,7 +272,7 @@ impl Group {
             index,
             reply: reply.clone(),
         };
-        let has_waited = unix_ms(self.timestamps.max_issued_ts().saturating_sub(run.start)) > YIELD_MS_MAX;
+        let has_waited = unix_ms(self.timestamps.max_issued_ts().saturating_sub(run_at)) > YIELD_MS_MAX;
         if !has_waited && self.leader.contended.holds_up(&writes, rows, ctx.now.mono_ms)? {
             return Ok(refused(Why::Busy(2)));
         }

@@ -119,6 +119,12 @@ impl Raft {
         waiting.map(|(id, progress)| (progress.ins.count(), *id)).min().map(|(_, id)| id)
     }
 
+    /// How many other members have acknowledged the log up to `index`, which they do after syncing it.
+    pub(crate) fn followers_with(&self, index: u64) -> u32 {
+        let raft = &self.node.raft;
+        raft.prs().iter().filter(|(id, progress)| **id != raft.id && progress.matched >= index).count() as u32
+    }
+
     /// An upper bound of the fetched appends that active members have yet to acknowledge, besides probes.
     pub(crate) fn fetched_in_flight(&self) -> usize {
         let lagging =

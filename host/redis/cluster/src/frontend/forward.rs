@@ -66,12 +66,8 @@ impl Task {
 
 /// Returns whether a unit may use the time for more than telling whether keys have expired, as `TTL` and `XPENDING` do.
 fn needs_time(unit: &Pending) -> bool {
-    let reads_only_values = matches!(
-        unit.entry.command.group,
-        "string" | "bitmap" | "hash" | "list" | "set" | "sorted-set" | "geo" | "json" | "bf"
-    );
-    // The other hash commands depend on the time only if fields expire, which the leader detects.
-    unit.writes() || !reads_only_values || matches!(unit.entry.command.name, "httl" | "hpttl")
+    // Hash commands also depend on the time if fields expire, which the leader detects.
+    unit.writes() || !unit.entry.command.flags.has(Flags::TIMELESS)
 }
 
 impl Frontend {

@@ -9,6 +9,7 @@
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use nokv_core::formats::redis::SPACES;
 use nokv_redis::fail::Answer;
@@ -16,6 +17,7 @@ use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 use nokv_redis::store::effects::Class;
 
+use super::refresh::Refresh;
 use super::{Frontend, Task};
 use crate::messages::{BusEvent, BusUpdate};
 
@@ -26,6 +28,8 @@ const BLOCKED_POLL_WITHOUT_BUS_MS: u64 = 90;
 const BLOCKED_POLL_KEYS: usize = 32;
 /// The interval between scans for expiries set by any gateway.
 const EXPIRY_POLL_MS: u64 = 60_000;
+/// The bus answers every second.
+const PROBE_AFTER_MS: u64 = 2000;
 
 /// A gateway as a member of the message bus.
 pub(super) struct Members {
@@ -33,6 +37,7 @@ pub(super) struct Members {
     host: String,
     /// When the cluster last answered.
     contact_ms: Cell<u64>,
+    probe: Rc<Refresh>,
     /// When blocked keys and expiries were last polled. `None` forces a poll.
     blocked_polled: Cell<Option<u64>>,
     expiries_polled: Cell<Option<u64>>,
@@ -43,6 +48,7 @@ impl Members {
         Self {
             host: bound.filter(|ip| !ip.is_unspecified()).map(|ip| ip.to_string()).unwrap_or_default(),
             contact_ms: now_ms.into(),
+            probe: Rc::default(),
             blocked_polled: Some(now_ms).into(),
             expiries_polled: Some(now_ms).into(),
         }
@@ -100,6 +106,19 @@ impl Frontend {
     /// For how long the cluster has not answered.
     pub(super) fn silence_ms(&self) -> u64 {
         self.router.now_ms().saturating_sub(self.members.contact_ms.get())
+    }
+
+    /// Asks for a timestamp while the bus is silent, so that a slow bus alone does not cut the gateway off.
+    pub(super) fn probe_if_silent(&self) {
+        if self.silence_ms() >= PROBE_AFTER_MS
+            && let Some(task) = self.task()
+        {
+            self.members.probe.start(&task, async |task: Task| {
+                task.router.synchronize(task.deadline()).await?;
+                task.note_contact();
+                Ok(())
+            });
+        }
     }
 
     /// Records that the cluster has answered.

@@ -12,6 +12,7 @@
 //! signals      messages between gateways for the next two
 //! memory       `maxmemory`
 //! tracking     `CLIENT TRACKING`
+//! copies       `WAIT`
 //! census       numbers of keys
 //! expiry       deletes expired keys
 //! ```
@@ -49,6 +50,7 @@ use crate::services::Router;
 
 mod census;
 mod contention;
+mod copies;
 mod expiry;
 mod forward;
 mod group;
@@ -245,6 +247,9 @@ impl Remote for Frontend {
                 self.report_subscriptions(state);
                 self.report_waiters(state);
             }
+            Event::AwaitsReplicas(client, wanted, reply_of) => {
+                self.wait_for_copies(client.clone(), wanted, reply_of)
+            }
             Event::Order(query) => self.order_peers(query),
             Event::Abandoned => self.shared.borrow_mut().unstage(state),
             Event::TrackingStarted => self.start_feed(),
@@ -263,6 +268,7 @@ impl Remote for Frontend {
 
     fn tick(&self, server: &mut Server) {
         self.poll_shared_state(&server.state);
+        self.probe_if_silent();
         self.maintain_evictor(server);
         self.report_waiters(&server.state);
         self.repair_peers(&server.state);

@@ -7,7 +7,8 @@
 //! | a pipeline of single commands that jumps between regions | one transaction for up to [`SHARED_MAX`] | as above |
 //! | `INFO`, `TIME` and others that show the cluster's state | inline, after a short wait for fresh state | timestamp |
 //!
-//! For reads of a rarely written region, the timestamp and leader rounds run concurrently. A script is also a transaction while
+//! A leader whose store issues the timestamps takes them itself. Elsewhere, for reads of a rarely written region, the timestamp
+//! and leader rounds run concurrently. A script is also a transaction while
 //! `rename-command` is in use, or if it publishes while the names of the gateway's subscriptions exceed 2 KiB.
 //!
 //! [transaction]: super::transaction
@@ -31,8 +32,9 @@ use super::waiters::may_join;
 use super::{Frontend, Task};
 use crate::frontend::shared::renew;
 
-/// The limits of a batch for a leader.
-const BATCH_MAX: usize = 128;
+/// The limits of a batch for a leader. A script or transaction counts as [`COMPOUND_WEIGHT`] commands.
+const BATCH_MAX: usize = crate::batcher::COMMANDS_MAX;
+const COMPOUND_WEIGHT: usize = 8;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// The limits of a transaction that several commands of a pipeline share.
 pub(super) const SHARED_MAX: usize = 128;
@@ -376,11 +378,13 @@ impl Frontend {
 
     /// How many units go to the leader of `region` in one batch; at least the first one.
     fn run_length(&self, server: &Server, units: &[Pending], region: u64) -> usize {
-        let mut bytes = units[0].size();
-        let follows = units.windows(2).take(BATCH_MAX - 1).take_while(|pair| {
-            bytes += pair[1].size();
+        let weight_of = |unit: &Pending| if unit.is_compound() { COMPOUND_WEIGHT } else { 1 };
+        let (mut bytes, mut weight) = (units[0].size(), weight_of(&units[0]));
+        let follows = units.windows(2).take_while(|pair| {
+            (bytes, weight) = (bytes + pair[1].size(), weight + weight_of(&pair[1]));
             // A batch that begins with a read takes no write, so that its replies are not stored.
             (units[0].writes() || !pair[1].writes())
+                && weight <= BATCH_MAX
                 && bytes <= BATCH_BYTES_MAX
                 && !wakes_clients(server, &pair[0])
                 && !pair[1].entry.command.flags.has(Flags::KEYLESS)

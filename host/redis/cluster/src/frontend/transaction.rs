@@ -152,6 +152,7 @@ impl Task {
                     let used = fork.read_keys().chain(fork.written_keys());
                     self.note_commit(used, &keys, &Vec::from_iter(ran), false);
                 }
+                Err(CommitError::Conflict) if self.server().state.awaits_memory(&client.borrow()) => {}
                 Err(CommitError::Conflict) => contended = self.note_conflict(&keys, fork),
                 Err(CommitError::Store(_)) => {}
             }

@@ -26,7 +26,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "bitfield_ro",
         arity: -2,
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ_VALUES.and(Flags::FAST),
         keys: Keys::ONE,
         handler: bitfield_ro,
         group: "bitmap",

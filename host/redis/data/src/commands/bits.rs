@@ -22,7 +22,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "getbit",
         arity: 3,
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ_VALUES.and(Flags::FAST),
         handler: getbit,
         since: "2.2.0",
         summary: "Returns a bit value by offset.",
@@ -32,7 +32,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "bitcount",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: bitcount,
         since: "2.6.0",
         summary: "Counts the number of set bits (population counting) in a string.",
@@ -42,7 +42,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "bitpos",
         arity: -3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: bitpos,
         since: "2.8.7",
         summary: "Finds the first set (1) or clear (0) bit in a string.",

@@ -8,7 +8,7 @@ use nokv_core::formats::bloom::{Filter, Layer};
 use nokv_core::formats::redis::Kind;
 
 const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
-const READ: Flags = Flags::READ.and(Flags::FAST);
+const READ: Flags = Flags::READ_VALUES.and(Flags::FAST);
 const BLOOM: Command = Command { keys: Keys::ONE, group: "bf", ..Command::NEW };
 
 /// The commands.
@@ -108,7 +108,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "bf.scandump",
         arity: 3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: scandump,
         summary: "Returns a Bloom filter part by part, for BF.LOADCHUNK.",
         usage: "key iterator",

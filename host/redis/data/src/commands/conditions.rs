@@ -37,7 +37,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "digest",
         arity: 2,
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ_VALUES.and(Flags::FAST),
         handler: |call| {
             Ok(call.read_string(call.args[1])?.map_or(Reply::Nil, |value| Reply::bulk(digest(&value))))
         },

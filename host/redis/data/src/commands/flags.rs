@@ -74,6 +74,10 @@ impl Flags {
     /// Keyless, but may change the state that gateways share, which takes a transaction on a cluster.
     #[doc(hidden)]
     pub const CHANGES_SHARED: Self = Self(1 << 28);
+    /// Uses the time only to tell what has expired, unlike `TTL` and `XPENDING`.
+    #[doc(hidden)]
+    pub const TIMELESS: Self = Self(1 << 29);
+    pub(crate) const READ_VALUES: Self = Self::READ.and(Self::TIMELESS);
 }
 
 impl Flags {

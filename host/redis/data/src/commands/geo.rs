@@ -26,7 +26,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "geodist",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: geodist,
         summary: "Returns the distance between two members of a geospatial index.",
         usage: "key member1 member2 [M | KM | FT | MI]",
@@ -35,7 +35,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "geohash",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: geohash,
         summary: "Returns members from a geospatial index as geohash strings.",
         usage: "key [member [member ...]]",
@@ -44,7 +44,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "geopos",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: geopos,
         summary: "Returns the longitude and latitude of members from a geospatial index.",
         usage: "key [member [member ...]]",

@@ -30,7 +30,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "georadius_ro",
         arity: -6,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: georadius,
         since: "3.2.10",
         summary: "Returns members from a geospatial index that are within a distance from a coordinate.",
@@ -52,7 +52,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "georadiusbymember_ro",
         arity: -5,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: georadiusbymember,
         since: "3.2.10",
         summary: "Returns members from a geospatial index that are within a distance from a member.",
@@ -63,7 +63,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "geosearch",
         arity: -7,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: geosearch,
         since: "6.2.0",
         summary: "Queries a geospatial index for members inside an area of a box or a circle.",

@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.get",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: get,
         summary: "Returns values as text.",
         usage: "key [NOESCAPE] [INDENT indent] [NEWLINE newline] [SPACE space] [path [path ...]]",
@@ -59,7 +59,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.mget",
         arity: -3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::Range { first: 1, last: -2, step: 1 },
         handler: mget,
         summary: "Returns the values at a path from several keys.",
@@ -89,7 +89,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.type",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: type_of,
         summary: "Returns the types of values.",
         usage: "key [path]",

@@ -20,7 +20,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.arrindex",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: arrindex,
         summary: "Returns the index of a value in arrays.",
         usage: "key path value [start [stop]]",
@@ -38,7 +38,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.arrlen",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: arrlen,
         summary: "Returns the length of arrays.",
         usage: "key [path]",

@@ -25,7 +25,7 @@ pub const COMMANDS: &[Command] = &[
             Command {
                 name: "memory",
                 arity: -3,
-                flags: Flags::READ,
+                flags: Flags::READ_VALUES,
                 keys: Keys::Range { first: 2, last: 2, step: 1 },
                 handler: memory,
                 summary: "Returns the bytes of values.",
@@ -67,7 +67,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.objkeys",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: objkeys,
         summary: "Returns the names of the members of objects.",
         usage: "key [path]",
@@ -76,7 +76,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.objlen",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: objlen,
         summary: "Returns the number of members of objects.",
         usage: "key [path]",
@@ -85,7 +85,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.resp",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: resp,
         summary: "Returns values in the types of the protocol.",
         usage: "key [path]",
@@ -103,7 +103,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "json.strlen",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: strlen,
         summary: "Returns the length of strings.",
         usage: "key [path]",

@@ -11,7 +11,7 @@ use nokv_core::formats::redis::Kind;
 pub const COMMANDS: &[Command] = &[Command {
     name: "lcs",
     arity: -3,
-    flags: Flags::READ,
+    flags: Flags::READ_VALUES,
     keys: Keys::TWO,
     handler: lcs,
     group: "string",

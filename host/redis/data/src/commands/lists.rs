@@ -17,7 +17,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "lindex",
         arity: 3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ONE,
         handler: lindex,
         group: GROUP,
@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "llen",
         arity: 2,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: llen,
         group: GROUP,
@@ -86,7 +86,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "lpos",
         arity: -3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ONE,
         handler: lpos,
         group: GROUP,
@@ -121,7 +121,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "lrange",
         arity: 4,
-        flags: Flags::READ.and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: lrange,
         group: GROUP,

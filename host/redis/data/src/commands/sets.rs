@@ -29,7 +29,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "scard",
         arity: 2,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: scard,
         group: GROUP,
@@ -40,7 +40,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sdiff",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ALL,
         handler: sdiff,
         group: GROUP,
@@ -62,7 +62,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sinter",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ALL,
         handler: sinter,
         group: GROUP,
@@ -73,7 +73,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sintercard",
         arity: -3,
-        flags: Flags::READ.and(Flags::MOVABLE_KEYS),
+        flags: Flags::READ_VALUES.and(Flags::MOVABLE_KEYS),
         keys: Keys::Counted { before: 0, count: 1 },
         handler: sintercard,
         group: GROUP,
@@ -96,7 +96,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sismember",
         arity: 3,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: sismember,
         group: GROUP,
@@ -107,7 +107,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "smembers",
         arity: 2,
-        flags: Flags::READ.and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: smembers,
         group: GROUP,
@@ -118,7 +118,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "smismember",
         arity: -3,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: smismember,
         group: GROUP,
@@ -152,7 +152,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "srandmember",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ONE,
         handler: srandmember,
         group: GROUP,
@@ -174,7 +174,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sscan",
         arity: -3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ONE,
         handler: sscan,
         group: GROUP,
@@ -186,7 +186,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "sunion",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ALL,
         handler: sunion,
         group: GROUP,

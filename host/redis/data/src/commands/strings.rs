@@ -9,7 +9,7 @@ use crate::store::keyspace::Slot;
 use nokv_core::formats::redis::Kind;
 use nokv_core::read::point::Value;
 
-const READ_FAST: Flags = Flags::READ.and(Flags::FAST);
+const READ_FAST: Flags = Flags::READ_VALUES.and(Flags::FAST);
 const GROWS: Flags = Flags::WRITE.and(Flags::GROWS);
 const GROWS_FAST: Flags = GROWS.and(Flags::FAST);
 const PAIRS: Keys = Keys::Range { first: 1, last: -1, step: 2 };
@@ -164,7 +164,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "getrange",
         arity: 4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: getrange,
         since: "2.4.0",
         summary: "Returns a substring of the string stored at a key.",
@@ -174,7 +174,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "substr",
         arity: 4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: getrange,
         summary: "Returns a substring from a string value.",
         usage: "key start end",

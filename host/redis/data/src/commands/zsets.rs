@@ -8,7 +8,7 @@ use crate::store::keyspace::Collection;
 use crate::types::zset;
 use nokv_core::formats::redis::Kind;
 
-const READ: Flags = Flags::READ.and(Flags::FAST);
+const READ: Flags = Flags::READ_VALUES.and(Flags::FAST);
 const ADD: Flags = Flags::WRITE.and(Flags::GROWS).and(Flags::FAST);
 
 /// Template for single-key sorted set commands.
@@ -96,7 +96,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zscan",
         arity: -3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: zscan,
         since: "2.8.0",
         summary: "Iterates over members and scores of a sorted set.",

@@ -7,7 +7,7 @@ use super::{Answer, Call, Command, Fail, Flags, Keys, Reply};
 use crate::types::zset_combine::{Aggregate, Combine, Source, combine};
 use nokv_core::formats::redis::{Kind, score_to_bits};
 
-const READ: Flags = Flags::READ.and(Flags::MOVABLE_KEYS);
+const READ: Flags = Flags::READ_VALUES.and(Flags::MOVABLE_KEYS);
 const STORE: Flags = Flags::WRITE.and(Flags::GROWS).and(Flags::MOVABLE_KEYS);
 const FROM: Keys = Keys::Counted { before: 0, count: 1 };
 const FROM_AND_TO: Keys = Keys::Counted { before: 1, count: 2 };

@@ -87,7 +87,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrandmember",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: zrandmember,
         since: "6.2.0",
         summary: "Returns one or more random members from a sorted set.",

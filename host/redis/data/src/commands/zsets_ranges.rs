@@ -18,7 +18,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrange",
         arity: -4,
-        flags: Flags::READ.and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::CHEAP),
         handler: zrange,
         summary: "Returns members in a sorted set within a range of indexes.",
         usage: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
@@ -38,7 +38,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrevrange",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: zrevrange,
         summary: "Returns members in a sorted set within a range of indexes in reverse order.",
         usage: "key start stop [WITHSCORES]",
@@ -47,7 +47,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrangebyscore",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: zrangebyscore,
         since: "1.0.5",
         summary: "Returns members in a sorted set within a range of scores.",
@@ -57,7 +57,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrevrangebyscore",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: zrevrangebyscore,
         since: "2.2.0",
         summary: "Returns members in a sorted set within a range of scores in reverse order.",
@@ -67,7 +67,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrangebylex",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: zrangebylex,
         since: "2.8.9",
         summary: "Returns members in a sorted set within a lexicographical range.",
@@ -77,7 +77,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zrevrangebylex",
         arity: -4,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         handler: zrevrangebylex,
         since: "2.8.9",
         summary: "Returns members in a sorted set within a lexicographical range in reverse order.",
@@ -87,7 +87,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zcount",
         arity: 4,
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ_VALUES.and(Flags::FAST),
         handler: zcount,
         since: "2.0.0",
         summary: "Returns the count of members in a sorted set that have scores within a range.",
@@ -97,7 +97,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "zlexcount",
         arity: 4,
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ_VALUES.and(Flags::FAST),
         handler: zlexcount,
         since: "2.8.9",
         summary: "Returns the number of members in a sorted set within a lexicographical range.",

@@ -2,7 +2,6 @@
 
 #[doc(hidden)]
 pub mod cluster;
-mod rows;
 
 pub mod geo {
     use crate::types::geo::GeoPoint;

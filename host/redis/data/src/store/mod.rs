@@ -32,7 +32,6 @@ mod numbers;
 mod prefetch;
 pub mod ranks;
 mod rebuild;
-pub(crate) mod rows;
 pub mod sizes;
 pub mod txn;
 pub mod uses;

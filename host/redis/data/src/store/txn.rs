@@ -13,7 +13,6 @@ use nokv_core::{Error, Result};
 use super::backend::{Backend, CommitError, Conditions, Cursor, Measure, Stored, Table, Unchanged};
 use super::changes::{Changes, Put};
 use super::counts::Deltas;
-use super::rows::RowStore;
 use super::writes::Walk;
 
 /// A transaction. It can be used again after [`Txn::begin`].
@@ -86,11 +85,6 @@ impl Txn {
         &self.backend
     }
 
-    /// The committed rows, without this transaction's writes.
-    pub(crate) fn rows(&self) -> &impl RowStore {
-        &self.backend
-    }
-
     /// The sequence number at which the transaction began.
     pub const fn since(&self) -> u64 {
         self.since
@@ -128,18 +122,18 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.rows().get(table, key)
+        self.backend.get(table, key)
     }
 
     /// As [`Txn::get`], for a row of a collection, which needs no precondition.
     pub(super) fn get_untracked(&self, table: Table, key: &[u8]) -> Result<Option<Stored>> {
-        self.changes.get(table, key).map_or_else(|| self.rows().get(table, key), |own| Ok(own.map(stored)))
+        self.changes.get(table, key).map_or_else(|| self.backend.get(table, key), |own| Ok(own.map(stored)))
     }
 
     fn own_entry(&self, table: Table, key: &[u8], own: Option<&Put>) -> Result<Option<Stored>> {
         match own {
             Some(put) if put.keeps_value() => {
-                Ok(self.rows().get(table, key)?.map(|old| with_expiry(old, put)))
+                Ok(self.backend.get(table, key)?.map(|old| with_expiry(old, put)))
             }
             own => Ok(own.map(stored)),
         }
@@ -149,12 +143,12 @@ impl Txn {
     pub(super) fn get_metadata(&mut self, table: Table, key: &[u8]) -> Result<Option<(Stored, u64)>> {
         match self.changes.get(table, key) {
             Some(Some(put)) if put.keeps_value() => {
-                Ok(self.rows().get_metadata(table, key)?.map(|(old, len)| (with_expiry(old, put), len)))
+                Ok(self.backend.get_metadata(table, key)?.map(|(old, len)| (with_expiry(old, put), len)))
             }
             Some(own) => Ok(own.map(|put| stored(put).with_len())),
             None => {
                 self.read.push(table, key, self.since);
-                self.rows().get_metadata(table, key)
+                self.backend.get_metadata(table, key)
             }
         }
     }
@@ -180,7 +174,7 @@ impl Txn {
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.rows().expiry_of(table, key)
+        self.backend.expiry_of(table, key)
     }
 
     /// Returns the metadata of `key`, if it exists, without loading the stored value.
@@ -191,14 +185,14 @@ impl Txn {
         if let Some(own) = self.changes.get(table, key) {
             let Some(put @ &Put { kind, expires_at, .. }) = own else { return Ok(None) };
             if put.keeps_value() {
-                return Ok(self.rows().measure(table, key)?.map(|old| Measure { expires_at, ..old }));
+                return Ok(self.backend.measure(table, key)?.map(|old| Measure { expires_at, ..old }));
             }
             return Ok(Some(Measure { kind, expires_at, len: put.value.len() as u64 }));
         }
         if matches!(table, Table::Keys(_)) {
             self.read.push(table, key, self.since);
         }
-        self.rows().measure(table, key)
+        self.backend.measure(table, key)
     }
 
     /// Sets `key`.
@@ -215,7 +209,7 @@ impl Txn {
     /// fill and drain a queue thus leave no tombstones for later scans to skip.
     pub fn delete(&mut self, table: Table, key: &[u8]) {
         let leaves_trace = self.leaves_traces && !matches!(table, Table::Elements | Table::Scores);
-        if !leaves_trace && self.changes.has_put(table, key) && self.rows().lacks(table, key) {
+        if !leaves_trace && self.changes.has_put(table, key) && self.backend.lacks(table, key) {
             self.changes.forget(table, key);
         } else {
             self.changes.delete(table, key);
@@ -238,7 +232,7 @@ impl Txn {
         upper: Option<&[u8]>,
         reverse: bool,
     ) -> Result<Box<dyn Cursor>> {
-        let stored = self.rows().scan(table, lower, upper, reverse)?;
+        let stored = self.backend.scan(table, lower, upper, reverse)?;
         Ok(self.with_own_writes(stored, (table, lower, upper), reverse))
     }
 
@@ -249,7 +243,7 @@ impl Txn {
         lower: &[u8],
         upper: Option<&[u8]>,
     ) -> Result<Box<dyn Cursor>> {
-        let stored = self.rows().scan_keys(table, lower, upper)?;
+        let stored = self.backend.scan_keys(table, lower, upper)?;
         Ok(self.with_own_writes(stored, (table, lower, upper), false))
     }
 
@@ -277,7 +271,7 @@ impl Txn {
         }
         let live = |expiry: Option<u64>| u64::from(expiry.is_some_and(|at| at == 0 || at > now));
         for key in written {
-            let before = if is_flushed { None } else { self.rows().expiry_of(table, key)? };
+            let before = if is_flushed { None } else { self.backend.expiry_of(table, key)? };
             let after = self.changes.get(table, key).flatten().map(|put| put.expires_at);
             count = (count + live(after)).saturating_sub(live(before));
         }
@@ -302,7 +296,7 @@ impl Txn {
     /// # Errors
     /// The cursor could not be opened. Nothing is deleted.
     pub fn take_range(&mut self, table: Table, lower: &[u8], upper: &[u8]) -> Result<Box<dyn Cursor>> {
-        let stored = self.rows().scan(table, lower, Some(upper), false)?;
+        let stored = self.backend.scan(table, lower, Some(upper), false)?;
         let own = Walk::over(self.changes.drain(table, lower, upper));
         let cursor = self.merged(stored, own, (table, lower, Some(upper)), false);
         self.changes.delete_range(table, lower, Some(upper));
@@ -327,9 +321,9 @@ impl Txn {
     /// [`CommitError`]: nothing was written.
     pub fn commit(&mut self) -> std::result::Result<u64, CommitError> {
         if !self.changes.is_empty() {
-            return self.rows().commit(&self.changes, &self.read);
+            return self.backend.commit(&self.changes, &self.read);
         }
-        Ok(self.rows().seq())
+        Ok(self.backend.seq())
     }
 
     /// Writes `changes` immediately, without preconditions. Only for unreferenced data, such as the elements of a
@@ -343,7 +337,7 @@ impl Txn {
 
     /// As `spill`, but returns the sequence number of the last write.
     pub(super) fn write_ahead(&mut self, changes: &Changes) -> Result<u64> {
-        match self.rows().commit(changes, &Conditions::NONE) {
+        match self.backend.commit(changes, &Conditions::NONE) {
             Ok(seq) => Ok(seq),
             Err(CommitError::Store(error)) => Err(error),
             Err(CommitError::Conflict) => Err(Error::Conflict),

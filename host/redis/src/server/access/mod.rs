@@ -98,7 +98,10 @@ impl Server {
             objection(&client, entry, args)
         };
         match objection {
-            None => self.state.check_role(client, entry.command, args),
+            None => self
+                .state
+                .check_cluster(client, entry.command)
+                .and_then(|()| self.state.check_role(client, entry.command, args)),
             Some(Objection::State(fail)) => {
                 if client.borrow().user.is_none() {
                     audit::actor(&client.borrow()).denied(&entry.full, "NOAUTH");

@@ -156,7 +156,7 @@ pub(super) async fn serve_requests(
                 shared.server.borrow_mut().state.stop_waiting(client, None);
             }
             read = read_next(&mut reader, &mut link.input), if may_read => {
-                if !link.has_read(read) {
+                if !link.has_read(read) || !link.read_rest_of_batch(&mut reader).await {
                     break;
                 }
             }
@@ -302,6 +302,30 @@ impl<'s> Link<'s> {
                 self.holds_to_limits()
             }
         }
+    }
+
+    /// On a cluster, each batch costs round trips. So after a read that filled the buffer, this takes what else has
+    /// arrived. Returns false if the connection must close now.
+    async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> bool {
+        let may_grow = |link: &Self| {
+            let (state, len) = (&link.shared.server.borrow().state, link.input.len());
+            state.is_routed()
+                && (READ_BYTES..requests::BATCH_BYTES_MAX.min(link.room())).contains(&len)
+                && link.client.borrow().user.is_some()
+                && state.has_room_for(state.soft_limit() / 2 + len)
+        };
+        while self.input.len() == self.input.capacity() && may_grow(self) {
+            self.input.reserve(READ_BYTES);
+            let read = tokio::select! {
+                biased;
+                read = reader.read_buf(&mut self.input) => read,
+                () = std::future::ready(()) => break,
+            };
+            if !self.has_read(read) {
+                return false;
+            }
+        }
+        true
     }
 
     /// The socket has failed. Returns whether the connection stays until the requests that have arrived have run, as

@@ -15,8 +15,8 @@ const REQUESTS_AT_ONCE: usize = 256;
 /// After this many requests, the sockets of other clients are polled.
 const LONG_RUN_REQUESTS: usize = 24;
 /// The limits of the units that are dispatched together.
-const BATCH_MAX: usize = 256;
-const BATCH_BYTES_MAX: usize = 256 << 10;
+const BATCH_MAX: usize = 1024;
+pub(super) const BATCH_BYTES_MAX: usize = 256 << 10;
 /// Argument lists up to this length stay on the stack.
 const FEW_ARGS: usize = 8;
 
@@ -28,6 +28,25 @@ enum Step {
     Again,
     /// No request can run now.
     End { is_more: bool },
+}
+
+/// Room for the arguments of one request.
+#[derive(Default)]
+struct ArgList<'a> {
+    few: [&'a [u8]; FEW_ARGS],
+    many: Vec<&'a [u8]>,
+}
+
+impl<'a> ArgList<'a> {
+    #[inline]
+    fn fill(&mut self, given: impl ExactSizeIterator<Item = &'a [u8]>) -> &[&'a [u8]] {
+        let Some(few) = self.few.get_mut(..given.len()) else {
+            self.many.extend(given);
+            return &self.many;
+        };
+        few.iter_mut().zip(given).for_each(|(arg, given)| *arg = given);
+        few
+    }
 }
 
 impl Link<'_> {
@@ -108,7 +127,7 @@ impl Link<'_> {
         }
     }
 
-    /// Runs the next request if it is complete, either alone or as part of the pipeline.
+    /// Parses the next request, and runs or routes it if it is complete.
     fn take_request(&mut self, server: &mut Server, done: usize) -> Step {
         if server.is_busy_for(self.client) {
             server.go_on_with_script(self.client);
@@ -119,7 +138,8 @@ impl Link<'_> {
             if client.close.is_some() || client.blocked.is_some() {
                 return Step::End { is_more: false };
             }
-            if client.rest.is_some() || done >= REQUESTS_AT_ONCE || !self.may_run(server) {
+            // Units that are only gathered for a cluster take little time.
+            if client.rest.is_some() || done >= REQUESTS_AT_ONCE + self.batch.len() || !self.may_run(server) {
                 return Step::End { is_more: true };
             }
             match client.user {
@@ -151,55 +171,65 @@ impl Link<'_> {
                 return Step::Again;
             }
         };
-        let (mut few, mut many) = ([&[][..]; FEW_ARGS], Vec::new());
-        let given = self.parser.args(bytes);
-        let args: &[&[u8]] = match few.get_mut(..given.len()) {
-            Some(few) => {
-                few.iter_mut().zip(given).for_each(|(arg, given)| *arg = given);
-                few
-            }
-            None => {
-                many.extend(given);
-                &many
-            }
-        };
+        if server.state.is_routed() {
+            self.route_request(server, request.len)
+        } else {
+            self.run_request(server, request.len, limits != Limits::STRANGER)
+        }
+    }
+
+    /// Records whether the request has to wait for the end of a pause.
+    #[inline]
+    fn postpones(&self, server: &mut Server, args: &[&[u8]]) -> bool {
         let is_postponed = server.is_postponed(self.client, args);
         self.client.borrow_mut().is_postponed = is_postponed;
-        if is_postponed {
-            self.parser.clear();
-            return Step::End { is_more: false };
+        is_postponed
+    }
+
+    /// Answers the parsed request of `len` bytes, or adds it to the batch for the cluster.
+    fn route_request(&mut self, server: &mut Server, len: usize) -> Step {
+        let (bytes, mut list) = (&self.input[self.taken..], ArgList::default());
+        let (args, end) = (list.fill(self.parser.args(bytes)), self.taken + len);
+        if self.postpones(server, args) {
+            return self.seek(self.taken, Step::End { is_more: false });
+        }
+        if !self.batch.is_empty() && !server.may_follow(self.client, args) {
+            return self.seek(self.taken, Step::End { is_more: false });
+        }
+        // Refresh the cached ACL and role before rejecting: another gateway may have just granted the permission.
+        if self.fresh_bytes < len && server.state.lacks_permission(self.client, args) {
+            if self.batch.is_empty() {
+                self.fresh_bytes = bytes.len();
+                server.state.notify_remote(Event::Refused(self.client));
+            }
+            return self.seek(self.taken, Step::End { is_more: false });
+        }
+        self.fresh_bytes = self.fresh_bytes.saturating_sub(len);
+        let replied = self.client.borrow().out.len();
+        let unit = server.submit(self.client, args, true);
+        // A reply that is ready must not overtake those of the units before it.
+        if let Some(last) = self.batch.last_mut() {
+            let out = &mut self.client.borrow_mut().out;
+            last.later_replies.extend(out.drain(replied.min(out.len())..));
+        }
+        let step = unit.map_or(Step::Ran, |unit| self.gather(unit));
+        self.seek(end, step)
+    }
+
+    /// Runs the parsed request of `len` bytes here, alone or as part of the pipeline.
+    fn run_request(&mut self, server: &mut Server, len: usize, is_authenticated: bool) -> Step {
+        let (bytes, mut list) = (&self.input[self.taken..], ArgList::default());
+        let (args, end) = (list.fill(self.parser.args(bytes)), self.taken + len);
+        if self.postpones(server, args) {
+            return self.seek(self.taken, Step::End { is_more: false });
         }
         let is_first = self.pipeline.is_empty();
-        let end = self.taken + request.len;
-        if server.state.is_routed() {
-            if !self.batch.is_empty() && !server.may_follow(self.client, args) {
-                return self.seek(self.taken, Step::End { is_more: false });
-            }
-            // Refresh the cached ACL and role before rejecting: another gateway may have just granted the permission.
-            if self.fresh_bytes < request.len && server.state.lacks_permission(self.client, args) {
-                if self.batch.is_empty() {
-                    self.fresh_bytes = bytes.len();
-                    server.state.notify_remote(Event::Refused(self.client));
-                }
-                return self.seek(self.taken, Step::End { is_more: false });
-            }
-            self.fresh_bytes = self.fresh_bytes.saturating_sub(request.len);
-            let replied = self.client.borrow().out.len();
-            let unit = server.submit(self.client, args, true);
-            // A reply that is ready must not overtake those of the units before it.
-            if let Some(last) = self.batch.last_mut() {
-                let out = &mut self.client.borrow_mut().out;
-                last.later_replies.extend(out.drain(replied.min(out.len())..));
-            }
-            let step = unit.map_or(Step::Ran, |unit| self.gather(unit));
-            return self.seek(end, step);
-        }
-        let is_one_of_many = !is_first || request.len < bytes.len();
-        let may_name_many = request.len < bytes.len() || args.len() > FEW_ARGS;
+        let is_one_of_many = !is_first || len < bytes.len();
+        let may_name_many = len < bytes.len() || args.len() > FEW_ARGS;
         if nokv_core::prefetch::WORKS
             && may_name_many
             && self.taken >= self.seen.end
-            && limits != Limits::STRANGER
+            && is_authenticated
             && server.state.remote.is_none()
         {
             let db = self.client.borrow().db;
@@ -215,7 +245,7 @@ impl Link<'_> {
             // What earlier requests have missed says nothing about this one.
             Fetch::take_missed();
             if let Some(deferred) = server.try_inline(self.client, args, true) {
-                let later = &bytes[request.len..];
+                let later = &bytes[len..];
                 if let Some(retry) = retry_of(server, self.client, (args, &deferred), (self.loads, later)) {
                     self.retry = Some(retry).filter(|retry| *retry != Retry::Now);
                     deferred.withdraw(self.client);

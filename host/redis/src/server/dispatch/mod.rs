@@ -122,9 +122,9 @@ impl Server {
                 }
             }
             Ok(Admitted::Answered(reply)) => Ok(reply),
-            Err(fail) => Err(fail),
+            Err(fail) => Ok(self.failed(client, &fail)),
         };
-        let reply = answer.unwrap_or_else(|fail| self.failed(client, &fail));
+        let reply = answer.unwrap_or_else(|fail| self.error_reply(client, &fail));
         if !self.is_busy_for(client) {
             self.state.notify_remote(Event::RequestEnded);
             client.borrow_mut().answer(&reply);
@@ -184,15 +184,13 @@ impl Server {
     /// Turns an error into a reply, and counts it.
     pub(crate) fn failed(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
         // A command that could not be queued breaks its transaction.
-        if let Some(queue) = &mut client.borrow_mut().queue
-            && !matches!(fail, Fail::Said(text) if text.starts_with("ERR MULTI") || text.starts_with("ERR WATCH"))
-        {
+        if let Some(queue) = &mut client.borrow_mut().queue {
             queue.is_broken = true;
         }
         self.error_reply(client, fail)
     }
 
-    /// As [`Server::failed`], for a unit that was in flight: the client may have begun its next transaction since.
+    /// As [`Server::failed`], for a command that was admitted. That leaves the client's transaction intact.
     pub(super) fn error_reply(&mut self, client: &ClientRef, fail: &Fail) -> Reply {
         let line = fail.line().into_owned();
         self.state.note_error(&line);

@@ -30,6 +30,7 @@ use crate::store::effects::{Class, Effects, Listeners};
 pub use self::queries::peer_query;
 pub use self::subscribers::{Subscribers, Subscription, Topic};
 
+pub(crate) mod contact;
 pub(crate) mod queries;
 mod subscribers;
 mod waiters;
@@ -137,6 +138,8 @@ pub enum Event<'e> {
     Committed(&'e Effects, u64),
     /// Clients of peers may be blocked on these keys, which were written.
     Written(&'e [(u8, Vec<u8>)]),
+    /// A client is blocked until this many replicas have its writes. The function builds the reply for a count.
+    AwaitsReplicas(&'e ClientRef, u32, Box<dyn Fn(u32) -> crate::resp::reply::Reply>),
     /// Asks every peer to carry out this query through [`State::answer_peer`].
     Order(&'e [&'e [u8]]),
 }
@@ -192,6 +195,7 @@ pub struct Peer {
 pub struct RemoteStatus {
     /// Whether the server was started with a [`Connector`].
     pub(crate) is_gateway: bool,
+    contact: contact::Contact,
     /// This server, as its peers know it.
     pub own: Peer,
     /// The other servers; `None` while they cannot be reached.
@@ -379,7 +383,7 @@ impl State {
 impl Server {
     pub(super) fn tick_remote(&mut self) {
         if let Some(remote) = self.state.remote.clone() {
-            self.state.leave_if_cut_off();
+            self.state.check_contact();
             self.state.publish_switches();
             self.state.invalidate_expired(self.clock.unix_ms());
             remote.tick(self);

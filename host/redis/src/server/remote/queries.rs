@@ -34,10 +34,6 @@ impl State {
             b"kill" => clients::kill_own(self, args, None, acts).map(|count| count.to_string()),
             b"unblock" => clients::unblock_own(self, args, acts).map(|found| u8::from(found).to_string()),
             b"counts" => Ok(info::client_counts(self).map(|count| count.to_string()).join(" ")),
-            b"named" => {
-                self.sentinel.is_named |= args.first().is_some_and(|id| *id == self.run_id.as_bytes());
-                Ok(String::new())
-            }
             _ => Ok(String::new()),
         };
         answer.unwrap_or_default()

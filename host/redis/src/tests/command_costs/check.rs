@@ -18,6 +18,11 @@ pub trait Target {
     /// The bytes read and written that count as constant.
     const CONSTANT: [u64; 2];
 
+    /// A string that takes `len` bytes in the value log.
+    fn string(len: u64) -> String {
+        incompressible(len)
+    }
+
     /// Opens an empty store with the optimized format.
     fn open() -> Self;
     /// Runs an inline command, which must succeed.
@@ -113,7 +118,7 @@ impl<T: Target> Fixture<T> {
                 let all: Vec<String> = (1..=self.size).map(|n| each.replace('#', &n.to_string())).collect();
                 all.chunks(500).for_each(|some| self.target.run(&format!("{start}{}", some.concat())));
             } else if step.contains('%') {
-                self.target.run(&step.replace('%', &incompressible(self.size)));
+                self.target.run(&step.replace('%', &T::string(self.size)));
             } else {
                 self.target.run(step);
             }

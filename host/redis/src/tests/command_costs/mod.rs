@@ -21,12 +21,17 @@ impl Target for Embedded {
     /// A scan returns a hash of 500 fields whole.
     const CONSTANT: [u64; 2] = [64 << 10, 2560];
 
+    fn string(len: u64) -> String {
+        "v".repeat(len as usize)
+    }
+
     fn open() -> Self {
         crate::types::random::seed(1);
         let fs = MemFs::new();
         let options =
             Options { background_threads: false, seed: Some(1), block_bytes: 1 << 10, ..Options::new("db") };
         let db = database_with(&fs, options);
+        db.engine().allow_value_compression(false);
         let mut keys = keyspace_with(db.clone());
         keys.allow_packing().expect("a commit");
         Self { bench: Bench::on(keys), db, fs }

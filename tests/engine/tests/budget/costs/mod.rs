@@ -2,7 +2,9 @@
 //!
 //! Each operation runs on a database of N and of 10 N keys, and then the background work ends. All costs are counts.
 
+mod appends;
 mod fixture;
+mod shapes;
 
 use std::sync::atomic::Ordering;
 

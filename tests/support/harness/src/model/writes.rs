@@ -305,10 +305,17 @@ impl<V: Vfs, I: MemIndex> Run<V, I> {
             Ok(seq) if own.is_empty() => assert_eq!(seq, now.seq),
             Ok(seq) => {
                 assert!(!changed, "a transaction was committed although what it read was changed");
-                for (cf, key, value) in own {
-                    match value {
-                        Some(value) => self.model.put(cf, &key, Version::MAX, 0, 0, value),
-                        None => self.model.delete(cf, &key, Version::MAX),
+                // A key is committed once, in the place of its last write.
+                for (at, (cf, key, value)) in own.iter().enumerate() {
+                    let is_same = |other: &Written| (&other.0, &other.1) == (cf, key);
+                    if own[at + 1..].iter().any(is_same) {
+                        continue;
+                    }
+                    if own.iter().any(|other| is_same(other) && other.2.is_none()) {
+                        self.model.delete(*cf, key, Version::MAX);
+                    }
+                    if let Some(value) = value {
+                        self.model.put(*cf, key, Version::MAX, 0, 0, value.clone());
                     }
                 }
                 assert_eq!(seq, self.model.seq());

@@ -96,10 +96,7 @@ impl Bootstrapper {
             }
             let found = status.store.unwrap_or_default();
             if found.id != *id {
-                return Err(ClusterError::Invalid(format!(
-                    "{address} is store {}, not store {id}",
-                    found.id
-                )));
+                return Err(ClusterError::Invalid(format!("{address} is node {}, not node {id}", found.id)));
             }
             stores.push(StoreInfo { address: address.clone(), ..found });
         }

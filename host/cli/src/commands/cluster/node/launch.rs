@@ -162,17 +162,13 @@ impl Launch {
         let (scope, path) = (args.topology.scope, args.topology.raft_config.as_deref());
         if id == 0 && (pd.is_some() || path.is_some()) {
             let next = "pass --store-id: ids are not assigned with --pd-addr or a topology file";
-            return Err(Failure::new("the store id of this node is unknown", "--store-id", next));
+            return Err(Failure::new("the id of this node is unknown", "--store-id", next));
         }
         let file = path.map(Topology::load).transpose()?.unwrap_or_default();
         let own = file.stores.iter().find(|store| store.store_id == id);
         if let (Some(path), None) = (path, own) {
             let next = "nokv config stores lists them";
-            return Err(Failure::new(
-                format!("the file has no store {id}"),
-                path.display().to_string(),
-                next,
-            ));
+            return Err(Failure::new(format!("the file has no node {id}"), path.display().to_string(), next));
         }
         let of_file = || given(file.dir(own?, scope == Scope::Docker)).map(PathBuf::from);
         let dir = dir.map(Path::to_owned).or_else(of_file).ok_or_else(crate::session::unnamed)?;
@@ -238,7 +234,7 @@ impl Launch {
                 )
             }
             (Some(bootstrapper), Some(store)) if bootstrapper == id => {
-                let what = format!("the regions have replicas on store {store}, whose address is unknown");
+                let what = format!("the regions have replicas on node {store}, whose address is unknown");
                 return Err(Failure::new(what, "--peer", format!("add --peer {store}=HOST:PORT")));
             }
             _ => {}

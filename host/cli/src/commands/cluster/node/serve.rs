@@ -130,7 +130,7 @@ fn contact_pd(launch: &mut Launch, address: &str) -> std::result::Result<(), Clu
     };
     let pd = StoreInfo { address: address.to_owned(), ..status.store.unwrap_or_default() };
     if pd.id == launch.options.id {
-        return Err(ClusterError::Invalid(format!("PD also has store id {}", pd.id)));
+        return Err(ClusterError::Invalid(format!("PD also has node id {}", pd.id)));
     }
     if launch.seeds.is_empty() && status.cluster != 0 {
         launch.options.join.push(pd.address.clone());

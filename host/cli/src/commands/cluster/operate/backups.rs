@@ -90,7 +90,7 @@ fn text_of(backup: &Backup) -> String {
         Some(_) => format!("incremental, {}", output::plural(backup.changes, "change")),
         None => "full".to_owned(),
     };
-    let (keys, bytes) = (output::plural(backup.keys, "key"), output::bytes(backup.bytes));
+    let (keys, bytes) = (output::plural(backup.keys, "row"), output::bytes(backup.bytes));
     let Backup { number, timestamp, .. } = backup;
     format!("backup {number} at timestamp {timestamp}: {keys}; {kind}, {bytes}; {}", date(backup.unix_ms()))
 }
@@ -170,7 +170,7 @@ impl<B: Backend> Session<'_, B> {
             return self.follow(admin, &place, args);
         }
         let past = args.at.map(|at| Past::pin(client, at, &admin.addresses.join(","))).transpose()?;
-        let taken = counted("keys", |progress| match &past {
+        let taken = counted("rows", |progress| match &past {
             Some(past) => place.backups.take_at(client, past.at, args.full, progress),
             None if args.full => place.backups.take_full(client, progress),
             None => place.backups.take(client, progress),
@@ -196,7 +196,7 @@ impl<B: Backend> Session<'_, B> {
 
     fn follow(&mut self, admin: &Admin, place: &Place<'_>, args: &BackupArgs) -> Result<()> {
         let start =
-            |is_full| counted("keys", |progress| place.backups.follow(&admin.client, is_full, progress));
+            |is_full| counted("rows", |progress| place.backups.follow(&admin.client, is_full, progress));
         // An error at the first start is not retried: it is most likely a mistake in the command.
         let mut follower = Some(start(args.full).map_err(|error| place.fail(&error))?);
         let stop = stop_flag()?;
@@ -250,7 +250,7 @@ impl<B: Backend> Session<'_, B> {
         }
         let mut verified = None;
         if verify {
-            verified = Some(counted("keys", |progress| backups.verify(None, progress)).map_err(fail)?.number);
+            verified = Some(counted("rows", |progress| backups.verify(None, progress)).map_err(fail)?.number);
             damage = counted("changes", |progress| backups.verify_changes(progress)).err().or(damage);
         }
         let age = |backup: &Backup| whole_seconds(now_unix_ms().saturating_sub(backup.unix_ms()) / 1000);
@@ -300,7 +300,7 @@ impl<B: Backend> Session<'_, B> {
         drop(bar);
         let (changes, backup) = (changes.map_err(fail)?, &point.backup);
         admin.client.close();
-        let mut text = format!("restored backup {}: {}", backup.number, output::plural(backup.keys, "key"));
+        let mut text = format!("restored backup {}: {}", backup.number, output::plural(backup.keys, "row"));
         let mut json = json_of(backup);
         if at.is_some() {
             let (timestamp, unix_ms) = (point.at.to_string(), point.unix_ms());

@@ -51,6 +51,9 @@ fn print(
             line["meta"] = change.meta.into();
             line["expires_at"] = (change.expires_at != 0).then(|| offset.to_wall(change.expires_at)).into();
         }
+        if change.collection {
+            line["collection"] = true.into();
+        }
         return output::json_line(out, &line);
     }
     write!(out, "{position}\t{op}\t")?;

@@ -156,7 +156,7 @@ impl<B: Backend> Session<'_, B> {
 
     fn promote(&mut self, dir: &Path) -> Result<()> {
         let options = Options { work_dir: dir.to_owned(), ..self.config.clone().unwrap_or_default() };
-        counted("keys", |progress| nokv_backup::promote(&options, progress))
+        counted("rows", |progress| nokv_backup::promote(&options, progress))
             .map_err(|error| failure(&error, dir))?;
         let (old, dir) = (dir.join(EMBEDDED_DIR).display().to_string(), dir.display());
         let text = format!(

@@ -112,7 +112,7 @@ impl<B: Backend> Session<'_, B> {
                 None => {
                     let next = "start it, or give it up with nokv cluster remove and wipe its disk";
                     return Err(Failure::new(
-                        format!("store {} does not answer", store.id),
+                        format!("node {} does not answer", store.id),
                         store.address,
                         next,
                     ));
@@ -124,7 +124,7 @@ impl<B: Backend> Session<'_, B> {
         self.note("collecting old versions")?;
         let erase = Erase { up_to, collected: admin.await_collection(&stores, up_to)? };
         for store in &stores {
-            self.note(&format!("rewriting the files of store {}", store.id))?;
+            self.note(&format!("rewriting the files of node {}", store.id))?;
             let bar = Progress::on_stderr("files", Unit::Bytes);
             loop {
                 let silent = || EraseProgress {
@@ -133,7 +133,7 @@ impl<B: Backend> Session<'_, B> {
                 };
                 let progress = admin.ask_to_erase(store, erase.clone())?.unwrap_or_else(silent);
                 if !progress.error.is_empty() {
-                    let what = format!("the erasure has failed on store {}: {}", store.id, progress.error);
+                    let what = format!("the erasure has failed on node {}: {}", store.id, progress.error);
                     return Err(Failure::new(
                         what,
                         store.address.clone(),
@@ -149,14 +149,14 @@ impl<B: Backend> Session<'_, B> {
                 );
                 let what =
                     if progress.waits_for.is_empty() { "it is rewriting files" } else { &progress.waits_for };
-                admin.pause(&format!("store {}: {what}", store.id))?;
+                admin.pause(&format!("node {}: {what}", store.id))?;
             }
         }
         for store in &skipped {
-            self.note(&format!("the removed store {store} does not answer: wipe its disk"))?;
+            self.note(&format!("the removed node {store} does not answer: wipe its disk"))?;
         }
         let erased: Vec<u64> = stores.iter().map(|store| store.id).collect();
-        let text = format!("erased deleted data from the files of {}", plural(erased.len() as u64, "store"));
+        let text = format!("erased deleted data from the files of {}", plural(erased.len() as u64, "node"));
         self.done(text, json!({"stores": erased, "skipped": skipped, "timestamp": up_to.to_string()}))
     }
 }

@@ -137,7 +137,7 @@ impl Admin {
         if overview.store(store).is_some() {
             return Ok(overview);
         }
-        let what = format!("the cluster has no store {store}");
+        let what = format!("the cluster has no node {store}");
         Err(Failure::new(what, self.addresses.join(","), "nokv cluster stores lists them"))
     }
 
@@ -169,7 +169,7 @@ impl<B: Backend> Session<'_, B> {
                 let admin = open(&args.deadline)?;
                 admin.require_region(region)?;
                 admin.wait(admin.client.cluster().move_replica(region, from, to))?;
-                let text = format!("region {region} has its replica on store {to} now, not on store {from}");
+                let text = format!("region {region} has its replica on node {to} now, not on node {from}");
                 self.done(text, json!({"region": region, "from": from, "to": to}))
             }
             ClusterCommand::Lead(args) => {
@@ -177,7 +177,7 @@ impl<B: Backend> Session<'_, B> {
                 let admin = open(&args.deadline)?;
                 admin.require_region(args.region)?;
                 admin.wait(admin.client.cluster().move_leader(region, store))?;
-                let text = format!("store {store} leads region {region}");
+                let text = format!("node {store} leads region {region}");
                 self.done(text, json!({"region": region, "leader": store}))
             }
             ClusterCommand::Drain(args) => {
@@ -192,7 +192,7 @@ impl<B: Backend> Session<'_, B> {
                     overview = admin.overview_with(args.store)?;
                 }
                 if let Some(region) = overview.stuck(args.store) {
-                    let what = format!("no other store can take the replicas of store {}", args.store);
+                    let what = format!("no other node can take the replicas of node {}", args.store);
                     let next = settings::make_drainable(overview, args.store);
                     return Err(Failure::new(what, format!("region {region}"), next));
                 }
@@ -203,7 +203,7 @@ impl<B: Backend> Session<'_, B> {
                 let overview = admin.overview_with(args.store)?;
                 if overview.stuck(args.store).is_some() {
                     self.note(
-                        "no other store can take its replicas: regions are under-replicated until you add a node with \
+                        "no other node can take its replicas: regions are under-replicated until you add a node with \
                          nokv serve --join",
                     )?;
                 }
@@ -213,7 +213,7 @@ impl<B: Backend> Session<'_, B> {
                 let admin = open(&args.deadline)?;
                 admin.overview_with(args.store)?;
                 admin.set_store(args.store, StoreState::Good)?;
-                let text = format!("store {} takes replicas again", args.store);
+                let text = format!("node {} takes replicas again", args.store);
                 self.done(text, json!({"store": args.store, "state": "good"}))
             }
         }
@@ -247,7 +247,7 @@ impl<B: Backend> Session<'_, B> {
         for address in &admin.addresses {
             admin.status(address, |status| status.cluster != 0)?;
         }
-        let text = format!("a cluster of {}", output::plural(ids.len() as u64, "store"));
+        let text = format!("a cluster of {}", output::plural(ids.len() as u64, "node"));
         self.done(text, json!({ "stores": ids }))
     }
 
@@ -286,7 +286,7 @@ impl<B: Backend> Session<'_, B> {
                 }
                 if Instant::now() >= admin.until {
                     let left = left.map_or_else(|| "some".to_owned(), |left| left.to_string());
-                    return Err(admin.timed_out(&format!("store {store} still has {left} replicas")));
+                    return Err(admin.timed_out(&format!("node {store} still has {left} replicas")));
                 }
                 if let (Some(left), Some(total)) = (left, total) {
                     progress.at(total.saturating_sub(left) as u64, Some(total as u64));
@@ -297,19 +297,19 @@ impl<B: Backend> Session<'_, B> {
                 {
                     reported = (left, Some(Instant::now()));
                     let left = output::plural(left.unwrap_or(0) as u64, "replica");
-                    self.note(&format!("store {store} has {left} left"))?;
+                    self.note(&format!("node {store} has {left} left"))?;
                 }
                 std::thread::sleep(POLL_INTERVAL);
                 left = admin.overview()?.regions_on(store);
             }
         }
         let text = match left {
-            Some(0) => format!("store {store} has no replicas: its node can be decommissioned"),
+            Some(0) => format!("node {store} has no replicas: it can be decommissioned"),
             Some(left) => {
                 let left = output::plural(left as u64, "replica");
-                format!("store {store} is {name} and has {left} left: nokv cluster stores shows the progress")
+                format!("node {store} is {name} and has {left} left: nokv cluster stores shows the progress")
             }
-            None => format!("store {store} is {name}: nokv cluster stores shows the progress"),
+            None => format!("node {store} is {name}: nokv cluster stores shows the progress"),
         };
         self.done(text, json!({"store": store, "state": name, "replicas": left}))
     }

@@ -42,8 +42,8 @@ fn text_report(Recovery { backup, stores, losses, .. }: &Recovery, out: &str) ->
     let Losses { missing, locks, locks_omitted, partial, partial_omitted, unchecked, was_restoring, .. } =
         losses;
     let ids: Vec<String> = stores.iter().map(u64::to_string).collect();
-    let from = format!("{} {}", if ids.len() == 1 { "store" } else { "stores" }, ids.join(", "));
-    let mut lines = vec![format!("recovered {} from {from} into {out}", plural(backup.keys, "key"))];
+    let from = format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "));
+    let mut lines = vec![format!("recovered {} from {from} into {out}", plural(backup.keys, "row"))];
     let mut section = |title: &str, items: Vec<String>, omitted: u64| {
         let count = items.len() as u64 + omitted;
         lines.push(format!("{title}: {}", if count == 0 { "none".to_owned() } else { count.to_string() }));

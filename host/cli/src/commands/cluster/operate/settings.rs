@@ -21,7 +21,7 @@ use crate::store::{Backend, Failure, Result};
 const fn flag(setting: Setting) -> Option<(&'static str, u64)> {
     Some(match setting {
         Setting::Replicas => return None,
-        Setting::GcLifetime => ("--history", limits::GC_LIFETIME.as_secs() * 1000),
+        Setting::GcLifetime => ("--gc-lifetime", limits::GC_LIFETIME.as_secs() * 1000),
         Setting::SplitSize => ("--split-bytes", limits::SPLIT_BYTES),
         Setting::SplitLoad => ("--split-load", limits::SPLIT_LOAD),
         Setting::SnapshotRate => ("--snapshot-rate", limits::SNAPSHOT_RATE),
@@ -30,6 +30,10 @@ const fn flag(setting: Setting) -> Option<(&'static str, u64)> {
 
 /// Finds a setting by its name or by that of its flag.
 fn named(name: &str) -> Option<Setting> {
+    if name == "history" {
+        // `--history` is an alias of `--gc-lifetime`.
+        return Some(Setting::GcLifetime);
+    }
     let name = name.replace('_', "-");
     let has_flag = |setting: &Setting| flag(*setting).is_some_and(|(flag, _)| flag[2..] == name);
     Setting::named(&name).or_else(|| Setting::ALL.into_iter().find(has_flag))
@@ -113,7 +117,7 @@ impl Row {
     fn cells(&self) -> Vec<String> {
         let of_stores = |(value, stores): (&u64, &Vec<u64>)| {
             let stores: Vec<String> = stores.iter().map(u64::to_string).collect();
-            format!("{} on store {}", show(self.setting, *value), stores.join(", "))
+            format!("{} on node {}", show(self.setting, *value), stores.join(", "))
         };
         let source = match (self.source, flag(self.setting)) {
             ("flag", Some((flag, _))) if self.by_flag.len() > 1 => {
@@ -180,7 +184,7 @@ impl<B: Backend> Session<'_, B> {
             nokv_client::ClusterError::Invalid(why) => Failure::new(
                 why,
                 addresses.join(","),
-                "finish the upgrade, and restart nodes that have --level",
+                "finish the upgrade, and restart nodes that have --cluster-version",
             ),
             error => admin.fail(&error),
         })?;

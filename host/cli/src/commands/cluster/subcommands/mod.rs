@@ -25,7 +25,7 @@ pub enum ClusterCommand {
     ///
     /// The keys of --json are stable: well (overall health), troubles, warnings, notes, wrong_clocks, available (every
     /// key can be written), tolerated_failures, stores, regions, replicas (the target), voters (the minimum over all
-    /// regions), bytes, free_bytes_min, and the lists of store ids may_stop (any one of them), down, behind, sick and
+    /// regions), bytes, free_bytes_min, and the lists of node ids may_stop (any one of them), down, behind, sick and
     /// no_data.
     #[command(after_help = "\
 Examples:
@@ -33,22 +33,22 @@ Examples:
   nokv cluster status --wait --timeout 5m")]
     Status(StatusArgs),
 
-    /// List the stores of a running cluster with their replica counts and sizes
+    /// List the nodes of a running cluster with their replica counts and sizes
     ///
-    /// A store is a node with its data directory. Every node is asked, so the list also works without a majority.
+    /// STORE is the node id. Every node is asked, so the list also works without a majority.
     ///
     /// The keys of --json are stable: id, address, zone, state, up, why_down, stopping, may_stop, replicas, leads,
     /// behind (replicas), lag (log entries), commands_per_second, bytes, silent_ms, free_bytes, sick (the degraded
     /// state, or null), no_data, and recent (window_ms, latency, events).
     Stores(DeadlineArgs),
 
-    /// List the regions of a running cluster with their key ranges, leaders and stores
+    /// List the regions of a running cluster with their key ranges, leaders and nodes
     ///
     /// A region covers the keys from START (inclusive) to END (exclusive). Keys are escaped as in `nokv scan`. STORES
     /// lists the leader first. CMD/S is the region's load, and LAG the log entries that its slowest replica lacks.
     ///
     /// The keys of --json are stable: id, start, end (null for the last region), bytes, leader (null if there is none),
-    /// commands_per_second, lag, and the lists of store ids stores, down, behind and, if there are any, learners.
+    /// commands_per_second, lag, and the lists of node ids stores, down, behind and, if there are any, learners.
     /// Boundaries start with "family N: " in other column families, and with "redis: " in the Redis server's own
     /// tables.
     Regions(DeadlineArgs),
@@ -99,34 +99,34 @@ Examples:
     /// Small regions are also merged automatically.
     Merge(MergeArgs),
 
-    /// Move a replica of a region from one store to another
+    /// Move a replica of a region from one node to another
     ///
     /// Returns when the new replica has caught up and is a voter, and the old replica has been removed.
     Move(MoveArgs),
 
-    /// Transfer the leadership of a region to another store
+    /// Transfer the leadership of a region to another node
     ///
-    /// The store must have a replica of the region. The scheduler may transfer leadership again later, to keep leaders
+    /// The node must have a replica of the region. The scheduler may transfer leadership again later, to keep leaders
     /// together or to balance the load.
     Lead(LeadArgs),
 
-    /// Move all replicas off a store before you decommission it
+    /// Move all replicas off a node before you decommission it
     ///
-    /// Each region needs at least as many other stores as it has replicas: to shrink a cluster below that, first lower
+    /// Each region needs at least as many other nodes as it has replicas: to shrink a cluster below that, first lower
     /// the count with `nokv cluster set replicas`. `nokv cluster add` undoes the drain.
     #[command(after_help = "\
 Example:
   nokv cluster drain 2 --wait --timeout 30m")]
     Drain(LeaveArgs),
 
-    /// Declare a store permanently lost, and re-replicate its regions on other stores
+    /// Declare a node permanently lost, and re-replicate its regions on other nodes
     ///
-    /// The scheduler does this automatically after one minute without a store heartbeat. For a store that still works,
-    /// use `nokv cluster drain`. If no other store can take the replicas, the regions continue with the next lower odd
+    /// The scheduler does this automatically after one minute without a node heartbeat. For a node that still works,
+    /// use `nokv cluster drain`. If no other node can take the replicas, the regions continue with the next lower odd
     /// number of voters.
     Remove(LeaveArgs),
 
-    /// Return a drained or removed store to service
+    /// Return a drained or removed node to service
     ///
     /// New nodes do not need this command: see `nokv serve --join`.
     Add(AddArgs),
@@ -138,7 +138,7 @@ Example:
     #[command(after_help = "\
 Settings:
   replicas       Replicas per region: 1, 3 or 5
-  gc-lifetime    How long old versions stay readable: 1s to 365d (--history)
+  gc-lifetime    How long old versions stay readable: 1s to 365d (--gc-lifetime)
   split-size     Split regions larger than this: at least 1MiB (--split-bytes)
   split-load     Split regions with more requests per second than this; 0 for never (--split-load)
   snapshot-rate  Snapshot traffic of each node per second: at least 1MiB (--snapshot-rate)
@@ -157,7 +157,7 @@ Examples:
 
     /// Remove deleted and overwritten data from the files of all nodes
     ///
-    /// Covers all that was deleted before the command, also in logs. It ends the history up to that moment, except for
+    /// Covers all that was deleted before the command, also in logs. It drops old versions up to that moment, except for
     /// open snapshots, for which it waits. One node at a time then rewrites its files, and rests half of the time. The
     /// cluster keeps serving. Every node must be up. Backups and dumps are not changed.
     Erase(EraseArgs),
@@ -262,10 +262,10 @@ pub struct MoveArgs {
     /// Region id
     pub region: u64,
 
-    /// Id of the source store
+    /// Id of the source node
     pub from: u64,
 
-    /// Id of the destination store
+    /// Id of the destination node
     pub to: u64,
 
     /// The time limit.
@@ -279,7 +279,7 @@ pub struct LeadArgs {
     /// Region id
     pub region: u64,
 
-    /// Id of the store that becomes the leader
+    /// Id of the node that becomes the leader
     pub store: u64,
 
     /// The time limit.
@@ -290,10 +290,10 @@ pub struct LeadArgs {
 /// `nokv cluster drain` and `nokv cluster remove`.
 #[derive(Debug, Args)]
 pub struct LeaveArgs {
-    /// Store id
+    /// Node id
     pub store: u64,
 
-    /// Wait until the store has no replicas, and show progress
+    /// Wait until the node has no replicas, and show progress
     #[arg(long)]
     pub wait: bool,
 
@@ -305,7 +305,7 @@ pub struct LeaveArgs {
 /// `nokv cluster add`.
 #[derive(Debug, Args)]
 pub struct AddArgs {
-    /// Store id
+    /// Node id
     pub store: u64,
 
     /// The time limit.

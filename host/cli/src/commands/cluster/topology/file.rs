@@ -203,10 +203,10 @@ impl Topology {
         }
         for (at, store) in self.stores.iter().enumerate() {
             if store.store_id == 0 {
-                return Some("a store id must not be 0".to_owned());
+                return Some("a node id must not be 0".to_owned());
             }
             if self.stores.iter().take(at).any(|other| other.store_id == store.store_id) {
-                return Some(format!("store {} is listed twice", store.store_id));
+                return Some(format!("node {} is listed twice", store.store_id));
             }
         }
         self.regions.iter().find_map(|region| self.validate_region(region))
@@ -220,7 +220,7 @@ impl Topology {
         }
         if region.leader_store_id != 0 && !is_listed(region.leader_store_id) {
             return Some(format!(
-                "region {id} is led by store {}, which is not listed",
+                "region {id} is led by node {}, which is not listed",
                 region.leader_store_id
             ));
         }
@@ -230,7 +230,7 @@ impl Topology {
             }
             if !is_listed(peer.store_id) {
                 return Some(format!(
-                    "region {id} has a peer on store {}, which is not listed",
+                    "region {id} has a peer on node {}, which is not listed",
                     peer.store_id
                 ));
             }
@@ -263,12 +263,12 @@ mod tests {
             (r#"{"max_retries": "5"}"#, "at line 1"),
             ("3", "invalid type"),
             (r#"{"store_work_dir_template": "x"}"#, "has no {id}"),
-            (r#"{"stores": [{}]}"#, "store id must not be 0"),
+            (r#"{"stores": [{}]}"#, "node id must not be 0"),
             (r#"{"stores": [{"store_id": 1}, {"store_id": 1}]}"#, "listed twice"),
             (r#"{"regions": [{}]}"#, "region id must not be 0"),
-            (r#"{"regions": [{"id": 1, "leader_store_id": 2}]}"#, "led by store 2"),
+            (r#"{"regions": [{"id": 1, "leader_store_id": 2}]}"#, "led by node 2"),
             (r#"{"regions": [{"id": 1, "peers": [{"store_id": 1}]}]}"#, "without an id"),
-            (r#"{"regions": [{"id": 1, "peers": [{"store_id": 1, "peer_id": 1}]}]}"#, "on store 1"),
+            (r#"{"regions": [{"id": 1, "peers": [{"store_id": 1, "peer_id": 1}]}]}"#, "on node 1"),
             (r#"{"regions": [{"id": 1, "start_key": "hex:0"}]}"#, "pairs of hex digits"),
         ] {
             let error = Topology::parse(text).expect_err(text);

@@ -16,7 +16,7 @@ pub struct ManifestArgs {
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
     pub region_id: u64,
 
-    /// Store id and peer id of a replica; can be repeated
+    /// Node id and peer id of a replica; can be repeated
     #[arg(long, value_name = "STORE:PEER", required = true, value_parser = peer)]
     pub peer: Vec<RegionPeer>,
 

@@ -21,25 +21,25 @@ const FILE: &str = "raft_config.example.json";
 /// `nokv config`.
 #[derive(Debug, Subcommand)]
 pub enum ConfigCommand {
-    /// Print the stores, one per line
+    /// Print the nodes, one per line
     ///
-    /// Columns: store id, listen address, advertised address, the same two for containers, directory, directory for
+    /// Columns: node id, listen address, advertised address, the same two for containers, directory, directory for
     /// containers. A missing value is printed as `-`.
     Stores(FormatArgs),
 
     /// Print the regions, one per line
     ///
     /// Columns: region id, start key, end key, epoch version, epoch conf version, STORE:PEER of each replica, leader
-    /// store. A missing value is printed as `-`. Keys that are not printable ASCII without spaces are hex-encoded, with
+    /// node. A missing value is printed as `-`. Keys that are not printable ASCII without spaces are hex-encoded, with
     /// the prefix `hex:`.
     Regions(FormatArgs),
 
     /// Print the address or the directory of PD
     Pd(PdArgs),
 
-    /// Record an initial region in the directory of a new store
+    /// Record an initial region in the directory of a new node
     ///
-    /// Creates --workdir if it does not exist. Record every region on every store: `nokv serve --pd-addr` bootstraps
+    /// Creates --workdir if it does not exist. Record every region on every node: `nokv serve --pd-addr` bootstraps
     /// the cluster from them. Has no effect on a cluster that is already bootstrapped.
     Manifest(manifest::ManifestArgs),
 }

@@ -38,6 +38,7 @@ pub(super) fn clients(bucket: &str, address: &str) -> Result<Clients> {
         .ok_or_else(|| Failure::new("not a positive number", "AWS_MAX_ATTEMPTS", ""))?;
     let is_conditional = variable("AWS_CONDITIONAL_PUT").is_none_or(|value| value.trim() != "disabled");
     // This fails only if a provider is installed already, which serves as well.
+    #[allow(deprecated, reason = "the provider that all TLS connections use")]
     let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let build = |builder: AmazonS3Builder| {
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };

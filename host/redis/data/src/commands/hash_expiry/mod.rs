@@ -53,7 +53,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "hexpiretime",
         arity: -5,
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ_VALUES.and(Flags::FAST),
         keys: Keys::ONE,
         handler: |call| time_left(call, Unit::EXAT),
         group: GROUP,
@@ -125,7 +125,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command {
         name: "hpexpiretime",
         arity: -5,
-        flags: Flags::READ.and(Flags::FAST),
+        flags: Flags::READ_VALUES.and(Flags::FAST),
         keys: Keys::ONE,
         handler: |call| time_left(call, Unit::PXAT),
         group: GROUP,

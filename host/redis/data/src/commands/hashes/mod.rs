@@ -34,7 +34,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hexists",
         arity: 3,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hexists,
         group: GROUP,
@@ -46,7 +46,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hget",
         arity: 3,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hget,
         group: GROUP,
@@ -58,7 +58,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hgetall",
         arity: 2,
-        flags: Flags::READ.and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hgetall,
         group: GROUP,
@@ -94,7 +94,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hkeys",
         arity: 2,
-        flags: Flags::READ.and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hkeys,
         group: GROUP,
@@ -106,7 +106,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hlen",
         arity: 2,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hlen,
         group: GROUP,
@@ -118,7 +118,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hmget",
         arity: -3,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hmget,
         group: GROUP,
@@ -142,7 +142,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hrandfield",
         arity: -2,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ONE,
         handler: hrandfield,
         group: GROUP,
@@ -154,7 +154,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hscan",
         arity: -3,
-        flags: Flags::READ,
+        flags: Flags::READ_VALUES,
         keys: Keys::ONE,
         handler: hscan,
         group: GROUP,
@@ -190,7 +190,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hstrlen",
         arity: 3,
-        flags: Flags::READ.and(Flags::FAST).and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::FAST).and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hstrlen,
         group: GROUP,
@@ -202,7 +202,7 @@ pub const COMMANDS: &[Command] = &[
     Command {
         name: "hvals",
         arity: 2,
-        flags: Flags::READ.and(Flags::CHEAP),
+        flags: Flags::READ_VALUES.and(Flags::CHEAP),
         keys: Keys::ONE,
         handler: hvals,
         group: GROUP,

@@ -13,7 +13,6 @@ use super::expiry::{Due, OWN_MAX, Own};
 use crate::fail::Answer;
 use crate::store::backend::{Backend, Table, Unchanged};
 use crate::store::counts::Deltas;
-use crate::store::rows::RowStore;
 use crate::store::txn::Txn;
 use crate::unit::SpaceKey;
 
@@ -140,7 +139,7 @@ impl Keyspace {
     /// The backend's error.
     pub fn reads_are_current(&self) -> Answer<bool> {
         for (table, key, since) in self.txn.conditions().iter() {
-            if !self.txn.rows().is_unchanged(&Unchanged { table, key: key.to_vec(), since })? {
+            if !self.txn.backend().is_unchanged(&Unchanged { table, key: key.to_vec(), since })? {
                 return Ok(false);
             }
         }

@@ -36,10 +36,9 @@ use self::fences::{Fences, RunPosition, SIZES, Sizes, runs_of};
 use self::own::Own;
 #[doc(hidden)]
 pub use self::stored::RankIndex;
-use super::backend::{Table, Unchanged};
+use super::backend::{Backend, Table, Unchanged};
 use super::changes::Changes;
 use super::keyspace::{Collection, Keyspace, part_of};
-use super::rows::RowStore;
 use super::txn::Txn;
 use super::writes::Writes;
 
@@ -187,7 +186,7 @@ impl Ranks {
     /// Finds a valid index for a collection with `stored` committed entries. Drops a stale one.
     fn valid(
         &mut self,
-        rows: &impl RowStore,
+        rows: &dyn Backend,
         table: Table,
         of: &Collection<'_>,
         stored: u64,
@@ -207,7 +206,7 @@ impl Ranks {
     /// Builds an index in one scan. Returns `None` if it would be too large or the collection changed concurrently.
     fn make(
         &mut self,
-        rows: &impl RowStore,
+        rows: &dyn Backend,
         table: Table,
         of: &Collection<'_>,
         stored: u64,
@@ -246,7 +245,7 @@ impl Ranks {
         }
         let own = Own::of(txn, table, (&prefix, &end), self.notes.entry(table).or_default())?;
         let Some(stored) = own.stored(of.head.count) else { return Ok(None) };
-        let rows = txn.rows();
+        let rows = txn.backend().as_ref();
         let name = match self.valid(rows, table, of, stored)? {
             None if may_make(txn, of, changed)? => self.make(rows, table, of, stored)?,
             name => name,
@@ -257,7 +256,7 @@ impl Ranks {
     /// Returns the run that `find` selects, after splitting it if it has grown too large.
     fn settle(
         &mut self,
-        rows: &impl RowStore,
+        rows: &dyn Backend,
         name: &Name,
         find: impl Fn(&Fences) -> RunPosition,
     ) -> Result<Option<(RunPosition, &Index)>> {
@@ -298,7 +297,7 @@ fn may_make(txn: &Txn, of: &Collection<'_>, changed: u64) -> Result<bool> {
     }
     // The transaction wrote this key, so it may have renamed or created the collection. Check that the committed
     // head names the same one.
-    let stored = txn.rows().get(heads, of.key)?.filter(|stored| stored.kind == of.kind as u8);
+    let stored = txn.backend().get(heads, of.key)?.filter(|stored| stored.kind == of.kind as u8);
     let head = stored.and_then(|stored| Head::decode(&stored.value).ok());
     Ok(head.is_some_and(|head| head.collection == of.head.collection))
 }

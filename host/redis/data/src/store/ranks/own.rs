@@ -4,7 +4,6 @@ use nokv_core::Result;
 
 use super::Notes;
 use crate::store::backend::Table;
-use crate::store::rows::RowStore;
 use crate::store::txn::Txn;
 
 /// The sorted keys of inserted and deleted entries. Overwritten entries are in neither list.
@@ -27,7 +26,7 @@ impl<'t> Own<'t> {
             let stood = match notes.get(key) {
                 Some(stood) => *stood,
                 None => {
-                    let stood = txn.rows().expiry_of(table, key)?.is_some();
+                    let stood = txn.backend().expiry_of(table, key)?.is_some();
                     notes.insert(key.clone(), stood);
                     stood
                 }

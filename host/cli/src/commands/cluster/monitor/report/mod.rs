@@ -49,13 +49,13 @@ fn list(ids: impl IntoIterator<Item = u64>) -> String {
     ids.into_iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// `store 2`, `stores 1, 2`.
+/// `node 2`, `nodes 1, 2`.
 fn stores(ids: &[u64]) -> String {
-    format!("store{} {}", if ids.len() == 1 { "" } else { "s" }, list(ids.iter().copied()))
+    format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, list(ids.iter().copied()))
 }
 
 fn named(store: &StoreView) -> String {
-    format!("store {} at {}", store.id(), store.info.address)
+    format!("node {} at {}", store.id(), store.info.address)
 }
 
 /// Describes how keys that are used together affect a region.
@@ -225,7 +225,7 @@ impl Report {
         let learners = of_lone_voters(false);
         if !learners.is_empty() {
             caveats.push(format!(
-                "the cluster depends on store {}: the learners on store {} get a vote when three stores can hold a region",
+                "the cluster depends on node {}: the learners on node {} get a vote when three nodes can hold a region",
                 list(of_lone_voters(true)),
                 list(learners),
             ));
@@ -250,7 +250,10 @@ impl Report {
         }
         caveats.extend(self.members().filter(|store| store.shortened_history_ms != 0).map(|store| {
             let history = whole_seconds(store.shortened_history_ms / 1000);
-            format!("history is shortened to {history}, because {} is short of disk space", named(store))
+            format!(
+                "the GC lifetime is shortened to {history}, because {} is short of disk space",
+                named(store)
+            )
         }));
         caveats
     }
@@ -309,8 +312,8 @@ impl Report {
             );
         }
         let may_stop = match &self.0.may_stop()[..] {
-            [] => "no store may be stopped now".to_owned(),
-            [one] => format!("only store {one} may be stopped now"),
+            [] => "no node may be stopped now".to_owned(),
+            [one] => format!("only node {one} may be stopped now"),
             many => format!("any one of {} may be stopped now", stores(many)),
         };
         format!("{} may fail; {may_stop}", plural(self.0.tolerated_failures() as u64, "more node"))
@@ -326,7 +329,7 @@ impl Report {
         writeln!(
             out,
             "{}{down}, {} with {} each, {}",
-            plural(self.members().count() as u64, "store"),
+            plural(self.members().count() as u64, "node"),
             plural(self.0.regions.len() as u64, "region"),
             plural(replicas, "replica"),
             size(self.bytes())

@@ -63,8 +63,8 @@ fn tables_are_aligned_and_keys_escaped() {
     let mut report = four();
     assert_eq!(
         text(|out| report.status(out)),
-        "4 stores, 3 regions with 3 replicas each, 4.50 KiB
-1 more node may fail; any one of stores 1, 2, 3, 4 may be stopped now
+        "4 nodes, 3 regions with 3 replicas each, 4.50 KiB
+1 more node may fail; any one of nodes 1, 2, 3, 4 may be stopped now
 all is well
 "
     );
@@ -104,7 +104,7 @@ fn status_shows_what_a_lagging_store_has_yet_to_receive() {
     report.0.stores[1].totals.voters_behind = 1;
     assert_eq!(
         report.problems()[0],
-        "store 2 at 10.0.0.2:20160 has not caught up in 1 region; it needs 1 snapshot of 1.50 KiB and 3.00 MiB of log"
+        "node 2 at 10.0.0.2:20160 has not caught up in 1 region; it needs 1 snapshot of 1.50 KiB and 3.00 MiB of log"
     );
 }
 
@@ -116,9 +116,9 @@ fn troubles_name_what_is_missing() {
     report.0.stores[0].met.push(2);
     assert_eq!(
         text(|out| report.status(out)),
-        "4 stores (1 down), 3 regions with 3 replicas each, 4.50 KiB
-0 more nodes may fail; only store 4 may be stopped now
-store 2 at 10.0.0.2:20160 does not answer, and was last heard of 0 s ago: refused
+        "4 nodes (1 down), 3 regions with 3 replicas each, 4.50 KiB
+0 more nodes may fail; only node 4 may be stopped now
+node 2 at 10.0.0.2:20160 does not answer, and was last heard of 0 s ago: refused
 "
     );
     assert_eq!(report.stores_json()["stores"][1]["state"], "down");
@@ -154,7 +154,7 @@ fn a_store_that_is_stopping_or_takes_no_writes_does_not_count() {
     let mut report = four();
     (report.0.stores[1].is_stopping, report.0.stores[3].is_stopping) = (true, true);
     report.0.stores[3].state = StoreState::Leaving;
-    assert_eq!(report.problems(), ["store 2 at 10.0.0.2:20160 is shutting down"], "store 4 was drained");
+    assert_eq!(report.problems(), ["node 2 at 10.0.0.2:20160 is shutting down"], "node 4 was drained");
     assert_eq!(tolerance(&report), (0, vec![2, 4]));
 }
 
@@ -186,8 +186,8 @@ fn warnings_come_before_problems() {
     assert_eq!(
         report.warnings(),
         [
-            "store 1 at 10.0.0.1:20160: the Redis certificate expires within an hour",
-            "store 2 at 10.0.0.2:20160 is low on disk space: 3.00 MiB free, and full below 1.50 MiB",
+            "node 1 at 10.0.0.1:20160: the Redis certificate expires within an hour",
+            "node 2 at 10.0.0.2:20160 is low on disk space: 3.00 MiB free, and full below 1.50 MiB",
             "a backup --follow has stopped: its last stored change is 30 s old",
         ]
     );
@@ -195,14 +195,14 @@ fn warnings_come_before_problems() {
     report.0.stores[0].recent = with_certificate(-1);
     assert_eq!(
         report.problems(),
-        ["store 1 at 10.0.0.1:20160 refuses connections: the Redis certificate has expired"]
+        ["node 1 at 10.0.0.1:20160 refuses connections: the Redis certificate has expired"]
     );
 }
 
 #[test]
 fn a_joint_configuration_needs_both_majorities() {
     let mut report = four();
-    // Store 4 replaces store 2, and has not caught up.
+    // Node 4 replaces node 2, and has not caught up.
     let mut view = region(2, (b"\x01", b"\x01m\n"), &[3, 1, 2, 4]);
     for (replica, votes) in
         view.replicas.iter_mut().zip([[true, true], [true, true], [false, true], [true, false]])
@@ -222,9 +222,9 @@ fn status_counts_voters_and_names_the_store_that_must_not_fail() {
     report.0.regions.iter_mut().for_each(|view| view.replicas[1].votes = [false; 2]);
     assert_eq!(
         text(|out| report.status(out)),
-        "2 stores, 2 regions with 1 replica each, 3.00 KiB
-0 more nodes may fail; only store 2 may be stopped now
-the cluster depends on store 1: the learners on store 2 get a vote when three stores can hold a region
+        "2 nodes, 2 regions with 1 replica each, 3.00 KiB
+0 more nodes may fail; only node 2 may be stopped now
+the cluster depends on node 1: the learners on node 2 get a vote when three nodes can hold a region
 all is well
 "
     );

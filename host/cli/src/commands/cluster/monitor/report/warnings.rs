@@ -37,7 +37,7 @@ impl Report {
             }
         }
         if !sharing.is_empty() {
-            let stores = if sharing.len() == 1 { "store" } else { "stores" };
+            let stores = if sharing.len() == 1 { "node" } else { "nodes" };
             warnings.push(format!("{stores} {}: {SHARED_CA_WARNING}", sharing.join(", ")));
         }
         warnings.extend(self.backup_warnings());

@@ -1,0 +1,69 @@
+//! The options of single column families. They affect only how new data is written, so they are not stored.
+
+use alloc::format;
+
+use nokv_formats::CfId;
+
+use crate::engine::{Engine, EngineOptions};
+use crate::error::{Error, Result};
+use crate::index::MemIndex;
+use crate::sync::{Arc, AtomicUsize, Mutex, Ordering};
+use crate::table::compress;
+use crate::table::family::{ByFamily, CfOptions};
+use crate::vfs::Vfs;
+
+pub(super) struct FamilyOptions {
+    /// A leaf lock.
+    all: Mutex<Arc<ByFamily>>,
+    /// The lowest and the highest value threshold since the open.
+    threshold_min: AtomicUsize,
+    threshold_max: AtomicUsize,
+}
+
+impl FamilyOptions {
+    pub(super) fn new(threshold: usize) -> Self {
+        let all = Mutex::new(Arc::new(ByFamily::default()));
+        Self { all, threshold_min: AtomicUsize::new(threshold), threshold_max: AtomicUsize::new(threshold) }
+    }
+
+    pub(super) fn all(&self) -> Arc<ByFamily> {
+        self.all.lock().clone()
+    }
+
+    pub(super) fn threshold_max(&self) -> usize {
+        self.threshold_max.load(Ordering::Relaxed)
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Sets how a column family's data is written from now until the close.
+    ///
+    /// # Errors
+    /// [`Error::UnknownFamily`]; [`Error::InvalidArgument`] for a size out of range or a codec that is not compiled in.
+    pub fn set_family_options(&self, cf: CfId, options: CfOptions) -> Result<()> {
+        let families = self.families();
+        if !families.is_live(cf) {
+            return Err(Error::UnknownFamily(format!("number {}", cf.0)));
+        }
+        if let Some(codec) = options.compression.filter(|codec| !compress::is_available(*codec)) {
+            return Err(Error::InvalidArgument(format!("this build has no {}", compress::name(codec))));
+        }
+        let mut merged: EngineOptions<_> = self.options.clone();
+        merged.table.block_bytes = options.block_bytes.unwrap_or(merged.table.block_bytes);
+        merged.value_threshold_bytes = options.value_threshold_bytes.unwrap_or(merged.value_threshold_bytes);
+        merged.validate()?;
+        let (state, threshold) = (&self.family_options, merged.separate_from());
+        state.threshold_min.fetch_min(threshold, Ordering::Relaxed);
+        state.threshold_max.fetch_max(threshold, Ordering::Relaxed);
+        let options = CfOptions { value_threshold_bytes: Some(threshold), ..options };
+        Arc::make_mut(&mut state.all.lock()).0.insert(cf, options);
+        Ok(())
+    }
+
+    /// No shorter value goes to the value log.
+    #[doc(hidden)]
+    #[inline]
+    pub fn value_threshold_min(&self) -> usize {
+        self.family_options.threshold_min.load(Ordering::Relaxed)
+    }
+}

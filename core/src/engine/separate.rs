@@ -1,0 +1,66 @@
+//! Moves the large values of a write to the value log.
+
+use nokv_formats::batch::Op;
+use nokv_formats::value_ptr::VALUE_PTR_BYTES;
+use nokv_formats::vlog::record_len;
+use nokv_formats::{Kind, varint};
+
+use crate::engine::Engine;
+use crate::error::Result;
+use crate::index::MemIndex;
+use crate::sync::Arc;
+use crate::table::family::ByFamily;
+use crate::vfs::Vfs;
+use crate::vlog::StoredValue;
+
+/// Separates the values of one write. The caller holds [`Engine::register_in_flight`] until the pointers are published.
+pub(super) struct Separator<'e, V: Vfs, I: MemIndex> {
+    engine: &'e Engine<V, I>,
+    families: Arc<ByFamily>,
+    default_threshold: usize,
+    appended_bytes: u64,
+}
+
+impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
+    pub(super) fn new(engine: &'e Engine<V, I>) -> Self {
+        let (families, default_threshold) = (engine.family_options.all(), engine.options.separate_from());
+        Self { engine, families, default_threshold, appended_bytes: 0 }
+    }
+
+    fn is_large(&self, op: &Op<'_>) -> bool {
+        op.kind == Kind::Put
+            && op.value.len()
+                >= self.families.of(op.key.cf).value_threshold_bytes.unwrap_or(self.default_threshold)
+    }
+
+    /// The encoded size of `ops` with pointers in place of large values. `bytes` is their size now.
+    pub(super) fn bytes_after<'a>(&self, ops: impl Iterator<Item = Op<'a>>, bytes: usize) -> usize {
+        let lengths = ops.filter(|op| self.is_large(op)).map(|op| op.value.len());
+        lengths.fold(bytes, |bytes, len| bytes - varint::len(len as u64) - len + VALUE_PTR_BYTES)
+    }
+
+    /// Calls `store` with `op`, or with the pointer that replaces it.
+    pub(super) fn pass<T>(&mut self, op: &Op<'_>, store: impl FnOnce(&Op<'_>) -> T) -> Result<T> {
+        if !self.is_large(op) {
+            return Ok(store(op));
+        }
+        let engine = self.engine;
+        let codec = self.families.of(op.key.cf).compression.unwrap_or(engine.options.table.compression);
+        let compressed = engine.compress_value(codec, op.value)?;
+        let value =
+            StoredValue { bytes: compressed.as_deref().unwrap_or(op.value), value_len: op.value.len() };
+        let appended = engine.vlog.append_stored(op.key, op.version, value, engine.heat.is_hot(op.key));
+        let ptr = appended.inspect_err(|error| engine.health.poison_if_fatal(error))?;
+        self.appended_bytes += record_len(op.key.user_key.len(), ptr.stored_len());
+        Ok(store(&Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..*op }))
+    }
+
+    /// Accounts for the appended values.
+    pub(super) fn finish(self) {
+        self.engine.notify_rotations();
+        self.engine.counters.shared.value_log_bytes.add(self.appended_bytes);
+        if self.engine.gc.growth.add(self.appended_bytes) {
+            self.engine.signals.work_ready();
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Commits a write that is too large for a memtable as tables. Other writers pause meanwhile, as for an ingest.
+//!
+//! | step | crash after it leaves |
+//! |---|---|
+//! | a. memtables flushed, preconditions checked | all earlier writes |
+//! | b. large values and tables written and synced | garbage, and orphan tables that the open deletes |
+//! | c. a WAL record with an empty batch synced, which marks the commit for [`Engine::changes_since`] | a marker that the next record cancels |
+//! | d. one manifest edit {add tables, value-log segments, flushed seq} | the whole commit |
+//!
+//! Each table has two seqs of its own, one for deletes and one for puts, so level 0 keeps its order and a repair needs no
+//! manifest. All are published at once.
+
+use alloc::string::ToString;
+use alloc::vec::Vec;
+
+use nokv_formats::batch::Op;
+use nokv_formats::envelope::SECTION_BATCH;
+use nokv_formats::{EntryRef, Seq};
+
+use crate::compact::run::Outputs;
+use crate::engine::outputs::NewTables;
+use crate::engine::separate::Separator;
+use crate::engine::{Engine, WritePause};
+use crate::error::{Error, Result};
+use crate::index::MemIndex;
+use crate::vfs::Vfs;
+use crate::wal::Section;
+use crate::write::WriteBatch;
+
+impl<V: Vfs, I: MemIndex> Engine<V, I> {
+    /// Whether `ops`, which are encoded in `bytes`, can be committed as a batch.
+    #[doc(hidden)]
+    pub fn fits_memtable<'a>(&self, ops: impl Iterator<Item = Op<'a>>, bytes: usize) -> bool {
+        // A pointer can be longer than its value, but not by this factor.
+        bytes <= self.options.memtable_bytes / 16
+            || Separator::new(self).bytes_after(ops, bytes) <= self.options.memtable_bytes
+    }
+}
+
+impl<V: Vfs, I: MemIndex> WritePause<'_, V, I> {
+    /// Commits `ops` durably if the preconditions of `conditions` hold, and returns the last seq. The operations are puts
+    /// and deletes in key order, encoded in `bytes`. A put may be followed by the delete of its key that preceded it.
+    ///
+    /// # Errors
+    /// [`Error::Busy`] while another thread flushes; [`Error::Conflict`]; an I/O error. A full
+    /// disk commits nothing.
+    pub fn commit_as_tables<'a>(
+        &self,
+        ops: impl Iterator<Item = Op<'a>>,
+        bytes: usize,
+        conditions: &WriteBatch,
+    ) -> Result<Seq> {
+        let engine = self.engine;
+        let (first, ticket) = self.flush()?;
+        engine.check_preconditions(ticket, conditions, first, &[])?;
+        engine.check_free_space(bytes as u64)?;
+        let _in_flight = engine.register_in_flight();
+        let (mut outputs, mut separator) = (NewTables::new(engine, (first, first)), Separator::new(engine));
+        let mut tally = engine.counters.tally();
+        let written =
+            self.write_tables(ops.inspect(|op| tally.op(op.key.cf)), first, &mut separator, &mut outputs);
+        separator.finish();
+        let last = written?;
+        // ORDER: values are durable before the edit that adds their pointers.
+        let segments =
+            engine.value_segments().sync().inspect_err(|error| engine.health.poison_if_fatal(error))?;
+        let mut install = engine.install.lock();
+        // No other record may start at `first` after the marker, unless the commit fails.
+        let appending = engine.appending.lock();
+        engine.append_sections(&appending, &[Section { kind: SECTION_BATCH, group: 0, parts: &[] }])?;
+        engine.sync_log()?;
+        let (tables, mut edits) =
+            (outputs.commit().inspect_err(|error| engine.health.poison_if_fatal(error))?, Vec::new());
+        engine.value_segments().push_edits(&install, &segments, &mut edits);
+        engine.install_newest(&mut install, &tables, edits, last, ticket).map_err(|error| {
+            match engine.health.failure() {
+                Some(_) => Error::OutcomeUnknown(error.to_string()),
+                None => error,
+            }
+        })?;
+        tally.done(bytes);
+        engine.counters.shared.flushed_bytes.add(tables.iter().map(|table| table.file_bytes).sum());
+        Ok(last)
+    }
+
+    /// Returns the last seq that the tables use.
+    fn write_tables<'a>(
+        &self,
+        ops: impl Iterator<Item = Op<'a>>,
+        first: Seq,
+        separator: &mut Separator<'_, V, I>,
+        outputs: &mut NewTables<'_, V, I>,
+    ) -> Result<Seq> {
+        let (mut ops, mut next) = (ops.peekable(), first);
+        let (table_bytes, metadata_bytes) = (self.engine.table_bytes(), self.engine.metadata_bytes_max());
+        while ops.peek().is_some() {
+            let (deleted_at, put_at) = (next, Seq(next.0 + 1));
+            (outputs.seqs, next) = ((deleted_at, put_at), Seq(put_at.0 + 1));
+            let mut table = outputs.create()?;
+            while let Some(op) = ops.next_if(|op| {
+                (table.estimated_bytes() < table_bytes && table.metadata_bytes() < metadata_bytes)
+                    || table.last_key().is_none_or(|last| last == op.key)
+            }) {
+                separator.pass(&op, |&Op { kind, key, version, meta, expires_at, value }| {
+                    let seq = if kind.has_value() { put_at } else { deleted_at };
+                    table.add(key, &EntryRef { version, seq, kind, meta, expires_at, value })
+                })??;
+            }
+            outputs.finished(table.finish()?)?;
+        }
+        Ok(outputs.seqs.1)
+    }
+}

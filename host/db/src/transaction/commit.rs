@@ -1,0 +1,91 @@
+//! Commits a transaction: as a batch, or as tables if it is too large for a memtable.
+
+use std::time::Instant;
+
+use nokv_core::engine::Stall;
+use nokv_core::formats::{CfId, Seq};
+use nokv_core::write::WriteBatch;
+use nokv_core::{Error, MemIndex, Result, Vfs};
+
+use super::row::Row;
+use super::write_set::WriteSet;
+use super::{ScannedRange, Transaction};
+use crate::{Db, WriteOptions};
+
+impl<V: Vfs, I: MemIndex> Transaction<'_, V, I> {
+    /// Commits the transaction. A read-only transaction always succeeds, because it read one consistent snapshot.
+    ///
+    /// # Errors
+    /// [`Error::Conflict`] if a key or a range in the read set has changed; otherwise as [`Db::write`].
+    pub fn commit(mut self, options: &WriteOptions) -> Result<Seq> {
+        self.commit_with(options, std::mem::take)
+    }
+
+    /// Like [`Transaction::commit`], but may be called again after `DeadlineExceeded`. Drop the transaction after any
+    /// other result.
+    #[doc(hidden)]
+    pub fn try_commit(&mut self, options: &WriteOptions) -> Result<Seq> {
+        self.commit_with(options, |conditions| conditions.clone())
+    }
+
+    fn commit_with(
+        &mut self,
+        options: &WriteOptions,
+        take: fn(&mut WriteBatch) -> WriteBatch,
+    ) -> Result<Seq> {
+        let bytes = self.state.lock().writes.size().bytes as usize;
+        if bytes == 0 {
+            return Ok(self.snapshot.seq());
+        }
+        self.require_reads_unchanged();
+        let state = self.state.lock();
+        if !self.db.inner.engine.fits_memtable(state.writes.rows().flat_map(Row::ops), bytes) {
+            return self.db.commit_as_tables(&state.writes, &self.conditions, options.deadline);
+        }
+        let mut batch = take(&mut self.conditions);
+        let mut rows = Vec::from_iter(state.writes.rows());
+        rows.sort_unstable_by_key(|row| row.stamp());
+        rows.into_iter().flat_map(Row::ops).try_for_each(|op| batch.push(&op))?;
+        debug_assert_eq!(batch.bytes(), bytes);
+        drop(state);
+        self.db.write(batch, options)
+    }
+
+    /// Moves the read set into the preconditions.
+    fn require_reads_unchanged(&mut self) {
+        let since = self.snapshot.seq();
+        for key in std::mem::take(&mut self.read) {
+            self.conditions.require_unchanged(key.cf, &key.user_key, since);
+        }
+        let (ranges, expires_at) = self.state.take_reads();
+        for ScannedRange { cf, start, end } in ranges {
+            self.conditions.require_range_unchanged(cf, &start, end.as_deref(), since);
+        }
+        expires_at.into_iter().for_each(|at| self.conditions.require_before(at));
+    }
+}
+
+impl<V: Vfs, I: MemIndex> Db<V, I> {
+    /// The deadline applies to the wait for a turn. Once other writers are paused, the commit runs to its end.
+    fn commit_as_tables(
+        &self,
+        writes: &WriteSet,
+        conditions: &WriteBatch,
+        deadline: Option<Instant>,
+    ) -> Result<Seq> {
+        let _admitted = self.inner.admission.admit(deadline)?;
+        let _entered = self.enter()?;
+        let mut family = Some(CfId::DEFAULT);
+        while let Some(cf) = family {
+            self.check(cf)?;
+            family = writes.family_after(cf);
+        }
+        let (engine, bytes) = (&self.inner.engine, writes.size().bytes as usize);
+        let pause = self.retry_while_busy(deadline, || match engine.stall() {
+            Stall::Stop => Err(Error::Busy("level 0 is full")),
+            _ => engine.pause_writes(),
+        })?;
+        let ops = || writes.rows().flat_map(|row| row.ops().rev());
+        self.retry_while_busy(None, || pause.commit_as_tables(ops(), bytes, conditions))
+    }
+}

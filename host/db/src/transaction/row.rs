@@ -1,0 +1,152 @@
+//! One buffered write of a transaction, packed into a single allocation.
+
+use std::borrow::Borrow;
+use std::cmp::Ordering;
+
+use nokv_core::formats::batch::Op;
+use nokv_core::formats::{CfId, KeyRef, Kind, NEVER, Version, varint};
+
+/// The key is deleted with all its versions, before the put if there is one.
+const DELETES: u8 = 1;
+const PUTS: u8 = 2;
+const EXPIRES: u8 = 4;
+/// The value had expired when the transaction began.
+const EXPIRED: u8 = 8;
+
+/// The flags with the stamp above them, then the length of the sort key.
+const HEADER_BYTES: usize = 8 + 4;
+const CF_BYTES: usize = 4;
+
+/// A key whose bytes sort by column family first.
+pub(super) fn sort_key(cf: CfId, key: &[u8]) -> Vec<u8> {
+    [&cf.0.to_be_bytes(), key].concat()
+}
+
+/// The inverse of [`sort_key`].
+pub(super) fn split_sort_key(sort_key: &[u8]) -> KeyRef<'_> {
+    KeyRef::new(CfId(u32::from_be_bytes(array_at(sort_key, 0))), &sort_key[CF_BYTES..])
+}
+
+fn array_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
+    let mut array = [0; N];
+    array.copy_from_slice(&bytes[at..at + N]);
+    array
+}
+
+/// The header, the sort key, the expiry time if there is one, and the value. Rows compare by their keys alone.
+pub(super) struct Row(Box<[u8]>);
+
+impl Row {
+    /// `None` is a delete.
+    pub(super) fn new(key: KeyRef<'_>, value: Option<&[u8]>, expires_at: u64, is_expired: bool) -> Self {
+        let expiry = &expires_at.to_le_bytes()[..if expires_at == NEVER { 0 } else { 8 }];
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        let flags =
+            value.map_or(DELETES, |_| PUTS) | flag(!expiry.is_empty(), EXPIRES) | flag(is_expired, EXPIRED);
+        let (flags, key_len) =
+            (u64::from(flags).to_le_bytes(), ((CF_BYTES + key.user_key.len()) as u32).to_le_bytes());
+        Self(
+            [&flags[..], &key_len, &key.cf.0.to_be_bytes(), key.user_key, expiry, value.unwrap_or_default()]
+                .concat()
+                .into(),
+        )
+    }
+
+    fn has(&self, flags: u8) -> bool {
+        self.0[0] & flags != 0
+    }
+
+    /// Takes over the effect of `earlier` on the key's other versions.
+    pub(super) fn replace(&mut self, earlier: &Self) {
+        if earlier.has(DELETES | EXPIRED) {
+            self.0[0] |= DELETES;
+        }
+    }
+
+    pub(super) fn stamp(&self) -> u64 {
+        u64::from_le_bytes(array_at(&self.0, 0)) >> 8
+    }
+
+    pub(super) fn set_stamp(&mut self, stamp: u64) {
+        self.0[1..8].copy_from_slice(&stamp.to_le_bytes()[..7]);
+    }
+
+    #[inline]
+    fn key_and_rest(&self) -> (&[u8], &[u8]) {
+        self.0[HEADER_BYTES..].split_at(u32::from_le_bytes(array_at(&self.0, 8)) as usize)
+    }
+
+    #[inline]
+    pub(super) fn sort_key(&self) -> &[u8] {
+        self.key_and_rest().0
+    }
+
+    /// What the transaction reads.
+    pub(super) fn value(&self) -> Option<&[u8]> {
+        self.ops().next_back().filter(|op| op.kind == Kind::Put && !self.has(EXPIRED)).map(|op| op.value)
+    }
+
+    /// The operations to commit, oldest first.
+    pub(super) fn ops(&self) -> impl DoubleEndedIterator<Item = Op<'_>> {
+        let (key, rest) = self.key_and_rest();
+        let (expires_at, value) = if self.has(EXPIRES) {
+            (u64::from_le_bytes(array_at(rest, 0)), &rest[8..])
+        } else {
+            (NEVER, rest)
+        };
+        let put = Op {
+            kind: Kind::Put,
+            key: split_sort_key(key),
+            version: Version::MAX,
+            meta: 0,
+            expires_at,
+            value,
+        };
+        let delete = Op { kind: Kind::Delete, expires_at: NEVER, value: &[], ..put };
+        self.has(DELETES).then_some(delete).into_iter().chain(self.has(PUTS).then_some(put))
+    }
+
+    /// The size of its operations in a batch.
+    pub(super) fn size(&self) -> Size {
+        let with_length = |bytes: &[u8]| varint::len(bytes.len() as u64) + bytes.len();
+        self.ops().fold(Size::default(), |size, op| {
+            let expiry = if op.expires_at == NEVER { 0 } else { varint::len(op.expires_at) };
+            let value = if op.kind == Kind::Put { with_length(op.value) } else { 0 };
+            let bytes = 1 + varint::len(op.key.cf.0.into()) + with_length(op.key.user_key) + expiry + value;
+            Size { ops: size.ops + 1, bytes: size.bytes + bytes as u64 }
+        })
+    }
+}
+
+/// A number of operations, and the length of their encoding.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Size {
+    pub(super) ops: u64,
+    pub(super) bytes: u64,
+}
+
+impl Borrow<[u8]> for Row {
+    fn borrow(&self) -> &[u8] {
+        self.sort_key()
+    }
+}
+
+impl Ord for Row {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.sort_key().cmp(other.sort_key())
+    }
+}
+
+impl PartialOrd for Row {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Row {
+    fn eq(&self, other: &Self) -> bool {
+        self.sort_key() == other.sort_key()
+    }
+}
+
+impl Eq for Row {}

@@ -1,0 +1,28 @@
+//! `WAIT` and `WAITAOF`. The replicas that they count are the followers of the regions that this gateway has written.
+
+use nokv_redis::resp::reply::Reply;
+use nokv_redis::server::client::ClientRef;
+
+use super::Frontend;
+
+impl Frontend {
+    /// Answers a blocked client once `wanted` followers have the writes. Until then, its timeout reports the last count.
+    pub(super) fn wait_for_copies(
+        &self,
+        client: ClientRef,
+        wanted: u32,
+        reply_of: Box<dyn Fn(u32) -> Reply>,
+    ) {
+        let since = client.borrow().blocked.as_ref().map(|blocked| blocked.since);
+        self.spawn(|task| {
+            let report = move |count| {
+                match &mut client.borrow_mut().blocked {
+                    Some(blocked) if Some(blocked.since) == since => blocked.otherwise = reply_of(count),
+                    _ => return false,
+                }
+                count < wanted || !task.server().state.stop_waiting(&client, None)
+            };
+            self.router.count_copies(wanted, Box::new(report))
+        });
+    }
+}

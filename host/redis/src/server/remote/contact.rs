@@ -1,0 +1,116 @@
+//! Whether a gateway is cut off from its cluster. This one state decides what clients and proxies are told.
+//!
+//! | | while it is cut off |
+//! |---|---|
+//! | connections | closed once, at the start, so that subscribers and blocked clients leave too |
+//! | data commands, Pub/Sub, `PING` | `CLUSTERDOWN`, before they run |
+//! | role | a replica whose link is down |
+//! | topology | `cluster_state:fail`, and another gateway as the master |
+
+use crate::commands::{Command, Flags};
+use crate::fail::{Answer, Fail};
+use crate::server::client::{ClientRef, Close};
+use crate::server::dispatch::take_multi;
+use crate::server::state::State;
+
+/// A gateway hears from its cluster every second. After this long without contact, Sentinel clients are sent elsewhere.
+pub(crate) const SUSPECT_MS: u64 = 3000;
+/// After this long, which outlasts an election, the gateway is cut off.
+const CUT_OFF_MS: u64 = 6000;
+/// It must also have run for this many ticks since [`SUSPECT_MS`], because the silence may be a pause of its own process.
+const SUSPECT_TICKS_MIN: u32 = 20;
+
+/// Clients repeat a command after this error, so it is only for those that had no effect.
+const CLUSTER_DOWN: &str = "CLUSTERDOWN this gateway is cut off from its cluster";
+
+#[derive(Default)]
+pub(super) struct Contact {
+    suspect_ticks: u32,
+    is_cut_off: bool,
+}
+
+impl Contact {
+    /// Returns whether the state has changed.
+    fn tick(&mut self, silence_ms: u64) -> bool {
+        self.suspect_ticks = if silence_ms < SUSPECT_MS { 0 } else { self.suspect_ticks.saturating_add(1) };
+        let is_cut_off = silence_ms >= CUT_OFF_MS && self.suspect_ticks >= SUSPECT_TICKS_MIN;
+        std::mem::replace(&mut self.is_cut_off, is_cut_off) != is_cut_off
+    }
+}
+
+/// Whether a command needs the cluster, or is taken as a sign that the cluster works.
+fn needs_cluster(command: &Command) -> bool {
+    [Flags::READ, Flags::WRITE, Flags::SCRIPT, Flags::BLOCKING]
+        .into_iter()
+        .any(|flag| command.flags.has(flag))
+        || matches!(
+            command.name,
+            "ping" | "watch" | "exec" | "publish" | "spublish" | "subscribe" | "psubscribe" | "ssubscribe"
+        )
+}
+
+impl State {
+    /// For how long the cluster has not answered.
+    pub(crate) fn silence_ms(&self) -> u64 {
+        self.remote_statistics().map_or(0, |statistics| statistics.silence_ms)
+    }
+
+    /// The state ends with the first answer, without waiting for a tick.
+    #[inline]
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.remote_status.contact.is_cut_off && self.silence_ms() >= CUT_OFF_MS
+    }
+
+    /// Called on each tick.
+    pub(super) fn check_contact(&mut self) {
+        let silence_ms = self.silence_ms();
+        if !self.remote_status.contact.tick(silence_ms) {
+            return;
+        }
+        if self.is_cut_off() {
+            tracing::warn!("cut off from the cluster: disconnecting all clients, and refusing commands");
+            self.clients.values().for_each(|client| client.borrow_mut().end(Close::AfterReplies));
+        } else {
+            tracing::info!("the cluster answers again");
+        }
+    }
+
+    /// Refuses a command while the gateway is cut off. A refused `EXEC` ends its transaction.
+    #[inline]
+    pub(crate) fn check_cluster(&self, client: &ClientRef, command: &Command) -> Answer<()> {
+        if self.is_cut_off() && needs_cluster(command) {
+            take_multi(client, command);
+            return Err(Fail::of(CLUSTER_DOWN));
+        }
+        Ok(())
+    }
+
+    /// The error for a unit that has had no effect.
+    pub(crate) fn retryable(&self, fail: Fail) -> Fail {
+        match fail {
+            Fail::Store(error @ nokv_core::Error::Unavailable(_)) if self.is_cut_off() => {
+                Fail::text(format!("{CLUSTER_DOWN}: {error}"))
+            }
+            other => other,
+        }
+    }
+
+    /// Whether Redis Cluster clients are served as such.
+    pub(crate) fn shows_cluster(&self) -> bool {
+        self.remote.is_some() && !self.config.noted.contains_key(crate::config::CLUSTER_ENABLED)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tick_cuts_off_after_six_silent_seconds_but_not_after_a_pause_of_the_process() {
+        let mut contact = Contact::default();
+        assert!(![500, 60_000, 60_100, 0].into_iter().any(|silence_ms| contact.tick(silence_ms)));
+        let changes: Vec<_> =
+            (0..100).map(|tick| 100 * tick).chain([0]).filter(|ms| contact.tick(*ms)).collect();
+        assert_eq!(changes, [CUT_OFF_MS, 0]);
+    }
+}
