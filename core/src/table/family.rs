@@ -13,7 +13,7 @@ pub struct CfOptions {
     pub compression: Option<Compression>,
     /// The uncompressed size of its data blocks.
     pub block_bytes: Option<usize>,
-    /// The size from which its values go to the value log; 0 keeps them in the tables.
+    /// The size from which its values go to the value log. With 0, only those too large for the WAL do.
     pub value_threshold_bytes: Option<usize>,
 }
 

@@ -273,7 +273,9 @@ fn the_budget_sizes_an_embedded_server() {
     assert_eq!(setting(&mut redis, "maxmemory-clients"), 16 << 20);
     let parts = &stats(&metrics)["engine"]["memory"]["consumers"];
     let sizes = ["memtables", "block_cache", "filters"].map(|part| parts[part]["budget_bytes"].as_u64());
-    assert_eq!(sizes, [16 << 20, 8 << 20, 2 << 20].map(Some));
+    let [memtables, blocks, filters] = sizes.map(|size| size.expect("a size"));
+    assert_eq!((memtables, filters), (16 << 20, 2 << 20));
+    assert!((8 << 20..=16 << 20).contains(&blocks), "{blocks}: idle clients lend up to half of their memory");
     let greedy =
         redis.ask("EVAL \"local t = {} for i = 1, 40 do t[i] = string.rep('x', 1e6) .. i end return 1\" 0");
     assert!(greedy.contains("memory"), "{greedy}");

@@ -17,6 +17,11 @@ use crate::level::{Source, TableInfo, Version};
 
 /// The number of small tables that a sorted level may keep.
 const SMALL_TABLES_MAX: usize = 4;
+/// More small tables than this of at least [`APPENDED_SHARE`] come from appends in many places, not from short runs.
+/// [`Picker::join_small`] limits those.
+const APPENDED_TABLES_MIN: usize = 16;
+/// A fraction of the usual size of a table.
+const APPENDED_SHARE: u64 = 1024;
 /// The bytes of tables that one written key pays to have rewritten, on the chance that it replaced a large value.
 const REWRITE_BYTES_PER_KEY: u64 = 64 << 10;
 
@@ -118,7 +123,12 @@ impl<'a, T: TableInfo> AtClose<'a, T> {
     /// output takes their place in the read order.
     fn merge_small(&self, level: u8) -> Option<Choice> {
         let tables = &self.version.levels().get(usize::from(level))?.tables;
-        let sizes: Vec<u64> = tables.iter().map(|table| table.meta().file_bytes).collect();
+        let mut sizes: Vec<u64> = tables.iter().map(|table| table.meta().file_bytes).collect();
+        let appended = (self.table_bytes / APPENDED_SHARE).max(4 << 10)..self.table_bytes / 2;
+        if level == LAST && sizes.iter().filter(|size| appended.contains(size)).count() > APPENDED_TABLES_MIN
+        {
+            sizes.iter_mut().filter(|size| appended.contains(size)).for_each(|size| *size = self.table_bytes);
+        }
         // In a sorted level the output must stay below the size at which it is split.
         let limit = if level == 0 { self.table_bytes / 2 } else { self.table_bytes / 10 * 9 };
         let is_due = if level == 0 {

@@ -37,7 +37,7 @@ const WRITTEN_BYTES_MAX: u64 = u32::MAX as u64;
 /// fails with [`Conflict`](nokv_core::Error::Conflict) if a key or a range that it read has been written since.
 /// Dropping it discards its writes.
 ///
-/// It holds the latest write of each key in memory, up to 4 GiB, plus about 60 bytes for each key. If the writes
+/// It holds the latest write of each key in memory, up to 4 GiB, plus about 70 bytes for each key. If the writes
 /// exceed `mem_table_bytes` without the values that go to the value log, the commit stores them as SSTables. That is
 /// atomic too, and other writers wait for it.
 pub struct Transaction<'db, V: Vfs, I: MemIndex> {

@@ -8,6 +8,8 @@ use nokv_core::formats::CfId;
 
 /// The number of ranges above which neighbours in one column family are joined.
 pub(super) const RANGES_MAX: usize = 1024;
+/// Finding the smallest gaps takes a pass over all ranges, which this many additions share.
+const JOINED_AT_ONCE: usize = 64;
 
 /// The keys `start..end` of a column family.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +39,7 @@ impl ScannedRanges {
         if from == to {
             ranges.insert(from, ScannedRange { cf, start: start.to_vec(), end: end.map(<[u8]>::to_vec) });
             if ranges.len() > RANGES_MAX {
-                self.close_smallest_gap();
+                self.close_smallest_gaps();
             }
             return;
         }
@@ -62,14 +64,16 @@ impl ScannedRanges {
     }
 
     /// Joins the neighbours whose facing bounds share the longest prefix, so that unrelated keys stay uncovered.
-    fn close_smallest_gap(&mut self) {
+    fn close_smallest_gaps(&mut self) {
         let shared = |(at, pair): (usize, &[ScannedRange])| {
             let end = pair[0].end.as_ref().filter(|_| pair[0].cf == pair[1].cf)?;
             Some((end.iter().zip(&pair[1].start).take_while(|(a, b)| a == b).count(), at))
         };
-        if let Some((_, at)) = self.0.windows(2).enumerate().filter_map(shared).max() {
-            self.join(at, at + 2);
-        }
+        let mut gaps: Vec<_> = self.0.windows(2).enumerate().filter_map(shared).collect();
+        gaps.sort_unstable_by(|a, b| b.cmp(a));
+        gaps.truncate(JOINED_AT_ONCE);
+        gaps.sort_unstable_by_key(|(_, at)| *at);
+        gaps.into_iter().rev().for_each(|(_, at)| self.join(at, at + 2));
     }
 }
 

@@ -33,8 +33,19 @@ fn array_at<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     array
 }
 
-/// The header, the sort key, the expiry time if there is one, and the value. Rows compare by their keys alone.
-pub(super) struct Row(Box<[u8]>);
+/// A number that never falls as keys ascend: the column family, and the first seven bytes of the key.
+fn prefix_of(key: KeyRef<'_>) -> u64 {
+    let Ok(cf) = u8::try_from(key.cf.0) else { return u64::MAX };
+    (0..7).fold(cf.into(), |prefix, at| prefix << 8 | u64::from(key.user_key.get(at).copied().unwrap_or(0)))
+}
+
+/// Rows compare by their keys alone.
+pub(super) struct Row {
+    /// Decides most comparisons without a cache miss.
+    prefix: u64,
+    /// The header, the sort key, the expiry time if there is one, and the value.
+    bytes: Box<[u8]>,
+}
 
 impl Row {
     /// `None` is a delete.
@@ -45,35 +56,33 @@ impl Row {
             value.map_or(DELETES, |_| PUTS) | flag(!expiry.is_empty(), EXPIRES) | flag(is_expired, EXPIRED);
         let (flags, key_len) =
             (u64::from(flags).to_le_bytes(), ((CF_BYTES + key.user_key.len()) as u32).to_le_bytes());
-        Self(
-            [&flags[..], &key_len, &key.cf.0.to_be_bytes(), key.user_key, expiry, value.unwrap_or_default()]
-                .concat()
-                .into(),
-        )
+        let parts =
+            [&flags[..], &key_len, &key.cf.0.to_be_bytes(), key.user_key, expiry, value.unwrap_or_default()];
+        Self { prefix: prefix_of(key), bytes: parts.concat().into() }
     }
 
     fn has(&self, flags: u8) -> bool {
-        self.0[0] & flags != 0
+        self.bytes[0] & flags != 0
     }
 
     /// Takes over the effect of `earlier` on the key's other versions.
     pub(super) fn replace(&mut self, earlier: &Self) {
         if earlier.has(DELETES | EXPIRED) {
-            self.0[0] |= DELETES;
+            self.bytes[0] |= DELETES;
         }
     }
 
     pub(super) fn stamp(&self) -> u64 {
-        u64::from_le_bytes(array_at(&self.0, 0)) >> 8
+        u64::from_le_bytes(array_at(&self.bytes, 0)) >> 8
     }
 
     pub(super) fn set_stamp(&mut self, stamp: u64) {
-        self.0[1..8].copy_from_slice(&stamp.to_le_bytes()[..7]);
+        self.bytes[1..8].copy_from_slice(&stamp.to_le_bytes()[..7]);
     }
 
     #[inline]
     fn key_and_rest(&self) -> (&[u8], &[u8]) {
-        self.0[HEADER_BYTES..].split_at(u32::from_le_bytes(array_at(&self.0, 8)) as usize)
+        self.bytes[HEADER_BYTES..].split_at(u32::from_le_bytes(array_at(&self.bytes, 8)) as usize)
     }
 
     #[inline]
@@ -133,7 +142,7 @@ impl Borrow<[u8]> for Row {
 
 impl Ord for Row {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.sort_key().cmp(other.sort_key())
+        self.prefix.cmp(&other.prefix).then_with(|| self.sort_key().cmp(other.sort_key()))
     }
 }
 

@@ -39,6 +39,15 @@ fn a_cut_off_gateway_disconnects_clients_and_refuses_commands_until_the_cluster_
 }
 
 #[test]
+fn a_running_command_is_answered_before_a_cut_off_gateway_disconnects() {
+    let mut lab = Lab::new();
+    let (_, redis) = lab.gateway();
+    [1, 2].into_iter().for_each(|store| lab.clients.world.pause(store));
+    lab.clients.run(3_000);
+    assert!(line(&mut lab, &redis, "GET first").starts_with("-CLUSTERDOWN"));
+}
+
+#[test]
 fn an_election_after_a_silent_failure_cuts_no_gateway_off() {
     let mut lab = Lab::new();
     let (_, redis) = lab.gateway();

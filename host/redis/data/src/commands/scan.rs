@@ -47,6 +47,8 @@ pub const COMMANDS: &[Command] = &[
 
 /// The default `COUNT`.
 const COUNT: i64 = 10;
+/// The default for keys on a cluster, where each step stores its cursor in a replicated write.
+const SHARED_COUNT: i64 = 100;
 /// Key bytes after which a reply ends, even if `COUNT` is not reached.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 
@@ -65,8 +67,12 @@ impl<'a> Wanted<'a> {
     ///
     /// # Errors
     /// An argument is invalid.
-    pub fn parse(mut rest: &[&'a [u8]], of_keys: bool) -> Answer<Self> {
-        let mut wanted = Self { pattern: None, count: COUNT, kind: None };
+    pub fn parse(rest: &[&'a [u8]], of_keys: bool) -> Answer<Self> {
+        Self::with_default_count(rest, of_keys, COUNT)
+    }
+
+    fn with_default_count(mut rest: &[&'a [u8]], of_keys: bool, count: i64) -> Answer<Self> {
+        let mut wanted = Self { pattern: None, count, kind: None };
         loop {
             rest = match rest {
                 [] => return Ok(wanted),
@@ -98,7 +104,8 @@ impl<'a> Wanted<'a> {
 
 fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let number = parse(call.args[1])?;
-    let wanted = Wanted::parse(&call.args[2..], true)?;
+    let count = if call.keys.txn_ref().backend().is_shared() { SHARED_COUNT } else { COUNT };
+    let wanted = Wanted::with_default_count(&call.args[2..], true, count)?;
     let scope = Scope::Keys { space: call.keys.space(call.db) };
     // Scan only the keys that start with the pattern's literal prefix.
     let prefix = wanted.pattern.map_or(&b""[..], literal);

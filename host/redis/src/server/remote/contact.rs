@@ -2,7 +2,7 @@
 //!
 //! | | while it is cut off |
 //! |---|---|
-//! | connections | closed once, at the start, so that subscribers and blocked clients leave too |
+//! | connections | closed once, after their running commands, so that subscribers and blocked clients leave too |
 //! | data commands, Pub/Sub, `PING` | `CLUSTERDOWN`, before they run |
 //! | role | a replica whose link is down |
 //! | topology | `cluster_state:fail`, and another gateway as the master |
@@ -27,6 +27,8 @@ const CLUSTER_DOWN: &str = "CLUSTERDOWN this gateway is cut off from its cluster
 pub(super) struct Contact {
     suspect_ticks: u32,
     is_cut_off: bool,
+    /// The clients that are still to be disconnected.
+    leaving: Vec<u64>,
 }
 
 impl Contact {
@@ -64,15 +66,28 @@ impl State {
     /// Called on each tick.
     pub(super) fn check_contact(&mut self) {
         let silence_ms = self.silence_ms();
-        if !self.remote_status.contact.tick(silence_ms) {
-            return;
+        let contact = &mut self.remote_status.contact;
+        match (contact.tick(silence_ms), contact.is_cut_off) {
+            (true, true) => {
+                tracing::warn!("cut off from the cluster: disconnecting all clients, and refusing commands");
+                contact.leaving = self.clients.keys().copied().collect();
+            }
+            (true, false) => {
+                tracing::info!("the cluster answers again");
+                contact.leaving = Vec::new();
+            }
+            (false, _) => {}
         }
-        if self.is_cut_off() {
-            tracing::warn!("cut off from the cluster: disconnecting all clients, and refusing commands");
-            self.clients.values().for_each(|client| client.borrow_mut().end(Close::AfterReplies));
-        } else {
-            tracing::info!("the cluster answers again");
-        }
+        contact.leaving.retain(|id| {
+            let Some(mut client) = self.clients.get(id).map(|client| client.borrow_mut()) else {
+                return false;
+            };
+            let awaits_reply = client.in_flight && client.blocked.is_none();
+            if !awaits_reply {
+                client.end(Close::AfterReplies);
+            }
+            awaits_reply
+        });
     }
 
     /// Refuses a command while the gateway is cut off. A refused `EXEC` ends its transaction.

@@ -32,13 +32,14 @@ fn append(families: u32, prefixes: u8, markers: &[(u32, &[u8])], memtables: u64)
         db.write(batch, &WriteOptions { disable_wal: true, ..WriteOptions::default() }).unwrap();
         db.run_background_work().unwrap();
     }
-    let (counters, view) = (db.engine().stats().counters, db.engine().view());
     for cf in appended {
         let rows =
             db.iter(IterOptions { cf: *cf, prefix: Some(b"m".to_vec()), ..IterOptions::default() }).unwrap();
         assert_eq!(rows.map(Result::unwrap).count() as u64, rounds * u64::from(prefixes));
     }
     assert!(db.check_all().unwrap().is_clean());
+    db.close().unwrap();
+    let (counters, view) = (db.engine().stats().counters, db.engine().view());
     (
         (counters.flushed_bytes + counters.compaction_written_bytes) * 100 / view.tables.file_bytes(),
         view.tables.tables().count(),
