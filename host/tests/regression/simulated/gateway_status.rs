@@ -43,8 +43,10 @@ fn a_running_command_is_answered_before_a_cut_off_gateway_disconnects() {
     let mut lab = Lab::new();
     let (_, redis) = lab.gateway();
     [1, 2].into_iter().for_each(|store| lab.clients.world.pause(store));
-    lab.clients.run(3_000);
-    assert!(line(&mut lab, &redis, "GET first").starts_with("-CLUSTERDOWN"));
+    // The gateway is cut off within the three seconds that the command may take.
+    lab.clients.run(4_700);
+    let reply = line(&mut lab, &redis, "GET first");
+    assert!(reply.starts_with("-CLUSTERDOWN") && reply.contains(": "), "{reply}");
 }
 
 #[test]
