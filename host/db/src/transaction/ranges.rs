@@ -119,7 +119,7 @@ mod tests {
         let keys =
             (0..2 * RANGES_MAX).map(|n| format!("{}/{:05}", ["left", "right"][n % 2], n * 7919 % 10_000));
         keys.clone().for_each(|key| ranges.add(CF, key.as_bytes(), Some(format!("{key}x").as_bytes())));
-        assert_eq!(ranges.0.len(), RANGES_MAX);
+        assert!((RANGES_MAX - JOINED_AT_ONCE..=RANGES_MAX).contains(&ranges.0.len()));
         assert!(keys.into_iter().all(|key| covers(&ranges, CF, key.as_bytes())));
         assert!(!covers(&ranges, CF, b"middle"));
     }

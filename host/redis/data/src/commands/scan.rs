@@ -104,7 +104,7 @@ impl<'a> Wanted<'a> {
 
 fn scan(call: &mut Call<'_>) -> Answer<Reply> {
     let number = parse(call.args[1])?;
-    let count = if call.keys.txn_ref().backend().is_shared() { SHARED_COUNT } else { COUNT };
+    let count = if call.keys.is_remote() { SHARED_COUNT } else { COUNT };
     let wanted = Wanted::with_default_count(&call.args[2..], true, count)?;
     let scope = Scope::Keys { space: call.keys.space(call.db) };
     // Scan only the keys that start with the pattern's literal prefix.

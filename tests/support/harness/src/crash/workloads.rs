@@ -98,15 +98,15 @@ pub fn reclaim(mut d: Drive) {
         d.write(ops);
         d.flush();
     }
-    assert_eq!(bottom(&d), 6);
+    assert_eq!(bottom(&d), 30, "each flush fills five tables");
     let snapshot = d.engine().snapshot();
     d.write(vec![Op::DeleteRange(0, key(90).into(), key(200).into())]);
     d.flush();
     d.work();
-    assert_eq!(bottom(&d), 6, "the snapshot needs every table");
+    assert_eq!(bottom(&d), 30, "the snapshot needs every table");
     drop(snapshot);
     d.work();
-    assert_eq!(bottom(&d), 5);
+    assert_eq!(bottom(&d), 25);
     d.write(vec![del(0, 0), Op::DeleteRange(0, key(30).into(), key(40).into()), del(0, 89)]);
     d.flush();
     d.compact(0);
