@@ -186,7 +186,7 @@ impl State {
             for (at, said) in unit.iter().enumerate() {
                 if self.replication.db != Some(said.db) {
                     self.replication.db = Some(said.db);
-                    push_command(&mut out, &[b"SELECT", said.db.to_string().as_bytes()]);
+                    push_command(&mut out, &[&b"SELECT"[..], said.db.to_string().as_bytes()]);
                 }
                 if at == 0 && !is_one {
                     push_command(&mut out, &[b"MULTI"]);

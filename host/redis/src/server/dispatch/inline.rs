@@ -310,7 +310,8 @@ impl State {
         let db = session.selected.unwrap_or_else(|| client.borrow().db);
         let slices_left = is_tentative.then_some(TENTATIVE_SLICES);
         let catalog = self.table.catalog();
-        let site = Site::Server(&mut ServerHost { state: self, client });
+        let mut host = ServerHost { state: self, client };
+        let site = Site::Server(&mut host);
         let result = work(&mut Executor { catalog, keys, session, journal, site, db, slices_left });
         if self.scripts.paused.is_some() {
             keys.effects().stream.is_paused = true;

@@ -85,7 +85,8 @@ impl Call<'_> {
         let mut session = self.state.execution(self.keys, self.client, true).session;
         let journal = &mut Journal::default();
         let (catalog, keys, db) = (self.state.table.catalog(), &mut *self.keys, self.db);
-        let site = Site::Server(&mut ServerHost { state: self.state, client: self.client });
+        let mut host = ServerHost { state: self.state, client: self.client };
+        let site = Site::Server(&mut host);
         let answer = work(&mut Executor {
             catalog,
             keys,
