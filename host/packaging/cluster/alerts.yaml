@@ -8,7 +8,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is unreachable"
-          description: Restart the node. After one minute without a heartbeat, its regions are re-replicated on other stores.
+          description: Restart the node. After one minute without a heartbeat, its regions are re-replicated on other nodes.
 
       - alert: NokvUnhealthy
         expr: nokv_healthy == 0
@@ -47,7 +47,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} replicas on store {{ $labels.store }} do not catch up"
+          summary: "{{ $value }} replicas on node {{ $labels.store }} do not catch up"
           description: Check the node's disk and network, or raise the snapshot rate.
 
       - alert: NokvTooFewReplicas
@@ -63,7 +63,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "Store {{ $labels.store }} sends no heartbeats but still holds replicas"
+          summary: "Node {{ $labels.store }} sends no heartbeats but still holds replicas"
           description: Restart the node, or add a node to take over its replicas.
 
       - alert: NokvStoreSick
@@ -71,15 +71,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of store {{ $labels.store }} is slow, stalled or full"
-          description: nokv cluster stores shows which. Fix the disk, or drain the store.
+          summary: "The disk of node {{ $labels.store }} is slow, stalled or full"
+          description: nokv cluster stores shows which. Fix the disk, or drain the node.
 
       - alert: NokvDiskFillsUp
         expr: max by (job, store) (predict_linear(nokv_cluster_store_free_bytes[1h], 4 * 3600)) < 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of store {{ $labels.store }} will be full within four hours"
+          summary: "The disk of node {{ $labels.store }} will be full within four hours"
           description: Add a node, or delete data.
 
       - alert: NokvStoreLowOnSpace
@@ -87,7 +87,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The disk of store {{ $labels.store }} is nearly full"
+          summary: "The disk of node {{ $labels.store }} is nearly full"
           description: Add a node, or delete data.
 
       - alert: NokvDiskLow

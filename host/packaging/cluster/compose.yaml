@@ -1,4 +1,4 @@
-# A cluster in containers: PD, three stores, and a Redis server.
+# A cluster in containers: PD, three nodes, and a Redis server.
 #
 #   docker compose -f host/packaging/cluster/compose.yaml up -d --build --wait
 #   redis-cli -p 6380 set hello world

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the cluster of a topology file on this machine: PD and all stores, until Ctrl-C.
+# Runs the cluster of a topology file on this machine: PD and all nodes, until Ctrl-C.
 #
 #   --config FILE         the topology file [raft_config.example.json beside this script]
 #   --workdir DIR         all directories and logs go there. Without it, the directories are those of --config,

@@ -24,7 +24,7 @@ impl<N: Net> Cluster<N> {
     pub async fn status(&self, address: &str) -> Result<StatusAnswer> {
         match self.ask(address, Command::Status(Status {}), &self.backoff()).await? {
             Answer::StatusAnswer(status) => Ok(status),
-            _ => Err(protocol(address, "expected a store status")),
+            _ => Err(protocol(address, "expected a node status")),
         }
     }
 
@@ -135,7 +135,7 @@ impl<N: Net> Cluster<N> {
     pub async fn new_store_id(&self) -> Result<u64> {
         match self.operate(Command::NewStoreId(NewStoreId::default())).await? {
             Answer::IdRange(ids) if ids.first != 0 => Ok(ids.first),
-            _ => Err(protocol("the control region", "expected a store id")),
+            _ => Err(protocol("the control region", "expected a node id")),
         }
     }
 
@@ -155,7 +155,7 @@ impl<N: Net> Cluster<N> {
     async fn send_enlist(&self, address: &str, enlist: Enlist) -> Result<u64> {
         match self.ask(address, Command::Enlist(enlist), &self.backoff()).await? {
             Answer::StatusAnswer(status) => Ok(status.store.map_or(0, |store| store.id)),
-            _ => Err(protocol(address, "expected a store status")),
+            _ => Err(protocol(address, "expected a node status")),
         }
     }
 

@@ -301,7 +301,7 @@ impl<N: Net> Cluster<N> {
         let Answer::StatusAnswer(status) =
             self.ask(address, Command::Status(Default::default()), backoff).await?
         else {
-            return Err(protocol(address, "expected a store status"));
+            return Err(protocol(address, "expected a node status"));
         };
         let (info, address) = (status.store.unwrap_or_default(), address.to_owned());
         if id != 0 && ![0, id].contains(&info.id) {

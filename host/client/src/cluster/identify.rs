@@ -27,7 +27,7 @@ fn member_status(address: &str, answer: Answer) -> Result<StatusAnswer> {
     match answer {
         Answer::StatusAnswer(status) if status.cluster != 0 => Ok(status),
         Answer::StatusAnswer(_) => Err(ClusterError::NoCluster(address.to_string())),
-        _ => Err(protocol(address, "expected a store status")),
+        _ => Err(protocol(address, "expected a node status")),
     }
 }
 

@@ -66,7 +66,7 @@ impl Caller {
         match self {
             Self::Store => Ok(()),
             Self::Client | Self::Token(_) => Err(Status::permission_denied(format!(
-                "only a store may send this request: it needs a certificate with the DNS name {}",
+                "only a node may send this request: it needs a certificate with the DNS name {}",
                 super::STORE_NAME
             ))),
         }

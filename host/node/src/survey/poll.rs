@@ -320,7 +320,7 @@ fn accept(
     check_cluster(facts.cluster, address, &status)?;
     let address = address.to_owned();
     let Some(id) = status.store.as_ref().map(|store| store.id) else {
-        return Err(ClusterError::Protocol { address, what: "expected a store id" });
+        return Err(ClusterError::Protocol { address, what: "expected a node id" });
     };
     facts.named.extend(named.into_iter().map(|store| (store.id, store)));
     facts.nodes.insert(id, Answered { address, status });

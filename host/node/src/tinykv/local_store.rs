@@ -111,7 +111,7 @@ impl LocalStore {
         };
         let response = self.cluster.net().call(&self.address, request).await;
         let response = response.map_err(|error| Status::internal(error.to_string()))?;
-        Ok(response.answer.ok_or_else(|| Status::internal("the store's response is empty"))?)
+        Ok(response.answer.ok_or_else(|| Status::internal("the node's response is empty"))?)
     }
 
     /// Returns the leader of a region, if the local store knows it.
@@ -302,7 +302,7 @@ impl RequestContext<'_> {
     pub async fn ask(&self, command: &Command) -> RequestResult<Result<Answer, Refused>> {
         let net = self.store.cluster.net();
         let leaderless_ms = net.now_ms() + ELECTION_MS;
-        let mut why_not = "the store is busy";
+        let mut why_not = "the node is busy";
         loop {
             let left_ms = self.until_ms.saturating_sub(net.now_ms());
             if left_ms == 0 {
@@ -356,7 +356,7 @@ impl RequestContext<'_> {
                 Some(Why::Denied(why)) => return Err(Status::internal(why).into()),
                 Some(Why::Forgotten(_)) => {
                     return Err(Status::out_of_range(
-                        "the transaction is older than the GC safe point (the cluster's history)",
+                        "the transaction is older than the GC safe point (set by the GC lifetime)",
                     )
                     .into());
                 }
@@ -373,7 +373,7 @@ impl RequestContext<'_> {
                 Some(Why::TimeAhead(_) | Why::Deadline(_) | Why::StaleTime(_)) => {}
                 Some(Why::UnknownOutcome(_)) => why_not = "the region has no majority",
                 Some(Why::StaleState(_)) | None => {
-                    return Err(Status::internal("unexpected response from the store").into());
+                    return Err(Status::internal("unexpected response from the node").into());
                 }
             }
             net.sleep(pause_ms.min(left_ms)).await;

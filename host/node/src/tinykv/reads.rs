@@ -42,14 +42,14 @@ const fn is_there(value: &Value, at: u64) -> bool {
 /// The error for a read below the GC safe point, which the store reports as `RolledBack`.
 pub fn too_old() -> RequestError {
     Status::out_of_range(
-        "the read version is older than the GC safe point (the cluster's history) or the cluster's restore",
+        "the read version is older than the GC safe point (set by the GC lifetime) or the cluster's restore",
     )
     .into()
 }
 
 /// The error for a store response that does not match the command.
 pub fn unexpected_response() -> RequestError {
-    Status::internal("unexpected response from the store").into()
+    Status::internal("unexpected response from the node").into()
 }
 
 /// Builds the get response for a key that has `value` at timestamp `at`.

@@ -67,7 +67,7 @@ network:
   redisFrom: []
   metricsFrom: []
 
-# Further keys of the node's file: flags of `nokv serve` and engine options, such as {history: 1h}.
+# Further keys of the node's file: flags of `nokv serve` and engine options, such as {gc_lifetime: 1h}.
 config: {}
 
 # Use "[::]" in a cluster with IPv6.

@@ -54,14 +54,14 @@ impl Scheduler {
         let is_short = erases || !stores.is_empty();
         match (since_ms, is_short) {
             (None, true) if stores.is_empty() => {
-                tracing::info!(history_ms = SHORT_HISTORY_MS, "history is shortened for an erasure")
+                tracing::info!(history_ms = SHORT_HISTORY_MS, "the GC lifetime is shortened for an erasure")
             }
             (None, true) => tracing::warn!(
                 ?stores,
                 history_ms = SHORT_HISTORY_MS,
-                "disk space is short, so history is shortened: only open snapshots keep older versions"
+                "disk space is short, so the GC lifetime is shortened: only open snapshots keep older versions"
             ),
-            (Some(_), false) => tracing::info!("history grows to the GC lifetime again"),
+            (Some(_), false) => tracing::info!("the configured GC lifetime applies again"),
             _ => {}
         }
         self.pressure = is_short.then(|| DiskPressure { since_ms: since_ms.unwrap_or(now_ms), stores });

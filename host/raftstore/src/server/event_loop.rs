@@ -99,7 +99,7 @@ pub(super) async fn run<V: Vfs, I: MemIndex>(
     };
     let result = event_loop.run(&mut receiver, tick).await;
     if let Err(error) = &result {
-        tracing::error!(%error, "the store stops after a fatal error");
+        tracing::error!(%error, "the node stops after a fatal error");
         event_loop.refuse_all(error);
         tokio::time::sleep(SHUTDOWN_GRACE).await;
     }

@@ -128,7 +128,7 @@ impl Links {
                 };
                 // Most address probes fail, because at most one candidate address is right.
                 let result = tokio::time::timeout(PROBE_TIMEOUT, send).await;
-                tracing::debug!(store, address, ?result, "probed an unresponsive store");
+                tracing::debug!(store, address, ?result, "probed an unresponsive node");
             });
         }
     }
@@ -227,9 +227,9 @@ async fn run(
         let is_denied = matches!(ended, Err(ConnectError::Denied(_)));
         match ended {
             Err(error) if is_denied && !was_denied => {
-                tracing::error!(store, address, %error, "no access to a store")
+                tracing::error!(store, address, %error, "no access to a node")
             }
-            ended => tracing::debug!(store, ?ended, "the stream to a store ended"),
+            ended => tracing::debug!(store, ?ended, "the stream to a node ended"),
         }
         was_denied = is_denied;
         inputs.send(Input::Event(Event::Unreachable(store), None));

@@ -69,7 +69,7 @@ fn write<V: Vfs, I: MemIndex>(
     if batch.write(db)? {
         return Ok(batch);
     }
-    tracing::error!("the disk is full: the store is paused until space is freed");
+    tracing::error!("the disk is full: the node is paused until space is freed");
     while let Err(mpsc::RecvTimeoutError::Timeout) = batches.recv_timeout(FULL_DISK_PAUSE) {
         if batch.write(db)? {
             return Ok(batch);

@@ -27,7 +27,7 @@ pub(super) fn check(batch: &RaftBatch) -> Result<(), &'static str> {
         (batch.messages.iter().all(is_message), "invalid message in Raft batch"),
         (batch.question.iter().chain(&batch.answer).all(is_check), "invalid leader check in Raft batch"),
         (batch.orders.iter().all(is_operator), "invalid operator in Raft batch"),
-        (batch.beat.iter().all(is_heartbeat), "invalid store heartbeat in Raft batch"),
+        (batch.beat.iter().all(is_heartbeat), "invalid node heartbeat in Raft batch"),
     ];
     parts.into_iter().try_for_each(|(is_sound, defect)| is_sound.then_some(()).ok_or(defect))
 }

@@ -70,7 +70,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             if batch.beat.is_some() {
                 tracing::warn!(
                     cluster = batch.cluster,
-                    "ignoring a cluster that knows another node with this address and store id"
+                    "ignoring a cluster that knows another node with this address and node id"
                 );
             }
             return Ok(false);
@@ -80,7 +80,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 tracing::warn!(
                     store = from.id,
                     address = from.address.as_str(),
-                    "ignoring a store that knows another copy of this node: stop the nodes that run on copies"
+                    "ignoring a node that knows another copy of this node: stop the nodes that run on copies"
                 );
             }
             return Ok(false);
@@ -129,7 +129,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let (store, address) = (from.id, from.address.as_str());
         if self.log.sync_counters.is_stale(store, batch.from_mark) {
             if batch.beat.is_some() {
-                tracing::warn!(store, address, "ignoring a store whose disk has lost synced writes");
+                tracing::warn!(store, address, "ignoring a node whose disk has lost synced writes");
             }
             // At the recorded address, the next heartbeat tells it.
             if !is_in_place && self.contacts.copies.untold.len() < PROCESSES_MAX {
@@ -144,7 +144,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 tracing::warn!(
                     store,
                     address,
-                    "ignoring a store at a new address: it may still run at its old one"
+                    "ignoring a node at a new address: it may still run at its old one"
                 );
             }
             return false;

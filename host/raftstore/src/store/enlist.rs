@@ -46,7 +46,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         }
         if self.options.id == 0 && enlist.id != 0 {
             self.set_id(enlist.id)?;
-            tracing::info!(store = enlist.id, "this node was assigned a store id");
+            tracing::info!(store = enlist.id, "this node was assigned a node id");
         }
         if self.identity.is_none() && (enlist.id == 0 || enlist.id == self.options.id) {
             let peers = enlist.peers.iter().filter(|peer| peer.id != 0 && !peer.address.is_empty());

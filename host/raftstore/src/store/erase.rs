@@ -116,7 +116,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             self.snapshots.is_paused(id) || erase.collected.iter().any(|region| is_behind(group, region))
         });
         if !lags {
-            tracing::info!(up_to = erase.up_to, "erasing deleted data from this store's files");
+            tracing::info!(up_to = erase.up_to, "erasing deleted data from this node's files");
             let (job, up_to) = (EraseJob::default(), erase.up_to);
             self.erasing = Some(Erasing { up_to, job, began_tick: None, next_tick: 0, first_log_segment: 0 });
         }

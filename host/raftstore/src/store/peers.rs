@@ -44,7 +44,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             tracing::warn!(
                 cluster = batch.cluster,
                 store = batch.to_store,
-                "rejected Raft messages addressed to another store or cluster"
+                "rejected Raft messages addressed to another node or cluster"
             );
             return Ok(());
         }
@@ -58,13 +58,13 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
                 if batch.beat.is_some() {
                     tracing::warn!(
                         store = from.id,
-                        "ignoring a store that does not support the cluster version: upgrade it"
+                        "ignoring a node that does not support the cluster version: upgrade it"
                     );
                 }
                 return Ok(());
             }
             if !self.knows(&from, batch.from_disk)? {
-                tracing::warn!(store = from.id, "ignoring a store whose disk id has changed");
+                tracing::warn!(store = from.id, "ignoring a node whose disk id has changed");
                 return Ok(());
             }
             let life = self.life_of(sender);

@@ -96,7 +96,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
         let only_reads = match &request.command {
             Some(Command::Get(_)) => true,
             Some(Command::Run(run)) => !run.writes || planted::is(Bug::WritesUseUnconfirmedTimestamps),
-            _ => return refuse(Why::Invalid("this command takes no timestamps from the store".to_owned())),
+            _ => return refuse(Why::Invalid("this command takes no timestamps from the node".to_owned())),
         };
         let leader =
             self.groups.get_mut(&control::REGION).and_then(|group| Some((group.serving_term()?, group)));

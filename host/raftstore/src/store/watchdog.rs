@@ -52,7 +52,7 @@ impl<V: Vfs, I: MemIndex> Store<V, I> {
             {
                 tracing::warn!(
                     store = self.options.id,
-                    "the disk hangs: the store is paused until its log is written"
+                    "the disk hangs: the node is paused until its log is written"
                 );
                 self.log.set_verdict(Verdict::Silenced);
             }

@@ -37,7 +37,7 @@ impl VersionWatch {
             match client.overview().await {
                 Ok(overview) => shared.lock().stores = overview.stores,
                 Err(error) => {
-                    tracing::debug!(%error, "cannot list the stores that hold the cluster version back")
+                    tracing::debug!(%error, "cannot list the nodes that hold the cluster version back")
                 }
             }
             shared.lock().refresh_at_ms = client.net().now_ms() + REFRESH_MS;

@@ -39,7 +39,7 @@ spec:
       containers:
         - name: nokv
           {{- include "nokv.container" . | nindent 10 }}
-          # No store id: a volume keeps its id, and a pod with an empty volume gets a new one.
+          # No node id: a volume keeps its id, and a pod with an empty volume gets a new one.
           command:
             - nokv
             - serve

@@ -51,7 +51,7 @@ impl<V: Vfs, I: MemIndex> Parts<V, I> {
         let raw = raw.ok_or_else(|| Status::data_loss("the snapshot ended too early"))?;
         let ((piece, _held), cluster) = (raw.decode::<SnapshotPiece>()?, inputs.cluster());
         if piece.cluster != cluster || cluster == 0 {
-            return Err(Status::failed_precondition("this store belongs to another cluster"));
+            return Err(Status::failed_precondition("this node belongs to another cluster"));
         }
         self.budget.spend(piece.bytes.len(), &self.budget.counters.received).await;
         // Lock the partial files asynchronously, so that the wait occupies no thread and is cancelled if the snapshot's

@@ -37,7 +37,7 @@ const CLUSTER_METRICS: [ClusterMetric; 8] = [
         "How many more nodes may fail without an outage. Only voters that have caught up count.",
         Survey::tolerated_failures,
     ),
-    ("nokv_cluster_stores", "Stores in the cluster, including removed ones.", |survey| survey.stores.len()),
+    ("nokv_cluster_stores", "Nodes in the cluster, including removed ones.", |survey| survey.stores.len()),
     ("nokv_cluster_regions", "Regions in the cluster.", |survey| survey.regions.len()),
     (
         "nokv_cluster_leaderless_regions",
@@ -46,7 +46,7 @@ const CLUSTER_METRICS: [ClusterMetric; 8] = [
     ),
     (
         "nokv_cluster_short_regions",
-        "Under-replicated regions: fewer voters than required, not counting those on removed stores.",
+        "Under-replicated regions: fewer voters than required, not counting those on removed nodes.",
         Survey::under_replicated_regions,
     ),
 ];
@@ -54,42 +54,42 @@ const CLUSTER_METRICS: [ClusterMetric; 8] = [
 const STORE_METRICS: [StoreMetric; 12] = [
     (
         "nokv_cluster_store_clock_skew_seconds",
-        "Offset of the store's wall clock from that of the majority; 0 if less than one second.",
+        "Offset of the node's wall clock from that of the majority; 0 if less than one second.",
         |store| store.clock_skew_ms as f64 / 1000.0,
     ),
-    ("nokv_cluster_store_sick", "1 if the store is degraded: its disk is slow, stalled or full.", |store| {
+    ("nokv_cluster_store_sick", "1 if the node is degraded: its disk is slow, stalled or full.", |store| {
         flag(store.sick != Sickness::Well)
     }),
-    ("nokv_cluster_store_free_bytes", "Free disk space of the store; NaN if unknown.", |store| {
+    ("nokv_cluster_store_free_bytes", "Free disk space of the node; NaN if unknown.", |store| {
         store.free_bytes.map_or(f64::NAN, |bytes| bytes as f64)
     }),
-    ("nokv_cluster_store_low_space", "1 if less than four times the store's reserve is free.", |store| {
+    ("nokv_cluster_store_low_space", "1 if less than four times the node's reserve is free.", |store| {
         flag(store.is_low_on_space())
     }),
-    ("nokv_cluster_store_good", "1 if the store is in service, 0 if it is draining or removed.", |store| {
+    ("nokv_cluster_store_good", "1 if the node is in service, 0 if it is draining or removed.", |store| {
         flag(store.state == StoreState::Good)
     }),
-    ("nokv_cluster_store_replicas", "Region replicas on the store.", |store| store.totals.replicas as f64),
-    ("nokv_cluster_store_leaders", "Region leaders on the store.", |store| store.totals.leads as f64),
-    ("nokv_cluster_store_bytes", "Approximate size of the replicas on the store.", |store| {
+    ("nokv_cluster_store_replicas", "Region replicas on the node.", |store| store.totals.replicas as f64),
+    ("nokv_cluster_store_leaders", "Region leaders on the node.", |store| store.totals.leads as f64),
+    ("nokv_cluster_store_bytes", "Approximate size of the replicas on the node.", |store| {
         store.totals.bytes as f64
     }),
     (
         "nokv_cluster_store_silent_seconds",
-        "Time since another store last heard from the store; stores send a heartbeat every second. NaN if unknown.",
+        "Time since another node last heard from the node; nodes send a heartbeat every second. NaN if unknown.",
         |store| store.silent_ms.map_or(f64::NAN, |ms| ms as f64 / 1000.0),
     ),
     (
         "nokv_cluster_store_behind_voters",
-        "Voters on the store that are more than about a second behind their leader, or do not follow it.",
+        "Voters on the node that are more than about a second behind their leader, or do not follow it.",
         |store| store.totals.voters_behind as f64,
     ),
     (
         "nokv_cluster_store_lag_entries",
-        "Committed Raft entries that the store's slowest replica has yet to apply; 0 if all have caught up.",
+        "Committed Raft entries that the node's slowest replica has yet to apply; 0 if all have caught up.",
         |store| store.totals.lag as f64,
     ),
-    ("nokv_cluster_store_commands_per_second", "Commands that the store's replicas serve.", |store| {
+    ("nokv_cluster_store_commands_per_second", "Commands that the node's replicas serve.", |store| {
         store.totals.commands_per_second as f64
     }),
 ];
@@ -107,12 +107,12 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
     gauge(
         text,
         "nokv_cluster_control_up",
-        "1 if the control region has a leader. While 0, the other cluster metrics are absent, except for whether each store is up. All nodes export the same cluster metrics.",
+        "1 if the control region has a leader. While 0, the other cluster metrics are absent, except for whether each node is up. All nodes export the same cluster metrics.",
         "",
         &[(0, flag(is_up))],
     );
     let answers = by_store(&|store| flag(store.is_up()));
-    gauge(text, "nokv_cluster_store_up", "1 if the store answers this process.", "store", &answers);
+    gauge(text, "nokv_cluster_store_up", "1 if the node answers this process.", "store", &answers);
     // A process that is cut off would otherwise add its wrong view to the aggregate of all.
     if !is_up {
         return;
@@ -128,7 +128,7 @@ pub(crate) fn render(survey: &Survey, text: &mut String) {
     gauge(
         text,
         "nokv_cluster_store_may_stop",
-        "1 if stopping the store now causes no outage.",
+        "1 if stopping the node now causes no outage.",
         "store",
         &may_stop,
     );

@@ -188,7 +188,7 @@ impl Launch {
             ..NodeOptions::new(id, &dir)
         };
         let banner = Box::new(move |at, id| match id {
-            0 => vec![format!("nokv node of {}, without a store id yet, listens at {at}", dir.display())],
+            0 => vec![format!("nokv node of {}, without a node id yet, listens at {at}", dir.display())],
             id => vec![format!("nokv node {id} of {} listens at {at}", dir.display())],
         });
         let launch = Self {

@@ -280,6 +280,7 @@ pub struct LeadArgs {
     pub region: u64,
 
     /// Id of the node that becomes the leader
+    #[arg(value_name = "NODE")]
     pub store: u64,
 
     /// The time limit.
@@ -291,6 +292,7 @@ pub struct LeadArgs {
 #[derive(Debug, Args)]
 pub struct LeaveArgs {
     /// Node id
+    #[arg(value_name = "NODE")]
     pub store: u64,
 
     /// Wait until the node has no replicas, and show progress
@@ -306,6 +308,7 @@ pub struct LeaveArgs {
 #[derive(Debug, Args)]
 pub struct AddArgs {
     /// Node id
+    #[arg(value_name = "NODE")]
     pub store: u64,
 
     /// The time limit.

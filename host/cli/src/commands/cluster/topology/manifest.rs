@@ -17,7 +17,7 @@ pub struct ManifestArgs {
     pub region_id: u64,
 
     /// Node id and peer id of a replica; can be repeated
-    #[arg(long, value_name = "STORE:PEER", required = true, value_parser = peer)]
+    #[arg(long, value_name = "NODE:PEER", required = true, value_parser = peer)]
     pub peer: Vec<RegionPeer>,
 
     /// Start key (inclusive): text, or hex: followed by hex digits; - for unbounded
@@ -45,7 +45,7 @@ fn peer(text: &str) -> std::result::Result<RegionPeer, &'static str> {
     let number = |text: &str| text.trim().parse().ok().filter(|number| *number != 0);
     text.split_once(':')
         .and_then(|(store, peer)| Some(RegionPeer { store_id: number(store)?, peer_id: number(peer)? }))
-        .ok_or("write STORE:PEER with two numbers above 0, such as 1:101")
+        .ok_or("write NODE:PEER with two numbers above 0, such as 1:101")
 }
 
 /// Writes the region to the manifest and returns the confirmation line.

@@ -29,7 +29,7 @@ pub enum ConfigCommand {
 
     /// Print the regions, one per line
     ///
-    /// Columns: region id, start key, end key, epoch version, epoch conf version, STORE:PEER of each replica, leader
+    /// Columns: region id, start key, end key, epoch version, epoch conf version, NODE:PEER of each replica, leader
     /// node. A missing value is printed as `-`. Keys that are not printable ASCII without spaces are hex-encoded, with
     /// the prefix `hex:`.
     Regions(FormatArgs),
