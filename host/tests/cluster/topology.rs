@@ -177,7 +177,7 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     let led = until("a leader is logged", || {
         let said = second.said();
         let mut lines = said.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok());
-        lines.find(|line| line["message"] == "a node leads a region" && line["region"] == 3)
+        lines.find(|line| line["message"] == "a store leads a region" && line["region"] == 3)
     });
     assert!(led["node"] == 2 && led["store"].is_u64(), "{led}");
     let sent = |is_down: bool| {
@@ -190,7 +190,7 @@ fn the_commands_of_the_original_form_one_cluster_and_never_a_second() {
     // The founder loses its disk, and is seeded again.
     drop(first);
     let after = sent(true);
-    assert_eq!(after["WatchdogReason"], "node 1 is out of reach");
+    assert_eq!(after["WatchdogReason"], "store 1 is out of reach");
     assert!(before["SendSuccesses"].as_u64() > Some(0));
     for name in ["DialsTotal", "DialFailures", "Retries", "SendAttempts", "SendFailures", "RetryExhausted"] {
         assert!(after[name].as_u64() > before[name].as_u64(), "{name}: {before} {after}");
@@ -293,7 +293,7 @@ fn the_file_names_first_leaders() {
             let said = stores[2].said();
             let mut lines = said.lines().filter_map(|line| serde_json::from_str::<Json>(line).ok());
             lines.find(|line| {
-                line["message"] == "a node leads a region" && line["region"] == region && line["store"] == 3
+                line["message"] == "a store leads a region" && line["region"] == region && line["store"] == 3
             })
         });
     }

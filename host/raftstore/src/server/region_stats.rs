@@ -71,7 +71,7 @@ impl RegionStats {
             }
             match leader {
                 _ if leader == led_by => {}
-                Some(store) => tracing::info!(region, store, term = raft.term(), "a node leads a region"),
+                Some(store) => tracing::info!(region, store, term = raft.term(), "a store leads a region"),
                 None => tracing::info!(region, "a region has lost its leader"),
             }
             self.logged.insert(region, ((version, members_version), leader));

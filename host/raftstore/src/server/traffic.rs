@@ -88,7 +88,7 @@ impl Traffic {
         let counts = self.counts();
         let blocked = counts.peers.iter().filter(|(_, peer)| peer.failures >= FAILURES);
         let blocked: Vec<String> =
-            blocked.map(|(store, _)| format!("node {store} is out of reach")).collect();
+            blocked.map(|(store, _)| format!("store {store} is out of reach")).collect();
         TransportSnapshot {
             blocked_peers: blocked.len() as u64,
             watchdog_active: !blocked.is_empty(),
