@@ -238,6 +238,8 @@ pub(super) struct Link<'s> {
     retry: Option<Retry>,
     /// How often the next request has waited for the disk.
     loads: u32,
+    /// A rehearsal has found no miss in the requests before this offset, so none needs to repeat them.
+    rehearsed_to: usize,
     /// A request has run since the client last left the queue for memory.
     has_run: bool,
     /// Bytes received and sent since the client last reported progress.
@@ -273,6 +275,7 @@ impl<'s> Link<'s> {
             seen: 0..0,
             retry: None,
             loads: 0,
+            rehearsed_to: 0,
             has_run: false,
             moved: 0,
             has_run_long: false,

@@ -119,6 +119,7 @@ impl Link<'_> {
     fn drop_taken(&mut self) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
+            self.rehearsed_to = self.rehearsed_to.saturating_sub(self.taken);
             // The next requests are probably as large as these.
             let kept = std::mem::take(&mut self.taken).clamp(READ_BYTES, KEPT_BYTES_MAX);
             if self.input.is_empty() && self.input.capacity() > 2 * kept {
@@ -245,8 +246,12 @@ impl Link<'_> {
             // What earlier requests have missed says nothing about this one.
             Fetch::take_missed();
             if let Some(deferred) = server.try_inline(self.client, args, true) {
-                let later = &bytes[len..];
-                if let Some(retry) = retry_of(server, self.client, (args, &deferred), (self.loads, later)) {
+                if let Some(retry) = retry_of(server, self.client, &deferred, self.loads) {
+                    if retry == Retry::AfterLoad {
+                        let later = if end < self.rehearsed_to { &[] } else { &bytes[len..] };
+                        let warm_bytes = server.rehearse(self.client, (args, deferred.multi.as_ref()), later);
+                        self.rehearsed_to = self.rehearsed_to.max(end + warm_bytes);
+                    }
                     self.retry = Some(retry).filter(|retry| *retry != Retry::Now);
                     deferred.withdraw(self.client);
                     let step = if retry == Retry::Now { Step::Again } else { Step::End { is_more: false } };

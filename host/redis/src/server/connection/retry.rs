@@ -19,20 +19,18 @@ pub(super) enum Retry {
     AfterAdmission,
 }
 
-/// `loads` counts the loads that the request has waited for, and `later` holds the requests behind it. `None` means
-/// that a worker has to run it.
+/// `loads` counts the loads that the request has waited for. `None` means that a worker has to run it.
 pub(super) fn retry_of(
     server: &mut Server,
     client: &ClientRef,
-    (args, deferred): (&[&[u8]], &Deferred),
-    (loads, later): (u32, &[u8]),
+    deferred: &Deferred,
+    loads: u32,
 ) -> Option<Retry> {
     if !matches!(deferred.deferral, Deferral::Slow) {
         return None;
     }
     let missed = Fetch::take_missed();
     if missed == Missed::Blocks && loads < ROUNDS_MAX {
-        server.rehearse(client, (args, deferred.multi.as_ref()), later);
         return Some(Retry::AfterLoad);
     }
     if missed != Missed::Nothing {

@@ -15,8 +15,8 @@ use nokv_redis_data::unit::Multi;
 
 use super::parts::{COMMANDS_MAX, Parts};
 use super::{Flight, Scheduler};
-use crate::commands::Entry;
-use crate::executor::{Request, borrowed};
+use crate::commands::{Entry, Flags};
+use crate::executor::{Request, borrowed, would_block};
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
 
@@ -28,14 +28,15 @@ const KEPT_BYTES_MAX: usize = 2 << 20;
 pub(super) type Loads = RefCell<Vec<(ClientRef, Flight)>>;
 
 impl Server {
-    /// Finds the other misses of a request that did not finish inline, and those of the requests in `later`.
+    /// Finds the other misses of a request that did not finish inline, and those of the requests in `later`. Returns
+    /// the length of the requests in which another rehearsal would find nothing.
     pub(in crate::server) fn rehearse(
         &mut self,
         client: &ClientRef,
         (args, multi): (&[&[u8]], Option<&Multi>),
         later: &[u8],
-    ) {
-        let Some(user) = client.borrow().user.clone().filter(|_| !self.is_busy()) else { return };
+    ) -> usize {
+        let Some(user) = client.borrow().user.clone().filter(|_| !self.is_busy()) else { return 0 };
         let mut parts = Parts::new(self.state.table);
         match multi {
             None => parts.add(args, true),
@@ -43,25 +44,41 @@ impl Server {
                 multi.commands.iter().take(COMMANDS_MAX).for_each(|args| parts.add(&borrowed(args), false));
             }
         }
-        parts.add_requests(later);
+        let mut warm_bytes = parts.add_requests(later);
         if parts.all.is_empty() {
-            return;
+            return warm_bytes;
         }
         let no_touch = std::mem::replace(&mut client.borrow_mut().no_touch, true);
         let mut execution = self.state.execution(&self.keys, client, false);
         self.without_blocking(|server| {
             server.begin();
             server.keys.set_budget(server.state.budget(client, true));
+            // A write that misses may leave its key half changed. Only plain commands can follow each other there.
+            let mut interrupted = Vec::new();
             for args in &parts.all {
                 let is_allowed = |entry: &&Entry| user.check(entry, args).is_ok();
                 let Some(entry) = server.state.table.resolve(args).ok().filter(is_allowed) else { continue };
+                if interrupted
+                    .iter()
+                    .any(|(key, was_plain)| *key == args.get(1) && !(*was_plain && entry.is_plain))
+                {
+                    continue;
+                }
                 // The request reports any error when it runs.
-                drop(server.state.execute(&mut server.keys, client, &mut execution, true, |executor| {
-                    executor.execute(Request::command(entry, args))
-                }));
+                let result =
+                    server.state.execute(&mut server.keys, client, &mut execution, true, |executor| {
+                        executor.execute(Request::command(entry, args))
+                    });
+                if would_block(&result) {
+                    warm_bytes = 0;
+                    if entry.command.flags.has(Flags::WRITE) {
+                        interrupted.push((args.get(1), entry.is_plain));
+                    }
+                }
             }
         });
         client.borrow_mut().no_touch = no_touch;
+        warm_bytes
     }
 }
 

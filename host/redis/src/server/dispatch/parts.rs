@@ -2,7 +2,7 @@
 
 use nokv_redis_executor::prefetch::members_of;
 
-use crate::commands::{Flags, Keys, Table};
+use crate::commands::{Keys, Table};
 use crate::resp::request::{Limits, Parser};
 
 /// The most commands of one rehearsal. On the connection thread, they share the budget of one tentative attempt.
@@ -34,10 +34,9 @@ impl<'a> Parts<'a> {
             (Keys::Range { last: ..0, step, .. }, _) => Some((1, step.max(1) as usize)),
             _ => None,
         };
-        let reads_one_key = command.flags.has(Flags::READ)
-            && matches!(command.keys, Keys::Range { last: 1, .. })
-            && self.table.data(entry).is_some();
-        if !entry.is_plain && !reads_one_key {
+        let has_one_key =
+            matches!(command.keys, Keys::Range { last: 1, .. }) && self.table.data(entry).is_some();
+        if !entry.is_plain && !has_one_key {
             let read: &[u8] = if command.runs_script() { b"get" } else { b"exists" };
             let positions = command.keys.positions(args).unwrap_or_default();
             let keys = positions.iter().filter_map(|at| args.get(*at));
@@ -50,19 +49,21 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Adds the parts of the complete requests in `bytes`.
-    pub(super) fn add_requests(&mut self, bytes: &'a [u8]) {
-        let (mut bytes, mut parser) = (&bytes[..bytes.len().min(AHEAD_BYTES_MAX)], Parser::default());
+    /// Adds the parts of the complete requests in `input`, and returns the length of those requests.
+    pub(super) fn add_requests(&mut self, input: &'a [u8]) -> usize {
+        let (mut covered, mut parser) = (0, Parser::default());
         for _ in 0..COMMANDS_MAX {
+            let bytes = &input[covered..input.len().min(AHEAD_BYTES_MAX)];
             // The words of an inline request are not slices of `bytes`.
             if self.is_full() || bytes.first() != Some(&b'*') {
-                return;
+                break;
             }
-            let Ok(Some(request)) = parser.parse(bytes, &Limits::USUAL) else { return };
+            let Ok(Some(request)) = parser.parse(bytes, &Limits::USUAL) else { break };
             let args: Vec<&[u8]> = parser.places().iter().map(|place| &bytes[place.clone()]).collect();
             self.add(&args, false);
-            bytes = &bytes[request.len..];
+            covered += request.len;
             parser.clear();
         }
+        covered
     }
 }
