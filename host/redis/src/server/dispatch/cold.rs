@@ -71,6 +71,9 @@ impl Server {
                     });
                 if would_block(&result) {
                     warm_bytes = 0;
+                    if server.keys.budget().check().is_err() {
+                        break;
+                    }
                     if entry.command.flags.has(Flags::WRITE) {
                         interrupted.push((args.get(1), entry.is_plain));
                     }

@@ -2,7 +2,7 @@
 
 use nokv_redis_executor::prefetch::members_of;
 
-use crate::commands::{Keys, Table};
+use crate::commands::{Flags, Keys, Table};
 use crate::resp::request::{Limits, Parser};
 
 /// The most commands of one rehearsal. On the connection thread, they share the budget of one tentative attempt.
@@ -36,7 +36,8 @@ impl<'a> Parts<'a> {
         };
         let has_one_key =
             matches!(command.keys, Keys::Range { last: 1, .. }) && self.table.data(entry).is_some();
-        if !entry.is_plain && !has_one_key {
+        // What a local command changes in the server's memory outlives its transaction.
+        if (!entry.is_plain && !has_one_key) || command.flags.has(Flags::LOCAL) {
             let read: &[u8] = if command.runs_script() { b"get" } else { b"exists" };
             let positions = command.keys.positions(args).unwrap_or_default();
             let keys = positions.iter().filter_map(|at| args.get(*at));

@@ -107,9 +107,7 @@ impl Pending {
         (self.is_retry, self.unit.ready) = (true, Some(key.1.clone()));
         // Route a pop by this key alone: it reads its other keys only if this one has an element. A region leader
         // that lacks those keys then declines the unit.
-        if self.entry.command.group != "stream"
-            && !matches!(self.entry.command.keys, Keys::Range { last: 2, .. })
-        {
+        if !matches!(self.entry.command.keys, Keys::Streams | Keys::Range { last: 2, .. }) {
             self.keys = vec![key.clone()];
         }
     }

@@ -1,7 +1,7 @@
 //! Requests that miss the page cache: their disk reads overlap, and they run once.
 
 use nokv_db::{CfId, Options};
-use nokv_testkit::resp::Client;
+use nokv_testkit::resp::{Client, Reply};
 use nokv_testkit::{ColdFs, open_db};
 use nokv_vfs_mem::MemFs;
 
@@ -103,6 +103,34 @@ fn pipelined_trims_of_cold_collections_overlap_their_reads_and_take_effect_once(
         assert!((1..=6).contains(&waits), "{waits} waits for {trim}");
         assert_eq!(pipeline(&mut client, &each(count)), [expected[2]; KEYS]);
     }
+}
+
+#[test]
+fn discarded_writes_behind_a_cold_read_change_neither_storage_nor_usage_counters() {
+    let fs = ColdFs::new(MemFs::new());
+    // With small batches, copying the set takes several commits.
+    let options = Options { max_batch_count: 400, ..options() };
+    let server = Server::start_on(fs.clone(), "maxmemory-policy allkeys-lfu\nlfu-decay-time 0", options);
+    server.store_cold(&["SET cold value"]);
+    (0..10).for_each(|n| server.store(&[&format!("SADD set {}", each(&format!("m{n}:#")).join(" "))]));
+    server.contents();
+    let mut client = server.client();
+    let Ok(Reply::Bulk(dump)) = client.call("DUMP set") else { panic!("no dump") };
+    let state = || (server.db.published_seq(), server.ask("OBJECT FREQ set"));
+    let before = state();
+    for write in ["MOVE set 1", "RESTORE set 0 PAYLOAD REPLACE FREQ 200"] {
+        for request in ["GET cold", "MULTI", write, "DISCARD"] {
+            let arg = |word: &str| if word == "PAYLOAD" { dump.clone() } else { word.into() };
+            client.push(&request.split(' ').map(arg).collect::<Vec<_>>());
+        }
+        let waits = fs.waits_of(|| {
+            client.flush().expect("a write");
+            assert_eq!([(); 4].map(|()| client.reply()), ["value", "OK", "QUEUED", "OK"]);
+        });
+        assert!(waits > 0);
+        assert_eq!(state(), before, "{write}");
+    }
+    assert_eq!(client.ask("MOVE set 1"), "1");
 }
 
 #[test]

@@ -298,6 +298,10 @@ impl Build<'_> {
     }
 
     fn write_ahead(&mut self, keys: &mut Keyspace, key: &[u8]) -> Result<()> {
+        // A non-blocking attempt may be a rehearsal, which must store nothing. A cluster's backend decides by itself.
+        if !keys.is_blocking() && !keys.is_remote() {
+            return Err(nokv_core::Error::WouldBlock);
+        }
         keys.check_numbers()?;
         let changes = keys.txn().changes();
         let is_first = self.ahead.is_none();
