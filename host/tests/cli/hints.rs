@@ -76,7 +76,7 @@ fn bash_completes_commands_and_flags() {
     }
     let bash = |args: &[&str]| Command::new("bash").current_dir(dir).args(args).output();
     let Ok(parsed) = bash(&["-n", "bash"]) else {
-        eprintln!("skipped: there is no bash here");
+        eprintln!("NOT run: there is no bash here");
         return;
     };
     assert!(parsed.status.success(), "{}", text(&parsed.stderr));
@@ -100,11 +100,11 @@ fn the_manual_is_a_page_that_man_shows() {
     let mut man = Command::new("man");
     man.args(["--warnings", "-l", "nokv.1"]).current_dir(dir.path()).env("MANWIDTH", "80").env("LC_ALL", "C");
     let Ok(shown) = man.output() else {
-        eprintln!("skipped: there is no man here");
+        eprintln!("NOT run: there is no man here");
         return;
     };
     if !shown.status.success() {
-        eprintln!("skipped: this man does not format files: {}", text(&shown.stderr));
+        eprintln!("NOT run: this man does not format files: {}", text(&shown.stderr));
         return;
     }
     assert_eq!(text(&shown.stderr), "");

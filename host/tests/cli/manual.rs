@@ -151,7 +151,7 @@ fn needs_machines(lines: &[String]) -> bool {
 #[ignore = "needs redis-cli: .ci/full clients"]
 fn ten_lines_deploy_a_secure_cluster_with_redis() {
     if !has("redis-cli") {
-        return eprintln!("the deployment was not run: redis-cli is missing");
+        return eprintln!("the deployment was NOT run: redis-cli is missing");
     }
     let page = &pages()["deploy.md"];
     let all: Vec<_> = examples(page).into_iter().filter(|(_, lines)| needs_machines(lines)).collect();

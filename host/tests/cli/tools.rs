@@ -541,7 +541,7 @@ impl Screen {
 #[test]
 fn top_on_a_terminal_of_80_columns_neither_wraps_nor_misaligns_and_q_quits() {
     if Command::new("script").arg("--version").output().is_err() {
-        eprintln!("skipped: there is no script(1) here to make a terminal");
+        eprintln!("NOT run: there is no script(1) here to make a terminal");
         return;
     }
     let dir = tempfile::tempdir().expect("a temporary directory");

@@ -74,18 +74,18 @@ fn arguments(caller: &Caller, command: &Command) -> Option<String> {
         Command::SplitAt(split) => format!("at {}", word(&split.key)),
         Command::Merge(merge) => format!("region {}", merge.region),
         Command::MoveReplica(to) => {
-            format!("region {} from store {} to store {}", to.region, to.from_store, to.to_store)
+            format!("region {} from node {} to node {}", to.region, to.from_store, to.to_store)
         }
-        Command::MoveLeader(to) => format!("region {} to store {}", to.region, to.to_store),
+        Command::MoveLeader(to) => format!("region {} to node {}", to.region, to.to_store),
         Command::SetStore(set) => format!("{} {}", set.store, set.state().as_str_name()),
         Command::Configure(set) => {
             let value = set.value.map_or_else(|| "default".to_owned(), |value| value.to_string());
             format!("{} {value}", word(set.name.as_bytes()))
         }
         Command::NewStoreId(_) => String::new(),
-        Command::Init(init) => format!("cluster {} with {} stores", init.cluster, init.stores.len()),
+        Command::Init(init) => format!("cluster {} with {} nodes", init.cluster, init.stores.len()),
         Command::Form(form) if form.founder != 0 => format!("founder {}", form.founder),
-        Command::Enlist(enlist) if enlist.id != 0 => format!("store {}", enlist.id),
+        Command::Enlist(enlist) if enlist.id != 0 => format!("node {}", enlist.id),
         // An erasure begins with an empty request, and then polls.
         Command::Erase(erase) if erase.up_to == 0 => "begin".to_owned(),
         Command::Erase(erase) if !erase.collected.is_empty() => format!("up to {}", erase.up_to),
@@ -139,8 +139,8 @@ impl Audited {
             Why::UnknownOutcome(_) | Why::Deadline(_) => Outcome::Unknown("no result in time"),
             Why::Failed(what) => Outcome::Unknown(what),
             Why::Invalid(what) | Why::Denied(what) => Outcome::Failed(what),
-            Why::OtherCluster(_) => Outcome::Failed("the store is not in this cluster"),
-            _ => Outcome::Failed("the store refused it"),
+            Why::OtherCluster(_) => Outcome::Failed("the node is not in this cluster"),
+            _ => Outcome::Failed("the node refused it"),
         };
         self.actor.ran(&self.action, outcome);
     }
@@ -149,7 +149,7 @@ impl Audited {
 impl Drop for Audited {
     fn drop(&mut self) {
         if !self.is_answered {
-            self.actor.ran(&self.action, Outcome::Unknown("the store did not answer"));
+            self.actor.ran(&self.action, Outcome::Unknown("the node did not answer"));
         }
     }
 }
