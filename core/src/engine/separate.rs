@@ -50,7 +50,14 @@ impl<'e, V: Vfs, I: MemIndex> Separator<'e, V, I> {
         let value =
             StoredValue { bytes: compressed.as_deref().unwrap_or(op.value), value_len: op.value.len() };
         let appended = engine.vlog.append_stored(op.key, op.version, value, engine.heat.is_hot(op.key));
-        let ptr = appended.inspect_err(|error| engine.health.poison_if_fatal(error))?;
+        let ptr = appended.inspect_err(|error| {
+            // A failed value log stays failed, even if the cause was transient or another thread has yet to report it.
+            if engine.vlog.has_failed() {
+                engine.health.poison(error)
+            } else {
+                engine.health.poison_if_fatal(error)
+            }
+        })?;
         self.appended_bytes += record_len(op.key.user_key.len(), ptr.stored_len());
         Ok(store(&Op { kind: Kind::Pointer, value: &ptr.to_bytes(), ..*op }))
     }

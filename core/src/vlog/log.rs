@@ -552,11 +552,16 @@ impl<V: Vfs> ValueLog<V> {
         }
     }
 
+    /// Whether a failed write or sync has closed the log to appends.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.dead.load(Ordering::Acquire)
+    }
+
     pub(super) fn check_alive(&self) -> Result<()> {
         if self.read_only {
             return Err(Error::ReadOnly("it was opened read-only".to_string()));
         }
-        if self.dead.load(Ordering::Acquire) {
+        if self.has_failed() {
             return Err(Error::ReadOnly("a sync of the value log failed".to_string()));
         }
         Ok(())
