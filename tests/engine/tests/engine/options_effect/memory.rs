@@ -179,7 +179,9 @@ fn manifest_rewrite_threshold_bytes() {
 fn discard_stats_flush_threshold() {
     assert!(OptionField::find("discard_stats_flush_threshold").unwrap().is_superseded());
     let live = |threshold| {
-        let (_, db) = open(Options { discard_stats_flush_threshold: threshold, ..small() });
+        // The sizes must not depend on how far a background collection has come.
+        let (_, db) =
+            open(Options { discard_stats_flush_threshold: threshold, background_threads: false, ..small() });
         for _ in 0..3 {
             fill(&db, 20, 5000);
             db.flush().unwrap();
