@@ -109,7 +109,8 @@ impl Site {
 
     fn with_network_threads(count: usize) -> Self {
         let node = Process::start(&format!(
-            "serve --workdir n --store-id 1 --split-load 0 --client-bytes {CLIENT_BYTES} --network-threads {count}"
+            "serve --workdir n --store-id 1 --split-load 0 --client-bytes {CLIENT_BYTES} --network-threads {count} \
+             --raft-workers 1"
         ));
         let address = node.address("listens at 127.0.0.1:");
         let client = client(&address);

@@ -34,6 +34,8 @@ fn quiet() -> Options {
         level0_compaction_tables: 1000,
         num_level_zero_tables: 1000,
         level0_stop_tables: 1000,
+        // The default follows the number of cores, and the number of GC jobs follows this.
+        num_compactors: 1,
         value_threshold_bytes: 4 << 10,
         value_log_segment_bytes: 1 << 20,
         value_log_bucket_count: 1,

@@ -111,7 +111,7 @@ fn a_collection_is_counted_from_queue_to_end() {
 fn load_shows_as_skipped_and_throttled_collections() {
     let dead = |options: Options| {
         let options = Options { level0_compaction_tables: 2, value_log_gc_parallelism: 4, ..options };
-        let slow = Slow::open(Options { num_compactors: 1, ..options });
+        let slow = Slow::open(options);
         for _ in 0..3 {
             slow.fill(0..60, &[7; 5000]);
         }
