@@ -90,7 +90,9 @@ impl<N: Net> Cluster<N> {
         let start = run.start;
         match result {
             // The leader has rolled the request back, so no earlier attempt can take effect.
-            Err(why) if why.is_stale_state() => Err(why),
+            Err(why) if why.is_stale_state() || why == ClusterError::RolledBack && self.has_caller_left() => {
+                Err(why)
+            }
             Err(why) if run.repeated => Err(ClusterError::OutcomeUnknown { start, why: Box::new(why) }),
             // Report a denial as a declined request. A coprocessor request needs access to all keys, but the caller can
             // fall back to a transaction, which needs access only to the keys that it uses.
@@ -144,9 +146,10 @@ impl<N: Net> Cluster<N> {
         backoff: &Backoff,
     ) -> impl Future<Output = std::result::Result<Answer, AttemptError>> {
         let (command, clock_offset_ms) = (Some(Command::Run(run.clone())), self.clock_offset().0);
-        self.try_request(
+        self.try_commit(
             route,
             Request { command, clock_offset_ms, time_token, run_at, ..Request::default() },
+            run.repeated.then_some((&run.key, run.start)),
             backoff,
         )
     }
@@ -186,7 +189,11 @@ impl<N: Net> Cluster<N> {
                     }
                     Box::pin(self.prepare_retry(retry, backoff)).await?;
                 }
-                Err(AttemptError::Fatal(error)) if error.is_stale_state() => return Err(error),
+                Err(AttemptError::Fatal(error))
+                    if error.is_stale_state() || error == ClusterError::RolledBack =>
+                {
+                    return Err(error);
+                }
                 Err(AttemptError::Refused(_) | AttemptError::Fatal(_)) if !run.repeated => return Ok(None),
                 Err(AttemptError::Refused(refused)) => return Err(refused.into_error()),
                 Err(AttemptError::Fatal(error)) => {

@@ -20,6 +20,7 @@
 //! identify           learns the cluster id from the seed addresses
 //! locate, group      region lookup; grouping keys into requests
 //! send               sends one attempt and classifies its result
+//! caller             ends writes whose caller has left, and bounds the delay of their attempts
 //! crossings          reports boundaries that contended units cross
 //! stamped            lets a leader take the timestamps of a request
 //! copies             counts the followers that have the writes
@@ -43,6 +44,7 @@ use crate::options::ClusterOptions;
 mod admin;
 mod background;
 mod bootstrap;
+pub(crate) mod caller;
 mod copies;
 mod crossings;
 mod feed;
@@ -115,11 +117,15 @@ pub struct Cluster<N: Net> {
     under: Option<u64>,
     /// See [`Cluster::on_reserve`].
     uses_reserve: bool,
+    /// See [`Cluster::on_behalf_of`].
+    caller: Option<Arc<caller::Caller>>,
+    /// See [`Cluster::metered`].
+    meter: Option<caller::RowMeter>,
 }
 
 impl<N: Net> Clone for Cluster<N> {
     fn clone(&self) -> Self {
-        Self { inner: self.inner.clone(), ..*self }
+        Self { inner: self.inner.clone(), caller: self.caller.clone(), meter: self.meter.clone(), ..*self }
     }
 }
 
@@ -148,7 +154,14 @@ impl<N: Net> Cluster<N> {
             crossings: Mutex::default(),
             outages: Mutex::default(),
         };
-        Self { inner: Arc::new(inner), until_ms: u64::MAX, under: None, uses_reserve: false }
+        Self {
+            inner: Arc::new(inner),
+            until_ms: u64::MAX,
+            under: None,
+            uses_reserve: false,
+            caller: None,
+            meter: None,
+        }
     }
 
     /// Returns a clone whose operations give up at the time `deadline_ms` of [`Net::now_ms`], if that is before their
@@ -176,7 +189,14 @@ impl<N: Net> Cluster<N> {
 
     /// Returns a clone without the limits of [`Cluster::until`] and [`Cluster::under`], for background work.
     fn detached(&self) -> Self {
-        Self { inner: self.inner.clone(), until_ms: u64::MAX, under: None, uses_reserve: false }
+        Self {
+            inner: self.inner.clone(),
+            until_ms: u64::MAX,
+            under: None,
+            uses_reserve: false,
+            caller: None,
+            meter: None,
+        }
     }
 
     /// Returns the [`Net`] that this client runs on.

@@ -41,6 +41,8 @@ pub(super) struct Retry {
     after_ms: Option<u64>,
     /// True if the failed attempt may have been executed.
     pub(super) lost: bool,
+    /// The attempt had expired when the store got to it.
+    pub(super) was_late: bool,
     /// The new leaders that must be sent a fresh timestamp before they can serve the command.
     pub(super) challenges: Vec<TimestampChallenge>,
     /// Set if the command's timestamp was too high: the highest timestamp that the store accepts.
@@ -97,7 +99,7 @@ impl TxnRefusal {
 
 impl Retry {
     const fn at_once(cause: ClusterError) -> Self {
-        Self { cause, after_ms: None, lost: false, challenges: Vec::new(), time_limit: None }
+        Self { cause, after_ms: None, lost: false, was_late: false, challenges: Vec::new(), time_limit: None }
     }
 
     pub(super) fn soon(cause: ClusterError) -> Self {
@@ -163,7 +165,7 @@ impl<N: Net> Cluster<N> {
             && self.may_use_replica(&request)
             && let Some(answer) = Box::pin(self.try_replica(route, &request, backoff)).await
         {
-            return Ok(answer);
+            return self.keep(answer);
         }
         let result = self.call(&route.address, request, backoff).await;
         // A refusal, too, can report that an earlier attempt has committed.
@@ -177,7 +179,7 @@ impl<N: Net> Cluster<N> {
                     self.inner.region_cache.lock().record_success(route);
                     self.inner.outages.lock().record_success(&route.region);
                 }
-                Ok(answer)
+                self.keep(answer)
             }
             Err((cause, lost)) => {
                 // An attempt that the caller's deadline cut short says nothing about the store.
@@ -255,7 +257,7 @@ impl<N: Net> Cluster<N> {
             }
             Some(Why::Busy(ms)) => Retry { after_ms: Some(u64::from(ms)), ..busy() },
             Some(Why::Denied(why)) => Retry::soon(ClusterError::Denied { address: address(), why }),
-            Some(Why::Deadline(_)) => busy(),
+            Some(Why::Deadline(_)) => Retry { was_late: true, ..busy() },
             // The store has not yet learned that the TSO has issued this timestamp.
             Some(Why::TimeAhead(limit)) => Retry { time_limit: Some(limit), ..busy() },
             Some(Why::UnknownOutcome(_)) => Retry { lost: true, ..Retry::soon(no_leader()) },

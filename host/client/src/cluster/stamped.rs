@@ -82,7 +82,7 @@ impl<N: Net> Cluster<N> {
     ) -> Attempt {
         let last = self.last_timestamp();
         let request = Request { command: Some(command), take_timestamps: count, ..Request::default() };
-        let (time, result) = match self.try_request(route, request, backoff).await {
+        let (time, result) = match self.try_commit(route, request, None, backoff).await {
             Ok(Answer::Stamped(Stamped { time: Some(time), result })) => (time, result),
             Ok(Answer::TimeRange(time)) => (time, None),
             Ok(_) => return Attempt::Failed { may_have_run: true },

@@ -54,6 +54,8 @@ struct State {
     in_flight: bool,
     /// The highest timestamp that this client has received.
     last: u64,
+    /// The time of [`Net::now_ms`] at which it arrived.
+    arrival_ms: u64,
     /// Wall time minus cluster time (the physical part of timestamps) in milliseconds, from the latest TSO response.
     clock_offset_ms: i64,
     /// The latest TSO error since the last successful TSO request. It is returned to callers that time out.
@@ -142,6 +144,11 @@ impl<N: Net> Cluster<N> {
         self.inner.tso.0.lock().last
     }
 
+    pub(super) fn last_timestamp_and_arrival(&self) -> (u64, u64) {
+        let state = self.inner.tso.0.lock();
+        (state.last, state.arrival_ms)
+    }
+
     /// Records timestamps that came with a command's result. Returns false unless they are above `last`.
     pub(super) fn accept_timestamps(&self, range: &TimeRange, last: u64) -> bool {
         let is_valid = is_above(range, last);
@@ -149,6 +156,7 @@ impl<N: Net> Cluster<N> {
             self.inner.shared_version.fetch_max(range.shared_version, Ordering::AcqRel);
             let mut state = self.inner.tso.0.lock();
             if range.first > state.last {
+                state.arrival_ms = self.inner.net.now_ms();
                 (state.last, state.clock_offset_ms) =
                     (range.first + u64::from(range.count) - 1, range.clock_offset_ms);
             }
@@ -178,7 +186,7 @@ impl<N: Net> Cluster<N> {
                 Ok(TsoReply::Range(range)) => {
                     // ORDER: a caller that has its timestamp must find the version that came with it.
                     self.inner.shared_version.fetch_max(range.shared_version, Ordering::AcqRel);
-                    tso.distribute(batch, range);
+                    tso.distribute(batch, range, self.inner.net.now_ms());
                     backoff = Backoff::new(&self.inner.net, u64::MAX);
                 }
                 Ok(TsoReply::Limit(limit)) => tso.refuse_above(batch, limit),
@@ -252,11 +260,11 @@ impl TsoClient {
         batch
     }
 
-    fn distribute(&self, batch: Vec<Waiter>, range: TimeRange) {
+    fn distribute(&self, batch: Vec<Waiter>, range: TimeRange, now_ms: u64) {
         let mut state = self.0.lock();
         let (mut next, end) = (range.first, range.first + u64::from(range.count));
         if range.count > 0 {
-            state.last = state.last.max(end - 1);
+            (state.last, state.arrival_ms) = (state.last.max(end - 1), now_ms);
         }
         state.clock_offset_ms = range.clock_offset_ms;
         let mut unserved = Vec::new();

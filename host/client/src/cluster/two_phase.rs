@@ -275,7 +275,8 @@ impl<N: Net> Cluster<N> {
         let secondaries = prewritten.iter().filter(|key| !keys.contains(key)).cloned().collect();
         let command =
             Command::Commit(Commit { start, primary, keys, commit: *commit, at_least, secondaries });
-        let at = match self.try_request(&route, pending.request(command, self.under), backoff).await {
+        let earlier = lost.then(|| (pending.primary(), start));
+        let at = match self.try_commit(&route, pending.request(command, self.under), earlier, backoff).await {
             Ok(Answer::Done(_)) => *commit,
             Ok(Answer::TxnStatus(TxnStatus { status: Some(Status::Committed(at)) })) => at,
             Ok(_) => {

@@ -229,7 +229,7 @@ impl<N: Net> Cluster<N> {
             };
             match step {
                 Step::Committed(commit) => return Ok(commit),
-                Step::Aborted if pending.blind => {
+                Step::Aborted if pending.blind && !self.has_caller_left() => {
                     pending.lost = false;
                     pending.begun_ms = self.inner.net.now_ms();
                     pending.start = self.checked_timestamps(2, backoff).await?;
@@ -248,7 +248,8 @@ impl<N: Net> Cluster<N> {
     ) -> Result<Step> {
         let &mut PendingWrite { start, blind, .. } = pending;
         let write = Command::Write(Write { start, mutations: pending.mutations.clone(), blind });
-        match self.try_request(route, pending.request(write, self.under), backoff).await {
+        let lost = pending.lost.then(|| (pending.primary(), start));
+        match self.try_commit(route, pending.request(write, self.under), lost, backoff).await {
             Ok(Answer::Written(written)) => {
                 // The write has committed, but may be acknowledged only after the TSO has passed its timestamp. If that
                 // fails, the outcome is unknown.

@@ -1257,6 +1257,10 @@ pub struct Request {
     /// For a Run that writes, from cluster version 8: the timestamp that orders it. `start` is then only its id.
     #[prost(uint64, tag = "181")]
     pub run_at: u64,
+    /// The leader refuses the command with `deadline` if it arrives after this cluster time, in milliseconds; 0 = never.
+    /// Older stores ignore this field.
+    #[prost(uint64, tag = "190")]
+    pub expires_ms: u64,
     #[prost(
         oneof = "request::Command",
         tags = "10, 11, 50, 12, 13, 14, 15, 16, 40, 73, 74, 160, 161, 170, 182, 20, 21, 41, 42, 22, 75, 130, 23, 24, 25, 26, 27, 28, 29, 120, 121, 30, 31, 45, 122, 171"

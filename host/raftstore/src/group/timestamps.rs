@@ -54,6 +54,12 @@ impl Timestamps {
         self.cluster_time
     }
 
+    /// Returns whether cluster time is known to be beyond `time_ms`.
+    pub const fn has_passed(&self, time_ms: u64) -> bool {
+        let now = if self.cluster_time == u64::MAX { self.max_issued_ts } else { self.cluster_time };
+        now >> COUNTER_BITS > time_ms
+    }
+
     pub const fn set_time_ms(&mut self, time_ms: u64) {
         self.cluster_time = time_ms << COUNTER_BITS;
     }

@@ -54,6 +54,9 @@ impl Group {
         if leads && !is_open || self.is_overloaded() {
             return Err(Why::Busy(2));
         }
+        if request.expires_ms != 0 && self.timestamps.has_passed(request.expires_ms) {
+            return Err(Why::Deadline(true));
+        }
         if self.is_frozen() && !planted::is(Bug::FrozenRegionsAnswer) {
             return Err(Why::Busy(20));
         }
