@@ -33,12 +33,6 @@ pub fn render(text: &mut String, name: &str, help: &str, label: &str, series: &[
     }
 }
 
-/// Appends the latencies of a Redis server's commands.
-pub fn render_redis(text: &mut String, commands: &[LatencyHistogram]) {
-    let help = "Execution time of Redis commands, as in INFO latencystats.";
-    render(text, "nokv_redis_command_duration_seconds", help, "command", commands);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -34,6 +34,7 @@ mod address;
 mod histogram;
 mod page;
 pub mod prometheus;
+mod redis;
 mod server;
 mod source;
 mod table;
@@ -52,8 +53,9 @@ use nokv_db::Db;
 /// For the other packages of NoKV. Not part of the API.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::histogram::{render as render_histogram, render_redis};
+    pub use crate::histogram::render as render_histogram;
     pub use crate::prometheus::{gauge, total};
+    pub use crate::redis::render_redis;
     pub use crate::server::Listener;
     pub use crate::source::{Condition, Handle, Need, Source, process};
 }

@@ -133,7 +133,7 @@ impl<V: Vfs, I: MemIndex> Source for Handle<V, I> {
             let help = "Free space on the file system of the database.";
             super::prometheus::gauge(text, "nokv_disk_free_bytes", help, "", &[(0, free as f64)]);
         }
-        super::histogram::render_redis(text, &self.db.info().redis_histograms());
+        super::redis::render_redis(text, self.db.info().redis_metrics().as_deref());
     }
 
     fn more(&self) -> Vec<(&'static str, Json)> {

@@ -4,7 +4,6 @@ pub use nokv_redis_executor::batch::{Notification, Stop, UnitBatch, UnitReport};
 
 pub use crate::compat::connector;
 pub use crate::executor::{Request, WOULD_BLOCK, borrowed, is_use, leader_runner, would_block};
-pub use crate::server::admission::RATION_BYTES;
 pub use crate::server::connection::Shared;
 pub use crate::server::dispatch::{
     CONTENDED, Deferral, Execution, Flight, Job, Mode, Parts, Pending, Ran, Response, Scheduler, TRIES, Task,
@@ -14,3 +13,4 @@ pub use crate::server::remote::{
     Change, ClusterVersion, Connector, Event, KeyCount, Later, Peer, Remote, Scoped, Statistics, Subscribers,
     Subscription, Topic, peer_query,
 };
+pub use crate::server::request::{Cancellation, Meter, RATION_BYTES};

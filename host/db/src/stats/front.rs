@@ -51,6 +51,26 @@ pub struct SlowCommand {
     pub hidden: u64,
 }
 
+/// The requests of a Redis server that are held up.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RedisWaits {
+    pub by_cause: Vec<RedisWait>,
+    /// The requests that were cancelled because their clients had left.
+    pub cancelled: u64,
+    /// The memory of large requests and replies.
+    pub pool_bytes: u64,
+}
+
+/// The clients that wait for one cause, and the time that all have waited for it.
+#[doc(hidden)]
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RedisWait {
+    pub cause: &'static str,
+    pub clients: u64,
+    pub total_ms: u64,
+}
+
 /// The durations of one kind of operation since the start of a server.
 #[doc(hidden)]
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -27,7 +27,7 @@ pub use extra::{
     MemtableSnapshot, PinSnapshot, PinsSnapshot, RecoverySnapshot, SegmentBytes, SeqSnapshot, SpaceSnapshot,
     StallSnapshot, ValueLogHotSnapshot,
 };
-pub use front::{CommandTimes, LatencyHistogram, RedisCommands, SlowCommand};
+pub use front::{CommandTimes, LatencyHistogram, RedisCommands, RedisWait, RedisWaits, SlowCommand};
 pub use health::Health;
 pub use hot_key::HotKeyStat;
 pub use snapshot::{
@@ -64,6 +64,12 @@ pub trait RedisMetrics: Send + Sync {
     #[doc(hidden)]
     fn histograms(&self) -> Vec<LatencyHistogram> {
         Vec::new()
+    }
+
+    /// The requests that are held up. Empty by default.
+    #[doc(hidden)]
+    fn waits(&self) -> RedisWaits {
+        RedisWaits::default()
     }
 }
 
@@ -106,11 +112,10 @@ impl<V: Vfs, I: MemIndex> StatsCollector<V, I> {
         redis.map(|redis| redis.commands())
     }
 
-    /// The latencies of the Redis server's commands; empty without a Redis server.
+    /// The source of the `redis.*` statistics; `None` without a Redis server.
     #[doc(hidden)]
-    pub fn redis_histograms(&self) -> Vec<LatencyHistogram> {
-        let redis = self.db.inner.stats.redis.read().clone();
-        redis.map(|redis| redis.histograms()).unwrap_or_default()
+    pub fn redis_metrics(&self) -> Option<Arc<dyn RedisMetrics>> {
+        self.db.inner.stats.redis.read().clone()
     }
 
     /// Registers the source of the `redis.*` statistics, replacing any previous one.

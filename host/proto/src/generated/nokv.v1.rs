@@ -2885,6 +2885,9 @@ pub struct RedisCaller {
     /// True if the two lists have all subscriptions.
     #[prost(bool, tag = "9")]
     pub has_all_subscribers: bool,
+    /// The total size of the replies that the gateway has room for; 0 = any. Older stores ignore this field.
+    #[prost(uint64, tag = "10")]
+    pub reply_bytes_max: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedisSubscribers {
@@ -2982,6 +2985,9 @@ pub struct RedisReport {
     pub expired: u64,
     #[prost(uint64, tag = "160")]
     pub expired_fields: u64,
+    /// If non-zero, the first unexecuted command would have brought the replies to this size, above `reply_bytes_max`.
+    #[prost(uint64, tag = "190")]
+    pub needs_bytes: u64,
     /// The encoded Lock that blocked the first unexecuted command, if any.
     #[prost(bytes = "bytes", tag = "8")]
     pub lock: ::prost::bytes::Bytes,

@@ -62,7 +62,8 @@ impl<N: BlockingNet> Gateway<N> {
         // Rows that are written ahead belong to no key yet, so they do not depend on what was scanned.
         let changes_keys = changes.ranges().iter().any(|range| matches!(range.table, Table::Keys(_)));
         let depends_on_scan = changes_keys && !self.reader.scanned().is_empty();
-        let cluster = self.reader.cluster.on_reserve(changes.uses_reserve());
+        let cluster = self.reader.cluster.on_reserve(changes.uses_reserve()).metered(None);
+        let cluster = self.shared.batcher.watched.guard(cluster, self.clients.lock().clone());
         let commit = if flushed != 0 || depends_on_scan || unchanged.iter().next().is_some() {
             self.commit_after(&cluster, mutations, unchanged, flushed)?
         } else {

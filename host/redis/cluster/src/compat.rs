@@ -29,10 +29,15 @@ impl<N: BlockingNet> Cluster for Gateway<N> {
 
     fn forward(&self, region: u64, key: &[u8], writes: bool, batch: Batch) -> Later<Result<Report>> {
         let (version, deadline_ms) = (self.shared_version(), self.now_ms() + self.timeout_ms());
-        let target = Target { region, key: (batch.space, key), needs_time: true, version, deadline_ms };
+        let target =
+            Target { region, key: (batch.space, key), needs_time: true, version, deadline_ms, client: None };
         let UnitBatch { caller, units, reports_writes, .. } = batch.into();
         let units = units.into_iter().map(Cow::Owned).collect();
-        let report = self.send(&target, UnitBatch { caller, units, writes, reports_writes }, Wake::Now);
+        let report = self.send(
+            target,
+            UnitBatch { caller, units, writes, reports_writes, reply_bytes_max: 0 },
+            Wake::Now,
+        );
         Box::pin(async { report.await.map(Report::from) })
     }
 

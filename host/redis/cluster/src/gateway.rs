@@ -15,6 +15,7 @@ use nokv_client::{BlockingNet, Bytes, Client, ClusterError, Net, SnapshotPin, Sp
 use nokv_db::stats::RedisMetrics;
 use nokv_db::{Error, Result};
 use nokv_redis::cluster::Cluster;
+use nokv_redis::internal::Cancellation;
 use nokv_redis::store::backend::{
     Backend, BatchLimit, CommitError, Conditions, Cursor, Stored, Table, Unchanged, View,
 };
@@ -152,6 +153,8 @@ pub struct Gateway<N: Net = Wire> {
     /// The numbers of the collections that were created since the last write.
     pub(crate) created: Mutex<BTreeSet<u64>>,
     pub(crate) counts: Mutex<Counts>,
+    /// The clients that wait for the commit.
+    pub(crate) clients: Mutex<Vec<Cancellation>>,
     /// See [`crate::loader`].
     pub(crate) is_loader: bool,
     pub(crate) fence: Option<Fence>,
@@ -194,10 +197,16 @@ impl<N: BlockingNet> Gateway<N> {
         )
     }
 
-    fn with(shared: Arc<Shared<N>>, role: Role, version: Option<u64>, snapshot: Snapshot<N>) -> Self {
+    fn with(
+        shared: Arc<Shared<N>>,
+        role: Role,
+        cluster: Option<nokv_client::Cluster<N>>,
+        snapshot: Snapshot<N>,
+    ) -> Self {
         let layout = Arc::<Layout>::default();
         layout.set_colocates(shared.layout.colocates());
-        let reader = Reader::new(shared.client.clone(), version, role == Role::Standalone);
+        let cluster = cluster.unwrap_or_else(|| shared.cluster().clone());
+        let reader = Reader::new(shared.client.clone(), cluster, role == Role::Standalone);
         Self {
             shared,
             role,
@@ -206,6 +215,7 @@ impl<N: BlockingNet> Gateway<N> {
             snapshot: Mutex::new(snapshot),
             created: Mutex::default(),
             counts: Mutex::default(),
+            clients: Mutex::default(),
             is_loader: false,
             fence: None,
         }
@@ -230,7 +240,10 @@ impl<N: BlockingNet> Gateway<N> {
     /// The backend of a transaction that has just begun.
     pub(crate) fn of(shared: Arc<Shared<N>>, begun: Begun, version: Option<u64>, deadline_ms: u64) -> Self {
         shared.observe(begun.at);
-        let gateway = Self::with(shared, Role::Transaction { deadline_ms }, version, Snapshot::of(&begun));
+        let cluster =
+            version.map_or_else(|| shared.cluster().clone(), |version| shared.cluster().under(version));
+        let cluster = Some(cluster.metered(begun.meter.clone()));
+        let gateway = Self::with(shared, Role::Transaction { deadline_ms }, cluster, Snapshot::of(&begun));
         gateway.reader.remember(begun.at, begun.rows);
         gateway
     }
@@ -338,8 +351,9 @@ impl<N: BlockingNet> Gateway<N> {
     /// Takes a new snapshot, and blocks meanwhile.
     fn begin_standalone(&self) -> std::result::Result<Snapshot<N>, ClusterError> {
         let deadline_ms = self.shared.now_ms() + self.shared.cluster().deadline_ms();
-        let begun =
-            self.reader.wait(async { self.shared.snapshots.begin(Vec::new(), None, deadline_ms).await })?;
+        let begun = self
+            .reader
+            .wait(async { self.shared.snapshots.begin(Vec::new(), None, deadline_ms, None).await })?;
         self.shared.observe(begun.at);
         Ok(Snapshot { pin: Some(self.shared.cluster().pin_snapshot(begun.start)), ..Snapshot::of(&begun) })
     }

@@ -28,6 +28,7 @@
 
 mod admission;
 mod batcher;
+mod callers;
 mod collections;
 mod commit;
 mod compat;

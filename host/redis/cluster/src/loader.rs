@@ -30,7 +30,7 @@ impl<N: BlockingNet> Loader for Gateway<N> {
         let shared = &self.shared;
         let deadline_ms = shared.now_ms() + shared.cluster().deadline_ms();
         let begun =
-            self.reader.wait(async { shared.snapshots.begin(Vec::new(), None, deadline_ms).await })?;
+            self.reader.wait(async { shared.snapshots.begin(Vec::new(), None, deadline_ms, None).await })?;
 
         let transaction = Self::of(shared.clone(), begun, None, deadline_ms);
         Ok(Arc::new(transaction.into_loader(self.fence.clone())))

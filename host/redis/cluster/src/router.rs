@@ -5,11 +5,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use nokv_client::internal::RowMeter;
 use nokv_client::space::front::{self, NOTES};
 use nokv_client::space::user_key;
 use nokv_client::{BlockingNet, Bytes, Mutation, Span};
 use nokv_db::Result;
-use nokv_redis::internal::{Later, UnitBatch, UnitReport};
+use nokv_redis::internal::{Cancellation, Later, UnitBatch, UnitReport};
 use nokv_redis::store::backend::{Backend, Table};
 use nokv_redis_data::unit::{SpaceKey, Unit};
 
@@ -50,7 +51,7 @@ impl<N: BlockingNet> Gateway<N> {
 
     pub(crate) fn send(
         &self,
-        target: &Target<'_>,
+        target: Target<'_>,
         batch: UnitBatch<Cow<'_, Unit>>,
         wake: Wake,
     ) -> Later<Result<UnitReport>> {
@@ -131,7 +132,7 @@ impl<N: BlockingNet> Router for Gateway<N> {
     }
 
     fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>> {
-        self.send(&target, batch, Wake::AfterTurn)
+        self.send(target, batch, Wake::AfterTurn)
     }
 
     fn begin(
@@ -139,11 +140,17 @@ impl<N: BlockingNet> Router for Gateway<N> {
         keys: Vec<SpaceKey>,
         version: Option<u64>,
         deadline_ms: u64,
+        meter: Option<RowMeter>,
     ) -> Later<Result<Arc<dyn Transaction>>> {
         // A command reports a key that is too long itself.
         let keys = keys.iter().filter_map(|(space, key)| key_of(Table::Keys(*space), key).ok()).collect();
-        let (shared, begun) = (self.shared.clone(), self.shared.snapshots.begin(keys, version, deadline_ms));
+        let (shared, begun) =
+            (self.shared.clone(), self.shared.snapshots.begin(keys, version, deadline_ms, meter));
         Box::pin(async move { Ok(Arc::new(Self::of(shared, begun.await?, version, deadline_ms)) as _) })
+    }
+
+    fn note_watched(&self, now_ms: u64) {
+        self.shared.batcher.watched.set(now_ms);
     }
 
     fn newest_timestamp(&self) -> u64 {
@@ -318,6 +325,10 @@ impl<N: BlockingNet> Transaction for Gateway<N> {
             rest = found.map_or(page.rest, |space| space.checked_add(1).map(from));
         }
         Ok(used)
+    }
+
+    fn commit_for(&self, clients: Vec<Cancellation>) {
+        *self.clients.lock() = clients;
     }
 
     fn use_lease(&self, lease: &Lease) {

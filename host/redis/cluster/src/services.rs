@@ -7,8 +7,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use nokv_client::Span;
+use nokv_client::internal::RowMeter;
 use nokv_db::Result;
-use nokv_redis::internal::{ClusterVersion, Later, Peer, UnitBatch, UnitReport};
+use nokv_redis::internal::{Cancellation, ClusterVersion, Later, Peer, UnitBatch, UnitReport};
 use nokv_redis::store::backend::Backend;
 use nokv_redis_data::unit::{SpaceKey, Unit};
 
@@ -45,13 +46,18 @@ pub trait Router: Send + Sync {
     fn evaluate(&self, target: Target<'_>, batch: UnitBatch<Cow<'_, Unit>>) -> Later<Result<UnitReport>>;
 
     /// Begins a transaction, and fetches `keys` in the same round trip. It does not block until `allow_blocking`
-    /// is called. A key that cannot be fetched fails only the reads of that key.
+    /// is called. A key that cannot be fetched fails only the reads of that key. Rows that `meter` refuses fail
+    /// with [`nokv_db::Error::Conflict`].
     fn begin(
         &self,
         keys: Vec<SpaceKey>,
         version: Option<u64>,
         deadline_ms: u64,
+        meter: Option<RowMeter>,
     ) -> Later<Result<Arc<dyn Transaction>>>;
+
+    /// Records that the requests of the clients that had left by `now_ms` are cancelled.
+    fn note_watched(&self, now_ms: u64);
 
     /// The newest timestamp that [`Router::synchronize`] or a transaction has obtained.
     fn newest_timestamp(&self) -> u64;
@@ -187,6 +193,9 @@ pub trait Transaction: Backend {
     /// The keys that it has read, each after the commit timestamp of its last write or delete.
     fn versions_read(&self) -> Vec<(u64, SpaceKey)>;
 
+    /// From now on, a commit fails with a conflict if one of `clients` leaves first. Not for the connection thread.
+    fn commit_for(&self, clients: Vec<Cancellation>);
+
     /// Lets this transaction write into the ranges of a lease.
     fn use_lease(&self, lease: &Lease);
 
@@ -223,6 +232,8 @@ pub struct Target<'k> {
     pub version: u64,
     /// When to give up.
     pub deadline_ms: u64,
+    /// The client that waits for a write.
+    pub client: Option<Cancellation>,
 }
 
 /// A row of [`nokv_redis::store::backend::Table::System`], and the value that it must have for a commit to succeed.

@@ -5,7 +5,7 @@
 //!    two makes the commit conflict, so a transaction that commits has read the state at its start.
 //! 2. The timestamps are requested after all transactions of the batch have arrived, so each sees every write that was
 //!    acknowledged before it.
-//! 3. Regions are read independently. If a shared read fails or is slow, as behind a lock whose primary is unavailable,
+//! 3. Regions are read independently. If a shared read fails, is large, or is slow, as behind a lock whose primary is unavailable,
 //!    each transaction repeats its own part, so that it waits only for its own keys.
 //! 4. The next batch starts when the reads of this one have ended, or after [`PACE_MS`]. Otherwise batches shrink under
 //!    load until every key has a request of its own.
@@ -18,10 +18,13 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::future::{join_all, select};
+use nokv_client::internal::RowMeter;
 use nokv_client::{Bytes, Cluster, ClusterError, Net, NextStep, Value};
 use nokv_redis::planted::{self, Bug};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+
+use crate::callers::rows_up_to;
 
 type Result<T> = std::result::Result<T, ClusterError>;
 
@@ -34,6 +37,8 @@ const KEYS_MAX: usize = 8192;
 const PACE_MS: u64 = 10;
 /// How long a shared request may take before each waiter's own deadline applies.
 const SHARED_MS: u64 = 500;
+/// The rows of a shared read are charged to their transactions only when all have arrived.
+const SHARED_BYTES_MAX: usize = 8 << 20;
 
 /// A new transaction.
 pub(crate) struct Begun {
@@ -46,18 +51,22 @@ pub(crate) struct Begun {
     pub(crate) numbers: Range<u64>,
     /// Its declared keys, with their stored versions.
     pub(crate) rows: Vec<(Bytes, Result<Value>)>,
+    /// Pays for these rows, and for later ones.
+    pub(crate) meter: Option<RowMeter>,
 }
 
 struct Waiter {
     keys: Vec<Bytes>,
     version: Option<u64>,
     deadline_ms: u64,
+    meter: Option<RowMeter>,
     sender: oneshot::Sender<Result<Begun>>,
 }
 
 /// Collects the rows of one transaction. It is sent when the last read lets go of it.
 struct Gather {
     deadline_ms: u64,
+    meter: Option<RowMeter>,
     result: Mutex<Option<(Begun, oneshot::Sender<Result<Begun>>)>>,
 }
 
@@ -104,13 +113,14 @@ impl<N: Net> Snapshots<N> {
         mut keys: Vec<Bytes>,
         version: Option<u64>,
         deadline_ms: u64,
+        meter: Option<RowMeter>,
     ) -> impl Future<Output = Result<Begun>> + use<N> {
         let version = version.filter(|_| !planted::is(Bug::SnapshotsIgnoreSharedVersion));
         keys.sort_unstable();
         keys.dedup();
         let (sender, receiver) = oneshot::channel();
         let mut queue = self.queue.lock();
-        queue.waiting.push(Waiter { keys, version, deadline_ms, sender });
+        queue.waiting.push(Waiter { keys, version, deadline_ms, meter, sender });
         if !std::mem::replace(&mut queue.is_running, true) {
             self.cluster.net().spawn(Box::pin(self.clone().run()));
         }
@@ -164,17 +174,28 @@ impl<N: Net> Snapshots<N> {
     async fn begin_alone(self: Arc<Self>, waiter: Waiter, begun_ms: u64, reading: oneshot::Sender<()>) {
         let cluster =
             waiter.version.map_or_else(|| self.cluster.clone(), |version| self.cluster.under(version));
-        let (start, values) =
-            match cluster.until(waiter.deadline_ms).timestamps_and_rows(TIMESTAMPS + 1, &waiter.keys).await {
-                Ok(found) => found,
-                Err(error) => return drop(waiter.sender.send(Err(error))),
-            };
+        let (start, values) = match cluster
+            .until(waiter.deadline_ms)
+            .metered(waiter.meter.clone())
+            .timestamps_and_rows(TIMESTAMPS + 1, &waiter.keys)
+            .await
+        {
+            Ok(found) => found,
+            Err(error) => return drop(waiter.sender.send(Err(error))),
+        };
         let at = start + u64::from(TIMESTAMPS);
         let Some(values) = values else {
             return self.read(vec![waiter], start..at, begun_ms, Arc::new(reading));
         };
         let rows = waiter.keys.into_iter().zip(values.into_iter().map(Ok)).collect();
-        drop(waiter.sender.send(Ok(Begun { start, begun_ms, at, numbers: start + 2..at, rows })));
+        drop(waiter.sender.send(Ok(Begun {
+            start,
+            begun_ms,
+            at,
+            numbers: start + 2..at,
+            rows,
+            meter: waiter.meter,
+        })));
     }
 
     /// Hands out `timestamps`, and starts the reads at the one after them. The last read drops `reading`.
@@ -189,14 +210,21 @@ impl<N: Net> Snapshots<N> {
         let at = if planted::is(Bug::SnapshotsAreStale) { at - (20 << 18) } else { at };
         let mut regions = BTreeMap::<(Option<u64>, u64), Parts>::new();
         for (waiter, start) in waiters.into_iter().zip(timestamps.step_by(TIMESTAMPS as usize)) {
-            let Waiter { keys, version, deadline_ms, sender } = waiter;
+            let Waiter { keys, version, deadline_ms, meter, sender } = waiter;
             if version.is_some_and(|version| version < current) {
                 let _ = sender.send(Err(ClusterError::StaleState(current)));
                 continue;
             }
             let numbers = start + 2..start + u64::from(TIMESTAMPS);
-            let begun = Begun { start, begun_ms, at, numbers, rows: Vec::with_capacity(keys.len()) };
-            let gather = Arc::new(Gather { deadline_ms, result: Mutex::new(Some((begun, sender))) });
+            let begun = Begun {
+                start,
+                begun_ms,
+                at,
+                numbers,
+                rows: Vec::with_capacity(keys.len()),
+                meter: meter.clone(),
+            };
+            let gather = Arc::new(Gather { deadline_ms, meter, result: Mutex::new(Some((begun, sender))) });
             for key in keys {
                 let region = self.cluster.known_region(&key).map_or(0, |region| region.id);
                 let parts = regions.entry((version, region)).or_default();
@@ -220,15 +248,22 @@ impl<N: Net> Snapshots<N> {
 async fn read_region<N: Net>(cluster: Cluster<N>, at: u64, parts: Parts) {
     if parts.len() > 1 {
         let keys: Vec<Bytes> = parts.iter().flat_map(|(_, keys)| keys.iter().cloned()).collect();
-        if let Ok(values) = cluster.until(cluster.net().now_ms() + SHARED_MS).stored(at, &keys).await {
-            let mut values = values.into_iter().map(Ok);
-            return parts
-                .into_iter()
-                .for_each(|(gather, keys)| gather.add(keys.into_iter().zip(values.by_ref())));
+        let shared =
+            cluster.until(cluster.net().now_ms() + SHARED_MS).metered(Some(rows_up_to(SHARED_BYTES_MAX)));
+        if let Ok(values) = shared.stored(at, &keys).await {
+            let mut values = values.into_iter();
+            for (gather, keys) in parts {
+                let keep = |value: Value| {
+                    let has_room = gather.meter.as_ref().is_none_or(|meter| meter(value.value.len()));
+                    if has_room { Ok(value) } else { Err(ClusterError::RolledBack) }
+                };
+                gather.add(keys.into_iter().zip(values.by_ref().map(keep)));
+            }
+            return;
         }
     }
     let reads = parts.into_iter().map(async |(gather, keys): (Arc<Gather>, Vec<Bytes>)| {
-        match cluster.until(gather.deadline_ms).stored(at, &keys).await {
+        match cluster.until(gather.deadline_ms).metered(gather.meter.clone()).stored(at, &keys).await {
             Ok(values) => gather.add(keys.into_iter().zip(values.into_iter().map(Ok))),
             Err(error) => gather.add(keys.into_iter().map(|key| (key, Err(error.clone())))),
         }

@@ -8,8 +8,10 @@
 //!    handler drops the error.
 //! 3. The limit grows by the arguments of a script or transaction, and is never below the largest single value:
 //!    whatever can be stored can be read and written.
+//! 4. A budget may draw on memory that all requests share. If that runs out, the attempt fails as after a conflict.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use crate::commands::args::STRING_BYTES_MAX;
 use crate::fail::{Answer, Fail};
@@ -28,6 +30,13 @@ const ITEM_OUTPUT_BYTES: usize = 3;
 const OUTPUT_BYTES_MIN: usize = 1 << 20;
 /// Values from this size on cost more to read than their key costs to send.
 const LARGE_VALUE_BYTES: usize = 4 << 10;
+
+/// Memory that all requests share.
+#[doc(hidden)]
+pub trait MemorySource: std::fmt::Debug + Send + Sync {
+    /// Returns whether the attempt may hold `bytes` in all.
+    fn cover(&self, bytes: usize) -> bool;
+}
 
 /// A configured limit on a client's output buffer.
 #[derive(Debug, Clone, Copy)]
@@ -63,6 +72,8 @@ pub struct Budget {
     is_tentative: bool,
     /// See [`Budget::spend`].
     effort_left: Option<usize>,
+    /// See [`Budget::drawing_on`], and the bytes that it covers.
+    source: Option<(Arc<dyn MemorySource>, usize)>,
 }
 
 impl Budget {
@@ -81,6 +92,7 @@ impl Budget {
             refusal: None,
             is_tentative: false,
             effort_left: None,
+            source: None,
         }
     }
 
@@ -90,6 +102,44 @@ impl Budget {
     #[inline]
     pub fn tentative(self, memory_max: usize) -> Self {
         Self { memory_max: memory_max.min(self.memory_max), is_tentative: true, ..self }
+    }
+
+    /// Takes all further charges from `source` too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn drawing_on(self, source: Arc<dyn MemorySource>) -> Self {
+        Self { source: Some((source, 0)), ..self }
+    }
+
+    /// Makes the source cover the charges, and the copy of the reply in the client's buffer. The arguments are the
+    /// connection's to charge.
+    #[doc(hidden)]
+    pub fn draw(&mut self) -> Answer<()> {
+        let bytes = self.total().saturating_sub(self.input).saturating_add(self.used.output);
+        if let Some((source, covered)) = self.source.as_mut().filter(|(_, covered)| bytes > *covered) {
+            // A little ahead, because the source takes a lock.
+            *covered = bytes.saturating_add(bytes / 16);
+            if !source.cover(*covered) {
+                self.refusal.get_or_insert(nokv_core::Error::Conflict.into());
+            }
+        }
+        self.check()
+    }
+
+    /// Charges a reply that is one value, which its handler does not. A request that `writes` must not commit if the
+    /// reply would end its connection.
+    #[doc(hidden)]
+    #[inline]
+    pub fn reply_value(&mut self, bytes: usize, writes: bool) -> Answer<()> {
+        self.check_tentative(bytes)?;
+        if self.source.is_none() {
+            return Ok(());
+        }
+        (self.used.memory, self.used.output) = (self.used.memory.max(bytes), self.used.output.max(bytes));
+        if writes {
+            self.check_output()?;
+        }
+        self.draw()
     }
 
     /// Limits what a tentative attempt may [`Budget::spend`].
@@ -168,7 +218,13 @@ impl Budget {
     }
 
     fn check_memory(&mut self, what: &str) -> Answer<()> {
-        if self.total() > self.limit() { Err(self.refuse_memory(what)) } else { self.check() }
+        if self.total() > self.limit() {
+            Err(self.refuse_memory(what))
+        } else if self.source.is_some() {
+            self.draw()
+        } else {
+            self.check()
+        }
     }
 
     /// Raises the limit by the arguments of a script or a transaction, which the client had to send.
@@ -212,12 +268,18 @@ impl Budget {
     pub fn reply_bytes(&mut self, memory: usize, output: usize) -> Answer<()> {
         self.used.memory += memory;
         self.used.output += output;
+        self.check_output()?;
+        self.check_memory("the reply")
+    }
+
+    #[inline]
+    fn check_output(&mut self) -> Answer<()> {
         if let Some(OutputBound { setting, bytes }) = self.output_max
             && self.used.output > bytes.max(OUTPUT_BYTES_MIN)
         {
             return Err(self.refuse(&format!("the reply would exceed {setting} ({bytes} bytes)")));
         }
-        self.check_memory("the reply")
+        Ok(())
     }
 
     /// Charges a finished part of the reply, and returns it.

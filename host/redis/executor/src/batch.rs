@@ -20,6 +20,8 @@ pub struct UnitBatch<U = Unit> {
     pub writes: bool,
     /// Report the keys that transactions and scripts write, because clients may be blocked on them.
     pub reports_writes: bool,
+    /// The total size of the replies that the gateway has room for; 0 for any.
+    pub reply_bytes_max: usize,
 }
 
 impl<U: Borrow<Unit>> UnitBatch<U> {
@@ -45,6 +47,8 @@ pub enum Stop {
     NeedsTransaction,
     /// The unit needs the state of the server that sent it.
     NeedsServer,
+    /// The unit would bring the replies to this size, above [`UnitBatch::reply_bytes_max`].
+    NeedsMemory(usize),
     /// The unit is a blocking command that found no data and must wait.
     Blocks(Wait),
 }

@@ -21,6 +21,7 @@ impl From<Batch> for UnitBatch {
             units: commands.into_iter().map(|args| Unit { args, ..Unit::default() }).collect(),
             writes: true,
             reports_writes: false,
+            reply_bytes_max: 0,
         }
     }
 }

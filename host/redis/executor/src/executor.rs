@@ -125,10 +125,10 @@ impl Executor<'_> {
             Some(multi) => self.atomically(|executor| executor.multi(multi)),
             None => self.command(spec, args, false, ready),
         };
-        // A handler does not charge a reply that is one value.
+        let writes = spec.flags.has(Flags::WRITE);
         match &result {
-            Ok(Reply::Value(value)) => self.keys.budget().check_tentative(value.len())?,
-            Ok(Reply::Bulk(bytes)) => self.keys.budget().check_tentative(bytes.len())?,
+            Ok(Reply::Value(value)) => self.keys.budget().reply_value(value.len(), writes)?,
+            Ok(Reply::Bulk(bytes)) => self.keys.budget().reply_value(bytes.len(), writes)?,
             _ => {}
         }
         // An exceeded budget fails the unit, even if a handler or a script has ignored the error.

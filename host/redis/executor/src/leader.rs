@@ -51,12 +51,20 @@ pub struct Runner {
     /// The time slices that the current request has used.
     slices: u32,
     report_bytes: usize,
+    /// The size of the replies of the current batch.
+    reply_bytes: usize,
 }
 
 impl Runner {
     /// Creates a runner for the commands of `catalog`.
     pub fn new(catalog: &'static Catalog, parse_user: ParseUser) -> Self {
-        Self { catalog, runtime: Runtime::new(Some(UNIT_SLICES_MAX), parse_user), slices: 0, report_bytes: 0 }
+        Self {
+            catalog,
+            runtime: Runtime::new(Some(UNIT_SLICES_MAX), parse_user),
+            slices: 0,
+            report_bytes: 0,
+            reply_bytes: 0,
+        }
     }
 
     /// A new request begins: its batches share one budget.
@@ -77,6 +85,7 @@ impl Runner {
         let Ok(user) = self.runtime.prepare(&batch.caller) else {
             return UnitReport { stop: Stop::NeedsTransaction, ..report };
         };
+        self.reply_bytes = 0;
         keys.reset_transient(batch.caller.spaces, numbers);
         keys.effects().listened = batch.caller.events;
         keys.txn().leave_traces(true);
@@ -179,9 +188,14 @@ impl Runner {
         }
         let effects = effects_of(keys, journal);
         let bytes = encoded.len() + size_of_effects(&effects);
-        if bytes > 2 * REPORT_BYTES_MAX
-            || (writes && (!batch.writes || bytes > REPORT_BYTES_MAX || keys.commit_as_is().is_err()))
-        {
+        if bytes > 2 * REPORT_BYTES_MAX || (writes && (!batch.writes || bytes > REPORT_BYTES_MAX)) {
+            return Err(Stop::NeedsTransaction);
+        }
+        self.reply_bytes += encoded.len();
+        if (1..self.reply_bytes).contains(&batch.reply_bytes_max) {
+            return Err(Stop::NeedsMemory(self.reply_bytes));
+        }
+        if writes && keys.commit_as_is().is_err() {
             return Err(Stop::NeedsTransaction);
         }
         self.report_bytes += bytes;

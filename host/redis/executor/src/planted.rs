@@ -48,6 +48,12 @@ bugs! {
     WatchesOvertakeInvalidations,
     /// A flush deletes the keys of its snapshot, and overlooks those that were renamed since.
     FlushesMissNewKeys,
+    /// A request that is held up runs although its client has left.
+    RequestsOutliveClients,
+    /// A gateway takes the requests that it finds after a pause for new ones.
+    PausesGoUnnoticed,
+    /// An attempt builds its reply, and commits, without asking the memory pool.
+    RepliesNeedNoRoom,
 }
 
 #[cfg(feature = "planted")]

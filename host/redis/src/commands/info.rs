@@ -106,6 +106,11 @@ fn clients(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("client_recent_max_input_buffer:{input}"));
     line(out, format_args!("client_recent_max_output_buffer:{output}"));
     line(out, format_args!("blocked_clients:{blocked}"));
+    let waits = state.waits();
+    for wait in &waits.by_cause {
+        line(out, format_args!("waiting_clients_{}:{}", wait.cause, wait.clients));
+    }
+    line(out, format_args!("request_pool_bytes:{}", waits.pool_bytes));
     line(out, format_args!("tracking_clients:{tracking}"));
     line(out, format_args!("clients_in_timeout_table:{timed}"));
     line(out, format_args!("pubsub_clients:{subscribed}"));
@@ -171,6 +176,11 @@ fn stats(call: &mut Call<'_>, out: &mut String) -> Answer<()> {
     line(out, format_args!("expired_keys:{}", counters.expired));
     line(out, format_args!("evicted_keys:{}", counters.evicted));
     line(out, format_args!("evicted_clients:{}", counters.evicted_clients));
+    let waits = state.waits();
+    line(out, format_args!("cancelled_requests:{}", waits.cancelled));
+    for wait in &waits.by_cause {
+        line(out, format_args!("total_wait_ms_{}:{}", wait.cause, wait.total_ms));
+    }
     line(out, format_args!("keyspace_hits:{}", counters.hits));
     line(out, format_args!("keyspace_misses:{}", counters.misses));
     line(out, format_args!("pubsub_channels:{}", state.subscribed_count(Topic::Channel)));

@@ -129,7 +129,7 @@ impl Server {
             if client.borrow().in_flight {
                 waiting.note_missed(key);
             }
-            !client.borrow().in_flight
+            !client.borrow().in_flight && !client.borrow().is_cancelled()
         };
         clients.find(is_free).cloned()
     }

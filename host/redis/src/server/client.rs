@@ -9,6 +9,7 @@ use nokv_core::read::fetch::Fetch;
 use tokio::sync::Notify;
 
 use super::held::{Names, Watches};
+use super::request::Life;
 use super::socket::Socket;
 use super::steps::Rest;
 use super::tracking::{Mode, Tracks};
@@ -240,8 +241,8 @@ pub struct Client {
     /// On a cluster: the other gateways' answers, by query, for the command in flight (such as `CLIENT LIST`).
     #[doc(hidden)]
     pub peer_answers: BTreeMap<Vec<Vec<u8>>, Vec<String>>,
-    /// Its place in a queue for memory.
-    pub(super) place: Option<super::admission::PlaceId>,
+    #[doc(hidden)]
+    pub life: Life,
     /// Wakes the task of its units, which waits until the output is sent.
     pub(super) on_drained: Option<Rc<Notify>>,
     /// The blocks that its next requests have missed.
@@ -305,7 +306,7 @@ impl Client {
             unblocked: None,
             deadline_ms: None,
             unshared: 0,
-            place: None,
+            life: Life::default(),
             on_drained: None,
             fetch: Fetch::default(),
             peer_answers: BTreeMap::new(),
@@ -512,7 +513,9 @@ impl Client {
         if self.close != Some(Close::Now) {
             self.close = Some(close);
         }
-        self.stop_waiting();
+        if self.stop_waiting().is_some() || close == Close::Now {
+            self.life.cancellation.set();
+        }
         self.note_drained();
         self.wake.notify_one();
     }

@@ -3,6 +3,7 @@
 use std::cell::Cell;
 
 use super::client::{Client, ClientRef, Close, ReplyMode};
+use super::loan::CacheLoan;
 use super::state::State;
 use crate::budget::{Budget, OutputBound, REQUEST_BYTES};
 use crate::resp::reply::Reply;
@@ -24,11 +25,17 @@ pub(crate) struct ClientMemory {
     push_allowance: Cell<usize>,
     /// Clients that those checks have disconnected and `evicted_clients` does not count yet.
     evicted: Cell<u64>,
+    pub(super) loan: Option<CacheLoan>,
 }
 
 impl ClientMemory {
     pub(super) const fn new() -> Self {
-        Self { request_bytes_min: REQUEST_BYTES, push_allowance: Cell::new(0), evicted: Cell::new(0) }
+        Self {
+            request_bytes_min: REQUEST_BYTES,
+            push_allowance: Cell::new(0),
+            evicted: Cell::new(0),
+            loan: None,
+        }
     }
 
     /// Returns the number of clients that pushes have evicted since the last call.
@@ -89,6 +96,46 @@ impl State {
     /// Makes the next push check `maxmemory-clients`, which may have changed.
     pub(crate) fn recheck_clients_limit(&self) {
         self.client_memory.push_allowance.set(0);
+        self.resize_pool();
+    }
+
+    /// The client whose command is running may be borrowed; its connection checks it right after.
+    fn open_clients(&self) -> impl Iterator<Item = &ClientRef> {
+        let is_open = |client: &&ClientRef| {
+            client.try_borrow_mut().is_ok_and(|client| client.close != Some(Close::Now))
+        };
+        self.clients.values().filter(is_open)
+    }
+
+    /// Chooses the client to disconnect, now that all together have `total` bytes, more than `maxmemory-clients`.
+    ///
+    /// That is the largest one, as in Redis, with two exceptions where the limit leaves room for the pool. A client in
+    /// overdraft has the whole limit for itself. And subscribers and stuck clients cannot push out those in the pool.
+    pub(super) fn victim(&self, mut total: usize, bytes_of: fn(&Client) -> usize) -> Option<ClientRef> {
+        let max = self.config.clients_limit();
+        let has_pool = max >= 2 * self.pool_capacity();
+        let size = |client: &ClientRef| client.try_borrow().map_or(0, |client| bytes_of(&client));
+        let mut spared = Vec::from_iter(self.pool.overdrawn().into_iter().flatten().filter(|_| has_pool));
+        spared.dedup();
+        spared.retain(|id| {
+            let bytes = self.clients.get(id).map(size).filter(|bytes| *bytes <= max);
+            total = total.saturating_sub(bytes.unwrap_or(0));
+            bytes.is_some()
+        });
+        if total <= max {
+            return None;
+        }
+        let may_go =
+            |client: &Client| bytes_of(client) > 0 && !client.no_evict && !spared.contains(&client.id);
+        let candidates = || self.open_clients().filter(|client| may_go(&client.borrow()));
+        let is_outside =
+            |client: &&ClientRef| client.borrow().is_fed() || client.borrow().life.memory.is_set_aside;
+        let outside_bytes: usize = candidates().filter(is_outside).map(size).sum();
+        let blames_outside = has_pool && outside_bytes > max / 4;
+        // A client above half of the limit has not asked the pool, or it would be in overdraft.
+        let goes_first =
+            |client: &&ClientRef| blames_outside && (is_outside(client) || size(client) > max / 2);
+        candidates().max_by_key(|client| (goes_first(client), size(client))).cloned()
     }
 
     /// Disconnects the largest clients while all together are above `maxmemory-clients`. Returns what may be
@@ -98,18 +145,10 @@ impl State {
         if max == 0 {
             return PUSHED_BYTES_MAX;
         }
-        // The client whose command is running may be borrowed; its connection checks it right after.
-        let is_open = |client: &&ClientRef| {
-            client.try_borrow_mut().is_ok_and(|client| client.close != Some(Close::Now))
-        };
-        let open = || self.clients.values().filter(is_open);
-        let mut total: usize = open().map(|client| client.borrow().bytes()).sum();
+        let mut total: usize = self.open_clients().map(|client| client.borrow().bytes()).sum();
         while total > max {
-            let largest = open()
-                .filter(|client| !client.borrow().no_evict)
-                .max_by_key(|client| client.borrow().bytes());
-            let Some(largest) = largest else { return PUSHED_BYTES_MAX };
-            let mut client = largest.borrow_mut();
+            let Some(victim) = self.victim(total, Client::bytes) else { return PUSHED_BYTES_MAX };
+            let mut client = victim.borrow_mut();
             tracing::warn!(
                 client = client.id,
                 bytes = client.bytes(),

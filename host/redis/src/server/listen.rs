@@ -264,7 +264,7 @@ impl Bound {
         let syncer = Syncer::start(backend.clone(), self.config.sync)?;
         let mut state = State::new(self.config).map_err(ServeError::Store)?;
         state.client_memory.request_bytes_min = self.request_bytes;
-        state.admission.loan = self.loan;
+        state.client_memory.loan = self.loan;
         state.loading = to_load.is_some().then(Arc::default);
         state.config.log_ignored_settings();
         super::oom::follow_role(&state.config);
@@ -419,6 +419,7 @@ async fn accept(shared: Rc<Shared>, listener: Listening, tls: Option<Tls>) {
             client.fd = socket.number();
             client.is_tls = tls.is_some();
             client.socket = tls.is_none().then(|| socket.clone());
+            client.life.socket = Some(socket.clone());
             let client = Rc::new(RefCell::new(client));
             state.clients.insert(id, client.clone());
             (client, socket)
@@ -471,6 +472,7 @@ impl Server {
     /// Runs the periodic tasks.
     fn tick(&mut self) {
         self.refresh_clock();
+        self.state.watch_requests();
         self.state.resume_tasks();
         self.tick_remote();
         self.serve_waiting();

@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use nokv_db::stats::{CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot};
+use nokv_db::stats::{
+    CommandTimes, LatencyHistogram, RedisCommands, RedisMetrics, RedisSnapshot, RedisWaits,
+};
 use parking_lot::Mutex;
 
 use super::counters::{CommandCounters, Counters};
@@ -38,6 +40,7 @@ pub struct Shared {
     totals: Mutex<RedisSnapshot>,
     commands: Mutex<RedisCommands>,
     histograms: Mutex<Vec<LatencyHistogram>>,
+    pub(super) waits: Mutex<RedisWaits>,
 }
 
 impl RedisMetrics for Shared {
@@ -51,6 +54,10 @@ impl RedisMetrics for Shared {
 
     fn histograms(&self) -> Vec<LatencyHistogram> {
         self.histograms.lock().clone()
+    }
+
+    fn waits(&self) -> RedisWaits {
+        self.waits.lock().clone()
     }
 }
 

@@ -8,13 +8,13 @@
 //!       access  whether a request may run
 //!       blocked runs blocked commands again
 //!     pipeline  cheap commands in a row share one commit
+//! request       a request's waits, its cancellation and its memory
 //! audit         the audit records of denials and administrative commands
 //! remote        the interface to a store that other servers share
 //! exec          the server as one value, and blocking entry points
 //! ```
 
 pub(crate) mod access;
-pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod blocked;
 pub mod busy;
@@ -47,6 +47,8 @@ pub(crate) mod prefetch;
 pub mod pubsub;
 #[doc(hidden)]
 pub(crate) mod remote;
+#[doc(hidden)]
+pub(crate) mod request;
 pub mod room;
 pub mod socket;
 pub mod state;

@@ -5,12 +5,12 @@
 
 use std::cell::{Ref, RefCell};
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 
 use socket2::SockRef;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
 use tokio::net::UnixStream;
@@ -69,6 +69,17 @@ impl Socket {
         return -1;
     }
 
+    /// Returns whether the runtime has seen the peer close its side. There may still be unread input.
+    pub(super) fn is_read_closed(&self) -> bool {
+        let context = &mut Context::from_waker(Waker::noop());
+        let ready = match &*self.0.borrow() {
+            Stream::Tcp(stream) => pin!(stream.ready(Interest::READABLE)).poll(context),
+            #[cfg(unix)]
+            Stream::Unix(stream) => pin!(stream.ready(Interest::READABLE)).poll(context),
+        };
+        matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+    }
+
     fn with<T>(&self, run: impl FnOnce(Pin<&mut dyn Both>) -> T) -> T {
         match &mut *self.0.borrow_mut() {
             Stream::Tcp(stream) => run(Pin::new(stream)),
@@ -93,7 +104,14 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.with(|stream| stream.poll_write(cx, bytes))
+        match self.with(|stream| stream.poll_write(cx, bytes)) {
+            // A socket takes more data long before it is reported as writable. That shows that its client still reads.
+            Poll::Pending => match self.plain().socket().send(bytes) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => Poll::Pending,
+                sent => Poll::Ready(sent),
+            },
+            ready => ready,
+        }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

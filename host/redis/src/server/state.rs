@@ -22,6 +22,7 @@ use super::metrics::CommandsRefresh;
 pub use super::metrics::Shared;
 use super::pubsub::PubSub;
 use super::remote::{Remote, RemoteStatus};
+use super::request::{Pool, Watch};
 use super::syncer::SyncHandle;
 use super::tracking::Tracking;
 use super::watching::Rewatched;
@@ -130,7 +131,8 @@ pub struct State {
     pub sync: Option<SyncHandle>,
     /// Bytes of all clients' buffers.
     pub clients_bytes: usize,
-    pub(super) admission: super::admission::Admission,
+    pub(super) pool: Arc<Pool>,
+    pub(crate) watch: Watch,
     /// Sampled memory usage.
     pub memory: Memory,
     /// The tick counter that paces memory sampling.
@@ -168,7 +170,7 @@ impl State {
         let mut random = [0u8; 20];
         // The run id is not a secret, so an RNG failure is harmless.
         let _ = getrandom::fill(&mut random);
-        Ok(Self {
+        let state = Self {
             directory: Directory::open(&config.dir),
             table,
             acl: Acl::new(&config)?,
@@ -209,7 +211,8 @@ impl State {
             failure: None,
             sync: None,
             clients_bytes: 0,
-            admission: Default::default(),
+            pool: Arc::default(),
+            watch: Watch::default(),
             memory: Memory::default(),
             memory_ticks: 0,
             expiring: Expiring::default(),
@@ -217,7 +220,9 @@ impl State {
             commands_refresh: CommandsRefresh::default(),
             next_client: 0,
             client_memory: ClientMemory::new(),
-        })
+        };
+        state.resize_pool();
+        Ok(state)
     }
 
     /// The present path of the directory that `dir` named at startup; empty without that setting.
@@ -352,7 +357,10 @@ impl State {
         let bytes = if client.close == Some(Close::Now) { 0 } else { client.bytes() };
         self.clients_bytes = (self.clients_bytes + bytes).saturating_sub(client.counted);
         client.counted = bytes;
-        self.admission.recall_loan(self.clients_bytes);
+        self.charge_buffers(client);
+        if let Some(loan) = &mut self.client_memory.loan {
+            loan.recall(self.clients_bytes + self.pool.reserved());
+        }
     }
 
     /// Disconnects the largest clients until the total is within `maxmemory-clients`.
@@ -360,21 +368,15 @@ impl State {
         self.counters.evicted_clients += self.client_memory.take_evicted();
         let max = self.config.clients_limit();
         while max != 0 && self.clients_bytes > max {
-            let may_go = |client: &&ClientRef| {
-                let client = client.borrow();
-                client.counted > 0 && !client.no_evict && client.close != Some(Close::Now)
-            };
-            let largest = self.clients.values().filter(may_go).max_by_key(|client| client.borrow().counted);
-            let Some(largest) = largest else { return };
-            let mut client = largest.borrow_mut();
+            let Some(victim) = self.victim(self.clients_bytes, |client| client.counted) else { return };
+            let mut client = victim.borrow_mut();
             tracing::warn!(
                 client = client.id,
                 bytes = client.counted,
                 "clients take too much memory; one is let go"
             );
-            self.clients_bytes = self.clients_bytes.saturating_sub(client.counted);
-            client.counted = 0;
             client.drop_now();
+            self.note_bytes(&mut client);
             self.counters.evicted_clients += 1;
         }
     }
@@ -387,13 +389,7 @@ impl State {
             let mut client = client.borrow_mut();
             client.hold_to_limits();
             let is_idle = timeout != 0 && client.active.elapsed().as_secs() > timeout;
-            if is_idle
-                && !client.in_flight
-                && !self.awaits_memory(&client)
-                && client.blocked.is_none()
-                && !client.is_listener()
-                && client.feed.is_none()
-            {
+            if is_idle && !client.in_flight && client.held_up_by(false).is_none() && !client.is_fed() {
                 client.end(Close::AfterReplies);
             }
             if client.closing.is_some_and(|since| since.elapsed() > LAST_REPLIES) {
@@ -408,8 +404,9 @@ impl State {
             }
         }
         self.shed_clients();
-        self.remove_stalled(Instant::now());
-        self.admission.renew_loan(self.clients_bytes);
+        if let Some(loan) = &mut self.client_memory.loan {
+            loan.tick(self.clients_bytes + self.pool.reserved());
+        }
         if self.pause.is_some_and(|pause| pause.until <= Instant::now()) {
             self.end_pause();
         }
@@ -442,6 +439,7 @@ impl State {
         self.counters.rate_in.look(self.counters.bytes_in);
         self.counters.rate_out.look(self.counters.bytes_out);
         if self.commands_refresh.start_if_due() {
+            *self.shared.waits.lock() = self.waits();
             self.shared.publish_commands(self.table, &self.counters, &self.slow, &self.config);
         }
         self.shared.publish_totals(self.table, &self.counters, self.clients.len());

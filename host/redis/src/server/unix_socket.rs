@@ -91,6 +91,7 @@ impl UnixSocket {
                 client.user = state.acl.at_start();
                 client.fd = socket.number();
                 client.socket = Some(socket.clone());
+                client.life.socket = Some(socket.clone());
                 client.is_unix = true;
                 let client = Rc::new(RefCell::new(client));
                 state.clients.insert(id, client.clone());

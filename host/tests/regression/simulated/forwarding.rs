@@ -62,10 +62,14 @@ fn a_kept_future_of_the_connection_thread_stalls_no_other_batch() {
     let log = log_after(|gateway, net, region| {
         let evaluate = |letter| {
             let (version, deadline_ms) = (gateway.shared_version(), net.now_ms() + 3000);
-            let target = Target { region, key: (0, b"log"), needs_time: true, version, deadline_ms };
+            let target =
+                Target { region, key: (0, b"log"), needs_time: true, version, deadline_ms, client: None };
             let UnitBatch { caller, units, reports_writes, .. } = append(letter).into();
             let units = units.into_iter().map(std::borrow::Cow::Owned).collect();
-            gateway.evaluate(target, UnitBatch { caller, units, writes: true, reports_writes })
+            gateway.evaluate(
+                target,
+                UnitBatch { caller, units, writes: true, reports_writes, reply_bytes_max: 0 },
+            )
         };
         let mut kept = evaluate("a");
         assert!((&mut kept).now_or_never().is_none());

@@ -115,6 +115,19 @@ impl Connection {
         self.accepts_errors = true;
     }
 
+    /// Sends a command, and does not wait for its reply.
+    pub async fn send(&mut self, command: &str) {
+        self.stream.write_all(format!("{command}\n").as_bytes()).await.expect("the gateway reads");
+    }
+
+    /// Closes the sending side, and gives all that still arrives.
+    pub async fn finish(mut self) -> String {
+        let mut rest = String::new();
+        self.stream.shutdown().await.expect("a stream in memory");
+        self.stream.read_to_string(&mut rest).await.expect("text");
+        rest
+    }
+
     /// Sends all commands at once.
     pub async fn pipeline(&mut self, commands: &[String]) -> Vec<Answer> {
         if self.stream.write_all(format!("{}\n", commands.join("\n")).as_bytes()).await.is_err() {

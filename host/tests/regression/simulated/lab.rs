@@ -18,7 +18,7 @@ pub type Shared = Arc<Mutex<Connection>>;
 pub struct Lab {
     pub clients: Clients,
     pub cluster: Cluster<SimNet>,
-    ports: Vec<Port>,
+    pub ports: Vec<Port>,
 }
 
 impl Lab {

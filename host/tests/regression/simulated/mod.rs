@@ -9,6 +9,7 @@ mod commands;
 mod costs;
 mod counts;
 mod databases;
+mod departures;
 mod flush_atomicity;
 mod flushed;
 mod flushes;

@@ -20,6 +20,8 @@ fn test(bug: Bug, seed: u64) -> Verdict {
         Bug::ReportsAreMisdelivered => return scenarios::shared_request(),
         Bug::SnapshotsAreStale => return scenarios::read_after_write(),
         Bug::GroupsIgnoreWatches => return super::groups::watches(),
+        Bug::RequestsOutliveClients | Bug::PausesGoUnnoticed => return super::departures::run(seed, 0),
+        Bug::RepliesNeedNoRoom => return super::departures::burst_of_pops(1_200_000),
         Bug::GroupsIgnoreConflicts => Kind::Crowds,
         Bug::WatchesOvertakeInvalidations => Kind::Caches,
         Bug::FlushesMissNewKeys => Kind::Flushes,

@@ -9,7 +9,7 @@ use std::future::{pending, poll_fn};
 use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use futures_util::future::{Either, select};
@@ -48,6 +48,12 @@ struct Life {
     scan_lag_ms: AtomicU64,
     /// The same for the change feed.
     feed_lag_ms: AtomicU64,
+    /// Until then, requests and responses lie in their sockets.
+    cut_until_ms: AtomicU64,
+    /// Until then, none of its threads and tasks runs.
+    paused_until_ms: AtomicU64,
+    /// Added to the expiry of its attempts, as if the leaders' clocks were wrong.
+    expiry_shift_ms: AtomicI64,
     trace: Mutex<Option<Trace>>,
     /// The number of traces that were started.
     traces: AtomicU64,
@@ -115,6 +121,9 @@ impl Process {
             time_lag_ms: AtomicU64::new(0),
             scan_lag_ms: AtomicU64::new(0),
             feed_lag_ms: AtomicU64::new(0),
+            cut_until_ms: AtomicU64::new(0),
+            paused_until_ms: AtomicU64::new(0),
+            expiry_shift_ms: AtomicI64::new(0),
             trace: Mutex::default(),
             traces: AtomicU64::new(0),
         }));
@@ -171,6 +180,46 @@ impl Process {
         self.0.feed_lag_ms.store(ms, Ordering::Relaxed);
     }
 
+    pub fn cut_off(&self, ms: u64) {
+        self.0.cut_until_ms.store(self.now_ms() + ms, Ordering::Relaxed);
+    }
+
+    pub fn pause(&self, ms: u64) {
+        self.0.paused_until_ms.store(self.now_ms() + ms, Ordering::Relaxed);
+    }
+
+    pub fn shift_expiries(&self, ms: i64) {
+        self.0.expiry_shift_ms.store(ms, Ordering::Relaxed);
+    }
+
+    fn time_until(&self, end_ms: &AtomicU64) -> Option<u64> {
+        end_ms.load(Ordering::Relaxed).checked_sub(self.now_ms()).filter(|ms| *ms > 0)
+    }
+
+    /// A request that is sent during a cut arrives after it, even if nobody waits for it any more.
+    async fn transmit(&self, address: &str, mut request: Request) -> Result<Response, Unreachable> {
+        if request.expires_ms != 0 {
+            let shift_ms = self.0.expiry_shift_ms.load(Ordering::Relaxed);
+            request.expires_ms = request.expires_ms.saturating_add_signed(shift_ms);
+        }
+        let response = match self.time_until(&self.0.cut_until_ms) {
+            None => self.0.net.call(address, request).await,
+            Some(ms) => {
+                let (net, address, (give, given)) =
+                    (self.0.net.clone(), address.to_owned(), oneshot::channel());
+                self.0.net.spawn(Box::pin(async move {
+                    net.sleep(ms).await;
+                    drop(give.send(net.call(&address, request).await));
+                }));
+                given.await.expect("a response")
+            }
+        };
+        if let Some(ms) = self.time_until(&self.0.cut_until_ms) {
+            self.sleep(ms).await;
+        }
+        response
+    }
+
     pub fn delay_writes(&self) {
         *self.0.delayed.lock() = Some(Vec::new());
     }
@@ -199,7 +248,20 @@ impl Process {
         if self.is_dead() {
             return None;
         }
-        match select(pin!(self.0.died.notified()), pin!(work)).await {
+        let mut work = pin!(work);
+        let unpaused = poll_fn(|context| {
+            let Some(ms) = self.time_until(&self.0.paused_until_ms) else {
+                return work.as_mut().poll(context);
+            };
+            let (net, waker) = (self.0.net.clone(), context.waker().clone());
+            self.0.net.spawn(Box::pin(async move {
+                // The threads resume in any order.
+                net.sleep(ms + net.random() % 3).await;
+                waker.wake();
+            }));
+            Poll::Pending
+        });
+        match select(pin!(self.0.died.notified()), unpaused).await {
             Either::Left(_) => None,
             Either::Right((result, _)) => Some(result),
         }
@@ -230,7 +292,7 @@ impl Net for Process {
         };
         let round = self.0.trace.lock().as_mut().and_then(|trace| trace.note(request.command.as_ref()?));
         let traces = self.0.traces.load(Ordering::Relaxed);
-        let response = self.0.net.call(address, request).await;
+        let response = self.transmit(address, request).await;
         if lag_ms > 0 {
             self.sleep(lag_ms).await;
         }

@@ -91,6 +91,8 @@ fn a_write_with_an_unknown_outcome_does_not_land_on_the_next_one() {
     for way in [str::to_owned, in_transaction] {
         let (slow, writer) = lab.gateway();
         lab.ask(&writer, "DEL k").expect("a write");
+        // Leaders of earlier releases run an attempt of any age.
+        slow.shift_expiries(60_000);
         slow.delay_writes();
         assert_eq!(lab.ask(&writer, &way("SET k 1")), Err(Failed::Unknown));
         let late = slow.end_delay();

@@ -7,6 +7,7 @@
 //! 4. Every batch has its own deadline, also while it is queued.
 //! 5. A batch is queued when it is sent, and leaves whether or not any future is polled.
 //! 6. The connection thread wakes the task once for all batches of one of its turns.
+//! 7. If a client leaves before its write commits, the whole request fails as a conflict. The server sends the others again.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -22,13 +23,14 @@ use nokv_db::core::formats::redis::SPACES;
 use nokv_db::{Error, Result};
 use nokv_proto::Message;
 use nokv_proto::v1::{Lock, RedisProgram, RedisReport, RedisReports};
-use nokv_redis::internal::{Later, UnitBatch, UnitReport};
+use nokv_redis::internal::{Cancellation, Later, UnitBatch, UnitReport};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis_data::unit::{Code, Unit};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use self::lane::{Lane, PACE_MS, Program};
+use crate::callers::Watched;
 use crate::expiry_index::ExpiryIndex;
 use crate::layout::Layout;
 use crate::services::Target;
@@ -54,6 +56,7 @@ struct Waiter {
     version: u64,
     deadline_ms: u64,
     needs_time: bool,
+    client: Option<Cancellation>,
     /// The batch as a part of a `RedisProgram`, the number of its units, and the timestamps that it needs.
     encoded: Vec<u8>,
     commands: usize,
@@ -96,6 +99,7 @@ pub(crate) struct Batcher<N: Net> {
     expiry_index: ExpiryIndex<N>,
     state: Mutex<State>,
     paused_until_ms: AtomicU64,
+    pub(crate) watched: Watched,
 }
 
 /// When the task learns of a new batch.
@@ -150,6 +154,7 @@ impl<N: Net> Batcher<N> {
             expiry_index,
             state: Mutex::new(state),
             paused_until_ms: AtomicU64::new(0),
+            watched: Watched::new(),
         })
     }
 
@@ -162,19 +167,29 @@ impl<N: Net> Batcher<N> {
     /// Queues a batch and returns a future for its result. `key` is the cluster key by which the request is routed.
     pub(crate) fn send<U: Borrow<Unit>>(
         self: &Arc<Self>,
-        target: &Target<'_>,
+        target: Target<'_>,
         key: Bytes,
         mut batch: UnitBatch<U>,
         wake: Wake,
     ) -> Later<Result<UnitReport>> {
         let (sender, receiver) = oneshot::channel();
         let db = (batch.caller.db, batch.caller.spaces[usize::from(batch.caller.db) % SPACES]);
-        let Target { region, version, deadline_ms, needs_time, .. } = *target;
+        let Target { region, version, deadline_ms, needs_time, client, .. } = target;
         let (writes, commands) = (batch.writes, batch.units.len());
         let numbers = u32::try_from(batch.numbers()).unwrap_or(u32::MAX);
         let (code, encoded) = (std::mem::take(&mut batch.caller.code), units::write_batch(batch, numbers));
-        let waiter =
-            Waiter { key, version, deadline_ms, needs_time, encoded, commands, numbers, code, sender };
+        let waiter = Waiter {
+            key,
+            version,
+            deadline_ms,
+            needs_time,
+            client,
+            encoded,
+            commands,
+            numbers,
+            code,
+            sender,
+        };
         let mut state = self.state.lock();
         state.lanes[usize::from(writes)].push(region, waiter);
         let starts = !std::mem::replace(&mut state.is_running, true);
@@ -329,6 +344,8 @@ impl<N: Net> Batcher<N> {
         } else {
             self.cluster.under(waiters[0].version).until(deadline_ms)
         };
+        let cluster =
+            self.watched.guard(cluster, waiters.iter().filter_map(|waiter| waiter.client.clone()).collect());
         let (key, numbers) = (waiters[0].key.clone(), waiters.iter().map(|waiter| waiter.numbers).sum());
         let (program, needs_time) =
             (Bytes::from(program), writes || waiters.iter().any(|waiter| waiter.needs_time));

@@ -221,8 +221,9 @@ fn expiry_batch<'k>(
         units: keys.iter().map(unit).map(Cow::Owned).collect(),
         writes: true,
         reports_writes: false,
+        reply_bytes_max: 0,
     };
-    Some((Target { region, key, needs_time: true, version, deadline_ms }, batch))
+    Some((Target { region, key, needs_time: true, version, deadline_ms, client: None }, batch))
 }
 
 fn publish_expired(server: &mut Server, db: u8, keys: &[&[u8]], report: &UnitReport) {

@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
-use nokv_redis::internal::{Pending, Response, Stop, UnitBatch, UnitReport, is_use};
+use nokv_redis::internal::{Pending, RATION_BYTES, Response, Stop, UnitBatch, UnitReport, is_use};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis::resp::reply::Reply;
 use nokv_redis::server::client::ClientRef;
 use nokv_redis::server::exec::Server;
+use nokv_redis_data::budget::MemorySource;
 use nokv_redis_data::unit::{Args, Unit};
 
 use super::route::Next;
@@ -34,15 +35,12 @@ impl Task {
         match result {
             Ok(report) => {
                 let is_stuck = report.replies.is_empty() && matches!(report.stop, Stop::Resend);
-                let (state, bytes) = (&mut server.state, report.replies.iter().map(Vec::len).sum());
-                // A read can be repeated once there is memory for its reply. A write that the large replies of others have
-                // crowded out probably has one too, and asks before it runs.
-                let is_admitted = if is_stuck && state.is_rationed(&client.borrow()) {
-                    state.admit_reply(&mut client.borrow_mut(), &Default::default())
-                } else {
-                    units[0].writes() || state.admit_built_reply(&mut client.borrow_mut(), bytes)
-                };
-                if !is_admitted {
+                // A read can be repeated once there is memory for its reply. A write had its limit from the start.
+                let bytes = report.replies.iter().map(Vec::len).sum();
+                if bytes > RATION_BYTES
+                    && !units[0].writes()
+                    && !server.state.meter(&mut client.borrow_mut()).cover(bytes)
+                {
                     return Next::Any;
                 }
                 if !report.replies.is_empty() || matches!(report.stop, Stop::Blocks(_)) {
@@ -53,7 +51,7 @@ impl Task {
                 // Others may fill every request, or lock the keys again and again.
                 if is_stuck && self.router.now_ms() >= deadline_ms { Next::Transaction } else { next }
             }
-            // The shared state has changed.
+            // The shared state has changed, or a client of the same request has left.
             Err(Error::Conflict) if self.router.now_ms() < deadline_ms => Next::Any,
             Err(Error::OutcomeUnknown(_)) if planted::is(Bug::UnknownOutcomesAreRetried) => Next::Any,
             Err(error) => {
@@ -120,6 +118,15 @@ impl Frontend {
         }
         match report.stop {
             Stop::Resend => Next::Any,
+            Stop::NeedsMemory(bytes) => {
+                // The replies of the units behind it are probably as large.
+                client.borrow_mut().want_memory(if count - done > 1 {
+                    bytes.saturating_mul(2)
+                } else {
+                    bytes
+                });
+                Next::Any
+            }
             Stop::Blocks(wait) => {
                 server.state.counters.at_leaders += u64::from(!units[0].is_retry);
                 execution.session.wait = Some(wait);
@@ -175,13 +182,17 @@ fn batch<'u>(
     let first = &units[0];
     let (db, key) = first.keys.first().map_or((first.db, &[][..]), |(db, key)| (*db, &key[..]));
     let (key, needs_time) = ((server.keys.space(db), key), units.iter().any(needs_time));
-    let target = Target { region, key, needs_time, version: first.version, deadline_ms };
+    let writer = first.writes().then(|| client.borrow());
+    let cancellation = writer.as_ref().map(|client| client.life.cancellation.clone());
+    let target =
+        Target { region, key, needs_time, version: first.version, deadline_ms, client: cancellation };
     let batch = UnitBatch {
         caller: server.caller(client, units),
         units: units.iter().map(|unit| for_leader(server, &unit.unit)).collect(),
         writes: first.writes(),
         // A client may block before the batch commits.
         reports_writes: server.state.has_blocked() || server.state.remote_status.own.blocks,
+        reply_bytes_max: writer.map_or(0, |client| server.state.reply_allowance(&client)),
     };
     (target, batch)
 }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use nokv_core::Error;
 use nokv_redis::commands::Flags;
 use nokv_redis::fail::Fail;
-use nokv_redis::internal::{Job, Pending, RATION_BYTES, Response, Ticket};
+use nokv_redis::internal::{Job, Pending, Response, Ticket};
 use nokv_redis::planted::{self, Bug};
 use nokv_redis::store::backend::CommitError;
 use nokv_redis::store::keyspace::Keyspace;
@@ -23,8 +23,9 @@ use tokio::sync::oneshot;
 
 use super::Task;
 use super::route::OWNER_WAIT_MS;
-use super::transaction::{SHARED_WAIT_MS, TRIAL_SLICES, calls_function, is_unavailable, reply_bytes};
+use super::transaction::{SHARED_WAIT_MS, TRIAL_SLICES, calls_function, is_unavailable};
 use super::waiters::{Gathered, Member, STALL_MS, Waiter};
+use crate::callers::rows_up_to;
 use crate::services::{Lease, Transaction};
 
 /// While this many transactions are in flight, arrivals collect for the next one.
@@ -33,8 +34,8 @@ pub(super) const SLOTS: usize = 2;
 const SLOT_MS: u64 = 20;
 /// A member is left out if the changes exceed this size with it.
 const CHANGED_BYTES_MAX: usize = 8 << 20;
-/// Once the replies exceed this size, members with large ones are left out. Alone, they wait for memory.
-const REPLY_BYTES_MAX: usize = 1 << 20;
+/// The rows that a group may read even if memory is short. Beyond its limit, the members run alone and wait for memory.
+const ROW_BYTES_MIN: usize = 1 << 20;
 
 /// Hands a member back to its task, unless the server has stopped.
 fn release((member, sender): Waiter) {
@@ -60,7 +61,6 @@ fn execute(
             }
             keys.begin(0);
             unfit.clear();
-            let mut replied = 0;
             for (at, (job, responses)) in jobs.iter_mut().zip(&mut all).enumerate() {
                 let Some(responses) = responses else { continue };
                 let progress =
@@ -68,15 +68,12 @@ fn execute(
                 let (before, ranges) = (progress(keys), keys.txn().changes().ranges().len());
                 let result = job.execute(keys, Some(TRIAL_SLICES));
                 let is_clean = progress(keys) == before && keys.budget().check().is_ok();
-                let bytes = result.as_deref().map_or(0, reply_bytes);
-                replied += bytes;
                 match result {
                     // The commit would scan the range, which may be a collection of any size.
                     _ if is_mixed && keys.txn().changes().ranges().len() > ranges => unfit.push(at),
                     _ if keys.txn().changes().bytes() > CHANGED_BYTES_MAX || keys.effects().is_flushed => {
                         return unfit.push(at);
                     }
-                    _ if bytes > RATION_BYTES && replied > REPLY_BYTES_MAX => unfit.push(at),
                     Ok(own) if !own.iter().any(is_unavailable) => *responses = own,
                     Err(fail) if fail.is_of_command() && is_clean && job.units.len() == 1 => {
                         job.execution.session.selected = None;
@@ -160,13 +157,18 @@ impl Task {
                 gathered = self.gather(group, false);
             }
             let (keys, now_ms) = (&gathered.keys, self.router.now_ms());
-            if group.len() == 1 || group.iter().any(|(member, _)| member.deadline_ms <= now_ms) {
+            if group.len() == 1
+                || group
+                    .iter()
+                    .any(|(member, _)| member.deadline_ms <= now_ms || member.client.borrow().is_cancelled())
+            {
                 break;
             }
             for (member, _) in group.iter() {
                 self.waiters.borrow_mut().note_begin(member.regions.as_ref(), now_ms);
             }
-            let begin = self.router.begin(keys.clone(), Some(version), now_ms + SHARED_WAIT_MS);
+            let meter = rows_up_to(self.server().state.reply_room().max(ROW_BYTES_MIN));
+            let begin = self.router.begin(keys.clone(), Some(version), now_ms + SHARED_WAIT_MS, Some(meter));
             let begun = if is_mixed { self.router.within(STALL_MS, begin).await } else { Some(begin.await) };
             // Alone, only the members that an error concerns meet it again.
             let Some(Ok(transaction)) = begun else { break };
@@ -185,9 +187,13 @@ impl Task {
                 )
             };
             let (mut jobs, own) = (Vec::from_iter(group.iter_mut().map(job)), transaction.clone());
+            let clients =
+                group.iter().map(|(member, _)| member.client.borrow().life.cancellation.clone()).collect();
             let work = move || {
-                let outcome = execute(&*own, &mut fork, &mut jobs, is_mixed)
-                    .map(|responses| (responses, fork.commit()));
+                let outcome = execute(&*own, &mut fork, &mut jobs, is_mixed).map(|responses| {
+                    own.commit_for(clients);
+                    (responses, fork.commit())
+                });
                 (fork, jobs, outcome)
             };
             let (mut fork, jobs, outcome) = worker.run(work).await?;

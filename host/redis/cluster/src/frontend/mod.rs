@@ -238,6 +238,10 @@ impl Remote for Frontend {
         self.peer_waits_longer(queue, since_ms)
     }
 
+    fn now_ms(&self) -> Option<u64> {
+        Some(self.router.now_ms())
+    }
+
     fn notify(&self, state: &mut State, event: Event<'_>) {
         match event {
             Event::Connected(client) => self.synchronize_for(client, true),
@@ -250,6 +254,7 @@ impl Remote for Frontend {
             Event::AwaitsReplicas(client, wanted, reply_of) => {
                 self.wait_for_copies(client.clone(), wanted, reply_of)
             }
+            Event::Watched(now_ms) => self.router.note_watched(now_ms),
             Event::Order(query) => self.order_peers(query),
             Event::Abandoned => self.shared.borrow_mut().unstage(state),
             Event::TrackingStarted => self.start_feed(),

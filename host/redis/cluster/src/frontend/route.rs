@@ -22,7 +22,7 @@ use nokv_redis::commands::{Entry, Flags};
 use nokv_redis::fail::Answer;
 use nokv_redis::internal::{Mode, Pending, Response, borrowed, declared_keys};
 use nokv_redis::scripts::run::Source;
-use nokv_redis::server::client::ClientRef;
+use nokv_redis::server::client::{Client, ClientRef};
 use nokv_redis::server::exec::Server;
 use nokv_redis::server::state::State;
 use tokio::sync::Notify;
@@ -117,6 +117,14 @@ impl Task {
         let mut grace = (0, 0);
         let mut is_full = false;
         while !units.is_empty() && client.borrow().close.is_none() {
+            let wants_memory = client.borrow_mut().end_attempt();
+            let drained = self.server().state.drain(&mut client.borrow_mut());
+            if drained.is_some() || wants_memory {
+                Box::pin(self.wait_for_memory(client, drained)).await;
+            }
+            if self.host.ends_cancelled(client) {
+                break;
+            }
             if units[0].needs_server && self.has_peers() {
                 Box::pin(self.query_peers(client, &units[0])).await;
             }
@@ -126,10 +134,6 @@ impl Task {
             }
             if units[0].needs_server && nokv_redis::replication::is_replicaof(units[0].entry.command) {
                 Box::pin(self.prepare_replicaof(&units[0])).await;
-            }
-            let drained = self.server().state.drain(&mut client.borrow_mut());
-            if drained.is_some() || self.server().state.awaits_memory(&client.borrow()) {
-                Box::pin(self.wait_for_memory(client, drained)).await;
             }
             let now_ms = self.router.now_ms();
             let deadline_ms =
@@ -182,7 +186,7 @@ impl Task {
                 }
                 Route::Transaction { .. } => {
                     let next = Box::pin(self.transact(client, (&mut units, count), deadline_ms)).await?;
-                    if self.server().state.awaits_memory(&client.borrow()) { Next::Transaction } else { next }
+                    if client.borrow().lacks_memory() { Next::Transaction } else { next }
                 }
             };
             let mut own = client.borrow_mut();
@@ -193,21 +197,13 @@ impl Task {
         Some(())
     }
 
-    /// Waits until the client's replies are `drained`, and for the memory of a large reply that it was denied. The wait does
+    /// Waits until the client's replies are `drained`, and for the memory that its last attempt has lacked. The wait does
     /// not count towards its deadline.
     async fn wait_for_memory(&self, client: &ClientRef, drained: Option<Rc<Notify>>) {
-        let was_denied = self.server().state.awaits_memory(&client.borrow());
         if let Some(drained) = drained {
             drained.notified().await;
-            self.server().state.give_up_place(&mut client.borrow_mut());
         }
-        let wake = Rc::<Notify>::default();
-        while was_denied
-            && client.borrow().close.is_none()
-            && !self.server().state.admit_reply(&mut client.borrow_mut(), &wake)
-        {
-            wake.notified().await;
-        }
+        self.host.until_reserved(client, Client::is_cancelled).await;
         client.borrow_mut().deadline_ms = None;
     }
 

@@ -9,6 +9,7 @@
 //!    too.
 //! 2. Scripts, transactions and large commands run on a worker, which finds their reads by speculation.
 //! 3. Server commands can only run on the connection thread, so they are repeated as in 1 until they have all rows.
+//! 4. Rows and replies are charged as they appear. The wait for memory can outlast a snapshot, so it ends the attempt.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -20,8 +21,7 @@ use nokv_redis::commands::Flags;
 use nokv_redis::fail::{Answer, Fail};
 use nokv_redis::internal::Job;
 use nokv_redis::internal::{
-    CONTENDED, Pending, RATION_BYTES, Ran, Response, borrowed, commit_failure, declared_keys, execute_all,
-    would_block,
+    CONTENDED, Pending, Ran, Response, borrowed, commit_failure, declared_keys, execute_all, would_block,
 };
 use nokv_redis::server::busy::Busy;
 use nokv_redis::server::client::ClientRef;
@@ -35,6 +35,7 @@ use super::route::{Next, OWNER_WAIT_MS, SHARED_BYTES_MAX, UNSHARED, wakes_client
 use super::shared::restore_login;
 use super::waiters::{Member, may_join};
 use super::{Frontend, Task};
+use crate::callers::rows_of;
 use crate::services::{Lease, Transaction};
 
 /// Small commands move to a worker after this many rounds of fetching.
@@ -113,15 +114,22 @@ impl Task {
         self.waiters.borrow_mut().note_begin(regions.as_ref(), self.router.now_ms());
         for attempt in 1.. {
             let is_late = attempt > 1 && self.router.now_ms() >= deadline_ms;
-            if self.router.shared_version() > units[0].version && !is_late {
+            let is_stale = self.router.shared_version() > units[0].version && !is_late;
+            if is_stale || client.borrow().is_cancelled() || client.borrow().lacks_memory() {
                 break;
+            }
+            if attempt > 1 {
+                client.borrow_mut().end_attempt();
             }
             let reads_end_ms =
                 if count > 1 { deadline_ms.min(self.router.now_ms() + SHARED_WAIT_MS) } else { deadline_ms };
             let begun = if is_late {
                 Err(Error::Conflict)
             } else {
-                self.router.begin(keys.clone(), Some(units[0].version), reads_end_ms).await
+                // The server's own commands are small, and an operator needs them most when memory is short.
+                let is_charged = !units[0].needs_server || units[0].is_compound() || !keys.is_empty();
+                let meter = is_charged.then(|| rows_of(self.server().state.meter(&mut client.borrow_mut())));
+                self.router.begin(keys.clone(), Some(units[0].version), reads_end_ms, meter).await
             };
             let transaction = match begun {
                 Ok(transaction) => transaction,
@@ -136,6 +144,9 @@ impl Task {
                     return Some(Vec::new());
                 }
             };
+            if client.borrow().lacks_memory() {
+                break;
+            }
             lease.iter().for_each(|lease| transaction.use_lease(lease));
             let user = client.borrow().user.clone().filter(|_| units[0].needs_server);
             let mut ended = self.attempt(client, &transaction, (units, &keys)).await?;
@@ -152,7 +163,8 @@ impl Task {
                     let used = fork.read_keys().chain(fork.written_keys());
                     self.note_commit(used, &keys, &Vec::from_iter(ran), false);
                 }
-                Err(CommitError::Conflict) if self.server().state.awaits_memory(&client.borrow()) => {}
+                Err(CommitError::Conflict)
+                    if client.borrow().lacks_memory() || client.borrow().is_cancelled() => {}
                 Err(CommitError::Conflict) => contended = self.note_conflict(&keys, fork),
                 Err(CommitError::Store(_)) => {}
             }
@@ -170,7 +182,7 @@ impl Task {
                 Some(again) => units = again,
                 None => return Some(Vec::new()),
             }
-            if self.server().state.awaits_memory(&client.borrow()) {
+            if client.borrow().lacks_memory() || client.borrow().is_cancelled() {
                 break;
             }
             if count > 1 && ((attempt > 1 && contended.is_empty()) || client.borrow().unshared > 0) {
@@ -214,7 +226,7 @@ impl Task {
         keys: Vec<SpaceKey>,
         deadline_ms: u64,
     ) -> Answer<Arc<dyn Transaction>> {
-        Ok(self.router.begin(keys, None, deadline_ms).await?)
+        Ok(self.router.begin(keys, None, deadline_ms, None).await?)
     }
 
     async fn attempt(
@@ -229,18 +241,15 @@ impl Task {
             !first.is_compound() && !first.flags.has(Flags::SCANS_KEYS) && first.bytes <= SHARED_BYTES_MAX;
         let (fork, units) = if is_small || first.needs_server {
             let (ran, rewatched) = self.run_here(client, transaction, fork, units).await?;
+            if client.borrow().lacks_memory() {
+                return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
+            }
             if ran.units.len() > 1 && ran.responses.iter().flatten().any(is_unavailable) {
                 client.borrow_mut().unshared = ran.units.len();
                 return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
             }
             if !would_block(&ran.responses) {
-                return self.commit(transaction, ran, rewatched).await;
-            }
-            // The reply may be large. The wait for memory can outlast a snapshot, so it comes before the next attempt.
-            if !ran.units.iter().any(|unit| unit.needs_server || unit.writes())
-                && !self.server().state.admit_reply(&mut client.borrow_mut(), &Rc::default())
-            {
-                return Some(Ended { ran, committed: Err(CommitError::Conflict), rewatched });
+                return self.commit(client, transaction, ran, rewatched).await;
             }
             (ran.keys, ran.units)
         } else {
@@ -251,31 +260,36 @@ impl Task {
         transaction.allow_blocking();
         let mut fork = fork;
         let job = self.server().job(client, &mut fork, units, control.control.clone());
-        let transaction = transaction.clone();
+        let (begin_commit, transaction) = (self.commit_for(client, transaction), transaction.clone());
         let work = move || {
             let mut ran = run_on_worker(&*transaction, job, fork);
-            let bytes = ran.responses.as_deref().map_or(0, reply_bytes);
-            // A large reply needs admission first, because a committed unit cannot run again.
-            let committed = if bytes > RATION_BYTES { Err(CommitError::Conflict) } else { commit(&mut ran) };
-            (Ended { ran, committed, rewatched: Rewatched::new() }, bytes)
+            let committed = begin_commit().and_then(|()| commit(&mut ran));
+            Ended { ran, committed, rewatched: Rewatched::new() }
         };
-        let (mut ended, bytes) = worker.run(work).await?;
-        if would_block(&ended.ran.responses) {
+        let mut ended = worker.run(work).await?;
+        if would_block(&ended.ran.responses) && !client.borrow().lacks_memory() {
             match &mut ended.ran.units[..] {
                 [unit] => unit.escalate(),
                 units => client.borrow_mut().unshared = units.len(),
             }
             ended.committed = Err(CommitError::Conflict);
-        } else if bytes > RATION_BYTES
-            && self.server().state.admit_built_reply(&mut client.borrow_mut(), bytes)
-        {
-            let work = move || {
-                ended.committed = commit(&mut ended.ran);
-                ended
-            };
-            return self.scheduler.worker(false).await?.run(work).await;
         }
         Some(ended)
+    }
+
+    /// Returns the step with which a worker begins the commit of a client's attempt. It fails if the attempt has lacked memory.
+    fn commit_for(
+        &self,
+        client: &ClientRef,
+        transaction: &Arc<dyn Transaction>,
+    ) -> impl FnOnce() -> Result<(), CommitError> + use<> {
+        let meter = self.server().state.meter(&mut client.borrow_mut());
+        let (transaction, cancellation) = (transaction.clone(), client.borrow().life.cancellation.clone());
+        move || {
+            meter.close();
+            transaction.commit_for(vec![cancellation]);
+            if meter.is_refused() { Err(CommitError::Conflict) } else { Ok(()) }
+        }
     }
 
     /// Runs units on the connection thread, and fetches the rows that they miss.
@@ -310,7 +324,8 @@ impl Task {
                 state.prepare(&mut keys);
                 keys.effects().is_watched = true;
                 keys.txn().leave_traces(true);
-                keys.set_budget(state.budget(client, !needs_server));
+                let meter = state.meter(&mut client.borrow_mut());
+                keys.set_budget(state.budget(client, !needs_server).drawing_on(meter));
                 let mut execution = state.execution(&keys, client, false);
                 // On a replica, only the master expires keys.
                 let expired =
@@ -375,6 +390,7 @@ impl Task {
     /// Commits units that have run on the connection thread.
     async fn commit(
         &self,
+        client: &ClientRef,
         transaction: &Arc<dyn Transaction>,
         mut ran: Ran,
         rewatched: Rewatched,
@@ -385,8 +401,10 @@ impl Task {
             return Some(Ended { committed: commit(&mut ran), ran, rewatched });
         }
         transaction.allow_blocking();
+        let begin_commit = self.commit_for(client, transaction);
         let work = move || {
-            let committed = if is_watch { ran.keys.commit() } else { commit(&mut ran) };
+            let committed =
+                begin_commit().and_then(|()| if is_watch { ran.keys.commit() } else { commit(&mut ran) });
             Ended { ran, committed, rewatched }
         };
         self.scheduler.worker(false).await?.run(work).await
@@ -407,7 +425,7 @@ fn run_on_worker(transaction: &dyn Transaction, mut job: Job, mut keys: Keyspace
         keys.begin(0);
         responses = job.execute(&mut keys, Some(TRIAL_SLICES));
     });
-    if speculated.is_ok() && !would_block(&responses) {
+    if job.meter.is_refused() || (speculated.is_ok() && !would_block(&responses)) {
         return Ran { keys, units: job.units, execution: job.execution, responses };
     }
     keys.begin(0);
@@ -424,14 +442,6 @@ fn commit(ran: &mut Ran) -> Result<u64, CommitError> {
         Err(Fail::Store(Error::Conflict)) => Err(CommitError::Conflict),
         Err(_) => Ok(0),
     }
-}
-
-/// The size of the replies that a worker has built.
-pub(super) fn reply_bytes(responses: &[Response]) -> usize {
-    responses
-        .iter()
-        .map(|response| if let Response::Encoded(bytes) = response { bytes.len() } else { 0 })
-        .sum()
 }
 
 pub(super) const fn is_unavailable(response: &Response) -> bool {

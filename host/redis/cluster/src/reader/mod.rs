@@ -22,7 +22,7 @@ mod speculation;
 type ClusterResult<T> = std::result::Result<T, ClusterError>;
 
 /// A blocking reader forgets its rows when they take this much memory.
-const CACHE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const CACHE_BYTES_MAX: usize = 64 << 20;
 const ROW_BYTES: usize = 128;
 /// A page of a collection has this many times the rows that were scanned before it, up to the maximum.
 const PAGE_GROWTH: usize = 4;
@@ -88,16 +88,14 @@ impl Missing {
 /// See the module.
 pub(crate) struct Reader<N: Net> {
     client: Client<N>,
-    /// The client's cluster, under the transaction's version of the shared state.
+    /// The client's cluster, under the transaction's version of the shared state, and with its meter.
     pub(crate) cluster: Cluster<N>,
     is_blocking: AtomicBool,
     cache: Mutex<Cache>,
 }
 
 impl<N: BlockingNet> Reader<N> {
-    pub(crate) fn new(client: Client<N>, version: Option<u64>, is_blocking: bool) -> Arc<Self> {
-        let cluster =
-            version.map_or_else(|| client.cluster().clone(), |version| client.cluster().under(version));
+    pub(crate) fn new(client: Client<N>, cluster: Cluster<N>, is_blocking: bool) -> Arc<Self> {
         Arc::new(Self { client, cluster, is_blocking: is_blocking.into(), cache: Mutex::default() })
     }
 

@@ -53,7 +53,7 @@ pub(crate) fn read_code(code: Vec<RedisCode>) -> Option<Vec<Code>> {
 /// Encodes a batch as an element of `RedisProgram.batches`, except for its code, which all batches of a request share.
 /// It is assigned `numbers` timestamps. The arguments are copied once, from the units to their place in the result.
 pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) -> Vec<u8> {
-    let UnitBatch { caller, units, writes, reports_writes } = batch;
+    let UnitBatch { caller, units, writes, reports_writes, reply_bytes_max } = batch;
     let Caller { db, spaces, protocol, settings, events, user, audience, .. } = caller;
     let subscribers = |to, name: Vec<u8>, count| RedisSubscribers {
         name: name.into(),
@@ -75,6 +75,7 @@ pub(crate) fn write_batch<U: Borrow<Unit>>(batch: UnitBatch<U>, numbers: u32) ->
             numbers,
             writes,
             reports_writes,
+            reply_bytes_max: reply_bytes_max as u64,
             channels: audience
                 .channels
                 .into_iter()
@@ -144,6 +145,7 @@ pub(crate) fn read_batch(batch: RedisBatch, mut units: Vec<Unit>) -> Option<(Uni
         units,
         writes: caller.writes,
         reports_writes: caller.reports_writes,
+        reply_bytes_max: size(caller.reply_bytes_max),
     };
     Some((units, caller.numbers.into()))
 }
@@ -206,6 +208,7 @@ fn without_replies(report: UnitReport, caller: &Caller) -> RedisReport {
         replies: Vec::new(),
         declined: !matches!(report.stop, Stop::Resend),
         needs_server: matches!(report.stop, Stop::NeedsServer),
+        needs_bytes: if let Stop::NeedsMemory(bytes) = report.stop { bytes as u64 } else { 0 },
         wait: match report.stop {
             Stop::Blocks(Wait { args, keys, seconds, .. }) => {
                 Some(RedisWait { args: each(args), keys: each(keys), micros: (seconds * 1e6).ceil() as u64 })
@@ -252,6 +255,9 @@ pub(crate) fn read_report(report: RedisReport, (db, own_space): (u8, u8)) -> Opt
             Some(RedisWait { args, keys, micros }) => {
                 let (args, keys, seconds) = (each(args), each(keys), micros as f64 / 1e6);
                 Stop::Blocks(Wait { args, keys, seconds, otherwise: Reply::NilArray, is_for_count: false })
+            }
+            None if report.needs_bytes > 0 => {
+                Stop::NeedsMemory(u32::try_from(report.needs_bytes).ok()? as usize)
             }
             None if report.needs_server => Stop::NeedsServer,
             None if report.declined => Stop::NeedsTransaction,

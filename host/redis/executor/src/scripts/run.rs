@@ -223,6 +223,10 @@ impl Executor<'_> {
         if let Site::Server(server) = &self.site {
             return server.busy_after().is_some_and(|threshold| run.started.elapsed() >= threshold);
         }
+        self.share_budget(&mut run.lua.heap);
+        if let Err(fail) = self.keys.budget().draw() {
+            run.context.failure.get_or_insert(fail);
+        }
         let Some(control) = self.site.control() else { return false };
         // On a gateway, time spent waiting for the cluster does not count toward `busy-reply-threshold`.
         let calls = self.journal.calls.iter().filter(|_| self.keys.is_remote());

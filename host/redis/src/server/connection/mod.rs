@@ -3,8 +3,8 @@
 //! 1. Requests are answered in order. While one is blocked, later ones stay in the query buffer.
 //! 2. Requests are read and run while replies are pending, since a client may send everything before it
 //!    reads. Above [`OUT_PAUSE`] bytes of pending replies, requests wait. They are buffered only once the client has
-//!    stopped reading, up to `client-query-buffer-limit`. Reading continues while a command is blocked, to detect EOF.
-//!    Large buffers need [admission](super::admission). A client over the limits is disconnected.
+//!    stopped reading, up to `client-query-buffer-limit`. Reading continues while a request is held up, to detect EOF.
+//!    Large buffers come from the [pool](super::request). A client over the limits is disconnected.
 //! 3. Cheap requests that arrived together share a commit ([`super::pipeline`]); after a rollback they rerun
 //!    from the buffer. On a cluster, requests that arrived together are dispatched together.
 //! 4. With `appendfsync always`, replies and messages are sent only once the writes they reflect are durable.
@@ -18,36 +18,32 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use nokv_db::internal::within_budget;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 
-use self::retry::Retry;
-use super::admission::{Need, RATION_BYTES, STALL};
-use super::client::{Client, ClientRef, Close};
+use self::input::{read_ahead, read_next};
+use super::client::{ClientRef, Close};
 use super::dispatch::Pending;
 use super::exec::Server;
 use super::pipeline::Pipeline;
 use super::prefetch::Ahead;
 use super::remote::Later;
+use super::request::RATION_BYTES;
 use super::steps::UNREAD_BYTES_MAX;
 use super::syncer::{Durable, SyncHandle};
 use crate::resp::reply::{Protocol, Reply};
 use crate::resp::request::Parser;
 use crate::server::remote::Event;
 
+mod input;
 mod requests;
-mod retry;
 
 /// Capacity reserved for each read.
 const READ_BYTES: usize = 16 << 10;
-/// The size of the first read for a client that has no query buffer yet.
-const FIRST_BYTES: usize = 256;
 /// Largest capacity to which an empty, oversized query buffer is shrunk.
 const KEPT_BYTES_MAX: usize = 64 << 10;
 /// Capacity to which an empty output buffer is shrunk.
 const KEPT_OUT_BYTES: usize = 16 << 10;
-/// For a large argument, reserve at most this multiple of the bytes received so far.
-const AHEAD: usize = 16;
 /// Pending output above which execution pauses: small requests may have large replies.
 const OUT_PAUSE: usize = 32 << 20;
 /// Timeout of the stream shutdown.
@@ -114,6 +110,11 @@ pub(super) async fn serve_requests(
         if in_phases {
             after_ready_tasks().await;
         }
+        if client.borrow().life.is_overdue() && !client.borrow().in_flight {
+            // The end of the input may have arrived with the last bytes. The runtime sees it in its next turn.
+            tokio::task::yield_now().await;
+            client.borrow_mut().check_presence();
+        }
         link.is_more = link.take_requests();
         if in_phases {
             after_ready_tasks().await;
@@ -127,7 +128,11 @@ pub(super) async fn serve_requests(
             tokio::task::yield_now().await;
         }
         if client.borrow().in_flight {
-            wake.notified().await;
+            if !client.borrow().is_watched() {
+                wake.notified().await;
+            } else if !Box::pin(link.watch_in_flight(&mut reader, &wake)).await {
+                break;
+            }
             continue;
         }
         // In-flight units may have finished during the flush.
@@ -137,7 +142,6 @@ pub(super) async fn serve_requests(
         if client.borrow().is_done() {
             break;
         }
-        link.leave_queue();
         if client.borrow_mut().send_dump() {
             continue;
         }
@@ -145,11 +149,16 @@ pub(super) async fn serve_requests(
             tokio::task::yield_now().await;
             continue;
         }
-        if link.is_at_end && link.retry.is_none() {
+        if link.is_at_end && client.borrow().blocked.is_some() {
+            continue;
+        }
+        if link.is_at_end && !client.borrow().is_postponed {
             break;
         }
         let until = client.borrow().blocked.as_ref().and_then(|blocked| blocked.until);
-        let may_read = link.make_room();
+        let upload = if link.is_at_end { None } else { link.make_room() };
+        let may_read = upload.is_none() && !link.is_at_end;
+        client.borrow_mut().life.is_reading = may_read;
         tokio::select! {
             biased;
             () = sleep_until(until) => {
@@ -161,7 +170,9 @@ pub(super) async fn serve_requests(
                 }
             }
             () = wake.notified() => {}
+            () = async { if let Some(upload) = &upload { upload.granted().await } }, if upload.is_some() => {}
         }
+        client.borrow_mut().life.is_reading = false;
     }
     // Unblock the client now, because the stream shutdown may take a while.
     client.borrow_mut().end(Close::Now);
@@ -178,37 +189,6 @@ async fn after_ready_tasks() {
         Poll::Pending
     })
     .await;
-}
-
-/// Reads into the spare capacity of `input`, or through a small stack buffer if it has none.
-async fn read_next(reader: &mut (impl AsyncRead + Unpin), input: &mut Vec<u8>) -> std::io::Result<usize> {
-    if input.capacity() > input.len() {
-        return reader.read_buf(input).await;
-    }
-    let mut first = [0; FIRST_BYTES];
-    let read = reader.read(&mut first).await?;
-    input.extend_from_slice(first.get(..read).unwrap_or_default());
-    Ok(read)
-}
-
-/// Reads at most `room` bytes more, while a write is pending. `blocked` is when the write stopped making progress.
-/// A client that reads its replies only has to wait. One that does not may be sending a whole pipeline first.
-async fn read_ahead(
-    reader: &mut (impl AsyncRead + Unpin),
-    (input, taken): (&mut Vec<u8>, usize),
-    room: usize,
-    blocked: &mut Option<Instant>,
-) -> std::io::Result<usize> {
-    let stalled_at = *blocked.get_or_insert_with(Instant::now) + STALL;
-    if input.len() - taken >= RATION_BYTES && Instant::now() < stalled_at {
-        sleep_until(Some(stalled_at)).await;
-    }
-    input.reserve(READ_BYTES.min(room));
-    reader.take(room as u64).read_buf(input).await
-}
-
-fn has_large_queue(client: &Client) -> bool {
-    client.queue.as_ref().is_some_and(|queue| queue.bytes > KEPT_BYTES_MAX)
 }
 
 async fn sleep_until(until: Option<Instant>) {
@@ -234,16 +214,14 @@ pub(super) struct Link<'s> {
     ahead: Ahead,
     /// The bytes of `input` that `ahead` has covered.
     seen: Range<usize>,
-    /// The next request did not finish inline, and runs again.
-    retry: Option<Retry>,
+    /// The next request runs again once the blocks that it has missed are loaded.
+    needs_load: bool,
     /// How often the next request has waited for the disk.
     loads: u32,
     /// A rehearsal has found no miss in the requests before this offset, so none needs to repeat them.
     rehearsed_to: usize,
-    /// A request has run since the client last left the queue for memory.
-    has_run: bool,
-    /// Bytes received and sent since the client last reported progress.
-    moved: usize,
+    /// Requests have arrived while units were in flight, so they do not share their deadline.
+    has_read_in_flight: bool,
     /// The last call of [`Link::take_requests`] ran many requests.
     has_run_long: bool,
     /// Units that wait to be dispatched together, and their size.
@@ -273,11 +251,10 @@ impl<'s> Link<'s> {
             alone_to: 0,
             ahead: Ahead::default(),
             seen: 0..0,
-            retry: None,
+            needs_load: false,
             loads: 0,
             rehearsed_to: 0,
-            has_run: false,
-            moved: 0,
+            has_read_in_flight: false,
             has_run_long: false,
             batch: Vec::new(),
             batch_bytes: 0,
@@ -286,49 +263,6 @@ impl<'s> Link<'s> {
             is_more: false,
             is_at_end: false,
         }
-    }
-
-    /// Handles the result of a read. Returns false if the connection must close now.
-    fn has_read(&mut self, read: std::io::Result<usize>) -> bool {
-        match read {
-            Err(_) => {
-                self.is_at_end = true;
-                self.outlives_peer()
-            }
-            Ok(0) => {
-                self.is_at_end = true;
-                true
-            }
-            Ok(bytes) => {
-                self.shared.server.borrow_mut().state.counters.bytes_in += bytes as u64;
-                self.note_moved(bytes);
-                self.holds_to_limits()
-            }
-        }
-    }
-
-    /// On a cluster, each batch costs round trips. So after a read that filled the buffer, this takes what else has
-    /// arrived. Returns false if the connection must close now.
-    async fn read_rest_of_batch(&mut self, reader: &mut (impl AsyncRead + Unpin)) -> bool {
-        let may_grow = |link: &Self| {
-            let (state, len) = (&link.shared.server.borrow().state, link.input.len());
-            state.is_routed()
-                && (READ_BYTES..requests::BATCH_BYTES_MAX.min(link.room())).contains(&len)
-                && link.client.borrow().user.is_some()
-                && state.has_room_for(state.soft_limit() / 2 + len)
-        };
-        while self.input.len() == self.input.capacity() && may_grow(self) {
-            self.input.reserve(READ_BYTES);
-            let read = tokio::select! {
-                biased;
-                read = reader.read_buf(&mut self.input) => read,
-                () = std::future::ready(()) => break,
-            };
-            if !self.has_read(read) {
-                return false;
-            }
-        }
-        true
     }
 
     /// The socket has failed. Returns whether the connection stays until the requests that have arrived have run, as
@@ -343,97 +277,9 @@ impl<'s> Link<'s> {
         let client = self.client.borrow();
         let bytes = client.waiting_bytes();
         // While memory is short, requests still run if they take more of it than the replies.
-        bytes <= RATION_BYTES
+        bytes + client.life.memory.spent_bytes <= RATION_BYTES
             || (bytes <= within_budget(if client.rest.is_some() { UNREAD_BYTES_MAX } else { OUT_PAUSE })
-                && (server.state.has_room_for(bytes) || bytes <= self.input.len() - self.taken))
-    }
-
-    /// Keeps the client's place in the queue for memory while its data moves.
-    fn note_moved(&mut self, bytes: usize) {
-        self.moved += bytes;
-        if self.moved >= KEPT_BYTES_MAX {
-            self.moved = 0;
-            self.shared.server.borrow_mut().state.note_progress(&self.client.borrow());
-        }
-    }
-
-    /// Leaves the queue for memory once the request that needed it is answered.
-    fn leave_queue(&mut self) {
-        let mut client = self.client.borrow_mut();
-        if self.retry.is_none()
-            && client.rest.is_none()
-            && !has_large_queue(&client)
-            && std::mem::take(&mut self.has_run)
-            && client.place.is_some()
-        {
-            self.shared.server.borrow_mut().state.give_up_place(&mut client);
-        }
-    }
-
-    /// Reserves capacity for the next read. New and idle clients get no buffer. Returns false if the client has to wait
-    /// for memory.
-    fn make_room(&mut self) -> bool {
-        if self.retry.is_some() {
-            return false;
-        }
-        let mut client = self.client.borrow_mut();
-        if std::mem::take(&mut client.is_idle) && self.input.is_empty() && client.out.is_empty() {
-            (self.input, client.out) = (Vec::new(), Vec::new());
-        }
-        let arrived = self.input.len() - self.taken;
-        let missing = self.parser.wanted(arrived);
-        let (spare, is_large) =
-            (self.input.capacity() - self.input.len(), arrived + missing > KEPT_BYTES_MAX);
-        // Grow in proportion to the bytes received, so that a declared length alone cannot force a large allocation.
-        let wanted = match missing {
-            0 if spare < READ_BYTES => arrived,
-            _ => missing.min(READ_BYTES.max(arrived.saturating_mul(AHEAD))),
-        };
-        // A transaction grows like one request.
-        if has_large_queue(&client) && !(is_large && wanted > spare) {
-            let (state, wake) = (&mut self.shared.server.borrow_mut().state, client.wake.clone());
-            if !state.admit(&mut client, (Need::Request, spare.max(READ_BYTES)), &wake) {
-                return false;
-            }
-        }
-        if !is_large {
-            self.input.reserve(if self.input.capacity() > 0 { READ_BYTES } else { 0 });
-        } else if wanted > spare {
-            let (state, wake) = (&mut self.shared.server.borrow_mut().state, client.wake.clone());
-            if !state.admit(&mut client, (Need::Request, wanted - spare), &wake) {
-                return false;
-            }
-            self.input.reserve_exact(wanted);
-            client.query_free = self.input.capacity() - self.input.len();
-            state.settle_memory(&mut client);
-        }
-        client.query_free = self.input.capacity() - self.input.len();
-        true
-    }
-
-    /// Bytes left before the query buffer reaches its limit.
-    fn room(&self) -> usize {
-        let max = self.shared.server.borrow().state.config.query_bytes_max;
-        max.saturating_sub(self.input.len() - self.taken)
-    }
-
-    /// Updates buffer accounting. Returns false if `client-query-buffer-limit` is exceeded.
-    fn holds_to_limits(&self) -> bool {
-        let state = &mut self.shared.server.borrow_mut().state;
-        {
-            let mut client = self.client.borrow_mut();
-            client.query_bytes = self.input.len() - self.taken;
-            client.args_bytes = self.parser.taken().min(client.query_bytes);
-            client.query_free = self.input.capacity() - client.query_bytes;
-            let queued = client.queue.as_ref().map_or(0, |queue| queue.bytes);
-            if client.query_bytes + queued > state.config.query_bytes_max {
-                tracing::warn!(client = client.id, "a command is too large; its client is let go");
-                return false;
-            }
-            state.settle_memory(&mut client);
-        }
-        state.shed_clients();
-        true
+                && client.reply_bytes() <= server.state.reply_room().max(self.input.len() - self.taken))
     }
 
     /// Sends pending output. Returns false if the connection must close now.
@@ -455,6 +301,7 @@ impl<'s> Link<'s> {
                     return true;
                 }
                 client.sending = client.out.len();
+                client.life.memory.spent_bytes = client.out.capacity() - client.out.len();
                 std::mem::take(&mut client.out)
             };
             let needs = std::mem::take(&mut self.client.borrow_mut().needs_durable);
@@ -473,15 +320,14 @@ impl<'s> Link<'s> {
             }
             let (state, mut client) = (&mut self.shared.server.borrow_mut().state, self.client.borrow_mut());
             state.counters.bytes_out += out.len() as u64;
-            let is_large = out.len() > KEPT_OUT_BYTES;
-            client.sending = 0;
+            let is_large = out.capacity() > KEPT_OUT_BYTES;
+            (client.sending, client.life.memory.spent_bytes, client.life.is_sending) = (0, 0, false);
             if client.out.is_empty() {
-                client.out =
-                    if out.capacity() > KEPT_OUT_BYTES { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
+                client.out = if is_large { Vec::with_capacity(KEPT_OUT_BYTES) } else { out };
                 client.out.clear();
             }
             if is_large {
-                state.settle_memory(&mut client);
+                state.note_bytes(&mut client);
             }
         }
     }
@@ -498,6 +344,7 @@ impl<'s> Link<'s> {
         let (mut sent, mut blocked) = (0, None);
         while sent < out.len() {
             let may_run = {
+                self.client.borrow_mut().life.is_sending = true;
                 let client = self.client.borrow();
                 if client.close == Some(Close::Now) {
                     return false;
@@ -511,8 +358,10 @@ impl<'s> Link<'s> {
                     Ok(0) | Err(_) => return self.outlives_peer(),
                     Ok(bytes) => {
                         (sent, blocked) = (sent + bytes, None);
-                        self.note_moved(bytes);
-                        self.client.borrow_mut().sending = out.len() - sent;
+                        let mut client = self.client.borrow_mut();
+                        client.life.note_moved(bytes);
+                        client.life.memory.spent_bytes += bytes;
+                        client.sending = out.len() - sent;
                     }
                 },
                 () = wake.notified() => self.is_more = true,
@@ -528,7 +377,16 @@ impl<'s> Link<'s> {
             }
         }
         // Flush data buffered by TLS.
-        writer.flush().await.is_ok() || self.outlives_peer()
+        loop {
+            tokio::select! {
+                biased;
+                flushed = writer.flush() => return flushed.is_ok() || self.outlives_peer(),
+                () = async { wake.notified().await } => self.is_more = true,
+            }
+            if self.client.borrow().close == Some(Close::Now) {
+                return false;
+            }
+        }
     }
 
     /// Waits until `seq` is durable. Returns false if the sync failed; the replies must not be sent then.

@@ -1,14 +1,14 @@
 //! Parses and runs buffered requests, in batches where possible.
 
-use nokv_core::read::fetch::Fetch;
+use nokv_core::read::fetch::{Fetch, Missed, ROUNDS_MAX};
 
-use super::retry::{Retry, retry_of};
 use super::{KEPT_BYTES_MAX, Link, READ_BYTES};
 use crate::resp::request::Limits;
-use crate::server::dispatch::{Deferred, Pending};
+use crate::server::dispatch::{Deferral, Deferred, Pending};
 use crate::server::exec::{Server, protocol_error};
 use crate::server::pipeline::Apart;
 use crate::server::remote::Event;
+use crate::server::request::RATION_BYTES;
 
 /// Maximum requests run before yielding to other clients.
 const REQUESTS_AT_ONCE: usize = 256;
@@ -64,13 +64,13 @@ impl Link<'_> {
             server.state.shed_clients();
             return true;
         }
-        if self.taken == self.input.len() {
-            self.client.borrow_mut().deadline_ms = None;
+        if !self.may_start(&mut server) {
+            return false;
         }
         server.refresh_clock();
         (self.alone_to, self.seen) = (0, 0..0);
         let mut done = 0;
-        self.retry = None;
+        self.needs_load = false;
         let scope = std::mem::take(&mut self.client.borrow_mut().fetch).enter();
         let is_more = loop {
             match self.take_request(&mut server, done) {
@@ -85,21 +85,21 @@ impl Link<'_> {
             }
         };
         let fetch = scope.leave();
-        self.has_run |= done > 0;
+        if done > 0 && self.batch.is_empty() {
+            self.client.borrow_mut().life.end_wait();
+        }
         if let Some(scheduler) = server.state.scheduler.clone() {
-            if self.retry == Some(Retry::AfterLoad) {
+            if self.needs_load {
                 self.client.borrow_mut().fetch = fetch;
                 self.loads += 1;
                 scheduler.load(self.client);
             } else if !self.batch.is_empty() {
                 self.batch_bytes = 0;
-                self.has_run = true;
-                self.reserve_batch(&mut server);
                 scheduler.dispatch(self.client, std::mem::take(&mut self.batch));
             }
         }
         self.has_run_long = done >= LONG_RUN_REQUESTS;
-        self.drop_taken();
+        self.drop_taken(&server);
         drop(server);
         if !self.holds_to_limits() {
             self.client.borrow_mut().drop_now();
@@ -107,16 +107,28 @@ impl Link<'_> {
         is_more
     }
 
-    /// Keeps counting the arguments of large requests while they are in flight.
-    fn reserve_batch(&self, server: &mut Server) {
-        let bytes: usize = self.batch.iter().map(|unit| unit.bytes).sum();
-        if bytes > KEPT_BYTES_MAX {
-            server.state.reserve(&self.client.borrow(), bytes);
+    /// Returns false if the next request is cancelled.
+    #[inline]
+    fn may_start(&mut self, server: &mut Server) -> bool {
+        let is_running = server.is_busy_for(self.client);
+        let (mut client, is_empty) = (self.client.borrow_mut(), self.taken == self.input.len());
+        if std::mem::take(&mut self.has_read_in_flight) || is_empty {
+            client.deadline_ms = None;
         }
+        if is_empty {
+            client.life.end_wait();
+        } else if server.state.watch.is_after_pause() {
+            client.assume_overdue();
+        }
+        if !client.is_cancelled() || (is_empty && client.blocked.is_none()) || is_running {
+            return true;
+        }
+        server.state.answer_cancelled(&mut client);
+        false
     }
 
     /// Removes consumed requests from the query buffer once they fill more than half of it.
-    fn drop_taken(&mut self) {
+    fn drop_taken(&mut self, server: &Server) {
         if self.taken > self.input.len() / 2 {
             self.input.drain(..self.taken);
             self.rehearsed_to = self.rehearsed_to.saturating_sub(self.taken);
@@ -124,6 +136,10 @@ impl Link<'_> {
             let kept = std::mem::take(&mut self.taken).clamp(READ_BYTES, KEPT_BYTES_MAX);
             if self.input.is_empty() && self.input.capacity() > 2 * kept {
                 self.input = Vec::with_capacity(kept);
+            }
+            // Others may be waiting for the memory, or for the overdraft.
+            if self.input.capacity() > RATION_BYTES && server.state.pool.overdrawn() != [None; 2] {
+                self.input.shrink_to(READ_BYTES);
             }
         }
     }
@@ -246,16 +262,16 @@ impl Link<'_> {
             // What earlier requests have missed says nothing about this one.
             Fetch::take_missed();
             if let Some(deferred) = server.try_inline(self.client, args, true) {
-                if let Some(retry) = retry_of(server, self.client, &deferred, self.loads) {
-                    if retry == Retry::AfterLoad {
-                        let later = if end < self.rehearsed_to { &[] } else { &bytes[len..] };
-                        let warm_bytes = server.rehearse(self.client, (args, deferred.multi.as_ref()), later);
-                        self.rehearsed_to = self.rehearsed_to.max(end + warm_bytes);
-                    }
-                    self.retry = Some(retry).filter(|retry| *retry != Retry::Now);
+                // After a cache miss, the request stays in the buffer and runs here again.
+                self.needs_load = matches!(deferred.deferral, Deferral::Slow)
+                    && Fetch::take_missed() == Missed::Blocks
+                    && self.loads < ROUNDS_MAX;
+                if self.needs_load {
+                    let later = if end < self.rehearsed_to { &[] } else { &bytes[len..] };
+                    let warm_bytes = server.rehearse(self.client, (args, deferred.multi.as_ref()), later);
+                    self.rehearsed_to = self.rehearsed_to.max(end + warm_bytes);
                     deferred.withdraw(self.client);
-                    let step = if retry == Retry::Now { Step::Again } else { Step::End { is_more: false } };
-                    return self.seek(self.taken, step);
+                    return self.seek(self.taken, Step::End { is_more: false });
                 }
                 let Deferred { entry, multi, deferral } = deferred;
                 self.batch.push(server.defer(self.client, entry, (args, multi), deferral));

@@ -102,7 +102,7 @@ impl Scheduler {
             let mut fetches: Vec<Fetch> = loads.iter().map(take).collect();
             let share = {
                 let state = &task.server().state;
-                state.soft_limit() / state.clients.len().max(1)
+                state.pool_capacity() / state.clients.len().max(1)
             };
             let load = move || {
                 Fetch::load(&mut fetches, share.clamp(KEPT_BYTES_MIN, KEPT_BYTES_MAX));

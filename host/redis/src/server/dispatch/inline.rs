@@ -13,7 +13,6 @@ use crate::commands::{Entry, Flags};
 use crate::executor::{Executor, Journal, Request, Site, would_block};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
-use crate::server::admission::RATION_BYTES;
 use crate::server::busy::Busy;
 use crate::server::client::{ClientRef, ReplyMode};
 use crate::server::exec::Server;
@@ -24,7 +23,7 @@ use crate::store::keyspace::Keyspace;
 /// Expired keys that are deleted before a command, at most. The rest go between commands.
 const EXPIRE_BEFORE: usize = 16;
 /// The limits of a tentative attempt, about a millisecond of work each. The backend limits the rows that it reads.
-pub(in crate::server) const TENTATIVE_BYTES: usize = 1 << 20;
+const TENTATIVE_BYTES: usize = 1 << 20;
 const TENTATIVE_EFFORT: usize = 1 << 20;
 const TENTATIVE_SLICES: u32 = 2;
 const TENTATIVE_ARGS: usize = 2048;
@@ -84,6 +83,10 @@ impl Server {
         let queued = multi.iter().flat_map(|multi| multi.commands.iter().flatten().map(Vec::as_slice));
         if is_tentative && is_large(args.iter().copied().chain(queued)) {
             return Err(Deferral::Slow);
+        }
+        // Such a transaction cannot be abandoned when its reply turns out large.
+        if !is_tentative && multi.is_some() && self.state.is_memory_short() {
+            return Err(Deferral::Queued(Vec::new()));
         }
         Ok(Mode { is_tentative, yields: true, ticket: None })
     }
@@ -290,8 +293,7 @@ impl State {
     pub fn budget(&self, client: &ClientRef, is_tentative: bool) -> Budget {
         let budget = self.budget_for(&client.borrow());
         if is_tentative {
-            let bytes = if self.is_rationed(&client.borrow()) { RATION_BYTES } else { TENTATIVE_BYTES };
-            budget.tentative(bytes).with_effort_max(TENTATIVE_EFFORT)
+            budget.tentative(self.reply_room().min(TENTATIVE_BYTES)).with_effort_max(TENTATIVE_EFFORT)
         } else {
             budget
         }

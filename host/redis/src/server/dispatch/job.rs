@@ -8,7 +8,7 @@ use nokv_redis_data::cursors::Cursors;
 use nokv_redis_data::unit::Caller;
 
 use super::{Execution, Pending, Response};
-use crate::budget::Budget;
+use crate::budget::{Budget, MemorySource};
 use crate::commands::Table;
 use crate::executor::{
     Detached, Executor, Runtime, ScriptControl, Site, WOULD_BLOCK, borrowed, parse_user, would_block,
@@ -17,6 +17,7 @@ use crate::fail::Answer;
 use crate::resp::reply::Reply;
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
+use crate::server::request::Meter;
 use crate::store::keyspace::Keyspace;
 
 thread_local! {
@@ -29,6 +30,7 @@ pub struct Job {
     pub units: Vec<Pending>,
     pub execution: Execution,
     budget: Budget,
+    pub meter: Arc<Meter>,
     caller: Caller,
     table: &'static Table,
     cursors: Cursors,
@@ -62,7 +64,7 @@ impl Server {
         // Clients may block, track or watch before the job commits.
         keys.effects().is_watched = true;
         keys.txn().leave_traces(true);
-
+        let meter = self.state.meter(&mut client.borrow_mut());
         let own = client.borrow();
         Job {
             execution: self.state.execution(keys, client, true),
@@ -72,7 +74,8 @@ impl Server {
             is_no_touch: own.no_touch,
             tracks_reads: own.tracks_reads(),
             denies_writes: !self.state.takes_all() && self.state.denies_writes().is_some(),
-            budget: self.state.budget(client, false),
+            budget: self.state.budget(client, false).drawing_on(meter.clone()),
+            meter,
             units,
             control,
         }
@@ -95,7 +98,12 @@ impl Job {
         let mut runtime = RUNTIME.take().unwrap_or_else(|| Runtime::new(None, parse_user));
         let answers = self.answer(&mut runtime, keys, slices_max);
         RUNTIME.set(Some(runtime));
-        answers.map(|all| all.into_iter().map(|answer| Response::encode(answer, protocol)).collect())
+        let responses = Vec::from_iter(answers?.into_iter().map(|answer| Response::encode(answer, protocol)));
+        // Not every handler charges its reply.
+        let size =
+            |response: &Response| if let Response::Encoded(bytes) = response { bytes.len() } else { 0 };
+        let has_room = self.meter.cover(responses.iter().map(size).sum());
+        if has_room { Ok(responses) } else { Err(nokv_core::Error::Conflict.into()) }
     }
 
     fn answer(

@@ -9,7 +9,9 @@
 //!    written since its snapshot; its next attempt holds the commit lock from start to end.
 //! 4. Effects are published in commit order, because a unit holds the commit lock until it has published.
 //! 5. A writer waits out `CLIENT PAUSE` without holding keys or the commit lock, so that readers can continue.
+//! 6. A unit waits for memory without holding keys, and for a pause or for blocked clients without holding memory.
 
+use std::pin::pin;
 use std::time::Instant;
 
 use nokv_redis_data::unit::SpaceKey;
@@ -20,7 +22,7 @@ use super::{CONTENDED, Deferral, Mode, Pending, Ran, Response, TRIES, Task, Tick
 use crate::commands::Flags;
 use crate::executor::{borrowed, would_block};
 use crate::fail::{Answer, Fail};
-use crate::server::client::ClientRef;
+use crate::server::client::{Client, ClientRef};
 use crate::server::exec::Server;
 use crate::store::backend::{CommitError, Table};
 use crate::store::keyspace::Keyspace;
@@ -75,19 +77,26 @@ impl Task {
             attempts.own(keys.iter().map(|(space, key)| (*space, &key[..])));
         }
         for _ in 0..TRIES {
+            client.borrow_mut().end_attempt();
             if attempts.writes {
                 self.until_admitted().await?;
+                self.until_unpaused(client).await;
             }
-            self.until_resumed(attempts.writes).await;
+            self.until_resumed(false).await;
             if attempts.writes && !unit.is_retry {
                 self.until_served(&attempts.keys).await;
             }
+            // Such a unit cannot be abandoned when its reply turns out large, so it takes the overdraft.
+            if unit.needs_server && unit.is_compound() && self.server().state.is_memory_short() {
+                client.borrow_mut().want_memory(self.server().state.pool_capacity());
+            }
+            self.until_reserved(client, Client::is_cancelled).await;
             let ticket = self.scheduler.owners.enqueue(&attempts.keys);
             ticket.admit_writers(true);
             // The previous owner may have filled the cache, or built the index that this unit needs.
             attempts.is_slow &= ticket.is_granted();
             ticket.granted().await;
-            if is_abandoned(client, &unit) {
+            if self.ends_cancelled(client) || is_abandoned(client, &unit) {
                 return Some(());
             }
             if unit.needs_server && !std::mem::replace(&mut attempts.is_warm, true) {
@@ -111,6 +120,15 @@ impl Task {
         }
         self.server().fail(client, &unit, CONTENDED);
         Some(())
+    }
+
+    /// Waits until `CLIENT PAUSE` has ended, or the request is cancelled.
+    async fn until_unpaused(&self, client: &ClientRef) {
+        while self.server().state.pause.is_some() && !client.borrow().is_cancelled() {
+            client.borrow_mut().life.is_paused = true;
+            self.scheduler.resumed.notified().await;
+        }
+        client.borrow_mut().life.is_paused = false;
     }
 
     /// Waits until the blocked clients woken by earlier writes to `keys` have been served.
@@ -148,7 +166,7 @@ impl Task {
         self.until_resumed(false).await;
         {
             let mut server = self.server();
-            if unit.writes() && server.state.pause.is_some() {
+            if (unit.writes() && server.state.pause.is_some()) || client.borrow().is_cancelled() {
                 return Err(Deferral::Queued(Vec::new()));
             }
             if let Err(fail) = server.readmit(client, unit) {
@@ -188,8 +206,15 @@ impl Task {
         // ORDER: get a worker before taking the commit lock. Long scripts may occupy all workers, and other writers
         // must not wait for them.
         let worker = scheduler.worker(unit.flags.has(Flags::SCRIPT)).await?;
-        let mut turn = if attempts.is_exclusive { self.turn_for(attempts.writes).await } else { None };
+        let pool_bytes = self.server().state.pool_capacity();
+        let (mut turn, start) = match attempts.is_exclusive {
+            true => (self.turn_for(attempts.writes).await, None),
+            false => (None, scheduler.start(pool_bytes).await),
+        };
         self.until_resumed(false).await;
+        if self.ends_cancelled(client) {
+            return Some(None);
+        }
         let control = scheduler.control(client.borrow().id, self.server().state.config.busy_after_ms);
         let (job, fork, at) = {
             let mut server = self.server();
@@ -207,7 +232,12 @@ impl Task {
             };
             (server.job(client, &mut fork, vec![unit], control.control.clone()), fork, at)
         };
-        let mut ran = worker.run(move || with_small_commit(job.run(fork))).await?;
+        let mut running = pin!(worker.run(move || with_small_commit(job.run(fork))));
+        let mut ran = tokio::select! {
+            biased;
+            ran = &mut running => ran?,
+            () = async { if let Some(start) = start { start.await } } => running.await?,
+        };
         drop(control);
         let has_changes = ran.responses.is_ok() && !ran.keys.txn().changes().is_empty();
         // Messages are part of the replication stream too.
@@ -232,7 +262,10 @@ impl Task {
                 committed
             }
         };
-        if matches!(committed, Err(CommitError::Conflict)) && !ran.units[0].needs_server {
+        if matches!(committed, Err(CommitError::Conflict))
+            && !ran.units[0].needs_server
+            && !client.borrow().lacks_memory()
+        {
             attempts.own(ran.keys.read_keys().chain(ran.keys.written_keys()));
         }
         let is_large = is_large || ran.units[0].bytes > INLINE_COMMIT_BYTES;
@@ -274,9 +307,10 @@ fn with_small_commit(mut ran: Ran) -> Ran {
     ran
 }
 
-/// Returns whether the client of a woken blocking command is gone. The command must not pop an element then.
+/// Returns whether the client of a blocking command is gone. The command must not pop an element then.
 fn is_abandoned(client: &ClientRef, unit: &Pending) -> bool {
-    unit.is_retry && client.borrow().blocked.is_none()
+    let client = client.borrow();
+    (unit.is_retry && client.blocked.is_none()) || (unit.may_block() && client.is_cancelled())
 }
 
 impl Server {
@@ -295,6 +329,9 @@ impl Server {
         (ticket, at): (&Ticket, AtSnapshot),
         attempts: &mut Attempts,
     ) -> bool {
+        if client.borrow().lacks_memory() {
+            return false;
+        }
         if would_block(&ran.responses) {
             ran.units[0].escalate();
             return false;

@@ -32,8 +32,8 @@ use crate::fail::{Answer, Fail};
 use crate::resp::reply::Reply;
 use crate::server::remote::Event;
 
+pub(super) use self::inline::is_large;
 pub use self::inline::{Deferral, Execution, Mode, commit_failure};
-pub(super) use self::inline::{TENTATIVE_BYTES, is_large};
 pub use self::job::{Job, Ran, execute_all};
 pub use self::owners::Ticket;
 pub use self::parts::Parts;

@@ -10,10 +10,10 @@ use crate::config::SyncPolicy;
 use crate::executor::{Journal, Origin, Request, borrowed};
 use crate::fail::{Answer, Fail};
 use crate::resp::reply::{Protocol, Reply, push_integer};
-use crate::server::admission::RATION_BYTES;
 use crate::server::client::ClientRef;
 use crate::server::exec::Server;
 use crate::server::remote::Event;
+use crate::server::request::RATION_BYTES;
 use crate::server::state::State;
 use crate::server::tracking::Changed;
 use crate::store::effects::{Class, Effects, Listeners, Notice};
@@ -149,6 +149,7 @@ impl Server {
             }
         }
         let mut client = client.borrow_mut();
+        client.life.end_wait();
         if client.close.is_none() {
             client.out.extend_from_slice(&pending.later_replies);
         }

@@ -25,6 +25,11 @@ use crate::server::waiting::Expected;
 /// The size of the worker pool. Threads start when they are needed. Most of them wait for the disk or the cluster, so
 /// there are more than cores. When all are taken, units wait in the order of arrival.
 const WORKERS: usize = 128;
+/// An attempt is charged for a value only after it has read it. So one may start for each such part of the memory pool,
+/// but at least [`STARTS_MIN`]. After [`START`] it is slow rather than large, and lets the next one start.
+const START_BYTES: usize = 4 << 20;
+const STARTS_MIN: usize = 4;
+const START: Duration = Duration::from_millis(250);
 
 /// A piece of blocking work.
 pub type Work = Box<dyn FnOnce() + Send>;
@@ -39,6 +44,8 @@ pub struct Scheduler {
     workers: Semaphore,
     /// Scripts may loop for ever, so they get only half of the pool.
     script_workers: Semaphore,
+    /// See [`START_BYTES`].
+    starts: Semaphore,
     pub owners: Rc<Owners>,
     /// Keys whose blocked clients are being served. On a cluster, readers wait for these too.
     pub served: Rc<Owners>,
@@ -51,7 +58,7 @@ pub struct Scheduler {
     is_turn_used: Cell<bool>,
     /// Embedded: a worker is committing, and its effects are not published yet.
     pub(crate) is_committing: Cell<bool>,
-    /// Signalled when a paused script or `CLIENT PAUSE` may have ended.
+    /// Signalled on each tick, and when a paused script or `CLIENT PAUSE` may have ended.
     pub resumed: Notify,
     /// The controls of running jobs, by client.
     controls: RefCell<BTreeMap<u64, Arc<ScriptControl>>>,
@@ -80,6 +87,7 @@ impl Scheduler {
             start: Box::new(start),
             workers: Semaphore::new(WORKERS),
             script_workers: Semaphore::new(WORKERS / 2),
+            starts: Semaphore::new(WORKERS),
             owners: Rc::default(),
             served: Rc::default(),
             wake_order: Rc::default(),
@@ -134,6 +142,16 @@ impl Scheduler {
     pub async fn worker(&self, runs_script: bool) -> Option<Worker<'_>> {
         let script = if runs_script { Some(self.script_workers.acquire().await.ok()?) } else { None };
         Some(Worker { scheduler: self, _permits: (script, Some(self.workers.acquire().await.ok()?)) })
+    }
+
+    /// Waits until another attempt of unknown size may start. The future that this returns holds its permit.
+    pub(super) async fn start(&self, pool_bytes: usize) -> Option<impl Future<Output = ()>> {
+        let share = WORKERS / (pool_bytes / START_BYTES).clamp(STARTS_MIN, WORKERS);
+        let permit = self.starts.acquire_many(share as u32).await.ok()?;
+        Some(async move {
+            tokio::time::sleep(START).await;
+            drop(permit);
+        })
     }
 
     /// A worker outside the pool, for the holder of the commit lock or the first parked writer. Waiting for a pooled worker
@@ -232,6 +250,8 @@ impl Flight {
     pub fn start(client: &ClientRef, units: &[Pending]) -> Self {
         let mut own = client.borrow_mut();
         own.in_flight = true;
+        own.life.memory.unit_bytes = units.iter().map(|unit| unit.bytes).sum();
+        own.life.is_pop = matches!(units, [unit] if unit.may_block() && unit.writes());
         let keys = match (&own.blocked, units.last().filter(|unit| unit.may_block())) {
             (Some(blocked), _) => &blocked.keys.iter().map(|key| (blocked.db, key.clone())).collect(),
             (None, Some(unit)) => &unit.keys,
@@ -245,9 +265,7 @@ impl Flight {
         self.has_ended = outcome.is_some();
         let (client, server) = (self.client.clone(), &mut *task.server());
         drop(self);
-        if client.borrow().place.is_some() {
-            server.state.settle_memory(&mut client.borrow_mut());
-        }
+        server.state.release_units(&mut client.borrow_mut());
         let unblocked = client.borrow_mut().unblocked.take();
         if let Some(instead) = unblocked {
             server.state.stop_waiting(&client, instead);
@@ -260,7 +278,7 @@ impl Flight {
 impl Drop for Flight {
     fn drop(&mut self) {
         let Ok(mut client) = self.client.try_borrow_mut() else { return };
-        client.in_flight = false;
+        (client.in_flight, client.life.is_pop) = (false, false);
         if !self.has_ended {
             client.end(Close::Now);
         }
@@ -293,6 +311,16 @@ impl Task {
             Box::pin(self.run_locally(client, unit)).await?;
         }
         Some(())
+    }
+
+    /// Answers the client's request if it is cancelled, and returns whether it is.
+    #[inline]
+    pub fn ends_cancelled(&self, client: &ClientRef) -> bool {
+        let is_cancelled = client.borrow().is_cancelled();
+        if is_cancelled {
+            self.server().state.answer_cancelled(&mut client.borrow_mut());
+        }
+        is_cancelled
     }
 
     /// Waits until no script is paused on the connection thread and, for a writer, until `CLIENT PAUSE` has ended.

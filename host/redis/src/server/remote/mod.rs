@@ -97,6 +97,11 @@ pub trait Remote {
         false
     }
 
+    /// The monotonic time in milliseconds, if the store has a clock of its own.
+    fn now_ms(&self) -> Option<u64> {
+        None
+    }
+
     /// Handles an event of the server.
     fn notify(&self, state: &mut State, event: Event<'_>);
 
@@ -130,6 +135,8 @@ pub enum Event<'e> {
     Refused(&'e ClientRef),
     /// A request has ended. It may have changed this server's [`Peer`].
     RequestEnded,
+    /// The requests of the clients that had left by this time of [`Remote::now_ms`] are cancelled.
+    Watched(u64),
     /// A paused script was abandoned, with the changes that it had staged.
     Abandoned,
     /// A client has turned `CLIENT TRACKING` on.

@@ -8,6 +8,8 @@
 
 pub use nokv_redis_data::steps::{FROM, Next, Rest, Write, name, value};
 
+use nokv_redis_data::steps::STEP_BYTES;
+
 use super::client::{Client, ClientRef, Close};
 use super::dispatch::Flight;
 use super::exec::Server;
@@ -69,13 +71,17 @@ impl Server {
         let (flight, client) = (Flight::start(client, &[]), client.clone());
         scheduler.spawn(|task| async move {
             let step = async {
+                // A step cannot be repeated, so it has its memory first.
+                client.borrow_mut().want_memory(STEP_BYTES);
+                task.until_reserved(&client, |client| client.rest.is_none()).await;
                 let worker = task.scheduler.worker(false).await?;
                 let protocol = client.borrow().protocol;
                 let mut rest = client.borrow_mut().rest.take()?;
                 let mut bytes = Vec::new();
-                let (stepped, rest, bytes) =
+                let (stepped, rest, mut bytes) =
                     worker.run(move || (rest.step(protocol, &mut bytes), rest, bytes)).await?;
                 let client = &mut *client.borrow_mut();
+                bytes.shrink_to_fit();
                 client.append(bytes);
                 if client.close != Some(Close::Now) {
                     task.server().after_step(client, rest, stepped);
@@ -93,6 +99,11 @@ impl Server {
             }
             Rest::Elements { .. } => Ok(is_more),
         });
+        client.life.end_wait();
+        client.life.memory.collected_bytes = match (&stepped, &*rest) {
+            (Ok(true), Rest::Found { written, .. }) => written.capacity(),
+            _ => 0,
+        };
         match stepped {
             Ok(true) => {
                 client.rest = Some(rest);

@@ -240,7 +240,7 @@ impl Source for ClusterSource {
 
     fn add_metrics(&self, text: &mut String) {
         self.view.add_metrics(text);
-        render_redis(text, &(self.redis)().map(|redis| redis.histograms()).unwrap_or_default());
+        render_redis(text, (self.redis)().as_deref());
     }
 
     /// Only the Redis counters: this process has no database.

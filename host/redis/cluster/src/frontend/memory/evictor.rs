@@ -227,7 +227,7 @@ impl Task {
         (version, policy): (u64, Policy),
         excess: u64,
     ) -> Answer<Evicted> {
-        let transaction = self.router.begin(victims.clone(), Some(version), self.deadline()).await?;
+        let transaction = self.router.begin(victims.clone(), Some(version), self.deadline(), None).await?;
         transaction.allow_blocking();
         self.host.until_resumed(false).await;
         let mut keys = {

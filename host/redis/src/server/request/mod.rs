@@ -1,0 +1,197 @@
+//! The life of a request, from its first byte to the last byte of its reply, on a server as on a gateway. Decision 42
+//! has its states.
+//!
+//! ```text
+//! mod          what a request waits for, and when it is cancelled
+//! watch        the periodic check of all requests, and their statistics
+//! pool         who may hold how much memory
+//! reservation  the memory of one attempt, which grows while it runs on any thread
+//! memory       charges clients to the pool, and deals with those that are stuck
+//! ```
+//! 1. A request is cancelled only between attempts. An attempt that has committed is answered.
+//! 2. Cancellation is final for the connection: the request gets an error, and nothing behind it runs.
+//! 3. Waits are measured in ticks, so a request that does not wait reads no clock.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use super::client::{Client, Close};
+use super::socket::Socket;
+use super::state::State;
+use crate::planted::{self, Bug};
+use crate::resp::reply::Reply;
+
+pub(super) use self::pool::Pool;
+pub use self::pool::RATION_BYTES;
+pub use self::reservation::Meter;
+pub(super) use self::watch::Watch;
+
+mod memory;
+#[cfg(test)]
+mod model;
+mod pool;
+mod reservation;
+mod watch;
+
+/// For how long a request may be held up and still run for a client that closed its side at once.
+const SHORT_WAIT_MS: u64 = 1000;
+
+const CANCELLED: &str = "ERR request cancelled: the client closed the connection while it was waiting";
+
+/// What holds a request up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Cause {
+    Memory,
+    /// `CLIENT PAUSE`.
+    Pause,
+    /// A leader, a lock or a retry.
+    Cluster,
+    /// The disk, a write stall, a worker, or another request on the same keys.
+    Storage,
+    /// A blocking command.
+    Blocking,
+}
+
+impl Cause {
+    /// In the order of the variants.
+    const NAMES: [&str; 5] = ["memory", "pause", "cluster", "storage", "blocking"];
+}
+
+/// Tells other threads that a client's request must start no further attempt.
+#[derive(Debug, Clone, Default)]
+pub struct Cancellation(Arc<AtomicBool>);
+
+impl Cancellation {
+    #[inline]
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set(&self) {
+        self.0.store(!planted::is(Bug::RequestsOutliveClients), Ordering::Relaxed);
+    }
+}
+
+/// The wait of a request. Each reply ends it.
+#[derive(Debug, Default)]
+struct Wait {
+    /// A tick has found the request held up.
+    is_noticed: bool,
+    /// The time since then, except for [`Cause::Storage`]: a bulk load must survive the write stalls that it causes.
+    held_ms: u64,
+    /// The client has sent nothing for a whole tick of the wait. If it closes now, it has given up.
+    is_awaited: bool,
+}
+
+/// The state of a client's oldest unanswered request.
+#[derive(Debug, Default)]
+pub struct Life {
+    pub cancellation: Cancellation,
+    wait: Wait,
+    /// The client has closed its side.
+    has_left: bool,
+    /// The connection is waiting for input, so it would see the client leave.
+    pub(super) is_reading: bool,
+    /// The connection is writing to the socket.
+    pub(super) is_sending: bool,
+    /// Bytes have arrived, or were sent, since the last tick.
+    has_moved: bool,
+    /// The unit in flight is waiting for the end of `CLIENT PAUSE`.
+    pub(super) is_paused: bool,
+    /// The unit in flight is a blocking pop.
+    pub(super) is_pop: bool,
+    /// Also for a TLS connection.
+    pub(super) socket: Option<Socket>,
+    pub(super) memory: memory::Holdings,
+}
+
+impl Life {
+    /// Starts over for the next request.
+    #[inline]
+    pub(super) fn end_wait(&mut self) {
+        self.wait = Wait::default();
+    }
+
+    /// Records bytes that were received or sent.
+    #[inline]
+    pub(super) const fn note_moved(&mut self, bytes: usize) {
+        (self.has_moved, self.wait.is_awaited) = (true, false);
+        self.memory.moved_bytes = self.memory.moved_bytes.saturating_add(bytes);
+    }
+
+    /// Returns whether the request has waited for too long to run for a client that has left.
+    #[inline]
+    pub(super) const fn is_overdue(&self) -> bool {
+        // A pop that waits could take what is pushed after its client has left.
+        self.wait.held_ms >= if self.is_pop { 1 } else { SHORT_WAIT_MS }
+    }
+}
+
+impl Client {
+    /// What the client's request waits for. Waiting for the client itself does not count.
+    pub(super) fn held_up_by(&self, is_routed: bool) -> Option<Cause> {
+        if self.life.memory.is_waiting() {
+            Some(Cause::Memory)
+        } else if self.blocked.is_some() {
+            Some(Cause::Blocking)
+        } else if self.is_postponed || self.life.is_paused {
+            Some(Cause::Pause)
+        } else if self.in_flight && self.on_drained.is_none() {
+            Some(if is_routed { Cause::Cluster } else { Cause::Storage })
+        } else {
+            None
+        }
+    }
+
+    /// Returns whether the connection has to read while units are in flight, to see the client leave.
+    pub(super) const fn is_watched(&self) -> bool {
+        self.life.wait.is_noticed || self.blocked.is_some()
+    }
+
+    /// Returns whether the request must start no further attempt.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_cancelled(&self) -> bool {
+        self.life.cancellation.is_set() || (self.life.has_left && self.blocked.is_some())
+    }
+
+    /// Records that a read has met the end of the input.
+    pub(super) fn note_end_of_input(&mut self) {
+        self.life.has_left = true;
+        if self.life.wait.is_awaited {
+            self.life.cancellation.set();
+        }
+        self.check_presence();
+    }
+
+    /// Cancels an overdue or blocked request if its client has left, even if there is unread input.
+    pub(super) fn check_presence(&mut self) {
+        let life = &mut self.life;
+        if life.is_overdue() || self.blocked.is_some() {
+            life.has_left = life.has_left || life.socket.as_ref().is_some_and(Socket::is_read_closed);
+            if life.has_left {
+                life.cancellation.set();
+                self.wake.notify_one();
+            }
+        }
+    }
+
+    /// The request may have lain in its socket while the process was paused.
+    pub(super) fn assume_overdue(&mut self) {
+        (self.life.wait.is_noticed, self.life.wait.held_ms) = (true, SHORT_WAIT_MS);
+        self.check_presence();
+    }
+}
+
+impl State {
+    /// Answers a cancelled request, and closes its connection. No attempt of it may be running.
+    #[doc(hidden)]
+    pub fn answer_cancelled(&mut self, client: &mut Client) {
+        // A command that is blocked without keys, such as `SAVE` or `WAIT`, has taken effect.
+        if client.close.is_none() && client.stop_waiting().is_none_or(|blocked| !blocked.keys.is_empty()) {
+            self.watch.cancelled += 1;
+            client.answer(&Reply::Error(CANCELLED.into()));
+        }
+        client.end(Close::AfterReplies);
+    }
+}

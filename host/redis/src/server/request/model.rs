@@ -1,0 +1,341 @@
+//! A seeded model test: fast, slow, stuck and departing clients share a server with a small pool. The test runs the
+//! server's tasks, workers and ticks itself, so a seed repeats.
+//!
+//! 1. Every client that keeps reading gets its exact replies, and so the jobs that it has popped.
+//! 2. A client that leaves while its pop is held up gets an error, and the job stays in its list.
+//! 3. A small request is answered within its tick.
+//! 4. The pool stays within its bound, and is empty in the end.
+
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+
+use nokv_testkit::Rng;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+
+use super::{CANCELLED, Cause};
+use crate::server::client::{Client, ClientRef};
+use crate::server::connection::{Shared, serve_requests};
+use crate::server::dispatch::{Scheduler, Work};
+use crate::server::remote::Later;
+use crate::server::syncer::SyncHandle;
+use crate::testing::Bench;
+
+const LIMIT: usize = 16 << 20;
+const VALUE_BYTES_MAX: usize = 3 << 20;
+const SOCKET_BYTES: usize = 64 << 10;
+const PAGE_BYTES: usize = 200_000;
+const CLIENTS: usize = 40;
+const TICKS_MAX: u64 = 3000;
+
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A server whose tasks and workers run only on demand.
+struct World {
+    shared: Rc<Shared>,
+    spawned: Rc<RefCell<Vec<Later<()>>>>,
+    tasks: Vec<(Later<()>, Arc<Woken>)>,
+    work: Rc<RefCell<Vec<Work>>>,
+    rng: Rng,
+}
+
+impl World {
+    fn new(seed: u64) -> Self {
+        let mut server = Bench::new().server;
+        server.state.config.clients_bytes_max = LIMIT;
+        server.state.resize_pool();
+        let (spawned, work) = (Rc::<RefCell<Vec<_>>>::default(), Rc::<RefCell<Vec<_>>>::default());
+        let (tasks, queue) = (spawned.clone(), work.clone());
+        let shared = Shared::new(server, SyncHandle::needless(), move |task| tasks.borrow_mut().push(task));
+        Scheduler::install(&shared, false, move |work| queue.borrow_mut().push(work));
+        Self { shared, spawned, tasks: Vec::new(), work, rng: Rng::new(seed) }
+    }
+
+    fn below(&mut self, end: usize) -> usize {
+        self.rng.below(end as u64) as usize
+    }
+
+    fn connect(&self, request: Vec<u8>, expected: Vec<u8>) -> Peer {
+        let (state, (stream, far)) =
+            (&mut self.shared.server.borrow_mut().state, tokio::io::duplex(SOCKET_BYTES));
+        let mut client = Client::new(state.next_client(), String::new(), String::new(), state.common.clone());
+        client.user = state.acl.at_start();
+        let client = ClientRef::new(client.into());
+        state.clients.insert(client.borrow().id, client.clone());
+        let (shared, own) = (self.shared.clone(), client.clone());
+        self.shared.spawn(async move {
+            serve_requests(&shared, &own, far).await;
+            shared.server.borrow_mut().forget(&own);
+        });
+        Peer { client, stream, request, sent: 0, expected, received: Vec::new(), credit: usize::MAX }
+    }
+
+    /// Runs the server and the peers until none can go on. Workers finish in any order.
+    fn settle(&mut self, peers: &mut [Peer]) {
+        loop {
+            let mut has_moved = peers.iter_mut().map(Peer::step).sum::<usize>() > 0;
+            self.tasks
+                .extend(self.spawned.take().into_iter().map(|task| (task, Arc::new(Woken(true.into())))));
+            self.tasks.retain_mut(|(task, woken)| {
+                let is_woken = woken.0.swap(false, Ordering::Relaxed);
+                has_moved |= is_woken;
+                !is_woken || task.as_mut().poll(&mut Context::from_waker(&woken.clone().into())).is_pending()
+            });
+            let count = self.work.borrow().len();
+            if count > 0 && self.below(3) == 0 {
+                let at = self.below(count);
+                let work = self.work.borrow_mut().swap_remove(at);
+                work();
+            }
+            if !has_moved && count == 0 {
+                return;
+            }
+        }
+    }
+
+    fn tick(&self, tick: u64) {
+        let state = &mut self.shared.server.borrow_mut().state;
+        state.watch_requests_at(100 * tick);
+        state.resume_tasks();
+        state.look_at_clients();
+    }
+
+    /// The reply that a new client has before the next tick.
+    fn ask(&mut self, request: impl Into<Vec<u8>>) -> String {
+        let mut peers = [self.connect(request.into(), Vec::new())];
+        self.settle(&mut peers);
+        String::from_utf8_lossy(&peers[0].received).trim_end().to_owned()
+    }
+}
+
+/// The far end of a connection.
+struct Peer {
+    client: ClientRef,
+    stream: DuplexStream,
+    request: Vec<u8>,
+    sent: usize,
+    expected: Vec<u8>,
+    received: Vec<u8>,
+    /// The bytes that it may still send or receive in this tick.
+    credit: usize,
+}
+
+impl Peer {
+    /// Returns the bytes that it has moved.
+    fn step(&mut self) -> usize {
+        let (context, before) = (&mut Context::from_waker(Waker::noop()), self.credit);
+        let rest = &self.request[self.sent..];
+        let next = &rest[..rest.len().min(self.credit)];
+        if !next.is_empty()
+            && let Poll::Ready(Ok(bytes)) = Pin::new(&mut self.stream).poll_write(context, next)
+        {
+            (self.sent, self.credit) = (self.sent + bytes, self.credit - bytes);
+        }
+        let mut space = [std::mem::MaybeUninit::uninit(); SOCKET_BYTES];
+        let mut buffer = ReadBuf::uninit(&mut space[..self.credit.min(SOCKET_BYTES)]);
+        if self.credit > 0 && Pin::new(&mut self.stream).poll_read(context, &mut buffer).is_ready() {
+            self.received.extend_from_slice(buffer.filled());
+            self.credit -= buffer.filled().len();
+        }
+        before - self.credit
+    }
+
+    fn close_sending_side(&mut self) {
+        assert!(Pin::new(&mut self.stream).poll_shutdown(&mut Context::from_waker(Waker::noop())).is_ready());
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Manner {
+    /// Moves so many bytes in each tick.
+    Steady(usize),
+    /// Stops for good when its credit is used up.
+    Stuck,
+    /// Leaves after its pop was held up for so many more ticks.
+    Impatient(u32),
+    Gone,
+}
+
+fn bulk(value: &str) -> String {
+    format!("${}\r\n{value}\r\n", value.len())
+}
+
+fn array(words: &[&str]) -> String {
+    format!("*{}\r\n{}", words.len(), String::from_iter(words.iter().map(|word| bulk(word))))
+}
+
+/// Draws what client `n` does, and stores the job that it pops.
+fn draw(world: &mut World, n: usize) -> (Peer, Manner) {
+    let (key, kind) = (&n.to_string(), world.below(12));
+    let value = &format!("{n:04}").repeat((50_000 + world.below(VALUE_BYTES_MAX - 50_000)) / 4);
+    let part = &value[..value.len() / 16];
+    if kind < 6 {
+        assert_eq!(world.ask(array(&["RPUSH", key, value])), ":1");
+    }
+    let (request, expected) = match kind {
+        0 | 1 => (format!("LPOP {key}\n"), bulk(value)),
+        2 => (format!("BLPOP {key} 0\n"), array(&[key, value])),
+        3 => (array(&["EVAL", "return redis.call('LPOP', KEYS[1])", "1", key]), bulk(value)),
+        4 => (format!("MULTI\nLPOP {key}\nEXEC\n"), format!("+OK\r\n+QUEUED\r\n{}", array(&[value]))),
+        5 => (
+            format!("MULTI\nCLIENT GETNAME\nLPOP {key}\nEXEC\n"),
+            format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n$-1\r\n{}", bulk(value)),
+        ),
+        6 => (array(&["SET", key, value]), "+OK\r\n".to_owned()),
+        7 => (array(&[&["RPUSH", key][..], &[part; 16]].concat()), ":16\r\n".to_owned()),
+        8 => (
+            format!("MULTI\n{}EXEC\n", array(&["SET", key, part]).repeat(16)),
+            format!("+OK\r\n{}*16\r\n{}", "+QUEUED\r\n".repeat(16), "+OK\r\n".repeat(16)),
+        ),
+        9 => ("GET page\n".repeat(12), bulk(&"p".repeat(PAGE_BYTES)).repeat(12)),
+        10 => (array(&["EVAL", "redis.call('PUBLISH', 'news', ARGV[1])", "0", value]), "$-1\r\n".to_owned()),
+        _ => ("SUBSCRIBE news\n".to_owned(), String::new()),
+    };
+    let manner = match world.below(8) {
+        _ if kind == 11 => Manner::Stuck,
+        0 => Manner::Stuck,
+        1 | 2 if kind < 4 => Manner::Impatient(3),
+        1 | 2 => Manner::Steady(usize::MAX),
+        _ => Manner::Steady(40_000 + world.below(400_000)),
+    };
+    let credit = 100 + world.below(value.len());
+    (Peer { credit, ..world.connect(request.into(), expected.into()) }, manner)
+}
+
+/// Lets a peer act at the start of a tick.
+fn act(peer: &mut Peer, manner: &mut Manner) {
+    let is_held_up = matches!(peer.client.borrow().held_up_by(false), Some(Cause::Memory | Cause::Pause));
+    match *manner {
+        Manner::Steady(bytes) => peer.credit = bytes,
+        Manner::Impatient(0) if is_held_up => {
+            peer.close_sending_side();
+            (peer.expected, *manner) = (format!("-{CANCELLED}\r\n").into(), Manner::Gone);
+        }
+        Manner::Impatient(ticks) => {
+            (peer.credit, *manner) = (1 << 20, Manner::Impatient(ticks - u32::from(is_held_up)))
+        }
+        Manner::Stuck | Manner::Gone => {}
+    }
+}
+
+fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), String> {
+    if holds { Ok(()) } else { Err(what()) }
+}
+
+/// Timers can be created in `test`, but never fire.
+fn without_time<T>(test: impl FnOnce() -> T) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let _context = runtime.enter();
+    test()
+}
+
+fn run(seed: u64) -> Result<(), String> {
+    let world = &mut World::new(seed);
+    assert_eq!(world.ask(array(&["SET", "page", &"p".repeat(PAGE_BYTES)])), "+OK");
+    let (mut peers, mut manners): (Vec<_>, Vec<_>) = (0..CLIENTS).map(|n| draw(world, n)).unzip();
+    let (pool, pause_at) = (world.shared.server.borrow().state.pool.clone(), world.rng.below(20));
+    for tick in 0.. {
+        peers.iter_mut().zip(&mut manners).for_each(|(peer, manner)| act(peer, manner));
+        let (request, reply) = match tick.cmp(&pause_at) {
+            std::cmp::Ordering::Equal => ("CLIENT PAUSE 3600000 WRITE\n", "+OK"),
+            _ if tick == pause_at + 6 => ("CLIENT UNPAUSE\n", "+OK"),
+            _ => ("EXISTS missing\n", ":0"),
+        };
+        ensure(world.ask(request) == reply, || format!("{request:?} has to wait at tick {tick}"))?;
+        world.settle(&mut peers);
+        world.tick(tick);
+        let bytes = pool.bytes();
+        ensure(bytes <= LIMIT + 2 * VALUE_BYTES_MAX, || format!("the pool has {bytes} bytes"))?;
+        let mut is_over = tick >= pause_at + 6;
+        for (n, (peer, manner)) in
+            peers.iter().zip(&manners).enumerate().filter(|(_, (_, of))| **of != Manner::Stuck)
+        {
+            let is_served = peer.received.len() >= peer.expected.len();
+            let is_open = peer.client.borrow().close.is_none() || *manner == Manner::Gone;
+            let is_right =
+                if is_served { peer.received == peer.expected } else { is_open && tick < TICKS_MAX };
+            ensure(is_right, || {
+                let start = peer.received[..peer.received.len().min(80)].escape_ascii();
+                format!("client {n} ({manner:?}) has {} bytes at tick {tick}: {start}", peer.received.len())
+            })?;
+            is_over &= is_served;
+        }
+        if is_over {
+            break;
+        }
+    }
+    drop(peers);
+    for n in (0..CLIENTS).filter(|n| manners[*n] == Manner::Gone) {
+        ensure(world.ask(format!("LLEN {n}\n")) == ":1", || {
+            format!("client {n} has left, and its job is gone")
+        })?;
+    }
+    world.settle(&mut []);
+    let left = (pool.bytes(), pool.overdrawn(), world.tasks.len());
+    ensure(left == (0, [None; 2], 0), || format!("the bytes, overdrafts and tasks in the end are {left:?}"))
+}
+
+/// `NOKV_DEPARTURES` sets the number of seeds.
+#[test]
+fn clients_that_keep_reading_are_served_beside_slow_stuck_and_departing_ones() {
+    let seeds = std::env::var("NOKV_DEPARTURES").map_or(4, |seeds| seeds.parse().expect("a number"));
+    (1..=seeds).for_each(|seed| assert_eq!(without_time(|| run(seed)), Ok(()), "seed {seed}"));
+}
+
+#[cfg(feature = "planted")]
+#[test]
+fn the_model_fails_without_cancellation_and_without_room_for_replies() {
+    use crate::planted::{Bug, plant};
+    for bug in [Bug::RequestsOutliveClients, Bug::RepliesNeedNoRoom] {
+        plant(Some(bug));
+        assert!((1..=4).any(|seed| without_time(|| run(seed)).is_err()), "{bug:?}");
+    }
+    plant(None);
+}
+
+#[test]
+fn a_client_that_closes_at_once_is_served_after_a_short_pause_and_cancelled_in_a_long_one() {
+    for (ticks, reply, cancelled) in [(8, ":1\r\n:2\r\n", 0), (12, &format!("-{CANCELLED}\r\n")[..], 1)] {
+        without_time(|| {
+            let world = &mut World::new(1);
+            world.ask("CLIENT PAUSE 3600000 WRITE\n");
+            let mut peers = [world.connect("INCR n\nINCR n\n".into(), Vec::new())];
+            peers[0].step();
+            peers[0].close_sending_side();
+            assert!(world.ask("INFO clients\n").contains("waiting_clients_pause:1\r"));
+            (0..ticks).for_each(|tick| world.tick(tick));
+            world.ask("CLIENT UNPAUSE\n");
+            world.settle(&mut peers);
+            assert_eq!(String::from_utf8_lossy(&peers[0].received), reply);
+            let info = world.ask("INFO stats\n");
+            assert!(info.contains(&format!("cancelled_requests:{cancelled}\r")), "{info}");
+            assert!(info.contains(&format!("total_wait_ms_pause:{}\r", 100 * (ticks - 1))), "{info}");
+        });
+    }
+}
+
+#[test]
+fn a_slow_upload_above_the_pool_delays_no_other_upload_and_is_not_idle() {
+    without_time(|| {
+        let world = &mut World::new(1);
+        let set = |bytes| array(&["SET", "key", &"v".repeat(bytes)]);
+        let mut peers = [world.connect(set(10 << 20).into(), Vec::new())];
+        for tick in 0..10 {
+            let (start, active) = (std::time::Instant::now(), |peer: &Peer| peer.client.borrow().active);
+            peers[0].credit = 1 << 20;
+            world.settle(&mut peers);
+            world.tick(tick);
+            assert!(active(&peers[0]) >= start);
+            assert_eq!(world.ask(set(PAGE_BYTES)), "+OK");
+        }
+    });
+}

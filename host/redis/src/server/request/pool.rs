@@ -1,0 +1,233 @@
+//! The memory pool of all requests. Any thread may use it.
+//!
+//! A client has an account for its requests, and one for its attempts and replies.
+//!
+//! 1. An account may grow only while as much stays free as it then has. So large accounts always leave room for smaller
+//!    ones, however slow their clients are.
+//! 2. Of each kind, one account may be in *overdraft*: it grows without limit, and does not count. It returns to the pool
+//!    as soon as it fits.
+//! 3. The overdraft passes to the oldest waiter. So nobody starves, and half-read requests cannot deadlock each other.
+//!    Whoever holds memory for a reply never waits for that of a request, so the two kinds cannot either.
+//! 4. Buffers can also grow without asking, as for a client that sends a whole pipeline before it reads. Such an account
+//!    counts for at most half of the pool, and `maxmemory-clients` bounds it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use parking_lot::Mutex;
+
+use super::reservation::Meter;
+
+/// What a client may hold of each kind without an account. A query buffer that has doubled once fits.
+pub const RATION_BYTES: usize = 40 << 10;
+
+/// What a client needs memory for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    Request,
+    /// Running an attempt, and holding its reply.
+    Reply,
+}
+
+/// A client's id, and the kind of its account.
+pub(super) type AccountId = (u64, Need);
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Account {
+    /// The client's buffers.
+    pub(super) held: usize,
+    pub(super) reserved: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Ledger {
+    capacity: usize,
+    /// The sum of [`Ledger::charge`].
+    used: usize,
+    /// None is empty.
+    accounts: BTreeMap<AccountId, Account>,
+    /// By [`Need`]: the client in overdraft. There is one while anybody waits for that kind.
+    overdrawn: [Option<u64>; 2],
+    /// The reservations that wait, oldest first, each with its size.
+    pub(super) waiters: Vec<(Arc<Meter>, usize)>,
+    reserved: usize,
+}
+
+impl Ledger {
+    fn size(&self, id: AccountId) -> usize {
+        self.accounts.get(&id).map_or(0, |account| account.held + account.reserved)
+    }
+
+    fn is_overdrawn(&self, (client, need): AccountId) -> bool {
+        self.overdrawn[need as usize] == Some(client)
+    }
+
+    fn charge(&self, id: AccountId) -> usize {
+        if self.is_overdrawn(id) { 0 } else { self.size(id).min(self.capacity / 2) }
+    }
+
+    fn fits(&self, id: AccountId, more: usize) -> bool {
+        more <= self.capacity.saturating_sub(self.used) / 2
+            && self.size(id) + more <= self.capacity.saturating_sub(self.used - self.charge(id)) / 2
+    }
+
+    pub(super) fn update(&mut self, id: AccountId, change: impl FnOnce(&mut Account)) {
+        self.used -= self.charge(id);
+        let account = self.accounts.entry(id).or_default();
+        self.reserved -= account.reserved;
+        change(account);
+        self.reserved += account.reserved;
+        if account.held + account.reserved == 0 {
+            self.accounts.remove(&id);
+        }
+        self.used += self.charge(id);
+    }
+
+    /// Reserves `more` bytes if the rules allow it now.
+    pub(super) fn try_reserve(&mut self, id: AccountId, more: usize) -> bool {
+        if !self.is_overdrawn(id) && !self.fits(id, more) {
+            if self.overdrawn[id.1 as usize].is_some() {
+                return false;
+            }
+            self.used -= self.charge(id);
+            self.overdrawn[id.1 as usize] = Some(id.0);
+        }
+        self.update(id, |account| account.reserved += more);
+        true
+    }
+
+    /// Ends the overdrafts that are no longer needed, and serves the waiters.
+    fn settle(&mut self) {
+        for need in [Need::Request, Need::Reply] {
+            let Some(id) = self.overdrawn[need as usize].map(|client| (client, need)) else { continue };
+            // An attempt that runs in overdraft must be able to finish.
+            if self.accounts.get(&id).is_none_or(|account| account.reserved == 0) && self.fits(id, 0) {
+                self.overdrawn[need as usize] = None;
+                self.used += self.charge(id);
+            }
+        }
+        let mut waiters = std::mem::take(&mut self.waiters);
+        waiters.retain(|(meter, bytes)| {
+            let is_granted = self.try_reserve(meter.account, *bytes);
+            if is_granted {
+                meter.grant(*bytes);
+            }
+            !is_granted
+        });
+        self.waiters = waiters;
+    }
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct Pool {
+    ledger: Mutex<Ledger>,
+    /// Copies from the ledger, so that small requests take no lock.
+    free: AtomicUsize,
+    reserved: AtomicUsize,
+}
+
+impl Pool {
+    /// Changes the ledger, and serves whoever can go on then.
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Ledger) -> T) -> T {
+        let ledger = &mut *self.ledger.lock();
+        let result = change(ledger);
+        ledger.settle();
+        self.free.store(ledger.capacity.saturating_sub(ledger.used), Ordering::Relaxed);
+        self.reserved.store(ledger.reserved, Ordering::Relaxed);
+        result
+    }
+
+    pub(super) fn set_capacity(&self, capacity: usize) {
+        self.change(|ledger| {
+            ledger.capacity = capacity;
+            ledger.used = ledger.accounts.keys().map(|id| ledger.charge(*id)).sum();
+        });
+    }
+
+    /// The size of the largest new account that fits.
+    #[inline]
+    pub(crate) fn room(&self) -> usize {
+        self.free.load(Ordering::Relaxed) / 2
+    }
+
+    /// The memory that is in no client's buffers.
+    #[inline]
+    pub(crate) fn reserved(&self) -> usize {
+        self.reserved.load(Ordering::Relaxed)
+    }
+
+    /// The size of all accounts.
+    pub(super) fn bytes(&self) -> usize {
+        self.ledger.lock().accounts.values().map(|account| account.held + account.reserved).sum()
+    }
+
+    /// The clients in overdraft, by [`Need`].
+    pub(crate) fn overdrawn(&self) -> [Option<u64>; 2] {
+        self.ledger.lock().overdrawn
+    }
+
+    /// Returns whether an account of `client` is in the way of another client.
+    pub(super) fn is_awaited(&self, client: u64) -> bool {
+        let ledger = self.ledger.lock();
+        let is_charged =
+            [Need::Request, Need::Reply].into_iter().any(|need| ledger.charge((client, need)) > 0);
+        ledger.waiters.iter().filter(|(meter, _)| meter.account.0 != client).any(|(meter, bytes)| {
+            ledger.is_overdrawn((client, meter.account.1))
+                || (is_charged && ledger.size(meter.account) + bytes <= ledger.capacity / 2)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::reservation::Reservation;
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn pool() -> Arc<Pool> {
+        let pool = Arc::<Pool>::default();
+        pool.set_capacity(16 * MIB);
+        pool
+    }
+
+    fn ask(pool: &Arc<Pool>, client: u64, mib: usize) -> Reservation {
+        Reservation::new(pool, (client, Need::Request), mib * MIB)
+    }
+
+    #[test]
+    fn large_reservations_leave_room_for_smaller_ones() {
+        let pool = pool();
+        let all =
+            [(1, 45), (2, 5), (3, 5), (4, 5), (5, 2), (6, 1)].map(|(client, mib)| ask(&pool, client, mib));
+        assert_eq!(all.each_ref().map(|of| of.is_granted()), [true, true, true, false, true, true]);
+        assert!(Reservation::new(&pool, (7, Need::Reply), 45 * MIB).is_granted());
+        drop(all);
+        assert_eq!((pool.bytes(), pool.room(), pool.overdrawn()), (0, 8 * MIB, [None; 2]));
+    }
+
+    #[test]
+    fn overdraft_passes_to_the_oldest_waiter_that_has_not_left() {
+        let pool = pool();
+        let [first, left, second, third] = [1, 2, 3, 4].map(|client| ask(&pool, client, 20));
+        drop((left, first));
+        assert!(second.is_granted() && !third.is_granted());
+    }
+
+    #[test]
+    fn half_read_requests_that_fill_the_pool_finish_in_turn() {
+        let pool = pool();
+        let hold =
+            |client, mib| pool.change(|of| of.update((client, Need::Request), |own| own.held = mib * MIB));
+        (1..=4).for_each(|client| hold(client, 4));
+        for (client, more) in [1, 2, 3, 4].map(|client| (client, ask(&pool, client, 6))) {
+            assert!(more.is_granted());
+            hold(client, 10);
+            drop(more);
+            assert_eq!(pool.overdrawn()[0], Some(client));
+            hold(client, 0);
+        }
+    }
+}

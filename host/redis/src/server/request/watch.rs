@@ -1,0 +1,120 @@
+//! The periodic check of all requests: it measures their waits, and cancels those whose clients have left.
+
+use std::time::Instant;
+
+use nokv_db::stats::{RedisWait, RedisWaits};
+
+use super::{Cause, SHORT_WAIT_MS};
+use crate::planted::{self, Bug};
+use crate::server::client::Client;
+use crate::server::remote::Event;
+use crate::server::state::State;
+
+/// For this long after a pause, a gateway may still find requests that have lain in sockets, or in the listen queue.
+const AFTER_PAUSE_MS: u64 = 500;
+/// The runtime takes at least this many socket events in one turn.
+const EVENTS_PER_TURN: usize = 512;
+
+#[derive(Default)]
+pub(crate) struct Watch {
+    /// The time of the last check.
+    checked_ms: Option<u64>,
+    /// When this gateway resumed after a pause, until [`AFTER_PAUSE_MS`] later.
+    resumed_ms: Option<u64>,
+    /// By cause.
+    waited_ms: [u64; Cause::NAMES.len()],
+    pub(super) cancelled: u64,
+}
+
+impl Watch {
+    pub(in crate::server) const fn is_after_pause(&self) -> bool {
+        self.resumed_ms.is_some()
+    }
+
+    /// `CONFIG RESETSTAT`.
+    pub(crate) fn reset_statistics(&mut self) {
+        (self.waited_ms, self.cancelled) = Default::default();
+    }
+}
+
+/// Every unit in flight waits for the cluster or the storage, so those count only from their first tick on.
+fn counted_cause(client: &Client, is_routed: bool) -> Option<Cause> {
+    let cause = client.held_up_by(is_routed)?;
+    (client.life.wait.is_noticed || !matches!(cause, Cause::Cluster | Cause::Storage)).then_some(cause)
+}
+
+impl State {
+    /// Checks all requests. Call it on each tick.
+    pub(in crate::server) fn watch_requests(&mut self) {
+        let now_ms = self.routed().and_then(|remote| remote.now_ms());
+        self.watch_requests_at(now_ms.unwrap_or_else(|| self.started.elapsed().as_millis() as u64));
+    }
+
+    pub(super) fn watch_requests_at(&mut self, now_ms: u64) {
+        let (is_routed, now, watch) = (self.is_routed(), Instant::now(), &mut self.watch);
+        let passed_ms = watch.checked_ms.replace(now_ms).map_or(0, |last| now_ms.saturating_sub(last));
+        let was_paused = is_routed && passed_ms >= SHORT_WAIT_MS && !planted::is(Bug::PausesGoUnnoticed);
+        watch.resumed_ms = if was_paused {
+            Some(now_ms)
+        } else {
+            watch.resumed_ms.filter(|ms| now_ms < ms + AFTER_PAUSE_MS)
+        };
+        for client in self.clients.values() {
+            let client = &mut *client.borrow_mut();
+            let has_moved = std::mem::take(&mut client.life.has_moved);
+            if has_moved {
+                client.active = now;
+            }
+            // The kernel reports a full socket as writable only when much of it is free, which hides a slow reader.
+            if client.life.is_sending {
+                client.wake.notify_one();
+            }
+            let Some(cause) = client.held_up_by(is_routed) else { continue };
+            if counted_cause(client, is_routed).is_some() {
+                watch.waited_ms[cause as usize] += passed_ms;
+            }
+            let wait = &mut client.life.wait;
+            if client.blocked.is_none() {
+                if wait.is_noticed || was_paused {
+                    wait.held_ms += if cause == Cause::Storage { 0 } else { passed_ms };
+                    wait.is_awaited = client.life.is_reading && !has_moved;
+                }
+                wait.is_noticed = true;
+                if client.in_flight && !client.life.is_reading {
+                    client.wake.notify_one();
+                }
+            }
+            client.check_presence();
+        }
+        self.watch_memory();
+        if was_paused { self.recheck_after_pause(now_ms) } else { self.notify_remote(Event::Watched(now_ms)) }
+    }
+
+    /// The runtime learns only in its next turns which sockets were closed during the pause. Writes wait until then.
+    fn recheck_after_pause(&self, now_ms: u64) {
+        let (Some(scheduler), turns) = (&self.scheduler, 2 + self.clients.len() / EVENTS_PER_TURN) else {
+            return;
+        };
+        scheduler.spawn(|task| async move {
+            for _ in 0..turns {
+                tokio::task::yield_now().await;
+            }
+            let state = &mut task.server().state;
+            state.clients.values().for_each(|client| client.borrow_mut().check_presence());
+            state.notify_remote(Event::Watched(now_ms));
+        });
+    }
+
+    /// The statistics for `INFO` and the metrics.
+    pub(crate) fn waits(&self) -> RedisWaits {
+        let causes = Cause::NAMES.into_iter().zip(self.watch.waited_ms);
+        let mut by_cause =
+            Vec::from_iter(causes.map(|(cause, total_ms)| RedisWait { cause, clients: 0, total_ms }));
+        for cause in
+            self.clients.values().filter_map(|client| counted_cause(&client.borrow(), self.is_routed()))
+        {
+            by_cause[cause as usize].clients += 1;
+        }
+        RedisWaits { by_cause, cancelled: self.watch.cancelled, pool_bytes: self.pool.bytes() as u64 }
+    }
+}
