@@ -27,7 +27,7 @@ pub struct Watched {
     pub condition: Unchanged,
     /// The key existed at `WATCH`.
     pub existed: bool,
-    /// Whether `SWAPDB` has replaced the key since `WATCH`.
+    /// The key is known to have changed since `WATCH`, for example by `SWAPDB`.
     pub is_dirty: bool,
 }
 

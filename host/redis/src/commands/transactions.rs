@@ -98,7 +98,7 @@ fn watch(call: &mut Call<'_>) -> Answer<Reply> {
     }
     call.state.has_watches = true;
     let table = Table::Keys(call.keys.space(call.db));
-    let since = call.keys.txn().since();
+    let since = call.pin_watches()?;
     let mut client = call.client.borrow_mut();
     let mut new: BTreeSet<&[u8]> = call.args[1..].iter().copied().collect();
     for watched in client.watched.iter().filter(|watched| watched.db == call.db) {

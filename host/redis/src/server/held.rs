@@ -94,6 +94,10 @@ impl Watches {
         self.keys.iter()
     }
 
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = &mut Watched> {
+        self.keys.iter_mut()
+    }
+
     /// Finds the watch on `key` in `db`.
     pub fn get_mut(&mut self, db: u8, key: &[u8]) -> Option<&mut Watched> {
         self.keys.iter_mut().find(|watched| watched.db == db && watched.condition.key == key)

@@ -503,6 +503,7 @@ impl Server {
     /// Runs one batch of expiry and eviction. Returns true if nothing more can be done now.
     pub(super) fn expire_some(&mut self) -> bool {
         self.state.look_for_watches();
+        self.renew_watches(Instant::now());
         self.refresh_clock();
         let is_done = self.expire_due(EXPIRE_AT_ONCE).unwrap_or_else(|fail| {
             self.warn_of_cleanup(&fail);

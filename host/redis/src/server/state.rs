@@ -25,7 +25,7 @@ use super::remote::{Remote, RemoteStatus};
 use super::request::{Pool, Watch};
 use super::syncer::SyncHandle;
 use super::tracking::Tracking;
-use super::watching::Rewatched;
+use super::watching::{Rewatched, WatchPins};
 use super::{audit, descriptors, monitor};
 use crate::acl::{Acl, User};
 use crate::commands::expiring::Expiring;
@@ -82,6 +82,7 @@ pub struct State {
     pub rewatched: Rewatched,
     /// Some client may be watching keys.
     pub has_watches: bool,
+    pub(super) watch_pins: WatchPins,
     /// State that every client references: output limits, wait queues and the last commit's seq.
     pub common: Rc<Common>,
     /// Cursors of the `SCAN` family.
@@ -188,6 +189,7 @@ impl State {
             tracking: Tracking::default(),
             rewatched: Rewatched::new(),
             has_watches: false,
+            watch_pins: WatchPins::default(),
             cursors: Cursors::default(),
             counters,
             slow: SlowLog::default(),

@@ -17,6 +17,10 @@ use crate::server::held::Watched;
 use crate::store::backend::Table;
 use crate::store::changes::Changes;
 
+mod pins;
+
+pub(super) use pins::WatchPins;
+
 /// Maps (client, database, key) to the key's table after the commit, or to `None` if the watch becomes dirty.
 pub type Rewatched = BTreeMap<(u64, u8, Vec<u8>), Option<Table>>;
 

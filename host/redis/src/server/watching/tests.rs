@@ -1,4 +1,10 @@
-use crate::testing::Bench;
+use std::time::{Duration, Instant};
+
+use nokv_vfs_mem::MemFs;
+
+use crate::testing::{Bench, database, keyspace_with};
+
+const MINUTE: Duration = Duration::from_secs(60);
 
 /// EXEC of a transaction of one PING, after WATCH, what `between` does as another client, and its time.
 fn exec(before: &[&str], watched: &str, between: &[&str], passes_ms: u64, active: bool) -> String {
@@ -82,4 +88,52 @@ fn a_swap_concerns_watched_keys_that_are_in_one_of_the_two() {
     assert_eq!(exec(&[], "k", &[swap, "SELECT 1", "SET k 1"], 0, true), "[+PONG]");
     assert_eq!(exec(&[], "k", &["MULTI", swap, "SET k 1", "EXEC"], 0, true), "nil");
     assert_eq!(exec(&[], "k", &["MULTI", "SET k 1", "DEL k", swap, "EXEC"], 0, true), "nil");
+}
+
+#[test]
+fn exec_after_compactions_fails_only_if_the_watched_key_was_written() {
+    for (before, between, wanted) in [
+        ("PING", ["SET other 1", "DEL other"], "[+OK]"),
+        ("SET k 1", ["SET other 1", "DEL other"], "[+OK]"),
+        ("PING", ["SET other 1", "FLUSHALL"], "[+OK]"),
+        ("PING", ["SET k 1", "DEL k"], "nil"),
+        ("PING", ["SET k 1", "FLUSHALL"], "nil"),
+        ("SET k 1", ["DEL k", "SET k 1"], "nil"),
+    ] {
+        for renewals in 0..3 {
+            let db = database(&MemFs::new());
+            let mut bench = Bench::on(keyspace_with(db.clone()));
+            bench.run(before);
+            bench.run("WATCH k");
+            between.iter().for_each(|command| drop(bench.run(command)));
+            db.compact().expect("a compaction");
+            for minutes in 1..=renewals {
+                bench.server.renew_watches(Instant::now() + minutes * MINUTE);
+                bench.run("SET later 1");
+                bench.run("DEL later");
+                db.compact().expect("a compaction");
+            }
+            bench.run("MULTI");
+            bench.run("SET k 2");
+            assert_eq!(bench.run("EXEC"), wanted, "{between:?}, {renewals} renewals");
+        }
+    }
+}
+
+#[test]
+fn erasure_finishes_beside_an_idle_watcher_and_its_exec_succeeds() {
+    let mut bench = Bench::new();
+    for command in ["WATCH k", "SET other 1", "DEL other"] {
+        bench.run(command);
+    }
+    // A request that never ends must not keep old pins either.
+    bench.connect().borrow_mut().in_flight = true;
+    let started = Instant::now();
+    bench.server.renew_watches(started + MINUTE);
+    let is_stuck = || started.elapsed() > MINUTE;
+    bench.server.keys.txn().backend().erase(&is_stuck).expect("an erasure");
+    assert!(!is_stuck());
+    bench.run("MULTI");
+    bench.run("SET k 1");
+    assert_eq!(bench.run("EXEC"), "[+OK]");
 }
